@@ -79,18 +79,15 @@ impl IsrChanges {
     async fn check_lag(&self, env: &Env, metadata: &MetadataCache, replicas: &Replicas) {
         loop {
             let (image, max_lag) = (metadata.image().clone(), max_lag(&metadata.config()));
-            let mut interval = (max_lag / 2).max(RETRY_BACKOFF);
-            if image.cluster().brokers().any(|broker| broker.id != metadata.node.id) {
-                interval = interval.min(MAX_CHECK_INTERVAL);
-                let (now, is_active) = (env.monotonic(), |id| image.cluster().is_active(id));
-                for partition in replicas.topics().partitions().filter(|partition| partition.is_leader()) {
-                    if partition.check_follower_lag(now, max_lag, is_active) {
-                        self.submit(partition);
-                    }
+            let (now, is_active) = (env.monotonic(), |id| image.cluster().is_active(id));
+            for partition in replicas.topics().partitions().filter(|partition| partition.is_leader()) {
+                if partition.check_follower_lag(now, max_lag, is_active) {
+                    self.submit(partition);
                 }
             }
+            let is_alone = image.cluster().brokers().all(|broker| broker.id == metadata.node.id);
             drop(image);
-            sleep(interval).await;
+            sleep((max_lag / 2).clamp(RETRY_BACKOFF, if is_alone { Duration::MAX } else { MAX_CHECK_INTERVAL })).await;
         }
     }
 
@@ -103,7 +100,9 @@ impl IsrChanges {
                 continue;
             }
             let outcome = alter_partitions(channel, &mut sent).await;
+            // INELIGIBLE_REPLICA only means that a follower was fenced a moment ago.
             if let Err(error) = outcome
+                && error != ErrorCode::INELIGIBLE_REPLICA
                 && last_error != Some(error)
             {
                 tracing::warn!(%error, "the controller has not changed an ISR");

@@ -40,16 +40,17 @@ impl Partition {
         now: Duration,
         max_lag: Duration,
     ) -> Result<FetchRecorded, ErrorCode> {
-        let (recorded, is_deleting) = self
-            .change_leader(|leader, log| {
-                let recorded = self.check_follower(leader, log, fetch, epochs).map(|is_prefix| {
-                    let log = LogOffsets { high_watermark: self.high_watermark(), log_end: log.log_end_offset() };
-                    let has_proposed = is_prefix && leader.on_fetch(fetch, log, now, max_lag);
-                    FetchRecorded { is_in_sync: leader.is_in_sync(fetch.id), has_proposed }
-                });
-                (recorded, self.is_deleting_records.load(Ordering::Relaxed))
-            })
-            .unwrap_or_else(|| (self.check_leader(epochs.current).and(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)), false));
+        // A follower holds the log's lock for long while it truncates.
+        self.check_leader(epochs.current)?;
+        let record = |leader: &mut Leader, log: &Log| {
+            let recorded = self.check_follower(leader, log, fetch, epochs).map(|is_prefix| {
+                let log = LogOffsets { high_watermark: self.high_watermark(), log_end: log.log_end_offset() };
+                let has_proposed = is_prefix && leader.on_fetch(fetch, log, now, max_lag);
+                FetchRecorded { is_in_sync: leader.is_in_sync(fetch.id), has_proposed }
+            });
+            (recorded, self.is_deleting_records.swap(false, Ordering::Relaxed))
+        };
+        let (recorded, is_deleting) = self.change_leader(record).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         if is_deleting {
             self.waiters.wake_for(Interest::Commit);
         }
@@ -118,8 +119,8 @@ impl Partition {
         self.state.lock().leading().is_some_and(|leader| leader.epoch_start() > self.high_watermark())
     }
 
-    /// The lowest log start offset of the replicas that are alive; `None` if this broker is not the leader. While that is
-    /// below the leader's own, followers' fetches wake the partition's waiters.
+    /// The lowest log start offset of the replicas that are alive; `None` if this broker is not the leader. If that is
+    /// below the leader's own, the next fetch of a follower wakes the partition's waiters.
     pub fn low_watermark(&self, is_alive: impl Fn(BrokerId) -> bool) -> Option<Offset> {
         let mut state = self.state.lock();
         let own = self.log_start_offset();
@@ -161,4 +162,20 @@ impl Partition {
 fn divergence(end: Option<EpochEnd>, last_fetched: LeaderEpoch, offset: Offset) -> Result<Option<EpochEnd>, ErrorCode> {
     let end = end.ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)?;
     Ok((end.epoch < last_fetched || end.end_offset < offset).then_some(end))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::partitions::{EPOCH, led_by, partition_of};
+
+    #[test]
+    fn a_follower_rejects_another_followers_fetch_without_the_logs_lock() {
+        let partition = partition_of("t", 1, 0);
+        partition.apply_leadership(&led_by(2, EPOCH + 1, &[1, 2, 3])).unwrap();
+        let (offset, log_start, _truncating) = (Offset(0), Offset(0), partition.log());
+        let fetch = FollowerFetch { id: BrokerId(3), broker_epoch: None, is_eligible: true, offset, log_start };
+        let recorded = partition.record_follower_fetch(fetch, FetchEpochs::default(), Duration::ZERO, Duration::MAX);
+        assert_eq!(recorded.err(), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+    }
 }
