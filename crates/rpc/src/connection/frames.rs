@@ -77,7 +77,8 @@ impl FrameReader {
         let mut previous = std::mem::replace(&mut self.buffer, buffer);
         previous.clear();
         let previous_size = std::mem::replace(&mut self.size, size);
-        if previous_size > 0 {
+        let is_outgrown = previous_size < size && previous.try_reclaim(previous_size);
+        if previous_size > 0 && !is_outgrown {
             self.pool.push_back((previous, previous_size));
         }
         while self.pool.iter().map(|(_, size)| size).sum::<usize>() > MAX_POOLED_BYTES {
@@ -178,6 +179,13 @@ mod tests {
         for _ in 0..100 {
             response(&mut frames, 100);
         }
+        assert!(frames.pool.is_empty());
+    }
+
+    #[test]
+    fn buffers_that_a_response_has_outgrown_are_freed() {
+        let mut frames = FrameReader::new(10 << 20);
+        response(&mut frames, 3 << 20);
         assert!(frames.pool.is_empty());
     }
 
