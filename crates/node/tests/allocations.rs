@@ -4,6 +4,7 @@
 
 mod allocations {
     pub mod growth;
+    pub mod replicated;
     pub mod waiting;
 }
 mod common;
@@ -32,6 +33,8 @@ const ITERATIONS: usize = 100;
 const ALL_ITERATIONS: usize = WARM_UP + ROUNDS * ITERATIONS;
 /// Maximum average size of an allocation, in bytes.
 const MAX_BYTES: usize = 600;
+/// A checkpoint allocates, and on a slow machine every round would have one.
+const NO_CHECKPOINTS: &str = "replica.high.watermark.checkpoint.interval.ms=3600000";
 const TIME: i64 = 1_700_000_000_000;
 
 /// The allocation counters are process-wide, so tests run one at a time.
@@ -55,7 +58,7 @@ impl Line {
     /// Connects to a new node that has the topic `t` with ten partitions.
     fn new() -> Self {
         let alone = alone();
-        let node = Node::start_with(&["num.network.threads=1"]);
+        let node = Node::start_with(&["num.network.threads=1", NO_CHECKPOINTS]);
         create_topic(&mut node.client(), "t", 10, &[]);
         let stream = TcpStream::connect(node.address()).unwrap();
         stream.set_nodelay(true).unwrap();

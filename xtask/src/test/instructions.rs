@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use milena_testkit::server::{Kind, Options, Server};
 
-use super::turns::{self, LONG, Turn};
+use super::turns::{self, Fixture, LONG, Turn};
 use super::{Outcome, Settings, or_skip};
 use crate::{bench, tools};
 
@@ -26,6 +26,10 @@ fn limit(turn: &str) -> u64 {
         "a Produce request with 100 kB" => 51_000,
         "a fetch of small records" => 10_500,
         "a fetch of 100 kB" => 10_900,
+        "a small replicated Produce request, on the leader" => 40_000,
+        "a replicated Produce request with 100 kB, on the leader" => 80_000,
+        "a replica fetch of small records, on the follower" => 30_000,
+        "a replica fetch of 100 kB, on the follower" => 70_000,
         _ => 0,
     }
 }
@@ -51,15 +55,24 @@ pub(super) fn dist(_: &Settings) -> Result<Outcome> {
 fn check(profile: &str) -> Result<Outcome> {
     or_skip(tools::need("valgrind", "valgrind"))?;
     let options = Options::new(Kind::Milena(bench::build(profile, "milena")?));
-    let dir = tempfile::Builder::new().prefix("milena-callgrind-").tempdir()?;
-    let file = format!("--callgrind-out-file={}", dir.path().join("out").display());
-    let server = turns::server(options.under(&["valgrind", "--tool=callgrind", "--cache-sim=yes", &file]))?;
     let mut outcome = Outcome::default();
-    let mut dumps = (1..).map(|number| dir.path().join(format!("out.{number}")));
-    for turn in turns::all()? {
+    for start in turns::FIXTURES {
+        let dir = tempfile::Builder::new().prefix("milena-callgrind-").tempdir()?;
+        let file = format!("--callgrind-out-file={}", dir.path().join("out").display());
+        let fixture = start(options.clone().under(&["valgrind", "--tool=callgrind", "--cache-sim=yes", &file]))?;
+        outcome.add(check_turns(profile, &fixture, dir.path())?);
+    }
+    Ok(outcome)
+}
+
+/// Counts the turns of a server whose callgrind writes its dumps to `dir`.
+fn check_turns(profile: &str, fixture: &Fixture, dir: &Path) -> Result<Outcome> {
+    let mut outcome = Outcome::default();
+    let mut dumps = (1..).map(|number| dir.join(format!("out.{number}")));
+    for turn in &fixture.turns {
         let (name, limit) = (turn.name, limit(turn.name));
         // Background threads can only add instructions, so the lower of two counts is the more exact one.
-        let mut measure = || count(&server, &turn, &dumps.next().expect("the range is endless"));
+        let mut measure = || count(fixture.measured(), turn, &dumps.next().expect("the range is endless"));
         let Counted { instructions, stores } = measure()?.min(measure()?);
         println!("          {profile}: {name}: {instructions} instructions, {stores} stores");
         if instructions > limit {
@@ -75,7 +88,7 @@ fn check(profile: &str) -> Result<Outcome> {
 }
 
 fn count(server: &Server, turn: &Turn, dumped: &Path) -> Result<Counted> {
-    let mut stream = turn.warmed_up(server)?;
+    let mut stream = turn.warmed_up()?;
     control(server, "--zero")?;
     turn.repeat(&mut stream, TURNS)?;
     control(server, "--dump")?;

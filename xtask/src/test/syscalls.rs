@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 use milena_testkit::server::Server;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::turns::{self, Turn};
+use super::turns::{self, Fixture, Turn};
 use super::{Outcome, Settings, or_skip};
 use crate::tools;
 
@@ -28,6 +28,12 @@ fn limit(turn: &str) -> u64 {
         "a Produce request with 100 kB" => 6,
         // Large records are sent from the file, between the writes of the bytes before and after them.
         "a fetch of 100 kB" => 5,
+        // Wait, receive and respond for the Produce request and for the follower's fetch; one write and one read.
+        "a small replicated Produce request, on the leader" => 3 + 3 + 2,
+        // The Produce request with 100 kB, and the fetch of 100 kB.
+        "a replicated Produce request with 100 kB, on the leader" => 6 + 5,
+        // Received in up to three pieces, as the leader sends it. The low-water mark is set and reset. One write, one send.
+        "a replica fetch of 100 kB, on the follower" => 3 * 2 + 2 + 2,
         // One log write, or one read of the records for the response.
         _ => 4,
     }
@@ -36,10 +42,17 @@ fn limit(turn: &str) -> u64 {
 /// Counts the calls of every turn.
 pub(super) fn run(settings: &Settings) -> Result<Outcome> {
     or_skip(tools::need("strace", "strace"))?;
-    let server = turns::server(settings.milena()?)?;
     let mut outcome = Outcome::default();
-    for turn in turns::all()? {
-        let calls = count(&server, &turn)?;
+    for start in turns::FIXTURES {
+        outcome.add(check(&start(settings.milena()?)?)?);
+    }
+    Ok(outcome)
+}
+
+fn check(fixture: &Fixture) -> Result<Outcome> {
+    let mut outcome = Outcome::default();
+    for turn in &fixture.turns {
+        let calls = count(fixture.measured(), turn)?;
         // Round each call's average, so that occasional calls of background threads do not count.
         let each: u64 = calls.values().map(|calls| (calls + TURNS / 2) / TURNS).sum();
         let (name, limit) = (turn.name, limit(turn.name));
@@ -57,7 +70,7 @@ pub(super) fn run(settings: &Settings) -> Result<Outcome> {
 
 /// All calls of the server during the turns, by name.
 fn count(server: &Server, turn: &Turn) -> Result<BTreeMap<String, u64>> {
-    let mut stream = turn.warmed_up(server)?;
+    let mut stream = turn.warmed_up()?;
     let table = server.dir().join("strace.txt");
     let pid = server.pid().context("the server is running")?.to_string();
     let mut command = Command::new("strace");
