@@ -95,8 +95,11 @@ pub(super) fn isr(stage: &mut Stage<'_>) -> Result<String> {
     cluster.wait_for_partitions(topic, "a smaller ISR", |_, state| state.isr == [state.leader])?;
     let listed = cluster.call("Metadata", 12, &json!({"topics": []}))?;
     ensure!(listed["brokers"][2].is_object(), Disturbed("the follower was fenced before the leaders removed it"));
-    let rejected = stage.compare("acks=all below the minimum", pair, |one| one.produce(cluster, "x", ACKS_ALL, 100))?;
-    ensure!(rejected["errorCode"] != REQUEST_TIMED_OUT, Disturbed("the leaders had not applied the smaller ISR"));
+    let rejected = stage.compare("acks=all below the minimum ISR", pair, |one| {
+        let response = one.produce(cluster, "rejected", ACKS_ALL, 100)?;
+        ensure!(response["errorCode"] != REQUEST_TIMED_OUT, Disturbed("a leader had not applied the smaller ISR"));
+        Ok(response)
+    })?;
     expect(&rejected, &json!({"errorCode": NOT_ENOUGH_REPLICAS}))?;
     let unreplicated = stage.compare("acks=1", pair, |one| one.produce(cluster, "d", 1, LONG_TIMEOUT_MS))?;
     expect(&unreplicated, &json!({"errorCode": 0, "baseOffset": 3}))?;
