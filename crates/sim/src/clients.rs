@@ -5,7 +5,10 @@ use std::sync::Arc;
 
 use milena_client::{Client, ClientBuilder, Environment};
 use milena_io::{Clock, Rng, SimClock, SimRng};
+use milena_rpc::Connector;
 use turmoil::net::TcpStream;
+
+use crate::network::SimConnector;
 
 /// Creates the clients of one host.
 pub struct ClientFactory {
@@ -15,7 +18,7 @@ pub struct ClientFactory {
 }
 
 impl ClientFactory {
-    /// Builds a client that bootstraps from all nodes.
+    /// Builds a client that bootstraps from all brokers.
     ///
     /// # Panics
     /// If the builder's settings are invalid.
@@ -26,6 +29,11 @@ impl ClientFactory {
             .wall_clock(move || clock.now_ms())
             .seed(self.fork_rng().next_u64());
         builder.bootstrap_servers(&self.bootstrap_servers).build_with(environment).expect("invalid client settings")
+    }
+
+    /// Opens connections without a client, for requests to one particular node.
+    pub fn connector(&self) -> Arc<dyn Connector> {
+        Arc::new(SimConnector { disk: None })
     }
 
     /// A new generator derived from the simulation's seed.

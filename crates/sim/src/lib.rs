@@ -14,7 +14,7 @@
 mod clients;
 /// One node's disk and process.
 mod machine;
-/// turmoil's sockets behind the `Network` trait.
+/// turmoil's sockets behind the `Network` and `Connector` traits.
 mod network;
 /// The thread that a run has to itself, with its logs and panics.
 mod runner;
@@ -24,6 +24,7 @@ mod simulation;
 mod trace;
 
 pub use clients::ClientFactory;
+pub use machine::PORT;
 pub use runner::run;
 pub use simulation::{ClientHost, Crash, Simulation};
 pub use trace::Trace;

@@ -1,21 +1,26 @@
 //! One node's machine: its disk, which outlives crashes, and the process that runs on it.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use milena_config::{BrokerConfig, Settings};
-use milena_io::{Disk, FileExt, OpenMode, SimClock, SimDisk};
-use milena_node::Node;
+use milena_format::{FormatOptions, QuorumMode, format};
+use milena_io::{Clock, Disk, FileExt, OpenMode, SimClock, SimDisk, SimRng};
+use milena_metadata::{Endpoint, MetadataVersion};
+use milena_node::{Node, controller_listener};
+use milena_raft::VoterEndpoint;
 use milena_runtime::Env;
 use tokio::sync::Notify;
 
-use crate::network::NodeNetwork;
+use crate::network::{NodeNetwork, SimConnector};
 use crate::trace::Trace;
 
-/// The port of every node's client listener.
-pub(crate) const PORT: u16 = 9092;
+/// The port of every broker's client listener.
+pub const PORT: u16 = 9092;
+const CLUSTER_ID: &str = "SimulatedClusterId000A";
 
 /// The state of a machine's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +36,7 @@ pub(crate) enum Process {
 
 pub(crate) struct Machine {
     name: String,
-    settings: Settings,
+    pub(crate) config: BrokerConfig,
     clock: Arc<SimClock>,
     trace: Trace,
     pub(crate) disk: SimDisk,
@@ -42,21 +47,36 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    pub(crate) fn new(
-        name: &str,
-        overrides: &[(&str, &str)],
-        disk: SimDisk,
-        clock: Arc<SimClock>,
-        trace: Trace,
-    ) -> Self {
-        let mut settings = Settings::new();
-        settings.data_dir_flag("/data");
-        settings.listen_flag(&format!("{name}:{PORT}")).expect("invalid node name");
-        for (key, value) in overrides {
-            settings.override_flag(&format!("{key}={value}")).unwrap_or_else(|error| panic!("{key}={value}: {error}"));
-        }
+    pub(crate) fn new(name: &str, settings: &Settings, disk: SimDisk, clock: Arc<SimClock>, trace: Trace) -> Self {
+        let config = BrokerConfig::load(settings).unwrap_or_else(|errors| panic!("{name}: {errors:?}"));
         let (process, stop, traced) = (Cell::new(Process::Down), Notify::new(), Cell::default());
-        Self { name: name.to_owned(), settings, clock, trace, disk, process, stop, traced }
+        Self { name: name.to_owned(), config, clock, trace, disk, process, stop, traced }
+    }
+
+    /// Formats the disk for the simulation's one cluster. Without static voters, a controller is the only voter.
+    pub(crate) fn format(&self, release: MetadataVersion, rng: &mut SimRng) {
+        let Endpoint { name, host, port, .. } = controller_listener(&self.config);
+        let mode = match self.config.quorum_voters() {
+            [] if self.config.is_controller() => {
+                QuorumMode::Standalone { endpoint: VoterEndpoint { name, host, port } }
+            }
+            [] => QuorumMode::NoInitialControllers,
+            _ => QuorumMode::StaticVoters,
+        };
+        let options = FormatOptions {
+            cluster_id: CLUSTER_ID.to_owned(),
+            node_id: self.config.node_id(),
+            dirs: self.config.all_dirs(),
+            metadata_dir: self.config.metadata_log_dir().into(),
+            is_controller: self.config.is_controller(),
+            mode,
+            release: Some(release),
+            features: BTreeMap::new(),
+            ignore_formatted: false,
+            scram: Vec::new(),
+        };
+        let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
+        format(&disk, &options, rng, self.clock.now_ms()).expect("an empty disk can be formatted");
     }
 
     /// The host's main task. turmoil drops it with all other tasks of the host, and calls this again, on every start and crash.
@@ -71,10 +91,10 @@ impl Machine {
     }
 
     async fn run_node(&self, seed: u64) -> turmoil::Result {
-        let config = BrokerConfig::load(&self.settings).map_err(|errors| format!("{errors:?}"))?;
         let network = NodeNetwork { disk: self.disk.clone(), trace: self.trace.clone() };
         let env = Env::simulated(self.clock.clone(), Arc::new(self.disk.clone()), seed).with_network(Arc::new(network));
-        let node = Node::start(config, env, true).await?;
+        let env = env.with_connector(Arc::new(SimConnector { disk: Some(self.disk.clone()) }));
+        let node = Node::start(self.config.clone(), env, true).await?;
         self.process.set(Process::Running);
         tokio::select! {
             biased;

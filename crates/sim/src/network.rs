@@ -1,13 +1,16 @@
-//! turmoil's sockets behind the `Network` trait. Every byte that a node reads or writes is traced here.
+//! turmoil's sockets behind the `Network` and `Connector` traits. Every byte of a connection that a node has accepted
+//! is traced here.
 
+use std::fmt;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
 use milena_io::SimDisk;
+use milena_rpc::{Connecting, Connector, plain_transport};
 use milena_runtime::{Accepting, Network, SimListener, SimStream};
-use tokio::io::{AsyncRead, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
 use crate::trace::Trace;
@@ -98,5 +101,54 @@ impl SimStream for Stream {
         let written = self.socket.try_write(&bytes[..bytes.len().min(MAX_SEGMENT_BYTES)])?;
         self.network.trace.record_bytes(format_args!("write to {}", self.remote), &bytes[..written]);
         Ok(written)
+    }
+}
+
+/// Opens the connections of a node or a client host.
+pub(crate) struct SimConnector {
+    /// A node's disk. As for [`NodeNetwork::disk`], nothing is sent once it has crashed.
+    pub(crate) disk: Option<SimDisk>,
+}
+
+struct OutboundStream {
+    socket: TcpStream,
+    disk: Option<SimDisk>,
+}
+
+impl fmt::Debug for SimConnector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SimConnector")
+    }
+}
+
+impl Connector for SimConnector {
+    fn connect<'a>(&'a self, host: &'a str, port: u16) -> Connecting<'a> {
+        Box::pin(async move {
+            let socket = TcpStream::connect((host, port)).await?;
+            Ok(plain_transport(OutboundStream { socket, disk: self.disk.clone() }))
+        })
+    }
+}
+
+impl AsyncRead for OutboundStream {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for OutboundStream {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        if self.disk.as_ref().is_some_and(SimDisk::has_crashed) {
+            return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
+        }
+        Pin::new(&mut self.socket).poll_write(cx, &bytes[..bytes.len().min(MAX_SEGMENT_BYTES)])
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(cx)
     }
 }

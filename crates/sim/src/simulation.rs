@@ -3,11 +3,14 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_config::Settings;
 use milena_io::{Clock, Rng, SimClock, SimDisk, SimRng};
+use milena_metadata::MetadataVersion;
 
 use crate::clients::ClientFactory;
 use crate::machine::{Machine, PORT, Process};
@@ -75,16 +78,40 @@ impl Simulation {
         self.rng.below(bound)
     }
 
-    /// Adds a node with an empty disk and these configuration overrides. It is down until [`Self::start_node`].
+    /// Adds a single node with an empty disk and these configuration overrides. It is down until [`Self::start_node`].
     pub fn add_node(&mut self, name: &str, overrides: &[(&str, &str)]) {
+        let mut settings = Settings::new();
+        settings.data_dir_flag("/data");
+        settings.listen_flag(&format!("{name}:{PORT}")).expect("invalid node name");
+        for (key, value) in overrides {
+            settings.override_flag(&format!("{key}={value}")).unwrap_or_else(|error| panic!("{key}={value}: {error}"));
+        }
+        self.add_machine(name, &settings);
+    }
+
+    /// Adds a node with this properties file, and formats its disk for a cluster of a Kafka release such as `4.4`. It is
+    /// down until [`Self::start_node`].
+    pub fn add_cluster_node(&mut self, name: &str, properties: &str, release: &str) {
+        let mut settings = Settings::new();
+        settings.file(Path::new("server.properties"), properties).expect("invalid properties");
+        self.add_machine(name, &settings);
+        self.machines[name].format(MetadataVersion::from_name(release).expect("unknown release"), &mut self.rng);
+    }
+
+    fn add_machine(&mut self, name: &str, settings: &Settings) {
         let disk = SimDisk::new(self.rng.next_u64());
-        let machine = Rc::new(Machine::new(name, overrides, disk, Arc::clone(&self.clock), self.trace.clone()));
+        let machine = Rc::new(Machine::new(name, settings, disk, Arc::clone(&self.clock), self.trace.clone()));
         self.machines.insert(name.to_owned(), Rc::clone(&machine));
         self.hosts.push(name.to_owned());
         self.world.host(name, move || Rc::clone(&machine).boot());
     }
 
-    /// Starts a node that is down, without waiting for it. The first start formats the disk.
+    /// A node's disk.
+    pub fn disk(&self, name: &str) -> &SimDisk {
+        &self.machines[name].disk
+    }
+
+    /// Starts a node that is down, without waiting for it. The first start of a single node formats its disk.
     pub fn start_node(&mut self, name: &str) {
         self.record(format_args!("start {name}"));
         let before = self.machines[name].process.replace(Process::Starting(self.rng.next_u64()));
@@ -153,6 +180,12 @@ impl Simulation {
         self.world.partition(a, b);
     }
 
+    /// As [`Self::cut_link`], for the messages in one direction.
+    pub fn cut_link_one_way(&mut self, from: &str, to: &str) {
+        self.record(format_args!("cut the link from {from} to {to}"));
+        self.world.partition_oneway(from, to);
+    }
+
     /// Ends a hold or a cut.
     pub fn repair_link(&mut self, a: &str, b: &str) {
         self.record(format_args!("repair the link between {a} and {b}"));
@@ -165,7 +198,8 @@ impl Simulation {
         name: &str,
         run: impl AsyncFnOnce(ClientFactory) -> T + 'static,
     ) -> ClientHost<T> {
-        let servers: Vec<String> = self.machines.keys().map(|node| format!("{node}:{PORT}")).collect();
+        let brokers = self.machines.iter().filter(|(_, machine)| machine.config.is_broker());
+        let servers: Vec<String> = brokers.map(|(node, _)| format!("{node}:{PORT}")).collect();
         let clients = ClientFactory {
             bootstrap_servers: servers.join(","),
             clock: Arc::clone(&self.clock),
@@ -220,7 +254,8 @@ impl Simulation {
         self.clock.advance(TICK);
     }
 
-    fn record(&self, event: fmt::Arguments<'_>) {
+    /// Adds a line to the trace and the log.
+    pub fn record(&self, event: fmt::Arguments<'_>) {
         tracing::info!("{event}");
         self.trace.record(event);
     }

@@ -41,6 +41,8 @@ pub(crate) type SharedHistory = Rc<RefCell<History>>;
 pub(crate) struct History {
     /// Acknowledged orders with their partitions and offsets. The response to a retry may have no offset.
     pub(crate) acknowledged: Vec<(RecordId, i32, Option<i64>)>,
+    /// Per host, the number of orders that were given to the producer.
+    pub(crate) sent: [u64; 2],
     pub(crate) transactions: Vec<(Vec<RecordId>, Outcome)>,
     /// The records that the auditing group has read.
     pub(crate) audited: Logs,

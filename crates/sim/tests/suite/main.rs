@@ -1,6 +1,8 @@
-//! One node under load and faults. `MILENA_ROUNDS` multiplies the seeds, and `MILENA_SEED` replays one.
+//! A single node and a cluster under load and faults. `MILENA_ROUNDS` multiplies the seeds, and `MILENA_SEED` replays one.
 
+mod cluster;
 mod history;
+mod load;
 mod scenario;
 mod workload;
 

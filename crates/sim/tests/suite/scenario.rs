@@ -1,34 +1,11 @@
-//! A run's phases: load with faults, recovery, and the final checks.
-
-use std::rc::Rc;
-use std::time::Duration;
+//! A run of a single node: load with faults, recovery, and the final checks.
 
 use milena_sim::{Crash, Simulation};
 
-use crate::history::SharedHistory;
+use crate::load::{CLIENT_HOSTS, Load, SETTINGS, pause};
 use crate::workload;
 
 const NODE: &str = "node-1";
-const CLIENT_HOSTS: [&str; 2] = ["clients-0", "clients-1"];
-
-/// Short intervals, so that checkpoints, compaction, snapshots and timeouts happen during a run.
-const SETTINGS: [(&str, &str); 15] = [
-    ("num.network.threads", "2"),
-    ("offsets.topic.num.partitions", "2"),
-    ("transaction.state.log.num.partitions", "2"),
-    ("transaction.abort.timed.out.transaction.cleanup.interval.ms", "1000"),
-    ("group.initial.rebalance.delay.ms", "100"),
-    ("group.min.session.timeout.ms", "1000"),
-    ("group.consumer.min.heartbeat.interval.ms", "100"),
-    ("group.consumer.heartbeat.interval.ms", "300"),
-    ("group.consumer.min.session.timeout.ms", "1000"),
-    ("group.consumer.session.timeout.ms", "2000"),
-    ("metadata.log.max.snapshot.interval.ms", "2000"),
-    ("log.roll.ms", "1500"),
-    ("log.initial.task.delay.ms", "100"),
-    ("log.cleaner.backoff.ms", "500"),
-    ("log.flush.offset.checkpoint.interval.ms", "1000"),
-];
 
 pub(crate) struct Scenario {
     /// Whether the node fsyncs records before it acknowledges them (`flush.messages=1`).
@@ -46,27 +23,14 @@ impl Scenario {
         sim.await_running(NODE);
         sim.block_on(workload::create_topics);
 
-        let history = SharedHistory::default();
         let protocol = ["classic", "consumer"][sim.random_below(2) as usize];
-        let hosts = [0, 1].map(|host| {
-            let history = Rc::clone(&history);
-            sim.spawn(CLIENT_HOSTS[host], async move |clients| workload::run(&clients, host, protocol, &history).await)
-        });
+        let load = Load::start(sim, protocol);
         for _ in 0..self.faults {
             pause(sim, 2500);
             self.inject_fault(sim);
         }
 
-        let before = history.borrow().progress;
-        sim.run_until("every producer makes progress after the faults", || {
-            history.borrow().has_progressed_since(&before)
-        });
-        history.borrow_mut().stop_producing = true;
-        sim.run_until("all producers have finished", || history.borrow().active_producers == 0);
-        let logs = sim.block_on(workload::read_logs);
-        sim.run_until("the consumer groups have caught up", || history.borrow().has_consumed(&logs));
-        history.borrow_mut().stop_consuming = true;
-        hosts.into_iter().for_each(|host| sim.join(host));
+        let history = load.finish(sim);
 
         sim.crash_node(NODE, self.crash);
         sim.start_node(NODE);
@@ -106,9 +70,4 @@ impl Scenario {
         pause(sim, 1000);
         sim.start_node(NODE);
     }
-}
-
-fn pause(sim: &mut Simulation, max_ms: u64) {
-    let ms = sim.random_below(max_ms);
-    sim.run_for(Duration::from_millis(ms));
 }

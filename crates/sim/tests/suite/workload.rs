@@ -13,8 +13,8 @@ use tokio::time::sleep;
 
 use crate::history::{INVOICES, Logs, ORDERS, Outcome, PAYMENTS, RecordId, SharedHistory};
 
-const TOPICS: [&str; 3] = [ORDERS, PAYMENTS, INVOICES];
-const PARTITIONS: i32 = 2;
+pub(crate) const TOPICS: [&str; 3] = [ORDERS, PAYMENTS, INVOICES];
+pub(crate) const PARTITIONS: i32 = 2;
 const POLL_TIMEOUT: Duration = Duration::from_millis(200);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Large enough for a fetch to send the record as a file range, in several writes.
@@ -33,7 +33,7 @@ const SETTINGS: [(&str, &str); 8] = [
 ];
 const CLASSIC_SETTINGS: [(&str, &str); 2] = [("session.timeout.ms", "2000"), ("heartbeat.interval.ms", "300")];
 
-fn client(clients: &ClientFactory) -> Client {
+pub(crate) fn client(clients: &ClientFactory) -> Client {
     clients.build(Client::builder().properties(SETTINGS).unwrap())
 }
 
@@ -72,6 +72,7 @@ impl Workload<'_> {
             for sequence in sequences.by_ref().take(5) {
                 let id = RecordId { host: self.host, sequence };
                 let len = if rng.below(30) == 0 { LARGE_VALUE_BYTES } else { rng.below(700) as usize };
+                self.history.borrow_mut().sent[self.host] += 1;
                 let sent = producer.send(&Record::to(ORDERS).key(&id.to_key()).value(&value[..len])).await;
                 deliveries.extend(sent.ok().map(|delivery| (id, delivery)));
                 pause(&mut rng, 160).await;
