@@ -10,6 +10,7 @@ use milena_testkit::ports;
 use milena_testkit::server::CLUSTER_ID;
 use serde_json::json;
 
+use crate::common::child::Process;
 use crate::common::requests::create_topic;
 use crate::common::{Node, TempDir, format_directory};
 
@@ -54,9 +55,10 @@ fn a_controller_only_node_lists_the_kraft_apis_and_describes_itself() {
         assert_eq!(client.call("DescribeCluster", version, &request).unwrap()["errorCode"], code);
     }
 
-    assert!(start_controller(&dir, ports::free(), "node.id=1").err().unwrap().locked_dir().is_some());
     controller.stop_blocking().unwrap();
     start_controller(&dir, ports::free(), "node.id=1").unwrap().stop_blocking().unwrap();
+    let _other_process = Process::start(dir.path());
+    assert!(start_controller(&dir, ports::free(), "node.id=1").err().unwrap().locked_dir().is_some());
 }
 
 #[test]
