@@ -90,7 +90,8 @@ impl Node {
         let cluster_id = directories.cluster_id;
         let (member, mut updates) = QuorumMember::start(&env, &config, log, &cluster_id, listener).await?;
         let start_broker = async {
-            let Update { loaded, kraft_version } = first_image(&env, &config, &mut updates, &mut interrupt).await?;
+            let Update { loaded, kraft_version } =
+                first_image(&env, &config, &member, &mut updates, &mut interrupt).await?;
             storage.take_clean_markers();
             env.fatal().check()?;
             let local = InProcess::new(&member.apis);
@@ -209,19 +210,22 @@ fn open_metadata(
     Ok(MetadataLog::open(Arc::clone(env.disk()), options, env.now_ms())?)
 }
 
-/// Waits until the node has caught up with the quorum. Kafka allows the same time for that and the registration.
+/// Waits until the node has caught up with the quorum. It gives up when no fetch has succeeded for as long as Kafka
+/// allows for the registration.
 async fn first_image(
     env: &Env,
     config: &BrokerConfig,
+    member: &QuorumMember,
     updates: &mut mpsc::Receiver<Update>,
     interrupt: impl Future<Output = ()>,
 ) -> Result<Update, NodeError> {
     let timeout = Duration::from_millis(u64::try_from(config.initial_broker_registration_timeout_ms()).unwrap_or(0));
+    let leader = member.quorum.leader();
     tokio::select! {
         biased;
         fatal = env.fatal().wait() => Err(fatal.into()),
         Some(update) = updates.recv() => Ok(update),
         () = interrupt => Err(BrokerError::Interrupted.into()),
-        () = tokio::time::sleep(timeout) => Err(NodeError::NoQuorum { timeout }),
+        () = leader.silent_for(timeout) => Err(NodeError::NoQuorum { timeout }),
     }
 }

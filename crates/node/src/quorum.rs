@@ -13,6 +13,7 @@ use milena_config::BrokerConfig;
 use milena_metadata::Update;
 use milena_protocol::Uuid;
 use milena_quorum::{MetadataLog, QuorumError};
+use milena_raft::Reply;
 use milena_runtime::{Env, Shutdown, Task};
 use tokio::sync::mpsc;
 
@@ -143,6 +144,9 @@ impl Replica {
 
     fn on_outcome(&mut self, outcome: &Outcome) {
         let (response, payload) = self.network.decode(outcome, self.driver.log());
+        if matches!(response.result, Ok(Reply::Records { .. } | Reply::Chunk { .. })) {
+            self.leader.on_fetched();
+        }
         self.driver.on_raft_response(&outcome.address, response, payload);
     }
 }

@@ -339,6 +339,10 @@ impl Raft {
         {
             return Err(RaftError::TwoLeaders { epoch, known, reported });
         }
+        // A static voter is reached as configured, because the name that it reports may not resolve here. A dynamic
+        // voter's reported address is at least as recent as the one in the log.
+        let voter = id.and_then(|id| step.log.voters().get(id));
+        let address = address.filter(|_| voter.is_none_or(|voter| !voter.key.directory_id.is_zero()));
         // A replica that has lost its disk may be told that it leads.
         let leader_id = id.filter(|id| *id != self.local.id);
         let is_news = match &mut self.role {

@@ -1,6 +1,7 @@
 //! Tells other tasks where the active controller is.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use milena_quorum::MetadataLog;
 use milena_raft::{Address, CurrentLeader};
@@ -25,6 +26,7 @@ pub(crate) struct LeaderHandle(Arc<Shared>);
 struct Shared {
     leader: Mutex<Option<Leader>>,
     changed: Notify,
+    fetched: Notify,
 }
 
 impl LeaderHandle {
@@ -45,6 +47,15 @@ impl LeaderHandle {
         }
     }
 
+    /// Returns once no fetch has succeeded for `timeout`.
+    pub(crate) async fn silent_for(&self, timeout: Duration) {
+        while tokio::time::timeout(timeout, self.0.fetched.notified()).await.is_ok() {}
+    }
+
+    pub(super) fn on_fetched(&self) {
+        self.0.fetched.notify_waiters();
+    }
+
     pub(super) fn update(&self, log: &MetadataLog) {
         let CurrentLeader { epoch, id, address } = log.engine().current_leader();
         let leader = id.zip(address).map(|(id, Address { host, port })| Leader { id, epoch, host, port });
@@ -60,5 +71,25 @@ impl LeaderHandle {
 
     fn lock(&self) -> MutexGuard<'_, Option<Leader>> {
         self.0.leader.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn silence_is_counted_from_the_last_fetch() {
+        let (leader, start) = (LeaderHandle::default(), Instant::now());
+        let fetch = async {
+            for _ in 0..3 {
+                sleep(Duration::from_secs(40)).await;
+                leader.on_fetched();
+            }
+        };
+        tokio::join!(leader.silent_for(Duration::from_secs(60)), fetch);
+        assert_eq!(start.elapsed().as_secs(), 180);
     }
 }

@@ -11,7 +11,7 @@ use milena_raft::{OffsetAndEpoch, RaftError, Reply};
 use milena_records::{BatchBuilder, BatchMut};
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, address};
 use crate::common::{DIR, config, file, producer_ids, remove_topic, topic, topics, uuid};
 
 const LEADER: usize = 0;
@@ -60,6 +60,23 @@ fn a_broker_finds_the_leader_and_copies_its_log() {
         String::from_utf8(file(&broker.disk(), "quorum-state")).unwrap(),
         r#"{"clusterId":"","leaderId":0,"leaderEpoch":1,"votedId":-1,"appliedOffset":0,"currentVoters":[],"data_version":0}"#
     );
+}
+
+#[test]
+fn a_static_voter_is_reached_at_its_configured_address_whatever_it_reports() {
+    let mut cluster = Cluster::new(1, 1, 1);
+    cluster.replicas[BROKER].options.static_voters = cluster.replicas[LEADER].options.static_voters.clone();
+    cluster.replicas[LEADER].options.raft.endpoints[0].host = "unknown".to_owned();
+    // The second round has failed fetches, and a response that names the leader while they last.
+    for _ in 0..2 {
+        cluster.blocked.clear();
+        cluster.start_all();
+        cluster.commit(&[producer_ids(1, cluster.time.as_millis() as i64 + 1)]);
+        cluster.run_until(Cluster::has_converged);
+        assert_eq!(cluster.log(BROKER).engine().current_leader().address, Some(address(LEADER)));
+        cluster.isolate(BROKER);
+        cluster.run_for(Duration::from_secs(3));
+    }
 }
 
 #[test]
