@@ -50,3 +50,36 @@ fn topics(old: &Topics, new: &Topics) -> TopicsDelta {
     }
     delta
 }
+
+#[cfg(test)]
+mod tests {
+    use milena_protocol::messages::{
+        FenceBrokerRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, RemoveTopicRecord, TopicRecord,
+    };
+    use milena_protocol::{MetadataRecord, Uuid};
+
+    use super::*;
+
+    fn topic(name: &'static str, id: u8) -> Vec<MetadataRecord<'static>> {
+        let topic_id = Uuid::from_bytes([id; 16]);
+        let partition =
+            |partition_id| PartitionRecord { topic_id, partition_id, leader: 1, ..Default::default() }.into();
+        vec![TopicRecord { name: name.into(), topic_id }.into(), partition(0), partition(1)]
+    }
+
+    #[test]
+    fn the_difference_of_two_images_is_the_delta_of_the_records_between_them() {
+        let broker = |broker_id| RegisterBrokerRecord { broker_id, fenced: false, ..Default::default() }.into();
+        let (old, _) =
+            Image::default().apply(&[vec![broker(1), broker(2)], topic("a", 1), topic("b", 2)].concat()).unwrap();
+        let topic_id = Uuid::from_bytes([2; 16]);
+        let changes = vec![
+            FenceBrokerRecord { id: 2, epoch: 0 }.into(),
+            PartitionChangeRecord { topic_id, partition_id: 1, leader: 2, ..Default::default() }.into(),
+            RemoveTopicRecord { topic_id: Uuid::from_bytes([1; 16]) }.into(),
+        ];
+        let (new, delta) = old.apply(&[changes, topic("a", 3)].concat()).unwrap();
+        assert_eq!(Delta::between(&old, &new), delta);
+        assert!(Delta::between(&new, &new).is_empty());
+    }
+}

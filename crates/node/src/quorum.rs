@@ -51,7 +51,9 @@ impl Quorum {
         cluster_id: String,
         incarnation_id: Uuid,
     ) -> Result<(Self, mpsc::Receiver<Update>), ControllerTaskError> {
-        let (is_alone, name) = (log.is_only_voter(), if config.is_controller() { "controller" } else { "raft" });
+        // A request on the controller listener can depose the only voter, which then looks for the leader.
+        let is_alone = log.is_only_voter() && config.controller_listeners().next().is_none();
+        let name = if config.is_controller() { "controller" } else { "raft" };
         let network = Network::new(env, &config, &cluster_id);
         let driver = Driver::start(env.clone(), log, config, cluster_id, incarnation_id)?;
         let (controller, queues) = ControllerHandle::new(&driver);

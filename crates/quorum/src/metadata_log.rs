@@ -346,7 +346,10 @@ impl MetadataLog {
         self.loader.bytes_since_snapshot = 0;
         self.loader.oldest_unsnapshotted = None;
         let limits = RetentionLimits { bytes: self.options.retention_bytes, ms: self.options.retention_ms };
-        self.raft.log_mut().add_snapshot(id, limits, now_ms)?;
+        // The only voter keeps its log, because nothing else could replace a snapshot that turns out to be corrupt.
+        if self.raft.log_mut().add_snapshot(id, limits, now_ms)? && !self.is_only_voter() {
+            self.raft.log_mut().trim()?;
+        }
         Ok(id)
     }
 

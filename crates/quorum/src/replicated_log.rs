@@ -167,23 +167,25 @@ impl ReplicatedLog {
         }
     }
 
-    /// Records a new local snapshot. If older ones exceed the limits, removes them, and the segments below the oldest
-    /// that remains.
+    /// Records a new local snapshot, and removes older ones beyond the limits. Returns whether there were any.
     pub(crate) fn add_snapshot(
         &mut self,
         id: SnapshotId,
         limits: RetentionLimits,
         now_ms: i64,
-    ) -> Result<(), QuorumError> {
+    ) -> Result<bool, QuorumError> {
         if self.snapshots.last() != Some(&id) {
             self.snapshots.push(id);
         }
         let removed = retention::clean(self.disk(), self.dir(), self.log.size(), limits, now_ms);
         let remaining = snapshot::list(self.disk(), self.dir())?;
         self.snapshots.retain(|id| remaining.contains(id));
-        let Some(oldest) = self.snapshots.first().filter(|_| matches!(removed, Ok(1..))) else {
-            return removed.map(drop);
-        };
+        Ok(removed? > 0)
+    }
+
+    /// Removes the segments below the oldest snapshot.
+    pub(crate) fn trim(&mut self) -> Result<(), QuorumError> {
+        let Some(oldest) = self.snapshots.first() else { return Ok(()) };
         // The record before the snapshot's end stays, so that its epoch is known.
         let count = self.log.segment_base_offsets().skip(1).take_while(|base| *base < oldest.end_offset).count();
         if count == 0 {

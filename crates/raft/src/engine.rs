@@ -426,3 +426,6 @@ impl Raft {
         is_ready
     }
 }
+
+#[cfg(test)]
+mod tests;

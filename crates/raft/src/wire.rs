@@ -167,3 +167,6 @@ fn leader_node(leader: &CurrentLeader, has_field: bool) -> impl Iterator<Item = 
     let known = leader.id.zip(leader.address.as_ref()).filter(|_| has_field);
     known.map(|(id, address)| (id.0, address.host.as_str(), address.port)).into_iter()
 }
+
+#[cfg(test)]
+mod tests;

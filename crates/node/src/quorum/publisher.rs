@@ -77,3 +77,31 @@ impl Publisher {
         (self.sender, self.last_sent, self.backlog) = (None, None, None);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use milena_protocol::MetadataRecord;
+    use milena_protocol::Uuid;
+    use milena_protocol::messages::{RemoveTopicRecord, TopicRecord};
+
+    use super::*;
+
+    #[test]
+    fn changes_that_find_the_queue_full_are_merged_into_one() {
+        let (mut publisher, mut updates) = Publisher::new();
+        let (mut image, id) = (Image::default(), |n: usize| Uuid::from_bytes([n as u8; 16]));
+        let create = |n: usize| MetadataRecord::from(TopicRecord { name: n.to_string().into(), topic_id: id(n) });
+        let remove = |n| MetadataRecord::from(RemoveTopicRecord { topic_id: id(n) });
+        for record in (1..=MAX_QUEUED_UPDATES).chain([100, 101]).map(create).chain([1, 100].map(remove)) {
+            let (next, delta) = image.apply([&record]).unwrap();
+            image = next;
+            publisher.send_or_merge(Update { loaded: Loaded { image: image.clone(), delta }, kraft_version: 0 });
+        }
+        assert_eq!(std::iter::from_fn(|| updates.try_recv().ok()).count(), MAX_QUEUED_UPDATES);
+        milena_runtime::block_on(|| publisher.send_backlog());
+        let Loaded { image: published, delta } = updates.try_recv().unwrap().loaded;
+        assert_eq!((published, delta.topics.created), (image, [id(101)].into()));
+        assert_eq!(delta.topics.deleted.into_keys().collect::<Vec<_>>(), [id(1)]);
+        assert!(updates.is_empty() && publisher.backlog.is_none());
+    }
+}

@@ -208,7 +208,7 @@ fn another_cluster_id_or_the_leaders_node_id_is_fatal() {
     assert!(matches!(failure(&mut cluster), QuorumError::Raft(RaftError::DuplicateNodeId(BrokerId(0)))));
 }
 
-/// A cluster whose leader has deleted the part of its log that the broker lacks.
+/// A cluster whose leader no longer has the part of its log that the broker lacks.
 fn far_behind(seed: u64) -> Cluster {
     let mut cluster = Cluster::new(seed, 1, 1);
     let options = &mut cluster.replicas[LEADER].options;
@@ -222,6 +222,12 @@ fn far_behind(seed: u64) -> Cluster {
         (0..10).for_each(|m| cluster.commit(&[producer_ids(1, 1000 * (10 * n + m))]));
         cluster.drive(LEADER, |log, now| log.snapshot(now.wall_ms).map(drop));
     }
+    assert_eq!(cluster.log(LEADER).log_start_offset(), Offset::ZERO, "the only voter does not trim its log");
+    cluster.crash(LEADER, false);
+    for name in files(&cluster, LEADER, ".log") {
+        cluster.replicas[LEADER].sim.remove_file(&Path::new(DIR).join("__cluster_metadata-0").join(name)).unwrap();
+    }
+    cluster.start(LEADER);
     cluster.commit(&topic("a", uuid(3), 1));
     assert!(cluster.log(LEADER).log_start_offset() > cluster.log(BROKER).end_offset());
     cluster.blocked.clear();

@@ -1,0 +1,171 @@
+//! Single transitions. The tests of `quorum` run whole quorums.
+
+use milena_protocol::Uuid;
+
+use super::*;
+use crate::message::{Fetch, Vote};
+use crate::voters::{Voter, VoterEndpoint, VoterSet};
+
+/// A log whose records all have one epoch.
+struct TestLog {
+    end: OffsetAndEpoch,
+    voters: VoterSet,
+}
+
+impl LogView for TestLog {
+    fn start_offset(&self) -> Offset {
+        Offset::ZERO
+    }
+
+    fn end(&self) -> OffsetAndEpoch {
+        self.end
+    }
+
+    fn epoch_end(&self, epoch: LeaderEpoch) -> Option<OffsetAndEpoch> {
+        Some(if epoch >= self.end.epoch { self.end } else { OffsetAndEpoch::ZERO })
+    }
+
+    fn latest_snapshot(&self) -> Option<OffsetAndEpoch> {
+        None
+    }
+
+    fn voters(&self) -> &VoterSet {
+        &self.voters
+    }
+}
+
+fn key(id: i32) -> ReplicaKey {
+    ReplicaKey { id: BrokerId(id), directory_id: Uuid::ZERO }
+}
+
+fn end(end_offset: i64, epoch: i32) -> OffsetAndEpoch {
+    OffsetAndEpoch { end_offset: Offset(end_offset), epoch: LeaderEpoch(epoch) }
+}
+
+fn voted(epoch: i32) -> ElectionState {
+    ElectionState { epoch: LeaderEpoch(epoch), leader_id: None, voted: Some(key(1)) }
+}
+
+fn leads(epoch: i32) -> ElectionState {
+    ElectionState { epoch: LeaderEpoch(epoch), leader_id: Some(BrokerId(1)), voted: None }
+}
+
+/// Node 1. Every voter's port is its id.
+struct Replica {
+    raft: Raft,
+    log: TestLog,
+    now: Duration,
+}
+
+impl Replica {
+    fn new(voters: &[i32], stored: ElectionState, end: OffsetAndEpoch) -> Self {
+        let endpoint = |id| VoterEndpoint { name: String::new(), host: String::new(), port: id as u16 };
+        let voter = |id: &i32| Voter { key: key(*id), endpoints: vec![endpoint(*id)], kraft_versions: (0, 1) };
+        let log = TestLog { end, voters: VoterSet::new(voters.iter().map(voter)) };
+        Self { raft: Raft::new(key(1), RaftConfig::default(), stored, Box::new(|| 0)), log, now: Duration::ZERO }
+    }
+
+    fn poll(&mut self) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        self.raft.poll(self.now, &self.log, &mut effects);
+        effects
+    }
+
+    fn respond(&mut self, port: u16, result: Result<Reply, ErrorCode>) -> Vec<Effect> {
+        let (leader, mut effects) = (CurrentLeader { epoch: self.raft.epoch(), id: None, address: None }, Vec::new());
+        let from = Address { host: String::new(), port };
+        self.raft.on_response(self.now, &self.log, &from, Response { leader, result }, &mut effects);
+        effects
+    }
+
+    /// One of two voters, which has sent its pre-vote request to the other.
+    fn prospective(end: OffsetAndEpoch) -> Self {
+        let mut replica = Self::new(&[1, 2], ElectionState::default(), end);
+        replica.poll();
+        replica.now = Duration::from_secs(1);
+        assert_eq!(replica.poll(), [], "a pre-vote changes nothing on disk");
+        assert!(matches!(replica.poll()[..], [Effect::Send(_, Request::Vote(Vote { pre_vote: true, .. }))]));
+        replica
+    }
+}
+
+#[test]
+fn a_sole_voter_votes_for_itself_on_disk_before_it_leads() {
+    let effects = Replica::new(&[1], ElectionState::default(), end(0, 0)).poll();
+    let lead = Effect::Lead { granting_voters: vec![BrokerId(1)] };
+    assert_eq!(effects, [Effect::Persist(voted(1)), Effect::Persist(leads(1)), lead]);
+}
+
+#[test]
+fn a_restarted_leader_leads_the_next_epoch() {
+    assert_eq!(Replica::new(&[1], leads(4), end(10, 4)).poll()[0], Effect::Persist(voted(5)));
+}
+
+#[test]
+fn a_crash_after_the_vote_costs_one_epoch() {
+    assert_eq!(Replica::new(&[1], voted(5), end(10, 4)).poll()[1], Effect::Persist(leads(6)));
+}
+
+#[test]
+fn without_a_quorum_state_the_epoch_comes_from_the_log() {
+    assert_eq!(Replica::new(&[1], ElectionState::default(), end(10, 9)).poll()[0], Effect::Persist(voted(10)));
+}
+
+#[test]
+fn nothing_is_committed_before_a_record_of_the_leaders_own_epoch() {
+    let mut replica = Replica::new(&[1], leads(1), end(20, 1));
+    replica.poll();
+    replica.poll();
+    assert_eq!((replica.raft.high_watermark(), replica.raft.is_caught_up()), (Offset(0), false));
+    replica.log.end = end(21, 2);
+    replica.poll();
+    assert_eq!((replica.raft.high_watermark(), replica.raft.is_caught_up()), (Offset(21), true));
+}
+
+#[test]
+fn a_majority_that_has_only_records_of_an_earlier_epoch_commits_nothing() {
+    let mut replica = Replica::prospective(end(20, 1));
+    replica.respond(2, Ok(Reply::Vote(true)));
+    replica.poll();
+    replica.respond(2, Ok(Reply::Vote(true)));
+    let (epoch, max_wait) = (LeaderEpoch(2), Duration::ZERO);
+    let fetch = Fetch { replica: key(2), epoch, log_end: end(20, 1), high_watermark: None, max_wait, max_bytes: 1 };
+    replica.raft.on_request(replica.now, &replica.log, RequestId(1), Request::Fetch(fetch), &mut Vec::new());
+    replica.poll();
+    assert_eq!(replica.raft.progress(replica.now, &replica.log)[0].1.end_offset, Offset(20));
+    assert_eq!(replica.raft.high_watermark(), Offset(0));
+}
+
+#[test]
+fn a_resigned_leader_commits_nothing() {
+    let mut replica = Replica::new(&[1], ElectionState::default(), end(0, 0));
+    replica.poll();
+    let mut effects = Vec::new();
+    (0..2).for_each(|_| replica.raft.shut_down(replica.now, &replica.log, &mut effects));
+    assert_eq!(effects, [Effect::StopLeading]);
+    replica.log.end = end(5, 1);
+    assert_eq!((replica.poll(), replica.raft.high_watermark()), (vec![], Offset(0)));
+}
+
+#[test]
+fn one_voter_of_three_and_a_node_outside_the_voters_stay_unattached() {
+    for ids in [&[1, 2, 3][..], &[2], &[]] {
+        let mut replica = Replica::new(ids, ElectionState::default(), end(10, 3));
+        assert_eq!(replica.poll(), []);
+        assert!(matches!(replica.raft.role, Role::Unattached { .. }) && replica.raft.epoch() == LeaderEpoch(3));
+    }
+}
+
+#[test]
+fn a_voter_without_pre_vote_makes_this_replica_a_candidate() {
+    let mut replica = Replica::prospective(end(0, 0));
+    assert_eq!(replica.respond(2, Err(ErrorCode::UNSUPPORTED_VERSION)), [Effect::Persist(voted(1))]);
+}
+
+#[test]
+fn a_voter_of_another_directory_is_another_voter() {
+    let other = ReplicaKey { id: BrokerId(1), directory_id: "VUK78uoJyllVz-GqkcCBCA".parse().unwrap() };
+    let voters = VoterSet::new([Voter { key: other, endpoints: vec![], kraft_versions: (0, 1) }]);
+    assert!(voters.is_only_voter(other));
+    assert!(!voters.is_only_voter(key(1)));
+}
