@@ -10,8 +10,7 @@ use milena_net::{ConnectionLimits, ListenerConfig, ListenerLimits, NetConfig, ad
 
 /// The network layer's configuration. Without `num.network.threads` there is one reactor per core. Without
 /// `socket.receive.buffer.bytes` and `socket.send.buffer.bytes` the OS sizes the socket buffers, because Kafka's
-/// default of 100 KiB makes receiving large requests cost 50% more. Controller listeners are not opened, because a
-/// single voter has no peers.
+/// default of 100 KiB makes receiving large requests cost 50% more.
 pub fn net_config(config: &BrokerConfig) -> NetConfig {
     let listeners = config.broker_listeners().map(|listener| ListenerConfig {
         name: listener.name.as_str().into(),
