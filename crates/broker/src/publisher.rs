@@ -146,7 +146,7 @@ impl Publisher {
         let mut added = Vec::new();
         for (id, changed) in &delta.topics.changed {
             let Some(topic) = image.topics().get_by_id(*id) else { continue };
-            added.extend(self.update_topic(image, topic, changed));
+            added.extend(self.update_topic(image, topic, changed, false));
         }
         self.replicas.add(added);
     }
@@ -156,27 +156,26 @@ impl Publisher {
         self.storage.create(new)
     }
 
-    /// Retries the partitions that could not be created or take their role, stopping at the first failure.
+    /// Retries the partitions that could not be created or take their role.
     fn retry_missing(&self) {
-        if !self.storage.has_missing() {
-            return;
-        }
         let image = Arc::clone(&self.metadata.image());
-        let mut missing = self.storage.take_missing().into_iter();
-        for (id, index) in missing.by_ref() {
+        for (id, index) in self.storage.take_missing() {
             let Some(topic) = image.topics().get_by_id(id) else { continue };
-            self.replicas.add(self.update_topic(&image, topic, &BTreeSet::from([index])));
+            self.replicas.add(self.update_topic(&image, topic, &BTreeSet::from([index]), true));
             self.fetchers.update(&image, [(id, index)]);
-            if self.storage.has_missing() {
-                break;
-            }
         }
-        missing.for_each(|(id, index)| self.storage.add_missing(id, index));
         self.coordinators.follow(&self.replicas.topics(), &image);
     }
 
     /// Gives a topic's changed partitions their roles, deletes the removed replicas, and returns the newly created ones.
-    fn update_topic(&self, image: &Image, topic: &Topic, changed: &BTreeSet<i32>) -> Vec<Arc<Partition>> {
+    /// The failures of a retry are not logged again.
+    fn update_topic(
+        &self,
+        image: &Image,
+        topic: &Topic,
+        changed: &BTreeSet<i32>,
+        is_retry: bool,
+    ) -> Vec<Arc<Partition>> {
         let hosted = self.replicas.topics().by_id(topic.id).cloned();
         let identity = match &hosted {
             Some(hosted) => Arc::clone(&hosted.identity),
@@ -190,11 +189,14 @@ impl Publisher {
             match (hosted.as_ref().map(|hosted| hosted.replica(index)), registration.directory_of(node_id)) {
                 (Some(Ok(partition)), None) => removed.push(Arc::clone(partition)),
                 (Some(Ok(partition)), Some(_)) => {
-                    let is_promoted = registration.leader == Some(node_id) && !partition.is_leader();
-                    let _paused = is_promoted.then(|| self.storage.pause_truncations());
                     if let Err(error) = partition.apply_leadership(&leadership) {
-                        tracing::error!(%partition, %error, "a new leader epoch can't be recorded; it will be retried");
+                        if !is_retry {
+                            tracing::error!(%partition, %error, "a new leader epoch can't be recorded; it will be retried");
+                        }
                         partition.note_error(&error);
+                        if registration.replicas.len() > 1 {
+                            partition.fail_if_poisoned(&partition.log());
+                        }
                         self.storage.add_missing(topic.id, index);
                     }
                 }
@@ -205,7 +207,9 @@ impl Publisher {
                     match self.create(&AssignedReplica { topic, index, leadership, settings, directory }) {
                         Ok(partition) => created.push(Arc::new(partition)),
                         Err(error) => {
-                            tracing::error!(topic = %identity.name, index, %error, "a partition can't be created; it will be retried");
+                            if !is_retry {
+                                tracing::error!(topic = %identity.name, index, %error, "a partition can't be created; it will be retried");
+                            }
                             self.storage.add_missing(identity.id, index);
                         }
                     }

@@ -76,6 +76,12 @@ pub enum LogError {
         /// Directory of the partition.
         dir: PathBuf,
     },
+    /// The log was truncated, and takes no records until the checkpoints that cover the removed offsets are rewritten.
+    #[error("the log in {} was truncated and waits for its checkpoints to be written", dir.display())]
+    StaleCheckpoint {
+        /// Directory of the partition.
+        dir: PathBuf,
+    },
     /// A partition is in two log directories.
     #[error(
         "{} and {} are one partition: a move between log directories was interrupted by the failure of one, or a directory \

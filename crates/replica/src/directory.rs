@@ -87,7 +87,7 @@ impl Directory {
     /// partitions get KAFKA_STORAGE_ERROR from now on, and the metadata thread soon retires the partitions. The
     /// broker stops if this is the metadata directory or the last one online.
     ///
-    /// A full disk and a lack of file descriptors are transient, so neither counts as a failure.
+    /// A full disk and a lack of file descriptors are transient, so neither counts as a failure here.
     pub fn note_error(&self, error: &LogError) {
         if error.is_disk_failure() {
             self.fail(error);

@@ -139,6 +139,7 @@ impl Scheduler {
         self.tick = Timer { due: now + TICK };
         self.storage.delete_due();
         self.storage.sync_created();
+        self.storage.retry_stale_checkpoints(&self.replicas);
         self.storage.mover().retry_stalled();
         self.storage.flusher().retry();
         if self.retention.is_due(now, self.config.load().log_retention_check_interval_ms()) {

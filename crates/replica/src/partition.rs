@@ -1,6 +1,7 @@
 //! A hosted partition: its log behind a briefly held lock, and the offsets that readers load without the lock.
 //! `replicas` tracks which partitions exist, and the handlers implement requests on them.
 
+mod failure;
 mod flush;
 mod flusher;
 pub(crate) mod follower;
@@ -13,7 +14,7 @@ mod waiters;
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicUsize, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 use milena_io::FileOwner;
@@ -34,9 +35,6 @@ pub use leader::{FetchEpochs, FetchRecorded};
 pub use read::{FetchedSlice, Isolation};
 pub use role::leadership;
 pub use waiters::{Interest, Waiter, Waiters, WokenList};
-
-/// For how long a failed append is reported, ms. Producers retry sooner while the cause lasts.
-const RECENT_FAILURE_MS: i64 = 30_000;
 
 /// The name and id of a topic, shared by its partitions.
 #[derive(Debug, PartialEq, Eq)]
@@ -100,6 +98,8 @@ pub struct Partition {
     is_deleting_records: AtomicBool,
     /// The first dirty offset; -1 while nothing is compacted.
     cleaned_to: AtomicI64,
+    /// A bit for each checkpoint that still covers truncated offsets. Set under the log's lock.
+    stale_checkpoints: AtomicU8,
     /// Reads from this offset on are served from memory.
     recent_from: AtomicOffset,
     settings: ArcSwap<PartitionSettings>,
@@ -148,6 +148,7 @@ impl Partition {
             written_to: AtomicOffset::new(log.log_end_offset()),
             is_deleting_records: AtomicBool::new(false),
             cleaned_to: AtomicI64::new(-1),
+            stale_checkpoints: AtomicU8::new(0),
             recent_from: AtomicOffset::new(log.recent_from()),
             settings: ArcSwap::new(settings),
             retired: AtomicBool::new(false),
@@ -243,7 +244,8 @@ impl Partition {
             if !self.is_leader() || required_epoch.is_some_and(|required| required != leader_epoch) {
                 return Err(AppendError::NotLeader);
             }
-            let appended = append(&mut log, leader_epoch).inspect_err(|error| self.failed(error))?;
+            self.check_checkpoints(&log)?;
+            let appended = append(&mut log, leader_epoch).inspect_err(|error| self.append_failed(&log, error))?;
             self.recent_from.store(log.recent_from(), Ordering::Relaxed);
             let ticket = CommitTicket { leader_epoch, end_offset: log.log_end_offset() };
             self.log_end.store(ticket.end_offset, Ordering::Release);
@@ -262,43 +264,9 @@ impl Partition {
         Ok((appended, ticket))
     }
 
-    /// Logs only the first of consecutive failures: a full disk fails every request, and may also hold the broker's own
-    /// log file.
-    fn failed(&self, error: &LogError) {
-        if !self.failing.swap(true, Ordering::Relaxed) {
-            tracing::error!(partition = %self, %error, "append failed");
-        }
-        let is_io = matches!(error, LogError::Io { .. });
-        *self.last_failure.lock() = is_io.then(|| (self.flusher.now_ms(), error.to_string()));
-        self.note_error(error);
-    }
-
-    /// Why the partition rejects writes: its log is unusable until a restart, or the disk rejected the last append a moment ago.
-    pub fn write_error(&self) -> Option<String> {
-        if self.log().is_poisoned() {
-            return Some("its log has failed and takes no writes until the broker restarts".to_owned());
-        }
-        let (at_ms, error) = self.last_failure.lock().clone().filter(|_| self.failing.load(Ordering::Relaxed))?;
-        (self.flusher.now_ms().saturating_sub(at_ms) < RECENT_FAILURE_MS).then_some(error)
-    }
-
     /// The partition's log directory.
     pub fn directory(&self) -> Guard<Arc<Directory>> {
         self.directory.load()
-    }
-
-    /// Call when records found by [`read`](Self::read) can't be read from the segment with this base offset.
-    pub fn read_failed(&self, segment: Offset, source: std::io::Error) {
-        let path = self.log().dir().join(format!("{segment:020}.log"));
-        self.note_error(&LogError::Io { operation: "reading", path, source });
-    }
-
-    /// Call for every error of the log. A disk failure takes the directory offline. Missing files of a deleted
-    /// partition are ignored.
-    pub fn note_error(&self, error: &LogError) {
-        if !(error.is_not_found() && self.is_retired()) {
-            self.directory().note_error(error);
-        }
     }
 
     fn check_online(&self) -> Result<(), LogError> {
@@ -330,6 +298,27 @@ impl Partition {
             Some((Arc::clone(&future.directory), offset))
         });
         [here.map(|offset| (Arc::clone(&self.directory()), offset)), future.flatten()]
+    }
+
+    /// Whether a checkpoint still covers truncated offsets. Until it is written, the log is neither appended to nor
+    /// truncated again.
+    pub(crate) fn is_stale(&self, which: Checkpoint) -> bool {
+        self.stale_checkpoints.load(Ordering::Acquire) & (1 << which as u8) != 0
+    }
+
+    /// Records whether a checkpoint [is stale](Self::is_stale).
+    pub(crate) fn set_stale(&self, which: Checkpoint, is_stale: bool) {
+        match is_stale {
+            true => self.stale_checkpoints.fetch_or(1 << which as u8, Ordering::AcqRel),
+            false => self.stale_checkpoints.fetch_and(!(1 << which as u8), Ordering::AcqRel),
+        };
+    }
+
+    fn check_checkpoints(&self, log: &Log) -> Result<(), LogError> {
+        match self.stale_checkpoints.load(Ordering::Acquire) {
+            0 => Ok(()),
+            _ => Err(LogError::StaleCheckpoint { dir: log.dir().to_owned() }),
+        }
     }
 
     /// First offset that is not compacted; `None` while nothing is.

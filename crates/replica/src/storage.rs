@@ -17,7 +17,7 @@ mod truncation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use milena_io::{Disk, Rng};
@@ -60,8 +60,8 @@ pub struct Storage {
     missing: Mutex<BTreeSet<(Uuid, i32)>>,
     /// The directories that AlterReplicaLogDirs requested for replicas that do not exist yet, by topic name and index.
     preferred: Mutex<BTreeMap<(Arc<str>, i32), Uuid>>,
-    /// Held from a truncation until its checkpoints are written. Lock it before `checkpointed` and any log.
-    truncating: Mutex<()>,
+    /// A checkpoint could not be written after a truncation.
+    has_stale_checkpoints: AtomicBool,
     /// Replicas that are in another directory than the metadata says.
     assignments: Mutex<Vec<DirectoryAssignment>>,
     /// The lock on the metadata directory, if that is not one of the log directories.

@@ -11,6 +11,7 @@ use milena_replica::storage::MoveRequest;
 use milena_runtime::Shutdown;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep_until};
 
 use super::Publisher;
 
@@ -68,20 +69,23 @@ impl Publisher {
     /// Runs until shutdown. It never waits for the controller, which may be waiting for space in `updates`.
     pub(crate) async fn run(self, mut updates: mpsc::Receiver<Update>, mut queue: PublisherQueue, shutdown: Shutdown) {
         self.fetchers.update_all(&self.metadata.image());
+        let mut retry_at = Instant::now();
         loop {
             self.handle_failed_directories();
-            self.retry_missing();
             tokio::select! {
                 biased;
                 // A deletion that is not applied would leave its partitions behind as strays.
                 () = shutdown.requested() => return self.apply_received(&mut updates),
+                () = sleep_until(retry_at), if self.storage.has_missing() => {
+                    self.retry_missing();
+                    retry_at = Instant::now() + RETRY_BACKOFF;
+                }
                 Some(command) = queue.0.recv() => {
                     self.apply_received(&mut updates);
                     self.execute(command);
                 }
                 Some(update) = updates.recv() => self.apply_next(update),
                 () = self.storage.directory_failed() => {}
-                () = tokio::time::sleep(RETRY_BACKOFF), if self.storage.has_missing() => {}
             }
         }
     }

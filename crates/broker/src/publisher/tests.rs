@@ -273,6 +273,26 @@ fn partitions_that_could_not_be_created_are_created_when_there_is_space() {
 }
 
 #[test]
+fn a_partition_that_keeps_failing_does_not_delay_the_retry_of_others() {
+    let cluster = Cluster::new();
+    cluster.fail(StepKind::Write, "partition.metadata");
+    cluster.create(1, &[&[1], &[1]]);
+    cluster.disk.clear_faults();
+    cluster.fail(StepKind::Write, "t-0/partition.metadata");
+    cluster.publisher.retry_missing();
+    assert!(cluster.partition(0).is_none() && cluster.partition(1).is_some());
+}
+
+#[test]
+fn the_election_of_a_poisoned_replica_fails_its_directory() {
+    let cluster = Cluster::new();
+    cluster.create(1, &[&[2, 1]]);
+    cluster.partition(0).unwrap().log().poison();
+    cluster.reassign(&[1, 2]);
+    assert!(cluster.publisher.storage.directories()[0].is_offline());
+}
+
+#[test]
 fn partitions_of_a_topic_that_was_deleted_meanwhile_are_not_created() {
     let cluster = Cluster::new();
     cluster.fail(StepKind::Write, "partition.metadata");

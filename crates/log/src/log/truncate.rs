@@ -3,7 +3,7 @@
 use milena_types::Offset;
 
 use super::Log;
-use crate::error::{IoContext, Result};
+use crate::error::{IoContext, LogError, Result};
 use crate::names::{SNAPSHOT, segment_offset};
 use crate::producers::{Producers, RestoreSource, remove_snapshots, restore};
 use crate::segment::Segment;
@@ -11,8 +11,9 @@ use crate::segment::Segment;
 impl Log {
     /// Removes every record at and above `offset`. Returns whether any was removed.
     ///
-    /// An offset inside a batch removes the whole batch. The caller must write the recovery-point checkpoint before the
-    /// next append, because the old checkpoint may mark offsets as durable that are about to be rewritten.
+    /// The log then ends after its last remaining batch, which is below an `offset` inside a batch or a compaction gap.
+    /// The caller must write the recovery-point checkpoint before the next append, because the old checkpoint may mark
+    /// offsets as durable that are about to be rewritten.
     ///
     /// A last leader epoch without records is removed in any case. Its leader was deposed before it wrote anything,
     /// and the next leader does not know the epoch.
@@ -20,7 +21,7 @@ impl Log {
     /// Later appends go to another file, so a [`Slice`](crate::Slice) from before never yields their bytes.
     ///
     /// # Errors
-    /// [`LogError::Io`](crate::LogError::Io) or a corrupt file. Either poisons the log.
+    /// [`LogError::Io`] or a corrupt file. Either poisons the log.
     pub fn truncate_to(&mut self, offset: Offset) -> Result<bool> {
         self.writable()?;
         if offset >= self.log_end_offset {
@@ -33,7 +34,7 @@ impl Log {
         let cut = if offset < first {
             self.restart_at(offset.max(Offset::ZERO))
         } else {
-            self.truncate_log(offset).and_then(|()| self.seal_active())
+            self.truncate_log(offset).and_then(|()| self.truncate_gap()).and_then(|()| self.seal_active())
         };
         if cut.is_err() {
             self.poison();
@@ -74,6 +75,18 @@ impl Log {
         self.epochs.truncate_from_end(self.log_end_offset);
         self.closed_cleanly = false;
         self.restore_producers()
+    }
+
+    /// Removes the offsets after the last batch. A read of them would find no batch to return.
+    fn truncate_gap(&mut self) -> Result<()> {
+        let start = self.log_start_offset.max(self.segments[0].base_offset);
+        let last = self.segments.iter().rfind(|segment| segment.size > 0);
+        match last.map_or(Ok(start), |last| last.end_offset(&self.files)) {
+            Ok(end) if end.max(start) < self.log_end_offset => self.truncate_log(end.max(start)),
+            Err(error @ LogError::Io { .. }) => Err(error),
+            // The end of a corrupt segment is unknown.
+            _ => Ok(()),
+        }
     }
 
     /// Stage *seal*. A socket may still hold pages of the truncated file, so no check before `sendfile` could keep new

@@ -101,6 +101,23 @@ fn a_compacted_log_is_copied_across_segments_and_survives_a_kill() {
 }
 
 #[test]
+fn a_truncation_into_a_gap_ends_the_log_after_its_last_batch() {
+    // Inside a segment, across an emptied segment, above the log start offset, and before the first batch.
+    for (start, offset, end) in [(0, 7, 6), (0, 10, 6), (0, 1 << 40, 12), (0, 12, 12), (8, 9, 8), (0, 3, 0)] {
+        let mut log = empty(&disk(1));
+        follow(&mut log, &[pairs(4, 1, 1), pairs(10, 2, 1)].concat(), 3).unwrap();
+        log.roll(0).unwrap();
+        follow(&mut log, &pairs(1 << 40, 3, 1), 3).unwrap();
+        log.set_log_start_offset(Offset(start)).unwrap();
+        assert!(log.truncate_to(Offset(offset)).unwrap());
+        assert_eq!((log.log_start_offset(), log.log_end_offset()), (Offset(start), Offset(end)), "offset {offset}");
+        (start..end).for_each(|offset| _ = slice_at(&log, offset));
+        follow(&mut log, &pairs(end, 4, 1), 4).unwrap();
+        assert_eq!(read_from(&log, end, 1 << 20), pairs(end, 4, 1));
+    }
+}
+
+#[test]
 fn only_an_empty_log_takes_a_batch_that_holds_its_end() {
     let mut log = empty(&disk(1));
     log.truncate_fully_and_start_at(Offset(11)).unwrap();

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_log::{EpochEnd, FetchedBatches};
+use milena_log::{EpochEnd, FetchedBatches, LogError};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::fetch_response::PartitionData;
 use milena_types::{BrokerId, LeaderEpoch, Offset};
@@ -48,6 +48,8 @@ impl PartitionError {
         match self {
             Self::Leader(code) => TRANSIENT.contains(code),
             Self::NoBatch | Self::Follower(FollowerError::Superseded) => true,
+            // The partition's previous fetcher may be between a truncation and its checkpoints.
+            Self::Follower(FollowerError::Log(LogError::StaleCheckpoint { .. })) => true,
             Self::Follower(_) => false,
         }
     }

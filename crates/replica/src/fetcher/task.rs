@@ -94,11 +94,7 @@ impl Fetcher {
         let (mut round, mut failures, leader) = (Round::default(), Failures::default(), self.leader);
         loop {
             self.inbox.take().into_iter().for_each(|(id, assignment)| self.followed.assign(id, assignment));
-            if self.followed.next_due().is_some_and(|due| due <= Instant::now()) {
-                // A partition's previous fetcher may be between a truncation and its checkpoints.
-                let _paused = self.context.storage.pause_truncations();
-                self.followed.resume_due(&mut round.truncations);
-            }
+            self.followed.resume_due(&mut round.truncations);
             self.truncate(&mut round);
             self.followed.throttle(|| self.context.quota.is_exceeded(self.context.storage.env().monotonic()));
             if self.followed.session.is_empty() {

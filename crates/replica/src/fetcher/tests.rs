@@ -1,5 +1,6 @@
 //! Fetchers against mock leaders. All times are simulated, so they are exact.
 
+mod full_disk;
 mod high_watermark;
 mod leader;
 mod world;
@@ -143,18 +144,6 @@ fn truncating_records_that_no_checkpoint_covers_writes_none() {
         world.elect_with(2, &[3]);
         world.caught_up(2, 0).await;
         assert!(!world.disk.trace().iter().any(|step| step.contains("offset-checkpoint")));
-    });
-}
-
-#[test]
-fn a_truncated_log_takes_no_records_if_its_checkpoint_cannot_be_written() {
-    run(0, &[], async |world| {
-        world.follow(1, &[2, 2]).await;
-        let path_contains = "offset-checkpoint".into();
-        world.disk.fail(Fault { kind: FaultKind::NoSpace, on: StepKind::Write, path_contains, times: u64::MAX });
-        world.elect_with(2, &[3]);
-        sleep(5 * SECOND).await;
-        assert_eq!(world.offsets(0), (0, 2, 2));
     });
 }
 
@@ -332,6 +321,7 @@ fn flush_messages_delays_the_next_fetch_until_the_fsync() {
         world.leaders.partition(2, 0).append(&[2]);
         sleep(5 * SECOND).await;
         assert_eq!((world.offsets(0).2, world.acknowledged()), (4, Some(2)));
+        assert!(world.partition(0).directory().is_offline(), "the controller must not elect it");
     });
 }
 

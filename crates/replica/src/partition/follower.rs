@@ -85,10 +85,9 @@ impl Partition {
         if self.is_retired() || self.is_leader() || self.leader_epoch() != leader_epoch {
             return Err(FollowerError::Superseded);
         }
+        self.fail_if_poisoned(&log);
         self.check_online()?;
-        if log.is_poisoned() {
-            return Err(LogError::Poisoned { dir: log.dir().to_owned() }.into());
-        }
+        self.check_checkpoints(&log)?;
         Ok(log)
     }
 
@@ -114,6 +113,7 @@ impl Partition {
             // An empty log may have restarted at the first batch.
             self.publish_offsets(&mut log, self.high_watermark());
             self.note_error(&error);
+            self.fail_if_poisoned(&log);
             return Err(error.into());
         }
         // A new leader's high watermark may lag behind the one that its predecessor has sent.
@@ -141,13 +141,13 @@ impl Partition {
         Ok(())
     }
 
-    /// Truncates the log and the future replica after a fetch at `from`. Returns the checkpoints that may now have too
-    /// high an offset. They must be written before the next append.
+    /// Truncates the log and the future replica after a fetch at `from`. Marks the checkpoints that may now have too
+    /// high an offset as [stale](Self::is_stale).
     pub(crate) fn truncate_as_follower(
         &self,
         from: &FetchPosition,
         truncation: Truncation,
-    ) -> Result<Vec<Checkpoint>, FollowerError> {
+    ) -> Result<(), FollowerError> {
         let mut log = self.lock_at(from)?;
         let offset = self.truncation_offset(&log, truncation);
         let restarts = matches!(truncation, Truncation::LeaderStart(_));
@@ -167,17 +167,19 @@ impl Partition {
         if is_dirty_again {
             self.set_cleaned_to(active);
         }
+        self.set_stale(Checkpoint::RecoveryPoint, flushed_to > end);
+        self.set_stale(Checkpoint::LogStart, log_start > end);
+        self.set_stale(Checkpoint::HighWatermark, high_watermark > end);
+        self.set_stale(Checkpoint::Cleaner, is_dirty_again);
+        if let Err(error) = &truncated {
+            self.note_error(error);
+            self.fail_if_poisoned(&log);
+        }
         drop(log);
         self.waiters.wake();
-        truncated.inspect_err(|error| self.note_error(error))?;
+        truncated?;
         self.log_truncation(truncation, from.offset, end, high_watermark);
-        let stale = Checkpoint::ALL.into_iter().filter(|which| match which {
-            Checkpoint::RecoveryPoint => flushed_to > end,
-            Checkpoint::LogStart => log_start > end,
-            Checkpoint::HighWatermark => high_watermark > end,
-            Checkpoint::Cleaner => is_dirty_again,
-        });
-        Ok(stale.collect())
+        Ok(())
     }
 
     fn truncation_offset(&self, log: &Log, truncation: Truncation) -> Offset {

@@ -191,7 +191,7 @@ impl Partition {
         }
         let mut copy = future.log();
         if copy.log_end_offset() < log.log_end_offset() {
-            // The log was truncated to an offset that compaction had removed. The next append closes the gap.
+            // No batch holds the last offsets of the log. The next append closes the gap.
             let (offset, start, end) = (log.log_end_offset(), copy.log_start_offset(), copy.log_end_offset());
             return Err(LogError::OffsetOutOfRange { offset, start, end });
         }

@@ -104,7 +104,8 @@ impl Storage {
         }
     }
 
-    /// Writes one kind of checkpoint in every directory, from the partitions' current state.
+    /// Writes one kind of checkpoint in every directory, from the partitions' current state. A truncated partition
+    /// takes records again once its own directories are written.
     ///
     /// # Errors
     /// The first failure. The other directories are still written.
@@ -114,18 +115,29 @@ impl Storage {
         let mut topics = HashMap::new();
         let mut offsets: Vec<CheckpointOffsets> =
             self.directories.iter().map(|_| CheckpointOffsets::default()).collect();
+        let mut stale = Vec::new();
         for partition in replicas.topics().partitions() {
+            // Before the offsets are read, so that they are those after the truncation.
+            stale.extend(partition.is_stale(which).then(|| Arc::clone(partition)));
             for (directory, offset) in partition.checkpointed(which).into_iter().flatten() {
                 offsets[directory.index()].insert(&partition.topic.name, partition.index, offset);
                 note_line(&mut topics, &partition.topic.name, partition.topic.id, offset > Offset::ZERO);
             }
         }
-        let online = self.directories.iter().zip(&offsets).filter(|(directory, _)| !directory.is_offline());
         let write = |(directory, offsets): (&Arc<Directory>, &CheckpointOffsets)| {
-            let written = directory.files.write_checkpoint(which, offsets);
+            let written =
+                if directory.is_offline() { Ok(()) } else { directory.files.write_checkpoint(which, offsets) };
             written.inspect_err(|error| directory.note_error(error))
         };
-        let results: Vec<_> = online.map(write).collect();
+        let results: Vec<_> = self.directories.iter().zip(&offsets).map(write).collect();
+        for partition in stale {
+            let future = partition.future().filter(|future| !future.is_dropped());
+            match &results[partition.directory().index()] {
+                Ok(()) if future.is_some_and(|future| results[future.directory.index()].is_err()) => {}
+                Ok(()) => partition.set_stale(which, false),
+                Err(error) => partition.resign_if_full(error),
+            }
+        }
         let result: Result<(), LogError> = results.into_iter().collect();
         if let Some(at) = Checkpoint::ALL.iter().position(|&known| known == which) {
             let old = std::mem::replace(&mut checkpointed.0[at], topics);

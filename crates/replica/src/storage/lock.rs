@@ -36,7 +36,7 @@ impl Storage {
             checkpointed: Mutex::default(),
             missing: Mutex::default(),
             preferred: Mutex::default(),
-            truncating: Mutex::default(),
+            has_stale_checkpoints: false.into(),
             assignments: Mutex::default(),
             metadata: None,
         };

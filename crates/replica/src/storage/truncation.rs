@@ -1,8 +1,6 @@
 //! Truncates followers' logs, and then rewrites the checkpoints that vouch for the removed offsets. No record may be
 //! appended between the two steps: after a crash it would count as fsynced, committed or compacted.
 
-use parking_lot::MutexGuard;
-
 use super::*;
 use crate::partition::follower::{FetchPosition, FollowerError, Truncation};
 
@@ -20,32 +18,30 @@ impl Storage {
         replicas: &Replicas,
         requests: &[TruncationRequest],
     ) -> Vec<Result<(), FollowerError>> {
-        let _truncating = self.truncating.lock();
         let truncate =
             |request: &TruncationRequest| request.partition.truncate_as_follower(&request.from, request.truncation);
-        let stale: Vec<_> = requests.iter().map(truncate).collect();
-        let mut failed = Vec::new();
-        for which in Checkpoint::ALL {
-            if stale.iter().flatten().any(|stale| stale.contains(&which))
-                // The second attempt skips a directory that the first one took offline.
-                && let Err(error) = self.checkpoint(replicas, which).or_else(|_| self.checkpoint(replicas, which))
-            {
-                tracing::error!(file = which.file_name(), %error, "a checkpoint can't be written after a truncation; the truncated logs take no more writes");
-                failed.push(which);
-            }
+        let results = requests.iter().map(truncate).collect();
+        if let Err(error) = self.write_stale_checkpoints(replicas) {
+            tracing::error!(%error, "a checkpoint can't be written after a truncation; it will be retried");
         }
-        let finish = |(request, stale): (&TruncationRequest, Result<Vec<Checkpoint>, FollowerError>)| {
-            if stale?.iter().any(|which| failed.contains(which)) {
-                request.partition.log().poison();
-            }
-            Ok(())
-        };
-        requests.iter().zip(stale).map(finish).collect()
+        results
     }
 
-    /// Waits for the truncations in progress, and blocks further ones while the guard is held. Hold it while a
-    /// follower becomes the leader, or a fetcher looks up where to begin.
-    pub fn pause_truncations(&self) -> MutexGuard<'_, ()> {
-        self.truncating.lock()
+    /// Retries the checkpoints that could not be written after a truncation.
+    pub(crate) fn retry_stale_checkpoints(&self, replicas: &Replicas) {
+        if self.has_stale_checkpoints.swap(false, Ordering::AcqRel) {
+            // The first failure was logged.
+            let _ = self.write_stale_checkpoints(replicas);
+        }
+    }
+
+    fn write_stale_checkpoints(&self, replicas: &Replicas) -> Result<(), LogError> {
+        let is_stale = |which: &Checkpoint| replicas.topics().partitions().any(|partition| partition.is_stale(*which));
+        let written: Vec<_> =
+            Checkpoint::ALL.into_iter().filter(is_stale).map(|which| self.checkpoint(replicas, which)).collect();
+        written
+            .into_iter()
+            .collect::<Result<(), _>>()
+            .inspect_err(|_| self.has_stale_checkpoints.store(true, Ordering::Release))
     }
 }

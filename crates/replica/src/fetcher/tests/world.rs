@@ -76,7 +76,7 @@ pub(super) fn run(seed: u64, overrides: &[&str], test: impl AsyncFnOnce(&mut Wor
         let env = Env::simulated(Arc::new(TokioClock(Instant::now())), Arc::new(disk.clone()), seed);
         let env = env.with_connector(Arc::new(leaders.clone()));
         let directories = vec![("/a".into(), Ok(id(101))), ("/b".into(), Ok(id(111)))];
-        let storage = Arc::new(Storage::lock(&env, NODE, directories, Path::new("/a")).unwrap());
+        let storage = Arc::new(Storage::lock(&env, NODE, directories, Path::new("/metadata")).unwrap());
         let (replicas, config) = (Arc::<Replicas>::default(), Arc::new(ArcSwap::new(config(overrides))));
         let epoch = || Some(BrokerEpoch(BROKER_EPOCH));
         let fetchers = Fetchers::new(Arc::clone(&storage), Arc::clone(&replicas), Arc::clone(&config), epoch);

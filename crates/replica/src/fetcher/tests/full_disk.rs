@@ -1,0 +1,119 @@
+//! Replicas whose disk is full.
+
+use std::sync::Arc;
+
+use milena_log::LogError;
+
+use super::*;
+use crate::maintenance::Maintenance;
+use crate::partition::AppendError;
+use crate::testing::partitions::led_by;
+
+impl World {
+    fn fill(&self, on: StepKind, path_contains: &str) {
+        self.disk.fail(Fault { kind: FaultKind::NoSpace, on, path_contains: path_contains.into(), times: u64::MAX });
+    }
+
+    fn produce(&self, index: i32) -> Result<(), AppendError> {
+        self.partition(index).append_as_leader(&mut [&mut batch(BatchBuilder::new(), 1)], &[], 0).map(drop)
+    }
+
+    fn is_offline(&self) -> bool {
+        self.storage.directories()[0].is_offline()
+    }
+}
+
+#[test]
+fn a_truncated_log_takes_no_records_until_its_checkpoint_is_written() {
+    run(0, &["replica.high.watermark.checkpoint.interval.ms=3600000"], async |world| {
+        let (storage, replicas) = (Arc::clone(&world.storage), Arc::clone(&world.replicas));
+        let (_maintenance, _task) = Maintenance::start(storage, replicas, Arc::clone(&world.config)).unwrap();
+        world.follow(2, &[2, 2]).await;
+        world.fill(StepKind::Write, "offset-checkpoint");
+        world.elect_with(2, &[3]);
+        sleep(5 * SECOND).await;
+        assert_eq!(world.offsets(0), (0, 2, 2));
+        world.leaders.partition(2, 1).append(&[1]);
+        assert!(world.caught_up(2, 1).await < PROMPTLY);
+        world.disk.clear_faults();
+        world.caught_up(2, 0).await;
+        assert_eq!((world.checkpointed(Checkpoint::HighWatermark), world.is_offline()), (Some(2), false));
+    });
+}
+
+#[test]
+fn a_truncated_log_waits_only_for_the_checkpoints_of_its_own_directories() {
+    for is_moving in [false, true] {
+        run(0, &[], async |world| {
+            world.follow(1, &[2, 2]).await;
+            if is_moving {
+                let request = MoveRequest { topic: "t".into(), index: 0, directory: "/b".into() };
+                assert_eq!(world.storage.alter_directories(&world.replicas, &[request]), [ErrorCode::NONE]);
+            }
+            world.fill(StepKind::Write, "/b/replication-offset-checkpoint");
+            world.elect_with(2, &[3]);
+            sleep(5 * SECOND).await;
+            assert_eq!(world.offsets(0).2, if is_moving { 2 } else { 5 });
+        });
+    }
+}
+
+#[test]
+fn a_promoted_replica_takes_no_records_until_its_checkpoint_is_written() {
+    for isr in [&[1][..], &[1, 2]] {
+        run(0, &[], async |world| {
+            world.follow(2, &[2, 2]).await;
+            world.fill(StepKind::Write, "offset-checkpoint");
+            world.elect_with(2, &[3]);
+            until("the log is truncated", || world.offsets(0).2 == 2).await;
+            world.elect(1, 1);
+            world.produce(1).unwrap();
+            world.partition(0).apply_leadership(&led_by(1, 9, isr)).unwrap();
+            assert!(matches!(world.produce(0), Err(AppendError::Log(LogError::StaleCheckpoint { .. }))));
+            world.storage.retry_stale_checkpoints(&world.replicas);
+            world.disk.clear_faults();
+            world.storage.retry_stale_checkpoints(&world.replicas);
+            assert_eq!((world.is_offline(), world.produce(0).is_ok()), (isr.len() > 1, isr.len() == 1));
+        });
+    }
+}
+
+#[test]
+fn a_failed_truncation_fails_the_directory() {
+    run(0, &[], async |world| {
+        world.follow(1, &[2, 2]).await;
+        world.fill(StepKind::Sync, ".log");
+        world.elect_with(2, &[3]);
+        until("the directory is offline", || world.is_offline()).await;
+    });
+}
+
+#[test]
+fn a_leader_that_cannot_append_fails_its_directory_only_if_another_replica_is_in_sync() {
+    for (isr, is_poisoned) in [(&[1][..], false), (&[1], true), (&[1, 2], false), (&[1, 2], true)] {
+        run(0, &[], async |world| {
+            world.follow(1, &[2]).await;
+            world.partition(0).apply_leadership(&led_by(1, 9, isr)).unwrap();
+            if is_poisoned {
+                world.partition(0).log().poison()
+            } else {
+                world.fill(StepKind::Write, ".log")
+            }
+            world.produce(0).unwrap_err();
+            assert_eq!(world.is_offline(), isr.len() > 1);
+        });
+    }
+}
+
+#[test]
+fn a_follower_waits_for_space() {
+    run(0, &[], async |world| {
+        world.follow(1, &[2]).await;
+        world.fill(StepKind::Write, ".log");
+        world.leaders.partition(2, 0).append(&[1]);
+        sleep(5 * SECOND).await;
+        assert_eq!((world.offsets(0).2, world.is_offline()), (2, false));
+        world.disk.clear_faults();
+        world.caught_up(2, 0).await;
+    });
+}

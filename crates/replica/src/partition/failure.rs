@@ -1,0 +1,75 @@
+//! What an error of a partition's log means for its directory. A directory that fails is reported to the controller, which
+//! then elects other replicas. So an error that only blocks writes also fails it, if another replica can take over.
+
+use std::sync::atomic::Ordering;
+
+use milena_log::{Log, LogError};
+use milena_types::Offset;
+
+use super::Partition;
+
+/// For how long a failed append is reported, ms. Producers retry sooner while the cause lasts.
+const RECENT_FAILURE_MS: i64 = 30_000;
+
+impl Partition {
+    /// Logs only the first of consecutive failures: a full disk fails every request, and may also hold the broker's own
+    /// log file.
+    pub(super) fn append_failed(&self, log: &Log, error: &LogError) {
+        if !self.failing.swap(true, Ordering::Relaxed) {
+            tracing::error!(partition = %self, %error, "append failed");
+        }
+        let is_io = matches!(error, LogError::Io { .. });
+        *self.last_failure.lock() = is_io.then(|| (self.flusher.now_ms(), error.to_string()));
+        self.note_error(error);
+        self.resign_if_full(error);
+        if self.is_replaceable() {
+            self.fail_if_poisoned(log);
+        }
+    }
+
+    /// Why the partition rejects writes: its log is unusable until a restart, or the disk rejected the last append a moment ago.
+    pub fn write_error(&self) -> Option<String> {
+        if self.log().is_poisoned() {
+            return Some("its log has failed and takes no writes until the broker restarts".to_owned());
+        }
+        let (at_ms, error) = self.last_failure.lock().clone().filter(|_| self.failing.load(Ordering::Relaxed))?;
+        (self.flusher.now_ms().saturating_sub(at_ms) < RECENT_FAILURE_MS).then_some(error)
+    }
+
+    /// Call when records found by [`read`](Self::read) can't be read from the segment with this base offset.
+    pub fn read_failed(&self, segment: Offset, source: std::io::Error) {
+        let path = self.log().dir().join(format!("{segment:020}.log"));
+        self.note_error(&LogError::Io { operation: "reading", path, source });
+    }
+
+    /// Call for every error of the log. A disk failure takes the directory offline, and so does a failed fsync if another
+    /// replica can take over. Missing files of a deleted partition are ignored.
+    pub fn note_error(&self, error: &LogError) {
+        if self.has_failed_flush() && self.is_replaceable() {
+            self.directory().fail(error);
+        } else if !(error.is_not_found() && self.is_retired()) {
+            self.directory().note_error(error);
+        }
+    }
+
+    /// Call for an error that blocks appends. A full disk fails the directory of a leader with other ISR members.
+    pub(crate) fn resign_if_full(&self, error: &LogError) {
+        if error.is_disk_full() && self.is_leader() && self.is_replaceable() {
+            self.directory().fail(error);
+        }
+    }
+
+    /// Fails the directory if `log`, the partition's, takes no writes until a restart. For a partition with other replicas.
+    pub fn fail_if_poisoned(&self, log: &Log) {
+        if log.is_poisoned() {
+            self.directory().fail(&LogError::Poisoned { dir: log.dir().to_owned() });
+        }
+    }
+
+    /// Whether another broker leads the partition or is in the ISR.
+    fn is_replaceable(&self) -> bool {
+        let mut state = self.state.lock();
+        let has_leader = state.leader().is_some();
+        !self.is_retired() && state.leading().map_or(has_leader, |leader| leader.isr().len() > 1)
+    }
+}
