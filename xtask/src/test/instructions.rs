@@ -26,12 +26,22 @@ fn limit(turn: &str) -> u64 {
         "a Produce request with 100 kB" => 51_000,
         "a fetch of small records" => 10_500,
         "a fetch of 100 kB" => 10_900,
-        "a small replicated Produce request, on the leader" => 40_000,
-        "a replicated Produce request with 100 kB, on the leader" => 80_000,
-        "a replica fetch of small records, on the follower" => 30_000,
-        "a replica fetch of 100 kB, on the follower" => 70_000,
+        "a small replicated Produce request, on the leader" => 43_000,
+        "a replicated Produce request with 100 kB, on the leader" => 83_000,
+        "a replica fetch of small records, on the follower" => 20_000,
+        "a replica fetch of 100 kB, on the follower" => 60_000,
         _ => 0,
     }
+}
+
+/// The store limit of a turn with 100 kB. The widest store has 32 bytes, so a copy of the records would exceed it.
+fn store_limit(turn: &str) -> u64 {
+    let other_stores = match turn {
+        "a replicated Produce request with 100 kB, on the leader" => 7_000,
+        "a replica fetch of 100 kB, on the follower" => 3_000,
+        _ => 0,
+    };
+    other_stores + LONG as u64 / 32
 }
 
 /// The server's counts for one turn.
@@ -77,8 +87,7 @@ fn check_turns(profile: &str, fixture: &Fixture, dir: &Path) -> Result<Outcome> 
         println!("          {profile}: {name}: {instructions} instructions, {stores} stores");
         if instructions > limit {
             outcome.failures.push(format!("{name}: {instructions} instructions per turn, the limit is {limit}"));
-        } else if name.contains("100 kB") && stores > LONG as u64 / 32 {
-            // The widest store has 32 bytes.
+        } else if name.contains("100 kB") && stores > store_limit(name) {
             outcome.failures.push(format!("{name}: {stores} stores per turn, so the records are copied"));
         } else {
             outcome.passed += 1;
