@@ -198,7 +198,7 @@ impl Partition {
         } else if to < committed.0 {
             tracing::warn!(partition = %self, from, to, high_watermark = committed.0, "the log is truncated below its high watermark: the leader lacks committed records");
         } else {
-            tracing::info!(partition = %self, from, to, "the log is truncated to match the leader's");
+            tracing::info!(partition = %self, from, to, "truncated records that the leader does not have");
         }
     }
 }
