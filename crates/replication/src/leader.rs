@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use milena_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 
-use crate::state::Leadership;
+use crate::leadership::Leadership;
 
 /// The leader's own offsets.
 #[derive(Debug, Clone, Copy)]

@@ -3,6 +3,7 @@
 //! applies its decisions to the log.
 
 mod leader;
+mod leadership;
 mod quota;
 #[cfg(test)]
 mod simulation;
@@ -10,6 +11,7 @@ mod state;
 mod ticket;
 
 pub use leader::{AlterPartitionOutcome, FollowerFetch, IsrProposal, Leader, LogOffsets};
+pub use leadership::Leadership;
 pub use quota::ReplicationQuota;
-pub use state::{Leadership, ReplicaState, Transition};
+pub use state::{ReplicaState, Transition};
 pub use ticket::CommitTicket;

@@ -1,24 +1,10 @@
 //! A replica's role, as the controller assigns it.
 
-use milena_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
+use milena_types::{BrokerId, LeaderEpoch, Offset};
 
 use crate::leader::Leader;
+use crate::leadership::Leadership;
 use crate::ticket::CommitTicket;
-
-/// The controller's decision about a partition.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Leadership {
-    /// The leader, if there is one.
-    pub leader: Option<BrokerId>,
-    /// Grows with every change of leader.
-    pub leader_epoch: LeaderEpoch,
-    /// Grows with every change.
-    pub partition_epoch: PartitionEpoch,
-    /// The assigned replicas, including those that a reassignment adds or removes.
-    pub replicas: Vec<BrokerId>,
-    /// The in-sync replicas, including the leader.
-    pub isr: Vec<BrokerId>,
-}
 
 /// What a [`Leadership`] changes for a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,6 +85,8 @@ impl ReplicaState {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use milena_types::PartitionEpoch;
+
     use super::*;
 
     /// A partition with the replicas 1, 2 and 3.

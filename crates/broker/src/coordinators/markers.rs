@@ -31,7 +31,7 @@ pub(crate) struct MarkerWriter {
     pub(super) queues: BrokerQueues<RemoteMarkers>,
 }
 
-/// What became of a partition's marker for now.
+/// What became of a partition's marker at present.
 enum Dispatch {
     /// It is committed, has failed, or is not needed.
     Finished(ErrorCode),

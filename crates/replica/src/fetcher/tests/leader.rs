@@ -27,6 +27,10 @@ use crate::millis::millis;
 use crate::testing::image::id;
 use crate::testing::partitions::settings;
 
+/// By index: what the follower asked for, and the high watermark and log start offset last sent.
+type SessionPartitions = BTreeMap<i32, (FetchPartition, (i64, i64))>;
+type PartitionWithRecords = (PartitionData<'static>, Vec<u8>);
+
 /// The brokers, by id.
 #[derive(Clone, Default)]
 pub(super) struct Leaders(Arc<Mutex<BTreeMap<i32, Leader>>>);
@@ -37,7 +41,7 @@ pub(super) struct Leader {
     /// The Fetch requests so far.
     pub requests: Vec<Received>,
     /// The session id and its partitions, each with the high watermark and log start offset that were sent last.
-    pub session: Option<(i32, BTreeMap<i32, (FetchPartition, (i64, i64))>)>,
+    pub session: Option<(i32, SessionPartitions)>,
     pub refuses_sessions: bool,
     /// Accepts requests, and holds back the responses.
     pub is_silent: bool,
@@ -164,7 +168,7 @@ impl Leader {
         order: Option<&[i32]>,
         max_bytes: i32,
         is_due: bool,
-    ) -> Option<(i32, Vec<(PartitionData<'static>, Vec<u8>)>)> {
+    ) -> Option<(i32, Vec<PartitionWithRecords>)> {
         let Some((id, session)) = &mut self.session else { return Some((0, Vec::new())) };
         let (mut returned, mut bytes) = (Vec::new(), 0);
         for partition_index in order.map_or_else(|| session.keys().copied().collect(), <[i32]>::to_vec) {
