@@ -11,6 +11,7 @@
 use std::io;
 
 use milena_client::Error;
+use milena_format::DirectoryError;
 use milena_log::LogError;
 use milena_node::NodeError;
 use milena_protocol::ErrorCode;
@@ -107,6 +108,13 @@ fn local_advice(error: &anyhow::Error) -> Option<String> {
     if start.is_some_and(NodeError::is_address_in_use) {
         let advice =
             "Is a broker already running? Choose another address with --listen HOST:PORT or the listeners setting.";
+        return Some(advice.to_owned());
+    }
+    if let Some(NodeError::Directories(DirectoryError::NoneFormatted { .. } | DirectoryError::NotFormatted { .. })) =
+        start
+    {
+        let advice =
+            "A broker-only node needs the id of its cluster: `milena storage format --cluster-id ID --config FILE`.";
         return Some(advice.to_owned());
     }
     if let Some(LogError::Locked { dir }) = error.downcast_ref() {

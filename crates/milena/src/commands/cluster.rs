@@ -1,16 +1,20 @@
 //! `milena cluster`.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
-use milena_client::Admin;
-use milena_client::admin::Endpoints;
+use milena_client::admin::{Endpoints, QuorumDescription};
+use milena_client::{Admin, Error};
 use milena_protocol::api_info;
 use serde_json::{Value, json};
 
 use super::ItemResults;
 use crate::connect;
 use crate::output::{Output, Table};
+
+/// How long the list of brokers waits for the id of the active controller.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Arguments of `milena cluster`.
 #[derive(clap::Args)]
@@ -61,7 +65,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
 
 async fn describe(admin: &Admin, output: Output) -> Result<ExitCode> {
     let cluster = match admin.describe_endpoints(Endpoints::WithFenced).await {
-        Err(milena_client::Error::Request(_)) => admin.describe_cluster().await?,
+        Err(Error::Request(_)) => admin.describe_cluster().await?,
         other => other?,
     };
     let mut table = Table::new(["broker", "address", "rack", "state"]);
@@ -75,7 +79,9 @@ async fn describe(admin: &Admin, output: Output) -> Result<ExitCode> {
         ]);
     }
     if output.is_table() {
-        let controller = cluster.controller.map_or_else(|| "unknown".to_owned(), |id| id.to_string());
+        let quorum = tokio::time::timeout(QUORUM_TIMEOUT, admin.describe_quorum()).await;
+        let controller = quorum.ok().and_then(|quorum| active_controller(&quorum, cluster.controller));
+        let controller = controller.map_or_else(|| "unknown".to_owned(), |id| id.to_string());
         output.note(&format!("cluster {}, controller {controller}", cluster.id));
         output.table(&table);
     } else {
@@ -83,6 +89,16 @@ async fn describe(admin: &Admin, output: Output) -> Result<ExitCode> {
         output.value(&value);
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The quorum's leader. `advertised`, the controller id in a broker's metadata, is in KRaft only a broker that forwards
+/// requests. It is used if the cluster rejects DescribeQuorum.
+pub(super) fn active_controller(quorum: &Result<QuorumDescription, Error>, advertised: Option<i32>) -> Option<i32> {
+    match quorum {
+        Ok(quorum) => Some(quorum.leader),
+        Err(Error::Timeout { .. }) => None,
+        Err(_) => advertised,
+    }
 }
 
 async fn log_dirs(admin: &Admin, output: Output) -> Result<ExitCode> {
@@ -151,4 +167,27 @@ async fn api_versions(admin: &Admin, output: Output, broker: Option<i32>) -> Res
     }
     output.table(&table);
     Ok(ExitCode::SUCCESS)
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_protocol::ErrorCode;
+
+    use super::*;
+
+    #[test]
+    fn the_active_controller_is_the_leader_of_the_quorum() {
+        let quorum = QuorumDescription {
+            leader: 100,
+            leader_epoch: 1,
+            high_watermark: 0,
+            voters: Vec::new(),
+            observers: Vec::new(),
+            endpoints: Default::default(),
+        };
+        let timeout = Error::Timeout { what: "DescribeQuorum".to_owned(), after: Duration::ZERO, last: None };
+        assert_eq!(active_controller(&Ok(quorum), Some(2)), Some(100));
+        assert_eq!(active_controller(&Err(timeout), Some(2)), None);
+        assert_eq!(active_controller(&Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED.into()), Some(2)), Some(2));
+    }
 }

@@ -64,3 +64,44 @@ fn a_broker_that_cannot_start_exits_with_the_reason() {
         assert!(output.status.code() == Some(1) && error.contains(reason), "{output:?}");
     }
 }
+
+#[test]
+fn a_broker_given_as_the_controller_is_named_in_the_log() {
+    let other = server();
+    let joining = Joining::new(&format!(
+        "controller.quorum.bootstrap.servers={}\ncontroller.quorum.request.timeout.ms=60000",
+        other.addr()
+    ));
+    let mut broker = joining.run("start server.properties");
+    let mut lines = BufReader::new(broker.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let warning = lines.find(|line| line.contains("cannot fetch metadata"));
+    broker.kill().unwrap();
+    broker.wait().unwrap();
+    assert!(warning.as_ref().is_some_and(|line| line.contains("a broker, not a controller")), "{warning:?}");
+}
+
+#[test]
+fn doctor_compares_the_node_id_and_says_that_it_does_not_check_the_controllers() {
+    let joining = Joining::new("");
+    let doctor = || {
+        let output = joining.run("doctor -c server.properties").wait_with_output().unwrap();
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let text = doctor();
+    assert!(text.contains("the node can start") && text.contains("cluster id are not checked"), "{text}");
+    let file = joining.dir.path().join("server.properties");
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("node.id=1", "node.id=2")).unwrap();
+    let text = doctor();
+    assert!(text.contains("node.id is 2, but meta.properties has 1") && !text.contains("can start"), "{text}");
+}
+
+#[test]
+fn the_hints_for_an_unformatted_directory_name_the_cluster_id() {
+    let joining = Joining::new("");
+    std::fs::remove_file(joining.dir.path().join("data/meta.properties")).unwrap();
+    for line in ["start -c server.properties", "doctor -c server.properties"] {
+        let output = joining.run(line).wait_with_output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.code() == Some(1) && text.contains("--cluster-id"), "{line}: {text}");
+    }
+}

@@ -19,6 +19,9 @@ use super::options::millis;
 /// Limit on the connections without a request in flight. It is reached only if controllers keep changing addresses.
 const MAX_IDLE_CONNECTIONS: usize = 64;
 
+const NOT_A_CONTROLLER: &str = ", so it seems to be a broker, not a controller (check \
+                                controller.quorum.bootstrap.servers or controller.quorum.voters)";
+
 /// The end of one request.
 pub(super) struct Outcome {
     pub(super) address: Address,
@@ -100,7 +103,9 @@ impl Network {
             Ok((Response { result: Ok(_), .. }, _)) if is_fetch => self.on_contact(),
             // A response with a later epoch leads somewhere.
             Ok((Response { leader, result: Err(code) }, _)) if is_fetch && leader.epoch <= log.epoch() => {
-                self.on_failure(log, format_args!("{address} returned {}", code.name()));
+                // Every controller knows the metadata topic, and no broker listener serves it.
+                let hint = if *code == ErrorCode::UNKNOWN_TOPIC_ID { NOT_A_CONTROLLER } else { "" };
+                self.on_failure(log, format_args!("{address} returned {}{hint}", code.name()));
             }
             Err(error) if is_fetch => self.on_failure(log, format_args!("{error}")),
             _ => {}

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use milena_client::admin::{
-    BrokerDescription, ConfigResource, Endpoints, GroupListing, OffsetSpec, ProducerState, ResourceType,
-    TopicDescription, TopicPartition, TransactionFilter,
+    BrokerDescription, ConfigResource, Endpoints, GroupListing, OffsetSpec, ProducerState, QuorumDescription,
+    ResourceType, TopicDescription, TopicPartition, TransactionFilter,
 };
 use milena_client::{Admin, Error};
 use milena_io::{Clock, RealClock};
@@ -15,6 +15,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
 use super::{Findings, Level, abbreviate, check_disk_space, writes};
+use crate::commands::cluster::active_controller;
 
 /// Connect timeout per broker.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -37,7 +38,11 @@ pub(super) async fn check(admin: &Admin, findings: &mut Findings) -> Result<()> 
         other => other?,
     };
     let (fenced, brokers): (Vec<_>, Vec<_>) = cluster.brokers.into_iter().partition(|broker| broker.fenced);
-    let controller = cluster.controller.map_or_else(|| "none known".to_owned(), |id| id.to_string());
+    let before = RealClock::new().now_ms();
+    let quorum = admin.describe_quorum().await;
+    let after = RealClock::new().now_ms();
+    let controller = active_controller(&quorum, cluster.controller);
+    let controller = controller.map_or_else(|| "none known".to_owned(), |id| id.to_string());
     let count = counted(brokers.len() as u64, "broker", "brokers");
     findings.ok("cluster", format!("{}: {count}, controller {controller}", cluster.id));
     if !fenced.is_empty() {
@@ -48,7 +53,7 @@ pub(super) async fn check(admin: &Admin, findings: &mut Findings) -> Result<()> 
     let reachable = addresses(&brokers, findings).await;
     api_versions(admin, &reachable, findings).await;
     features(admin, findings).await;
-    clock(admin, findings).await;
+    controller_and_clock(quorum, before, after, findings);
     log_dirs(admin, &reachable, findings).await;
     match topics(admin).await {
         Err(error) => findings.failed("topics", &error),
@@ -88,7 +93,8 @@ async fn addresses(brokers: &[BrokerDescription], findings: &mut Findings) -> Ve
                 Level::Error,
                 "advertised address",
                 format!("{location}: {reason}"),
-                "Clients connect to this address. Set the broker's advertised.listeners to one that they can reach.",
+                "The broker may be down. If it is running, set its advertised.listeners to an address that clients can \
+                 reach.",
             ),
         }
     }
@@ -103,13 +109,16 @@ async fn api_versions(admin: &Admin, brokers: &[i32], findings: &mut Findings) {
             Ok(versions) => served.push((broker, versions)),
         }
     }
-    let Some((_, first)) = served.first() else { return };
+    let Some((first_id, first)) = served.first() else { return };
     let others: Vec<i32> = served.iter().filter(|(_, versions)| versions != first).map(|(broker, _)| *broker).collect();
     if others.is_empty() {
         findings.ok("API versions", format!("{} APIs, the same on all brokers", first.len()));
     } else {
-        let advice = "The brokers run different releases. Finish the upgrade.";
-        findings.add(Level::Warning, "API versions", format!("different on brokers {}", abbreviate(others)), advice);
+        let noun = if others.len() == 1 { "broker" } else { "brokers" };
+        let message = format!("different on {noun} {} than on broker {first_id}", abbreviate(others));
+        let advice = "This is expected during an upgrade, and when Milena runs beside Apache Kafka, which serves more \
+                      APIs. `milena cluster api-versions BROKER` lists them.";
+        findings.add(Level::Note, "API versions", message, advice);
     }
 }
 
@@ -133,15 +142,18 @@ async fn features(admin: &Admin, findings: &mut Findings) {
     }
 }
 
-/// Measures clock skew. The quorum leader is always caught up, so its last-caught-up timestamp is its current time.
-async fn clock(admin: &Admin, findings: &mut Findings) {
-    let local = RealClock::new();
-    let before = local.now_ms();
-    let quorum = match admin.describe_quorum().await {
+/// Checks that the quorum leader responded, and measures clock skew. The leader is always caught up, so its
+/// last-caught-up timestamp is its current time.
+fn controller_and_clock(quorum: Result<QuorumDescription, Error>, before: i64, after: i64, findings: &mut Findings) {
+    let quorum = match quorum {
+        Err(error @ Error::Timeout { .. }) => {
+            let advice = "Without one, no leaders are elected and no topics are created. Check that a majority of the \
+                          controllers is running, and that the brokers can reach them.";
+            return findings.add(Level::Error, "controller", format!("no active controller responds: {error}"), advice);
+        }
         Err(error) => return findings.failed("clock", &error),
         Ok(quorum) => quorum,
     };
-    let after = local.now_ms();
     let leader = quorum.voters.iter().find(|voter| voter.id == quorum.leader);
     let Some(remote) = leader.and_then(|leader| leader.last_caught_up) else { return };
     // The response was built at some point between `before` and `after`, so latency does not count as skew.
@@ -402,6 +414,17 @@ pub(super) mod tests {
         assert_eq!(levels(1, &[]), [Level::Ok, Level::Ok]);
     }
 
+    #[test]
+    fn a_quorum_that_does_not_respond_is_an_error() {
+        let timeout = Error::Timeout { what: "DescribeQuorum".to_owned(), after: Duration::ZERO, last: None };
+        let denied = Error::from(milena_protocol::ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+        let mut findings = Findings::default();
+        controller_and_clock(Err(timeout), 0, 0, &mut findings);
+        controller_and_clock(Err(denied), 0, 0, &mut findings);
+        let seen: Vec<_> = findings.all.iter().map(|finding| (finding.level, finding.check)).collect();
+        assert_eq!(seen, [(Level::Error, "controller"), (Level::Warning, "clock")]);
+    }
+
     #[tokio::test]
     async fn an_unreachable_advertised_address_is_an_error() {
         let broker = |host: &str, port| BrokerDescription { id: 1, host: host.into(), port, rack: None, fenced: false };
@@ -413,6 +436,7 @@ pub(super) mod tests {
         assert!(addresses(&[broker("127.0.0.1", port)], &mut findings).await.is_empty());
         assert!(addresses(&[broker("no\0name", 1)], &mut findings).await.is_empty());
         assert_eq!((findings.count(Level::Ok), findings.count(Level::Error)), (1, 2));
+        assert!(findings.all[1].advice.as_ref().unwrap().starts_with("The broker may be down."));
     }
 
     #[test]

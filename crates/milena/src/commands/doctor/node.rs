@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use milena_config::BrokerConfig;
+use milena_format::Info;
 use milena_io::{Disk, RealDisk};
 use milena_log::{DirKind, PartitionDirName};
 use milena_node::check_supported;
@@ -41,6 +42,7 @@ pub(super) fn check(config: Option<PathBuf>, data_dir: Option<String>, findings:
             }
         }
         Ok(config) => {
+            let info = inspect(&config.all_dirs());
             match check_supported(&config) {
                 Err(error) => {
                     findings.add(
@@ -50,26 +52,48 @@ pub(super) fn check(config: Option<PathBuf>, data_dir: Option<String>, findings:
                         "The node cannot start with this setting.",
                     );
                 }
-                Ok(()) if has_file => findings.ok("settings", "the node can start with these settings"),
+                Ok(()) if has_file => identity(&config, &info, findings),
                 Ok(()) => {}
             }
             for setting in settings::unreachable_replicas(&config) {
                 let advice = "The node still starts. Set it to 1, unless more brokers will join.";
                 findings.add(Level::Warning, "settings", setting.to_string(), advice);
             }
-            directories(&config.all_dirs(), has_file, findings);
+            directories(info, has_file, findings);
         }
     }
     limits(findings);
     Ok(())
 }
 
-fn directories(dirs: &[PathBuf], has_file: bool, findings: &mut Findings) {
+fn inspect(dirs: &[PathBuf]) -> Info {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new());
-    let info = milena_format::info(&disk, dirs);
+    milena_format::info(&disk, dirs)
+}
+
+/// Compares `node.id` with the directories. The cluster id of a broker-only node can't be checked locally.
+fn identity(config: &BrokerConfig, info: &Info, findings: &mut Findings) {
+    match info.metadata.as_ref().and_then(|metadata| metadata.node_id) {
+        Some(stored) if stored != config.node_id() => {
+            let message = format!("node.id is {}, but meta.properties has {stored}", config.node_id());
+            let advice = "The node cannot start. Restore its node.id, or format empty directories for a new node.";
+            findings.add(Level::Error, "settings", message, advice);
+        }
+        _ => findings.ok("settings", "the node can start with these settings"),
+    }
+    if !config.is_controller() {
+        let advice = "`milena start` reports an unreachable controller or a different cluster id.";
+        findings.add(Level::Note, "controllers", "their addresses and their cluster id are not checked", advice);
+    }
+}
+
+fn directories(info: Info, has_file: bool, findings: &mut Findings) {
     for problem in info.problems {
         let advice = match has_file {
-            true => "Format new directories with `milena storage format`. Never reformat a directory that was in use.",
+            true => {
+                "Format new directories with `milena storage format`; a broker-only node needs --cluster-id with the id \
+                 of its cluster. Never reformat a directory that was in use."
+            }
             false => "Check the path. `milena start --data-dir` formats a missing or empty directory automatically.",
         };
         findings.add(Level::Error, "directories", problem, advice);
@@ -108,11 +132,19 @@ fn last_shutdown(dir: &Path, location: &str, findings: &mut Findings) {
         }
         // Formatted but never used: a broker would have created the lock file.
         None if !dir.join(".lock").exists() => findings.ok("last stop", format!("{location} has never been used")),
+        None if !has_partitions(dir) => findings.ok("last stop", format!("{location} has no partitions")),
         None => {
             let advice = "The broker was killed or the machine crashed. The next startup recovers the open segments.";
             findings.add(Level::Note, "last stop", format!("{location} was not shut down cleanly"), advice);
         }
     }
+}
+
+/// Whether a log directory has a partition other than the metadata log.
+fn has_partitions(dir: &Path) -> bool {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let mut names = entries.filter_map(|entry| PartitionDirName::parse(entry.file_name().to_str()?));
+    names.any(|name| name.topic != milena_raft::wire::METADATA_TOPIC)
 }
 
 /// Reports partition directories that are dangling symlinks. They make the log directory fail at startup.
@@ -168,7 +200,7 @@ mod tests {
 
     fn findings_for(dir: &Path) -> Vec<(Level, &'static str, String)> {
         let mut findings = Findings::default();
-        directories(&[dir.to_owned()], true, &mut findings);
+        directories(inspect(&[dir.to_owned()]), true, &mut findings);
         findings.all.into_iter().map(|finding| (finding.level, finding.check, finding.message)).collect()
     }
 
@@ -201,6 +233,9 @@ mod tests {
         };
         assert_eq!(last(), (Level::Ok, "has never been used".to_owned()));
         std::fs::write(dir.path().join(".lock"), "").unwrap();
+        std::fs::create_dir(dir.path().join("__cluster_metadata-0")).unwrap();
+        assert_eq!(last(), (Level::Ok, "has no partitions".to_owned()));
+        std::fs::create_dir(dir.path().join("t-0")).unwrap();
         assert_eq!(last(), (Level::Note, "was not shut down cleanly".to_owned()));
         std::fs::write(dir.path().join(".kafka_cleanshutdown"), "").unwrap();
         assert_eq!(last(), (Level::Ok, "was shut down cleanly".to_owned()));
