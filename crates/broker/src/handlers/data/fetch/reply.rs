@@ -137,10 +137,7 @@ fn session_id(fetch: &Fetch, size: usize, sessions: &FetchSessions) -> i32 {
     match fetch.session {
         SessionUse::Begin => {
             let by_id = fetch.version >= FIRST_TOPIC_ID_VERSION;
-            if fetch.follower.is_some() {
-                return sessions.begin_for_follower(&fetch.partitions, size, by_id, Instant::now());
-            }
-            sessions.begin(&fetch.partitions, size, by_id, Instant::now())
+            sessions.begin(&fetch.partitions, size, by_id, fetch.follower.is_some(), Instant::now())
         }
         SessionUse::Incremental { id, .. } => id,
         _ => 0,

@@ -333,29 +333,9 @@ impl FetchSessions {
         Self { max_sessions, eviction, sessions: Mutex::default(), ids: Mutex::new(SimRng::new(seed)) }
     }
 
-    /// Creates a session over `partitions`, whose count is `size`. Returns its id, or 0 when the cache is full.
+    /// Creates a session over `partitions`, whose count is `size`. Returns its id, or 0 when the cache is full. A
+    /// follower's session may evict any consumer's.
     pub(crate) fn begin(
-        &self,
-        partitions: &Arc<Mutex<FetchPartitions>>,
-        size: usize,
-        uses_topic_ids: bool,
-        now: Instant,
-    ) -> i32 {
-        self.insert(partitions, size, uses_topic_ids, false, now)
-    }
-
-    /// Like [`begin`](Self::begin). A follower's session may evict any consumer's.
-    pub(crate) fn begin_for_follower(
-        &self,
-        partitions: &Arc<Mutex<FetchPartitions>>,
-        size: usize,
-        uses_topic_ids: bool,
-        now: Instant,
-    ) -> i32 {
-        self.insert(partitions, size, uses_topic_ids, true, now)
-    }
-
-    fn insert(
         &self,
         partitions: &Arc<Mutex<FetchPartitions>>,
         size: usize,

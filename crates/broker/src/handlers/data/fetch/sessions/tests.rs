@@ -66,7 +66,7 @@ fn nothing_is_kept_of_a_topic_without_partitions() {
 fn a_session_requires_its_next_epoch_and_its_use_of_topic_ids() {
     let sessions = FetchSessions::new(1, Duration::from_secs(120), 0);
     let now = Instant::now();
-    let id = sessions.begin(&Arc::default(), 1, true, now);
+    let id = sessions.begin(&Arc::default(), 1, true, false, now);
     assert_ne!(id, 0);
     assert_eq!(sessions.resume(id, 2, true, now).err(), Some(ErrorCode::INVALID_FETCH_SESSION_EPOCH));
     assert_eq!(sessions.resume(id, 1, false, now).err(), Some(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR));
@@ -80,7 +80,7 @@ fn a_session_requires_its_next_epoch_and_its_use_of_topic_ids() {
 fn the_epoch_wraps_to_one() {
     let sessions = FetchSessions::new(1, Duration::from_secs(120), 0);
     let now = Instant::now();
-    let id = sessions.begin(&Arc::default(), 1, true, now);
+    let id = sessions.begin(&Arc::default(), 1, true, false, now);
     sessions.sessions.lock().get_mut(&id).unwrap().epoch = i32::MAX;
     assert!(sessions.resume(id, i32::MAX, true, now).is_ok());
     assert!(sessions.resume(id, 1, true, now).is_ok());
@@ -90,9 +90,9 @@ fn the_epoch_wraps_to_one() {
 fn a_full_cache_evicts_only_idle_sessions() {
     let sessions = FetchSessions::new(1, Duration::from_secs(120), 0);
     let now = Instant::now();
-    let first = sessions.begin(&Arc::default(), 1, true, now);
-    assert_eq!(sessions.begin(&Arc::default(), 1, true, now + Duration::from_secs(120)), 0);
-    let second = sessions.begin(&Arc::default(), 1, true, now + Duration::from_secs(121));
+    let first = sessions.begin(&Arc::default(), 1, true, false, now);
+    assert_eq!(sessions.begin(&Arc::default(), 1, true, false, now + Duration::from_secs(120)), 0);
+    let second = sessions.begin(&Arc::default(), 1, true, false, now + Duration::from_secs(121));
     assert_ne!(second, 0);
     assert_eq!(sessions.resume(first, 1, true, now).err(), Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
     assert_eq!(sessions.sessions.lock().len(), 1);
@@ -102,7 +102,7 @@ fn a_full_cache_evicts_only_idle_sessions() {
 fn an_old_session_is_evicted_for_a_larger_one() {
     let sessions = FetchSessions::new(1, Duration::from_secs(120), 0);
     let now = Instant::now();
-    let begin = |size, now| sessions.begin(&Arc::default(), size, true, now);
+    let begin = |size, now| sessions.begin(&Arc::default(), size, true, false, now);
     let first = begin(1, now);
     sessions.resized(first, 2);
     assert_eq!(begin(3, now), 0);
@@ -135,9 +135,9 @@ fn recycled_partitions_keep_only_their_capacity() {
 #[test]
 fn a_follower_evicts_a_consumer_but_no_consumer_evicts_a_follower() {
     let (sessions, now) = (FetchSessions::new(1, Duration::from_secs(120), 0), Instant::now());
-    sessions.begin(&Arc::default(), 9, true, now);
-    let follower = sessions.begin_for_follower(&Arc::default(), 1, true, now);
+    sessions.begin(&Arc::default(), 9, true, false, now);
+    let follower = sessions.begin(&Arc::default(), 1, true, true, now);
     let later = now + Duration::from_secs(121);
     assert!(sessions.resume(follower, 1, true, later).is_ok());
-    assert_eq!(sessions.begin(&Arc::default(), 9, true, later), 0);
+    assert_eq!(sessions.begin(&Arc::default(), 9, true, false, later), 0);
 }
