@@ -37,6 +37,7 @@ use milena_coordinator::transaction::{Request, Transactions};
 use milena_log::ProducerAppendError;
 use milena_metadata::Image;
 use milena_protocol::ErrorCode;
+use milena_replica::millis::millis;
 use milena_replica::replicas::{Replicas, Topics};
 use milena_runtime::{Env, Shutdown, Task};
 use milena_types::Offset;
@@ -97,7 +98,7 @@ impl Shared {
 
     /// `request.timeout.ms`.
     fn request_timeout(&self) -> Duration {
-        Duration::from_millis(u64::try_from(self.metadata.config().request_timeout_ms()).unwrap_or(0))
+        millis(self.metadata.config().request_timeout_ms())
     }
 }
 

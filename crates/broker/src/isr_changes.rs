@@ -10,6 +10,7 @@ use milena_metadata::LeaderRecoveryState;
 use milena_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use milena_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse, alter_partition_response};
 use milena_protocol::{ErrorCode, Uuid};
+use milena_replica::millis::millis;
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Replicas;
 use milena_replication::{AlterPartitionOutcome, IsrProposal};
@@ -36,7 +37,7 @@ type Submitted = (Arc<Partition>, Vec<BrokerId>, IsrProposal);
 
 /// `replica.lag.time.max.ms`.
 pub(crate) fn max_lag(config: &BrokerConfig) -> Duration {
-    Duration::from_millis(u64::try_from(config.replica_lag_time_max_ms()).unwrap_or(0))
+    millis(config.replica_lag_time_max_ms())
 }
 
 /// The partitions whose proposals have to be sent. Each is queued at most once.

@@ -9,7 +9,6 @@ use std::future::pending;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use milena_broker::{Broker, BrokerError, BrokerSetup, StoppedBroker, net_config};
 use milena_config::BrokerConfig;
@@ -17,6 +16,7 @@ use milena_log::LogDirectory;
 use milena_metadata::Update;
 use milena_net::BoundServer;
 use milena_quorum::{MetadataLog, MetadataLogOptions};
+use milena_replica::millis::millis;
 use milena_replica::storage::{OpenReport, Storage};
 use milena_runtime::{Env, Fatal, block_on};
 use milena_types::BrokerId;
@@ -219,7 +219,7 @@ async fn first_image(
     updates: &mut mpsc::Receiver<Update>,
     interrupt: impl Future<Output = ()>,
 ) -> Result<Update, NodeError> {
-    let timeout = Duration::from_millis(u64::try_from(config.initial_broker_registration_timeout_ms()).unwrap_or(0));
+    let timeout = millis(config.initial_broker_registration_timeout_ms());
     let leader = member.quorum.leader();
     tokio::select! {
         biased;

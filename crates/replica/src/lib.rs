@@ -5,7 +5,7 @@ pub mod cleaner;
 pub mod directory;
 pub mod fetcher;
 pub mod maintenance;
-mod millis;
+pub mod millis;
 pub mod mover;
 pub mod partition;
 pub mod replicas;

@@ -4,6 +4,7 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use milena_replica::millis::millis;
 use tokio::sync::Notify;
 
 /// The task has no wake-up time, so it must be notified of every new deadline.
@@ -41,7 +42,7 @@ impl Alarm {
     pub(super) async fn sleep(&self, next: Option<i64>, now: i64) {
         let next = next.unwrap_or(ANY);
         let until = Some(self.until.fetch_min(next, Ordering::AcqRel).min(next)).filter(|until| *until != ANY);
-        let delay = until.map(|until| Duration::from_millis(u64::try_from(until.saturating_sub(now)).unwrap_or(0)));
+        let delay = until.map(|until| millis(until.saturating_sub(now)));
         _ = tokio::time::timeout(delay.unwrap_or(Duration::MAX), self.earlier.notified()).await;
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use milena_coordinator::transaction::{Producer, Reply, Request};
 use milena_protocol::{ErrorCode, Str};
+use milena_replica::millis::millis;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -90,8 +91,7 @@ impl Coordinators {
     fn retry_backoff(&self, waited: Duration) -> Option<Duration> {
         let config = self.shared.metadata.config();
         let backoff_ms = config.integer("add.partitions.to.txn.retry.backoff.ms")?;
-        let duration = |ms: i64| Duration::from_millis(u64::try_from(ms).unwrap_or(0));
-        (waited < duration(busy_wait_ms(&config))).then(|| duration(backoff_ms))
+        (waited < millis(busy_wait_ms(&config))).then(|| millis(backoff_ms))
     }
 
     fn request_verification(&self, begin: &Begin<'_>, partitions: &[(Str<'_>, i32)]) -> CoordinatorResponse<Reply> {

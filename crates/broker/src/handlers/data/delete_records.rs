@@ -3,7 +3,6 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::time::Duration;
 
 use indexmap::IndexMap;
 use milena_log::LogError;
@@ -19,6 +18,7 @@ use milena_api::frame;
 use milena_api::{Access, ListenerKind};
 use milena_api::{Api, Handler, HandlerFuture};
 use milena_replica::maintenance::Maintenance;
+use milena_replica::millis::millis;
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Replicas;
 use milena_replica::replicas::Topics;
@@ -41,7 +41,7 @@ fn handle(request: OwnedRequest, (replicas, maintenance, metadata): State) -> Ha
     Box::pin(async move {
         let call = request.call();
         let requested: DeleteRecordsRequest<'_> = call.request()?;
-        let deadline = Instant::now() + Duration::from_millis(u64::try_from(requested.timeout_ms).unwrap_or(0));
+        let deadline = Instant::now() + millis(requested.timeout_ms);
         let topics = Arc::clone(&replicas.topics());
         let mut response = delete(&requested, &topics);
         if responses(&mut response).any(|result| succeeded(result)) && !maintenance.checkpoint_log_start_offsets().await
@@ -156,6 +156,8 @@ fn delete_from(topic: &str, partition: Result<&Partition, ErrorCode>, offset: i6
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use milena_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 
     use super::*;

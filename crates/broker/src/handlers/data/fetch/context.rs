@@ -15,6 +15,7 @@ use crate::metadata_cache::MetadataCache;
 use milena_api::request_log::LoggedRequest;
 use milena_api::{Call, Header, RequestError};
 use milena_config::effect::RACK_AWARE_SELECTOR;
+use milena_replica::millis::millis;
 use milena_replica::partition::{Isolation, TopicIdentity};
 use milena_replica::replicas::{HostedTopic, Topics};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
@@ -133,7 +134,7 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, Request
         version,
         correlation_id: call.header.correlation_id,
         logged: call.header.logged.clone(),
-        max_wait: Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)),
+        max_wait: millis(request.max_wait_ms),
         min_bytes: i64::from(request.min_bytes.min(max_bytes)),
         max_bytes: i64::from(max_bytes),
         isolation: request.isolation_level,

@@ -3,7 +3,6 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use milena_metadata::is_internal;
 use milena_protocol::messages::produce_request::{ProduceRequest, TopicProduceData};
@@ -13,6 +12,7 @@ use milena_records::{Batch, BatchError, Compression, batches};
 use super::plan::{Plan, ProducePart, Request, Topic, TopicName};
 use super::repeats;
 use milena_api::{Header, RequestError};
+use milena_replica::millis::millis;
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Topics;
 
@@ -57,7 +57,7 @@ pub(super) fn request(frame: &[u8], topics: &Topics, plan: &mut Plan) -> Result<
         version: header.version,
         correlation_id: header.correlation_id,
         acks: body.acks,
-        timeout: Duration::from_millis(u64::try_from(body.timeout_ms).unwrap_or(0)),
+        timeout: millis(body.timeout_ms),
         transactional_id: is_transactional.then(|| body.transactional_id.as_deref().map(Box::from)).flatten(),
         topics: first_topic..plan.topics.len(),
         logged: None,
