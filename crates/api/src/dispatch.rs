@@ -39,6 +39,7 @@ pub struct Dispatch {
     /// By API key.
     apis: Vec<Option<BoundApi>>,
     authorizer: Option<Arc<dyn Authorizer>>,
+    on_disconnect: Box<dyn Fn(&Peer) + Send + Sync>,
     /// For large requests.
     workers: ThreadPool,
     fatal: FatalErrors,
@@ -73,13 +74,19 @@ impl Dispatch {
             let earlier = apis[index].replace(BoundApi { spec, is_batched, handler: bind(services) });
             assert!(earlier.is_none(), "{key} is registered twice");
         }
-        Self { apis, authorizer: None, workers, fatal }
+        Self { apis, authorizer: None, on_disconnect: Box::new(|_| {}), workers, fatal }
     }
 
     /// Checks the APIs' access rules with `authorizer`.
     #[must_use]
     pub fn with_authorizer(self, authorizer: Arc<dyn Authorizer>) -> Self {
         Self { authorizer: Some(authorizer), ..self }
+    }
+
+    /// Calls `hook` whenever a connection has ended.
+    #[must_use]
+    pub fn on_disconnect(self, hook: impl Fn(&Peer) + Send + Sync + 'static) -> Self {
+        Self { on_disconnect: Box::new(hook), ..self }
     }
 
     /// Starts serving the connections of `bound`.
@@ -187,7 +194,9 @@ impl Service for Dispatch {
         head.first_chunk().is_some_and(|key| REPLICATION_APIS.contains(&ApiKey(i16::from_be_bytes(*key))))
     }
 
-    fn disconnect(&self, _session: Arc<Session>) {}
+    fn disconnect(&self, session: Arc<Session>) {
+        (self.on_disconnect)(&session.peer);
+    }
 
     fn reactor_failed(&self) {
         self.fatal.report(Fatal::Panic { thread: "reactor".into() });

@@ -230,6 +230,15 @@ impl Broker {
         let epoch = components.channel.broker_epoch().expect("a running broker is registered");
         Ok(StoppedBroker { storage: components.storage, replicas: components.replicas, epoch })
     }
+
+    /// Stops as if the process were killed: the controller is not notified, and the next start runs recovery.
+    pub async fn kill(self) {
+        let Self { server, mut components, .. } = self;
+        server.shutdown(Duration::ZERO).await;
+        components.stop_cluster_tasks().await;
+        components.stop_log_work().await;
+        components.storage.unlock();
+    }
 }
 
 impl StoppedBroker {

@@ -13,7 +13,7 @@ use milena_io::Rng;
 use milena_metadata::{ConfigResourceType, Image, KRAFT_VERSION, ReplayError, VersionedRecord};
 use milena_protocol::messages::NoOpRecord;
 use milena_protocol::{ErrorCode, MetadataRecord, Uuid};
-use milena_types::Offset;
+use milena_types::{BrokerEpoch, BrokerId, Offset};
 
 use crate::apis::{self, Context};
 use crate::cluster::heartbeat;
@@ -55,6 +55,10 @@ pub enum Event {
     WriteFailed,
     /// The leader has appended a Voters control record, which takes one offset.
     VotersAppended,
+    /// The process of the broker with this epoch has ended, so its session need not time out.
+    BrokerExited(BrokerId, BrokerEpoch),
+    /// A NoOpRecord is due.
+    Idle,
     /// A request. It gets exactly one [`Effect::Respond`].
     Request(RequestId, Request),
     /// The time of [`Engine::next_deadline`] may have come.
@@ -160,6 +164,8 @@ impl Engine {
                 }
             }
             Event::VotersAppended => self.active.as_mut().expect("only the leader appends").pending.end_offset += 1,
+            Event::BrokerExited(id, epoch) => self.on_broker_exited(now, id, epoch, effects),
+            Event::Idle => self.append_own(now, vec![NoOpRecord {}.into()], effects),
             Event::Request(id, request) => self.on_request(now, id, request, effects),
             Event::Tick => self.on_tick(now, effects),
         }
@@ -225,7 +231,28 @@ impl Engine {
             }
             None => elections.run_due(view, now),
         };
-        if !records.is_empty() {
+        self.append_own(now, records, effects);
+    }
+
+    fn on_broker_exited(&mut self, now: Duration, id: BrokerId, epoch: BrokerEpoch, effects: &mut Vec<Effect>) {
+        let Some(Active { pending, sessions, .. }) = &mut self.active else { return };
+        let view = pending.view();
+        let Some(broker) = view.broker(id, epoch).ok().filter(|it| !sessions.is_local(id, it.incarnation_id)) else {
+            return;
+        };
+        sessions.end(id);
+        if !broker.fenced {
+            tracing::info!(broker = id.0, "fencing a broker whose process has ended");
+            let records = heartbeat::fence(view, broker);
+            self.append_own(now, records, effects);
+        }
+    }
+
+    /// Appends the records of a decision that no request has asked for.
+    fn append_own(&mut self, now: Duration, records: Records, effects: &mut Vec<Effect>) {
+        if let Some(Active { pending, .. }) = &mut self.active
+            && !records.is_empty()
+        {
             let append = pending.append(records, false, &self.static_config, now);
             effects.push(Effect::Append(append.expect("the records were built from this image")));
         }

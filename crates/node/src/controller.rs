@@ -1,20 +1,24 @@
 //! The controller of this node: the handle that queues requests for it, and the driver that connects its engine to the
 //! metadata log. The task in `quorum` runs the driver.
 
+mod connections;
+mod describe_quorum;
 mod driver;
-mod quorum_apis;
+mod membership;
 mod raft_requests;
 mod registration;
+mod voter_changes;
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use milena_controller::{Committed, Request, RequestError};
-use milena_protocol::{ApiKey, DecodeError, EncodeError};
+use milena_protocol::{ApiKey, DecodeError, EncodeError, ErrorCode, Message, Writer};
 use milena_quorum::QuorumError;
 use milena_raft::wire;
 use tokio::sync::{mpsc, oneshot};
 
+pub(crate) use connections::HeartbeatConnections;
 pub(crate) use driver::Driver;
 use driver::Responder;
 
@@ -55,6 +59,7 @@ pub(crate) struct ControllerHandle {
     controller: mpsc::Sender<(Request, Responder)>,
     raft: mpsc::Sender<(Request, Responder)>,
     committed: Arc<Mutex<Committed>>,
+    connections: HeartbeatConnections,
 }
 
 /// The receiving end of a [`ControllerHandle`].
@@ -68,7 +73,19 @@ impl ControllerHandle {
     pub(crate) fn new(driver: &Driver) -> (Self, RequestQueues) {
         let [(controller, controller_queue), (raft, raft_queue)] = [(); 2].map(|()| mpsc::channel(MAX_QUEUED_REQUESTS));
         let queues = RequestQueues { controller: controller_queue, raft: raft_queue };
-        (Self { controller, raft, committed: Arc::clone(&driver.committed) }, queues)
+        (
+            Self {
+                controller,
+                raft,
+                committed: Arc::clone(&driver.committed),
+                connections: driver.connections.clone(),
+            },
+            queues,
+        )
+    }
+
+    pub(crate) fn connections(&self) -> &HeartbeatConnections {
+        &self.connections
     }
 
     /// The committed metadata. It includes the records of every request that has got its response.
@@ -89,6 +106,18 @@ impl ControllerHandle {
             RequestError::Encode(error) => ControllerError::Encode(error),
         })
     }
+}
+
+/// The error code of a response body that begins with a throttle time and an error code.
+pub(crate) fn top_level_error(body: &[u8]) -> ErrorCode {
+    body.first_chunk().map_or(ErrorCode::CORRUPT_MESSAGE, |&[_, _, _, _, a, b]| ErrorCode(i16::from_be_bytes([a, b])))
+}
+
+/// Encodes a request of this controller's own.
+fn own_request<'a, M: Message<'a> + milena_protocol::Request>(message: &M, version: i16) -> Request {
+    let mut body = Writer::new();
+    message.encode(&mut body, version).expect("listener names and hosts fit a string field");
+    Request { key: M::KEY, version, body: body.into_bytes().into() }
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use milena_protocol::{
 use milena_runtime::Env;
 use milena_types::BrokerId;
 
-use crate::controller::{ControllerError, ControllerHandle};
+use crate::controller::{ControllerError, ControllerHandle, HeartbeatConnections, top_level_error};
 use crate::quorum::{LeaderHandle, Quorum};
 pub(crate) use listener::ControllerListener;
 
@@ -54,6 +54,7 @@ const APIS: &[(ApiKey, i16, i16, Access)] = &[
     (ApiKey::ASSIGN_REPLICAS_TO_DIRS, 0, 0, CLUSTER_ACTION),
     (ApiKey::ADD_RAFT_VOTER, 0, 1, ALTER),
     (ApiKey::REMOVE_RAFT_VOTER, 0, 0, ALTER),
+    (ApiKey::UPDATE_RAFT_VOTER, 0, 0, CLUSTER_ACTION),
     (ApiKey::UNREGISTER_CONTROLLER, 0, 0, ALTER),
 ];
 
@@ -118,12 +119,16 @@ impl FromServices<ControllerApis> for Forwardable {
 fn submit(mut request: OwnedRequest, controller: ControllerHandle) -> HandlerFuture {
     Box::pin(async move {
         let header = request.call().header.detached();
+        let sender = HeartbeatConnections::identify(&request.call());
         let response = controller.request(header.key, header.version, request.take_body()).await;
         let body = response.map_err(|error| match error {
             ControllerError::Decode(error) => RequestError::Malformed(error),
             ControllerError::Encode(error) => RequestError::Encode(error),
             ControllerError::Stopped => RequestError::Abandoned,
         })?;
+        if let Some(sender) = sender.filter(|_| top_level_error(&body) == ErrorCode::NONE) {
+            controller.connections().on_accepted(sender);
+        }
         let mut writer = Writer::new();
         let version = response_header_version(header.key, header.version).unwrap_or(0);
         ResponseHeader { correlation_id: header.correlation_id }.encode(&mut writer, version)?;

@@ -29,7 +29,7 @@ pub(crate) fn prepare(
     let metadata_dir = PathBuf::from(config.metadata_log_dir());
     let load = || Directories::load(disk, &dirs, &metadata_dir, config.node_id(), &mut env.rng(), env.now_ms());
     match load() {
-        Err(DirectoryError::NoneFormatted { .. }) if may_format => {
+        Err(DirectoryError::NoneFormatted { .. }) if may_format && config.quorum_voters().len() <= 1 => {
             if let Some(dir) = dirs.iter().find(|dir| !is_empty(&**disk, dir)) {
                 return Err(NodeError::Foreign { dir: dir.clone() });
             }

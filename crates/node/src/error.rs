@@ -15,12 +15,11 @@ use crate::controller::ControllerTaskError;
 /// Why a node fails to start or to shut down cleanly.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// The quorum has more than one voter.
-    #[error("controller.quorum.voters has the nodes {voters}: only a quorum of one is supported")]
-    Voters {
-        /// The voters' node ids.
-        voters: String,
-    },
+    /// A controller that is not the only voter has no listener.
+    #[error(
+        "the quorum has other controllers, so this node needs a controller listener: start it with its config file"
+    )]
+    NoControllerListener,
     /// A listener uses a security protocol other than PLAINTEXT.
     #[error("listener {listener} is not PLAINTEXT, the only supported protocol")]
     Protocol {

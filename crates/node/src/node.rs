@@ -32,6 +32,7 @@ use crate::{directories, endpoints, supported};
 /// A running node.
 pub struct Node {
     broker: Option<Broker>,
+    stopped_broker: Result<Option<StoppedBroker>, BrokerError>,
     member: QuorumMember,
     /// The lock of a controller-only node. A broker locks its directories itself.
     _metadata_dir: Option<LogDirectory>,
@@ -77,14 +78,25 @@ impl Node {
         }
         let node_id = config.node_id();
         let bound = BoundServer::bind(net_config(&config), &env)?;
-        let listener = ControllerListener::bind(&config, &env)?;
+        let listener = ControllerListener::bind(&config, &env);
         let (mut directories, formatted) = directories::prepare(&env, &config, may_format && config.is_controller())?;
         let options = metadata_options(&env, &config, &directories);
         let usable = directories::in_order(&config, &mut directories);
         let storage = Arc::new(Storage::lock(&env, node_id, usable, &options.metadata_dir)?);
         // Run the steps that fail without side effects first.
-        let log = open_metadata(&env, &config, options, &storage).inspect_err(|_| storage.unlock())?;
+        let log = open_metadata(&env, options, &storage).inspect_err(|_| storage.unlock())?;
         let is_alone = log.is_only_voter();
+        let listener = match listener {
+            Err(error) if config.is_controller() && !is_alone => {
+                storage.unlock();
+                return Err(error);
+            }
+            Err(NodeError::Net(error)) => {
+                tracing::warn!(%error, "the controller listener is closed, so no other node can join");
+                None
+            }
+            listener => listener.ok(),
+        };
         let mut interrupt = pin!(async { if is_alone { pending().await } else { interrupt.await } });
 
         let cluster_id = directories.cluster_id;
@@ -113,7 +125,15 @@ impl Node {
             Ok(broker) => {
                 let clean = storage.previous_broker_epoch().is_some();
                 let report = StartReport { formatted, found: broker.opened(), clean };
-                Ok(Self { broker: Some(broker), member, _metadata_dir: None, env, node_id, report })
+                Ok(Self {
+                    broker: Some(broker),
+                    stopped_broker: Ok(None),
+                    member,
+                    _metadata_dir: None,
+                    env,
+                    node_id,
+                    report,
+                })
             }
             Err(error) => {
                 // The broker's error is the one to report.
@@ -129,9 +149,17 @@ impl Node {
         let options = metadata_options(&env, &config, &directories);
         let metadata_dir = LogDirectory::open(Arc::clone(env.disk()), &options.metadata_dir)?;
         let log = MetadataLog::open(Arc::clone(env.disk()), options, env.now_ms())?;
-        let (member, _) = QuorumMember::start(&env, &config, log, &directories.cluster_id, listener).await?;
+        let (member, _) = QuorumMember::start(&env, &config, log, &directories.cluster_id, Some(listener)).await?;
         let report = StartReport { formatted, found: OpenReport::default(), clean: true };
-        Ok(Self { broker: None, member, _metadata_dir: Some(metadata_dir), env, node_id: config.node_id(), report })
+        Ok(Self {
+            broker: None,
+            stopped_broker: Ok(None),
+            member,
+            _metadata_dir: Some(metadata_dir),
+            env,
+            node_id: config.node_id(),
+            report,
+        })
     }
 
     /// [`start`](Self::start) on real threads, for callers that are not async.
@@ -163,17 +191,30 @@ impl Node {
         self.env.fatal().wait()
     }
 
+    /// Stops the broker while the controller goes on, so that a cluster can stop all its brokers before it loses its
+    /// quorum. [`stop`](Self::stop) must follow, and returns any error.
+    pub async fn stop_broker(&mut self) {
+        if let Some(broker) = self.broker.take() {
+            self.stopped_broker = broker.stop().await.map(Some);
+        }
+    }
+
+    /// Stops as if the process were killed: no other node is notified, and the next start runs recovery.
+    pub async fn kill(self) {
+        self.member.kill().await;
+        if let Some(broker) = self.broker {
+            broker.kill().await;
+        }
+    }
+
     /// Stops serving, then leaves the directories as Kafka's clean shutdown does.
     ///
     /// # Errors
     /// When a write fails or an essential thread has panicked. The next start then runs recovery.
-    pub async fn stop(self) -> Result<(), NodeError> {
-        let broker = match self.broker {
-            Some(broker) => broker.stop().await.map(Some),
-            None => Ok(None),
-        };
+    pub async fn stop(mut self) -> Result<(), NodeError> {
+        self.stop_broker().await;
         let controller = self.member.stop().await;
-        let broker = broker?;
+        let broker = self.stopped_broker?;
         controller?;
         if let Err(panic @ Fatal::Panic { .. }) = self.env.fatal().check() {
             return Err(panic.into());
@@ -192,18 +233,11 @@ impl Node {
 
 /// Opens the metadata log. Fails if it was lost and no other node has it, so that the existing partitions are not set
 /// aside as strays.
-fn open_metadata(
-    env: &Env,
-    config: &BrokerConfig,
-    options: MetadataLogOptions,
-    storage: &Storage,
-) -> Result<MetadataLog, NodeError> {
+fn open_metadata(env: &Env, options: MetadataLogOptions, storage: &Storage) -> Result<MetadataLog, NodeError> {
     env.fatal().check()?;
     let partition = storage.scan_log_dirs()?;
-    if config.is_controller()
-        && config.quorum_voters().len() <= 1
-        && milena_quorum::holds_no_metadata(&**env.disk(), &options.metadata_dir)?
-        && let Some(partition) = partition
+    if let Some(partition) = partition
+        && milena_quorum::starts_without_metadata(&**env.disk(), &options)?
     {
         return Err(NodeError::MetadataLost { dir: options.metadata_dir, partition });
     }

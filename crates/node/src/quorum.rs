@@ -4,24 +4,32 @@
 mod leader;
 mod network;
 mod options;
+mod probes;
 mod publisher;
+mod snapshots;
 
 use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use milena_config::BrokerConfig;
 use milena_metadata::Update;
-use milena_protocol::Uuid;
+use milena_protocol::{ApiKey, Uuid};
 use milena_quorum::{MetadataLog, QuorumError};
 use milena_raft::Reply;
+use milena_rpc::RpcError;
 use milena_runtime::{Env, Shutdown, Task};
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 
 use crate::controller::{ControllerHandle, ControllerTaskError, Driver, RequestQueues};
 pub(crate) use leader::{Leader, LeaderHandle};
 use network::{Network, Outcome};
 pub(crate) use options::metadata_options;
+use probes::Probes;
 use publisher::Publisher;
+pub(crate) use snapshots::Snapshots;
 
 /// Limit on the controller requests of one round.
 const MAX_REQUESTS_PER_ROUND: usize = 100;
@@ -31,12 +39,13 @@ pub(crate) struct Quorum {
     task: Task<Result<(), QuorumError>>,
     controller: ControllerHandle,
     leader: LeaderHandle,
+    is_killed: Arc<AtomicBool>,
 }
 
 impl Quorum {
     /// Starts the task, without waiting for other nodes. The only voter first registers as a controller and fences the
     /// broker of an earlier run. `config` is the static config. The broker in this process must register with the same
-    /// `incarnation_id`.
+    /// `incarnation_id`. `is_listening` is whether other nodes can connect to this controller.
     ///
     /// The first update is the whole image, with an empty delta, once it has caught up with the leader. The only voter
     /// has sent it already. It also sends each change before the responses that waited for it, so the task that receives
@@ -50,21 +59,35 @@ impl Quorum {
         config: BrokerConfig,
         cluster_id: String,
         incarnation_id: Uuid,
+        is_listening: bool,
     ) -> Result<(Self, mpsc::Receiver<Update>), ControllerTaskError> {
         // A request on the controller listener can depose the only voter, which then looks for the leader.
-        let is_alone = log.is_only_voter() && config.controller_listeners().next().is_none();
+        let is_alone = log.is_only_voter() && !is_listening;
         let name = if config.is_controller() { "controller" } else { "raft" };
         let network = Network::new(env, &config, &cluster_id);
-        let driver = Driver::start(env.clone(), log, config, cluster_id, incarnation_id)?;
+        let listener = config.inter_broker_listener_name().to_owned();
+        let driver = Driver::start(env.clone(), log, config, cluster_id, incarnation_id, is_listening)?;
         let (controller, queues) = ControllerHandle::new(&driver);
         let (mut publisher, updates) = Publisher::new();
         publisher.start(driver.log());
         let leader = LeaderHandle::default();
         leader.update(driver.log());
-        let replica = Replica { driver, queues, network, publisher, leader: leader.clone() };
+        let is_killed = Arc::<AtomicBool>::default();
+        let is_probing = is_listening && driver.log().options().raft.fast_failover;
+        let replica = Replica {
+            probes: Probes::new(is_probing.then(|| env.connector()), listener, controller.connections().clone()),
+            snapshots: Snapshots::new(env),
+            calls: JoinSet::new(),
+            leader: leader.clone(),
+            is_killed: Arc::clone(&is_killed),
+            driver,
+            queues,
+            network,
+            publisher,
+        };
         let run = move |shutdown| replica.run(shutdown);
         let task = if is_alone { env.spawn(name, run) } else { env.spawn_networked(name, run) };
-        Ok((Self { task: task.map_err(ControllerTaskError::Thread)?, controller, leader }, updates))
+        Ok((Self { task: task.map_err(ControllerTaskError::Thread)?, controller, leader, is_killed }, updates))
     }
 
     /// A handle for sending requests to the controller in this process.
@@ -75,6 +98,12 @@ impl Quorum {
     /// A handle that follows the quorum's leader.
     pub(crate) fn leader(&self) -> LeaderHandle {
         self.leader.clone()
+    }
+
+    /// Stops without resigning.
+    pub(crate) async fn kill(self) {
+        self.is_killed.store(true, Ordering::Release);
+        self.task.stop().await;
     }
 
     /// Resigns and closes the metadata log. Queued requests get no response.
@@ -91,6 +120,11 @@ struct Replica {
     queues: RequestQueues,
     network: Network,
     publisher: Publisher,
+    /// At most one request about this controller's membership, and one to a prospective voter.
+    calls: JoinSet<(ApiKey, Result<Vec<u8>, RpcError>)>,
+    probes: Probes,
+    snapshots: Snapshots,
+    is_killed: Arc<AtomicBool>,
     leader: LeaderHandle,
 }
 
@@ -99,10 +133,15 @@ impl Replica {
         let serve = async {
             while !shutdown.is_requested() {
                 self.run_round().await;
-                self.driver.maybe_snapshot();
+                self.probes.follow(self.driver.log());
+                self.snapshots.take_if_due(self.driver.log_mut());
             }
         };
         shutdown.unless_requested(serve).await;
+        if self.is_killed.load(Ordering::Acquire) {
+            self.snapshots.stop();
+            return Ok(());
+        }
         self.publisher.close();
         self.driver.resign();
         let timeout = self.network.request_timeout();
@@ -113,6 +152,7 @@ impl Replica {
         };
         // The other voters elect a leader after their fetch timeout anyway.
         _ = tokio::time::timeout(timeout, hand_over).await;
+        self.snapshots.stop();
         self.driver.stop()
     }
 
@@ -121,13 +161,17 @@ impl Replica {
         let (accepts_requests, mut first) = (self.driver.accepts_requests(), None);
         tokio::select! {
             biased;
+            Some((id, epoch)) = self.probes.next_exit(), if accepts_requests => self.driver.on_broker_exited(id, epoch),
+            Some(Ok((key, response))) = self.calls.join_next() => self.driver.on_call_response(key, response),
+            written = self.snapshots.written() => self.snapshots.finish(self.driver.log_mut(), written),
             Some(outcome) = self.network.next() => self.on_outcome(&outcome),
             Some((request, responder)) = self.queues.raft.recv() => self.driver.on_raft_request(&request, responder),
             Some(request) = self.queues.controller.recv(), if accepts_requests => first = Some(request),
             () = self.publisher.send_backlog() => {}
             () = sleep(self.driver.time_to_deadline()) => {}
         }
-        for _ in 0..self.queues.raft.len() {
+        // A request that was taken must be handled before another input can make the driver stop accepting them.
+        for _ in 0..if first.is_some() { 0 } else { self.queues.raft.len() } {
             let Ok((request, responder)) = self.queues.raft.try_recv() else { break };
             self.driver.on_raft_request(&request, responder);
         }
@@ -135,6 +179,10 @@ impl Replica {
         let output = self.driver.run_round(requests.take(MAX_REQUESTS_PER_ROUND));
         for (address, request) in output.requests {
             self.network.send(address, request);
+        }
+        for (address, request) in output.calls {
+            let (key, call) = (request.key, self.network.call(address, request));
+            self.calls.spawn_local(async move { (key, call.await) });
         }
         self.leader.update(self.driver.log());
         self.publisher.publish(self.driver.log(), output.updates).await;

@@ -41,7 +41,8 @@ impl QuorumMember {
         listener: Option<ControllerListener>,
     ) -> Result<(Self, mpsc::Receiver<Update>), NodeError> {
         let incarnation_id = Uuid::random(|bytes| env.rng().fill(bytes));
-        let (quorum, updates) = Quorum::start(env, log, config.clone(), cluster_id.to_owned(), incarnation_id)?;
+        let (quorum, updates) =
+            Quorum::start(env, log, config.clone(), cluster_id.to_owned(), incarnation_id, listener.is_some())?;
         let apis = ControllerApis::new(&quorum, config.node_id(), cluster_id, env);
         match listener.map(|listener| listener.start(&apis)).transpose() {
             Ok(server) => Ok((Self { quorum, apis, incarnation_id, server }, updates)),
@@ -56,6 +57,14 @@ impl QuorumMember {
     /// Names and addresses of the open controller listeners.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = (&str, SocketAddr)> {
         self.server.iter().flat_map(Server::local_addrs).map(|(name, address)| (&**name, *address))
+    }
+
+    /// Stops without notifying the other voters.
+    pub(crate) async fn kill(self) {
+        if let Some(server) = self.server {
+            server.shutdown(Duration::ZERO).await;
+        }
+        self.quorum.kill().await;
     }
 
     /// Leaves the quorum first, which ends the fetches that wait on the listeners.

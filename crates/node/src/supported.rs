@@ -9,12 +9,8 @@ use crate::error::NodeError;
 /// Rejects a configuration that needs unsupported features. This is the first step of startup.
 ///
 /// # Errors
-/// [`NodeError::Voters`], [`NodeError::Protocol`], [`NodeError::Unsupported`].
+/// [`NodeError::Protocol`], [`NodeError::Unsupported`].
 pub fn check_supported(config: &BrokerConfig) -> Result<(), NodeError> {
-    let voters = config.quorum_voters().iter().map(|voter| voter.id.to_string()).collect::<Vec<_>>();
-    if config.is_controller() && voters.len() > 1 {
-        return Err(NodeError::Voters { voters: voters.join(", ") });
-    }
     // A node with both roles leaves such a controller listener closed.
     let mut needed =
         config.listeners().iter().filter(|it| !config.is_broker() || !config.is_controller_listener(&it.name));

@@ -97,17 +97,26 @@ pub enum QuorumError {
         /// The cause.
         source: ElectionStateError,
     },
-    /// This node is not the only voter, so it cannot lead alone.
+    /// This controller can neither lead nor follow.
     #[error(
-        "node {node_id} with directory id {directory_id} is not the only voter of the quorum (voters: [{voters}]): \
-         only a quorum of one is supported"
+        "node {node_id} with directory id {directory_id} is not a voter of the quorum (voters: [{voters}]) and knows no \
+         other controller: name the quorum's controllers in controller.quorum.bootstrap.servers"
     )]
-    NotTheOnlyVoter {
+    NotAVoter {
         /// This node.
         node_id: BrokerId,
         /// The id of its metadata directory.
         directory_id: String,
         /// Ids of the voters.
+        voters: String,
+    },
+    /// Voters were added to a static quorum of one.
+    #[error(
+        "this node has been the only voter, but controller.quorum.voters now has the nodes {voters}, which could elect \
+         a leader without its metadata: restore the setting, upgrade kraft.version to 1, and add the voters one by one"
+    )]
+    StaticVotersChanged {
+        /// Ids of the configured voters.
         voters: String,
     },
     /// Records that do not fit into one batch.

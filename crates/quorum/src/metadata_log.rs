@@ -1,6 +1,8 @@
 //! One replica of the metadata log. A record is appended or fetched, then committed, then loaded. Only loaded records
 //! are visible in the image.
 
+mod snapshots;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +11,7 @@ use milena_io::{Disk, Rng, SimRng};
 use milena_log::{Log, LogConfig, OpenParams, read_topic_id, write_topic_id};
 use milena_metadata::{Delta, Image, Loaded, Update, VersionedRecord};
 use milena_protocol::messages::AbortTransactionRecord;
-use milena_raft::{Address, LogView, Raft, ReplicaKey, Request, RequestId, Response, Voter, VoterEndpoint, VoterSet};
+use milena_raft::{Address, LogView, Raft, Request, RequestId, Response, Voter, VoterSet};
 use milena_records::batches;
 use milena_types::{LeaderEpoch, Offset};
 
@@ -21,9 +23,7 @@ use crate::options::MetadataLogOptions;
 use crate::raft_log::{Now, Outgoing, RaftLog, read_election};
 use crate::recovery::{self, Recovered};
 use crate::replicated_log::ReplicatedLog;
-use crate::retention::RetentionLimits;
-use crate::snapshot::{self, QuorumRecords, SnapshotId};
-use crate::{bootstrap, integrity};
+use crate::{bootstrap, integrity, membership, snapshot};
 
 /// The lowest and highest supported `kraft.version`.
 pub const KRAFT_VERSIONS: (i16, i16) = (0, 1);
@@ -56,21 +56,21 @@ impl MetadataLog {
     /// none. Any other replica starts with its first [`flush`](Self::flush). `now_ms` is milliseconds since 1970.
     ///
     /// # Errors
-    /// [`QuorumError`]; [`QuorumError::NotTheOnlyVoter`] for a controller whose quorum has other voters.
+    /// [`QuorumError`].
     pub fn open(disk: Arc<dyn Disk>, options: MetadataLogOptions, now_ms: i64) -> Result<Self, QuorumError> {
         let dir = options.metadata_dir.join(METADATA_DIR);
         let (local, is_controller) = (options.local(), options.raft.is_controller);
         // Run the read-only checks first, so that their failure changes nothing.
         let mut range = integrity::check(&*disk, &dir)?;
         let recovered = recovery::load(&*disk, &options, &dir, &range);
-        let can_fetch_again = recovered.as_ref().is_ok_and(|found| !is_controller || found.voters.latest().len() > 1);
+        let can_fetch_again = recovered.as_ref().is_ok_and(|found| !options.is_only_voter(found.voters.latest()));
         if let Some(corruption) = range.corruption.take().filter(|_| !can_fetch_again) {
             return Err(corruption);
         }
         let Recovered { mut loader, voters, bootstrap, snapshots, restart_at } = recovered?;
         let is_only_voter = options.is_only_voter(voters.latest());
         if is_controller && !is_only_voter {
-            return Err(not_the_only_voter(local, voters.latest()));
+            membership::check(&*disk, &dir, &options, &voters)?;
         }
         if is_only_voter && restart_at.is_none() {
             // The whole log counts as committed: no other voter can make this one truncate it.
@@ -196,15 +196,35 @@ impl MetadataLog {
         self.raft.unflushed_batches() > 1
     }
 
-    /// Appends the two control records that raise `kraft.version`. Once they are committed, the log records the voter
-    /// set: this node alone, with these endpoints.
+    /// The options that the log was opened with.
+    pub fn options(&self) -> &MetadataLogOptions {
+        &self.options
+    }
+
+    /// This replica as a voter set should list it.
+    pub fn local_voter(&self) -> Voter {
+        Voter {
+            key: self.options.local(),
+            endpoints: self.options.raft.endpoints.clone(),
+            kraft_versions: KRAFT_VERSIONS,
+        }
+    }
+
+    /// Appends the two control records that raise `kraft.version` and move the static voters into the log.
     ///
     /// # Errors
     /// [`QuorumError::Failed`].
-    pub fn raise_kraft_version(&mut self, level: i16, endpoints: Vec<VoterEndpoint>) -> Result<(), QuorumError> {
-        let key = self.options.local();
-        let voters = VoterSet::new([Voter { key, endpoints, kraft_versions: KRAFT_VERSIONS }]);
+    pub fn raise_kraft_version(&mut self, level: i16, voters: VoterSet) -> Result<(), QuorumError> {
         self.raft.append_control(vec![ControlRecord::KRaftVersion(level), ControlRecord::Voters(voters)])
+    }
+
+    /// Appends a voter set, which takes effect with the next flush. It must differ from the current one in one voter,
+    /// and the current one must be committed.
+    ///
+    /// # Errors
+    /// [`QuorumError::Failed`].
+    pub fn change_voters(&mut self, voters: VoterSet) -> Result<(), QuorumError> {
+        self.raft.append_control(vec![ControlRecord::Voters(voters)])
     }
 
     /// Appends records to one batch, so that they are committed atomically. Does no I/O. The caller must have checked
@@ -314,45 +334,6 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// Writes a snapshot if the records loaded since the last one have reached the size or age limit.
-    ///
-    /// # Errors
-    /// [`QuorumError`] when the snapshot could not be written; the log is not affected.
-    pub fn maybe_snapshot(&mut self, now_ms: i64) -> Result<Option<SnapshotId>, QuorumError> {
-        let (bytes, interval) = (self.loader.bytes_since_snapshot, self.options.snapshot_max_interval_ms);
-        let age = self.loader.oldest_unsnapshotted.map_or(0, |oldest| now_ms.saturating_sub(oldest));
-        let due = bytes >= self.options.snapshot_max_bytes || (interval > 0 && age >= interval);
-        let is_settled = self.caught_up && !self.loader.images.in_transaction() && !self.raft.is_load_failed();
-        if !due || bytes == 0 || !is_settled || self.raft.log().is_downloading() {
-            return Ok(None);
-        }
-        self.snapshot(now_ms).map(Some)
-    }
-
-    /// Writes a snapshot of the image, and removes the snapshots and segments beyond the retention limits.
-    ///
-    /// # Errors
-    /// As [`maybe_snapshot`](Self::maybe_snapshot).
-    pub fn snapshot(&mut self, now_ms: i64) -> Result<SnapshotId, QuorumError> {
-        let id = self.loader.position;
-        assert!(id.end_offset <= self.high_watermark(), "snapshot {id:?} holds uncommitted records");
-        let quorum = QuorumRecords {
-            last_contained_log_timestamp: self.image().provenance().last_contained_timestamp,
-            kraft_version: self.loader.kraft_version,
-            voters: self.loader.voters.clone(),
-        };
-        let values = self.image().records().map(|record| encode_value(&record));
-        snapshot::write(&*self.disk, &self.dir, id, &quorum, values, now_ms)?;
-        self.loader.bytes_since_snapshot = 0;
-        self.loader.oldest_unsnapshotted = None;
-        let limits = RetentionLimits { bytes: self.options.retention_bytes, ms: self.options.retention_ms };
-        // The only voter keeps its log, because nothing else could replace a snapshot that turns out to be corrupt.
-        if self.raft.log_mut().add_snapshot(id, limits, now_ms)? && !self.is_only_voter() {
-            self.raft.log_mut().trim()?;
-        }
-        Ok(id)
-    }
-
     /// Closes the log cleanly. Unflushed records are discarded.
     ///
     /// # Errors
@@ -400,13 +381,4 @@ fn align(log: &mut Log, valid_end: Offset, restart_at: Option<Offset>) -> Result
         log.truncate_to(valid_end)?;
     }
     Ok(())
-}
-
-fn not_the_only_voter(local: ReplicaKey, voters: &VoterSet) -> QuorumError {
-    let ids: Vec<String> = voters.iter().map(|voter| voter.key.id.to_string()).collect();
-    QuorumError::NotTheOnlyVoter {
-        node_id: local.id,
-        directory_id: local.directory_id.to_string(),
-        voters: ids.join(", "),
-    }
 }

@@ -14,7 +14,7 @@ use crate::error::QuorumError;
 use crate::replicated_log::ReplicatedLog;
 use crate::snapshot::{Snapshot, SnapshotId};
 
-const QUORUM_STATE: &str = "quorum-state";
+pub(crate) const QUORUM_STATE: &str = "quorum-state";
 
 /// The current time on both clocks.
 #[derive(Clone, Copy, Debug)]
@@ -127,13 +127,16 @@ impl RaftLog {
         Ok(())
     }
 
-    /// The only error that leaves the log usable is a full disk between two appends.
+    /// The only error that leaves the log usable is a full disk between two appends of the only voter. Any other
+    /// leader must make way for one that can write.
     fn write(&mut self, batch: &UnflushedBatch, now_ms: i64) -> Result<(), QuorumError> {
         let at =
             BatchPosition { base_offset: self.log.end().end_offset, epoch: self.engine.epoch(), timestamp: now_ms };
         let bytes = batch.encode(at)?;
         match self.log.write(&bytes, now_ms) {
-            Err(error) if error.is_disk_full() && batch.can_be_discarded() => Err(error.into()),
+            Err(error) if error.is_disk_full() && batch.can_be_discarded() && self.log.voters().len() == 1 => {
+                Err(error.into())
+            }
             written => written.and_then(|()| self.log.commit_write(&bytes)).map_err(|error| self.fail(error.into())),
         }
     }

@@ -174,6 +174,11 @@ impl ReplicatedLog {
         limits: RetentionLimits,
         now_ms: i64,
     ) -> Result<bool, QuorumError> {
+        if self.is_downloading() || self.snapshots.last() > Some(&id) {
+            // The leader's snapshot has overtaken this one while it was written.
+            let path = snapshot::path(self.dir(), id);
+            return self.disk().remove_file(&path).context("cannot remove", &path).map(|()| false);
+        }
         if self.snapshots.last() != Some(&id) {
             self.snapshots.push(id);
         }
@@ -231,6 +236,10 @@ impl LogView for ReplicatedLog {
 
     fn voters(&self) -> &VoterSet {
         self.voters.latest()
+    }
+
+    fn last_voter_change(&self) -> Option<(Offset, &VoterSet)> {
+        self.voters.last_change()
     }
 }
 

@@ -36,6 +36,11 @@ impl VoterHistory {
         &self.last().voters
     }
 
+    /// The end offset of the last change, and the voters before it.
+    pub(crate) fn last_change(&self) -> Option<(Offset, &VoterSet)> {
+        self.entries.last_chunk().map(|[before, last]| (last.end_offset, &before.voters))
+    }
+
     pub(crate) fn kraft_version(&self) -> i16 {
         self.last().kraft_version
     }

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::voters::{Address, VoterEndpoint};
+use milena_types::BrokerId;
+
+use crate::voters::{Address, VoterEndpoint, VoterSet};
 
 /// A replica's role, addresses and timeouts. The field comments name Kafka's configs.
 #[derive(Clone, Debug)]
@@ -27,6 +29,8 @@ pub struct RaftConfig {
     pub fetch_max_bytes: usize,
     /// `controller.quorum.fetch.snapshot.max.bytes`.
     pub fetch_snapshot_max_bytes: usize,
+    /// `milena.fast.failover.enable`: whether evidence that the quorum has no leader starts an election early.
+    pub fast_failover: bool,
 }
 
 impl Default for RaftConfig {
@@ -43,11 +47,25 @@ impl Default for RaftConfig {
             retry_backoff: Duration::from_millis(20),
             fetch_max_bytes: 1 << 20,
             fetch_snapshot_max_bytes: 1 << 20,
+            fast_failover: false,
         }
     }
 }
 
 impl RaftConfig {
+    /// The controllers that node `local` asks for the leader: the bootstrap servers, then the other voters.
+    pub fn other_controllers(&self, local: BrokerId, voters: &VoterSet) -> Vec<Address> {
+        let own = self.address(&self.endpoints);
+        let voters = voters.iter().filter(|voter| voter.key.id != local).filter_map(|it| self.address(&it.endpoints));
+        let mut addresses = Vec::new();
+        for address in self.bootstrap_servers.iter().cloned().chain(voters) {
+            if own.as_ref() != Some(&address) && !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+        addresses
+    }
+
     /// The address at which this node reaches a replica with these endpoints.
     pub fn address(&self, endpoints: &[VoterEndpoint]) -> Option<Address> {
         let named = endpoints.iter().find(|endpoint| endpoint.name.eq_ignore_ascii_case(&self.listener_name));

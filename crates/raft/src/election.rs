@@ -53,6 +53,13 @@ impl ElectionState {
         content.to_string()
     }
 
+    /// The ids of the voters that the file's content lists. Version 1 lists none.
+    pub fn listed_voters(text: &str) -> Vec<BrokerId> {
+        let value: Value = serde_json::from_str(text).unwrap_or_default();
+        let voters = value["currentVoters"].as_array().into_iter().flatten();
+        voters.filter_map(|voter| number(voter.as_object()?, "voterId").ok().map(BrokerId)).collect()
+    }
+
     /// Parses the file's content.
     ///
     /// # Errors

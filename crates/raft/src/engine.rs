@@ -1,5 +1,6 @@
 //! The state machine of one replica: its inputs and effects, and the transitions between its roles.
 
+mod failover;
 mod follower;
 mod leader;
 mod outbound;
@@ -14,7 +15,7 @@ use crate::config::RaftConfig;
 use crate::election::ElectionState;
 use crate::log::{LogView, OffsetAndEpoch};
 use crate::message::{CurrentLeader, FetchSnapshot, Reply, Request, Response};
-use crate::voters::{Address, ReplicaKey};
+use crate::voters::{Address, ReplicaKey, VoterSet};
 use follower::Follower;
 use leader::Leader;
 pub use leader::ReplicaProgress;
@@ -263,7 +264,8 @@ impl Raft {
         }
     }
 
-    /// Handles the outcome of the request to `from`. A request without a response is reported as an error code.
+    /// Handles the outcome of the request to `from`. A request without a response is reported as an error code:
+    /// BROKER_NOT_AVAILABLE if the connection was refused.
     ///
     /// # Panics
     /// If no request to that address is in flight.
@@ -321,6 +323,9 @@ impl Raft {
             self.become_resigned(Vec::new(), step);
         } else {
             self.follow_or_detach(self.election, None, step);
+            if self.election.leader_id.is_none() {
+                self.hasten_election(step);
+            }
         }
     }
 
@@ -388,8 +393,18 @@ impl Raft {
         }
     }
 
+    /// A voter whose removal may be uncommitted still stands, because no other may have a log that can win.
     fn may_start_election(&self, log: &dyn LogView) -> bool {
-        self.config.is_controller && !self.shutting_down && log.voters().contains(self.local)
+        self.config.is_controller && !self.shutting_down && !self.is_observer(log)
+    }
+
+    fn is_observer(&self, log: &dyn LogView) -> bool {
+        !log.voters().contains(self.local) && !self.outgoing_voters(log).is_some_and(|old| old.contains(self.local))
+    }
+
+    /// The voters before the last change, until that change is known to be committed.
+    pub fn outgoing_voters<'l>(&self, log: &'l dyn LogView) -> Option<&'l VoterSet> {
+        log.last_voter_change().filter(|(end, _)| *end > self.high_watermark).map(|(_, before)| before)
     }
 
     fn voter_address(&self, id: BrokerId, log: &dyn LogView) -> Option<Address> {

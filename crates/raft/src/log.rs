@@ -35,4 +35,7 @@ pub trait LogView {
 
     /// The voters at the log's end. A voter set takes effect when it is appended, before it is committed (KIP-853).
     fn voters(&self) -> &VoterSet;
+
+    /// The end offset of the last change of the voters, and the voters before it, unless a snapshot covers the change.
+    fn last_voter_change(&self) -> Option<(Offset, &VoterSet)>;
 }

@@ -70,6 +70,15 @@ pub struct Voter {
     pub kraft_versions: (i16, i16),
 }
 
+impl Voter {
+    /// Equality but for the order of the endpoints, which Kafka does not keep.
+    pub fn is_same_as(&self, other: &Self) -> bool {
+        (self.key, self.kraft_versions, self.endpoints.len())
+            == (other.key, other.kraft_versions, other.endpoints.len())
+            && self.endpoints.iter().all(|endpoint| other.endpoints.contains(endpoint))
+    }
+}
+
 /// The voters, ascending by id and each id once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VoterSet {
@@ -87,6 +96,18 @@ impl VoterSet {
             }
         }
         Self { voters: set }
+    }
+
+    /// This set with `voter` added, or in place of the one with its id.
+    #[must_use]
+    pub fn with(&self, voter: Voter) -> Self {
+        Self::new(self.iter().cloned().chain([voter]))
+    }
+
+    /// This set without the voter `id`.
+    #[must_use]
+    pub fn without(&self, id: BrokerId) -> Self {
+        Self::new(self.iter().filter(|voter| voter.key.id != id).cloned())
     }
 
     /// The voters, ascending by id.

@@ -8,19 +8,20 @@ use std::time::Duration;
 use milena_config::BrokerConfig;
 use milena_controller::{Append, Committed, Effect, Engine, Event, Request, RequestError, RequestId};
 use milena_metadata::{Image, Update};
-use milena_protocol::Uuid;
+use milena_protocol::{ApiKey, ErrorCode, Uuid};
 use milena_quorum::{MetadataLog, Now, Outgoing, QuorumError};
 use milena_raft::Address;
+use milena_replica::millis::millis;
+use milena_rpc::RpcError;
 use milena_runtime::{Env, Fatal};
-use milena_types::LeaderEpoch;
+use milena_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use tokio::sync::oneshot;
 
-use super::quorum_apis;
+use super::membership::Membership;
 use super::raft_requests::RaftRequests;
-use super::registration::LocalController;
+use super::voter_changes::VoterChanges;
+use super::{HeartbeatConnections, describe_quorum, top_level_error};
 
-/// Backoff after a snapshot has failed.
-const SNAPSHOT_BACKOFF: Duration = Duration::from_secs(60);
 /// Limit on the responses that wait for a commit. Further requests stay queued.
 const MAX_DEFERRED_RESPONSES: usize = 1000;
 
@@ -34,6 +35,8 @@ pub(crate) struct RoundOutput {
     pub(crate) responses: Vec<(Responder, Response)>,
     /// Raft requests for other nodes.
     pub(crate) requests: Vec<(Address, milena_raft::Request)>,
+    /// Other requests for other controllers. Each outcome must be reported.
+    pub(crate) calls: Vec<(Address, Request)>,
 }
 
 pub(crate) struct Driver {
@@ -46,12 +49,19 @@ pub(crate) struct Driver {
     write_failed: bool,
     pub(super) committed: Arc<Mutex<Committed>>,
     cluster_id: String,
-    local: LocalController,
+    pub(super) connections: HeartbeatConnections,
+    membership: Membership,
+    voter_changes: VoterChanges,
     next_request_id: u64,
     responders: BTreeMap<RequestId, Responder>,
     raft_requests: RaftRequests,
     output: RoundOutput,
-    no_snapshot_before: Duration,
+    /// `metadata.max.idle.interval.ms`, unless it is 0.
+    max_idle: Option<Duration>,
+    /// When a NoOpRecord is due. One follows every control record, which brokers do not count as progress.
+    no_op_at: Option<Duration>,
+    /// The end offset of this controller's last registration in its own epoch.
+    registered_at: Offset,
 }
 
 impl Driver {
@@ -62,9 +72,13 @@ impl Driver {
         config: BrokerConfig,
         cluster_id: String,
         incarnation_id: Uuid,
+        is_listening: bool,
     ) -> Result<Self, QuorumError> {
         let mut driver = Self {
-            local: LocalController::new(&config, incarnation_id),
+            connections: HeartbeatConnections::default(),
+            membership: Membership::new(&config, incarnation_id),
+            voter_changes: VoterChanges::new(is_listening),
+            max_idle: config.integer("metadata.max.idle.interval.ms").filter(|ms| *ms > 0).map(millis),
             engine: Engine::new(config, cluster_id.clone(), incarnation_id, Box::new(env.rng())),
             env,
             log,
@@ -76,7 +90,8 @@ impl Driver {
             responders: BTreeMap::new(),
             raft_requests: RaftRequests::default(),
             output: RoundOutput::default(),
-            no_snapshot_before: Duration::ZERO,
+            no_op_at: None,
+            registered_at: Offset::ZERO,
         };
         if driver.log.is_only_voter() {
             driver.commit()?;
@@ -91,6 +106,11 @@ impl Driver {
         &self.log
     }
 
+    /// For taking snapshots.
+    pub(crate) fn log_mut(&mut self) -> &mut MetadataLog {
+        &mut self.log
+    }
+
     /// The committed image.
     pub(super) fn image(&self) -> &Image {
         self.log.image()
@@ -101,14 +121,22 @@ impl Driver {
     }
 
     pub(crate) fn time_to_deadline(&self) -> Option<Duration> {
-        let controller = self.engine.next_deadline().filter(|_| !self.write_failed);
-        let deadline = controller.into_iter().chain(self.log.next_deadline()).min();
+        let controller =
+            [self.engine.next_deadline(), self.no_op_deadline()].into_iter().filter(|_| !self.write_failed);
+        let quorum = [self.log.next_deadline(), self.membership.next_deadline(), self.voter_changes.next_deadline()];
+        let deadline = controller.chain(quorum).flatten().min();
         deadline.map(|deadline| deadline.saturating_sub(self.env.monotonic()))
     }
 
-    /// Whether the next round may be given requests.
+    /// The only voter stays idle.
+    fn no_op_deadline(&self) -> Option<Duration> {
+        self.no_op_at.filter(|_| self.active_epoch.is_some() && !self.log.is_only_voter() && !self.log.has_failed())
+    }
+
+    /// Whether the next round may be given requests. They wait while a new leader commits its log.
     pub(crate) fn accepts_requests(&self) -> bool {
-        !self.write_failed && self.responders.len() < MAX_DEFERRED_RESPONSES
+        let is_activating = self.active_epoch.is_none() && self.log.engine().is_leader() && !self.log.has_failed();
+        !self.write_failed && !is_activating && self.responders.len() < MAX_DEFERRED_RESPONSES
     }
 
     /// Handles another replica's request. A round must follow.
@@ -129,22 +157,33 @@ impl Driver {
         }
     }
 
+    /// Handles the outcome of one of [`RoundOutput::calls`]. A round must follow.
+    pub(crate) fn on_call_response(&mut self, key: ApiKey, response: Result<Vec<u8>, RpcError>) {
+        let now = self.env.monotonic();
+        let error = match response {
+            _ if key == ApiKey::API_VERSIONS => return self.voter_changes.on_api_versions(response, &self.log, now),
+            Ok(body) => top_level_error(&body),
+            Err(RpcError::UnsupportedVersion { .. }) => ErrorCode::UNSUPPORTED_VERSION,
+            Err(_) => ErrorCode::NETWORK_EXCEPTION,
+        };
+        self.membership.on_response(key, error, now);
+    }
+
+    /// Fences a broker whose process has ended. A round must follow.
+    pub(crate) fn on_broker_exited(&mut self, id: BrokerId, epoch: BrokerEpoch) {
+        self.attempt(|driver| driver.step(Event::BrokerExited(id, epoch)));
+    }
+
     /// Handles requests until they fill a batch, then expired timers, and writes all their records together.
     pub(crate) fn run_round(&mut self, mut requests: impl Iterator<Item = (Request, Responder)>) -> RoundOutput {
         while self.accepts_requests()
             && !self.log.has_full_batch()
             && let Some((request, responder)) = requests.next()
         {
-            if let Some(response) = quorum_apis::handle(&request, &self.log, &self.cluster_id, self.now()) {
-                self.output.responses.push((responder, response));
-                continue;
-            }
-            let id = self.next_request_id();
-            self.responders.insert(id, responder);
-            self.attempt(|driver| driver.step(Event::Request(id, request)));
+            self.on_request(request, responder);
         }
         if !self.write_failed {
-            self.attempt(|driver| driver.step(Event::Tick));
+            self.attempt(Self::append_due);
         }
         self.attempt(Self::commit);
         // Becoming active, or an upgrade of `metadata.version`, may have appended this controller's registration.
@@ -155,7 +194,53 @@ impl Driver {
         std::mem::take(&mut self.output)
     }
 
+    fn on_request(&mut self, request: Request, responder: Responder) {
+        let (log, now) = (&self.log, self.now());
+        let response = match request.key {
+            ApiKey::ADD_RAFT_VOTER | ApiKey::REMOVE_RAFT_VOTER | ApiKey::UPDATE_RAFT_VOTER => {
+                let request = (request, responder);
+                return self.voter_changes.on_request(request, log, &self.cluster_id, now.monotonic, &mut self.output);
+            }
+            ApiKey::DESCRIBE_QUORUM => Some(describe_quorum::handle(&request, log, now)),
+            ApiKey::UPDATE_FEATURES => self.voter_changes.reject_upgrade(&request, log),
+            _ => None,
+        };
+        if let Some(response) = response {
+            return self.output.responses.push((responder, response));
+        }
+        if request.key == ApiKey::BROKER_REGISTRATION
+            && let Some(broker) = request.decode().ok().and_then(|it| self.connections.predecessor(&it, self.image()))
+        {
+            self.on_broker_exited(broker.id, broker.epoch);
+        }
+        let id = self.next_request_id();
+        self.responders.insert(id, responder);
+        self.attempt(|driver| driver.step(Event::Request(id, request)));
+    }
+
+    /// Appends the records of expired timers, and a change of the voters.
+    fn append_due(&mut self) -> Result<(), QuorumError> {
+        self.step(Event::Tick)?;
+        if self.no_op_deadline().is_some_and(|time| time <= self.env.monotonic()) {
+            self.step(Event::Idle)?;
+        }
+        if let Some(voters) = self.active_epoch.and_then(|_| self.voter_changes.take_due(&self.log)) {
+            let ids: Vec<_> = voters.iter().map(|voter| voter.key.id.0).collect();
+            tracing::info!("recording the nodes {ids:?} as the voters of the controller quorum");
+            self.log.change_voters(voters)?;
+            self.no_op_at = Some(Duration::ZERO);
+            self.step(Event::VotersAppended)?;
+        }
+        Ok(())
+    }
+
     fn collect_outgoing(&mut self) {
+        let now = self.env.monotonic();
+        self.output.responses.extend(self.voter_changes.complete(&self.log, now));
+        if let Some(request) = self.membership.next_request(&self.log, &self.cluster_id, now) {
+            let leader = self.log.engine().current_leader().address.expect("a follower knows its leader's address");
+            self.output.calls.push((leader, request));
+        }
         for outgoing in self.log.take_outgoing() {
             match outgoing {
                 Outgoing::Request(address, request) => self.output.requests.push((address, request)),
@@ -166,19 +251,6 @@ impl Driver {
         }
         if self.log.has_failed() {
             self.raft_requests.abandon();
-        }
-    }
-
-    /// Writes a snapshot if one is due. Heartbeats lead here too, so a failure is followed by a backoff.
-    pub(crate) fn maybe_snapshot(&mut self) {
-        // While this node's broker starts or stops, a snapshot would delay it.
-        let is_busy = self.image().cluster().broker(self.local.id).is_some_and(|broker| !broker.is_active());
-        if !is_busy
-            && self.env.monotonic() >= self.no_snapshot_before
-            && let Err(error) = self.log.maybe_snapshot(self.env.now_ms())
-        {
-            tracing::error!(%error, "cannot write a metadata snapshot");
-            self.no_snapshot_before = self.env.monotonic() + SNAPSHOT_BACKOFF;
         }
     }
 
@@ -245,11 +317,16 @@ impl Driver {
         }
         if self.active_epoch.is_none() && self.log.active_epoch().is_some() {
             self.active_epoch = self.log.active_epoch();
+            (self.no_op_at, self.registered_at) = (Some(Duration::ZERO), Offset::ZERO);
             self.step(Event::LeadershipGained)?;
         }
-        if self.active_epoch.is_some() && is_settled && self.local.must_register(self.log.image()) {
+        if self.active_epoch.is_some()
+            && (is_settled || self.log.loaded_offset() >= self.registered_at)
+            && let Some(registration) = self.membership.registration(&self.log)
+        {
             let id = self.next_request_id();
-            self.step(Event::Request(id, self.local.registration()))?;
+            self.step(Event::Request(id, registration))?;
+            self.registered_at = self.log.end_offset();
         }
         Ok(())
     }
@@ -278,8 +355,10 @@ impl Driver {
     fn append(&mut self, append: &Append) -> Result<(), QuorumError> {
         assert_eq!(append.base_offset, self.log.end_offset(), "the engine and the log disagree on the end offset");
         if let Some(level) = append.kraft_version {
-            self.log.raise_kraft_version(level, self.local.voter_endpoints())?;
+            let voters = self.voter_changes.upgraded_voters(&self.log).expect("the request was checked");
+            self.log.raise_kraft_version(level, voters)?;
         }
+        self.no_op_at = self.max_idle.map(|idle| self.env.monotonic() + idle);
         if append.atomic { self.log.append(&append.records) } else { self.log.append_split(&append.records) }
     }
 }

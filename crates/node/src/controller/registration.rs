@@ -1,17 +1,16 @@
-//! This node's identity as a controller and voter.
+//! This node's identity as a controller.
 
 use milena_config::BrokerConfig;
 use milena_controller::Request;
 use milena_metadata::{Endpoint, Image, features};
+use milena_protocol::Uuid;
 use milena_protocol::messages::{ControllerRegistrationRequest, controller_registration_request};
-use milena_protocol::{ApiKey, Message, Uuid, Writer};
-use milena_raft::VoterEndpoint;
 use milena_types::BrokerId;
 
 use crate::endpoints::{controller_listener, endpoint};
 
 pub(super) struct LocalController {
-    pub(super) id: BrokerId,
+    id: BrokerId,
     incarnation_id: Uuid,
     listeners: Vec<Endpoint>,
 }
@@ -51,13 +50,6 @@ impl LocalController {
             listeners: listeners.collect(),
             features: features.collect(),
         };
-        let mut body = Writer::new();
-        request.encode(&mut body, 0).expect("listener names and hosts fit a string field");
-        Request { key: ApiKey::CONTROLLER_REGISTRATION, version: 0, body: body.into_bytes().into() }
-    }
-
-    pub(super) fn voter_endpoints(&self) -> Vec<VoterEndpoint> {
-        let listeners = self.listeners.iter().cloned();
-        listeners.map(|Endpoint { name, host, port, .. }| VoterEndpoint { name, host, port }).collect()
+        super::own_request(&request, 0)
     }
 }

@@ -15,7 +15,7 @@ use milena_runtime::{Env, Fatal, block_on};
 use milena_types::BrokerId;
 
 use super::*;
-use crate::quorum::Quorum;
+use crate::quorum::{Quorum, Snapshots};
 
 const DIR: &str = "/d";
 const NOW: i64 = 1_796_068_410_000;
@@ -54,7 +54,7 @@ fn open(env: &Env) -> Result<MetadataLog, QuorumError> {
 
 /// The driver of the process with the incarnation id `uuid(run)`.
 fn start(env: &Env, run: u8) -> Result<Driver, QuorumError> {
-    Driver::start(env.clone(), open(env)?, config(), "c".into(), uuid(run))
+    Driver::start(env.clone(), open(env)?, config(), "c".into(), uuid(run), true)
 }
 
 fn encoded<'a, M: Message<'a>>(message: &M) -> Request {
@@ -293,7 +293,7 @@ fn the_task_publishes_before_it_responds_and_fences_a_silent_broker() {
         let env = Env::simulated(clock.clone(), Arc::new(formatted(1, None)), 1);
         tokio::time::pause();
         let (controller, mut updates) =
-            Quorum::start(&env, open(&env).unwrap(), config(), "c".into(), uuid(1)).unwrap();
+            Quorum::start(&env, open(&env).unwrap(), config(), "c".into(), uuid(1), true).unwrap();
         let image = updates.try_recv().unwrap().loaded.image;
         assert!(image.cluster().controller(BrokerId(1)).is_some() && updates.is_empty());
         let handle = controller.controller();
@@ -318,7 +318,8 @@ fn the_task_publishes_before_it_responds_and_fences_a_silent_broker() {
 #[test]
 fn a_failed_snapshot_is_retried_after_a_backoff() {
     let (disk, clock) = (formatted(1, None), Arc::new(SimClock::new(NOW)));
-    let mut driver = start(&Env::simulated(clock.clone(), Arc::new(disk.clone()), 1), 1).unwrap();
+    let env = Env::simulated(clock.clone(), Arc::new(disk.clone()), 1);
+    let (mut driver, mut snapshots) = (start(&env, 1).unwrap(), Snapshots::new(&env));
     disk.fail(Fault {
         kind: FaultKind::NoSpace,
         on: StepKind::Create,
@@ -328,7 +329,7 @@ fn a_failed_snapshot_is_retried_after_a_backoff() {
     let mut attempts_after = |seconds| {
         let steps = disk.steps();
         clock.advance(Duration::from_secs(seconds));
-        driver.maybe_snapshot();
+        snapshots.take_if_due(driver.log_mut());
         disk.steps() > steps
     };
     assert_eq!([7200, 59, 1].map(&mut attempts_after), [true, false, true]);

@@ -7,33 +7,29 @@ use milena_net::{BoundServer, ConnectionLimits, ListenerConfig, NetConfig, NetEr
 use milena_runtime::Env;
 
 use super::{ControllerApis, routes};
+use crate::error::NodeError;
 
 /// Bound controller listeners.
 pub(crate) struct ControllerListener(BoundServer);
 
 impl ControllerListener {
-    /// Binds the plaintext controller listeners, if there are any. A node with both roles can run without them, so
-    /// it only logs a failure.
+    /// Binds the plaintext controller listeners.
     ///
     /// # Errors
-    /// When a listener of a controller-only node cannot be opened.
-    pub(crate) fn bind(config: &BrokerConfig, env: &Env) -> Result<Option<Self>, NetError> {
+    /// When there is none, or one cannot be opened.
+    pub(crate) fn bind(config: &BrokerConfig, env: &Env) -> Result<Self, NodeError> {
         let plaintext = config.controller_listeners().filter(|it| it.protocol == SecurityProtocol::Plaintext);
         let listener =
             |it: &Listener| ListenerConfig { name: it.name.as_str().into(), host: it.host.clone(), port: it.port };
         let listeners: Vec<_> = plaintext.map(listener).collect();
         if listeners.is_empty() {
-            return Ok(None);
+            let secure =
+                config.controller_listeners().next().map(|it| NodeError::Protocol { listener: it.name.clone() });
+            return Err(secure.unwrap_or(NodeError::NoControllerListener));
         }
         // The limits on connections are meant for clients.
         let connections = ConnectionLimits::default();
-        match BoundServer::bind(NetConfig { listeners, reactors: Some(1), connections, ..net_config(config) }, env) {
-            Err(error) if config.is_broker() => {
-                tracing::warn!(%error, "the controller listener is closed, so no other node can join");
-                Ok(None)
-            }
-            bound => bound.map(|bound| Some(Self(bound))),
-        }
+        Ok(Self(BoundServer::bind(NetConfig { listeners, reactors: Some(1), connections, ..net_config(config) }, env)?))
     }
 
     /// Starts serving.
@@ -41,6 +37,7 @@ impl ControllerListener {
     /// # Errors
     /// When the reactor cannot be started.
     pub(crate) fn start(self, apis: &ControllerApis) -> Result<Server, NetError> {
-        apis.dispatch(routes()).listen(self.0)
+        let connections = apis.controller.connections().clone();
+        apis.dispatch(routes()).on_disconnect(move |peer| connections.on_closed(peer.id)).listen(self.0)
     }
 }

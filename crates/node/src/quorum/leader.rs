@@ -1,5 +1,6 @@
 //! Tells other tasks where the active controller is.
 
+use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ pub(crate) struct LeaderHandle(Arc<Shared>);
 #[derive(Default)]
 struct Shared {
     leader: Mutex<Option<Leader>>,
+    /// A voter returns to its last leader after each pre-vote that it loses.
+    logged_epoch: AtomicI32,
     changed: Notify,
     fetched: Notify,
 }
@@ -64,7 +67,9 @@ impl LeaderHandle {
             return;
         }
         self.0.changed.notify_waiters();
-        if let Some(Leader { id, epoch, host, port }) = leader.filter(|_| !log.is_only_voter()) {
+        if let Some(Leader { id, epoch, host, port }) = leader.filter(|_| !log.is_only_voter())
+            && self.0.logged_epoch.swap(epoch.0, Ordering::Relaxed) != epoch.0
+        {
             tracing::info!("node {id} at {} leads the controller quorum in epoch {epoch}", Address { host, port });
         }
     }

@@ -1,6 +1,7 @@
 //! Sends Raft requests, over one connection per address, and logs when no leader can be fetched from.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -62,16 +63,41 @@ impl Network {
         self.request_timeout
     }
 
-    pub(super) fn send(&mut self, address: Address, request: Request) {
-        let new_peer = || Peer::new(self.env.connector(), self.client_id.clone(), self.request_timeout);
-        let mut peer = self.idle.remove(&address).unwrap_or_else(new_peer);
+    fn new_peer(&self) -> Peer {
+        Peer::new(self.env.connector(), self.client_id.clone(), self.request_timeout)
+    }
+
+    fn header(&mut self, key: ApiKey) -> RequestHeader<'static> {
         self.next_correlation_id = self.next_correlation_id.checked_add(1).unwrap_or(1);
-        let header = RequestHeader {
-            request_api_key: request.key().0,
+        RequestHeader {
+            request_api_key: key.0,
             request_api_version: 0,
             correlation_id: self.next_correlation_id,
             client_id: Some(self.client_id.clone().into()),
-        };
+        }
+    }
+
+    /// Sends a request that is not the Raft engine's, and returns the response's body. It has a connection of its own,
+    /// because its response may wait for this replica's next fetch.
+    pub(super) fn call(
+        &mut self,
+        Address { host, port }: Address,
+        milena_controller::Request { key, version, body }: milena_controller::Request,
+    ) -> impl Future<Output = Result<Vec<u8>, RpcError>> + use<> {
+        let (mut peer, header) = (self.new_peer(), self.header(key));
+        async move {
+            peer.connect(&host, port).await?.highest(key, &(version..=version))?;
+            let frame = [&begin_frame(header, version)?.into_bytes()[..], &body].concat();
+            let response = peer.call_frame(&host, port, frame).await?;
+            let (_, body) = decode_response_header(&response, key, version)
+                .map_err(|source| RpcError::Decode { message: "a response header", source })?;
+            Ok(response[response.len() - body.remaining()..].to_vec())
+        }
+    }
+
+    pub(super) fn send(&mut self, address: Address, request: Request) {
+        let mut peer = self.idle.remove(&address).unwrap_or_else(|| self.new_peer());
+        let header = self.header(request.key());
         let cluster_id = self.cluster_id.clone();
         self.in_flight.spawn_local(async move {
             let result = call(&mut peer, &address, header, &request, &cluster_id).await;
@@ -111,8 +137,13 @@ impl Network {
             _ => {}
         }
         decoded.unwrap_or_else(|error| {
-            let is_unsupported = matches!(error, RpcError::UnsupportedVersion { .. });
-            let code = if is_unsupported { ErrorCode::UNSUPPORTED_VERSION } else { ErrorCode::NETWORK_EXCEPTION };
+            let code = match error {
+                RpcError::UnsupportedVersion { .. } => ErrorCode::UNSUPPORTED_VERSION,
+                RpcError::Connect { source, .. } if source.kind() == ErrorKind::ConnectionRefused => {
+                    ErrorCode::BROKER_NOT_AVAILABLE
+                }
+                _ => ErrorCode::NETWORK_EXCEPTION,
+            };
             (Response::failure(code), &[][..])
         })
     }
@@ -135,14 +166,19 @@ impl Network {
 async fn call(
     peer: &mut Peer,
     Address { host, port }: &Address,
-    mut header: RequestHeader<'_>,
+    header: RequestHeader<'_>,
     request: &Request,
     cluster_id: &str,
 ) -> Result<(i16, Bytes), RpcError> {
     let version = peer.connect(host, *port).await?.highest(request.key(), &wire::versions(request))?;
-    header.request_api_version = version;
-    let mut frame = Writer::new();
-    header.encode(&mut frame, request_header_version(request.key(), version).expect("the version exists"))?;
+    let mut frame = begin_frame(header, version)?;
     wire::encode_request(&mut frame, request, version, cluster_id)?;
     Ok((version, peer.call_frame(host, *port, frame.into_bytes()).await?))
+}
+
+fn begin_frame(header: RequestHeader<'_>, version: i16) -> Result<Writer, RpcError> {
+    let header_version = request_header_version(ApiKey(header.request_api_key), version).expect("the version exists");
+    let mut frame = Writer::new();
+    RequestHeader { request_api_version: version, ..header }.encode(&mut frame, header_version)?;
+    Ok(frame)
 }

@@ -57,6 +57,7 @@ fn raft_config(config: &BrokerConfig) -> RaftConfig {
         retry_backoff: millis(config, "controller.quorum.retry.backoff.ms"),
         fetch_max_bytes: bytes("controller.quorum.fetch.max.bytes"),
         fetch_snapshot_max_bytes: bytes("controller.quorum.fetch.snapshot.max.bytes"),
+        fast_failover: config.text("milena.fast.failover.enable").as_deref() == Some("true"),
     }
 }
 

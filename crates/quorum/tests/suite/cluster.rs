@@ -14,7 +14,7 @@ use milena_raft::{
 };
 use milena_types::BrokerId;
 
-use crate::common::{DIR, NOW, QuorumMode, format, uuid};
+use crate::common::{DIR, NOW, QuorumMode, format, maybe_snapshot, uuid};
 
 const TICK: Duration = Duration::from_millis(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -160,6 +160,11 @@ impl Cluster {
             sim.kill_process()
         }
         self.calls.retain(|_, call| call.from != index);
+        // The kernel closes a killed process's connections.
+        self.calls
+            .values_mut()
+            .filter(|call| call.to == index && !power_loss)
+            .for_each(|call| call.deadline = self.time);
     }
 
     fn fail(&mut self, index: usize, error: QuorumError) {
@@ -179,7 +184,7 @@ impl Cluster {
         let result = input(log, now).and_then(|()| {
             log.flush(now)?;
             updates.extend(log.load_committed()?);
-            log.maybe_snapshot(now.wall_ms)?;
+            maybe_snapshot(log, now.wall_ms)?;
             Ok(log.take_outgoing())
         });
         match result {
@@ -271,7 +276,7 @@ impl Cluster {
     fn deliver(&mut self, id: u64, packet: Packet) {
         match packet {
             Packet::Request(call, _) if self.replicas[call.to].log.is_none() => {
-                self.complete(id, Response::failure(ErrorCode::NETWORK_EXCEPTION), &[]);
+                self.complete(id, Response::failure(ErrorCode::BROKER_NOT_AVAILABLE), &[]);
             }
             Packet::Request(Call { from, to, key, version, .. }, body) => {
                 match wire::decode_request(key, version, &body, self.replicas[to].cluster_id).unwrap() {

@@ -11,7 +11,9 @@ use milena_protocol::messages::{
     ConfigRecord, FeatureLevelRecord, PartitionRecord, ProducerIdsRecord, RemoveTopicRecord, TopicRecord,
 };
 use milena_protocol::{MetadataRecord, Uuid};
-use milena_quorum::{KRAFT_VERSIONS, MetadataLog, MetadataLogOptions, Now, QuorumError, write_bootstrap_snapshot};
+use milena_quorum::{
+    KRAFT_VERSIONS, MetadataLog, MetadataLogOptions, Now, QuorumError, SnapshotId, write_bootstrap_snapshot,
+};
 use milena_raft::{ReplicaKey, Voter, VoterEndpoint, VoterSet};
 use milena_types::BrokerId;
 
@@ -138,4 +140,8 @@ pub(crate) fn reopen(disk: &Arc<dyn Disk>) -> MetadataLog {
 pub(crate) fn file(disk: &Arc<dyn Disk>, name: &str) -> Vec<u8> {
     let path = Path::new(DIR).join("__cluster_metadata-0").join(name);
     disk.open(&path, OpenMode::Read).unwrap().read_all(1 << 30).unwrap()
+}
+
+pub(crate) fn maybe_snapshot(log: &mut MetadataLog, now_ms: i64) -> Result<Option<SnapshotId>, QuorumError> {
+    log.is_snapshot_due(now_ms).then(|| log.snapshot(now_ms)).transpose()
 }

@@ -6,3 +6,4 @@ mod kafka_directory;
 mod metadata_log;
 mod observer;
 mod recovery;
+mod voters;

@@ -63,7 +63,8 @@ fn a_fresh_dynamic_quorum_logs_its_version_and_voters_after_the_leader() {
 fn a_kraft_version_upgrade_records_the_voter() {
     let (_, disk) = sim(QuorumMode::StaticVoters);
     let mut log = reopen(&disk);
-    log.raise_kraft_version(1, vec![endpoint()]).unwrap();
+    let local = milena_raft::Voter { endpoints: vec![endpoint()], ..log.local_voter() };
+    log.raise_kraft_version(1, log.voters().with(local)).unwrap();
     assert_eq!(log.kraft_version(), 0, "not committed yet");
     let updates = commit(&mut log, &[], NOW).unwrap();
     assert!(matches!(&updates[..], [update] if update.kraft_version == 1 && update.loaded.delta.is_empty()));
@@ -86,10 +87,10 @@ fn a_node_outside_the_voters_cannot_lead() {
     let mut options = log_options(Path::new(DIR));
     options.static_voters = Default::default();
     let error = MetadataLog::open(disk.clone(), options.clone(), NOW).unwrap_err();
-    assert!(matches!(error, QuorumError::NotTheOnlyVoter { node_id: BrokerId(1), .. }), "{error}");
-    options.static_voters = MetadataLogOptions::static_voter_ids([1, 2, 3].map(BrokerId));
+    assert!(matches!(error, QuorumError::NotAVoter { node_id: BrokerId(1), .. }), "{error}");
+    options.static_voters = MetadataLogOptions::static_voter_ids([2, 3].map(BrokerId));
     let error = MetadataLog::open(disk, options, NOW).unwrap_err();
-    assert!(error.to_string().contains("(voters: [1, 2, 3])"), "{error}");
+    assert!(error.to_string().contains("(voters: [2, 3])"), "{error}");
 }
 
 #[test]
@@ -183,13 +184,13 @@ fn snapshots_are_triggered_by_size_and_by_age() {
     let mut options = log_options(Path::new(DIR));
     options.snapshot_max_bytes = 2000;
     let mut log = MetadataLog::open(disk, options, NOW).unwrap();
-    assert_eq!(log.maybe_snapshot(NOW).unwrap(), None);
+    assert_eq!(crate::common::maybe_snapshot(&mut log, NOW).unwrap(), None);
     commit(&mut log, &topic("a", uuid(1), 20), NOW).unwrap();
-    assert!(log.maybe_snapshot(NOW).unwrap().is_some());
-    assert_eq!(log.maybe_snapshot(NOW + 10_000_000).unwrap(), None, "nothing was appended since");
+    assert!(crate::common::maybe_snapshot(&mut log, NOW).unwrap().is_some());
+    assert_eq!(crate::common::maybe_snapshot(&mut log, NOW + 10_000_000).unwrap(), None, "nothing was appended since");
     commit(&mut log, &topic("b", uuid(2), 1), NOW).unwrap();
-    assert_eq!(log.maybe_snapshot(NOW + 3_599_999).unwrap(), None);
-    assert!(log.maybe_snapshot(NOW + 3_600_000).unwrap().is_some());
+    assert_eq!(crate::common::maybe_snapshot(&mut log, NOW + 3_599_999).unwrap(), None);
+    assert!(crate::common::maybe_snapshot(&mut log, NOW + 3_600_000).unwrap().is_some());
 }
 
 /// End offsets of the snapshots in the directory, except the bootstrap snapshot.

@@ -63,7 +63,10 @@ fn a_failed_start_changes_no_file() {
             _ => options.directory_id = uuid(99),
         }
         let error = MetadataLog::open(disk.clone(), options, NOW).unwrap_err();
-        assert!(matches!(error, QuorumError::NotTheOnlyVoter { node_id: BrokerId(1), .. }), "{error}");
+        match mode {
+            QuorumMode::StaticVoters => assert!(matches!(error, QuorumError::StaticVotersChanged { .. }), "{error}"),
+            _ => assert!(matches!(error, QuorumError::NotAVoter { node_id: BrokerId(1), .. }), "{error}"),
+        }
         assert!(files(&disk, Path::new(DIR)) == before, "a file was changed");
         // The correct node starts, truncates the torn tail and removes the leftover files.
         assert_eq!(topics(&reopen(&disk)), [("a".to_owned(), 3)]);

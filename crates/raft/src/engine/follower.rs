@@ -48,15 +48,7 @@ impl Follower {
 impl Raft {
     /// The controllers that are asked for the leader: the bootstrap servers, then the voters.
     pub fn known_controllers(&self, log: &dyn LogView) -> Vec<Address> {
-        let own = self.config.address(&self.config.endpoints);
-        let voters = self.peers(log).into_iter().map(|(_, address)| address);
-        let mut addresses = Vec::new();
-        for address in self.config.bootstrap_servers.iter().cloned().chain(voters) {
-            if own.as_ref() != Some(&address) && !addresses.contains(&address) {
-                addresses.push(address);
-            }
-        }
-        addresses
+        self.config.other_controllers(self.local.id, log.voters())
     }
 
     pub(super) fn poll_unattached(&mut self, deadline: Duration, step: &mut Step<'_>) {
@@ -136,6 +128,10 @@ impl Raft {
         };
         let Ok(reply) = result else {
             follower.leader_failed |= *from == follower.leader;
+            let is_gone = matches!(result, Err(ErrorCode::BROKER_NOT_AVAILABLE | ErrorCode::NOT_LEADER_OR_FOLLOWER));
+            if is_gone && *from == follower.leader && self.config.is_controller {
+                self.hasten_election(step);
+            }
             return;
         };
         follower.heard_from_leader(step.now + self.config.fetch_timeout);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use milena_protocol::ErrorCode;
+use milena_protocol::{ErrorCode, Uuid};
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 
 use super::{Effect, Raft, RequestId, Role, Step};
@@ -63,6 +63,10 @@ impl Leader {
     fn record_fetch(&mut self, replica: ReplicaKey, end_offset: Offset, step: &Step<'_>) {
         let voter = step.log.voters().iter().map(|voter| voter.key).find(|voter| voter.matches(replica));
         let key = voter.unwrap_or(replica);
+        if voter.is_some_and(|voter| !voter.directory_id.is_zero()) {
+            // Its key before an upgrade of `kraft.version`.
+            self.replicas.remove(&ReplicaKey { directory_id: Uuid::ZERO, ..key });
+        }
         if voter.is_none() && !self.replicas.contains_key(&key) {
             let voters = step.log.voters();
             self.replicas.retain(|key, seen| voters.contains(*key) || step.now < seen.last_fetch + OBSERVER_TIMEOUT);
@@ -119,11 +123,15 @@ impl Raft {
         if replicated > leader.epoch_start_offset {
             self.high_watermark = self.high_watermark.max(replicated);
         }
-        let last_contact = |voter: ReplicaKey| *leader.last_contact.get(&voter.id).unwrap_or(&leader.elected_at);
+        // A new voter has fetched as an observer.
+        let last_fetch = |voter| leader.replicas.get(&voter).map(|progress| &progress.last_fetch);
+        let last_contact = |voter: ReplicaKey| {
+            *leader.last_contact.get(&voter.id).max(last_fetch(voter)).unwrap_or(&leader.elected_at)
+        };
         let majority_contact = self.reached_by_majority(step.log, Duration::MAX, last_contact);
         let quorum_deadline = majority_contact.checked_add(self.config.fetch_timeout * 3 / 2);
         self.complete_fetches(step);
-        if quorum_deadline.is_some_and(|deadline| self.is_due(deadline, step.now)) {
+        if self.is_observer(step.log) || quorum_deadline.is_some_and(|deadline| self.is_due(deadline, step.now)) {
             return self.resign(step);
         }
         self.announce_epoch(step);

@@ -69,6 +69,11 @@ impl Outbound {
         self.failures.insert(address.clone(), Failures { count, last, retry_at: now + self.backoff * (1 << count) });
     }
 
+    /// A voter that has responded that it is not the leader can be asked for its vote at once.
+    pub(super) fn clear_discovery_backoffs(&mut self) {
+        self.failures.retain(|_, failures| failures.last != ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
+
     /// Failures of an earlier epoch or leader say little about the next request.
     pub(super) fn clear_backoffs(&mut self) {
         self.failures.clear();

@@ -32,6 +32,10 @@ impl LogView for TestLog {
     fn voters(&self) -> &VoterSet {
         &self.voters
     }
+
+    fn last_voter_change(&self) -> Option<(Offset, &VoterSet)> {
+        None
+    }
 }
 
 fn key(id: i32) -> ReplicaKey {

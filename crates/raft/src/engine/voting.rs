@@ -14,14 +14,14 @@ use crate::voters::{Address, ReplicaKey, VoterEndpoint};
 /// One round of pre-votes or votes.
 #[derive(Debug)]
 pub(super) struct Ballot {
-    deadline: Duration,
+    pub(super) deadline: Duration,
     /// Whether each voter that has responded granted its vote.
     votes: BTreeMap<BrokerId, bool>,
 }
 
 #[derive(Debug)]
 pub(super) struct Resigned {
-    deadline: Duration,
+    pub(super) deadline: Duration,
     successors: Vec<ReplicaKey>,
     /// The voters that have yet to acknowledge EndQuorumEpoch.
     unacknowledged: Vec<Address>,
@@ -34,14 +34,15 @@ impl Raft {
     }
 
     pub(super) fn become_prospective(&mut self, step: &mut Step<'_>) {
-        let ballot = self.new_ballot(step.now);
+        self.outbound.clear_discovery_backoffs();
+        let ballot = self.new_ballot(step);
         self.transition(self.election, Role::Prospective(ballot), step);
         self.count_votes(step);
     }
 
     pub(super) fn become_candidate(&mut self, step: &mut Step<'_>) {
         let Some(epoch) = self.next_epoch(step) else { return };
-        let ballot = self.new_ballot(step.now);
+        let ballot = self.new_ballot(step);
         self.transition(
             ElectionState { epoch, leader_id: None, voted: Some(self.local) },
             Role::Candidate(ballot),
@@ -56,8 +57,9 @@ impl Raft {
         self.transition(self.election, Role::Resigned(resigned), step);
     }
 
-    fn new_ballot(&mut self, now: Duration) -> Ballot {
-        Ballot { deadline: self.election_deadline(now), votes: BTreeMap::from([(self.local.id, true)]) }
+    fn new_ballot(&mut self, step: &Step<'_>) -> Ballot {
+        let own = step.log.voters().contains(self.local).then_some((self.local.id, true));
+        Ballot { deadline: self.election_deadline(step.now), votes: own.into_iter().collect() }
     }
 
     fn next_epoch(&self, step: &mut Step<'_>) -> Option<LeaderEpoch> {
@@ -75,6 +77,7 @@ impl Raft {
         let (is_won, is_lost) = (granting.len() >= voters.majority(), voters.len() - rejecting < voters.majority());
         match self.role {
             Role::Candidate(_) if is_won => self.become_leader(granting, step),
+            Role::Candidate(_) if is_lost => self.hasten_election(step),
             Role::Prospective(_) if is_won => self.become_candidate(step),
             Role::Prospective(_) if is_lost => self.follow_or_detach(self.election, None, step),
             _ => {}
@@ -109,7 +112,9 @@ impl Raft {
             Role::Candidate(ballot) if !vote.pre_vote => ballot,
             _ => return,
         };
-        match (result, vote.voter) {
+        let is_down = self.config.fast_failover && result == Err(ErrorCode::BROKER_NOT_AVAILABLE);
+        let voter = vote.voter.filter(|voter| step.log.voters().contains(*voter));
+        match (if is_down { Ok(Reply::Vote(false)) } else { result }, voter) {
             (Ok(Reply::Vote(granted)), Some(voter)) => {
                 ballot.votes.insert(voter.id, granted);
                 self.count_votes(step);
@@ -141,6 +146,10 @@ impl Raft {
         if granted && !pre_vote && self.election.voted.is_none() {
             let role = Role::Unattached { deadline: self.election_deadline(step.now) };
             self.transition(ElectionState { epoch, leader_id: None, voted: Some(candidate) }, role, step);
+        }
+        let is_idle = matches!(self.role, Role::Unattached { .. } | Role::Resigned(_)) && self.election.voted.is_none();
+        if is_idle && !is_up_to_date {
+            self.hasten_election(step);
         }
         Ok(granted)
     }

@@ -1,0 +1,124 @@
+//! Fast failover: finds the brokers whose process has ended.
+//!
+//! A broker counts as dead if it has no heartbeat connection to the active controller, and refuses connections at an
+//! address where this controller has reached it before. That last condition keeps a firewall, or an advertised address
+//! that only clients can use, from fencing a live broker. Standby controllers establish it in advance.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_metadata::Endpoint;
+use milena_quorum::MetadataLog;
+use milena_rpc::Connector;
+use milena_types::{BrokerEpoch, BrokerId, Offset};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{sleep, timeout};
+
+use crate::controller::HeartbeatConnections;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The first pause between two probes. A dying process may close its listener after its connections.
+const MIN_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_SUSPECT_BACKOFF: Duration = Duration::from_millis(250);
+const MAX_UNREACHED_BACKOFF: Duration = Duration::from_secs(60);
+
+type Registration = (BrokerId, BrokerEpoch);
+
+/// One task for each unfenced broker in another process.
+pub(super) struct Probes {
+    /// `None` if fast failover is off.
+    connector: Option<Arc<dyn Connector>>,
+    /// The name of the listener to try first.
+    preferred_listener: String,
+    connections: HeartbeatConnections,
+    followed_offset: Offset,
+    watched: BTreeMap<Registration, AbortHandle>,
+    tasks: JoinSet<Registration>,
+}
+
+impl Probes {
+    pub(super) fn new(
+        connector: Option<Arc<dyn Connector>>,
+        preferred_listener: String,
+        connections: HeartbeatConnections,
+    ) -> Self {
+        let (watched, tasks) = (BTreeMap::new(), JoinSet::new());
+        Self { connector, preferred_listener, connections, followed_offset: Offset::ZERO, watched, tasks }
+    }
+
+    /// Matches the tasks to the committed metadata.
+    pub(super) fn follow(&mut self, log: &MetadataLog) {
+        let Some(connector) = &self.connector else { return };
+        self.connections.set_active(log.active_epoch().is_some());
+        if !log.has_caught_up()
+            || std::mem::replace(&mut self.followed_offset, log.loaded_offset()) == log.loaded_offset()
+        {
+            return;
+        }
+        let cluster = log.image().cluster();
+        let is_gone = |&(id, epoch): &Registration| cluster.broker(id).is_none_or(|it| it.fenced || it.epoch != epoch);
+        self.watched.extract_if(.., |registration, _| is_gone(registration)).for_each(|(_, task)| task.abort());
+        for broker in cluster.brokers().filter(|broker| !broker.fenced && broker.id != log.options().node_id) {
+            let registration = (broker.id, broker.epoch);
+            self.watched.entry(registration).or_insert_with(|| {
+                let mut listeners = broker.listeners.clone();
+                listeners.sort_by_key(|listener| listener.name != self.preferred_listener);
+                self.tasks.spawn_local(await_exit(registration, listeners, connector.clone(), self.connections.clone()))
+            });
+        }
+    }
+
+    /// Waits until a broker is found dead. Returns `None` if none is watched.
+    pub(super) async fn next_exit(&mut self) -> Option<Registration> {
+        loop {
+            if let Ok(registration) = self.tasks.join_next().await? {
+                self.watched.remove(&registration).inspect(AbortHandle::abort);
+                return Some(registration);
+            }
+        }
+    }
+}
+
+async fn await_exit(
+    (id, epoch): Registration,
+    listeners: Vec<Endpoint>,
+    connector: Arc<dyn Connector>,
+    connections: HeartbeatConnections,
+) -> Registration {
+    let (ip, port) = reach(&*connector, &listeners).await;
+    loop {
+        connections.until_missing(id).await;
+        let mut backoff = MIN_BACKOFF;
+        while connections.is_missing(id) {
+            let result = connect(&*connector, &ip, port).await;
+            if result.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) && connections.is_missing(id)
+            {
+                return (id, epoch);
+            }
+            sleep(backoff).await;
+            backoff = MAX_SUSPECT_BACKOFF.min(backoff * 2);
+        }
+    }
+}
+
+/// Returns the first address that accepts a connection. Kafka's brokers listen only after they are unfenced.
+async fn reach(connector: &dyn Connector, listeners: &[Endpoint]) -> (String, u16) {
+    let mut backoff = MIN_BACKOFF;
+    loop {
+        for Endpoint { host, port, .. } in listeners {
+            for ip in connector.resolve(host).await.unwrap_or_default() {
+                if connect(connector, &ip, *port).await.is_ok() {
+                    return (ip, *port);
+                }
+            }
+        }
+        sleep(backoff).await;
+        backoff = MAX_UNREACHED_BACKOFF.min(backoff * 2);
+    }
+}
+
+async fn connect(connector: &dyn Connector, ip: &str, port: u16) -> io::Result<()> {
+    timeout(CONNECT_TIMEOUT, connector.connect(ip, port)).await?.map(drop)
+}
