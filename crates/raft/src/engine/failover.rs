@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Raft, Role, Step};
 
 /// Time for the other voters to get the same evidence.
-const FIRST_DELAY: Duration = Duration::from_millis(10);
+pub(super) const FIRST_DELAY: Duration = Duration::from_millis(10);
 /// The voters stand in the order of their ids, this far apart, so that they do not split the vote.
 const DELAY_PER_VOTER: Duration = Duration::from_millis(40);
 

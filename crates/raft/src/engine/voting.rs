@@ -6,6 +6,7 @@ use std::time::Duration;
 use milena_protocol::ErrorCode;
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 
+use super::failover::FIRST_DELAY;
 use super::{Effect, Raft, RaftError, Role, Step};
 use crate::election::ElectionState;
 use crate::message::{BeginQuorumEpoch, CurrentLeader, EndQuorumEpoch, Reply, Request, Vote};
@@ -165,6 +166,7 @@ impl Raft {
         if let Role::Follower(follower) = &mut self.role {
             let max = self.config.election_backoff_max;
             let backoff = match end.successors.iter().position(|successor| successor.matches(self.local)) {
+                Some(0) if self.config.fast_failover => FIRST_DELAY,
                 Some(0) => Duration::ZERO,
                 Some(position) => max / (1 << (end.successors.len() - position).min(16)),
                 None => max,
