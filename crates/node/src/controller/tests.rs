@@ -1,5 +1,7 @@
 //! The controller over a real metadata log on a simulated disk.
 
+mod voters;
+
 use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
@@ -47,8 +49,9 @@ fn formatted(seed: u64, release: Option<&str>) -> SimDisk {
 }
 
 fn open(env: &Env) -> Result<MetadataLog, QuorumError> {
-    let options =
+    let mut options =
         MetadataLogOptions::new(DIR.into(), BrokerId(1), uuid(10), MetadataLogOptions::static_voter_ids([BrokerId(1)]));
+    options.raft.endpoints = vec![milena_raft::VoterEndpoint { name: "CONTROLLER".into(), host: "h".into(), port: 2 }];
     MetadataLog::open(env.disk().clone(), options, NOW)
 }
 

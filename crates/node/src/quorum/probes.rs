@@ -122,3 +122,44 @@ async fn reach(connector: &dyn Connector, listeners: &[Endpoint]) -> (String, u1
 async fn connect(connector: &dyn Connector, ip: &str, port: u16) -> io::Result<()> {
     timeout(CONNECT_TIMEOUT, connector.connect(ip, port)).await?.map(drop)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::ErrorKind::{ConnectionRefused, TimedOut};
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use milena_rpc::{Connecting, plain_transport};
+
+    use super::*;
+
+    /// Accepts at most one connection, and then fails in one way.
+    #[derive(Debug)]
+    struct Listener(AtomicBool, io::ErrorKind);
+
+    impl Connector for Listener {
+        fn connect<'a>(&'a self, _: &'a str, _: u16) -> Connecting<'a> {
+            let stream = self.0.swap(false, Ordering::Relaxed).then(|| plain_transport(tokio::io::empty()));
+            Box::pin(async { stream.ok_or(self.1.into()) })
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_disconnected_broker_that_was_reached_and_now_refuses_is_dead() {
+        for (was_reached, is_connected, error, is_dead) in [
+            (true, false, ConnectionRefused, true),
+            (false, false, ConnectionRefused, false),
+            (true, true, ConnectionRefused, false),
+            (true, false, TimedOut, false),
+        ] {
+            let connections = HeartbeatConnections::default();
+            connections.set_active(true);
+            if is_connected {
+                connections.on_accepted((BrokerId(2), 1));
+            }
+            let listeners = vec![Endpoint { name: "L".into(), host: "h".into(), port: 1, security_protocol: 0 }];
+            let connector = Arc::new(Listener(was_reached.into(), error));
+            let exit = await_exit((BrokerId(2), BrokerEpoch(1)), listeners, connector, connections);
+            assert_eq!(timeout(Duration::from_secs(9), exit).await.is_ok(), is_dead);
+        }
+    }
+}
