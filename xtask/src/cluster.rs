@@ -1,11 +1,14 @@
-//! `cargo xtask cluster`: runs a Kafka controller with Kafka and Milena brokers on loopback, either to operate it by
-//! hand or to run test scenarios on it.
+//! `cargo xtask cluster`: runs a cluster of Kafka and Milena nodes, either to operate it by hand or to run test
+//! scenarios on it.
 
 mod checker;
 mod console;
 mod history;
 mod logs;
+mod network;
+mod quorum;
 mod requests;
+mod runs;
 pub(crate) mod scenarios;
 mod workload;
 
@@ -13,27 +16,41 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
-use milena_testkit::cluster::Cluster;
+use milena_testkit::cluster::{CONTROLLER_ID, Cluster, Quorum};
 use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options};
 
 use crate::test::Level;
+pub(crate) use network::Network;
+pub(crate) use runs::RUNS;
 use scenarios::Plan;
 pub(crate) use workload::Programs;
 
 /// Options of `cargo xtask cluster`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The implementation of each broker. The ids count from 1
-    #[arg(long, value_delimiter = ',', default_value = "kafka,milena,milena")]
+    /// The implementation of each broker. The ids count from 1. Without a value, there is no broker
+    #[arg(long, value_delimiter = ',', num_args = 0..=1, default_value = "kafka,milena,milena")]
     brokers: Vec<Implementation>,
+    /// The implementation of each controller-only node. The ids count from 100
+    #[arg(long, value_delimiter = ',', default_value = "kafka")]
+    controllers: Vec<Implementation>,
+    /// Give the brokers the controller role, instead of starting controller-only nodes
+    #[arg(long, conflicts_with = "controllers")]
+    combined: bool,
+    /// Format a dynamic quorum instead of a static one
+    #[arg(long)]
+    dynamic: bool,
+    /// Run each node in its own network namespace, for the scenario `partitions`. Needs root and iproute2
+    #[arg(long, requires = "test")]
+    namespaces: bool,
     /// The binary of Milena, instead of building it
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// Use Apache Kafka 3.9 for the controller and the Kafka brokers
+    /// Use Apache Kafka 3.9 for the Kafka nodes
     #[arg(long)]
     oldest_kafka: bool,
-    /// Run these comma-separated scenarios, or all of them, and exit
+    /// Run these comma-separated scenarios, or all that fit the cluster, and exit
     #[arg(long, value_name = "SCENARIOS", value_delimiter = ',', num_args = 0..=1, conflicts_with_all = ["dir", "overrides"])]
     test: Option<Vec<String>>,
     /// Add random faults to the scenario `faults`
@@ -53,7 +70,31 @@ pub(crate) enum Implementation {
     Milena,
 }
 
-/// The programs that a broker can run.
+/// The nodes of a cluster.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Layout<'a> {
+    pub(crate) quorum: Quorum,
+    /// The controller-only nodes. Without any, the brokers are combined nodes.
+    pub(crate) controllers: &'a [Implementation],
+    pub(crate) brokers: &'a [Implementation],
+}
+
+impl Layout<'_> {
+    /// The id and the implementation of each node.
+    fn nodes(&self) -> impl Iterator<Item = (i32, Implementation)> {
+        (1..).zip(self.brokers.iter().copied()).chain((CONTROLLER_ID..).zip(self.controllers.iter().copied()))
+    }
+
+    /// Starts the cluster. `configure` gets the id and the options of each node.
+    fn start(&self, kinds: &Implementations, configure: impl Fn(i32, Options) -> Result<Options>) -> Result<Cluster> {
+        let nodes = self.nodes().map(|(id, implementation)| configure(id, Options::new(kinds.kind(implementation))));
+        let mut brokers = nodes.collect::<Result<Vec<_>>>()?;
+        let controllers = brokers.split_off(self.brokers.len());
+        Cluster::with_quorum(self.quorum, controllers, brokers)
+    }
+}
+
+/// The programs that a node can run.
 pub(crate) struct Implementations {
     kafka: Kind,
     milena: Kind,
@@ -80,28 +121,34 @@ impl Implementations {
 pub(crate) fn run(args: &Args) -> Result<()> {
     let binary = args.binary.clone().map_or_else(|| crate::bench::build("release", "milena"), Ok)?;
     let kinds = Implementations::new(std::path::absolute(binary)?, args.oldest_kafka)?;
-    let brokers: Vec<_> = args.brokers.iter().map(|broker| kinds.kind(*broker)).collect();
-    let Some(only) = &args.test else { return console::run(&mut start(args, &kinds, brokers)?, &kinds) };
+    let layout = Layout {
+        quorum: if args.dynamic { Quorum::Dynamic } else { Quorum::Static },
+        controllers: if args.combined { &[] } else { &args.controllers },
+        brokers: &args.brokers,
+    };
+    let Some(only) = &args.test else {
+        return console::run(&mut layout.start(&kinds, |id, options| configure(args, id, options))?, &kinds);
+    };
+    let only = &only.iter().map(String::as_str).collect::<Vec<_>>();
+    let network = args.namespaces.then(|| Network::create(&layout)).transpose()?;
     let programs = Programs::install(oracle::ensure_jars()?)?;
-    programs.build()?;
+    if !layout.brokers.is_empty() {
+        programs.build()?;
+    }
     let level = if args.full { Level::Full } else { Level::Quick };
-    let summary = scenarios::run(&Plan { kinds: &kinds, brokers: &brokers, programs: &programs, only, level })?;
+    let summary =
+        scenarios::run(&Plan { kinds: &kinds, layout, network: network.as_ref(), programs: &programs, only, level })?;
     ensure!(summary.failures.is_empty(), "{}", summary.failures.join("\n"));
     println!("{} passed", summary.passed);
     Ok(())
 }
 
-fn start(args: &Args, kinds: &Implementations, brokers: Vec<Kind>) -> Result<Cluster> {
-    let options = |kind: Kind, name: &str| {
-        let mut options = Options::new(kind);
-        if let Some(dir) = &args.dir {
-            options = options.dir(&std::path::absolute(dir.join(name))?);
-        }
-        args.overrides.iter().try_fold(options, |options, setting| {
-            let (key, value) = setting.split_once('=').with_context(|| format!("{setting} is not KEY=VALUE"))?;
-            anyhow::Ok(options.set(key, value))
-        })
-    };
-    let brokers = (1..).zip(brokers).map(|(id, kind)| options(kind, &format!("broker-{id}")));
-    Cluster::start(options(kinds.kafka.clone(), "controller")?, brokers.collect::<Result<_>>()?)
+fn configure(args: &Args, id: i32, mut options: Options) -> Result<Options> {
+    if let Some(dir) = &args.dir {
+        options = options.dir(&std::path::absolute(dir.join(format!("node-{id}")))?);
+    }
+    args.overrides.iter().try_fold(options, |options, setting| {
+        let (key, value) = setting.split_once('=').with_context(|| format!("{setting} is not KEY=VALUE"))?;
+        Ok(options.set(key, value))
+    })
 }

@@ -33,7 +33,7 @@ struct Cli {
 enum Command {
     /// Compares CPU time, latency and memory of Milena, Apache Kafka and the baseline server (floor)
     Bench(bench::Args),
-    /// Runs a Kafka controller with Kafka and Milena brokers on loopback
+    /// Runs a cluster of Kafka and Milena nodes, or test scenarios on it
     Cluster(cluster::Args),
     /// Writes and reads with real clients: Java, Python, C, Go, JavaScript
     Compat(compat::Args),

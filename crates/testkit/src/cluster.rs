@@ -1,17 +1,20 @@
-//! A cluster on loopback: one controller, and brokers that are each Apache Kafka or Milena. Every node is a [`Server`],
-//! so it can be stopped, killed, paused, or restarted as the other implementation on the same directory.
+//! A cluster whose controllers and brokers are each Apache Kafka or Milena. Every node is a [`Server`], so it can be
+//! stopped, killed, paused, or restarted as the other implementation on the same directory.
 
 mod admin;
+mod quorum;
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
-use crate::ports;
 use crate::server::{Options, Server};
 pub use admin::{PartitionState, Resource};
+pub use quorum::{METADATA_TOPIC, QuorumReplica, QuorumState};
 
-/// The node id of the controller. Brokers are numbered from 1.
+/// The node id of the first controller-only node. Brokers are numbered from 1.
 pub const CONTROLLER_ID: i32 = 100;
 /// The deadline of [`wait_for`].
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -29,32 +32,52 @@ const QUICK: [(&str, &str); 9] = [
     ("log.cleaner.dedupe.buffer.size", "4194304"),
 ];
 
-/// A controller and its brokers. Dropping it kills them and removes their temporary directories.
+/// How the voters of the metadata quorum are defined.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Quorum {
+    /// By `controller.quorum.voters`, at `kraft.version` 0.
+    Static,
+    /// By the metadata log, at `kraft.version` 1 (KIP-853).
+    Dynamic,
+}
+
+/// Controllers and brokers. Dropping it kills them and removes their temporary directories.
 #[derive(Debug)]
 pub struct Cluster {
-    brokers: Vec<Server>,
-    controller: Server,
+    nodes: BTreeMap<i32, Server>,
+    /// The controller listener of each node with the controller role.
+    controllers: BTreeMap<i32, SocketAddr>,
+    quorum: Quorum,
     /// The replication factor of the internal topics.
     replication_factor: usize,
 }
 
 impl Cluster {
-    /// Starts all nodes at once, and waits until each broker knows all brokers. The brokers get the ids 1, 2 and so on.
-    /// Settings in the options take precedence over the cluster's.
+    /// Starts brokers under one controller-only node.
+    ///
+    /// # Errors
+    /// As [`Self::with_quorum`].
+    pub fn start(controller: Options, brokers: Vec<Options>) -> Result<Self> {
+        Self::with_quorum(Quorum::Static, vec![controller], brokers)
+    }
+
+    /// Starts all nodes at once, and waits until each broker knows all brokers. Without `controllers`, the brokers are
+    /// combined nodes. Settings in the options take precedence over the cluster's.
     ///
     /// # Errors
     /// When a node does not start. The error includes the tail of its log.
-    pub fn start(controller: Options, brokers: Vec<Options>) -> Result<Self> {
-        let (port, replication_factor) = (ports::free(), brokers.len().min(3));
-        let listener = format!("CONTROLLER://127.0.0.1:{port}");
-        let controller = node_options(controller, CONTROLLER_ID, port, replication_factor)
-            .or_set("process.roles", "controller")
-            .or_set("listeners", &listener)
-            .or_set("advertised.listeners", &listener)
-            .create(port)?;
-        let mut cluster = Self { brokers: Vec::new(), controller, replication_factor };
-        for (id, options) in (1..).zip(brokers) {
-            cluster.brokers.push(cluster.create_broker(id, options)?);
+    pub fn with_quorum(quorum: Quorum, controllers: Vec<Options>, brokers: Vec<Options>) -> Result<Self> {
+        let voters = if controllers.is_empty() { (1..).zip(&brokers) } else { (CONTROLLER_ID..).zip(&controllers) };
+        let mut cluster = Self {
+            nodes: BTreeMap::new(),
+            controllers: voters.map(|(id, options)| (id, options.free_addr())).collect(),
+            quorum,
+            replication_factor: brokers.len().clamp(1, 3),
+        };
+        ensure!(!cluster.controllers.is_empty(), "a cluster needs a node");
+        for (id, options) in (1..).zip(brokers).chain((CONTROLLER_ID..).zip(controllers)) {
+            let create = if cluster.controllers.contains_key(&id) { Self::create_voter } else { Self::create_broker };
+            cluster.nodes.insert(id, create(&cluster, id, options)?);
         }
         let started = std::thread::scope(|scope| {
             let starts: Vec<_> = cluster.nodes_mut().map(|node| scope.spawn(|| node.start())).collect();
@@ -64,70 +87,114 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Configures a further broker for this cluster's controller. The caller starts and owns it.
+    /// Configures a further broker-only node for this cluster. The caller starts and owns it.
     ///
     /// # Errors
     /// When its directory cannot be written.
     pub fn create_broker(&self, id: i32, options: Options) -> Result<Server> {
-        let port = ports::free();
-        node_options(options, id, self.controller.addr().port(), self.replication_factor)
-            .or_set("process.roles", "broker")
-            .or_set("listeners", &format!("PLAINTEXT://127.0.0.1:{port}"))
-            .create(port)
+        let addr = options.free_addr();
+        self.node_options(options, id, "broker", &format!("PLAINTEXT://{addr}")).create(addr)
     }
 
-    /// The ids of the brokers, whether they run or not.
+    fn create_voter(&self, id: i32, mut options: Options) -> Result<Server> {
+        if self.quorum == Quorum::Dynamic {
+            let voters = self.list_controllers(|id, addr| format!("{id}@{addr}:directory{id:012}A"));
+            options = options.format_option("--initial-controllers", &voters);
+        }
+        let controller = self.controller_addr(id);
+        if id >= CONTROLLER_ID {
+            return self
+                .node_options(options, id, "controller", &format!("CONTROLLER://{controller}"))
+                .create(controller);
+        }
+        let addr = options.free_addr();
+        let listeners = format!("PLAINTEXT://{addr},CONTROLLER://{controller}");
+        self.node_options(options, id, "broker,controller", &listeners).create(addr)
+    }
+
+    fn node_options(&self, mut options: Options, id: i32, roles: &str, listeners: &str) -> Options {
+        if options.is_quick() {
+            options = QUICK.into_iter().fold(options, |options, (key, value)| options.or_set(key, value));
+        }
+        let voters = match self.quorum {
+            Quorum::Static => self.list_controllers(|id, addr| format!("{id}@{addr}")),
+            Quorum::Dynamic => {
+                options = options.or_set("controller.quorum.bootstrap.servers", &self.bootstrap_controllers());
+                String::new()
+            }
+        };
+        options
+            .or_set("node.id", &id.to_string())
+            .or_set("process.roles", roles)
+            .or_set("listeners", listeners)
+            .or_set("advertised.listeners", listeners)
+            .or_set("controller.quorum.voters", &voters)
+            .or_set("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT")
+            .or_set("offsets.topic.replication.factor", &self.replication_factor.to_string())
+            .or_set("transaction.state.log.replication.factor", &self.replication_factor.to_string())
+            .or_set("transaction.state.log.min.isr", &self.replication_factor.min(2).to_string())
+    }
+
+    fn list_controllers(&self, entry: fn(i32, SocketAddr) -> String) -> String {
+        self.controllers.iter().map(|(id, addr)| entry(*id, *addr)).collect::<Vec<_>>().join(",")
+    }
+
+    /// The ids of all nodes in ascending order, whether they run or not.
     #[must_use]
-    pub fn broker_ids(&self) -> Vec<i32> {
-        (1..).take(self.brokers.len()).collect()
+    pub fn node_ids(&self) -> Vec<i32> {
+        self.nodes.keys().copied().collect()
     }
 
-    /// The broker with this id, or the controller for [`CONTROLLER_ID`].
+    /// The ids of the nodes with the controller role.
+    #[must_use]
+    pub fn controller_ids(&self) -> Vec<i32> {
+        self.controllers.keys().copied().collect()
+    }
+
+    /// The controller listener of one of [`Self::controller_ids`].
+    #[must_use]
+    pub fn controller_addr(&self, id: i32) -> SocketAddr {
+        self.controllers[&id]
+    }
+
+    /// The node with this id.
     #[must_use]
     pub fn node(&self, id: i32) -> &Server {
-        if id == CONTROLLER_ID { &self.controller } else { &self.brokers[id as usize - 1] }
+        &self.nodes[&id]
     }
 
     /// As [`Self::node`], to stop, kill, pause or start it.
     pub fn node_mut(&mut self, id: i32) -> &mut Server {
-        if id == CONTROLLER_ID { &mut self.controller } else { &mut self.brokers[id as usize - 1] }
+        self.nodes.get_mut(&id).expect("the caller names a node of the cluster")
     }
 
-    /// The controller, then the brokers.
+    /// The brokers, then the controller-only nodes.
     pub fn nodes_mut(&mut self) -> impl Iterator<Item = &mut Server> {
-        std::iter::once(&mut self.controller).chain(&mut self.brokers)
+        self.nodes.values_mut()
+    }
+
+    fn brokers(&self) -> impl Iterator<Item = &Server> {
+        self.nodes.range(..CONTROLLER_ID).map(|(_, broker)| broker)
     }
 
     /// The value of `bootstrap.servers` for clients.
     #[must_use]
     pub fn bootstrap(&self) -> String {
-        self.brokers.iter().map(|broker| broker.addr().to_string()).collect::<Vec<_>>().join(",")
+        self.brokers().map(|broker| broker.addr().to_string()).collect::<Vec<_>>().join(",")
+    }
+
+    /// The value of `bootstrap.controllers` for clients.
+    #[must_use]
+    pub fn bootstrap_controllers(&self) -> String {
+        self.list_controllers(|_, addr| addr.to_string())
     }
 
     /// Keeps the nodes' directories for inspection, and returns a message that names them.
     pub fn keep(&mut self) -> String {
         self.nodes_mut().for_each(Server::keep);
-        let dirs: Vec<_> = self.brokers.iter().map(|broker| broker.dir().display().to_string()).collect();
-        format!(
-            "the controller's directory is {}, the brokers' are {}",
-            self.controller.dir().display(),
-            dirs.join(" ")
-        )
+        let dirs: Vec<_> = self.nodes.iter().map(|(id, node)| format!("{id}: {}", node.dir().display())).collect();
+        format!("the nodes' directories are {}", dirs.join(", "))
     }
-}
-
-/// Adds the settings that the controller and the brokers share.
-fn node_options(mut options: Options, id: i32, controller_port: u16, replication_factor: usize) -> Options {
-    if options.is_quick() {
-        options = QUICK.into_iter().fold(options, |options, (key, value)| options.or_set(key, value));
-    }
-    options
-        .or_set("node.id", &id.to_string())
-        .or_set("controller.quorum.voters", &format!("{CONTROLLER_ID}@127.0.0.1:{controller_port}"))
-        .or_set("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT")
-        .or_set("offsets.topic.replication.factor", &replication_factor.to_string())
-        .or_set("transaction.state.log.replication.factor", &replication_factor.to_string())
-        .or_set("transaction.state.log.min.isr", &replication_factor.min(2).to_string())
 }
 
 /// Repeats `attempt` until it succeeds.

@@ -127,15 +127,15 @@ pub fn java(libs: &Path, heap_mib: u32) -> Command {
     command
 }
 
-/// Formats the directories named in a `server.properties` file with this cluster id and these feature levels.
+/// Formats the directories named in a `server.properties` file with this cluster id and further arguments.
 ///
 /// # Errors
 /// When the tool cannot be run or fails. The error includes its output.
-pub fn format_storage(libs: &Path, config: &Path, cluster_id: &str, features: &[String]) -> Result<()> {
+pub fn format_storage(libs: &Path, config: &Path, cluster_id: &str, args: &[String]) -> Result<()> {
     let output = java(libs, 256)
         .args(["kafka.tools.StorageTool", "format", "-t", cluster_id, "-c"])
         .arg(config)
-        .args(features.iter().flat_map(|level| ["--feature", level]))
+        .args(args)
         .output()
         .context("java cannot be run; install Java 17")?;
     if !output.status.success() {

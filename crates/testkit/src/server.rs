@@ -5,6 +5,7 @@ mod options;
 mod process;
 
 use std::fs::File;
+use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
@@ -14,7 +15,7 @@ use anyhow::{Context, Result, bail};
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::{client::RawClient, oracle, ports};
+use crate::{client::RawClient, oracle};
 pub use options::Options;
 use process::Process;
 
@@ -93,6 +94,34 @@ impl Server {
         self.options.kind = kind;
     }
 
+    /// Changes a setting for the next start.
+    ///
+    /// # Errors
+    /// When the configuration file cannot be written.
+    pub fn set(&mut self, key: &str, value: &str) -> Result<()> {
+        Ok(writeln!(File::options().append(true).open(self.config())?, "{key}={value}")?)
+    }
+
+    /// Removes the log directories. The next start formats new ones, with these further arguments.
+    ///
+    /// # Errors
+    /// When a directory cannot be removed.
+    pub fn replace_disks(&mut self, format_args: &[&str]) -> Result<()> {
+        assert!(self.process.is_none(), "the server on {} is still running", self.addr);
+        self.options.format_args = format_args.iter().map(|arg| (*arg).to_owned()).collect();
+        Ok(self.log_dirs().iter().try_for_each(std::fs::remove_dir_all)?)
+    }
+
+    /// The id of the first log directory, which holds the metadata log.
+    ///
+    /// # Errors
+    /// When it is not formatted.
+    pub fn directory_id(&self) -> Result<String> {
+        let properties = std::fs::read_to_string(self.data_dir().join("meta.properties"))?;
+        let id = properties.lines().find_map(|line| line.strip_prefix("directory.id="));
+        Ok(id.context("meta.properties has no directory.id")?.to_owned())
+    }
+
     /// Which server this is.
     #[must_use]
     pub fn kind(&self) -> &Kind {
@@ -134,10 +163,10 @@ impl Server {
     /// When formatting fails or the program cannot be run.
     pub fn launch(&mut self) -> Result<()> {
         if !self.data_dir().join("meta.properties").exists() {
-            let Options { cluster_id, features, .. } = &self.options;
+            let Options { cluster_id, format_args, .. } = &self.options;
             match &self.options.kind {
-                Kind::Kafka(libs) => oracle::format_storage(libs, &self.config(), cluster_id, features)?,
-                Kind::Milena(binary) => format_storage(binary, &self.config(), cluster_id, features)?,
+                Kind::Kafka(libs) => oracle::format_storage(libs, &self.config(), cluster_id, format_args)?,
+                Kind::Milena(binary) => format_storage(binary, &self.config(), cluster_id, format_args)?,
             }
         }
         let log = File::options().create(true).append(true).open(self.log_path())?;
@@ -257,21 +286,23 @@ impl Server {
         self.dir.join("server.log")
     }
 
-    fn config(&self) -> PathBuf {
+    /// The configuration file.
+    #[must_use]
+    pub fn config(&self) -> PathBuf {
         self.dir.join("server.properties")
     }
 
     fn write_config(&self) -> Result<()> {
         std::fs::create_dir_all(&self.dir)?;
-        let (broker, controller) = (self.addr.port(), ports::free());
+        let (broker, controller) = (self.addr, self.options.free_addr());
         let log_dirs: Vec<_> = self.log_dirs().iter().map(|dir| dir.display().to_string()).collect();
         let mut settings = vec![
             ("num.partitions".to_owned(), "1".to_owned()),
             ("process.roles".to_owned(), "broker,controller".to_owned()),
             ("node.id".to_owned(), "1".to_owned()),
-            ("controller.quorum.voters".to_owned(), format!("1@127.0.0.1:{controller}")),
-            ("listeners".to_owned(), format!("PLAINTEXT://127.0.0.1:{broker},CONTROLLER://127.0.0.1:{controller}")),
-            ("advertised.listeners".to_owned(), format!("PLAINTEXT://127.0.0.1:{broker}")),
+            ("controller.quorum.voters".to_owned(), format!("1@{controller}")),
+            ("listeners".to_owned(), format!("PLAINTEXT://{broker},CONTROLLER://{controller}")),
+            ("advertised.listeners".to_owned(), format!("PLAINTEXT://{broker}")),
             ("controller.listener.names".to_owned(), "CONTROLLER".to_owned()),
             ("log.dirs".to_owned(), log_dirs.join(",")),
             ("offsets.topic.replication.factor".to_owned(), "1".to_owned()),
@@ -335,10 +366,10 @@ impl Server {
 }
 
 /// Formats the directories named in a `server.properties` file with Milena's own command.
-fn format_storage(binary: &Path, config: &Path, cluster_id: &str, features: &[String]) -> Result<()> {
+fn format_storage(binary: &Path, config: &Path, cluster_id: &str, args: &[String]) -> Result<()> {
     let mut command = Command::new(binary);
     command.args(["storage", "format", "-t", cluster_id, "-c"]).arg(config);
-    command.args(features.iter().flat_map(|level| ["--feature", level]));
+    command.args(args);
     let output = command.output().with_context(|| format!("{command:?}"))?;
     if !output.status.success() {
         bail!("storage format failed: {}", String::from_utf8_lossy(&output.stderr));

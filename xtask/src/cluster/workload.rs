@@ -9,7 +9,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use milena_testkit::cluster::{CONTROLLER_ID, Cluster, wait_for};
+use milena_testkit::cluster::{Cluster, wait_for};
 use milena_testkit::{cache, oracle};
 
 use super::checker;
@@ -78,7 +78,7 @@ pub(super) struct Workload {
     processes: Vec<Child>,
     lines: Receiver<String>,
     history: Vec<Entry>,
-    /// A copy of the history for diagnosis, beside the controller's log.
+    /// A copy of the history for diagnosis, beside broker 1's log.
     transcript: File,
 }
 
@@ -87,7 +87,7 @@ impl Workload {
     pub(super) fn start(cluster: &Cluster, programs: &Programs, topic: &str, group_protocol: &str) -> Result<Self> {
         let configs = [("min.insync.replicas", "2"), ("segment.ms", "10000"), ("retention.ms", "-1")];
         cluster.create_topic(topic, &ASSIGNMENT, &configs)?;
-        let dir = cluster.node(CONTROLLER_ID).dir();
+        let dir = cluster.node(1).dir();
         let (sender, lines) = channel();
         let transcript = File::create(dir.join(format!("{topic}.history")))?;
         let mut workload =

@@ -12,7 +12,7 @@ use milena_testkit::{hostile, oracle};
 use super::rust::{cargo_test, count_tests, full_disks_unavailable};
 use super::{Level, Outcome, Settings, or_skip};
 use crate::cluster::scenarios::{self, Plan};
-use crate::cluster::{Implementation, Implementations, Programs};
+use crate::cluster::{Implementations, Network, Programs, RUNS};
 use crate::{compat, files, tools};
 
 /// A quick run replays one in this many recorded cases of each area against Apache Kafka.
@@ -123,22 +123,27 @@ pub(super) fn compat(settings: &Settings) -> Result<Outcome> {
     Ok(Outcome { passed: summary.phases, failures: Vec::new(), skipped })
 }
 
-/// Milena and Kafka brokers in one cluster. A full run adds a cluster of the oldest supported Kafka, in which Kafka
-/// brokers are the majority.
+/// Scenarios on clusters of Milena and Kafka nodes, one cluster at a time.
 pub(super) fn cluster(settings: &Settings) -> Result<Outcome> {
-    use Implementation::{Kafka, Milena};
     settings.milena()?;
     let programs = or_skip(Programs::install(kafka_libs()?))?;
     programs.build()?;
-    let mut clusters = vec![(false, [Kafka, Milena, Milena])];
-    clusters.extend((settings.level > Level::Quick).then_some((true, [Kafka, Milena, Kafka])));
-    let mut outcome = Outcome::default();
-    for (is_oldest, brokers) in clusters {
-        let kinds = Implementations::new(settings.binary.clone(), is_oldest)?;
-        let brokers = brokers.map(|broker| kinds.kind(broker));
-        let plan = Plan { kinds: &kinds, brokers: &brokers, programs: &programs, only: &[], level: settings.level };
-        let summary = scenarios::run(&plan)?;
-        outcome.add(Outcome { passed: summary.passed, failures: summary.failures, skipped: Vec::new() });
+    let (mut outcome, level) = (Outcome::default(), settings.level);
+    for run in RUNS.iter().filter(|run| run.level <= level) {
+        let (layout, only) = (run.layout, run.scenarios);
+        let network = match only.contains(&"partitions").then(|| Network::create(&layout)).transpose() {
+            Ok(network) => network,
+            Err(error) => {
+                outcome.skipped.push(format!("partitions: {error:#}"));
+                continue;
+            }
+        };
+        let kinds = Implementations::new(settings.binary.clone(), run.is_oldest)?;
+        let plan = Plan { kinds: &kinds, layout, network: network.as_ref(), programs: &programs, only, level };
+        outcome.add(match scenarios::run(&plan) {
+            Ok(summary) => Outcome { passed: summary.passed, failures: summary.failures, skipped: Vec::new() },
+            Err(error) => Outcome::failed(format!("{layout:?}: {error:#}")),
+        });
     }
     Ok(outcome)
 }

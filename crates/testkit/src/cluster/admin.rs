@@ -53,7 +53,7 @@ pub enum Resource<'a> {
 impl Cluster {
     /// The brokers that are started and not paused.
     pub fn running_brokers(&self) -> impl Iterator<Item = &Server> {
-        self.brokers.iter().filter(|broker| broker.is_running())
+        self.brokers().filter(|broker| broker.is_running())
     }
 
     /// Sends a request to the running broker with the highest id, and returns the response.
@@ -195,6 +195,6 @@ impl Cluster {
 }
 
 /// The elements of a JSON array, or none for another value.
-fn items(array: &Value) -> &[Value] {
+pub(super) fn items(array: &Value) -> &[Value] {
     array.as_array().map_or(&[], Vec::as_slice)
 }

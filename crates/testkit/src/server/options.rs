@@ -1,6 +1,6 @@
 //! The settings of a server under test.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
@@ -13,7 +13,8 @@ use crate::ports;
 pub struct Options {
     pub(super) kind: Kind,
     pub(super) overrides: Vec<(String, String)>,
-    pub(super) features: Vec<String>,
+    pub(super) format_args: Vec<String>,
+    host: Ipv4Addr,
     pub(super) cluster_id: String,
     pub(super) dir: Option<PathBuf>,
     pub(super) log_dirs: usize,
@@ -30,7 +31,8 @@ impl Options {
         Self {
             kind,
             overrides: Vec::new(),
-            features: Vec::new(),
+            format_args: Vec::new(),
+            host: Ipv4Addr::LOCALHOST,
             cluster_id: CLUSTER_ID.to_owned(),
             dir: None,
             log_dirs: 1,
@@ -56,9 +58,26 @@ impl Options {
 
     /// Formats the cluster with a non-default feature level, as in `transaction.version=1`.
     #[must_use]
-    pub fn feature(mut self, level: &str) -> Self {
-        self.features.push(level.to_owned());
+    pub fn feature(self, level: &str) -> Self {
+        self.format_option("--feature", level)
+    }
+
+    /// Adds an option to the command that formats the directories.
+    pub(crate) fn format_option(mut self, name: &str, value: &str) -> Self {
+        self.format_args.extend([name, value].map(str::to_owned));
         self
+    }
+
+    /// Listens on this address instead of loopback.
+    #[must_use]
+    pub fn host(mut self, host: Ipv4Addr) -> Self {
+        self.host = host;
+        self
+    }
+
+    /// A new address for a listener.
+    pub(crate) fn free_addr(&self) -> SocketAddr {
+        (self.host, ports::free()).into()
     }
 
     /// Uses this folder, which outlives the server, instead of a temporary one.
@@ -110,7 +129,8 @@ impl Options {
     /// # Errors
     /// When it exits, or does not respond within two minutes. The error includes the tail of its log.
     pub fn start(self) -> Result<Server> {
-        let mut server = self.create(ports::free())?;
+        let addr = self.free_addr();
+        let mut server = self.create(addr)?;
         server.start()?;
         Ok(server)
     }
@@ -127,7 +147,7 @@ impl Options {
     }
 
     /// Creates the directory and the configuration file of a server that is not running yet.
-    pub(crate) fn create(self, port: u16) -> Result<Server> {
+    pub(crate) fn create(self, addr: SocketAddr) -> Result<Server> {
         let (dir, temp) = match &self.dir {
             Some(dir) => (dir.clone(), None),
             None => {
@@ -135,7 +155,7 @@ impl Options {
                 (temp.path().to_owned(), Some(temp))
             }
         };
-        let server = Server { addr: SocketAddr::from(([127, 0, 0, 1], port)), process: None, dir, temp, options: self };
+        let server = Server { addr, process: None, dir, temp, options: self };
         server.write_config()?;
         Ok(server)
     }

@@ -2,14 +2,13 @@
 
 use anyhow::{Context, Result, ensure};
 use milena_testkit::cluster::{CONTROLLER_ID, wait_for};
-use milena_testkit::server::{Kind, Options, Server};
+use milena_testkit::server::{Kind, Options};
 use serde_json::json;
 
 use super::stage::{Disturbed, Stage, expect, leaders};
-use crate::cluster::logs;
+use crate::cluster::quorum::expect_snapshot;
 use crate::cluster::requests::{self, ACKS_ALL, LONG_TIMEOUT_MS};
 
-const METADATA_TOPIC: &str = "__cluster_metadata";
 /// The most lines that Milena may log about one reason for which it cannot join.
 const MAX_LOG_LINES: usize = 3;
 
@@ -40,7 +39,7 @@ pub(super) fn late_broker(stage: &mut Stage<'_>) -> Result<String> {
     wait_for("a snapshot of the controller", || expect_snapshot(cluster.node(CONTROLLER_ID)))?;
     let mut broker = cluster.create_broker(4, options(stage))?;
     broker.start()?;
-    let joined = expect_snapshot(&broker).and_then(|()| {
+    let joined = expect_snapshot(&broker).and_then(|_| {
         wait_for("the reassignment to start", || cluster.reassign(topic, 0, Some(&[1, 4])))?;
         cluster.wait_for_partitions(topic, "the new replica", |index, state| index > 0 || state.isr == [1, 4])?;
         broker.stop()?;
@@ -50,15 +49,6 @@ pub(super) fn late_broker(stage: &mut Stage<'_>) -> Result<String> {
     cluster.call("DeleteTopics", 5, &json!({"topicNames": [topic], "timeoutMs": 10_000}))?;
     expect(&cluster.call("UnregisterBroker", 0, &json!({"brokerId": 4}))?, &json!({"errorCode": 0}))?;
     Ok(String::new())
-}
-
-/// Checks that the node has a snapshot of more than the bootstrap records.
-fn expect_snapshot(node: &Server) -> Result<()> {
-    let dir = logs::partition_dir(node, METADATA_TOPIC, 0).context("no metadata log")?;
-    let snapshots = logs::files(&dir, "checkpoint")?;
-    let bootstrap = dir.join("00000000000000000000-0000000000.checkpoint");
-    ensure!(snapshots.iter().any(|path| *path != bootstrap), "{} has no snapshot", dir.display());
-    Ok(())
 }
 
 pub(super) fn wrong_cluster_id(stage: &mut Stage<'_>) -> Result<String> {
@@ -87,5 +77,5 @@ fn expect_rejection(stage: &Stage<'_>, id: i32, options: Options, reason: &str) 
 }
 
 fn options(stage: &Stage<'_>) -> Options {
-    Options::new(stage.plan.brokers[1].clone())
+    Options::new(stage.cluster.node(2).kind().clone())
 }

@@ -1,15 +1,16 @@
 //! The running cluster and the steps that scenarios share.
 
 use anyhow::{Context, Result, ensure};
-use milena_testkit::cluster::{Cluster, wait_for};
+use milena_testkit::cluster::{CONTROLLER_ID, Cluster, wait_for};
+use milena_testkit::server::{Kind, Server};
 use serde_json::Value;
 
 use super::Plan;
 use crate::cluster::requests::{LATEST, Replica};
-use crate::cluster::{checker, logs};
+use crate::cluster::{checker, logs, quorum};
 
 /// The error of a scenario whose precondition a timeout broke, which proves nothing about the brokers.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub(super) struct Disturbed(pub(super) &'static str);
 
 impl std::fmt::Display for Disturbed {
@@ -76,6 +77,36 @@ impl Stage<'_> {
         Ok(first)
     }
 
+    /// Makes a voter the active controller and runs `step`. An unplanned election during the step voids its result.
+    pub(super) fn led_by<T>(&mut self, leader: i32, step: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        let epoch = quorum::elect(&mut self.cluster, leader)?.epoch;
+        let name = self.cluster.node(leader).kind().name();
+        let result = step(self).with_context(|| format!("with {name} as the leader"));
+        if self.cluster.wait_for_quorum("a leader", |_| true)?.epoch != epoch {
+            let disturbed = Disturbed("the quorum had an unplanned election");
+            return Err(result.map_or_else(|error| error.context(disturbed), |_| disturbed.into()));
+        }
+        result
+    }
+
+    /// Controllers 100 and 101 as leader and follower, and the reverse. The order saves an election if possible.
+    pub(super) fn voter_pairs(&self) -> Result<[(i32, i32); 2]> {
+        let mut pairs = [(CONTROLLER_ID, CONTROLLER_ID + 1), (CONTROLLER_ID + 1, CONTROLLER_ID)];
+        if self.cluster.wait_for_voters()?.leader == pairs[1].0 {
+            pairs.reverse();
+        }
+        Ok(pairs)
+    }
+
+    /// Stops a node in a controlled shutdown.
+    pub(super) fn stop(&mut self, id: i32) -> Result<&mut Server> {
+        let node = self.cluster.node_mut(id);
+        let status = node.stop()?;
+        // A JVM reports the signal that stopped it.
+        ensure!(status.success() || matches!(node.kind(), Kind::Kafka(_)), "{status}:\n{}", node.log_tail(10));
+        Ok(node)
+    }
+
     /// Describes the nodes that have exited by themselves.
     pub(super) fn crashes(&mut self) -> Vec<String> {
         let crashed = self.cluster.nodes_mut().filter_map(|node| {
@@ -85,20 +116,20 @@ impl Stage<'_> {
         crashed.collect()
     }
 
-    /// The first panic in each broker's log.
+    /// The first panic in each node's log.
     pub(super) fn panics(&self) -> Vec<String> {
         let panic = |id| {
             let log = self.cluster.node(id).log();
             let lines: Vec<_> = log.lines().skip_while(|line| !line.contains("panicked")).take(2).collect();
-            (!lines.is_empty()).then(|| format!("broker {id}: {}", lines.join(" ")))
+            (!lines.is_empty()).then(|| format!("node {id}: {}", lines.join(" ")))
         };
-        self.cluster.broker_ids().into_iter().filter_map(panic).collect()
+        self.cluster.node_ids().into_iter().filter_map(panic).collect()
     }
 
     /// Brings back the cluster that the run started with.
     pub(super) fn restore(&mut self) -> Result<()> {
-        let kinds = std::iter::once(&self.plan.kinds.kafka).chain(self.plan.brokers);
-        for (node, kind) in self.cluster.nodes_mut().zip(kinds) {
+        for (id, implementation) in self.plan.layout.nodes() {
+            let (node, kind) = (self.cluster.node_mut(id), &self.plan.kinds.kind(implementation));
             if node.pid().is_some() && node.kind() != kind {
                 node.kill()?;
             }
@@ -110,6 +141,8 @@ impl Stage<'_> {
             }
         }
         self.cluster.nodes_mut().try_for_each(|node| node.wait_until_ready())?;
+        self.cluster.controller_ids().into_iter().try_for_each(|id| quorum::add_voter(&self.cluster, id))?;
+        self.cluster.wait_for_voters()?;
         self.cluster.wait_for_brokers()
     }
 }

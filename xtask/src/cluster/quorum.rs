@@ -1,0 +1,190 @@
+//! Steers the metadata quorum and checks its logs, in the same way for both implementations.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use anyhow::{Context, Result, bail, ensure};
+use milena_testkit::client::RawClient;
+use milena_testkit::cluster::{Cluster, METADATA_TOPIC, QuorumState, wait_for};
+use milena_testkit::server::{CLUSTER_ID, Server};
+use serde_json::{Value, json};
+
+use super::checker;
+use super::logs::{self, ReplicaLog};
+
+/// The cluster-wide config that markers set. No scenario depends on it.
+const MARKER_CONFIG: &str = "log.cleaner.delete.retention.ms";
+const BROKER_RESOURCE: i8 = 4;
+
+/// A metadata record with a unique value, which was sent to a controller.
+pub(super) struct Marker {
+    value: String,
+    client: RawClient,
+    correlation: i32,
+}
+
+impl Marker {
+    /// Sends a marker and does not wait for the response.
+    pub(super) fn send(cluster: &Cluster, controller: i32) -> Result<Self> {
+        static NEXT: AtomicU64 = AtomicU64::new(987_654_000_000);
+        let value = NEXT.fetch_add(1, Ordering::Relaxed).to_string();
+        let configs = json!([{"name": MARKER_CONFIG, "value": value}]);
+        let body = json!({"resources": [{"resourceType": BROKER_RESOURCE, "resourceName": "", "configs": configs}]});
+        let mut client = cluster.controller_client(controller)?;
+        Ok(Self { correlation: client.send("IncrementalAlterConfigs", 1, &body)?, client, value })
+    }
+
+    /// Commits a marker through any leader.
+    pub(super) fn commit(cluster: &Cluster) -> Result<Self> {
+        wait_for("a metadata record to be committed", || {
+            let mut marker = Self::send(cluster, cluster.quorum_of(&cluster.controller_ids())?.leader)?;
+            marker.expect_acknowledged()?;
+            Ok(marker)
+        })
+    }
+
+    pub(super) fn expect_acknowledged(&mut self) -> Result<()> {
+        let response = self.client.receive("IncrementalAlterConfigs", 1, self.correlation)?;
+        ensure!(response["responses"][0]["errorCode"] == 0, "{response}");
+        Ok(())
+    }
+
+    /// Whether a segment of the node's metadata log holds the marker.
+    pub(super) fn is_in_log(&self, cluster: &Cluster, id: i32) -> Result<bool> {
+        Ok(String::from_utf8_lossy(&read_log(cluster, id)?.bytes).contains(&self.value))
+    }
+
+    /// Waits until this is the last marker that a controller has applied.
+    pub(super) fn wait_until_applied(&self, cluster: &Cluster, controller: i32) -> Result<()> {
+        let resource =
+            json!({"resourceType": BROKER_RESOURCE, "resourceName": "", "configurationKeys": [MARKER_CONFIG]});
+        wait_for(&format!("controller {controller} to apply the value {}", self.value), || {
+            let mut client = cluster.controller_client(controller)?;
+            let response = client.call("DescribeConfigs", 4, &json!({"resources": [resource]}))?;
+            ensure!(response["results"][0]["configs"][0]["value"] == self.value, "{response}");
+            Ok(())
+        })
+    }
+}
+
+/// Makes a voter the leader.
+pub(super) fn elect(cluster: &mut Cluster, id: i32) -> Result<QuorumState> {
+    ensure!(cluster.controller_ids().contains(&id), "node {id} is not a controller");
+    wait_for(&format!("voter {id} to lead"), || {
+        let state = cluster.wait_for_voters()?;
+        if state.leader == id {
+            return Ok(state);
+        }
+        hand_over(cluster, state.leader, id, |_| Ok(()))?;
+        bail!("{state:?}")
+    })
+}
+
+/// Pauses the leader until another voter leads. In a quorum of three, only `successor` can win, because the third voter
+/// is made to miss a record first. `last_step` runs while that voter is paused and the leader is not.
+pub(super) fn hand_over<T>(
+    cluster: &mut Cluster,
+    leader: i32,
+    successor: i32,
+    last_step: impl FnOnce(&mut Cluster) -> Result<T>,
+) -> Result<T> {
+    let mut followers = cluster.controller_ids();
+    followers.retain(|id| *id != leader && cluster.node(*id).is_running());
+    let rival = *followers.iter().find(|id| **id != successor).context("a handover needs three running voters")?;
+    cluster.node_mut(rival).pause()?;
+    // The response to the rival's last fetch may carry the first record, but not the second.
+    let committed = (0..2).try_for_each(|_| Marker::send(cluster, leader)?.expect_acknowledged());
+    let result = committed.and_then(|()| last_step(cluster));
+    if result.is_ok() {
+        cluster.node_mut(leader).pause()?;
+    }
+    followers.iter().try_for_each(|id| cluster.node_mut(*id).resume())?;
+    let elected = cluster.wait_for_voters();
+    cluster.node_mut(leader).resume()?;
+    elected.and(result)
+}
+
+/// The fields that name a controller in AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter.
+pub(super) fn voter_key(cluster: &Cluster, id: i32) -> Result<Value> {
+    Ok(json!({"clusterId": CLUSTER_ID, "voterId": id, "voterDirectoryId": cluster.node(id).directory_id()?}))
+}
+
+/// As [`voter_key`], with the controller's listener.
+pub(super) fn voter_with_listener(cluster: &Cluster, id: i32) -> Result<Value> {
+    let (mut body, addr) = (voter_key(cluster, id)?, cluster.controller_addr(id));
+    body["listeners"] = json!([{"name": "CONTROLLER", "host": addr.ip().to_string(), "port": addr.port()}]);
+    Ok(body)
+}
+
+/// Adds a controller to the voters, unless it is one.
+pub(super) fn add_voter(cluster: &Cluster, id: i32) -> Result<()> {
+    let mut body = voter_with_listener(cluster, id)?;
+    body["timeoutMs"] = 10_000.into();
+    change_voters(cluster, "AddRaftVoter", &body, |state| state.voter(id).is_some())
+}
+
+/// Removes a controller from the voters, and waits until another one leads.
+pub(super) fn remove_voter(cluster: &Cluster, id: i32) -> Result<()> {
+    let is_removed = |state: &QuorumState| state.voter(id).is_none();
+    change_voters(cluster, "RemoveRaftVoter", &voter_key(cluster, id)?, is_removed)?;
+    cluster.wait_for_quorum("a leader among the remaining voters", |state| state.leader != id && is_removed(state))?;
+    Ok(())
+}
+
+/// Repeats a request until `is_done`, since a leader rejects a change during another one, and a new voter that lags.
+fn change_voters(cluster: &Cluster, api: &str, body: &Value, is_done: impl Fn(&QuorumState) -> bool) -> Result<()> {
+    wait_for(&format!("{api} of {}", body["voterId"]), || {
+        let state = cluster.quorum_of(&cluster.controller_ids())?;
+        ensure!(is_done(&state), "{}", cluster.controller_client(state.leader)?.call(api, 0, body)?);
+        Ok(())
+    })
+}
+
+fn read_log(cluster: &Cluster, id: i32) -> Result<ReplicaLog> {
+    ReplicaLog::read(cluster, id, METADATA_TOPIC, 0)
+}
+
+/// The base offset of the first segment of a node's metadata log.
+pub(super) fn log_start(node: &Server) -> Result<i64> {
+    file_offsets(node, "log")?.first().copied().context("the metadata log has no segment")
+}
+
+/// Checks that the node has a snapshot of more than the bootstrap records. Returns the latest one's end offset.
+pub(super) fn expect_snapshot(node: &Server) -> Result<i64> {
+    let end = file_offsets(node, "checkpoint")?.pop().filter(|end| *end > 0);
+    end.with_context(|| format!("{} has no snapshot", node.dir().display()))
+}
+
+/// The offsets in the names of the metadata log's files with this extension, in ascending order.
+fn file_offsets(node: &Server, extension: &str) -> Result<Vec<i64>> {
+    let dir = logs::partition_dir(node, METADATA_TOPIC, 0).context("no metadata log")?;
+    let files = logs::files(&dir, extension)?;
+    Ok(files.iter().filter_map(|path| path.file_stem()?.to_str()?.split('-').next()?.parse().ok()).collect())
+}
+
+/// Commits records until the leader has taken a snapshot that includes all earlier records.
+pub(super) fn force_snapshot(cluster: &Cluster) -> Result<()> {
+    let QuorumState { leader, high_watermark, .. } = cluster.wait_for_voters()?;
+    wait_for("a snapshot of the leader", || {
+        (0..10).try_for_each(|_| Marker::commit(cluster).map(drop))?;
+        ensure!(expect_snapshot(cluster.node(leader))? > high_watermark, "none ends above {high_watermark}");
+        Ok(())
+    })
+}
+
+/// Waits until each node's metadata log has the leader's committed batches, byte for byte, from the start of both on.
+pub(super) fn expect_identical_logs(cluster: &Cluster) -> Result<()> {
+    let QuorumState { leader, high_watermark, .. } = cluster.wait_for_voters()?;
+    let committed = |id| {
+        let mut log = read_log(cluster, id)?;
+        let batches = log.batches()?.into_iter().take_while(|batch| batch.base_offset() < high_watermark);
+        let length = batches.map(|batch| batch.bytes().len()).sum();
+        log.bytes.truncate(length);
+        anyhow::Ok(log)
+    };
+    cluster.node_ids().into_iter().filter(|id| *id != leader).try_for_each(|id| {
+        wait_for("identical metadata logs", || {
+            let from = log_start(cluster.node(id))?.max(log_start(cluster.node(leader))?);
+            checker::expect_none(&checker::check_replicas(&[vec![committed(leader)?, committed(id)?]], from)?)
+        })
+    })
+}

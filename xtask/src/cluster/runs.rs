@@ -1,0 +1,52 @@
+//! The clusters of `cargo xtask test`, and the scenarios that run on each.
+
+use milena_testkit::cluster::Quorum::{self, Dynamic, Static};
+
+use super::Implementation::{self, Kafka, Milena};
+use super::Layout;
+use crate::test::Level::{self, Full, Quick};
+
+pub(crate) struct Run {
+    /// The lowest level that includes this run.
+    pub(crate) level: Level,
+    pub(crate) layout: Layout<'static>,
+    /// If empty, all that fit the layout.
+    pub(crate) scenarios: &'static [&'static str],
+    /// Whether Kafka has the oldest supported version.
+    pub(crate) is_oldest: bool,
+}
+
+type Nodes = &'static [Implementation];
+
+const fn run(level: Level, quorum: Quorum, controllers: Nodes, brokers: Nodes) -> Run {
+    Run { level, layout: Layout { quorum, controllers, brokers }, scenarios: &[], is_oldest: false }
+}
+
+impl Run {
+    const fn only(self, scenarios: &'static [&'static str]) -> Self {
+        Self { scenarios, ..self }
+    }
+}
+
+const COMBINED: Nodes = &[];
+const MOSTLY_MILENA: Nodes = &[Kafka, Milena, Milena];
+const MOSTLY_KAFKA: Nodes = &[Kafka, Milena, Kafka];
+
+pub(crate) const RUNS: &[Run] = &[
+    run(Quick, Static, &[Kafka], MOSTLY_MILENA),
+    run(Quick, Static, COMBINED, &[Kafka; 3]).only(&["roll"]),
+    run(Quick, Dynamic, COMBINED, &[Milena; 3]).only(&["faults"]),
+    run(Quick, Dynamic, MOSTLY_MILENA, &[]).only(&[
+        "voter-errors",
+        "metadata-divergence",
+        "voter-changes",
+        "auto-join",
+    ]),
+    Run { is_oldest: true, ..run(Full, Static, &[Kafka], MOSTLY_KAFKA) },
+    run(Full, Static, &[Milena], MOSTLY_KAFKA),
+    run(Full, Dynamic, COMBINED, MOSTLY_MILENA).only(&["swap", "faults", "partitions"]),
+    run(Full, Static, COMBINED, &[Milena; 3]).only(&["partitions"]),
+    run(Full, Dynamic, MOSTLY_MILENA, &[Kafka, Milena]),
+    run(Full, Static, MOSTLY_MILENA, &[Milena]),
+    run(Full, Static, &[Milena, Kafka, Milena], &[Kafka]).only(&["kraft-upgrade"]),
+];
