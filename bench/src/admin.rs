@@ -83,10 +83,23 @@ impl Admin {
         replicas: i16,
         configs: &[(&str, &str)],
     ) -> Result<Topic> {
+        self.request_topic(name, partitions, replicas, configs)?;
+        self.find_topic(name, Some(partitions))
+    }
+
+    /// Sends CreateTopics, and returns whether the topic is new.
+    pub(crate) fn request_topic(
+        &mut self,
+        name: &str,
+        partitions: u32,
+        replicas: i16,
+        configs: &[(&str, &str)],
+    ) -> Result<bool> {
         const TOPIC_ALREADY_EXISTS: i16 = 36;
         let reply = self.call(messages::create_topic(name, partitions, replicas, configs))?;
         match messages::read_create_topic(self.open(&reply)?)? {
-            0 | TOPIC_ALREADY_EXISTS => self.find_topic(name, Some(partitions)),
+            0 => Ok(true),
+            TOPIC_ALREADY_EXISTS => Ok(false),
             code => bail!("creating topic {name}: error code {code}"),
         }
     }

@@ -119,6 +119,14 @@ pub(crate) enum Command {
         #[arg(long)]
         topic: String,
     },
+    /// Create topics of up to 1,000 partitions, and measure until every partition is served. The topics remain.
+    Create {
+        #[command(flatten)]
+        target: Target,
+        /// Partitions of all topics together.
+        #[arg(long)]
+        partitions: u32,
+    },
     /// Kill the server, start it again, and time it until it serves every partition of a topic.
     Recover {
         #[command(flatten)]

@@ -34,7 +34,7 @@ pub(crate) struct Args {
     /// Compares Milena's client, librdkafka and the Java client against Milena, instead of servers
     #[arg(long, conflicts_with_all = ["servers", "fill_scale", "no_warm", "out", "compare"])]
     clients: bool,
-    /// Compares three Milena brokers with three Apache Kafka brokers, at replication factor 3
+    /// Compares three Milena nodes with three Apache Kafka nodes, at replication factor 3
     #[arg(long, conflicts_with_all = ["clients", "server_cpu", "client_cpu", "compare"])]
     cluster: bool,
     #[command(flatten)]

@@ -1,8 +1,10 @@
-//! `cargo xtask bench --cluster`: three Milena brokers against three Apache Kafka brokers. Each set has its own Apache
-//! Kafka controller, whose CPU time is left out. Both clusters start once and take turns. Nothing is pinned.
+//! `cargo xtask bench --cluster`: three combined Milena nodes against three combined Apache Kafka nodes. Nothing is
+//! pinned. For the cells of CPU time and latency, both clusters start once and take turns.
 
 mod cells;
+mod operations;
 mod table;
+mod writers;
 
 use std::fs::File;
 use std::io::Write;
@@ -11,16 +13,15 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use milena_testkit::cluster::Cluster;
+use milena_testkit::cluster::{Cluster, Quorum};
 use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options};
 use serde_json::{Value, json};
 
 use super::{Args, JVM, kbench, milena};
 use cells::{CELLS, Cell, Load};
+use operations::OPERATIONS;
 
-/// The controller does little, so it gets a JVM whose background threads disturb the measurement least.
-const CONTROLLER_JVM: &[&str] = &["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
 /// The topic that a cell copies.
 const FILLED_TOPIC: &str = "kbench-filled";
 /// The time limit of a paced run beyond its window, and that of any other run, in seconds.
@@ -70,9 +71,11 @@ struct Bench<'a> {
 /// Builds, starts the clusters, and prints each cell's rows as soon as it is measured. A failed cell stops no other.
 pub(super) fn run(args: &Args) -> Result<()> {
     let names: Vec<_> = args.cells.iter().flat_map(|names| names.split(',')).collect();
-    if let Some(unknown) = names.iter().find(|name| CELLS.iter().all(|cell| cell.name != **name)) {
-        bail!("no cell named {unknown}; the cells are {}", CELLS.map(|cell| cell.name).join(", "));
+    let known = [&OPERATIONS.map(|operation| operation.name)[..], &CELLS.map(|cell| cell.name)].concat();
+    if let Some(unknown) = names.iter().find(|name| !known.contains(name)) {
+        bail!("no cell named {unknown}; the cells are {}", known.join(", "));
     }
+    let is_selected = |name| names.is_empty() || names.contains(&name);
     // The baseline server does not replicate.
     let servers: Vec<_> = args.servers.split(',').filter(|name| *name != "floor").collect();
     ensure!(!servers.is_empty(), "--servers must name milena, kafka or both");
@@ -82,37 +85,52 @@ pub(super) fn run(args: &Args) -> Result<()> {
     let root = args.dir.clone().unwrap_or_else(std::env::temp_dir);
     std::fs::create_dir_all(&root)?;
     let temp = tempfile::Builder::new().prefix("milena-bench-").tempdir_in(std::path::absolute(root)?)?;
-    let sides = servers.iter().map(|name| start(args, name, &temp.path().join(name))).collect::<Result<_>>()?;
-    let bench = Bench { args, kbench, sides, out };
-    bench.warm_up(&CELLS[0], 3 * args.cluster_args.warm_limit);
-    println!("{}", table::head(&servers));
+    let mut bench = Bench { args, kbench, sides: Vec::new(), out };
     let mut failed = Vec::new();
-    for cell in CELLS.iter().filter(|cell| names.is_empty() || names.contains(&cell.name)) {
-        if let Err(error) = bench.cell(cell) {
-            eprintln!("{} failed: {error:#}", cell.name);
-            failed.push(cell.name);
+    let mut note = |name, result: Result<()>| {
+        if let Err(error) = result {
+            eprintln!("{name} failed: {error:#}");
+            failed.push(name);
         }
+    };
+    let operations: Vec<_> = OPERATIONS.iter().filter(|operation| is_selected(operation.name)).collect();
+    if !operations.is_empty() {
+        note("operations", operations::run(&bench, &servers, &operations, temp.path()));
+    }
+    if CELLS.iter().any(|cell| is_selected(cell.name)) {
+        bench.sides = servers.iter().map(|name| start(args, name, &temp.path().join(name))).collect::<Result<_>>()?;
+        bench.warm_up(&CELLS[0], 3 * args.cluster_args.warm_limit);
+        println!("\n{}", table::head(&servers));
+        CELLS.iter().filter(|cell| is_selected(cell.name)).for_each(|cell| note(cell.name, bench.cell(cell)));
     }
     ensure!(failed.is_empty(), "these cells have failures: {}", failed.join(", "));
     Ok(())
 }
 
 fn start<'a>(args: &Args, name: &'a str, dir: &Path) -> Result<Side<'a>> {
-    let kafka = Kind::Kafka(oracle::ensure_jars()?);
     let kind = match name {
-        "kafka" => kafka.clone(),
+        "kafka" => Kind::Kafka(oracle::ensure_jars()?),
         "milena" => milena(args)?,
         other => bail!("no cluster named {other}: milena and kafka exist"),
     };
-    let controller = Options::new(kafka).dir(&dir.join("controller")).production(512, CONTROLLER_JVM);
     // Delete a topic's files right after its run, and not during a later run.
-    let broker = Options::new(kind).production(1024, JVM).set("log.segment.delete.delay.ms", "100");
-    let brokers = (1..=3).map(|id| broker.clone().dir(&dir.join(id.to_string()))).collect();
-    Ok(Side { name, cluster: Cluster::start(controller, brokers)? })
+    let node = Options::new(kind).production(1024, JVM).set("log.segment.delete.delay.ms", "100");
+    let nodes = (1..=3).map(|id| node.clone().dir(&dir.join(id.to_string()))).collect();
+    Ok(Side { name, cluster: Cluster::with_quorum(Quorum::Static, Vec::new(), nodes)? })
+}
+
+/// Measures each side, in reverse order if the round's number is even. The results have the order of `sides`.
+fn take_turns<S, T>(number: u32, sides: &[S], measure: impl Fn(&S) -> Result<T>) -> Result<Vec<T>> {
+    if number % 2 == 1 {
+        return sides.iter().map(measure).collect();
+    }
+    let mut results = sides.iter().rev().map(measure).collect::<Result<Vec<_>>>()?;
+    results.reverse();
+    Ok(results)
 }
 
 impl Bench<'_> {
-    /// Measures a cell and prints the rounds that succeeded.
+    /// Measures a cell and prints the rounds that succeeded. Round 0 does not count.
     fn cell(&self, cell: &Cell) -> Result<()> {
         let (mut rounds, mut failures) = (Vec::new(), 0);
         self.sides.iter().try_for_each(|side| self.prepare(cell, side))?;
@@ -120,7 +138,7 @@ impl Bench<'_> {
         let rate =
             cell.rate().map(|rate| (rate.min(full_rate * SUSTAINED_SHARE) * self.args.cluster_args.rate_scale).ceil());
         for number in u32::from(self.args.no_warm)..=self.args.rounds {
-            match self.round(cell, rate, number) {
+            match take_turns(number, &self.sides, |side| self.measure(cell, rate, side, number)) {
                 Ok(round) => rounds.extend((number > 0).then_some(round)),
                 Err(error) => {
                     eprintln!("  round {number} {}: {error:#}", cell.name);
@@ -181,16 +199,6 @@ impl Bench<'_> {
             }
         }
         rates.into_iter().reduce(f64::max)
-    }
-
-    /// One run on each cluster. Every other round has the opposite order. Round 0 does not count.
-    fn round(&self, cell: &Cell, rate: Option<f64>, number: u32) -> Result<Vec<Value>> {
-        let mut runs = vec![Value::Null; self.sides.len()];
-        for turn in 0..runs.len() {
-            let at = if number % 2 == 1 { turn } else { runs.len() - 1 - turn };
-            runs[at] = self.measure(cell, rate, &self.sides[at], number)?;
-        }
-        Ok(runs)
     }
 
     fn measure(&self, cell: &Cell, rate: Option<f64>, side: &Side<'_>, number: u32) -> Result<Value> {

@@ -29,7 +29,7 @@ pub(super) fn row(cell: &Cell, figure: &Figure, rounds: &[Vec<Value>]) -> String
         rounds.len().to_string(),
         by_server(" | ", &|runs| digits(median(runs.iter().map(|run| value(run, figure))))),
         range(ratios),
-        if missed { format!("**{} missed**", figure.reach) } else { figure.reach.to_string() },
+        reach(figure.reach, missed),
         by_server(" / ", &|runs| format!("{:.0}", field(runs[runs.len() - 1], "/peak_rss_mib"))),
         by_server(" / ", &|runs| {
             let rates = runs.iter().filter_map(|run| Some(field(run, "/records_per_s") / run["rate"].as_f64()?));
@@ -39,6 +39,11 @@ pub(super) fn row(cell: &Cell, figure: &Figure, rounds: &[Vec<Value>]) -> String
         by_server(" / ", &|runs| format!("{:.2}", median(runs.into_iter().map(other_cpus)))),
     ];
     format!("| {} |", columns.join(" | "))
+}
+
+/// The column of the target.
+pub(super) fn reach(target: f64, is_missed: bool) -> String {
+    if is_missed { format!("**{target} missed**") } else { target.to_string() }
 }
 
 /// A figure of one run. CPU time excludes a JVM's compilers, which a broker that has run for days no longer needs.
