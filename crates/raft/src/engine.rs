@@ -151,6 +151,8 @@ pub struct Raft {
     /// The earliest time that the last poll found to be in the future.
     deadline: Option<Duration>,
     shutting_down: bool,
+    /// A voter that was last found to lack pre-votes. Without them, early elections would depose leaders.
+    legacy_voter: Option<BrokerId>,
 }
 
 impl Raft {
@@ -171,6 +173,7 @@ impl Raft {
             high_watermark: Offset::ZERO,
             deadline: Some(Duration::ZERO),
             shutting_down: false,
+            legacy_voter: None,
         }
     }
 
@@ -192,6 +195,16 @@ impl Raft {
             _ => None,
         };
         CurrentLeader { epoch: self.election.epoch, id: self.election.leader_id, address }
+    }
+
+    /// The leader for a response. A Kafka node that knows no voters yet fails on a leader without an address.
+    fn reported_leader(&self) -> CurrentLeader {
+        let leader = self.current_leader();
+        match self.role {
+            Role::Leader(_) | Role::Follower(_) => leader,
+            Role::Resigned(_) => CurrentLeader { address: self.config.address(&self.config.endpoints), ..leader },
+            _ => CurrentLeader { id: None, ..leader },
+        }
     }
 
     /// The records below this offset are known to be committed. It never decreases.
@@ -260,7 +273,7 @@ impl Raft {
             Request::EndQuorumEpoch(end) => self.on_end_epoch(&end, step).map(|()| Some(Reply::Acknowledged)),
         };
         if let Some(result) = result.transpose() {
-            step.effects.push(Effect::Respond(id, Response { leader: self.current_leader(), result }));
+            step.effects.push(Effect::Respond(id, Response { leader: self.reported_leader(), result }));
         }
     }
 
@@ -388,7 +401,7 @@ impl Raft {
         }
         if let Role::Leader(leader) = std::mem::replace(&mut self.role, role) {
             step.effects.push(Effect::StopLeading);
-            let response = Response { leader: self.current_leader(), result: Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) };
+            let response = Response { leader: self.reported_leader(), result: Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) };
             step.effects.extend(leader.into_waiting().map(|id| Effect::Respond(id, response.clone())));
         }
     }

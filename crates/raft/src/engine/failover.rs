@@ -12,7 +12,7 @@ const DELAY_PER_VOTER: Duration = Duration::from_millis(40);
 
 impl Raft {
     pub(super) fn hasten_election(&mut self, step: &Step<'_>) {
-        if !self.config.fast_failover {
+        if !self.config.fast_failover || self.legacy_voter.is_some_and(|id| step.log.voters().get(id).is_some()) {
             return;
         }
         let ids = step.log.voters().iter().map(|voter| voter.key.id);

@@ -126,13 +126,10 @@ impl Raft {
             // The leader itself has responded without its address, or this replica has started an election.
             return self.outbound.back_off(from, result.err().unwrap_or(ErrorCode::NONE), step.now);
         };
-        let Ok(reply) = result else {
-            follower.leader_failed |= *from == follower.leader;
-            let is_gone = matches!(result, Err(ErrorCode::BROKER_NOT_AVAILABLE | ErrorCode::NOT_LEADER_OR_FOLLOWER));
-            if is_gone && *from == follower.leader && self.config.is_controller {
-                self.hasten_election(step);
-            }
-            return;
+        let reply = match result {
+            Ok(reply) => reply,
+            Err(error) if *from == follower.leader => return self.on_leader_failed(error, step),
+            Err(_) => return,
         };
         follower.heard_from_leader(step.now + self.config.fetch_timeout);
         // The leader may have been asked under two addresses.
@@ -183,11 +180,21 @@ impl Raft {
             }
             // The next Fetch names the leader's current snapshot.
             Err(ErrorCode::SNAPSHOT_NOT_FOUND | ErrorCode::POSITION_OUT_OF_RANGE) => follower.download = None,
-            Err(_) => follower.leader_failed = true,
+            Err(error) => self.on_leader_failed(error, step),
             Ok(_) => {
                 follower.download = None;
                 self.outbound.back_off(&follower.leader, ErrorCode::CORRUPT_MESSAGE, step.now);
             }
+        }
+    }
+
+    fn on_leader_failed(&mut self, error: ErrorCode, step: &Step<'_>) {
+        let Role::Follower(follower) = &mut self.role else { return };
+        follower.leader_failed = true;
+        if self.config.is_controller
+            && matches!(error, ErrorCode::BROKER_NOT_AVAILABLE | ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        {
+            self.hasten_election(step);
         }
     }
 

@@ -173,3 +173,54 @@ fn a_voter_of_another_directory_is_another_voter() {
     assert!(voters.is_only_voter(other));
     assert!(!voters.is_only_voter(key(1)));
 }
+
+fn request_pre_vote(replica: &mut Replica, epoch: i32) -> Response {
+    let vote = Vote { candidate: key(3), voter: None, epoch: LeaderEpoch(epoch), log_end: end(0, 0), pre_vote: true };
+    let mut effects = Vec::new();
+    replica.raft.on_request(replica.now, &replica.log, RequestId(1), Request::Vote(vote), &mut effects);
+    let Some(Effect::Respond(_, response)) = effects.pop() else { panic!("no response") };
+    response
+}
+
+fn follower_of_2() -> Replica {
+    let mut replica = Replica::new(&[1, 2, 3], ElectionState { leader_id: Some(BrokerId(2)), ..leads(1) }, end(0, 0));
+    replica.raft.config.fast_failover = true;
+    replica.poll();
+    replica.poll();
+    replica
+}
+
+#[test]
+fn a_response_names_no_leader_without_its_address() {
+    let mut replica = follower_of_2();
+    replica.now = Duration::from_secs(2);
+    replica.poll();
+    let leader = request_pre_vote(&mut replica, 0).leader;
+    assert_eq!((leader.id, leader.address), (None, None));
+}
+
+#[test]
+fn one_request_cannot_exhaust_the_epochs() {
+    assert_eq!(request_pre_vote(&mut follower_of_2(), i32::MAX - 1).result, Err(ErrorCode::INVALID_REQUEST));
+}
+
+#[test]
+fn a_refused_snapshot_fetch_is_evidence_too() {
+    let mut replica = follower_of_2();
+    replica.respond(2, Ok(Reply::Snapshot(end(5, 1))));
+    replica.poll();
+    assert_eq!(request_pre_vote(&mut replica, 1).result, Ok(Reply::Vote(false)));
+    replica.respond(2, Err(ErrorCode::BROKER_NOT_AVAILABLE));
+    assert_eq!(request_pre_vote(&mut replica, 1).result, Ok(Reply::Vote(true)));
+}
+
+#[test]
+fn a_lost_election_is_not_repeated_early_beside_a_voter_without_pre_votes() {
+    let mut replica = Replica::prospective(end(0, 0));
+    replica.raft.config.fast_failover = true;
+    replica.respond(2, Err(ErrorCode::UNSUPPORTED_VERSION));
+    replica.poll();
+    replica.respond(2, Ok(Reply::Vote(false)));
+    replica.poll();
+    assert_eq!(replica.raft.next_deadline(), Some(Duration::from_secs(2)));
+}

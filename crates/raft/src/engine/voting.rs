@@ -12,6 +12,10 @@ use crate::election::ElectionState;
 use crate::message::{BeginQuorumEpoch, CurrentLeader, EndQuorumEpoch, Reply, Request, Vote};
 use crate::voters::{Address, ReplicaKey, VoterEndpoint};
 
+/// Limit on how far a request can advance the epoch, so that a faulty one cannot exhaust the epochs. A replica that lags
+/// further learns the epoch from a response.
+const MAX_EPOCH_STEP: i32 = 1 << 20;
+
 /// One round of pre-votes or votes.
 #[derive(Debug)]
 pub(super) struct Ballot {
@@ -108,6 +112,7 @@ impl Raft {
     }
 
     pub(super) fn on_vote_response(&mut self, vote: Vote, result: Result<Reply, ErrorCode>, step: &mut Step<'_>) {
+        self.legacy_voter.take_if(|id| vote.pre_vote && result.is_ok() && vote.voter.is_some_and(|it| it.id == *id));
         let ballot = match &mut self.role {
             Role::Prospective(ballot) if vote.pre_vote => ballot,
             Role::Candidate(ballot) if !vote.pre_vote => ballot,
@@ -121,7 +126,10 @@ impl Raft {
                 self.count_votes(step);
             }
             // Kafka before 4.0 has no pre-vote.
-            (Err(ErrorCode::UNSUPPORTED_VERSION), _) if vote.pre_vote => self.become_candidate(step),
+            (Err(ErrorCode::UNSUPPORTED_VERSION), _) if vote.pre_vote => {
+                self.legacy_voter = voter.map(|voter| voter.id);
+                self.become_candidate(step);
+            }
             _ => {}
         }
     }
@@ -194,7 +202,10 @@ impl Raft {
         leader: CurrentLeader,
         step: &mut Step<'_>,
     ) -> Result<(), ErrorCode> {
-        if sender < BrokerId(0) || sender == self.local.id || leader.epoch.0 == i32::MAX {
+        if sender < BrokerId(0)
+            || sender == self.local.id
+            || leader.epoch.0 >= self.epoch().0.saturating_add(MAX_EPOCH_STEP)
+        {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         self.observe(leader, step).map_err(|_| ErrorCode::INVALID_REQUEST)
