@@ -29,7 +29,7 @@ pub(crate) fn prepare(
     let metadata_dir = PathBuf::from(config.metadata_log_dir());
     let load = || Directories::load(disk, &dirs, &metadata_dir, config.node_id(), &mut env.rng(), env.now_ms());
     match load() {
-        Err(DirectoryError::NoneFormatted { .. }) if may_format && config.quorum_voters().len() <= 1 => {
+        Err(DirectoryError::NoneFormatted { .. }) if may_format && !names_several_controllers(config) => {
             if let Some(dir) = dirs.iter().find(|dir| !is_empty(&**disk, dir)) {
                 return Err(NodeError::Foreign { dir: dir.clone() });
             }
@@ -48,6 +48,11 @@ pub(crate) fn in_order(config: &BrokerConfig, directories: &mut Directories) -> 
     all.retain(|(dir, _)| position(dir).is_some());
     all.sort_by_key(|(dir, _)| position(dir));
     all
+}
+
+/// Such a node must not become a cluster of its own when it has lost its disk.
+fn names_several_controllers(config: &BrokerConfig) -> bool {
+    config.quorum_voters().len() > 1 || config.list("controller.quorum.bootstrap.servers").len() > 1
 }
 
 fn is_empty(disk: &dyn Disk, dir: &Path) -> bool {
@@ -73,5 +78,25 @@ fn format_options(config: &BrokerConfig, env: &Env) -> FormatOptions {
         features: Default::default(),
         ignore_formatted: false,
         scram: Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use milena_io::{SimClock, SimDisk};
+
+    use super::*;
+
+    #[test]
+    fn a_member_of_a_larger_quorum_is_not_formatted_automatically() {
+        for (servers, is_formatted) in [("a:1", true), ("a:1,b:1", false)] {
+            let mut settings = milena_config::Settings::new();
+            settings.override_flag(&format!("controller.quorum.bootstrap.servers={servers}")).unwrap();
+            settings.override_flag("log.dirs=/d").unwrap();
+            let env = Env::simulated(Arc::new(SimClock::new(0)), Arc::new(SimDisk::new(1)), 1);
+            assert_eq!(prepare(&env, &BrokerConfig::load(&settings).unwrap(), true).is_ok(), is_formatted);
+        }
     }
 }

@@ -30,7 +30,7 @@ type Registration = (BrokerId, BrokerEpoch);
 pub(super) struct Probes {
     /// `None` if fast failover is off.
     connector: Option<Arc<dyn Connector>>,
-    /// The name of the listener to try first.
+    /// The name of the listener between brokers.
     preferred_listener: String,
     connections: HeartbeatConnections,
     followed_offset: Offset,
@@ -63,8 +63,8 @@ impl Probes {
         for broker in cluster.brokers().filter(|broker| !broker.fenced && broker.id != log.options().node_id) {
             let registration = (broker.id, broker.epoch);
             self.watched.entry(registration).or_insert_with(|| {
-                let mut listeners = broker.listeners.clone();
-                listeners.sort_by_key(|listener| listener.name != self.preferred_listener);
+                let others = cluster.brokers().filter(|other| other.id != broker.id).flat_map(|other| &other.listeners);
+                let listeners = own_listeners(&broker.listeners, &self.preferred_listener, others);
                 self.tasks.spawn_local(await_exit(registration, listeners, connector.clone(), self.connections.clone()))
             });
         }
@@ -79,6 +79,14 @@ impl Probes {
             }
         }
     }
+}
+
+/// The listeners that most likely lead to the broker's own socket: the one between brokers if it is known, and never an
+/// address that another broker advertises too.
+fn own_listeners<'e>(all: &[Endpoint], preferred: &str, others: impl Iterator<Item = &'e Endpoint>) -> Vec<Endpoint> {
+    let mut listeners = all.iter().find(|it| it.name == preferred).map_or_else(|| all.to_vec(), |it| vec![it.clone()]);
+    others.for_each(|other| listeners.retain(|it| (&it.host, it.port) != (&other.host, other.port)));
+    listeners
 }
 
 async fn await_exit(
@@ -141,6 +149,14 @@ mod tests {
             let stream = self.0.swap(false, Ordering::Relaxed).then(|| plain_transport(tokio::io::empty()));
             Box::pin(async { stream.ok_or(self.1.into()) })
         }
+    }
+
+    #[test]
+    fn a_listener_for_clients_or_a_shared_address_is_not_probed() {
+        let listener = |name: &str| Endpoint { name: name.into(), host: name.into(), port: 1, security_protocol: 0 };
+        let all = [listener("EXTERNAL"), listener("INTERNAL")];
+        assert_eq!(own_listeners(&all, "INTERNAL", [].iter()), all[1..]);
+        assert_eq!(own_listeners(&all, "PLAINTEXT", all[..1].iter()), all[1..]);
     }
 
     #[tokio::test(start_paused = true)]
