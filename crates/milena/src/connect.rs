@@ -78,6 +78,12 @@ impl Connection {
         Self { builder: self.builder.default_api_timeout(timeout), ..self }
     }
 
+    /// Fails at once if the cluster refuses connections.
+    #[must_use]
+    pub fn without_connect_retries(self) -> Self {
+        Self { retries_connect: false, ..self }
+    }
+
     /// The last value of a setting, without surrounding blanks.
     pub fn property(&self, name: &str) -> Option<&str> {
         self.properties().filter(|(key, _)| *key == name).last().map(|(_, value)| value.trim())

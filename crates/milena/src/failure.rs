@@ -114,7 +114,7 @@ fn local_advice(error: &anyhow::Error) -> Option<String> {
         start
     {
         let advice =
-            "A broker-only node needs the id of its cluster: `milena storage format --cluster-id ID --config FILE`.";
+            "A node of a cluster needs the id of that cluster: `milena storage format --cluster-id ID --config FILE`.";
         return Some(advice.to_owned());
     }
     if let Some(LogError::Locked { dir }) = error.downcast_ref() {

@@ -1,4 +1,7 @@
-//! The library part of Milena: [`testing`], an in-process broker for tests.
+//! The library part of Milena: [`testing`], an in-process broker or cluster for tests.
 
-/// An in-process broker for tests.
+// Shared with the binary, and not a stable API.
+#[doc(hidden)]
+pub mod local_cluster;
+/// An in-process broker or cluster for tests.
 pub mod testing;

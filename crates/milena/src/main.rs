@@ -2,6 +2,7 @@
 
 #![allow(unreachable_pub)] // Nothing is exported; `pub` marks what a module offers to other modules.
 
+mod cluster_state;
 mod commands;
 mod connect;
 mod coordinator_records;
@@ -17,6 +18,7 @@ mod record_writer;
 mod reset;
 mod settings;
 mod signal;
+mod throttle;
 
 use std::process::ExitCode;
 
@@ -37,7 +39,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Runs a broker until Ctrl-C or SIGTERM.
+    /// Runs a node, or a local cluster, until Ctrl-C or SIGTERM.
     Start(commands::start::Arguments),
     /// Lists, describes, creates, alters and deletes topics.
     Topic(commands::topic::Arguments),
@@ -51,7 +53,7 @@ enum Command {
     Config(commands::config::Arguments),
     /// Shows the start and end offsets of partitions.
     Offsets(commands::offsets::Arguments),
-    /// Shows the cluster: brokers, log directories, features.
+    /// Shows and operates the cluster: brokers, health, rebalancing, decommissioning.
     Cluster(commands::cluster::Arguments),
     /// Checks a cluster or a data directory for problems and suggests fixes.
     Doctor(commands::doctor::Arguments),

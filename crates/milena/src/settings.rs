@@ -38,21 +38,8 @@ impl Arguments {
     /// One message for each invalid value, or the error from reading the file.
     pub fn load(&self) -> Result<(Settings, BrokerConfig)> {
         let settings = self.settings()?;
-        for warning in settings.warnings() {
-            warn(&warning.message);
-        }
-        match BrokerConfig::load(&settings) {
-            Ok(config) => Ok((settings, config)),
-            Err(errors) => {
-                let mut lines = Vec::new();
-                for mut error in errors {
-                    let advice = error.advice.take();
-                    lines.push(error.to_string());
-                    lines.extend(advice.map(|advice| format!("  {advice}")));
-                }
-                Err(Multiple(lines).into())
-            }
-        }
+        let config = validate(&settings)?;
+        Ok((settings, config))
     }
 
     /// Loads the settings without validating them.
@@ -85,10 +72,39 @@ impl Arguments {
     }
 }
 
+/// Validates settings into a configuration. Warnings go to standard error.
+///
+/// # Errors
+/// One message for each invalid value.
+pub fn validate(settings: &Settings) -> Result<BrokerConfig> {
+    for warning in settings.warnings() {
+        warn(&warning.message);
+    }
+    match BrokerConfig::load(settings) {
+        Ok(config) => Ok(config),
+        Err(errors) => {
+            let mut lines = Vec::new();
+            for mut error in errors {
+                let advice = error.advice.take();
+                lines.push(error.to_string());
+                lines.extend(advice.map(|advice| format!("  {advice}")));
+            }
+            Err(Multiple(lines).into())
+        }
+    }
+}
+
+/// Whether the configuration refers to controllers on other nodes.
+pub fn has_other_controllers(config: &BrokerConfig) -> bool {
+    !config.is_controller()
+        || config.quorum_voters().len() > 1
+        || config.list("controller.quorum.bootstrap.servers").len() > 1
+        || config.text("controller.quorum.auto.join.enable").as_deref() == Some("true")
+}
+
 /// The replication factors that a node which is a cluster by itself cannot meet.
 pub fn unreachable_replicas(config: &BrokerConfig) -> Vec<UnreachableReplicas> {
-    let is_alone = config.is_broker() && config.is_controller() && config.quorum_voters().len() <= 1;
-    if is_alone { config.unreachable_replicas(1) } else { Vec::new() }
+    if config.is_broker() && !has_other_controllers(config) { config.unreachable_replicas(1) } else { Vec::new() }
 }
 
 /// Prints a warning to standard error, ignoring write errors.

@@ -1,4 +1,5 @@
 //! An in-process broker for tests. It uses a free port and a temporary directory, and stops when dropped.
+//! [`Cluster`](crate::testing::Cluster) does the same with several nodes.
 //!
 //! ```
 //! use milena::testing::Broker;
@@ -15,18 +16,20 @@
 //! # }
 //! ```
 
+mod cluster;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use milena_config::{BrokerConfig, Settings};
-use milena_format::{FormatOptions, QuorumMode};
-use milena_io::{Clock, Disk, RealClock, RealDisk, RealRng};
+use milena_format::QuorumMode;
 use milena_node::{Node, controller_listener};
 use milena_raft::VoterEndpoint;
-use milena_types::BrokerId;
 use tempfile::TempDir;
+
+pub use self::cluster::Cluster;
+use crate::local_cluster;
 
 /// Overrides of the server defaults: few threads and partitions, no rebalance delay, and no periodic log tasks.
 const SETTINGS: [(&str, &str); 5] = [
@@ -37,7 +40,7 @@ const SETTINGS: [(&str, &str); 5] = [
     ("log.initial.task.delay.ms", "3600000"),
 ];
 
-/// Settings of a broker that is about to start.
+/// Settings of a broker or a cluster that is about to start.
 #[derive(Debug, Default)]
 pub struct Options {
     overrides: Vec<(String, String)>,
@@ -73,15 +76,19 @@ impl Options {
     /// The broker fails to start. The message includes the reason.
     #[must_use]
     pub fn start(self) -> Broker {
-        let memory = Path::new("/dev/shm");
-        let place = if self.in_memory && memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() };
-        let dir = TempDir::with_prefix_in("milena-", place).unwrap_or_else(|error| panic!("no folder: {error}"));
+        let dir = self.create_dir();
         let mut broker = Broker { node: None, listen: "127.0.0.1:0".to_owned(), overrides: self.overrides, dir };
         if !self.features.is_empty() {
             broker.format(self.features);
         }
         broker.start_again();
         broker
+    }
+
+    fn create_dir(&self) -> TempDir {
+        let memory = Path::new("/dev/shm");
+        let place = if self.in_memory && memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() };
+        TempDir::with_prefix_in("milena-", place).unwrap_or_else(|error| panic!("no folder: {error}"))
     }
 }
 
@@ -151,35 +158,30 @@ impl Broker {
     fn format(&self, features: BTreeMap<String, i16>) {
         let controller = controller_listener(&self.config());
         let endpoint = VoterEndpoint { name: controller.name, host: controller.host, port: controller.port };
-        let options = FormatOptions {
-            cluster_id: "milena-testing".to_owned(),
-            node_id: BrokerId(1),
-            dirs: vec![self.data_dir()],
-            metadata_dir: self.data_dir(),
-            is_controller: true,
-            mode: QuorumMode::Standalone { endpoint },
-            release: None,
-            features,
-            ignore_formatted: false,
-            scram: Vec::new(),
-        };
-        let disk: Arc<dyn Disk> = Arc::new(RealDisk::new());
-        let formatted = milena_format::format(&disk, &options, &mut RealRng, RealClock::new().now_ms());
+        let formatted =
+            local_cluster::format(&self.config(), "milena-testing", QuorumMode::Standalone { endpoint }, features);
         formatted.unwrap_or_else(|error| panic!("the data directory can't be formatted: {error}"));
     }
 
     fn config(&self) -> BrokerConfig {
-        let mut settings = Settings::new();
-        settings.data_dir_flag(&self.data_dir().display().to_string());
-        settings.listen_flag(&self.listen).unwrap();
-        let own = SETTINGS.iter().map(|&(key, value)| (key, value));
-        let given = self.overrides.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-        for (key, value) in own.chain(given) {
-            let set = settings.override_flag(&format!("{key}={value}"));
-            set.unwrap_or_else(|error| panic!("{key}={value}: {error}"));
+        let mut settings = settings(&self.overrides);
+        if settings.get("log.dirs").is_none() {
+            settings.data_dir_flag(&self.data_dir().display().to_string());
         }
+        settings.listen_flag(&self.listen).unwrap();
         BrokerConfig::load(&settings).unwrap_or_else(|errors| panic!("{errors:?}"))
     }
+}
+
+fn settings(overrides: &[(String, String)]) -> Settings {
+    let mut settings = Settings::new();
+    let own = SETTINGS.iter().map(|&(key, value)| (key, value));
+    let given = overrides.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+    for (key, value) in own.chain(given) {
+        let set = settings.override_flag(&format!("{key}={value}"));
+        set.unwrap_or_else(|error| panic!("{key}={value}: {error}"));
+    }
+    settings
 }
 
 impl Drop for Broker {

@@ -1,20 +1,30 @@
 //! `milena cluster`.
 
+mod decommission;
+mod execute;
+mod health;
+mod moves;
+mod plan;
+mod rebalance;
+
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use milena_client::admin::{Endpoints, QuorumDescription};
+use milena_client::admin::QuorumDescription;
 use milena_client::{Admin, Error};
 use milena_protocol::api_info;
 use serde_json::{Value, json};
 
 use super::ItemResults;
+use crate::cluster_state::with_fenced;
 use crate::connect;
 use crate::output::{Output, Table};
 
 /// How long the list of brokers waits for the id of the active controller.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
+/// The pause between the checks of a command that waits for the cluster.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Arguments of `milena cluster`.
 #[derive(clap::Args)]
@@ -29,6 +39,12 @@ pub struct Arguments {
 enum Command {
     /// Shows the cluster id and the brokers (the default command).
     Describe,
+    /// Checks the quorum, the brokers and the partitions. Exits with 0 if all are healthy, and with 1 if not.
+    Health(health::Arguments),
+    /// Spreads replicas and leaders evenly over racks and brokers; a dry run unless --execute.
+    Rebalance(rebalance::Arguments),
+    /// Moves all replicas off a node and removes it from the cluster; a dry run unless --execute.
+    Decommission(decommission::Arguments),
     /// Shows log directories with their size, partitions and free space.
     LogDirs,
     /// Shows features and their levels.
@@ -47,27 +63,33 @@ enum Command {
 
 /// Runs one of the cluster commands.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
-    let output = arguments.at.output();
-    arguments.at.with_admin(async |admin| match &arguments.command {
-        None | Some(Command::Describe) => describe(admin, output).await.context("describing the cluster"),
-        Some(Command::LogDirs) => log_dirs(admin, output).await.context("describing log directories"),
-        Some(Command::Features) => features(admin, output).await.context("describing features"),
-        Some(Command::ApiVersions { broker }) => {
-            api_versions(admin, output, *broker).await.context("requesting API versions")
+    let (at, output) = (&arguments.at, arguments.at.output());
+    match arguments.command.as_ref().unwrap_or(&Command::Describe) {
+        Command::Describe => {
+            at.with_admin(async |admin| describe(admin, output).await.context("describing the cluster"))
         }
-        Some(Command::Unregister { broker }) => {
+        Command::Health(arguments) => health::run(arguments, at),
+        Command::Rebalance(arguments) => at.with_admin(async |admin| rebalance::run(arguments, admin, output).await),
+        Command::Decommission(arguments) => {
+            at.with_admin(async |admin| decommission::run(arguments, admin, output).await)
+        }
+        Command::LogDirs => {
+            at.with_admin(async |admin| log_dirs(admin, output).await.context("describing log directories"))
+        }
+        Command::Features => at.with_admin(async |admin| features(admin, output).await.context("describing features")),
+        Command::ApiVersions { broker } => {
+            at.with_admin(async |admin| api_versions(admin, output, *broker).await.context("requesting API versions"))
+        }
+        Command::Unregister { broker } => at.with_admin(async |admin| {
             let mut results = ItemResults::new("unregistered");
             results.add(output, &format!("broker {broker}"), admin.unregister_broker(*broker).await);
             Ok(results.end(output))
-        }
-    })
+        }),
+    }
 }
 
 async fn describe(admin: &Admin, output: Output) -> Result<ExitCode> {
-    let cluster = match admin.describe_endpoints(Endpoints::WithFenced).await {
-        Err(Error::Request(_)) => admin.describe_cluster().await?,
-        other => other?,
-    };
+    let cluster = with_fenced(admin).await?;
     let mut table = Table::new(["broker", "address", "rack", "state"]);
     for broker in &cluster.brokers {
         let state = if broker.fenced { "fenced" } else { "active" };

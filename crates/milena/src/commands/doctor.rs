@@ -3,6 +3,7 @@
 
 mod cluster;
 mod node;
+mod quorum;
 mod writes;
 
 use std::path::PathBuf;
@@ -12,7 +13,7 @@ use anyhow::Result;
 use serde_json::json;
 
 use crate::connect;
-use crate::output::{Output, Table};
+use crate::output::{Output, Table, abbreviate};
 
 /// Arguments of `milena doctor`.
 #[derive(clap::Args)]
@@ -25,6 +26,9 @@ pub struct Arguments {
     /// Checks this data directory instead of a cluster.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
+    /// Checks only whether the quorum and all partitions stay available if this node stops now.
+    #[arg(long, value_name = "NODE", conflicts_with_all = ["config", "data_dir"])]
+    can_stop: Option<i32>,
 }
 
 /// Runs the checks and prints the findings. The exit code is 1 if any finding is an error.
@@ -32,6 +36,8 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let mut findings = Findings::default();
     if arguments.config.is_some() || arguments.data_dir.is_some() {
         node::check(arguments.config.clone(), arguments.data_dir.clone(), &mut findings)?;
+    } else if let Some(node) = arguments.can_stop {
+        arguments.at.with_admin(async |admin| quorum::can_stop(admin, node, &mut findings).await)?;
     } else {
         arguments.at.with_admin(async |admin| cluster::check(admin, &mut findings).await)?;
     }
@@ -132,14 +138,6 @@ impl Findings {
     }
 }
 
-/// Joins the first few names and counts the rest.
-fn abbreviate<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
-    const MAX_SHOWN: usize = 5;
-    let all: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
-    let shown = all[..all.len().min(MAX_SHOWN)].join(", ");
-    if all.len() > MAX_SHOWN { format!("{shown} and {} more", all.len() - MAX_SHOWN) } else { shown }
-}
-
 /// Reports the free space on the file system of a log directory.
 fn check_disk_space(findings: &mut Findings, location: &str, usable: u64, total: u64) {
     /// Free space in percent below which a warning (`WARNING_PERCENT`) or an error (`ERROR_PERCENT`) is reported.
@@ -172,11 +170,5 @@ mod tests {
         assert!(lines[2].starts_with("                     Shorter retention"));
         assert!(lines[3].starts_with("error    disk space  /other"));
         assert_eq!(lines.last().unwrap(), "1 error, 1 warning");
-    }
-
-    #[test]
-    fn a_long_list_of_names_is_abbreviated() {
-        assert_eq!(abbreviate(["a", "b"]), "a, b");
-        assert_eq!(abbreviate(1..=7), "1, 2, 3, 4, 5 and 2 more");
     }
 }

@@ -4,23 +4,17 @@ mod consume;
 mod e2e;
 mod produce;
 
-use std::io::{IsTerminal, stderr};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Result;
 use clap::builder::RangedU64ValueParser;
-use indicatif::{HumanCount, ProgressBar, ProgressFinish, ProgressStyle};
 use milena_io::{RealRng, Rng};
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 use crate::connect;
-use crate::output::{Output, Table, print_error};
+use crate::output::{Output, Progress, Table};
 use crate::perf::{Latencies, Throttle};
-
-/// Interval between progress lines when there is no progress bar.
-const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Size of the random buffer that payloads are sliced from.
 const POOL_BYTES: usize = 1 << 20;
@@ -77,47 +71,6 @@ impl PayloadPool {
         let payload = &self.bytes[self.at..self.at + self.size];
         self.at = (self.at + STRIDE) % POOL_BYTES;
         payload
-    }
-}
-
-/// Reports progress: a bar on a terminal, periodic lines otherwise.
-struct Progress {
-    bar: ProgressBar,
-    total: u64,
-    done: u64,
-    last_report: (u64, Instant),
-}
-
-impl Progress {
-    /// `total` is the expected number of records.
-    fn new(total: u64) -> Self {
-        let bar = if stderr().is_terminal() {
-            let style = ProgressStyle::with_template("{bar:40} {human_pos}/{human_len} {per_sec} {eta}");
-            ProgressBar::new(total)
-                .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
-                .with_finish(ProgressFinish::AndClear)
-        } else {
-            ProgressBar::hidden()
-        };
-        Self { bar, total, done: 0, last_report: (0, Instant::now()) }
-    }
-
-    /// Counts `more` records as done.
-    fn add(&mut self, more: u64) {
-        self.done += more;
-        self.bar.inc(more);
-        let (before, since) = self.last_report;
-        if self.bar.is_hidden() && since.elapsed() >= REPORT_INTERVAL {
-            let rate = (self.done - before) as f64 / since.elapsed().as_secs_f64();
-            let (done, total, rate) = (HumanCount(self.done), HumanCount(self.total), HumanCount(rate as u64));
-            print_error(&format!("{done} of {total} records, {rate}/s\n"));
-            self.last_report = (self.done, Instant::now());
-        }
-    }
-
-    /// Clears the progress bar.
-    fn end(&self) {
-        self.bar.finish_and_clear();
     }
 }
 

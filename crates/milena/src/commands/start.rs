@@ -1,15 +1,19 @@
 //! `milena start`.
 
+mod local;
 mod logging;
+mod member;
 
 use std::fmt;
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
+use milena::local_cluster::node_count;
 use milena_broker::BrokerError;
+use milena_config::BrokerConfig;
 use milena_node::{Node, NodeError, check_supported};
 use milena_runtime::Env;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -18,17 +22,29 @@ use crate::failure::usage;
 use crate::settings;
 use crate::signal::{Signal, Signals};
 
+const INTERRUPTED: &str = "milena: stopped before it was ready";
+const STOPPED: &str = "milena: stopped in order; the next start has nothing to recover";
+
 /// Arguments of `milena start`.
 #[derive(clap::Args)]
 pub struct Arguments {
     #[command(flatten)]
     settings: settings::Arguments,
+    /// Runs a local cluster in this process, by default in ./milena-cluster. Each node takes two ports, from that of --listen up.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=9))]
+    nodes: Option<u16>,
+    /// Runs one node of a cluster, with its controller on the port after that of --listen. Topics get three replicas.
+    #[arg(long, value_name = "ID", conflicts_with_all = ["nodes", "config", "file"])]
+    node_id: Option<i32>,
+    /// Joins the cluster of these controllers, separated by commas. The first node of a cluster omits it.
+    #[arg(long, value_name = "HOST:PORT", requires = "node_id", conflicts_with_all = ["nodes", "config", "file"])]
+    join: Option<String>,
     /// The same as `--config`, in the form of kafka-server-start.
     #[arg(hide = true)]
     file: Option<PathBuf>,
 }
 
-/// Runs a broker until a signal stops it.
+/// Runs a node or a local cluster until a signal stops it.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let mut sources = arguments.settings.clone();
     if let Some(file) = &arguments.file
@@ -38,24 +54,23 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         return Err(usage!("`{file}`: give one existing file, as in `milena start --config {file}`"));
     }
     let started = Instant::now();
-    logging::init(std::env::var("MILENA_LOG").ok().as_deref())?;
-    let (settings, config) = sources.load()?;
-    check_supported(&config)?;
-    let without_effect = settings.without_effect().map(|warning| warning.message);
-    let unreachable =
-        settings::unreachable_replicas(&config).into_iter().map(|setting| format!("{setting}; set it to 1"));
-    without_effect.into_iter().chain(unreachable).for_each(|warning| settings::warn(&warning));
-    let mut signals =
-        Signals::listen(&[Signal::Interrupt, Signal::Terminate, Signal::HangUp]).context("listening for signals")?;
-    let data_dirs = config.log_dirs().join(", ");
+    // The interleaved logs of several nodes would bury the addresses.
+    logging::init(std::env::var("MILENA_LOG").ok().as_deref().or(arguments.nodes.and(Some("warn"))))?;
     raise_open_files_limit();
+    if let Some(nodes) = arguments.nodes {
+        return local::run(nodes, sources, started);
+    }
+    let may_format = sources.config.is_none();
+    let config = configure(arguments, sources)?;
+    let mut signals = listen_for_signals()?;
+    let data_dirs = config.log_dirs().join(", ");
     let node = signals.block_on(async |signal| {
         let interrupt = async { report_signal(signal.await) };
-        Node::start_unless(config, Env::real(), !settings.has_file(), interrupt).await
+        Node::start_unless(config, Env::real(), may_format, interrupt).await
     });
     let node = match node {
         Err(NodeError::Broker(BrokerError::Interrupted)) => {
-            print_line(format_args!("milena: stopped before it was ready"));
+            print_line(format_args!("{INTERRUPTED}"));
             return Ok(ExitCode::SUCCESS);
         }
         node => node?,
@@ -64,8 +79,44 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     // A failed broker skips the clean shutdown, so that the next start runs recovery.
     report_signal(signals.wait_unless(node.failed())?);
     node.stop_blocking()?;
-    print_line(format_args!("milena: stopped in order; the next start has nothing to recover"));
+    print_line(format_args!("{STOPPED}"));
     Ok(ExitCode::SUCCESS)
+}
+
+/// Loads and checks the configuration of one node, and formats its directories if it joins a cluster.
+fn configure(arguments: &Arguments, sources: settings::Arguments) -> Result<BrokerConfig> {
+    let settings = match arguments.node_id {
+        Some(id) => member::settings(id, arguments.join.as_deref(), sources)?,
+        None => sources.settings()?,
+    };
+    let config = settings::validate(&settings)?;
+    check_supported(&config)?;
+    settings.without_effect().into_iter().for_each(|warning| settings::warn(&warning.message));
+    if arguments.node_id.is_none() {
+        for setting in settings::unreachable_replicas(&config) {
+            settings::warn(&format!("{setting}; set it to 1, unless the cluster has more brokers"));
+        }
+    }
+    let dir = config.metadata_log_dir();
+    if let Some(count) = node_count(Path::new(dir)) {
+        bail!("{dir} holds a local cluster: use --nodes {count}, or another --data-dir");
+    }
+    if let Some(controllers) = &arguments.join {
+        member::prepare_to_join(&config, controllers).with_context(|| format!("--join {controllers}"))?;
+    }
+    Ok(config)
+}
+
+/// Parses `--listen` for the modes that derive other addresses from it.
+fn host_and_port(listen: Option<&str>) -> Result<(&str, u16)> {
+    let listen = listen.unwrap_or("localhost:9092");
+    let parts = listen.rsplit_once(':').filter(|(host, _)| !host.contains(['/', ',']));
+    let parsed = parts.and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    parsed.ok_or_else(|| usage!("--listen {listen}: expected one HOST:PORT, such as localhost:9092"))
+}
+
+fn listen_for_signals() -> Result<Signals> {
+    Signals::listen(&[Signal::Interrupt, Signal::Terminate, Signal::HangUp]).context("listening for signals")
 }
 
 fn report_signal(signal: Signal) {

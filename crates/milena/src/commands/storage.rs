@@ -115,8 +115,13 @@ impl Format {
 
     fn options(&self, config: &BrokerConfig) -> Result<FormatOptions> {
         let release = self.release_version.as_deref().map(MetadataVersion::from_name).transpose()?;
+        let has_peers = config.quorum_voters().len() > 1
+            || self.no_initial_controllers
+            || self.initial_controllers.as_ref().is_some_and(|voters| voters.contains(','));
         if self.cluster_id.is_none() && !config.is_controller() {
             settings::warn("without --cluster-id the id is random, and the broker can join no existing cluster");
+        } else if self.cluster_id.is_none() && has_peers {
+            settings::warn("without --cluster-id the id is random, but all nodes of a cluster need the same one");
         }
         let cluster_id = self.cluster_id.clone().unwrap_or_else(|| random_id().to_string());
         Ok(FormatOptions {

@@ -19,6 +19,7 @@ use super::json::JsonFile;
 use super::options::{Flag, Options};
 use super::{JavaException, ToolError, end, java, read, require, with_admin};
 use crate::output::print;
+use crate::throttle::Assignment;
 
 const ABOUT: &str = "This tool helps to move topic partitions between replicas.";
 
@@ -68,9 +69,6 @@ const ACTIONS: [(&str, &[&str], &[&str]); 5] = [
 const EXISTING: &str = "Cannot execute because there is an existing partition assignment.  Use --additional to override \
     this and create a new partition assignment in addition to the existing one. The --additional flag can also be used to \
     change the throttle by resubmitting the current reassignment.";
-
-/// The replica list of each partition.
-type Assignment = BTreeMap<TopicPartition, Vec<i32>>;
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {

@@ -2,6 +2,7 @@
 //! test containers and compose files starts a broker. Also checks the broker's output, which is all that a container
 //! shows.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -17,6 +18,9 @@ use milena_testkit::{ports, wire};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use yaml_rust2::{Yaml, YamlLoader};
+
+use crate::nodes::{at, create_t, expect, wait_until_healthy};
 
 /// The log line that test containers wait for.
 const READY: &str = "Transitioning from RECOVERY to RUNNING";
@@ -358,4 +362,67 @@ fn a_broker_only_node_is_formatted_without_a_quorum_of_its_own() {
     let output = command.output().unwrap();
     assert!(String::from_utf8_lossy(&output.stderr).contains("has not caught up"), "{output:?}");
     assert!(image.path("data/meta.properties").exists());
+}
+
+/// The strings, lists and maps of a YAML document, with its merge keys applied.
+fn merged(yaml: &Yaml) -> Value {
+    match yaml {
+        Yaml::Hash(entries) => {
+            let entries = entries.iter().flat_map(|(key, value)| match (key.as_str().unwrap(), merged(value)) {
+                ("<<", Value::Object(inherited)) => inherited.into_iter().collect(),
+                (key, value) => vec![(key.to_owned(), value)],
+            });
+            entries.collect()
+        }
+        Yaml::Array(items) => items.iter().map(merged).collect(),
+        other => json!(other.as_str()),
+    }
+}
+
+#[test]
+fn the_services_of_the_compose_file_form_a_cluster() {
+    let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docker/compose.yaml")).unwrap();
+    let compose = merged(&YamlLoader::load_from_str(&text).unwrap()[0]);
+    let services = compose["services"].as_object().unwrap();
+    // Each port of each container becomes a loopback port.
+    let names = services.keys().flat_map(|name| [9092, 9093, 9094].map(|port| format!("{name}:{port}")));
+    let network: BTreeMap<_, _> = names.map(|name| (name, format!("127.0.0.1:{}", ports::free()))).collect();
+    let start = |name: &str, service: &Value| {
+        let image = Image::new();
+        let mut command = image.run();
+        let published: Vec<&str> = service["ports"][0].as_str().unwrap().split(':').collect();
+        let (_, volume) = service["volumes"][0].as_str().unwrap().split_once(':').unwrap();
+        assert_eq!(service["environment"]["KAFKA_LOG_DIRS"], volume);
+        for (key, value) in service["environment"].as_object().unwrap() {
+            let value = value.as_str().unwrap().replace("://:", &format!("://{name}:"));
+            let value = value.replace(&format!("localhost:{}", published[1]), &format!("{name}:{}", published[2]));
+            command.env(key, network.iter().fold(value, |value, (from, to)| value.replace(from, to)));
+        }
+        (Running::start(command.env("KAFKA_LOG_DIRS", image.path("data"))), image)
+    };
+    let containers: Vec<_> = std::thread::scope(|scope| {
+        let starts: Vec<_> = services.iter().map(|(name, service)| scope.spawn(|| start(name, service))).collect();
+        starts.into_iter().map(|start| start.join().unwrap()).collect()
+    });
+    containers.iter().for_each(|(running, _)| assert!(running.is_ready(), "{:?}", running.lines));
+    let check = services["milena-1"]["healthcheck"]["test"].as_array().unwrap();
+    let check: Vec<&str> = check[2..].iter().filter_map(Value::as_str).collect();
+    expect(&at(&network["milena-1:9092"]), &check.join(" "), 0, "voters      1,2,3\n");
+    let from_host = at(&network["milena-2:9094"]);
+    create_t(&from_host, "--partitions 1", "one\n");
+    expect(&from_host, "doctor --can-stop 1", 0, "safe to stop");
+}
+
+#[test]
+fn a_controller_with_several_bootstrap_servers_joins_their_quorum() {
+    let controllers = [(); 2].map(|()| format!("127.0.0.1:{}", ports::free()));
+    let [(first, _image), _second] = [1, 2].map(|id| {
+        let image = Image::new();
+        let mut command = image.run();
+        let listeners = format!("BROKER://127.0.0.1:0,CONTROLLER://{}", controllers[id - 1]);
+        as_test_containers(&mut command).env("KAFKA_NODE_ID", id.to_string()).env("KAFKA_LISTENERS", listeners);
+        command.env("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS", controllers[..id].join(","));
+        (Running::start(command.env("KAFKA_CONTROLLER_QUORUM_AUTO_JOIN_ENABLE", "true")), image)
+    });
+    wait_until_healthy(&at(&first.address("BROKER").replace("localhost", "127.0.0.1")), 2);
 }

@@ -7,6 +7,10 @@ mod image;
 mod input;
 mod joining;
 mod kafka_storage;
+mod local_cluster;
+mod membership;
+mod nodes;
+mod operations;
 mod released_data;
 mod signals;
 

@@ -1,13 +1,18 @@
 //! Data directories of format version 1 keep opening. Commit 55147d1 wrote those in `tests/data/format-1`: `stopped` after a clean
-//! shutdown, `killed` as a copy of the running broker's files. Never regenerate them; add directories for later releases.
+//! shutdown, `killed` as a copy of the running broker's files, and `static` with `controller.quorum.voters`.
+//! Never regenerate them; add directories for later releases.
 
 use std::path::Path;
 
 use super::*;
 
-fn server_on_copy_of(name: &str, dir: &Path) -> Server {
+pub(super) fn copy_fixture(name: &str, to: &Path) {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/format-1").join(name);
-    assert!(Command::new("cp").arg("-R").arg(source).arg(dir.join("data")).status().unwrap().success());
+    assert!(Command::new("cp").arg("-R").arg(source).arg(to).status().unwrap().success());
+}
+
+fn server_on_copy_of(name: &str, dir: &Path) -> Server {
+    copy_fixture(name, &dir.join("data"));
     let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).dir(dir);
     // Keep the fixture's committed offset from expiring as it ages.
     options.set("offsets.retention.minutes", "2000000000").start().unwrap()

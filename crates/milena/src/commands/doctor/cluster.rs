@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use milena_client::admin::{
-    BrokerDescription, ConfigResource, Endpoints, GroupListing, OffsetSpec, ProducerState, QuorumDescription,
-    ResourceType, TopicDescription, TopicPartition, TransactionFilter,
+    BrokerDescription, ConfigResource, GroupListing, OffsetSpec, ProducerState, QuorumDescription, ResourceType,
+    TopicDescription, TopicPartition, TransactionFilter,
 };
 use milena_client::{Admin, Error};
 use milena_io::{Clock, RealClock};
@@ -14,8 +14,10 @@ use milena_log::counted;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use super::{Findings, Level, abbreviate, check_disk_space, writes};
+use super::{Findings, Level, abbreviate, check_disk_space, quorum, writes};
+use crate::cluster_state::{topics, with_fenced};
 use crate::commands::cluster::active_controller;
+use crate::throttle::Throttled;
 
 /// Connect timeout per broker.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -33,10 +35,7 @@ const MAX_PARTITIONS_CHECKED: usize = 1000;
 /// # Errors
 /// The cluster cannot be described.
 pub(super) async fn check(admin: &Admin, findings: &mut Findings) -> Result<()> {
-    let cluster = match admin.describe_endpoints(Endpoints::WithFenced).await {
-        Err(Error::Request(_)) => admin.describe_cluster().await?,
-        other => other?,
-    };
+    let cluster = with_fenced(admin).await?;
     let (fenced, brokers): (Vec<_>, Vec<_>) = cluster.brokers.into_iter().partition(|broker| broker.fenced);
     let before = RealClock::new().now_ms();
     let quorum = admin.describe_quorum().await;
@@ -47,18 +46,22 @@ pub(super) async fn check(admin: &Admin, findings: &mut Findings) -> Result<()> 
     findings.ok("cluster", format!("{}: {count}, controller {controller}", cluster.id));
     if !fenced.is_empty() {
         let ids = abbreviate(fenced.iter().map(|broker| broker.id));
-        let advice = "Start these brokers, or run `milena cluster unregister` for any that are permanently removed.";
+        let advice = "Start these brokers, or run `milena cluster decommission` for any that are permanently removed.";
         findings.add(Level::Warning, "brokers", format!("fenced: {ids}"), advice);
     }
     let reachable = addresses(&brokers, findings).await;
     api_versions(admin, &reachable, findings).await;
     features(admin, findings).await;
+    if let Ok(quorum) = &quorum {
+        quorum::lag(quorum, findings);
+    }
     controller_and_clock(quorum, before, after, findings);
     log_dirs(admin, &reachable, findings).await;
     match topics(admin).await {
         Err(error) => findings.failed("topics", &error),
         Ok(topics) => {
             partitions(&topics, findings);
+            throttles(admin, &topics, findings).await;
             let rejecting = writes::check(admin, &reachable, &topics, findings).await;
             let factors = replication_factors(admin, &reachable).await;
             // The controller places replicas on fenced brokers too.
@@ -192,13 +195,19 @@ async fn log_dirs(admin: &Admin, brokers: &[i32], findings: &mut Findings) {
     }
 }
 
-async fn topics(admin: &Admin) -> Result<Vec<TopicDescription>, Error> {
-    let names: Vec<String> = admin.list_topics().await?.into_iter().map(|topic| topic.name).collect();
-    if names.is_empty() {
-        return Ok(Vec::new());
+/// Reports throttles that have outlived their reassignment. A cluster that denies these requests gets no finding.
+async fn throttles(admin: &Admin, topics: &[TopicDescription], findings: &mut Findings) {
+    let left = Throttled::read(admin, topics).await.unwrap_or_default().temporary;
+    if !left.is_empty() && admin.list_reassignments().await.is_ok_and(|moving| moving.is_empty()) {
+        let advice = "They slow down replicas that catch up. Run the interrupted `milena cluster` command again, or \
+                      `milena kafka-reassign-partitions --verify`.";
+        findings.add(
+            Level::Warning,
+            "throttles",
+            format!("set without a reassignment on {}", abbreviate(left)),
+            advice,
+        );
     }
-    // Skip topics that were deleted since the listing.
-    Ok(admin.describe_topics(&names).await?.into_iter().filter_map(|(_, topic)| topic.ok()).collect())
 }
 
 fn partitions(topics: &[TopicDescription], findings: &mut Findings) {
@@ -268,7 +277,7 @@ fn internal_topics(topics: &[TopicDescription], brokers: usize, factors: &[usize
         let message = format!("{name}: {} partitions, {replicas} replicas", topic.partitions.len());
         if brokers > 1 && replicas < 2 {
             let advice = "With one replica, the loss of one broker stops groups or transactions. Add replicas with \
-                          `milena kafka-reassign-partitions`.";
+                          `milena cluster rebalance --replication-factor`.";
             findings.add(Level::Warning, "internal topics", message, advice);
         } else {
             findings.ok("internal topics", message);

@@ -71,7 +71,7 @@ fn inspect(dirs: &[PathBuf]) -> Info {
     milena_format::info(&disk, dirs)
 }
 
-/// Compares `node.id` with the directories. The cluster id of a broker-only node can't be checked locally.
+/// Compares `node.id` with the directories. The cluster id of other nodes can't be checked locally.
 fn identity(config: &BrokerConfig, info: &Info, findings: &mut Findings) {
     match info.metadata.as_ref().and_then(|metadata| metadata.node_id) {
         Some(stored) if stored != config.node_id() => {
@@ -81,7 +81,7 @@ fn identity(config: &BrokerConfig, info: &Info, findings: &mut Findings) {
         }
         _ => findings.ok("settings", "the node can start with these settings"),
     }
-    if !config.is_controller() {
+    if settings::has_other_controllers(config) {
         let advice = "`milena start` reports an unreachable controller or a different cluster id.";
         findings.add(Level::Note, "controllers", "their addresses and their cluster id are not checked", advice);
     }
@@ -91,8 +91,8 @@ fn directories(info: Info, has_file: bool, findings: &mut Findings) {
     for problem in info.problems {
         let advice = match has_file {
             true => {
-                "Format new directories with `milena storage format`; a broker-only node needs --cluster-id with the id \
-                 of its cluster. Never reformat a directory that was in use."
+                "Format new directories with `milena storage format`; all nodes of a cluster need the same \
+                 --cluster-id. Never reformat a directory that was in use."
             }
             false => "Check the path. `milena start --data-dir` formats a missing or empty directory automatically.",
         };
@@ -257,9 +257,11 @@ mod tests {
             settings.map(|finding| (finding.level, finding.message)).collect::<Vec<_>>()
         };
         assert_eq!(settings_findings(one), [(Level::Ok, "the node can start with these settings".to_owned())]);
+        for quorum in ["voters=1@localhost:9093,2@localhost:9095", "bootstrap.servers=localhost:9093,localhost:9095"] {
+            assert_eq!(settings_findings(&format!("controller.quorum.{quorum}")), settings_findings(one));
+        }
         for unsupported in [
             "authorizer.class.name=a.B",
-            "controller.quorum.voters=1@localhost:9093,2@localhost:9095",
             "listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:PLAINTEXT\nsecurity.inter.broker.protocol=PLAINTEXT",
         ] {
             let found = settings_findings(&format!("{one}{unsupported}"));

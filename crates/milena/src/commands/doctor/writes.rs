@@ -1,13 +1,14 @@
 //! Finds partitions that have a leader but reject writes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use milena_client::admin::{ConfigResource, ResourceType, TopicDescription};
+use milena_client::admin::TopicDescription;
 use milena_client::{Admin, Error, Target};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 
 use super::{Findings, Level, abbreviate};
+use crate::cluster_state::min_isrs;
 
 /// Partitions in one request, which keeps the response small.
 const MAX_PARTITIONS: usize = 500;
@@ -67,18 +68,9 @@ async fn failed_on(admin: &Admin, broker: i32, topics: &[TopicDescription]) -> R
 
 async fn below_min_isr(admin: &Admin, topics: &[TopicDescription]) -> Rejecting {
     let shrunk = topics.iter().filter(|topic| topic.partitions.iter().any(|it| it.in_sync.len() < it.replicas.len()));
-    let shrunk: BTreeMap<&str, &TopicDescription> = shrunk.map(|topic| (&*topic.name, topic)).collect();
-    if shrunk.is_empty() {
-        return Rejecting::new();
-    }
-    let resources = shrunk.keys().map(|&name| ConfigResource { kind: ResourceType::Topic, name: name.to_owned() });
     // Without the configs these partitions are still reported as under-replicated.
-    let described = admin.describe_configs(resources.collect(), false).await.unwrap_or_default();
-    let minimums = described.into_iter().filter_map(|(resource, entries)| {
-        let entry = entries.ok()?.into_iter().find(|entry| entry.name == "min.insync.replicas")?;
-        Some((*shrunk.get(&*resource.name)?, entry.value?.parse().ok()?))
-    });
-    minimums.flat_map(|(topic, min_isr)| partitions_below(topic, min_isr)).collect()
+    let minimums = min_isrs(admin, shrunk.clone()).await.unwrap_or_default();
+    shrunk.filter_map(|topic| Some(partitions_below(topic, *minimums.get(&topic.name)?))).flatten().collect()
 }
 
 /// A minimum above the replication factor counts as the replication factor.

@@ -65,7 +65,7 @@ pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
         consumer.assign(partitions.iter().cloned());
         partitions.iter().try_for_each(|partition| consumer.seek(partition, SeekTo::Beginning))?;
         let limit = arguments.records.unwrap_or(u64::MAX);
-        let progress = Progress::new(available.min(limit));
+        let progress = Progress::new(available.min(limit), "records");
         let mut measurements = Measurements { records: 0, bytes: 0, waits: Latencies::new(), progress };
         let start = Instant::now();
         let outcome = tokio::select! {

@@ -59,7 +59,8 @@ pub fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<ExitCode> {
             client.consumer().set("allow.auto.create.topics", "false")?.properties(connection.properties())?.build()?;
         let trips = RoundTrips::begin(client, producer, consumer, &arguments.topic).await;
         let mut trips = trips.with_context(|| format!("topic {}", arguments.topic))?;
-        let mut measurements = Measurements { latencies: Latencies::new(), progress: Progress::new(arguments.records) };
+        let mut measurements =
+            Measurements { latencies: Latencies::new(), progress: Progress::new(arguments.records, "records") };
         let start = Instant::now();
         let outcome = tokio::select! {
             outcome = measure(arguments, throttle, timeout, &mut trips, &mut measurements) => outcome,

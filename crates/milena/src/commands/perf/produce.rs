@@ -91,7 +91,7 @@ struct Run<'r> {
 
 impl<'r> Run<'r> {
     fn new(arguments: &'r Arguments, producer: &'r Producer) -> Self {
-        let progress = Progress::new(arguments.records);
+        let progress = Progress::new(arguments.records, "records");
         let measurements = Measurements { latencies: Latencies::new(), bytes: 0, progress, failed: None };
         Self { arguments, producer, measurements: RefCell::new(measurements) }
     }

@@ -1,0 +1,188 @@
+//! A cluster's brokers, quorum and partitions as an admin client sees them.
+
+use std::collections::BTreeMap;
+
+use milena_client::admin::{
+    BrokerDescription, ClusterDescription, ConfigEntry, ConfigResource, Endpoints, PartitionDescription,
+    QuorumDescription, QuorumReplica, TopicDescription, TopicPartition,
+};
+use milena_client::{Admin, Error};
+use milena_protocol::ErrorCode;
+
+use crate::failure::NotFound;
+
+/// A replica of the metadata log lags if it was last caught up longer ago. An idle one fetches every 500 ms.
+const MAX_QUORUM_LAG_MS: i64 = 5000;
+/// Topics in one DescribeConfigs request, which keeps the response small.
+const MAX_TOPICS: usize = 500;
+
+/// How to make a static quorum dynamic.
+pub const UPGRADE_QUORUM: &str = "run `milena kafka-features --bootstrap-server … upgrade --feature kraft.version=1`";
+
+/// One view of a cluster.
+pub struct ClusterState {
+    /// The cluster id.
+    pub id: String,
+    /// The registered brokers. Kafka before 4.0 omits the fenced ones.
+    pub brokers: Vec<BrokerDescription>,
+    /// All topics, including the internal ones.
+    pub topics: Vec<TopicDescription>,
+    /// The controller quorum. Brokers respond without one.
+    pub quorum: Result<QuorumDescription, Error>,
+}
+
+impl ClusterState {
+    /// Describes the cluster.
+    pub async fn read(admin: &Admin) -> Result<Self, Error> {
+        let ClusterDescription { id, brokers, .. } = with_fenced(admin).await?;
+        Ok(Self { id, brokers, topics: topics(admin).await?, quorum: admin.describe_quorum().await })
+    }
+
+    /// All partitions.
+    pub fn partitions(&self) -> impl Iterator<Item = (TopicPartition, &PartitionDescription)> {
+        partitions(&self.topics)
+    }
+
+    /// The ids of the unfenced brokers.
+    pub fn active_brokers(&self) -> Vec<i32> {
+        self.brokers.iter().filter(|broker| !broker.fenced).map(|broker| broker.id).collect()
+    }
+
+    /// The voters, or none if the quorum does not respond.
+    pub fn voters(&self) -> &[QuorumReplica] {
+        self.quorum.as_ref().map_or(&[], |quorum| &quorum.voters)
+    }
+
+    /// The ids of the voters that are caught up. A fenced broker shows the failure of a combined node before its lag does.
+    pub fn healthy_voters(&self) -> Vec<i32> {
+        let Ok(quorum) = &self.quorum else { return Vec::new() };
+        let is_fenced = |id| self.brokers.iter().any(|broker| broker.id == id && broker.fenced);
+        let caught_up = quorum.voters.iter().filter(|voter| is_caught_up(quorum, voter));
+        caught_up.map(|voter| voter.id).filter(|&id| id == quorum.leader || !is_fenced(id)).collect()
+    }
+
+    /// The number of healthy voters other than `node`.
+    pub fn healthy_voters_without(&self, node: i32) -> usize {
+        self.healthy_voters().into_iter().filter(|&id| id != node).count()
+    }
+
+    /// Rejects an id that no broker, voter or replica has.
+    pub fn check_node(&self, node: i32) -> Result<(), NotFound> {
+        let is_known = self.brokers.iter().any(|broker| broker.id == node)
+            || self.voters().iter().any(|voter| voter.id == node)
+            || self.partitions().any(|(_, partition)| partition.replicas.contains(&node));
+        if is_known { Ok(()) } else { Err(NotFound(format!("the cluster has no node {node}"))) }
+    }
+}
+
+/// Describes the cluster, with its fenced brokers if it can report them.
+pub async fn with_fenced(admin: &Admin) -> Result<ClusterDescription, Error> {
+    match admin.describe_endpoints(Endpoints::WithFenced).await {
+        Err(Error::Request(_)) => admin.describe_cluster().await,
+        other => other,
+    }
+}
+
+/// Describes all topics.
+pub async fn topics(admin: &Admin) -> Result<Vec<TopicDescription>, Error> {
+    let names: Vec<String> = admin.list_topics().await?.into_iter().map(|topic| topic.name).collect();
+    if names.is_empty() {
+        return Ok(Vec::new());
+    }
+    admin
+        .describe_topics(&names)
+        .await?
+        .into_iter()
+        .filter_map(|(_, topic)| unless_deleted(topic).transpose())
+        .collect()
+}
+
+/// The partitions of topics, with their names.
+pub fn partitions(topics: &[TopicDescription]) -> impl Iterator<Item = (TopicPartition, &PartitionDescription)> {
+    topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(|it| (TopicPartition::new(&*topic.name, it.partition), it)))
+}
+
+/// `None` if the topic was deleted meanwhile.
+pub fn unless_deleted<T>(outcome: Result<T, Error>) -> Result<Option<T>, Error> {
+    match outcome {
+        Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// For each topic, the first of its configs that `select` accepts.
+pub async fn topic_configs<T>(
+    admin: &Admin,
+    topics: impl IntoIterator<Item = &TopicDescription>,
+    select: impl Fn(ConfigEntry) -> Option<T>,
+) -> Result<BTreeMap<String, T>, Error> {
+    let resources: Vec<_> = topics.into_iter().map(|topic| ConfigResource::topic(&topic.name)).collect();
+    let mut found = BTreeMap::new();
+    for chunk in resources.chunks(MAX_TOPICS) {
+        for (resource, entries) in admin.describe_configs(chunk.to_vec(), false).await? {
+            let value = unless_deleted(entries)?.into_iter().flatten().find_map(&select);
+            found.extend(value.map(|value| (resource.name, value)));
+        }
+    }
+    Ok(found)
+}
+
+/// The `min.insync.replicas` of topics.
+pub async fn min_isrs(
+    admin: &Admin,
+    topics: impl IntoIterator<Item = &TopicDescription>,
+) -> Result<BTreeMap<String, usize>, Error> {
+    topic_configs(admin, topics, |entry| entry.value.filter(|_| entry.name == "min.insync.replicas")?.parse().ok())
+        .await
+}
+
+/// Whether a replica of the metadata log was caught up recently. The leader's own timestamp is its current time.
+pub fn is_caught_up(quorum: &QuorumDescription, replica: &QuorumReplica) -> bool {
+    let leader = quorum.voters.iter().chain(&quorum.observers).find(|it| it.id == quorum.leader);
+    let times = leader.and_then(|leader| leader.last_caught_up).zip(replica.last_caught_up);
+    replica.id == quorum.leader || times.is_some_and(|(now, then)| now.saturating_sub(then) <= MAX_QUORUM_LAG_MS)
+}
+
+/// Whether the voters come from `controller.quorum.voters`, which has no directory ids.
+pub fn is_static(quorum: &QuorumDescription) -> bool {
+    quorum.voters.iter().any(|voter| voter.directory_id.is_zero())
+}
+
+#[cfg(test)]
+pub mod tests {
+    use milena_protocol::Uuid;
+
+    use super::*;
+
+    /// Combined nodes with ids from 1 and these lags in ms. Node 1 leads the dynamic quorum.
+    pub fn cluster(lags: &[i64]) -> ClusterState {
+        let voters = (1..).zip(lags).map(|(id, lag)| QuorumReplica {
+            id,
+            directory_id: Uuid::random(|bytes| bytes.fill(7)),
+            log_end_offset: 100 - lag / 1000,
+            last_fetch: Some(100_000 - lag),
+            last_caught_up: Some(100_000 - lag),
+        });
+        let quorum = QuorumDescription {
+            leader: 1,
+            leader_epoch: 1,
+            high_watermark: 100,
+            voters: voters.collect(),
+            observers: Vec::new(),
+            endpoints: BTreeMap::new(),
+        };
+        let broker = |id| BrokerDescription { id, host: String::new(), port: 0, rack: None, fenced: false };
+        let brokers = quorum.voters.iter().map(|voter| broker(voter.id)).collect();
+        ClusterState { id: "c".to_owned(), brokers, topics: Vec::new(), quorum: Ok(quorum) }
+    }
+
+    #[test]
+    fn a_voter_that_lags_or_whose_broker_is_fenced_is_not_healthy() {
+        let mut state = cluster(&[0, 5000, 5001, 0]);
+        state.brokers[0].fenced = true;
+        state.brokers[3].fenced = true;
+        assert_eq!(state.healthy_voters(), [1, 2]);
+    }
+}

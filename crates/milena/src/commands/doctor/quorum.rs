@@ -1,0 +1,107 @@
+//! Checks the lag of the voters, and whether the cluster stays available without a node.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use milena_client::Admin;
+use milena_client::admin::QuorumDescription;
+use milena_log::counted;
+
+use super::{Findings, Level, abbreviate};
+use crate::cluster_state::{ClusterState, is_caught_up, min_isrs};
+
+/// Reports the voters that do not keep up with the leader.
+pub(super) fn lag(quorum: &QuorumDescription, findings: &mut Findings) {
+    let lagging: Vec<_> = quorum.voters.iter().filter(|voter| !is_caught_up(quorum, voter)).collect();
+    let voters = quorum.voters.len();
+    let spare = (voters - lagging.len()).saturating_sub(voters / 2 + 1);
+    if voters > 1 && lagging.is_empty() {
+        findings.ok("quorum", format!("{voters} voters, all caught up; {spare} can fail"));
+    }
+    for voter in lagging {
+        let behind = quorum.high_watermark.saturating_sub(voter.log_end_offset).max(0).unsigned_abs();
+        let state = match voter.log_end_offset {
+            ..0 => "it has not fetched from this leader".to_owned(),
+            _ => format!("{} behind", counted(behind, "record", "records")),
+        };
+        let advice = format!("Start it, or check its disk and network. Of the other voters, {spare} can fail.");
+        findings.add(Level::Warning, "quorum", format!("voter {} is down or lagging: {state}", voter.id), advice);
+    }
+}
+
+/// Reports an error for everything that would become unavailable if `node` stopped now.
+pub(super) async fn can_stop(admin: &Admin, node: i32, findings: &mut Findings) -> Result<()> {
+    let state = ClusterState::read(admin).await?;
+    let (voters, left) = (state.voters().len(), state.healthy_voters_without(node));
+    if let Err(error) = &state.quorum {
+        let advice = "Without an active controller, the node's partitions get no new leaders.";
+        findings.add(Level::Error, "quorum", format!("cannot be described: {error}"), advice);
+    } else {
+        state.check_node(node)?;
+        let message = format!("voters that are caught up without node {node}: {left} of {voters}");
+        if left > voters / 2 {
+            findings.ok("quorum", message);
+        } else {
+            findings.add(Level::Error, "quorum", message, "The quorum needs a majority. Start or add voters first.");
+        }
+    }
+    partitions_without(&state, &min_isrs(admin, &state.topics).await?, node, findings);
+    if findings.count(Level::Error) == 0 {
+        findings.ok("stop", format!("node {node} is safe to stop now"));
+    }
+    Ok(())
+}
+
+fn partitions_without(state: &ClusterState, min_isrs: &BTreeMap<String, usize>, node: i32, findings: &mut Findings) {
+    let (mut offline, mut read_only) = (Vec::new(), Vec::new());
+    for (name, partition) in state.partitions().filter(|(_, partition)| partition.in_sync.contains(&node)) {
+        let min_isr = min_isrs.get(&*name.topic).map_or(1, |&min_isr| min_isr.min(partition.replicas.len()));
+        match partition.in_sync.len() - 1 {
+            0 => offline.push(name),
+            left if left < min_isr => read_only.push(name),
+            _ => {}
+        }
+    }
+    if offline.is_empty() && read_only.is_empty() {
+        findings.ok("partitions", format!("none depends on node {node}"));
+    }
+    let advice = "Wait until their other replicas are in sync, or add some with `milena cluster rebalance -r 3`.";
+    for (names, effect) in [(offline, "go offline"), (read_only, "fall below min.insync.replicas")] {
+        if !names.is_empty() {
+            let message = format!("{} would {effect}: {}", names.len(), abbreviate(names));
+            findings.add(Level::Error, "partitions", message, advice);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::cluster::tests::topic;
+    use super::*;
+    use crate::cluster_state::tests::cluster;
+
+    fn messages(findings: &Findings) -> Vec<&str> {
+        findings.all.iter().map(|finding| &*finding.message).collect()
+    }
+
+    #[test]
+    fn a_lagging_voter_is_reported_with_its_lag() {
+        let mut findings = Findings::default();
+        lag(&cluster(&[0, 400, 0]).quorum.unwrap(), &mut findings);
+        lag(&cluster(&[0, 400, 9000]).quorum.unwrap(), &mut findings);
+        let expected = ["3 voters, all caught up; 1 can fail", "voter 3 is down or lagging: 9 records behind"];
+        assert_eq!(messages(&findings), expected);
+    }
+
+    #[test]
+    fn a_partition_depends_on_a_node_that_its_isr_cannot_spare() {
+        let isrs = [("last", &[1][..]), ("strict", &[1, 2]), ("spare", &[1, 2]), ("elsewhere", &[2])];
+        let topics = isrs.map(|(name, isr)| topic(name, Some(isr[0]), isr)).into();
+        let mut findings = Findings::default();
+        partitions_without(&ClusterState { topics, ..cluster(&[0]) }, &[("strict".into(), 2)].into(), 1, &mut findings);
+        assert_eq!(
+            messages(&findings),
+            ["1 would go offline: last-0", "1 would fall below min.insync.replicas: strict-0"]
+        );
+    }
+}

@@ -1,0 +1,46 @@
+//! `milena start --nodes N`: a cluster in this process.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Instant;
+
+use anyhow::Result;
+use milena::local_cluster::{Layout, LocalCluster, set_defaults};
+
+use super::{INTERRUPTED, STOPPED, host_and_port, listen_for_signals, print_line, report_signal};
+use crate::settings;
+
+/// Not the directory of a single node, so that both can be tried from one place.
+const DEFAULT_DIR: &str = "./milena-cluster";
+
+/// Runs the cluster until a signal stops it.
+pub(super) fn run(nodes: u16, mut sources: settings::Arguments, started: Instant) -> Result<ExitCode> {
+    let (listen, dir) = (sources.listen.take(), sources.data_dir.take());
+    let (host, port) = host_and_port(listen.as_deref())?;
+    let dir = Path::new(dir.as_deref().unwrap_or(DEFAULT_DIR));
+    let mut shared = sources.settings()?;
+    shared.warnings().into_iter().chain(shared.without_effect()).for_each(|it| settings::warn(&it.message));
+    // After a restart of all nodes, the first one back leads most partitions until this check.
+    set_defaults(&mut shared, "--nodes", [("leader.imbalance.check.interval.seconds", "10".to_owned())]);
+    let mut signals = listen_for_signals()?;
+    let mut cluster = LocalCluster::prepare(&Layout { nodes, dir, host, port }, &shared, &BTreeMap::new())?;
+    let ready = signals.block_on(async |signal| cluster.start(async { report_signal(signal.await) }).await);
+    if !matches!(ready, Ok(true)) {
+        signals.block_on(async |_| cluster.kill().await);
+        ready?;
+        print_line(format_args!("{INTERRUPTED}"));
+        return Ok(ExitCode::SUCCESS);
+    }
+    let addresses = cluster.addresses();
+    for (id, address) in (1..).zip(addresses) {
+        print_line(format_args!("milena: node {id} listens on {address}"));
+    }
+    print_line(format_args!("milena: ready after {} ms, data in {}", started.elapsed().as_millis(), dir.display()));
+    print_line(format_args!("milena: bootstrap servers: {}", addresses.join(",")));
+    print_line(format_args!("milena: try `milena cluster health -b {}`", addresses[0]));
+    report_signal(signals.wait_unless(cluster.failed())?);
+    signals.block_on(async |_| cluster.stop().await)?;
+    print_line(format_args!("{STOPPED}"));
+    Ok(ExitCode::SUCCESS)
+}

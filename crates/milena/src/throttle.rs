@@ -1,0 +1,154 @@
+//! Replication throttles, which are set on topics and brokers before a reassignment and removed after it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use milena_client::admin::{
+    ConfigChange, ConfigResource, Reassignment, ResourceType, TopicDescription, TopicPartition,
+};
+use milena_client::{Admin, Error};
+
+use crate::cluster_state::{topic_configs, unless_deleted};
+
+/// The broker configs with the rates of leaders and of followers.
+pub const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+/// The topic configs with the throttled leaders and followers.
+pub const REPLICAS: [&str; 2] = ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
+
+/// The replica list of each partition.
+pub type Assignment = BTreeMap<TopicPartition, Vec<i32>>;
+
+type Changes = Vec<(ConfigResource, Vec<ConfigChange>)>;
+
+/// The source and destination brokers of a partition.
+#[derive(Debug, Default)]
+pub struct Move {
+    from: BTreeSet<i32>,
+    to: BTreeSet<i32>,
+}
+
+/// The topics with throttled replicas.
+#[derive(Default)]
+pub struct Throttled {
+    /// The topics that list replicas, as a reassignment does.
+    pub temporary: BTreeSet<String>,
+    /// The topics that an operator has throttled with `*`. They keep it, and the brokers then keep their rates.
+    permanent: BTreeSet<String>,
+}
+
+impl Throttled {
+    /// Finds the throttled topics.
+    pub async fn read(admin: &Admin, topics: &[TopicDescription]) -> Result<Self, Error> {
+        let lists = topic_configs(admin, topics, |it| {
+            it.value.filter(|list| REPLICAS.contains(&&*it.name) && !list.is_empty())
+        });
+        let lists = lists.await?;
+        let (permanent, temporary) = lists.keys().cloned().partition(|topic| lists[topic] == "*");
+        Ok(Self { temporary, permanent })
+    }
+
+    /// Throttles moves. A fenced broker cannot be configured, and copies nothing.
+    pub async fn add(&mut self, admin: &Admin, rate: i64, moves: BTreeMap<TopicPartition, Move>) -> Result<(), Error> {
+        let active = active_brokers(admin).await?;
+        let mut changes = settings(&moves, rate);
+        changes.retain(|(resource, _)| match resource.kind {
+            ResourceType::Topic => !self.permanent.contains(&resource.name),
+            _ => active.contains(resource),
+        });
+        let topics = changes.iter().filter(|(resource, _)| resource.kind == ResourceType::Topic);
+        self.temporary.extend(topics.map(|(topic, _)| topic.name.clone()));
+        alter(admin, changes).await
+    }
+
+    /// Removes the temporary throttles. The topics come last, because a later run finds leftovers by them.
+    pub async fn clear(self, admin: &Admin) -> Result<(), Error> {
+        if !self.temporary.is_empty() && self.permanent.is_empty() {
+            alter(admin, active_brokers(admin).await?.into_iter().map(|it| (it, deletions(&RATES))).collect()).await?;
+        }
+        alter(admin, self.temporary.iter().map(|topic| (ConfigResource::topic(topic), deletions(&REPLICAS))).collect())
+            .await
+    }
+}
+
+async fn active_brokers(admin: &Admin) -> Result<Vec<ConfigResource>, Error> {
+    Ok(admin.describe_cluster().await?.brokers.iter().map(|it| broker(it.id)).collect())
+}
+
+async fn alter(admin: &Admin, changes: Changes) -> Result<(), Error> {
+    admin
+        .alter_configs(changes, false)
+        .await?
+        .into_iter()
+        .try_for_each(|(_, outcome)| unless_deleted(outcome).map(drop))
+}
+
+/// The changes that limit moves to `rate` bytes per second: first of their topics, then of their brokers.
+pub fn settings(moves: &BTreeMap<TopicPartition, Move>, rate: i64) -> Changes {
+    let set = |(name, value): (&str, String)| ConfigChange::Set(name.to_owned(), value);
+    let topics = throttled(moves).into_iter();
+    let topics =
+        topics.map(|(topic, lists)| (ConfigResource::topic(topic), REPLICAS.into_iter().zip(lists).map(set).collect()));
+    let brokers: BTreeSet<i32> = moves.values().flat_map(|it| it.from.union(&it.to)).copied().collect();
+    let rates = RATES.map(|name| set((name, rate.to_string())));
+    topics.chain(brokers.into_iter().map(|id| (broker(id), rates.to_vec()))).collect()
+}
+
+/// The changes that delete these configs.
+pub fn deletions(names: &[&str]) -> Vec<ConfigChange> {
+    names.iter().map(|&name| ConfigChange::Delete(name.to_owned())).collect()
+}
+
+/// The config resource of a broker.
+pub fn broker(id: i32) -> ConfigResource {
+    ConfigResource { kind: ResourceType::Broker, name: id.to_string() }
+}
+
+/// The requested moves, merged with the reassignments in progress.
+pub fn moves(
+    in_progress: &[Reassignment],
+    target: &Assignment,
+    current: &Assignment,
+) -> BTreeMap<TopicPartition, Move> {
+    let mut moves = BTreeMap::<TopicPartition, Move>::new();
+    for moving in in_progress {
+        let to: BTreeSet<i32> = moving.adding.iter().copied().collect();
+        let from = moving.replicas.iter().filter(|broker| !to.contains(broker)).copied().collect();
+        moves.insert(TopicPartition::new(moving.topic.as_str(), moving.partition), Move { from, to });
+    }
+    for (partition, replicas) in target {
+        let moving = moves.entry(partition.clone()).or_insert_with(|| Move {
+            from: current.get(partition).into_iter().flatten().copied().collect(),
+            to: BTreeSet::new(),
+        });
+        moving.to = replicas.iter().filter(|broker| !moving.from.contains(broker)).copied().collect();
+    }
+    moves
+}
+
+/// The throttled leader and follower replicas of each topic, as `partition:broker` lists.
+fn throttled(moves: &BTreeMap<TopicPartition, Move>) -> BTreeMap<&str, [String; 2]> {
+    let mut topics = BTreeMap::<&str, [BTreeSet<String>; 2]>::new();
+    for (partition, Move { from, to }) in moves {
+        let [leaders, followers] = topics.entry(&partition.topic).or_default();
+        let name = |broker: &i32| format!("{}:{broker}", partition.partition);
+        leaders.extend(from.iter().map(name));
+        followers.extend(to.iter().map(name));
+    }
+    topics.into_iter().map(|(topic, sets)| (topic, sets.map(|set| Vec::from_iter(set).join(",")))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sources_get_the_leader_throttle_and_destinations_the_follower_throttle() {
+        let (a, b) = (TopicPartition::new("t", 0), TopicPartition::new("t", 1));
+        let current = Assignment::from([(a.clone(), vec![1, 2]), (b.clone(), vec![1])]);
+        let target = Assignment::from([(a, vec![2, 3]), (b, vec![1, 4])]);
+        let in_progress =
+            [Reassignment { topic: "t".into(), partition: 1, replicas: vec![5, 6], adding: vec![6], removing: vec![] }];
+        let moves = moves(&in_progress, &target, &current);
+        let expected = ["0:1,0:2,1:5".to_owned(), "0:3,1:1,1:4".to_owned()];
+        assert_eq!(throttled(&moves), BTreeMap::from([("t", expected)]));
+    }
+}

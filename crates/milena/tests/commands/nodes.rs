@@ -1,0 +1,98 @@
+//! Helpers for the tests of clusters: `milena start` as a process, and client commands by address.
+
+use std::path::Path;
+
+use milena_testkit::ports;
+use tempfile::NamedTempFile;
+
+use super::*;
+
+/// A `milena start` process. Dropping it kills it.
+pub(super) struct Process {
+    child: Child,
+    log: NamedTempFile,
+}
+
+impl Process {
+    pub(super) fn spawn(dir: &Path, arguments: &str) -> Self {
+        let log = NamedTempFile::new().unwrap();
+        let output = || log.as_file().try_clone().unwrap();
+        let mut command = Command::new(env!("CARGO_BIN_EXE_milena"));
+        command.current_dir(dir).arg("start").args(arguments.split_whitespace()).stdout(output()).stderr(output());
+        Self { child: command.spawn().unwrap(), log }
+    }
+
+    /// Waits for a line with this prefix, and returns its remainder.
+    pub(super) fn line(&mut self, prefix: &str) -> String {
+        let find = |log: String| Some(log.split_once(prefix)?.1.split_once('\n')?.0.to_owned());
+        eventually(|| find(self.log()).is_some() || self.child.try_wait().unwrap().is_some());
+        find(self.log()).unwrap_or_else(|| panic!("no line has `{prefix}`"))
+    }
+
+    pub(super) fn ready(mut self) -> Self {
+        self.line("milena: ready");
+        self
+    }
+
+    /// Sends Ctrl-C, and expects a clean shutdown.
+    pub(super) fn stop(self) {
+        kill_process(Pid::from_child(&self.child), Signal::INT).unwrap();
+        self.exits(0, "milena: stopped in order");
+    }
+
+    pub(super) fn exits(mut self, code: i32, message: &str) {
+        assert!(eventually(|| self.child.try_wait().unwrap().is_some()), "it still runs");
+        assert_eq!(self.child.wait().unwrap().code(), Some(code));
+        assert!(self.log().contains(message), "no line has `{message}`");
+    }
+
+    fn log(&self) -> String {
+        std::fs::read_to_string(&self.log).unwrap()
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        _ = (self.child.kill(), self.child.wait());
+        if std::thread::panicking() {
+            eprintln!("{}", self.log());
+        }
+    }
+}
+
+/// The first of `count` consecutive free ports.
+pub(super) fn port_range(count: u16) -> u16 {
+    std::iter::repeat_with(ports::free).find(|first| (1..count).all(|step| ports::free() == first + step)).unwrap()
+}
+
+/// The target for client commands.
+pub(super) fn at(address: &str) -> Server {
+    Server::external(address.parse().unwrap(), Path::new(""))
+}
+
+pub(super) fn run_json(server: &Server, line: &str) -> Value {
+    serde_json::from_str(&run(server, &format!("{line} -o json"))).unwrap()
+}
+
+/// Repeats a command until it has this exit code and prints this text, because metadata reaches the brokers with a delay.
+pub(super) fn expect(server: &Server, line: &str, code: i32, text: &str) {
+    let mut last = (None, String::new());
+    let found = eventually(|| {
+        let output = command(server, line).output().unwrap();
+        last = (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap());
+        last.0 == Some(code) && last.1.contains(text)
+    });
+    assert!(found, "{line}: expected exit code {code} and `{text}`, got {last:?}");
+}
+
+/// Waits until the cluster is healthy with this many combined nodes.
+pub(super) fn wait_until_healthy(server: &Server, nodes: usize) {
+    run(server, &format!("cluster health --wait 60 --brokers {nodes} --voters {nodes}"));
+}
+
+/// Creates the topic `t`, waits until the broker knows it, and writes these lines to partition 0.
+pub(super) fn create_t(server: &Server, options: &str, lines: &str) {
+    run(server, &format!("kafka-topics {{at}} --create --topic t {options}"));
+    expect(server, "offsets t", 0, "PARTITION");
+    produce(server, "t -p 0", lines);
+}

@@ -1,0 +1,56 @@
+# Three nodes, each a broker and a controller:
+#   docker compose -f docker/compose.yaml up --build --wait
+# Clients on the host use localhost:19092,localhost:29092,localhost:39092. Other containers use milena-1:9092 and so on.
+name: milena
+
+x-node: &node
+  build:
+    context: ..
+    dockerfile: docker/Dockerfile
+  restart: on-failure
+  healthcheck:
+    test: [CMD, milena, cluster, health, --brokers, "3"]
+    interval: 5s
+    retries: 12
+
+x-settings: &settings
+  CLUSTER_ID: bWlsZW5hLWNvbXBvc2UtMQ
+  KAFKA_PROCESS_ROLES: broker,controller
+  KAFKA_CONTROLLER_QUORUM_VOTERS: 1@milena-1:9093,2@milena-2:9093,3@milena-3:9093
+  KAFKA_CONTROLLER_LISTENER_NAMES: CONTROLLER
+  KAFKA_LISTENERS: PLAINTEXT://:9092,CONTROLLER://:9093,HOST://:9094
+  KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,HOST:PLAINTEXT
+  KAFKA_LOG_DIRS: /var/lib/kafka/data
+  KAFKA_DEFAULT_REPLICATION_FACTOR: "3"
+  KAFKA_MIN_INSYNC_REPLICAS: "2"
+
+services:
+  milena-1:
+    <<: *node
+    ports: ["127.0.0.1:19092:9094"]
+    volumes: ["data-1:/var/lib/kafka/data"]
+    environment:
+      <<: *settings
+      KAFKA_NODE_ID: "1"
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://milena-1:9092,CONTROLLER://milena-1:9093,HOST://localhost:19092
+  milena-2:
+    <<: *node
+    ports: ["127.0.0.1:29092:9094"]
+    volumes: ["data-2:/var/lib/kafka/data"]
+    environment:
+      <<: *settings
+      KAFKA_NODE_ID: "2"
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://milena-2:9092,CONTROLLER://milena-2:9093,HOST://localhost:29092
+  milena-3:
+    <<: *node
+    ports: ["127.0.0.1:39092:9094"]
+    volumes: ["data-3:/var/lib/kafka/data"]
+    environment:
+      <<: *settings
+      KAFKA_NODE_ID: "3"
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://milena-3:9092,CONTROLLER://milena-3:9093,HOST://localhost:39092
+
+volumes:
+  data-1:
+  data-2:
+  data-3:
