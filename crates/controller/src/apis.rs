@@ -3,20 +3,17 @@
 use std::time::Duration;
 
 use milena_io::Rng;
-use milena_protocol::messages::{
-    AllocateProducerIdsResponse, AlterPartitionReassignmentsRequest, AlterPartitionResponse,
-    AssignReplicasToDirsResponse, BrokerHeartbeatResponse, BrokerRegistrationResponse, ControllerRegistrationResponse,
-    ElectLeadersRequest, ListPartitionReassignmentsResponse,
-};
+use milena_metadata::error_response;
+use milena_protocol::messages::{AlterPartitionReassignmentsRequest, ElectLeadersRequest};
 use milena_protocol::{ApiKey, DecodeError, ErrorCode, Message};
 
 use crate::cluster::sessions::BrokerSessions;
 use crate::cluster::{features, heartbeat, producer_ids, registration, unregister_broker, unregister_controller};
 use crate::configs::alter;
-use crate::error::ApiError;
 use crate::limits::check_response_size;
 use crate::partitions::{alter_partition, directories, elect_leaders, reassignments};
 use crate::request::{Request, RequestError};
+use crate::security::{client_quotas, scram};
 use crate::topics::{create, create_partitions, delete};
 use crate::view::{Records, View};
 
@@ -72,6 +69,12 @@ pub(crate) fn handle(context: Context<'_>, request: &Request) -> Result<Decision
             request,
             (Records::new(), reassignments::list_partition_reassignments(view.image, &request.decode()?)),
         ),
+        ApiKey::ALTER_CLIENT_QUOTAS => {
+            encode_or_reject(request, client_quotas::alter_client_quotas(view, &request.decode()?))
+        }
+        ApiKey::ALTER_USER_SCRAM_CREDENTIALS => {
+            encode_or_reject(request, scram::alter_user_scram_credentials(view, &request.decode()?))
+        }
         ApiKey::UPDATE_FEATURES => encode(request, features::update_features(view, &request.decode()?, version)),
         ApiKey::UNREGISTER_BROKER => encode(request, unregister_broker::unregister_broker(view, &request.decode()?)),
         ApiKey::UNREGISTER_CONTROLLER => {
@@ -100,39 +103,7 @@ pub(crate) fn handle(context: Context<'_>, request: &Request) -> Result<Decision
 
 /// The response that fails every item of a request with `code`.
 pub(crate) fn reject(request: &Request, code: ErrorCode) -> Result<Vec<u8>, RequestError> {
-    let (error, error_code) = (ApiError::code(code), code.0);
-    macro_rules! top_level {
-        ($response:ident $(, $message:ident)?) => {
-            request.encode_response(&$response { error_code, $($message: None,)? ..Default::default() })
-        };
-    }
-    let response = match request.key {
-        ApiKey::CREATE_TOPICS => request.encode_response(&create::reject(request.decode()?, code)),
-        ApiKey::DELETE_TOPICS => request.encode_response(&delete::reject(request.decode()?, code)),
-        ApiKey::CREATE_PARTITIONS => request.encode_response(&create_partitions::reject(request.decode()?, code)),
-        ApiKey::ALTER_CONFIGS => request.encode_response(&alter::reject(request.decode()?, code)),
-        ApiKey::INCREMENTAL_ALTER_CONFIGS => {
-            request.encode_response(&alter::reject_incremental(request.decode()?, code))
-        }
-        ApiKey::ELECT_LEADERS => {
-            request.encode_response(&elect_leaders::reject(&request.decode()?, &error, request.version))
-        }
-        ApiKey::ALTER_PARTITION_REASSIGNMENTS => {
-            request.encode_response(&reassignments::reject(&request.decode()?, &error))
-        }
-        ApiKey::LIST_PARTITION_REASSIGNMENTS => top_level!(ListPartitionReassignmentsResponse, error_message),
-        ApiKey::UPDATE_FEATURES => request.encode_response(&features::reject(error)),
-        ApiKey::UNREGISTER_BROKER => request.encode_response(&unregister_broker::reject(error)),
-        ApiKey::UNREGISTER_CONTROLLER => request.encode_response(&unregister_controller::reject(error)),
-        ApiKey::CONTROLLER_REGISTRATION => top_level!(ControllerRegistrationResponse, error_message),
-        ApiKey::BROKER_REGISTRATION => top_level!(BrokerRegistrationResponse),
-        ApiKey::BROKER_HEARTBEAT => top_level!(BrokerHeartbeatResponse),
-        ApiKey::ALTER_PARTITION => top_level!(AlterPartitionResponse),
-        ApiKey::ASSIGN_REPLICAS_TO_DIRS => top_level!(AssignReplicasToDirsResponse),
-        ApiKey::ALLOCATE_PRODUCER_IDS => top_level!(AllocateProducerIdsResponse),
-        _ => return Err(not_served(request)),
-    };
-    Ok(response?)
+    error_response(request.key, request.version, &request.body, code)
 }
 
 fn encode<'r>(request: &Request, (records, response): (Records, impl Message<'r>)) -> Result<Decision, RequestError> {

@@ -11,6 +11,7 @@
 //! | `partitions` | leader elections, ISR changes, reassignments, replica directories |
 //! | `topics` | topic creation and deletion, replica placement |
 //! | `configs` | dynamic configs |
+//! | `security` | client quotas, SCRAM credentials |
 //! | `view`, `limits`, `error`, `duplicates` | what all handlers share |
 
 mod apis;
@@ -22,10 +23,12 @@ mod error;
 mod limits;
 mod partitions;
 mod request;
+mod security;
 #[cfg(test)]
 mod testing;
 mod topics;
 mod view;
 
+pub use configs::with_overrides;
 pub use engine::{Append, Committed, Effect, Engine, Event, RequestId};
 pub use request::{Request, RequestError};

@@ -1,5 +1,6 @@
 //! An encoded request to the controller.
 
+pub use milena_metadata::RequestError;
 use milena_protocol::{ApiKey, DecodeError, EncodeError, Message, Reader, Writer};
 
 /// A request without its header.
@@ -11,17 +12,6 @@ pub struct Request {
     pub version: i16,
     /// The encoded body.
     pub body: Box<[u8]>,
-}
-
-/// Why a request gets no response. Nothing was changed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum RequestError {
-    /// The request is malformed, or the controller does not serve its API.
-    #[error(transparent)]
-    Decode(#[from] DecodeError),
-    /// The response is too large, or cannot be represented in the request's version.
-    #[error(transparent)]
-    Encode(#[from] EncodeError),
 }
 
 impl Request {

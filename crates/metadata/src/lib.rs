@@ -9,10 +9,12 @@ mod configs;
 mod delta;
 mod diff;
 mod error;
+mod error_response;
 mod features;
 mod image;
 mod loader;
 mod partition;
+mod partition_index;
 mod quotas;
 mod replay;
 mod security;
@@ -27,6 +29,7 @@ pub use cluster::{Broker, Cluster, Controller, Endpoint, VersionRange};
 pub use configs::{ConfigMap, ConfigResource, ConfigResourceType, Configs};
 pub use delta::{Delta, TopicsDelta};
 pub use error::ReplayError;
+pub use error_response::{RequestError, error_response};
 pub use features::{
     ELR_VERSION, Feature, FeatureError, Features, KRAFT_VERSION, METADATA_VERSION, bootstrap_features, feature,
     features,
@@ -37,6 +40,7 @@ pub use partition::{
     LeaderRecoveryState, NO_LEADER, NO_LEADER_CHANGE, Partition, directory_lost, directory_migrating,
     directory_unassigned,
 };
+pub use partition_index::{PartitionId, PartitionSet};
 pub use quotas::{ClientQuotas, QuotaEntity, QuotaValues};
 pub use replay::ImageBuilder;
 pub use security::{Acl, Acls, DelegationToken, DelegationTokens, ScramCredential, ScramCredentials};

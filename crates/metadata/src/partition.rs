@@ -154,15 +154,11 @@ impl Partition {
         self.check(change.topic_id, change.partition_id)
     }
 
-    /// Clears the ELR and the last known ELR. Returns `false` if both were already empty.
-    pub(crate) fn clear_elr(&mut self) -> bool {
-        if self.eligible_leader_replicas.is_empty() && self.last_known_elr.is_empty() {
-            return false;
-        }
+    /// Clears the ELR and the last known ELR.
+    pub(crate) fn clear_elr(&mut self) {
         self.eligible_leader_replicas.clear();
         self.last_known_elr.clear();
         self.partition_epoch = self.partition_epoch.next();
-        true
     }
 
     fn check(&self, topic_id: Uuid, partition: i32) -> Result<(), ReplayError> {

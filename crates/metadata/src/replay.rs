@@ -122,7 +122,8 @@ impl ImageBuilder {
                 let partition = i32::try_from(*index).unwrap_or(i32::MAX);
                 return Err(ReplayError::PartitionGap { topic_id, partition });
             }
-            self.image.topics.insert(Arc::new(working.topic));
+            let changed = self.delta.topics.changed.get(&topic_id).into_iter().flatten().copied();
+            self.image.topics.insert(Arc::new(working.topic), changed);
         }
         self.image.provenance = provenance;
         Ok((self.image, self.delta))
@@ -224,7 +225,8 @@ impl ImageBuilder {
     }
 
     fn create_topic(&mut self, r: &TopicRecord<'_>) {
-        let topic = Topic { name: Arc::from(&*r.name), id: r.topic_id, partitions: Vec::new() };
+        let topic = Topic { name: Arc::from(&*r.name), id: r.topic_id, partitions: Default::default() };
+        self.image.topics.remove(r.topic_id);
         self.topics.insert(r.topic_id, WorkingTopic { topic, pending: BTreeMap::new() });
         self.delta.topics.created.insert(r.topic_id);
     }
@@ -256,7 +258,7 @@ impl ImageBuilder {
         } else {
             working.pending.insert(index, partition);
             while let Some(next) = working.pending.remove(&partitions.len()) {
-                partitions.push(next);
+                partitions.push_back_mut(next);
             }
         }
         self.partition_changed(r.topic_id, r.partition_id);
@@ -275,7 +277,7 @@ impl ImageBuilder {
     fn remove_topic(&mut self, r: &RemoveTopicRecord) -> Result<(), ReplayError> {
         let topic = self.topic(r.topic_id)?.topic.clone();
         self.topics.remove(&r.topic_id);
-        self.image.topics.remove(&topic);
+        self.image.topics.remove(topic.id);
         let delta = &mut self.delta.topics;
         delta.changed.remove(&r.topic_id);
         if !delta.created.remove(&r.topic_id)
@@ -311,13 +313,9 @@ impl ImageBuilder {
         if untouched && self.image.topics.get_by_id(id).is_some_and(|t| !t.partitions.iter().any(has_elr)) {
             return Ok(());
         }
-        let mut cleared = Vec::new();
-        for (index, partition) in (0..).zip(&mut self.topic(id)?.topic.partitions) {
-            if has_elr(partition) && Arc::make_mut(partition).clear_elr() {
-                cleared.push(index);
-            }
-        }
-        for index in cleared {
+        let before = self.topic(id)?.topic.partitions.clone();
+        for (index, _) in (0..).zip(&before).filter(|(_, partition)| has_elr(partition)) {
+            Arc::make_mut(&mut self.topic(id)?.topic.partitions[index as usize]).clear_elr();
             self.partition_changed(id, index);
         }
         Ok(())

@@ -4,9 +4,10 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use milena_protocol::Uuid;
-use rpds::{HashTrieMapSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
+use rpds::{HashTrieMapSync, RedBlackTreeMapSync, RedBlackTreeSetSync, VectorSync};
 
 use crate::partition::Partition;
+use crate::partition_index::{FIRST_ID, PartitionId, PartitionIndex, PartitionSet};
 
 /// A topic and its partitions, indexed by partition id.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,7 +17,7 @@ pub struct Topic {
     /// The topic id. A topic recreated with the same name gets a new id.
     pub id: Uuid,
     /// The partitions 0, 1, 2, …
-    pub partitions: Vec<Arc<Partition>>,
+    pub partitions: VectorSync<Arc<Partition>>,
 }
 
 impl Topic {
@@ -33,6 +34,7 @@ pub struct Topics {
     by_id: HashTrieMapSync<Uuid, Arc<Topic>>,
     /// `(unified name, name)` of each topic that has a [`unified`] form. Clusters may hold older topics that collide.
     by_unified_name: RedBlackTreeSetSync<(String, Arc<str>)>,
+    index: PartitionIndex,
 }
 
 impl Topics {
@@ -74,18 +76,45 @@ impl Topics {
         self.by_name.range::<str, _>(from).map(|(_, topic)| topic)
     }
 
-    pub(crate) fn insert(&mut self, topic: Arc<Topic>) {
-        if let Some(old) = self.by_name.get(&*topic.name).filter(|old| old.id != topic.id).cloned() {
-            self.by_id.remove_mut(&old.id);
+    /// The partitions of a set with their topics and indexes, ascending by topic id and index.
+    pub fn partitions_in(&self, set: PartitionSet) -> impl Iterator<Item = (&Topic, i32, &Partition)> {
+        self.partitions_from(set, FIRST_ID)
+    }
+
+    /// As [`partitions_in`](Self::partitions_in), without the partitions before `from`.
+    pub fn partitions_from(
+        &self,
+        set: PartitionSet,
+        from: PartitionId,
+    ) -> impl Iterator<Item = (&Topic, i32, &Partition)> {
+        self.index.members(set, from).map(|(topic_id, index)| {
+            let topic = self.get_by_id(topic_id).expect("a removed topic leaves the index");
+            (&**topic, index, &**topic.partition(index).expect("partitions are removed only with their topic"))
+        })
+    }
+
+    /// Adds or replaces a topic. `changed` lists its new and changed partitions.
+    pub(crate) fn insert(&mut self, topic: Arc<Topic>, changed: impl IntoIterator<Item = i32>) {
+        if let Some(namesake) = self.get(&topic.name).map(|old| old.id).filter(|id| *id != topic.id) {
+            self.remove(namesake);
         }
-        if let Some(unified) = unified(&topic.name) {
+        let old = self.by_id.get(&topic.id);
+        for index in changed {
+            let [old, new] = [old, Some(&topic)].map(|topic| topic?.partition(index).map(Arc::as_ref));
+            self.index.update((topic.id, index), old, new);
+        }
+        if let Some(unified) = old.is_none().then(|| unified(&topic.name)).flatten() {
             self.by_unified_name.insert_mut((unified, topic.name.clone()));
         }
         self.by_name.insert_mut(topic.name.clone(), topic.clone());
         self.by_id.insert_mut(topic.id, topic);
     }
 
-    pub(crate) fn remove(&mut self, topic: &Topic) {
+    pub(crate) fn remove(&mut self, id: Uuid) {
+        let Some(topic) = self.by_id.get(&id).cloned() else { return };
+        for (index, partition) in (0..).zip(&topic.partitions) {
+            self.index.update((id, index), Some(partition), None);
+        }
         self.by_name.remove_mut(&*topic.name);
         self.by_id.remove_mut(&topic.id);
         if let Some(unified) = unified(&topic.name) {
@@ -108,13 +137,13 @@ mod tests {
         let mut topics = Topics::default();
         let all = [("a.b.c", 1), ("a_b.c", 2), ("a-b-c", 3), ("b.c", 4)];
         let all = all.map(|(name, id)| {
-            Arc::new(Topic { name: name.into(), id: Uuid::from_bytes([id; 16]), partitions: Vec::new() })
+            Arc::new(Topic { name: name.into(), id: Uuid::from_bytes([id; 16]), partitions: VectorSync::default() })
         });
-        all.iter().for_each(|topic| topics.insert(Arc::clone(topic)));
+        all.iter().for_each(|topic| topics.insert(Arc::clone(topic), []));
         assert_eq!(["a_b_c", "a-b-c", "a.b"].map(|name| topics.colliding(name)), [Some("a.b.c"), None, None]);
-        topics.remove(&all[0]);
+        topics.remove(all[0].id);
         assert_eq!(topics.colliding("a_b_c"), Some("a_b.c"));
-        topics.remove(&all[1]);
+        topics.remove(all[1].id);
         assert_eq!(topics.colliding("a_b_c"), None);
     }
 }

@@ -98,6 +98,11 @@ impl MetadataVersion {
         self.0 >= 15
     }
 
+    /// Whether a controller's registration can be removed.
+    pub const fn supports_controller_unregistration(self) -> bool {
+        self.0 >= 33
+    }
+
     /// Whether SCRAM credentials may be in the metadata log.
     pub const fn supports_scram(self) -> bool {
         self.0 >= 11

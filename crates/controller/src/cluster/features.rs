@@ -60,7 +60,7 @@ pub(crate) fn update_features<'a>(
 }
 
 /// Builds an error response.
-pub(crate) fn reject(error: ApiError) -> UpdateFeaturesResponse<'static> {
+fn reject(error: ApiError) -> UpdateFeaturesResponse<'static> {
     let why = error.message.as_deref().unwrap_or(error.code.text());
     let message = format!("The update failed for all features since the following feature had an error: {why}");
     let ApiError { code, message } = ApiError::new(error.code, message);
@@ -147,9 +147,15 @@ fn not_supported(view: View<'_>, name: &str, level: i16) -> Option<String> {
     if let Some(why) = brokers.find_map(|it| check(format!("Broker {}", it.id), it.features.get(name).copied())) {
         return Some(why);
     }
-    let registered = view.image.features().metadata_version().supports_controller_registration();
-    let mut others = cluster.controllers().filter(|controller| registered && controller.id != own);
-    others.find_map(|it| check(format!("Controller {}", it.id), it.features.get(name).copied()))
+    if !view.image.features().metadata_version().supports_controller_registration() {
+        return None;
+    }
+    let mut others = cluster.controllers().filter(|controller| controller.id != own);
+    others.find_map(|it| check(format!("Controller {}", it.id), it.features.get(name).copied())).or_else(|| {
+        let mut voters = view.config.quorum_voters().iter().map(|voter| voter.id);
+        let id = voters.find(|id| *id != own && cluster.controller(*id).is_none())?;
+        Some(format!("controller {id} has not registered, and may not support this feature"))
+    })
 }
 
 fn check_metadata_version(view: View<'_>, level: i16, kind: UpgradeType) -> Result<(), ApiError> {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use milena_metadata::{Broker, Partition};
+use milena_metadata::{Broker, Partition, PartitionSet};
 use milena_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationChangeRecord};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
@@ -77,8 +77,9 @@ fn next_state(
     is_caught_up: bool,
 ) -> BrokerState {
     if request.want_shut_down {
-        let mut partitions = view.image.topics().iter().flat_map(|topic| &topic.partitions);
-        let must_hand_over = !broker.fenced && !request.want_fence && partitions.any(|p| p.leader == Some(broker.id));
+        let mut partitions = view.image.topics().partitions_in(PartitionSet::OnBroker(broker.id));
+        let must_hand_over =
+            !broker.fenced && !request.want_fence && partitions.any(|(_, _, p)| p.leader == Some(broker.id));
         return if must_hand_over { BrokerState::ControlledShutdown } else { BrokerState::ShutdownNow };
     }
     let stays_fenced = broker.fenced && (!is_caught_up || broker.in_controlled_shutdown);

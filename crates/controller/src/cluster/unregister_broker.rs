@@ -20,7 +20,7 @@ pub(crate) fn unregister_broker(
 }
 
 /// Builds an error response.
-pub(crate) fn reject(error: ApiError) -> UnregisterBrokerResponse<'static> {
+fn reject(error: ApiError) -> UnregisterBrokerResponse<'static> {
     UnregisterBrokerResponse { error_code: error.code.0, error_message: error.message, ..Default::default() }
 }
 

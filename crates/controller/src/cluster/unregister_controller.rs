@@ -21,7 +21,7 @@ pub(crate) fn unregister_controller(
 }
 
 /// Builds an error response.
-pub(crate) fn reject(error: ApiError) -> UnregisterControllerResponse<'static> {
+fn reject(error: ApiError) -> UnregisterControllerResponse<'static> {
     UnregisterControllerResponse { error_code: error.code.0, error_message: error.message, ..Default::default() }
 }
 
@@ -29,6 +29,11 @@ fn unregister(view: View<'_>, controller_id: BrokerId) -> Result<Records, ApiErr
     if controller_id == view.config.node_id() {
         let message = "Controller cannot unregister itself while it is active.";
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
+    }
+    // A node of an older release stops at a record type that it does not know.
+    if !view.image.features().metadata_version().supports_controller_unregistration() {
+        let message = "The metadata.version is too old for controller unregistration.";
+        return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message));
     }
     match view.image.cluster().controller(controller_id) {
         Some(_) => Ok(vec![UnregisterControllerRecord { controller_id: controller_id.0 }.into()]),
@@ -41,10 +46,19 @@ fn unregister(view: View<'_>, controller_id: BrokerId) -> Result<Records, ApiErr
 
 #[cfg(test)]
 mod tests {
-    use milena_protocol::messages::RegisterControllerRecord;
+    use milena_protocol::messages::{FeatureLevelRecord, RegisterControllerRecord};
 
     use super::*;
     use crate::testing::TestNode;
+
+    #[test]
+    fn an_older_metadata_version_gets_no_unregistration_record() {
+        let mut node = TestNode::new();
+        let level = FeatureLevelRecord { name: "metadata.version".into(), feature_level: 32 };
+        node.commit(&[level.into(), RegisterControllerRecord { controller_id: 2, ..Default::default() }.into()]);
+        let (records, response) = unregister_controller(node.view(), &UnregisterControllerRequest { controller_id: 2 });
+        assert_eq!((records, ErrorCode(response.error_code)), (vec![], ErrorCode::UNSUPPORTED_VERSION));
+    }
 
     #[test]
     fn any_controller_but_the_active_one_can_be_unregistered() {

@@ -50,23 +50,6 @@ pub(crate) fn incremental_alter_configs<'a>(
     (records, IncrementalAlterConfigsResponse { responses, ..IncrementalAlterConfigsResponse::default() })
 }
 
-/// Builds an AlterConfigs response with this error for every resource.
-pub(crate) fn reject(request: AlterConfigsRequest<'_>, code: ErrorCode) -> AlterConfigsResponse<'_> {
-    let failed = |kind, name| AlterOutcome { kind, name, error: ApiError::code(code) }.into();
-    let responses = request.resources.into_iter().map(|it| failed(it.resource_type, it.resource_name)).collect();
-    AlterConfigsResponse { responses, ..Default::default() }
-}
-
-/// Builds an IncrementalAlterConfigs response with this error for every resource.
-pub(crate) fn reject_incremental(
-    request: IncrementalAlterConfigsRequest<'_>,
-    code: ErrorCode,
-) -> IncrementalAlterConfigsResponse<'_> {
-    let failed = |kind, name| AlterOutcome { kind, name, error: ApiError::code(code) }.into();
-    let responses = request.resources.into_iter().map(|it| failed(it.resource_type, it.resource_name)).collect();
-    IncrementalAlterConfigsResponse { responses, ..Default::default() }
-}
-
 /// Wire code of the SET operation.
 const SET: i8 = 0;
 

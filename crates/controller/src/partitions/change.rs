@@ -3,7 +3,9 @@
 
 use std::borrow::Cow;
 
-use milena_metadata::{ConfigResource, LeaderRecoveryState, NO_LEADER, NO_LEADER_CHANGE, Partition, Topic};
+use milena_metadata::{
+    ConfigResource, LeaderRecoveryState, NO_LEADER, NO_LEADER_CHANGE, Partition, PartitionSet, Topic,
+};
 use milena_protocol::Uuid;
 use milena_protocol::messages::PartitionChangeRecord;
 use milena_types::BrokerId;
@@ -37,16 +39,14 @@ pub(crate) enum BrokerChange {
     UncleanShutdown(BrokerId),
 }
 
-/// Runs an election for every `affected` partition after a broker has changed.
+/// Runs an election for every `affected` partition of a broker that has changed.
 pub(crate) fn elect_all(view: View<'_>, change: BrokerChange, affected: impl Fn(&Partition) -> bool) -> Records {
-    let mut records = Records::new();
-    for topic in view.image.topics().iter() {
-        for (index, partition) in (0..).zip(&topic.partitions).filter(|(_, partition)| affected(partition)) {
-            let builder = PartitionChangeBuilder::new(view, topic, index, partition).broker_change(change);
-            records.extend(builder.build().map(Into::into));
-        }
-    }
-    records
+    let (BrokerChange::Unfenced(id) | BrokerChange::Leaving(id) | BrokerChange::UncleanShutdown(id)) = change;
+    let hosted = view.image.topics().partitions_in(PartitionSet::OnBroker(id));
+    let changes = hosted.filter(|(_, _, partition)| affected(partition)).filter_map(|(topic, index, partition)| {
+        PartitionChangeBuilder::new(view, topic, index, partition).broker_change(change).build()
+    });
+    changes.map(Into::into).collect()
 }
 
 /// Removes a fenced broker that may have lost data from every ISR and ELR. Without ELR it is at most the last member of

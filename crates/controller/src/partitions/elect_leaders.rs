@@ -21,11 +21,7 @@ pub(crate) fn elect_leaders<'a>(
 }
 
 /// Builds a response with this error for every requested partition. Version 0 has no top-level error code.
-pub(crate) fn reject<'a>(
-    request: &ElectLeadersRequest<'a>,
-    error: &ApiError,
-    version: i16,
-) -> ElectLeadersResponse<'a> {
+fn reject<'a>(request: &ElectLeadersRequest<'a>, error: &ApiError, version: i16) -> ElectLeadersResponse<'a> {
     let mut messages = MessageBudget::new();
     let topics = request.topic_partitions.iter().flatten();
     let rejected = topics.map(|topic| ReplicaElectionResult {

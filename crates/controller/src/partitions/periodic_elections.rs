@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use milena_config::BrokerConfig;
 use milena_config::value::Value;
-use milena_metadata::{Delta, Image, Partition};
+use milena_metadata::{Delta, Image, PartitionId, PartitionSet};
 
 use super::change::{Election, PartitionChangeBuilder};
 use crate::view::{Records, View};
@@ -19,30 +19,27 @@ struct Timer {
     election: Election,
     interval: Duration,
     due_at: Option<Duration>,
+    /// Where the next step continues, so that a pass visits each partition once.
+    resume_at: PartitionId,
 }
 
 impl PeriodicElections {
     pub(crate) fn new(config: &BrokerConfig, image: &Image, now: Duration) -> Self {
         let number = |key| config.integer(key).map_or(0, i64::unsigned_abs);
-        let timer = |election, interval| Timer { election, interval, due_at: None };
+        let timer = |election, interval| Timer { election, interval, due_at: None, resume_at: PartitionId::default() };
         let rebalances = *config.value("auto.leader.rebalance.enable") == Value::Boolean(true);
         let unclean = timer(Election::Online, Duration::from_millis(number("unclean.leader.election.interval.ms")));
         let preferred =
             timer(Election::Preferred, Duration::from_secs(number("leader.imbalance.check.interval.seconds")));
         let mut elections = Self([unclean].into_iter().chain(rebalances.then_some(preferred)).collect());
-        for partition in image.topics().iter().flat_map(|topic| &topic.partitions) {
-            elections.0.iter_mut().for_each(|timer| timer.watch(partition, now));
-        }
+        elections.0.iter_mut().for_each(|timer| timer.watch(image, now));
         elections
     }
 
     /// Starts the timers that the changed partitions need.
     pub(crate) fn watch_changed(&mut self, image: &Image, delta: &Delta, now: Duration) {
-        for (topic_id, indexes) in &delta.topics.changed {
-            let topic = image.topics().get_by_id(*topic_id);
-            for partition in indexes.iter().filter_map(|index| topic?.partition(*index)) {
-                self.0.iter_mut().for_each(|timer| timer.watch(partition, now));
-            }
+        if !delta.topics.changed.is_empty() {
+            self.0.iter_mut().for_each(|timer| timer.watch(image, now));
         }
     }
 
@@ -58,37 +55,30 @@ impl PeriodicElections {
 }
 
 impl Timer {
-    fn concerns(&self, partition: &Partition) -> bool {
-        match partition.leader {
-            None => self.election == Election::Online,
-            Some(leader) => self.election == Election::Preferred && partition.replicas.first() != Some(&leader),
-        }
+    fn candidates(&self) -> PartitionSet {
+        if self.election == Election::Preferred { PartitionSet::Imbalanced } else { PartitionSet::Leaderless }
     }
 
-    fn watch(&mut self, partition: &Partition, now: Duration) {
-        if self.due_at.is_none() && self.concerns(partition) {
+    fn watch(&mut self, image: &Image, now: Duration) {
+        if self.due_at.is_none() && image.topics().partitions_in(self.candidates()).next().is_some() {
             self.due_at = Some(now.saturating_add(self.interval));
         }
     }
 
     fn run(&mut self, view: View<'_>, now: Duration) -> Records {
-        let mut records = Records::new();
-        self.due_at = None;
-        for topic in view.image.topics().iter() {
-            for (index, partition) in (0..).zip(&topic.partitions) {
-                if !self.concerns(partition) {
-                    continue;
-                }
-                if records.len() == MAX_ELECTIONS {
-                    self.due_at = Some(now);
-                    return records;
-                }
-                let change = PartitionChangeBuilder::new(view, topic, index, partition).election(self.election).build();
-                match change.filter(|change| change.leader >= 0) {
-                    Some(change) => records.push(change.into()),
-                    None => self.watch(partition, now),
-                }
+        let (mut records, from) = (Records::new(), std::mem::take(&mut self.resume_at));
+        for (topic, index, partition) in view.image.topics().partitions_from(self.candidates(), from) {
+            if records.len() == MAX_ELECTIONS {
+                self.resume_at = (topic.id, index);
+                return records;
             }
+            let change = PartitionChangeBuilder::new(view, topic, index, partition).election(self.election).build();
+            records.extend(change.filter(|change| change.leader >= 0).map(Into::into));
+        }
+        self.due_at = None;
+        // Otherwise `watch_changed` follows, with the image that has the records.
+        if records.is_empty() {
+            self.watch(view.image, now);
         }
         records
     }

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use milena_metadata::{Image, Partition, Topic};
+use milena_metadata::{Image, Partition, PartitionSet, Topic};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
 use milena_protocol::messages::alter_partition_reassignments_response::{
@@ -64,7 +64,7 @@ pub(crate) fn alter_partition_reassignments<'a>(
 }
 
 /// Builds a response with this error at the top level and for every requested partition.
-pub(crate) fn reject<'a>(
+fn reject<'a>(
     request: &AlterPartitionReassignmentsRequest<'a>,
     error: &ApiError,
 ) -> AlterPartitionReassignmentsResponse<'a> {
@@ -158,7 +158,14 @@ pub(crate) fn list_partition_reassignments<'a>(
     request: &ListPartitionReassignmentsRequest<'a>,
 ) -> ListPartitionReassignmentsResponse<'a> {
     let topics = match &request.topics {
-        None => image.topics().iter().filter_map(|topic| ongoing(topic, 0..topic.partitions.len() as i32)).collect(),
+        None => {
+            let mut all: Vec<_> = image.topics().partitions_in(PartitionSet::Reassigning).collect();
+            all.sort_by_key(|(topic, ..)| &topic.name);
+            let by_topic = all.chunk_by(|(a, ..), (b, ..)| a.id == b.id);
+            by_topic
+                .filter_map(|of_topic| ongoing(of_topic[0].0, of_topic.iter().map(|(_, index, _)| *index)))
+                .collect()
+        }
         Some(requested) => {
             let of = |requested: &ListPartitionReassignmentsTopics<'_>| {
                 ongoing(image.topics().get(&requested.name)?, requested.partition_indexes.iter().copied())

@@ -41,13 +41,6 @@ pub(crate) fn create_topics<'a>(
     (records, CreateTopicsResponse { topics, ..CreateTopicsResponse::default() })
 }
 
-/// Builds a response with this error for every topic.
-pub(crate) fn reject(request: CreateTopicsRequest<'_>, code: ErrorCode) -> CreateTopicsResponse<'_> {
-    let failed = |name| CreatableTopicResult { name, error_code: code.0, ..Default::default() };
-    let topics = request.topics.into_iter().map(|topic| failed(topic.name)).collect();
-    CreateTopicsResponse { topics, ..Default::default() }
-}
-
 fn prohibited() -> ApiError {
     let message = format!("Creation of internal topic {METADATA_TOPIC} is prohibited.");
     ApiError::new(ErrorCode::INVALID_REQUEST, message)

@@ -30,13 +30,6 @@ pub(crate) fn create_partitions<'a>(
     (records, CreatePartitionsResponse { results, ..CreatePartitionsResponse::default() })
 }
 
-/// Builds a response with this error for every topic.
-pub(crate) fn reject(request: CreatePartitionsRequest<'_>, code: ErrorCode) -> CreatePartitionsResponse<'_> {
-    let failed = |name| CreatePartitionsTopicResult { name, error_code: code.0, ..Default::default() };
-    let results = request.topics.into_iter().map(|topic| failed(topic.name)).collect();
-    CreatePartitionsResponse { results, ..Default::default() }
-}
-
 fn decide<'a>(
     view: View<'_>,
     request: &CreatePartitionsRequest<'a>,

@@ -27,14 +27,6 @@ pub(crate) fn delete_topics<'a>(
     (records, DeleteTopicsResponse { responses, ..DeleteTopicsResponse::default() })
 }
 
-/// Builds a response with this error for every topic.
-pub(crate) fn reject(request: DeleteTopicsRequest<'_>, code: ErrorCode) -> DeleteTopicsResponse<'_> {
-    let by_name = request.topic_names.into_iter().map(|name| (Some(name), Uuid::ZERO));
-    let topics = by_name.chain(request.topics.into_iter().map(|topic| (topic.name, topic.topic_id)));
-    let responses = topics.map(|(name, id)| result(name, id, &ApiError::code(code))).collect();
-    DeleteTopicsResponse { responses, ..Default::default() }
-}
-
 type Results<'a> = Vec<DeletableTopicResult<'a>>;
 
 fn decide<'a>(

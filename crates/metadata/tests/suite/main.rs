@@ -2,3 +2,4 @@
 
 mod image;
 mod loader;
+mod partition_index;

@@ -1,7 +1,7 @@
 use milena_protocol::messages::update_features_request::FeatureUpdateKey;
 
 use super::*;
-use crate::testing::{TestNode, broker, image};
+use crate::testing::{TestNode, broker, config, image};
 
 /// A node of metadata version 21, before eligible leader replicas.
 fn older() -> TestNode {
@@ -125,4 +125,21 @@ fn every_registered_node_must_support_the_level() {
     node.image = image([broker(1), old]);
     let why = "Invalid update version 1 for feature group.version. Broker 7 does not support this feature.";
     assert_eq!(error(&node, &[("group.version", 1, 1)]).1, why);
+}
+
+#[test]
+fn an_upgrade_waits_until_every_static_voter_has_registered_its_support() {
+    use milena_protocol::messages::register_controller_record::{ControllerFeature, RegisterControllerRecord};
+    let registration = |max_supported_version| {
+        let feature =
+            ControllerFeature { name: METADATA_VERSION.into(), min_supported_version: 7, max_supported_version };
+        [RegisterControllerRecord { controller_id: 2, features: vec![feature], ..Default::default() }.into()]
+    };
+    let mut node = TestNode { config: config("controller.quorum.voters=1@a:9093,2@b:9093"), ..older() };
+    let upgrade = [(METADATA_VERSION, 22, 1)];
+    assert!(error(&node, &upgrade).1.ends_with("controller 2 has not registered, and may not support this feature"));
+    node.commit(&registration(21));
+    assert!(error(&node, &upgrade).1.ends_with("Controller 2 only supports versions 7-21"));
+    node.commit(&registration(22));
+    assert_eq!(levels(&update_features(node.view(), &request(&upgrade), 2).0), "metadata.version=22");
 }

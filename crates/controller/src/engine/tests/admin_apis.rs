@@ -128,7 +128,7 @@ fn malformed_and_unserved_requests_get_no_response() {
             other => panic!("{}: {other:?}", api.name),
         }
     }
-    assert_eq!((served, cluster.uncommitted.len()), (17, 0));
+    assert_eq!((served, cluster.uncommitted.len()), (19, 0));
 }
 
 #[test]

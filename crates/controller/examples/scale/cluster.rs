@@ -1,0 +1,113 @@
+//! One controller engine, with simulated brokers and a log that commits at once.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use milena_config::{BrokerConfig, Settings};
+use milena_controller::{Committed, Effect, Engine, Event, Request, RequestId};
+use milena_io::SimRng;
+use milena_metadata::{Image, bootstrap_features, features};
+use milena_protocol::messages::broker_registration_request::Feature;
+use milena_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use milena_protocol::messages::create_topics_request::CreatableTopic;
+use milena_protocol::messages::{
+    BrokerHeartbeatRequest, BrokerRegistrationRequest, CreatePartitionsRequest, CreateTopicsRequest, FeatureLevelRecord,
+};
+use milena_protocol::{Message, MetadataRecord, Uuid, Writer};
+use milena_types::BrokerId;
+
+const CLUSTER_ID: &str = "scale";
+/// The lowest broker id. The controller is node 1.
+pub(crate) const FIRST_BROKER: i32 = 2;
+/// The controller's limit on the partitions that one request creates is 10,000 records.
+const PARTITIONS_PER_REQUEST: i32 = 5000;
+
+pub(crate) struct Cluster {
+    engine: Engine,
+    pub(crate) committed: Committed,
+}
+
+impl Cluster {
+    /// Unfenced brokers in four racks, and topics of `width` partitions with three replicas each.
+    pub(crate) fn new(brokers: i32, topics: i32, width: i32) -> Self {
+        let config = BrokerConfig::load(&Settings::new()).expect("the defaults are valid");
+        let levels = bootstrap_features(None, &BTreeMap::new()).expect("the defaults are valid");
+        let record =
+            |(name, feature_level): (String, _)| FeatureLevelRecord { name: name.into(), feature_level }.into();
+        let records: Vec<MetadataRecord<'_>> = levels.into_iter().map(record).collect();
+        let (image, _) = Image::default().apply(&records).expect("the levels are supported");
+        let engine = Engine::new(config, CLUSTER_ID.into(), Uuid::ONE, Box::new(SimRng::new(1)));
+        let mut cluster = Self { engine, committed: Committed { image, ..Default::default() } };
+        cluster.step(Event::Committed(cluster.committed.clone().into()));
+        cluster.step(Event::LeadershipGained);
+        for id in FIRST_BROKER..FIRST_BROKER + brokers {
+            cluster.register(id, 1);
+            cluster.heartbeat(id, |_| {});
+        }
+        (0..topics).for_each(|topic| cluster.create_topic(&format!("topic-{topic}"), width));
+        cluster
+    }
+
+    fn create_topic(&mut self, name: &str, width: i32) {
+        let mut count = width.min(PARTITIONS_PER_REQUEST);
+        let topic =
+            CreatableTopic { name: name.into(), num_partitions: count, replication_factor: 3, ..Default::default() };
+        self.send(&CreateTopicsRequest { topics: vec![topic], ..Default::default() });
+        while count < width {
+            count = width.min(count + PARTITIONS_PER_REQUEST);
+            let topics = vec![CreatePartitionsTopic { name: name.into(), count, assignments: None }];
+            self.send(&CreatePartitionsRequest { topics, timeout_ms: 1, validate_only: false });
+        }
+    }
+
+    /// Registers a process of a broker, as after an unclean shutdown.
+    pub(crate) fn register(&mut self, broker_id: i32, incarnation: u8) {
+        let features = features().iter().map(|feature| Feature {
+            name: feature.name.into(),
+            min_supported_version: feature.min,
+            max_supported_version: feature.max,
+        });
+        self.send(&BrokerRegistrationRequest {
+            broker_id,
+            cluster_id: CLUSTER_ID.into(),
+            incarnation_id: Uuid::from_bytes([incarnation; 16]),
+            features: features.collect(),
+            rack: Some(format!("rack-{}", broker_id % 4).into()),
+            log_dirs: vec![Uuid::from_bytes(i128::from(broker_id).to_le_bytes())].into(),
+            ..Default::default()
+        });
+    }
+
+    /// Sends the heartbeat of a caught-up broker.
+    pub(crate) fn heartbeat(&mut self, broker_id: i32, edit: impl FnOnce(&mut BrokerHeartbeatRequest<'_>)) {
+        let broker = self.committed.image.cluster().broker(BrokerId(broker_id)).expect("the broker has registered");
+        let (broker_epoch, current_metadata_offset) = (broker.epoch.0, self.committed.high_watermark.0);
+        let mut request =
+            BrokerHeartbeatRequest { broker_id, broker_epoch, current_metadata_offset, ..Default::default() };
+        edit(&mut request);
+        self.send(&request);
+    }
+
+    /// Sends a request that must change the metadata.
+    fn send<'a, M: Message<'a> + milena_protocol::Request>(&mut self, message: &M) {
+        let (mut body, before) = (Writer::new(), self.committed.high_watermark);
+        message.encode(&mut body, M::MAX_VERSION).expect("the newest version has all fields");
+        let request = Request { key: M::KEY, version: M::MAX_VERSION, body: body.into_bytes().into() };
+        self.step(Event::Request(RequestId(0), request));
+        assert!(self.committed.high_watermark > before, "{} changed nothing", M::KEY);
+    }
+
+    /// Steps the engine, and replays its records into the committed image as a node does.
+    pub(crate) fn step(&mut self, event: Event) {
+        let mut effects = Vec::new();
+        self.engine.step(Duration::ZERO, event, &mut effects);
+        for effect in effects {
+            if let Effect::Append(append) = effect {
+                let records = append.records.iter().map(|versioned| &versioned.record);
+                self.committed.image = self.committed.image.apply(records).expect("the engine has applied them").0;
+                self.committed.high_watermark += append.records.len() as i64;
+                self.step(Event::Committed(self.committed.clone().into()));
+            }
+        }
+    }
+}

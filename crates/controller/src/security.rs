@@ -1,0 +1,4 @@
+//! The credentials and quotas of clients.
+
+pub(crate) mod client_quotas;
+pub(crate) mod scram;

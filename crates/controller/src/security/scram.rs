@@ -1,0 +1,128 @@
+//! AlterUserScramCredentials (KIP-554).
+
+use std::collections::BTreeMap;
+
+use hmac::digest::core_api::BlockSizeUser;
+use hmac::{Mac, SimpleHmac};
+use milena_protocol::messages::alter_user_scram_credentials_request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use milena_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
+use milena_protocol::messages::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, RemoveUserScramCredentialRecord,
+    UserScramCredentialRecord,
+};
+use milena_protocol::{ErrorCode, MetadataRecord};
+use sha2::{Digest, Sha256, Sha512};
+
+use crate::error::ApiError;
+use crate::limits::MAX_RECORDS;
+use crate::view::{Records, View};
+
+/// The mechanisms' ids.
+const SHA_256: i8 = 1;
+const SHA_512: i8 = 2;
+
+const MIN_ITERATIONS: i32 = 4096;
+const MAX_ITERATIONS: i32 = 16_384;
+
+type Outcome = Result<MetadataRecord<'static>, ApiError>;
+
+/// Handles an AlterUserScramCredentials request. A user may occur once, and gets one result.
+pub(crate) fn alter_user_scram_credentials<'a>(
+    view: View<'_>,
+    request: &AlterUserScramCredentialsRequest<'a>,
+) -> Result<(Records, AlterUserScramCredentialsResponse<'a>), ErrorCode> {
+    if request.deletions.len() + request.upsertions.len() > MAX_RECORDS {
+        return Err(ErrorCode::POLICY_VIOLATION);
+    }
+    let deletions = request.deletions.iter().map(|deletion| (&deletion.name, delete(view, deletion)));
+    let upsertions = request.upsertions.iter().map(|upsertion| (&upsertion.name, upsert(view, upsertion)));
+    let duplicate = |earlier: &mut Outcome| {
+        if earlier.is_ok() {
+            let message = "A user credential cannot be altered twice in the same request";
+            *earlier = Err(ApiError::new(ErrorCode::DUPLICATE_RESOURCE, message));
+        }
+    };
+    let mut outcomes = BTreeMap::new();
+    for (user, outcome) in deletions.chain(upsertions) {
+        outcomes.entry(user.clone()).and_modify(duplicate).or_insert(outcome);
+    }
+    let (mut records, mut results) = (Records::new(), Vec::new());
+    for (user, outcome) in outcomes {
+        let error = outcome.map(|record| records.push(record)).err().unwrap_or(ApiError::code(ErrorCode::NONE));
+        results.push(AlterUserScramCredentialsResult { user, error_code: error.code.0, error_message: error.message });
+    }
+    // Kafka lists the failures last.
+    results.sort_by_key(|result| result.error_code != ErrorCode::NONE.0);
+    Ok((records, AlterUserScramCredentialsResponse { results, ..Default::default() }))
+}
+
+fn delete(view: View<'_>, &ScramCredentialDeletion { ref name, mechanism }: &ScramCredentialDeletion<'_>) -> Outcome {
+    check(view, name, mechanism)?;
+    if view.image.scram().get(mechanism, name).is_none() {
+        let message = "Attempt to delete a user credential that does not exist";
+        return Err(ApiError::new(ErrorCode::RESOURCE_NOT_FOUND, message));
+    }
+    Ok(RemoveUserScramCredentialRecord { name: name.to_string().into(), mechanism }.into())
+}
+
+fn upsert(view: View<'_>, upsertion: &ScramCredentialUpsertion<'_>) -> Outcome {
+    let &ScramCredentialUpsertion { ref name, mechanism, iterations, ref salt, ref salted_password } = upsertion;
+    check(view, name, mechanism)?;
+    let unacceptable = |message| Err(ApiError::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, message));
+    let keys = match mechanism {
+        _ if iterations < MIN_ITERATIONS => return unacceptable("Too few iterations"),
+        _ if iterations > MAX_ITERATIONS => return unacceptable("Too many iterations"),
+        _ if salted_password.is_empty() => return unacceptable("The salted password must not be empty"),
+        SHA_256 => server_keys::<Sha256>(salted_password),
+        _ => server_keys::<Sha512>(salted_password),
+    };
+    let (name, salt, [stored_key, server_key]) = (name.to_string().into(), salt.to_vec().into(), keys.map(Into::into));
+    Ok(UserScramCredentialRecord { name, mechanism, salt, stored_key, server_key, iterations }.into())
+}
+
+fn check(view: View<'_>, user: &str, mechanism: i8) -> Result<(), ApiError> {
+    if !view.image.features().metadata_version().supports_scram() {
+        Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, "The current metadata.version does not support SCRAM"))
+    } else if user.is_empty() {
+        Err(ApiError::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, "Username must not be empty"))
+    } else if !matches!(mechanism, SHA_256 | SHA_512) {
+        Err(ApiError::new(ErrorCode::UNSUPPORTED_SASL_MECHANISM, "Unknown SCRAM mechanism"))
+    } else {
+        Ok(())
+    }
+}
+
+/// The stored key and the server key (RFC 5802, section 3).
+fn server_keys<D: Digest + BlockSizeUser>(salted_password: &[u8]) -> [Vec<u8>; 2] {
+    let sign = |label: &str| {
+        let mac = SimpleHmac::<D>::new_from_slice(salted_password).expect("HMAC takes keys of any length");
+        mac.chain_update(label).finalize().into_bytes()
+    };
+    [D::digest(sign("Client Key")).to_vec(), sign("Server Key").to_vec()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::TestNode;
+
+    /// The expected prefixes were computed with Python's `hmac` and `hashlib`.
+    #[test]
+    fn the_stored_and_server_keys_are_derived_with_the_mechanisms_hash() {
+        let mut node = TestNode::new();
+        for (mechanism, expected) in
+            [(SHA_256, [0xa4324f74d5b895be, 0xfee09732de6d5652]), (SHA_512, [0xf3d0ea46a8c05660, 0xf9273a3772446947])]
+        {
+            let (salt, salted_password) = (b"salt".into(), b"salted".into());
+            let upsertion =
+                ScramCredentialUpsertion { name: "u".into(), mechanism, iterations: 4096, salt, salted_password };
+            node.commit(&[upsert(node.view(), &upsertion).unwrap()]);
+            let stored = node.image.scram().get(mechanism, "u").unwrap();
+            let prefixes =
+                [&stored.stored_key, &stored.server_key].map(|key| u64::from_be_bytes(*key.first_chunk().unwrap()));
+            assert_eq!((prefixes, &stored.salt[..]), (expected, &b"salt"[..]));
+        }
+    }
+}
