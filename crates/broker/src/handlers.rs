@@ -12,24 +12,22 @@ use milena_rpc::NodeApiVersions;
 pub use admin::api_versions::{api_versions_response, check_api_versions};
 pub(crate) use services::{Readers, Services};
 
-/// The registry, in the order of the API keys. A remote `controller` also gets the requests for features that this
-/// process has no controller for, if it supports them.
+/// The handlers that a controller listener has in common with a broker listener.
+pub mod shared {
+    pub use super::admin::alter_configs::{check_controller_configs, merge_config_results};
+    pub use super::admin::describe_configs::describe_configs;
+    pub use super::admin::describe_user_scram_credentials::describe_user_scram_credentials;
+    pub use super::admin::security::{controller_security_routes, forwarded_security_routes};
+}
+
+/// The registry, in the order of the API keys. A remote `controller` may have an authorizer, so it gets the ACL changes.
 pub(crate) fn routes(controller: Option<&NodeApiVersions>) -> Vec<Route<Services>> {
-    let (mut routes, optional) = (
-        own_routes(),
-        [
-            admin::forwarded::CREATE_ACLS.route(),
-            admin::forwarded::DELETE_ACLS.route(),
-            admin::forwarded::ALTER_CLIENT_QUOTAS.route(),
-            admin::forwarded::ALTER_USER_SCRAM_CREDENTIALS.route(),
-        ],
-    );
-    for route in optional {
-        if controller.is_some_and(|controller| controller.highest(route.spec.key, &route.spec.versions).is_ok()) {
-            match routes.binary_search_by_key(&route.spec.key, |own| own.spec.key) {
-                Ok(at) => routes[at] = route,
-                Err(at) => routes.insert(at, route),
-            }
+    let mut routes = own_routes();
+    for route in [admin::forwarded::CREATE_ACLS.route(), admin::forwarded::DELETE_ACLS.route()] {
+        if controller.is_some_and(|controller| controller.highest(route.spec.key, &route.spec.versions).is_ok())
+            && let Some(own) = routes.iter_mut().find(|own| own.spec.key == route.spec.key)
+        {
+            *own = route;
         }
     }
     routes
@@ -81,6 +79,10 @@ fn own_routes() -> Vec<Route<Services>> {
         admin::forwarded::ALTER_PARTITION_REASSIGNMENTS.route(),
         admin::forwarded::LIST_PARTITION_REASSIGNMENTS.route(),
         group::offset_delete::API.route(),
+        admin::describe_client_quotas::API.route(),
+        admin::forwarded::ALTER_CLIENT_QUOTAS.route(),
+        admin::describe_user_scram_credentials::API.route(),
+        admin::forwarded::ALTER_USER_SCRAM_CREDENTIALS.route(),
         admin::forwarded::DESCRIBE_QUORUM.route(),
         admin::forwarded::UPDATE_FEATURES.route(),
         admin::describe_cluster::API.route(),

@@ -21,6 +21,6 @@ mod settings;
 
 pub use authorized_operations::cluster as cluster_authorized_operations;
 pub use controller_channel::{ControllerTransport, TransportFuture};
-pub use handlers::{api_versions_response, apis, check_api_versions};
+pub use handlers::{api_versions_response, apis, check_api_versions, shared};
 pub use server::{Broker, BrokerError, BrokerSetup, StoppedBroker};
 pub use settings::net_config;

@@ -29,13 +29,15 @@ pub(crate) struct MetadataCache {
     image: ArcSwap<Published>,
     config: LiveConfig,
     published: Notify,
+    /// The callers of `wait_until`.
+    waiters: Notify,
 }
 
 impl MetadataCache {
     pub(crate) fn new(node: NodeIdentity, image: Published, config: BrokerConfig) -> Arc<Self> {
         unenforced::warn(&Image::default(), &image);
         let (image, config) = (ArcSwap::from_pointee(image), Arc::new(ArcSwap::from_pointee(config)));
-        Arc::new(Self { node, image, config, published: Notify::new() })
+        Arc::new(Self { node, image, config, published: Notify::new(), waiters: Notify::new() })
     }
 
     /// The cluster's metadata.
@@ -68,6 +70,18 @@ impl MetadataCache {
         unenforced::warn(&self.image(), &image);
         self.image.store(Arc::new(Published::new(image, kraft_version)));
         self.published.notify_one();
+        self.waiters.notify_waiters();
+    }
+
+    /// Returns once the visible image meets a condition.
+    pub(crate) async fn wait_until(&self, condition: impl Fn(&Image) -> bool) {
+        loop {
+            let next = self.waiters.notified();
+            if condition(&self.image()) {
+                return;
+            }
+            next.await;
+        }
     }
 
     /// Returns when there is a new image. For one caller.

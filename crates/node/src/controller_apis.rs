@@ -1,6 +1,7 @@
 //! The controller listener's registry, and the transport with which this node's broker reaches it.
 
 mod api_versions;
+mod configs;
 mod describe_cluster;
 mod listener;
 
@@ -8,16 +9,18 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use milena_api::{
-    Access, Api, Dispatch, FromServices, Handler, HandlerFuture, ListenerKind, Operation, OwnedRequest, Principal,
-    RequestError, Route, Session, frame,
+    Access, Api, ApiSpec, Dispatch, FromServices, Handler, HandlerFuture, ListenerKind, Operation, OwnedRequest,
+    Principal, RequestError, Route, Session, frame,
 };
+use milena_broker::shared::{controller_security_routes, describe_user_scram_credentials, forwarded_security_routes};
 use milena_broker::{ControllerTransport, TransportFuture};
+use milena_config::BrokerConfig;
 use milena_net::{Outgoing, Peer};
-use milena_protocol::messages::{DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse, ResponseHeader};
+use milena_protocol::messages::{self, DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse, ResponseHeader};
 use milena_protocol::{
     ApiKey, DecodeError, ErrorCode, Message, Reader, Writer, api_info, framing, response_header_version,
 };
-use milena_runtime::Env;
+use milena_runtime::{Env, ThreadPool};
 use milena_types::BrokerId;
 
 use crate::controller::{ControllerError, ControllerHandle, HeartbeatConnections, top_level_error};
@@ -39,6 +42,8 @@ const APIS: &[(ApiKey, i16, i16, Access)] = &[
     (ApiKey::INCREMENTAL_ALTER_CONFIGS, 0, 1, Access::PerResource),
     (ApiKey::ALTER_PARTITION_REASSIGNMENTS, 0, 1, ALTER),
     (ApiKey::LIST_PARTITION_REASSIGNMENTS, 0, 0, DESCRIBE),
+    (ApiKey::ALTER_CLIENT_QUOTAS, 0, 1, ALTER),
+    (ApiKey::ALTER_USER_SCRAM_CREDENTIALS, 0, 0, ALTER),
     (ApiKey::VOTE, 0, 2, CLUSTER_ACTION),
     (ApiKey::BEGIN_QUORUM_EPOCH, 0, 1, CLUSTER_ACTION),
     (ApiKey::END_QUORUM_EPOCH, 0, 1, CLUSTER_ACTION),
@@ -59,8 +64,16 @@ const APIS: &[(ApiKey, i16, i16, Access)] = &[
 ];
 
 /// A client's request, forwarded by a broker (KIP-590).
-const ENVELOPE: Api<(Forwardable, ControllerApis)> =
+const ENVELOPE: Api<Forwardable> =
     Api::new(ApiKey::ENVELOPE, 0..=0, ListenerKind::Controller, CLUSTER_ACTION, Handler::Later(envelope));
+
+const DESCRIBE_USER_SCRAM_CREDENTIALS: Api<ControllerHandle> = Api::new(
+    ApiKey::DESCRIBE_USER_SCRAM_CREDENTIALS,
+    0..=0,
+    ListenerKind::Controller,
+    DESCRIBE,
+    Handler::Now(|call, controller, out| describe_user_scram_credentials(call, &controller.committed().image, out)),
+);
 
 /// The state of the handlers.
 #[derive(Clone)]
@@ -69,27 +82,62 @@ pub(crate) struct ControllerApis {
     leader: LeaderHandle,
     node_id: BrokerId,
     cluster_id: Arc<str>,
+    /// Without the dynamic settings.
+    config: Arc<BrokerConfig>,
+    workers: ThreadPool,
     env: Env,
 }
 
 impl ControllerApis {
-    pub(crate) fn new(quorum: &Quorum, node_id: BrokerId, cluster_id: &str, env: &Env) -> Self {
+    pub(crate) fn new(quorum: &Quorum, config: &BrokerConfig, cluster_id: &str, env: &Env) -> Self {
         let (controller, leader) = (quorum.controller(), quorum.leader());
-        Self { controller, leader, node_id, cluster_id: cluster_id.into(), env: env.clone() }
+        let (node_id, config, workers) = (config.node_id(), Arc::new(config.clone()), env.pool("worker", 1));
+        Self { controller, leader, node_id, cluster_id: cluster_id.into(), config, workers, env: env.clone() }
     }
 
     fn dispatch(&self, routes: Vec<Route<Self>>) -> Dispatch {
-        let (workers, fatal) = (self.env.pool("worker", 1), self.env.fatal().clone());
+        let (workers, fatal) = (self.workers.clone(), self.env.fatal().clone());
         Dispatch::new(ListenerKind::Controller, routes, self, false, workers, fatal)
     }
 }
 
 /// All APIs of the controller listener.
 fn routes() -> Vec<Route<ControllerApis>> {
-    let submitted = APIS.iter().map(|&(key, min, max, access)| {
-        Api::new(key, min..=max, ListenerKind::Controller, access, Handler::Later(submit)).route()
+    let direct = submitted().map(|route| match route.spec {
+        ApiSpec {
+            key: key @ (ApiKey::ALTER_CONFIGS | ApiKey::INCREMENTAL_ALTER_CONFIGS),
+            versions,
+            listener,
+            access,
+            ..
+        } => Api::new(key, versions, listener, access, Handler::Later(configs::alter)).route(),
+        _ => route,
     });
-    submitted.chain([ENVELOPE.route(), api_versions::API.route(), describe_cluster::API.route()]).collect()
+    let local = [
+        ENVELOPE.route(),
+        api_versions::API.route(),
+        describe_cluster::API.route(),
+        configs::DESCRIBE.route(),
+        DESCRIBE_USER_SCRAM_CREDENTIALS.route(),
+    ];
+    direct.chain(local).chain(controller_security_routes()).collect()
+}
+
+/// The routes that pass a request to the controller's thread as it is.
+fn submitted() -> impl Iterator<Item = Route<ControllerApis>> {
+    APIS.iter().map(|&(key, min, max, access)| {
+        Api::new(key, min..=max, ListenerKind::Controller, access, Handler::Later(submit)).route()
+    })
+}
+
+impl From<ControllerError> for RequestError {
+    fn from(error: ControllerError) -> Self {
+        match error {
+            ControllerError::Decode(error) => Self::Malformed(error),
+            ControllerError::Encode(error) => Self::Encode(error),
+            ControllerError::Stopped => Self::Abandoned,
+        }
+    }
 }
 
 impl FromServices<ControllerApis> for ControllerApis {
@@ -110,9 +158,8 @@ struct Forwardable(Arc<Dispatch>);
 
 impl FromServices<ControllerApis> for Forwardable {
     fn from_services(apis: &ControllerApis) -> Self {
-        let mut routes = routes();
-        routes.retain(|route| api_info(route.spec.key).is_some_and(|api| api.forwardable));
-        Self(Arc::new(apis.dispatch(routes)))
+        let routes = submitted().filter(|route| api_info(route.spec.key).is_some_and(|api| api.forwardable));
+        Self(Arc::new(apis.dispatch(routes.chain(forwarded_security_routes()).collect())))
     }
 }
 
@@ -138,32 +185,54 @@ fn submit(mut request: OwnedRequest, controller: ControllerHandle) -> HandlerFut
     })
 }
 
-fn envelope(request: OwnedRequest, (Forwardable(forwardable), apis): (Forwardable, ControllerApis)) -> HandlerFuture {
+fn envelope(request: OwnedRequest, Forwardable(forwardable): Forwardable) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let (header, envelope) = (call.header.detached(), call.request::<EnvelopeRequest<'_>>()?);
         let start = envelope.request_data.first().and_then(|first| call.body.element_offset(first)).unwrap_or(0);
         let (inner, client) =
             (start..start + envelope.request_data.len(), client_session(&envelope, &call.session.peer));
-        let response = match client {
-            Ok(client) => async { forwardable.call(request.unwrap_envelope(inner, client)?).await }.await,
-            Err(error) => Err(error.into()),
+        let handle = async {
+            let request = request.unwrap_envelope(inner, client?)?;
+            let header = request.call().header.detached();
+            let response = without_prefix(forwardable.call(request).await?);
+            Ok((!is_from_standby(header.key, header.version, &response).unwrap_or(false)).then_some(response))
         };
-        let is_active = apis.leader.current().is_some_and(|leader| leader.id == apis.node_id);
+        let response = handle.await;
         let error = match &response {
-            Ok(_) if is_active => ErrorCode::NONE,
+            Ok(Some(_)) => ErrorCode::NONE,
             // A broker looks only at this code to decide whether to try the next controller.
-            Ok(_) | Err(RequestError::Abandoned) => ErrorCode::NOT_CONTROLLER,
+            Ok(None) | Err(RequestError::Abandoned) => ErrorCode::NOT_CONTROLLER,
             Err(RequestError::Malformed(_) | RequestError::Unsupported { .. }) => ErrorCode::INVALID_REQUEST,
             Err(RequestError::Denied(_)) => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
             Err(_) => ErrorCode::UNKNOWN_SERVER_ERROR,
         };
-        let response = EnvelopeResponse {
-            response_data: response.ok().filter(|_| is_active).map(|out| without_prefix(out).into()),
-            error_code: error.0,
-        };
+        let response = EnvelopeResponse { response_data: response.ok().flatten().map(Into::into), error_code: error.0 };
         frame(|out| milena_api::write_response(&header, out, &response).map(drop))
     })
+}
+
+/// Whether a response frame says that this controller is not the active one. The quorum's current leader cannot tell:
+/// it may not be active yet, and it may have changed since the request succeeded.
+fn is_from_standby(key: ApiKey, version: i16, frame: &[u8]) -> Result<bool, DecodeError> {
+    const CODES: [i16; 2] = [ErrorCode::NOT_CONTROLLER.0, ErrorCode::NOT_LEADER_OR_FOLLOWER.0];
+    let ((_, mut body), mut found) = (framing::decode_response_header(frame, key, version)?, false);
+    let mut visit = |code| found |= CODES.contains(&code);
+    macro_rules! visit {
+        ($($response:ident)*) => {$(
+            if messages::$response::API_KEY == Some(key.0) {
+                messages::$response::decode(&mut body, version)?.for_each_error_code(&mut visit);
+            }
+        )*};
+    }
+    visit! {
+        CreateTopicsResponse DeleteTopicsResponse AlterConfigsResponse CreatePartitionsResponse ElectLeadersResponse
+        IncrementalAlterConfigsResponse AlterPartitionReassignmentsResponse ListPartitionReassignmentsResponse
+        AlterClientQuotasResponse AlterUserScramCredentialsResponse DescribeQuorumResponse UpdateFeaturesResponse
+        UnregisterBrokerResponse AllocateProducerIdsResponse AddRaftVoterResponse RemoveRaftVoterResponse
+        UnregisterControllerResponse
+    }
+    Ok(found)
 }
 
 /// The session of the client that sent the enveloped request.
@@ -214,6 +283,16 @@ impl ControllerTransport for InProcess {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_errors_of_a_standby_make_a_broker_try_the_next_controller() {
+        for (code, expected) in [(0, false), (6, true), (41, true), (42, false)] {
+            let (response, mut frame) =
+                (messages::RemoveRaftVoterResponse { error_code: code, ..Default::default() }, Writer::new());
+            framing::encode_response(&mut frame, 0, 0, &response).unwrap();
+            assert_eq!(is_from_standby(ApiKey::REMOVE_RAFT_VOTER, 0, &frame.into_bytes()[4..]), Ok(expected));
+        }
+    }
 
     #[test]
     fn the_registry_agrees_with_the_schemas_and_covers_what_brokers_forward() {

@@ -43,7 +43,7 @@ impl QuorumMember {
         let incarnation_id = Uuid::random(|bytes| env.rng().fill(bytes));
         let (quorum, updates) =
             Quorum::start(env, log, config.clone(), cluster_id.to_owned(), incarnation_id, listener.is_some())?;
-        let apis = ControllerApis::new(&quorum, config.node_id(), cluster_id, env);
+        let apis = ControllerApis::new(&quorum, config, cluster_id, env);
         match listener.map(|listener| listener.start(&apis)).transpose() {
             Ok(server) => Ok((Self { quorum, apis, incarnation_id, server }, updates)),
             Err(error) => {

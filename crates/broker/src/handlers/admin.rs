@@ -3,10 +3,12 @@
 pub(super) mod alter_configs;
 pub(super) mod alter_replica_log_dirs;
 pub(super) mod api_versions;
+pub(super) mod describe_client_quotas;
 pub(super) mod describe_cluster;
 pub(super) mod describe_configs;
 pub(super) mod describe_log_dirs;
 pub(super) mod describe_topic_partitions;
+pub(super) mod describe_user_scram_credentials;
 pub(super) mod forwarded;
 pub(super) mod list_config_resources;
 pub(super) mod metadata;

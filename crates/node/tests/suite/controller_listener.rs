@@ -6,9 +6,9 @@ use milena_config::{BrokerConfig, Settings};
 use milena_node::{Node as Controller, NodeError};
 use milena_protocol::ApiKey;
 use milena_testkit::client::RawClient;
-use milena_testkit::ports;
 use milena_testkit::server::CLUSTER_ID;
-use serde_json::json;
+use milena_testkit::{ports, wire};
+use serde_json::{Value, json};
 
 use crate::common::child::Process;
 use crate::common::requests::create_topic;
@@ -80,4 +80,59 @@ fn a_node_with_both_roles_serves_its_controller_listener() {
     let node = start_combined(port, "node.id=1");
     assert_eq!(node.broker().addresses().count(), 1);
     create_topic(&mut connect(port).unwrap(), "t", 1, &[]);
+}
+
+/// A node with both roles, and a client of its controller listener.
+fn controller_client() -> (Node, RawClient) {
+    let port = ports::free();
+    (start_combined(port, "node.id=1"), connect(port).unwrap())
+}
+
+#[test]
+fn a_controller_alters_and_describes_configs_and_its_own_loggers() {
+    let (_node, mut client) = controller_client();
+    let set = |kind: i8, name: &str, key: &str, value: &str| json!({"resourceType": kind, "resourceName": name, "configs": [{"name": key, "value": value}]});
+    let mut alter = |resources: &[Value]| {
+        let response = client.call("IncrementalAlterConfigs", 1, &json!({"resources": resources})).unwrap();
+        Value::from_iter(response["responses"].as_array().unwrap().iter().map(|result| result["errorCode"].clone()))
+    };
+    assert_eq!(alter(&[set(8, "1", "root", "INFO"), set(4, "1", "log.retention.ms", "1234567")]), json!([0, 0]));
+    assert_eq!(alter(&[set(8, "2", "root", "INFO")]), json!([42]));
+    assert_eq!(alter(&[set(4, "1", "cordoned.log.dirs", "/elsewhere")]), json!([40]));
+    assert_eq!(alter(&[set(4, "1", "cordoned.log.dirs", "")]), json!([0]));
+    for (kind, key, value) in [(4, "log.retention.ms", "1234567"), (4, "node.id", "1"), (8, "root", "INFO")] {
+        let resource = json!({"resourceType": kind, "resourceName": "1", "configurationKeys": [key]});
+        let response = client.call("DescribeConfigs", 4, &json!({"resources": [resource]})).unwrap();
+        assert_eq!(response["results"][0]["configs"][0]["value"], value, "{response}");
+    }
+}
+
+#[test]
+fn a_controller_without_security_responds_to_direct_and_forwarded_security_requests() {
+    use milena_protocol::messages::EnvelopeResponse;
+    use milena_protocol::{Message, Reader};
+
+    let (_node, mut client) = controller_client();
+    let acl = json!({"resourceType": 2, "resourcePatternType": 3, "operation": 3, "permissionType": 3});
+    let filter = json!({"resourceTypeFilter": 1, "patternTypeFilter": 1, "operation": 1, "permissionType": 1});
+    let user = json!({"name": "u", "mechanism": 1, "iterations": 4096, "saltedPassword": "AQ=="});
+    for (api, version, request, result, codes) in [
+        ("CreateAcls", 3, json!({"creations": [acl]}), "/results/0", [54, 54]),
+        ("DeleteAcls", 3, json!({"filters": [filter]}), "/filterResults/0", [54, 54]),
+        ("AlterUserScramCredentials", 0, json!({"upsertions": [user]}), "/results/0", [0, 0]),
+        ("CreateDelegationToken", 3, json!({}), "", [64, 61]),
+        ("RenewDelegationToken", 2, json!({}), "", [64, 61]),
+        ("ExpireDelegationToken", 2, json!({}), "", [64, 61]),
+    ] {
+        let envelope = json!({
+            "requestData": wire::base64(&wire::request(api, version, 0, None, &request).unwrap()),
+            "requestPrincipal": wire::base64(b"\0\0\x05User\x02u\0\0"),
+            "clientHostAddress": wire::base64(&[127, 0, 0, 1]),
+        });
+        let body = wire::encode_body("EnvelopeResponse", 0, &client.call("Envelope", 0, &envelope).unwrap()).unwrap();
+        let frame = EnvelopeResponse::decode(&mut Reader::new(&body), 0).unwrap().response_data.unwrap();
+        let responses =
+            [client.call(api, version, &request).unwrap(), wire::response(api, version, &frame).unwrap().body];
+        assert_eq!(responses.map(|response| response.pointer(result).unwrap()["errorCode"].clone()), codes, "{api}");
+    }
 }

@@ -1,6 +1,7 @@
 //! AlterConfigs. v1: throttling. v2: flexible. IncrementalAlterConfigs. v1: flexible.
 //!
 //! The broker checks each resource, changes its own log levels, and forwards the remaining resources to the controller.
+//! A controller listener does the same for its own clients, with other checks.
 
 mod check;
 
@@ -9,15 +10,15 @@ use std::sync::Arc;
 
 use milena_api::{Access, Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, RequestError, frame};
 use milena_config::alter::Operation;
-use milena_metadata::ApiError;
+use milena_metadata::{ApiError, Image};
 use milena_net::Outgoing;
 use milena_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
     alter_configs_response, incremental_alter_configs_response,
 };
-use milena_protocol::{ApiKey, ErrorCode, Message, Writer};
+use milena_protocol::{ApiKey, ErrorCode, Message, Reader, Writer};
+use milena_types::BrokerId;
 
-use crate::controller_channel::Response;
 use crate::forwarder::{Forwarder, RequestKind};
 use crate::handlers::services::Readers;
 use crate::metadata_cache::MetadataCache;
@@ -26,57 +27,74 @@ use check::{Alteration, Outcomes, RawEdit};
 type State = (Arc<MetadataCache>, Arc<Forwarder>, Readers);
 
 /// Replaces the configs of resources.
-pub(in crate::handlers) const API: Api<State> = Api::new(
-    ApiKey::ALTER_CONFIGS,
-    0..=2,
-    ListenerKind::Broker,
-    Access::Forwarded,
-    Handler::Later(|request, state| serve(request, state, legacy::check, legacy::respond)),
-);
+pub(in crate::handlers) const API: Api<State> =
+    Api::new(ApiKey::ALTER_CONFIGS, 0..=2, ListenerKind::Broker, Access::Forwarded, Handler::Later(serve));
 
 /// Edits the configs of resources key by key, and this broker's log levels.
-pub(in crate::handlers) const INCREMENTAL_API: Api<State> = Api::new(
-    ApiKey::INCREMENTAL_ALTER_CONFIGS,
-    0..=1,
-    ListenerKind::Broker,
-    Access::Forwarded,
-    Handler::Later(|request, state| serve(request, state, incremental::check, incremental::respond)),
-);
+pub(in crate::handlers) const INCREMENTAL_API: Api<State> =
+    Api::new(ApiKey::INCREMENTAL_ALTER_CONFIGS, 0..=1, ListenerKind::Broker, Access::Forwarded, Handler::Later(serve));
 
-/// Returns the broker's outcomes, and the body of the request for the controller if any resource is left.
-type Check = fn(&Call<'_>, &MetadataCache) -> Result<(Outcomes, Option<Vec<u8>>), RequestError>;
-/// Writes the broker's outcomes and the controller's, in the order of the request.
-type Respond = fn(&Call<'_>, Outcomes, Option<&Response>, &mut Outgoing) -> Result<(), RequestError>;
+/// This node's outcomes, and the body of the request for the controller if any resource is left.
+type Checked = Result<(Outcomes, Option<Vec<u8>>), RequestError>;
+
+/// Splits a request by the outcomes that `decide` returns for its resources and its `validate_only`.
+fn split(call: &Call<'_>, decide: impl FnOnce(&[Alteration<'_>], bool) -> Outcomes) -> Checked {
+    if call.header.key == ApiKey::ALTER_CONFIGS {
+        legacy::split(call, decide)
+    } else {
+        incremental::split(call, decide)
+    }
+}
+
+/// Checks a request that a client has sent to the controller `node`, and changes that node's log levels. Returns the
+/// outcomes so far, and the body of a request with the remaining resources.
+///
+/// # Errors
+/// When the request is malformed.
+pub fn check_controller_configs(call: &Call<'_>, image: &Image, node: BrokerId) -> Checked {
+    split(call, |alterations, validate_only| check::check_on_controller(alterations, image, node, validate_only))
+}
+
+/// Responds with this node's outcomes and those in the controller's response body, in the order of the request.
+///
+/// # Errors
+/// When a message is malformed.
+pub fn merge_config_results(
+    call: &Call<'_>,
+    outcomes: Outcomes,
+    response: Option<&[u8]>,
+) -> Result<Outgoing, RequestError> {
+    let respond = if call.header.key == ApiKey::ALTER_CONFIGS { legacy::respond } else { incremental::respond };
+    frame(|out| respond(call, outcomes, response, out))
+}
 
 /// The checks run on a reader thread, because a value may refer to a file.
-fn serve(request: OwnedRequest, state: State, check: Check, respond: Respond) -> HandlerFuture {
+fn serve(request: OwnedRequest, state: State) -> HandlerFuture {
     let (metadata, forwarder, Readers(readers)) = state;
     Box::pin(async move {
-        let checked = readers.call(move || (check(&request.call(), &metadata), request));
+        let decide = move |all: &[Alteration<'_>], validate_only| check::check_all(all, &metadata, validate_only);
+        let checked = readers.call(move || (split(&request.call(), decide), request));
         let (checked, request) = checked.await.ok_or(RequestError::Abandoned)?;
         let (outcomes, remaining) = checked?;
         let response = match remaining {
             Some(body) => {
                 let call = Call { body: &body, ..request.call() };
-                Some(forwarder.forward(&call, RequestKind::Write).await.map_err(RequestError::Forwarding)?)
+                Some(forwarder.forward(&call, RequestKind::Write).await?)
             }
             None => None,
         };
-        let merged = readers.call(move || frame(|out| respond(&request.call(), outcomes, response.as_ref(), out)));
+        let merged = readers.call(move || merge_config_results(&request.call(), outcomes, response.as_deref()));
         merged.await.ok_or(RequestError::Abandoned)?
     })
 }
 
-/// Defines a [`Check`] and a [`Respond`] for one API. The messages of the two differ only in the operation of an edit.
+/// Defines `split` and `respond` for one API. The messages of the two differ only in the operation of an edit.
 macro_rules! steps {
     ($api:ident: $request:ident, $response:ident, $results:ident, $replaces:literal, |$config:ident| $operation:expr) => {
         mod $api {
             use super::*;
 
-            pub(super) fn check(
-                call: &Call<'_>,
-                metadata: &MetadataCache,
-            ) -> Result<(Outcomes, Option<Vec<u8>>), RequestError> {
+            pub(super) fn split(call: &Call<'_>, decide: impl FnOnce(&[Alteration<'_>], bool) -> Outcomes) -> Checked {
                 let mut request: $request<'_> = call.request()?;
                 let alterations = request.resources.iter().map(|resource| {
                     let edits = resource.configs.iter().map(|$config| RawEdit {
@@ -87,7 +105,7 @@ macro_rules! steps {
                     let (kind, name) = (resource.resource_type, &resource.resource_name);
                     Alteration { kind, name, replaces: $replaces, edits: edits.collect() }
                 });
-                let outcomes = check::check_all(&alterations.collect::<Vec<_>>(), metadata, request.validate_only);
+                let outcomes = decide(&alterations.collect::<Vec<_>>(), request.validate_only);
                 let mut decided = outcomes.iter();
                 request.resources.retain(|_| decided.next().is_some_and(Option::is_none));
                 let mut body = Writer::new();
@@ -98,11 +116,12 @@ macro_rules! steps {
             pub(super) fn respond(
                 call: &Call<'_>,
                 outcomes: Outcomes,
-                forwarded: Option<&Response>,
+                forwarded: Option<&[u8]>,
                 out: &mut Outgoing,
             ) -> Result<(), RequestError> {
                 let request: $request<'_> = call.request()?;
-                let forwarded = forwarded.map(Response::decode).transpose().map_err(RequestError::Forwarding)?;
+                let decode = |body| $response::decode(&mut Reader::new(body), call.header.version);
+                let forwarded = forwarded.map(decode).transpose()?;
                 let $response { throttle_time_ms, responses } = forwarded.unwrap_or_default();
                 let results: HashMap<_, _> =
                     responses.iter().map(|it| ((it.resource_type, &*it.resource_name), it)).collect();

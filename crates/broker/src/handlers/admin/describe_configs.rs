@@ -38,7 +38,7 @@ const MAX_AT_ONCE: usize = 16;
 fn serve(call: &Call<'_>, (metadata, readers): &State, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let request: DescribeConfigsRequest<'_> = call.request()?;
     if request.resources.len() <= MAX_AT_ONCE {
-        return replies.try_ready(|out| respond(call, &request, metadata, out));
+        return replies.try_ready(|out| respond(call, &request, &metadata.image(), &metadata.config(), out));
     }
     let request = OwnedRequest::new(call, replies);
     defer(run_on(&readers.0, request, metadata, handle), replies);
@@ -46,17 +46,30 @@ fn serve(call: &Call<'_>, (metadata, readers): &State, replies: &mut Replies<'_>
 }
 
 fn handle(call: &Call<'_>, metadata: &Arc<MetadataCache>, out: &mut Outgoing) -> Result<(), RequestError> {
-    respond(call, &call.request()?, metadata, out)
+    describe_configs(call, &metadata.image(), &metadata.config(), out)
+}
+
+/// Responds to DescribeConfigs on the node with `config`, which includes the dynamic settings.
+///
+/// # Errors
+/// When the request is malformed or the response is too large.
+pub fn describe_configs(
+    call: &Call<'_>,
+    image: &Image,
+    config: &BrokerConfig,
+    out: &mut Outgoing,
+) -> Result<(), RequestError> {
+    respond(call, &call.request()?, image, config, out)
 }
 
 fn respond(
     call: &Call<'_>,
     request: &DescribeConfigsRequest<'_>,
-    metadata: &MetadataCache,
+    image: &Image,
+    config: &BrokerConfig,
     out: &mut Outgoing,
 ) -> Result<(), RequestError> {
-    let (image, config) = (metadata.image(), metadata.config());
-    let described = Described { image: &image, config: &config, node: metadata.node.id };
+    let described = Described { image, config, node: config.node_id() };
     call.respond(out, &response(request, &described, ResponseBudget::default())?)
 }
 

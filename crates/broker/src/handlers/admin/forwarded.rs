@@ -1,14 +1,16 @@
 //! The APIs that a broker forwards to the controller. Their version histories are with the controller's handlers.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use milena_api::{Access, Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, RequestError, frame};
+use milena_api::{Access, Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, RequestError};
 use milena_net::Outgoing;
-use milena_protocol::messages;
-use milena_protocol::{ApiKey, Message};
+use milena_protocol::messages::{self, CreateTopicsRequest, CreateTopicsResponse, ResponseHeader};
+use milena_protocol::{ApiKey, ErrorCode, Message, Reader, Uuid, Writer, response_header_version};
+use tokio::time::timeout;
 
-use crate::controller_channel::Response;
 use crate::forwarder::{Forwarder, RequestKind};
+use crate::metadata_cache::MetadataCache;
 
 macro_rules! forwarded {
     ($($key:ident, $versions:expr, $kind:ident, $response:ident;)*) => {$(
@@ -18,14 +20,13 @@ macro_rules! forwarded {
             ListenerKind::Broker,
             Access::Forwarded,
             Handler::Later(|request, forwarder| {
-                forward(request, forwarder, RequestKind::$kind, |call, response| log_errors::<messages::$response>(call, response))
+                forward(request, forwarder, RequestKind::$kind, |call, response| relay::<messages::$response>(call, response))
             }),
         );
     )*};
 }
 
 forwarded! {
-    CREATE_TOPICS, 2..=7, Write, CreateTopicsResponse;
     DELETE_TOPICS, 1..=6, Write, DeleteTopicsResponse;
     CREATE_ACLS, 1..=3, Write, CreateAclsResponse;
     DELETE_ACLS, 1..=3, Write, DeleteAclsResponse;
@@ -43,29 +44,97 @@ forwarded! {
     UNREGISTER_CONTROLLER, 0..=0, Write, UnregisterControllerResponse;
 }
 
-/// Relays the controller's response, after `inspect` has seen it.
+/// Also waits for the new topics, so that they can be used at once on this broker.
+pub(in crate::handlers) const CREATE_TOPICS: Api<(Arc<Forwarder>, Arc<MetadataCache>)> =
+    Api::new(ApiKey::CREATE_TOPICS, 2..=7, ListenerKind::Broker, Access::Forwarded, Handler::Later(create_topics));
+
+/// Limit on the wait for a new topic. This broker may lag, or the topic may already be deleted.
+const NEW_TOPIC_TIMEOUT: Duration = Duration::from_secs(1);
+
+fn create_topics(request: OwnedRequest, (forwarder, metadata): (Arc<Forwarder>, Arc<MetadataCache>)) -> HandlerFuture {
+    Box::pin(async move {
+        let call = request.call();
+        let response = forwarder.forward(&call, RequestKind::Write).await?;
+        // The controller in this process publishes a change before it responds.
+        if forwarder.channel.api_versions().is_some() && !call.request::<CreateTopicsRequest<'_>>()?.validate_only {
+            await_created(&metadata, &response, call.header.version).await;
+            forwarder.await_metadata().await;
+        }
+        relay::<CreateTopicsResponse<'_>>(&call, &response)
+    })
+}
+
+/// Waits for one of the topics that a response reports as created, because they are committed together.
+async fn await_created(metadata: &MetadataCache, response: &[u8], version: i16) {
+    let topics = CreateTopicsResponse::decode(&mut Reader::new(response), version).unwrap_or_default().topics;
+    let Some(created) = topics.into_iter().find(|topic| topic.error_code == ErrorCode::NONE.0) else { return };
+    // Before version 7, a response has no topic ids.
+    let is_created = |id| [id, Uuid::ZERO].contains(&created.topic_id);
+    let visible =
+        metadata.wait_until(|image| image.topics().get(&created.name).is_some_and(|topic| is_created(topic.id)));
+    _ = timeout(NEW_TOPIC_TIMEOUT, visible).await;
+}
+
 fn forward(
     request: OwnedRequest,
     forwarder: Arc<Forwarder>,
     kind: RequestKind,
-    inspect: fn(&Call<'_>, &Response) -> Result<(), RequestError>,
+    relay: fn(&Call<'_>, &[u8]) -> Result<Outgoing, RequestError>,
 ) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
-        let response = forwarder.forward(&call, kind).await.map_err(RequestError::Forwarding)?;
-        inspect(&call, &response)?;
-        frame(|out: &mut Outgoing| {
-            out.bytes.extend_from_slice(response.frame());
-            Ok(())
-        })
+        relay(&call, &forwarder.forward(&call, kind).await?)
     })
 }
 
-/// Passes the response's error codes to the request log, if that is enabled.
-fn log_errors<'r, M: Message<'r>>(call: &Call<'_>, response: &'r Response) -> Result<(), RequestError> {
-    if let Some(logged) = &call.header.logged {
-        let response: M = response.decode().map_err(RequestError::Forwarding)?;
+/// Frames the controller's response body, and passes its error codes to the request log if that is enabled.
+fn relay<'r, M: Message<'r>>(call: &Call<'_>, body: &'r [u8]) -> Result<Outgoing, RequestError> {
+    let header = &call.header;
+    if let Some(logged) = &header.logged {
+        let response = M::decode(&mut Reader::new(body), header.version)?;
         logged.responded(|visit| response.for_each_error_code(visit));
     }
-    Ok(())
+    let (mut head, mut out) = (Writer::new(), Outgoing::new());
+    let version = response_header_version(header.key, header.version).unwrap_or(0);
+    ResponseHeader { correlation_id: header.correlation_id }.encode(&mut head, version)?;
+    out.bytes.extend(head.into_bytes());
+    out.bytes.extend_from_slice(body);
+    Ok(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_metadata::Image;
+    use milena_protocol::messages::TopicRecord;
+    use milena_protocol::messages::create_topics_response::CreatableTopicResult;
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_response_waits_a_limited_time_for_the_created_topic() {
+        const LAG: Duration = Duration::from_millis(30);
+        let (topic_id, other_id) = (Uuid::from_bytes([1; 16]), Uuid::from_bytes([2; 16]));
+        for (version, error_code, published, expected) in [
+            (7, 0, topic_id, LAG),
+            (5, 0, topic_id, LAG),
+            (7, 0, other_id, NEW_TOPIC_TIMEOUT),
+            (7, 36, topic_id, Duration::ZERO),
+        ] {
+            let (metadata, mut body, start) =
+                (MetadataCache::for_test(Image::default(), &[]), Writer::new(), Instant::now());
+            let topics = vec![CreatableTopicResult { name: "t".into(), topic_id, error_code, ..Default::default() }];
+            CreateTopicsResponse { topics, ..Default::default() }.encode(&mut body, version).unwrap();
+            let wait = async {
+                await_created(&metadata, &body.into_bytes(), version).await;
+                start.elapsed()
+            };
+            let publish = async {
+                sleep(LAG).await;
+                let record = TopicRecord { name: "t".into(), topic_id: published }.into();
+                metadata.publish(Image::default().apply([&record]).unwrap().0, 0);
+            };
+            assert_eq!(tokio::join!(wait, publish).0, expected);
+        }
+    }
 }

@@ -2,6 +2,7 @@
 //! authorizer: no authentication, no ACLs and no delegation tokens.
 
 use std::borrow::Cow;
+use std::future::ready;
 
 use milena_net::Outgoing;
 use milena_protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
@@ -16,7 +17,7 @@ use milena_protocol::messages::{
 use milena_protocol::{ApiKey, ErrorCode};
 
 use milena_api::{Access, ListenerKind, Operation};
-use milena_api::{Api, Handler};
+use milena_api::{Api, Handler, Route, frame};
 use milena_api::{Call, RequestError, ResponseBudget};
 
 /// SaslHandshake. Fails with ILLEGAL_SASL_STATE.
@@ -55,7 +56,7 @@ pub(in crate::handlers) const CREATE_DELEGATION_TOKEN: Api<()> = Api::new(
     1..=3,
     ListenerKind::Broker,
     Access::PerResource,
-    Handler::Now(create_token),
+    Handler::Now(create_token::<NOT_ALLOWED>),
 );
 /// RenewDelegationToken. Fails with DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
 pub(in crate::handlers) const RENEW_DELEGATION_TOKEN: Api<()> = Api::new(
@@ -63,7 +64,7 @@ pub(in crate::handlers) const RENEW_DELEGATION_TOKEN: Api<()> = Api::new(
     1..=2,
     ListenerKind::Broker,
     Access::PerResource,
-    Handler::Now(renew_token),
+    Handler::Now(renew_token::<NOT_ALLOWED>),
 );
 /// ExpireDelegationToken. Fails with DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
 pub(in crate::handlers) const EXPIRE_DELEGATION_TOKEN: Api<()> = Api::new(
@@ -71,7 +72,7 @@ pub(in crate::handlers) const EXPIRE_DELEGATION_TOKEN: Api<()> = Api::new(
     1..=2,
     ListenerKind::Broker,
     Access::PerResource,
-    Handler::Now(expire_token),
+    Handler::Now(expire_token::<NOT_ALLOWED>),
 );
 /// DescribeDelegationToken. Fails with DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
 pub(in crate::handlers) const DESCRIBE_DELEGATION_TOKEN: Api<()> = Api::new(
@@ -82,6 +83,38 @@ pub(in crate::handlers) const DESCRIBE_DELEGATION_TOKEN: Api<()> = Api::new(
     Handler::Now(describe_tokens),
 );
 
+/// The same APIs for the clients of a controller listener.
+pub fn controller_security_routes<S>() -> impl Iterator<Item = Route<S>> {
+    let tokens = [CREATE_DELEGATION_TOKEN, RENEW_DELEGATION_TOKEN, EXPIRE_DELEGATION_TOKEN, DESCRIBE_DELEGATION_TOKEN];
+    [SASL_HANDSHAKE, SASL_AUTHENTICATE, DESCRIBE_ACLS, CREATE_ACLS, DELETE_ACLS].into_iter().chain(tokens).map(
+        |mut api| {
+            api.spec.listener = ListenerKind::Controller;
+            api.route()
+        },
+    )
+}
+
+/// A controller's handlers of the requests that brokers forward. The broker has allowed a token request, so it fails
+/// because the controller has no secret key.
+pub fn forwarded_security_routes<S>() -> [Route<S>; 5] {
+    const DISABLED: i16 = ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED.0;
+    macro_rules! route {
+        ($api:ident, $respond:expr) => {{
+            let handler =
+                Handler::Later(|request, ()| Box::pin(ready(frame(|out| $respond(&request.call(), &(), out)))));
+            Api::new($api.spec.key, $api.spec.versions, ListenerKind::Controller, $api.spec.access, handler).route()
+        }};
+    }
+    [
+        route!(CREATE_ACLS, create_acls),
+        route!(DELETE_ACLS, delete_acls),
+        route!(CREATE_DELEGATION_TOKEN, create_token::<DISABLED>),
+        route!(RENEW_DELEGATION_TOKEN, renew_token::<DISABLED>),
+        route!(EXPIRE_DELEGATION_TOKEN, expire_token::<DISABLED>),
+    ]
+}
+
+const NOT_ALLOWED: i16 = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.0;
 const NO_AUTHORIZER: &str = "No Authorizer is configured.";
 /// The principal of every client on a PLAINTEXT listener.
 const PRINCIPAL: (&str, &str) = ("User", "ANONYMOUS");
@@ -152,12 +185,12 @@ fn known(codes: [i8; 4]) -> Result<(), RequestError> {
     if codes.contains(&UNKNOWN) { Err(RequestError::UnknownElement) } else { Ok(()) }
 }
 
-fn create_token(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
+fn create_token<const CODE: i16>(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
     let request: CreateDelegationTokenRequest<'_> = call.request()?;
     let owner_name = request.owner_principal_name.as_deref().filter(|name| !name.is_empty());
     let (error, owner) = match (owner_name, request.owner_principal_type.as_deref()) {
-        (None, _) => (ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, PRINCIPAL),
-        (Some(name), Some(kind)) => (ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, (kind, name)),
+        (None, _) => (ErrorCode(CODE), PRINCIPAL),
+        (Some(name), Some(kind)) => (ErrorCode(CODE), (kind, name)),
         (Some(_), None) => (ErrorCode::UNKNOWN_SERVER_ERROR, PRINCIPAL),
     };
     let requester = if call.header.version < FIRST_OWNER_VERSION { ("", "") } else { PRINCIPAL };
@@ -175,20 +208,23 @@ fn create_token(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), Requ
     call.respond(out, &response)
 }
 
-fn renew_token(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
+fn renew_token<const CODE: i16>(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
     call.request::<RenewDelegationTokenRequest<'_>>()?;
-    let error_code = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.0;
-    call.respond(out, &RenewDelegationTokenResponse { error_code, expiry_timestamp_ms: NO_TIME, ..Default::default() })
+    call.respond(
+        out,
+        &RenewDelegationTokenResponse { error_code: CODE, expiry_timestamp_ms: NO_TIME, ..Default::default() },
+    )
 }
 
-fn expire_token(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
+fn expire_token<const CODE: i16>(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
     call.request::<ExpireDelegationTokenRequest<'_>>()?;
-    let error_code = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.0;
-    call.respond(out, &ExpireDelegationTokenResponse { error_code, expiry_timestamp_ms: NO_TIME, ..Default::default() })
+    call.respond(
+        out,
+        &ExpireDelegationTokenResponse { error_code: CODE, expiry_timestamp_ms: NO_TIME, ..Default::default() },
+    )
 }
 
 fn describe_tokens(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
     call.request::<DescribeDelegationTokenRequest<'_>>()?;
-    let error_code = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.0;
-    call.respond(out, &DescribeDelegationTokenResponse { error_code, ..Default::default() })
+    call.respond(out, &DescribeDelegationTokenResponse { error_code: NOT_ALLOWED, ..Default::default() })
 }

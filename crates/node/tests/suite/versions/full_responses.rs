@@ -151,6 +151,15 @@ impl Fixture {
                 let resource = json!({"resourceType": 16, "resourceName": "$name", "configs": configs});
                 self.call("IncrementalAlterConfigs", 1, &json!({"resources": [resource]}));
             }
+            "quota" => {
+                let entity = json!([{"entityType": "user", "entityName": "$name"}]);
+                let entry = json!({"entity": entity, "ops": [{"key": "request_percentage", "value": 0.5}]});
+                self.call("AlterClientQuotas", 1, &json!({"entries": [entry]}));
+            }
+            "user" => {
+                let user = json!({"name": "$name", "mechanism": 1, "iterations": 4096, "saltedPassword": "AQ=="});
+                self.call("AlterUserScramCredentials", 0, &json!({"upsertions": [user]}));
+            }
             other => panic!("unknown step {other}"),
         }
     }

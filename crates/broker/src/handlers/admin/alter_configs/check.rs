@@ -2,11 +2,11 @@
 //! broker knows whether it can run with a new config.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use milena_config::alter::{self, Edit, Operation, Resource};
 use milena_config::{AlterError, BrokerConfig, Overrides, dynamic, effect, logger};
-use milena_metadata::{ApiError, ConfigResource, ConfigResourceType};
+use milena_metadata::{ApiError, ConfigResource, ConfigResourceType, Image};
 use milena_protocol::ErrorCode;
 use milena_types::BrokerId;
 
@@ -39,10 +39,50 @@ pub(super) struct RawEdit<'r> {
 
 /// Checks the resources of a request, and applies the accepted log levels.
 pub(super) fn check_all(alterations: &[Alteration<'_>], metadata: &MetadataCache, validate_only: bool) -> Outcomes {
+    let check_broker = |alteration: &Alteration<'_>, edits: &[Edit<'_>]| {
+        // An empty name means the cluster-wide default.
+        if !alteration.name.is_empty() {
+            check_node(alteration.name, metadata.node.id, "Unexpected broker id, expected")?;
+        }
+        check_operations(alteration, "Unknown operations type")?;
+        check_dynamic(alteration, edits, metadata)
+    };
+    check_each(alterations, |alteration| check(alteration, metadata.node.id, validate_only, check_broker))
+}
+
+/// As [`check_all`] on a controller listener. It takes the configs of any broker, also of one that is down.
+pub(super) fn check_on_controller(
+    alterations: &[Alteration<'_>],
+    image: &Image,
+    node: BrokerId,
+    validate_only: bool,
+) -> Outcomes {
+    check_each(alterations, |it| check(it, node, validate_only, |it, edits| check_uncordoning(it, edits, image)))
+}
+
+/// Only a broker can check the names of its log directories, so a controller's client may uncordon but not cordon.
+fn check_uncordoning(alteration: &Alteration<'_>, edits: &[Edit<'_>], image: &Image) -> Result<(), ApiError> {
+    const KEY: &str = "cordoned.log.dirs";
+    fn directories(list: Option<&str>) -> HashSet<&str> {
+        list.unwrap_or_default().split(',').map(str::trim).filter(|path| !path.is_empty()).collect()
+    }
+    let resource = ConfigResource { kind: ConfigResourceType::BROKER, name: alteration.name.to_owned() };
+    let added = edits.iter().find(|it| it.name == KEY && matches!(it.operation, Operation::Set | Operation::Append));
+    if added.is_none_or(|edit| directories(edit.value).is_subset(&directories(image.configs().value(&resource, KEY)))) {
+        return Ok(());
+    }
+    let message = "A controller can only remove directories from cordoned.log.dirs. Send the request to the broker.";
+    Err(ApiError::new(ErrorCode::INVALID_CONFIG, message))
+}
+
+fn check_each(
+    alterations: &[Alteration<'_>],
+    check: impl Fn(&Alteration<'_>) -> Result<Option<ApiError>, ApiError>,
+) -> Outcomes {
     let mut counts: HashMap<_, usize> = HashMap::new();
     alterations.iter().for_each(|it| *counts.entry((it.kind, it.name)).or_default() += 1);
     let outcome = |alteration: &Alteration<'_>| match counts[&(alteration.kind, alteration.name)] {
-        1 => check(alteration, metadata, validate_only).unwrap_or_else(Some),
+        1 => check(alteration).unwrap_or_else(Some),
         _ => Some(invalid_request("Each resource must appear at most once.")),
     };
     alterations.iter().map(outcome).collect()
@@ -50,32 +90,21 @@ pub(super) fn check_all(alterations: &[Alteration<'_>], metadata: &MetadataCache
 
 fn check(
     alteration: &Alteration<'_>,
-    metadata: &MetadataCache,
+    node: BrokerId,
     validate_only: bool,
+    check_broker: impl Fn(&Alteration<'_>, &[Edit<'_>]) -> Result<(), ApiError>,
 ) -> Result<Option<ApiError>, ApiError> {
     // An unknown operation requires a value, like SET.
     let edit = |raw: &RawEdit<'_>| raw.operation.unwrap_or(Operation::Set);
     let edits = alteration.edits.iter().map(|raw| Edit { name: raw.name, operation: edit(raw), value: raw.value });
     let edits: Vec<_> = edits.collect();
     alter::check_shape(&edits).map_err(rejected)?;
-    let check_operations = |message: &str| match alteration.edits.iter().find_map(|raw| raw.operation.err()) {
-        Some(code) => Err(invalid_request(format!("{message} {code}"))),
-        None => Ok(()),
-    };
     match Resource::from_code(alteration.kind) {
-        Some(Resource::Broker) => {
-            // An empty name means the cluster-wide default.
-            if !alteration.name.is_empty() {
-                check_node(alteration.name, metadata.node.id, "Unexpected broker id, expected")?;
-            }
-            check_operations("Unknown operations type")?;
-            check_dynamic(alteration, &edits, metadata)?;
-            Ok(None)
-        }
+        Some(Resource::Broker) => check_broker(alteration, &edits).map(|()| None),
         Some(_) => Ok(None),
         None if alteration.kind == ConfigResourceType::BROKER_LOGGER.0 && !alteration.replaces => {
-            check_node(alteration.name, metadata.node.id, "Unexpected node id. Expected")?;
-            check_operations("Unknown operation type:")?;
+            check_node(alteration.name, node, "Unexpected node id. Expected")?;
+            check_operations(alteration, "Unknown operation type:")?;
             logger::validate(&edits, logger::exists).map_err(rejected)?;
             if !validate_only {
                 log_levels::alter(
@@ -86,6 +115,11 @@ fn check(
         }
         None => Err(invalid_request(format!("Unknown resource type {}", alteration.kind))),
     }
+}
+
+fn check_operations(alteration: &Alteration<'_>, message: &str) -> Result<(), ApiError> {
+    let unknown = alteration.edits.iter().find_map(|raw| raw.operation.err());
+    unknown.map_or(Ok(()), |code| Err(invalid_request(format!("{message} {code}"))))
 }
 
 /// Checks that the resource name is this node's id.
