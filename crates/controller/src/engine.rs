@@ -37,6 +37,8 @@ pub struct Committed {
     pub image: Image,
     /// The level of `kraft.version`, which is not part of the image.
     pub kraft_version: i16,
+    /// The ids of the quorum's voters.
+    pub voters: Vec<BrokerId>,
     /// The first uncommitted offset.
     pub high_watermark: Offset,
 }
@@ -109,6 +111,7 @@ struct Active {
 struct Pending {
     image: Image,
     kraft_version: i16,
+    voters: Vec<BrokerId>,
     config: BrokerConfig,
     end_offset: Offset,
     elections: PeriodicElections,
@@ -177,6 +180,7 @@ impl Engine {
         self.committed = committed;
         let Some(Active { pending, deferred, .. }) = &mut self.active else { return };
         assert!(high_watermark <= pending.end_offset, "{high_watermark} is past the log end {}", pending.end_offset);
+        pending.voters.clone_from(&self.committed.voters);
         if high_watermark == pending.end_offset {
             // The two images are equal. Sharing one halves the memory.
             pending.image = self.committed.image.clone();
@@ -219,8 +223,8 @@ impl Engine {
     /// Makes one decision per step, so that each leader election sees the result of the previous one.
     fn on_tick(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let Some(Active { pending, sessions, .. }) = &mut self.active else { return };
-        let Pending { image, kraft_version, config, end_offset, elections } = pending;
-        let view = View { image, kraft_version: *kraft_version, config, next_offset: *end_offset };
+        let Pending { image, kraft_version, voters, config, end_offset, elections } = pending;
+        let view = View { image, kraft_version: *kraft_version, voters, config, next_offset: *end_offset };
         let mut expired = std::iter::from_fn(|| sessions.take_expired(now));
         let records = match expired.find_map(|id| image.cluster().broker(id).filter(|broker| !broker.fenced)) {
             Some(broker) => {
@@ -271,6 +275,7 @@ impl Pending {
         Self {
             image: committed.image.clone(),
             kraft_version: committed.kraft_version,
+            voters: committed.voters.clone(),
             config: with_overrides(static_config, &committed.image),
             end_offset: committed.high_watermark,
             elections: PeriodicElections::new(static_config, &committed.image, now),
@@ -281,6 +286,7 @@ impl Pending {
         View {
             image: &self.image,
             kraft_version: self.kraft_version,
+            voters: &self.voters,
             config: &self.config,
             next_offset: self.end_offset,
         }

@@ -89,16 +89,23 @@ pub(crate) struct TestNode {
     pub(crate) image: Image,
     pub(crate) config: BrokerConfig,
     pub(crate) kraft_version: i16,
+    pub(crate) voters: Vec<BrokerId>,
 }
 
 impl TestNode {
     /// A cluster of only node 1, with the default test config.
     pub(crate) fn new() -> Self {
-        Self { image: image([broker(1)]), config: config(""), kraft_version: 0 }
+        Self { image: image([broker(1)]), config: config(""), kraft_version: 0, voters: vec![BrokerId(1)] }
     }
 
     pub(crate) fn view(&self) -> View<'_> {
-        View { image: &self.image, kraft_version: self.kraft_version, config: &self.config, next_offset: Offset(100) }
+        View {
+            image: &self.image,
+            kraft_version: self.kraft_version,
+            voters: &self.voters,
+            config: &self.config,
+            next_offset: Offset(100),
+        }
     }
 
     /// Applies records to the image.

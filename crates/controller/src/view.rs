@@ -15,6 +15,7 @@ pub(crate) struct View<'a> {
     pub(crate) image: &'a Image,
     /// The level of `kraft.version`, which is not part of the image.
     pub(crate) kraft_version: i16,
+    pub(crate) voters: &'a [BrokerId],
     /// This node's config, including dynamic settings. Supplies topic defaults, group limits and enabled operations.
     pub(crate) config: &'a BrokerConfig,
     /// The offset that the request's first record gets.

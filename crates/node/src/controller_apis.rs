@@ -167,12 +167,7 @@ fn submit(mut request: OwnedRequest, controller: ControllerHandle) -> HandlerFut
     Box::pin(async move {
         let header = request.call().header.detached();
         let sender = HeartbeatConnections::identify(&request.call());
-        let response = controller.request(header.key, header.version, request.take_body()).await;
-        let body = response.map_err(|error| match error {
-            ControllerError::Decode(error) => RequestError::Malformed(error),
-            ControllerError::Encode(error) => RequestError::Encode(error),
-            ControllerError::Stopped => RequestError::Abandoned,
-        })?;
+        let body = controller.request(header.key, header.version, request.take_body()).await?;
         if let Some(sender) = sender.filter(|_| top_level_error(&body) == ErrorCode::NONE) {
             controller.connections().on_accepted(sender);
         }

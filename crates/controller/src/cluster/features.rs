@@ -152,8 +152,7 @@ fn not_supported(view: View<'_>, name: &str, level: i16) -> Option<String> {
     }
     let mut others = cluster.controllers().filter(|controller| controller.id != own);
     others.find_map(|it| check(format!("Controller {}", it.id), it.features.get(name).copied())).or_else(|| {
-        let mut voters = view.config.quorum_voters().iter().map(|voter| voter.id);
-        let id = voters.find(|id| *id != own && cluster.controller(*id).is_none())?;
+        let id = view.voters.iter().copied().find(|id| *id != own && cluster.controller(*id).is_none())?;
         Some(format!("controller {id} has not registered, and may not support this feature"))
     })
 }

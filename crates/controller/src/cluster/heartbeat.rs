@@ -34,6 +34,7 @@ pub(crate) fn heartbeat(
 ) -> Result<(Records, BrokerHeartbeatResponse), ErrorCode> {
     let broker = view.broker(BrokerId(request.broker_id), BrokerEpoch(request.broker_epoch))?;
     let session = sessions.touch(broker, now);
+    let is_first = session.metadata_offset.is_none();
     session.metadata_offset = Offset::from_wire(request.current_metadata_offset);
     let is_caught_up = session.metadata_offset >= Some(session.registration_offset);
     let next = if broker.in_controlled_shutdown && !broker.fenced {
@@ -46,6 +47,8 @@ pub(crate) fn heartbeat(
     let mut records = match next {
         _ if is_fenced && !broker.fenced => fence(view, broker),
         BrokerState::Unfenced if broker.fenced => unfence(view, broker),
+        // The previous controller may have committed only the first batch of the unfencing.
+        BrokerState::Unfenced if is_first => elect_leaderless(view, broker),
         BrokerState::ControlledShutdown if !broker.in_controlled_shutdown => {
             let records = begin_controlled_shutdown(view, broker);
             sessions.touch(broker, now).shutdown_offset = Some(view.next_offset + (records.len() as i64 - 1));
@@ -104,8 +107,15 @@ pub(crate) fn fence(view: View<'_>, broker: &Broker) -> Records {
 /// Unfences a broker, then elects leaders for the leaderless partitions that can now have one.
 fn unfence(view: View<'_>, broker: &Broker) -> Records {
     let mut records = vec![BrokerRegistrationChangeRecord { fenced: UNFENCE, ..change_of(broker) }.into()];
-    records.extend(elect_all(view, BrokerChange::Unfenced(broker.id), |p| p.leader.is_none()));
+    records.extend(elect_leaderless(view, broker));
     records
+}
+
+fn elect_leaderless(view: View<'_>, broker: &Broker) -> Records {
+    if view.image.topics().partitions_in(PartitionSet::Leaderless).next().is_none() {
+        return Records::new();
+    }
+    elect_all(view, BrokerChange::Unfenced(broker.id), |p| p.leader.is_none())
 }
 
 fn begin_controlled_shutdown(view: View<'_>, broker: &Broker) -> Records {

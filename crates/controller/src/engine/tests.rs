@@ -66,7 +66,7 @@ impl Cluster {
             .map(|(name, feature_level)| FeatureLevelRecord { name: name.into(), feature_level }.into())
             .collect();
         let image = Image::default().apply(&records).unwrap().0;
-        Self::start(Committed { image, kraft_version: 0, high_watermark: Offset(10) }, 1, SimRng::new(1))
+        Self::start(Committed { image, high_watermark: Offset(10), ..Default::default() }, 1, SimRng::new(1))
     }
 
     fn start(committed: Committed, run: u8, rng: impl Rng + 'static) -> Self {

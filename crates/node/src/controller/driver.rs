@@ -303,7 +303,8 @@ impl Driver {
         self.deactivate_if_deposed();
         self.output.updates.extend(self.log.load_committed()?);
         let (image, kraft_version) = (self.log.image().clone(), self.log.kraft_version());
-        let committed = Committed { image, kraft_version, high_watermark: self.log.loaded_offset() };
+        let voters = self.log.voters().iter().map(|voter| voter.key.id).collect();
+        let committed = Committed { image, kraft_version, voters, high_watermark: self.log.loaded_offset() };
         *self.committed.lock().unwrap_or_else(PoisonError::into_inner) = committed.clone();
         self.step(Event::Committed(Box::new(committed)))?;
         flushed?;

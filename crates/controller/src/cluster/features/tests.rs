@@ -1,7 +1,7 @@
 use milena_protocol::messages::update_features_request::FeatureUpdateKey;
 
 use super::*;
-use crate::testing::{TestNode, broker, config, image};
+use crate::testing::{TestNode, broker, image};
 
 /// A node of metadata version 21, before eligible leader replicas.
 fn older() -> TestNode {
@@ -128,14 +128,14 @@ fn every_registered_node_must_support_the_level() {
 }
 
 #[test]
-fn an_upgrade_waits_until_every_static_voter_has_registered_its_support() {
+fn an_upgrade_waits_until_every_voter_has_registered_its_support() {
     use milena_protocol::messages::register_controller_record::{ControllerFeature, RegisterControllerRecord};
     let registration = |max_supported_version| {
         let feature =
             ControllerFeature { name: METADATA_VERSION.into(), min_supported_version: 7, max_supported_version };
         [RegisterControllerRecord { controller_id: 2, features: vec![feature], ..Default::default() }.into()]
     };
-    let mut node = TestNode { config: config("controller.quorum.voters=1@a:9093,2@b:9093"), ..older() };
+    let mut node = TestNode { voters: [1, 2].map(milena_types::BrokerId).into(), ..older() };
     let upgrade = [(METADATA_VERSION, 22, 1)];
     assert!(error(&node, &upgrade).1.ends_with("controller 2 has not registered, and may not support this feature"));
     node.commit(&registration(21));

@@ -110,3 +110,17 @@ fn an_unregistered_broker_is_not_eligible_when_its_id_returns() {
     cluster.heartbeat(3, |_| {});
     assert_eq!(cluster.partition().leader, Some(BrokerId(3)));
 }
+
+#[test]
+fn a_new_controller_completes_an_interrupted_unfencing_at_the_next_heartbeat() {
+    let mut before = Cluster::with_brokers(2);
+    fence(&mut before, 1);
+    fence(&mut before, 2);
+    before.send(encoded(&before.heartbeat_request(2), BrokerHeartbeatRequest::MAX_VERSION));
+    before.uncommitted[0].records.truncate(1);
+    before.commit(1);
+    let mut cluster = before.restart();
+    assert_eq!((cluster.broker(2).fenced, cluster.partition().leader), (false, None));
+    cluster.heartbeat(2, |_| {});
+    assert_eq!(cluster.partition().leader, Some(BrokerId(2)));
+}
