@@ -30,8 +30,12 @@ const ANY: i8 = 2;
 fn handle(call: &Call<'_>, metadata: &Arc<MetadataCache>, out: &mut Outgoing) -> Result<(), RequestError> {
     let (request, image): (DescribeClientQuotasRequest<'_>, _) = (call.request()?, metadata.image());
     if let Err(ApiError { code, message }) = check(&request.components) {
-        let response =
-            DescribeClientQuotasResponse { error_code: code.0, error_message: message, ..Default::default() };
+        let response = DescribeClientQuotasResponse {
+            error_code: code.0,
+            error_message: message,
+            entries: None,
+            ..Default::default()
+        };
         return call.respond(out, &response);
     }
     let entries =
