@@ -135,7 +135,9 @@ impl NewTopic {
         records: &mut Records,
         rng: &mut dyn Rng,
     ) -> CreatableTopicResult<'a> {
-        let topic_id = Uuid::random(|bytes| rng.fill(bytes));
+        // A seeded generator repeats its ids after a restart, and a record with a used id replaces that topic.
+        let mut ids = std::iter::repeat_with(|| Uuid::random(|bytes| rng.fill(bytes)));
+        let topic_id = ids.find(|id| view.image.topics().get_by_id(*id).is_none()).expect("the ids never end");
         let result = CreatableTopicResult {
             name: topic.name.clone(),
             topic_id,
