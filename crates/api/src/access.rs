@@ -20,6 +20,8 @@ pub enum Access {
 pub enum Operation {
     /// ALTER.
     Alter,
+    /// ALTER_CONFIGS.
+    AlterConfigs,
     /// DESCRIBE.
     Describe,
     /// DESCRIBE_CONFIGS.

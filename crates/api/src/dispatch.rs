@@ -6,10 +6,12 @@ use milena_net::{BoundServer, Frames, NetError, Outgoing, Peer, Replies, Server,
 use milena_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
 use milena_protocol::{ApiKey, ErrorCode, reused};
 use milena_runtime::{Fatal, FatalErrors, ThreadPool};
+use milena_security::NodeSecurity;
 
 use crate::access::Authorizer;
+use crate::authenticator::Authenticator;
 use crate::error::RequestError;
-use crate::header::{Header, write_response};
+use crate::header::{Header, key_and_version, write_response};
 use crate::registry::{ApiSpec, ListenerKind, Route, Serve};
 use crate::request::{Call, OwnedRequest};
 use crate::request_log;
@@ -19,8 +21,10 @@ use crate::session::{Principal, Session};
 const MAX_BATCHED_REQUESTS: usize = 256;
 /// The APIs that replication and the quorum need to make progress. The requests that hold the receive memory may be
 /// waiting for them. Only the end of a Fetch request shows whether a replica sent it, so those of consumers count too.
-const REPLICATION_APIS: [ApiKey; 12] = [
+const REPLICATION_APIS: [ApiKey; 14] = [
     ApiKey::API_VERSIONS,
+    ApiKey::SASL_HANDSHAKE,
+    ApiKey::SASL_AUTHENTICATE,
     ApiKey::FETCH,
     ApiKey::LIST_OFFSETS,
     ApiKey::OFFSET_FOR_LEADER_EPOCH,
@@ -40,6 +44,7 @@ pub struct Dispatch {
     apis: Vec<Option<BoundApi>>,
     authorizer: Option<Arc<dyn Authorizer>>,
     on_disconnect: Box<dyn Fn(&Peer) + Send + Sync>,
+    security: Arc<NodeSecurity>,
     /// For large requests.
     workers: ThreadPool,
     fatal: FatalErrors,
@@ -74,7 +79,7 @@ impl Dispatch {
             let earlier = apis[index].replace(BoundApi { spec, is_batched, handler: bind(services) });
             assert!(earlier.is_none(), "{key} is registered twice");
         }
-        Self { apis, authorizer: None, on_disconnect: Box::new(|_| {}), workers, fatal }
+        Self { apis, authorizer: None, security: Arc::default(), on_disconnect: Box::new(|_| {}), workers, fatal }
     }
 
     /// Checks the APIs' access rules with `authorizer`.
@@ -96,7 +101,8 @@ impl Dispatch {
     // Not inlined, so that the connection loop is compiled in this crate, which is optimized for speed.
     #[inline(never)]
     pub fn listen(self, bound: BoundServer) -> Result<Server, NetError> {
-        bound.start(Arc::new(self))
+        let security = Arc::clone(bound.security());
+        bound.start(Arc::new(Self { security, ..self }))
     }
 
     /// Serves a request that has no connection of its own: one from this process, or from an Envelope. Only
@@ -161,12 +167,6 @@ impl Dispatch {
     }
 }
 
-#[inline]
-fn key_and_version(frame: &[u8]) -> Option<(ApiKey, i16)> {
-    let &[k0, k1, v0, v1] = frame.first_chunk()?;
-    Some((ApiKey(i16::from_be_bytes([k0, k1])), i16::from_be_bytes([v0, v1])))
-}
-
 /// Responds to an unsupported version of ApiVersions with a v0 response that lists only that API, so that the client can
 /// retry.
 fn unsupported_api_versions(call: &Call<'_>, spec: &ApiSpec, out: &mut Outgoing) -> Result<(), RequestError> {
@@ -176,16 +176,40 @@ fn unsupported_api_versions(call: &Call<'_>, spec: &ApiSpec, out: &mut Outgoing)
     write_response(&Header { version: 0, ..call.header.detached() }, out, &response).map(drop)
 }
 
-impl Service for Dispatch {
-    type Session = Arc<Session>;
+/// The state of one connection.
+pub struct Client {
+    session: Arc<Session>,
+    /// `None` on a listener without SASL.
+    sasl: Option<Box<Authenticator>>,
+}
 
-    fn connect(&self, peer: &Peer) -> Arc<Session> {
-        // Every listener is PLAINTEXT.
-        Arc::new(Session { peer: peer.clone(), principal: Some(Principal::ANONYMOUS) })
+impl Service for Dispatch {
+    type Session = Client;
+
+    fn connect(&self, peer: &Peer, user: Option<String>) -> Client {
+        let listener = self.security.listener(&peer.listener).expect("a bound listener has valid settings");
+        let sasl = listener.and_then(|it| it.sasl()).map(|server| Box::new(Authenticator::new(Arc::clone(server))));
+        let session = Session { peer: peer.clone(), principal: sasl.is_none().then_some(Principal::ANONYMOUS) };
+        let session = match user {
+            Some(user) if sasl.is_none() => session.authenticated(Principal::user(user)),
+            _ => Arc::new(session),
+        };
+        Client { session, sasl }
     }
 
-    fn serve(&self, session: &mut Arc<Session>, frames: &mut Frames<'_>, replies: &mut Replies<'_>) {
-        if let Err(error) = self.serve_next(frames, session, replies) {
+    fn unauthenticated_frame_limit(&self, Client { session, sasl }: &Client) -> Option<usize> {
+        sasl.as_ref().filter(|_| session.principal.is_none()).map(|sasl| sasl.max_frame_bytes())
+    }
+
+    fn serve(&self, Client { session, sasl }: &mut Client, frames: &mut Frames<'_>, replies: &mut Replies<'_>) {
+        let served = if let Some(sasl) = sasl
+            && !sasl.passes(frames)
+        {
+            sasl.serve(frames, session, replies)
+        } else {
+            self.serve_next(frames, session, replies)
+        };
+        if let Err(error) = served {
             replies.close(error.to_string());
         }
     }
@@ -194,7 +218,7 @@ impl Service for Dispatch {
         head.first_chunk().is_some_and(|key| REPLICATION_APIS.contains(&ApiKey(i16::from_be_bytes(*key))))
     }
 
-    fn disconnect(&self, session: Arc<Session>) {
+    fn disconnect(&self, Client { session, .. }: Client) {
         (self.on_disconnect)(&session.peer);
     }
 

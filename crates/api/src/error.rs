@@ -37,6 +37,12 @@ pub enum RequestError {
     /// The connection is not authenticated, or its principal may not use the API.
     #[error("access to {0} is denied")]
     Denied(ApiKey),
+    /// A SASL listener does not expect this request from a client that has not authenticated.
+    #[error("received {0} before SASL authentication; check the client's security.protocol")]
+    Unauthenticated(ApiKey),
+    /// The client has not authenticated again in time.
+    #[error("the SASL session has expired")]
+    SessionExpired,
     /// The controller did not handle a forwarded request.
     #[error("the request can't be forwarded to the controller: {0}")]
     Forwarding(ErrorCode),

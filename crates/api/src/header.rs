@@ -66,6 +66,12 @@ impl<'a> Header<'a> {
     }
 }
 
+#[inline]
+pub(crate) fn key_and_version(frame: &[u8]) -> Option<(ApiKey, i16)> {
+    let &[k0, k1, v0, v1] = frame.first_chunk()?;
+    Some((ApiKey(i16::from_be_bytes([k0, k1])), i16::from_be_bytes([v0, v1])))
+}
+
 /// Encodes the response to a request with `header` into `out`. Returns the positions of the gaps, whose bytes the
 /// caller must send.
 ///

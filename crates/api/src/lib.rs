@@ -2,6 +2,7 @@
 //! handlers.
 
 mod access;
+mod authenticator;
 mod budget;
 mod dispatch;
 mod error;

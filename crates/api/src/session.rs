@@ -1,6 +1,7 @@
 //! Per-connection state.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use milena_net::Peer;
 
@@ -13,6 +14,14 @@ pub struct Session {
     pub principal: Option<Principal>,
 }
 
+impl Session {
+    /// The session of the same connection after authentication.
+    pub(crate) fn authenticated(&self, principal: Principal) -> Arc<Self> {
+        tracing::debug!(peer = %self.peer.remote, listener = %self.peer.listener, user = &*principal.name, "authenticated");
+        Arc::new(Self { peer: self.peer.clone(), principal: Some(principal) })
+    }
+}
+
 /// An authenticated identity, such as `User:alice`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Principal {
@@ -23,6 +32,11 @@ pub struct Principal {
 }
 
 impl Principal {
-    /// The principal of every client on a PLAINTEXT listener.
+    /// The principal of a client with neither SASL nor a certificate.
     pub const ANONYMOUS: Self = Self { kind: Cow::Borrowed("User"), name: Cow::Borrowed("ANONYMOUS") };
+
+    /// The principal `User:{name}`.
+    pub fn user(name: String) -> Self {
+        Self { name: name.into(), ..Self::ANONYMOUS }
+    }
 }

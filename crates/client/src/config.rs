@@ -3,6 +3,8 @@
 use std::net::Ipv6Addr;
 use std::time::Duration;
 
+use milena_security::{ClientSecurity, Properties, Protocol};
+
 use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::environment::Environment;
@@ -33,6 +35,8 @@ pub(crate) struct ClientConfig {
     pub(crate) max_response: usize,
     pub(crate) send_buffer: Option<u32>,
     pub(crate) receive_buffer: Option<u32>,
+    pub(crate) protocol: Protocol,
+    pub(crate) security_properties: Properties,
 }
 
 impl Default for ClientConfig {
@@ -54,6 +58,8 @@ impl Default for ClientConfig {
             max_response: 100_000_000,
             send_buffer: None,
             receive_buffer: None,
+            protocol: Protocol::default(),
+            security_properties: Properties::default(),
         }
     }
 }
@@ -78,7 +84,13 @@ impl Default for ClientConfig {
 /// | `connections.max.idle.ms` | 540000 | idle time after which a connection is closed |
 /// | `receive.message.max.bytes` | 100000000 | maximum response size |
 /// | `send.buffer.bytes`, `receive.buffer.bytes` | -1 | socket buffer sizes; -1 uses the OS default |
-/// | `security.protocol` | `PLAINTEXT` | the only supported value |
+/// | `security.protocol` | `PLAINTEXT` | or `SSL`, `SASL_PLAINTEXT`, `SASL_SSL` |
+/// | `ssl.truststore.location`, `.password`, `.type`, `.certificates` | the system's authorities | the trusted certificates, as JKS, PKCS12 or PEM |
+/// | `ssl.keystore.location`, `.password`, `.type`, `.key`, `.certificate.chain`, `ssl.key.password` | | the client's certificate and key |
+/// | `ssl.endpoint.identification.algorithm` | `https` | empty disables the verification of host names |
+/// | `ssl.enabled.protocols`, `ssl.protocol`, `ssl.cipher.suites` | TLS 1.2 and 1.3 | restrict the versions and suites |
+/// | `sasl.mechanism` | | `PLAIN`, `SCRAM-SHA-256` or `SCRAM-SHA-512` |
+/// | `sasl.jaas.config` | | Kafka's login module with the options `username` and `password` |
 #[derive(Debug, Clone, Default)]
 pub struct ClientBuilder {
     servers: String,
@@ -181,7 +193,7 @@ impl ClientBuilder {
     /// Builds the client. Connections open on demand.
     ///
     /// # Errors
-    /// [`Error::Config`] if there is no bootstrap address, or one is invalid.
+    /// [`Error::Config`] if there is no bootstrap address, one is invalid, or a TLS or SASL setting cannot be used.
     pub fn build(self) -> Result<Client, Error> {
         self.build_with(Environment::default())
     }
@@ -190,12 +202,14 @@ impl ClientBuilder {
     ///
     /// # Errors
     /// As [`build`](Self::build).
-    pub fn build_with(mut self, environment: Environment) -> Result<Client, Error> {
+    pub fn build_with(mut self, mut environment: Environment) -> Result<Client, Error> {
         let servers = self.servers.split(',').map(str::trim).filter(|server| !server.is_empty());
         self.config.bootstrap = servers.map(address).collect::<Result<_, _>>()?;
         if self.config.bootstrap.is_empty() {
             return Err(Error::config("bootstrap.servers", "must contain at least one address"));
         }
+        let security = ClientSecurity::new(self.config.protocol, &self.config.security_properties);
+        environment.security = security.map_err(|error| Error::config(&error.key, error.reason))?;
         Ok(Client::new(self.config, environment))
     }
 }
@@ -213,7 +227,7 @@ impl ClientConfig {
             "reconnect.backoff.max.ms" => self.reconnect_backoff.max = millis(key, value)?,
             "socket.connection.setup.timeout.ms" => self.connect_timeout.first = millis(key, value)?,
             "socket.connection.setup.timeout.max.ms" => self.connect_timeout.max = millis(key, value)?,
-            // The canonical names of the second value matter only to TLS and Kerberos.
+            // With both values, TLS verifies the name as it is written.
             "client.dns.lookup" => {
                 either(key, value, ["use_all_dns_ips", "resolve_canonical_bootstrap_servers_only"])?;
             }
@@ -224,10 +238,12 @@ impl ClientConfig {
             "receive.message.max.bytes" => self.max_response = number(key, value, 1024..=i32::MAX as usize)?,
             "send.buffer.bytes" => self.send_buffer = buffer(key, value)?,
             "receive.buffer.bytes" => self.receive_buffer = buffer(key, value)?,
-            "security.protocol" if value.eq_ignore_ascii_case("PLAINTEXT") => {}
             "security.protocol" => {
-                return Err(Error::config(key, format!("`{value}` is not supported; use PLAINTEXT")));
+                let unknown =
+                    || Error::config(key, format!("`{value}` is not PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL"));
+                self.protocol = Protocol::from_name(value).ok_or_else(unknown)?;
             }
+            _ if ClientSecurity::reads(key) => self.security_properties.set(key, value),
             _ => return Ok(false),
         }
         Ok(true)

@@ -13,7 +13,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use milena_protocol::{ApiKey, Request};
-use milena_rpc::{ConnectionConfig, NodeApiVersions, PendingResponse, RequestFrame, Response, TcpConnector, Throttle};
+use milena_rpc::{
+    ConnectionConfig, Connector, NodeApiVersions, PendingResponse, RequestFrame, Response, SecuredConnector,
+    TcpConnector, Throttle,
+};
 use tokio::task::JoinHandle;
 use tracing::Instrument;
 
@@ -66,7 +69,8 @@ impl Connection {
         setup_timeout: Duration,
     ) -> Result<(Self, JoinHandle<()>), Error> {
         let tcp = TcpConnector { send_buffer: config.send_buffer, receive_buffer: config.receive_buffer };
-        let connector = environment.connector.as_deref().unwrap_or(&tcp);
+        let inner = environment.connector.as_deref().unwrap_or(&tcp);
+        let connector: &dyn Connector = &SecuredConnector { inner, security: || Ok(environment.security.clone()) };
         let rpc_config = ConnectionConfig {
             client_id: &config.client_id,
             setup_timeout,

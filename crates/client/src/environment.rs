@@ -5,6 +5,7 @@ use std::{fmt, io};
 
 use fastrand::Rng;
 use milena_rpc::{Connecting, Connector};
+use milena_security::ClientSecurity;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -31,6 +32,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub struct Environment {
     /// `None` for TCP with the client's socket settings.
     pub(crate) connector: Option<Arc<dyn Connector>>,
+    /// The stores and credentials, which are read when the client is built.
+    pub(crate) security: ClientSecurity,
     wall_clock: Box<dyn Fn() -> i64 + Send + Sync>,
     rng: Mutex<Rng>,
 }
@@ -38,7 +41,12 @@ pub struct Environment {
 impl Default for Environment {
     #[expect(clippy::disallowed_methods, reason = "the default seed")]
     fn default() -> Self {
-        Self { connector: None, wall_clock: Box::new(system_time_ms), rng: Mutex::new(Rng::new()) }
+        Self {
+            connector: None,
+            security: ClientSecurity::default(),
+            wall_clock: Box::new(system_time_ms),
+            rng: Mutex::new(Rng::new()),
+        }
     }
 }
 

@@ -139,6 +139,14 @@ pub enum Error {
     /// The client, or a producer or consumer built from it, is closed.
     #[error("the client is closed")]
     Closed,
+    /// TLS or SASL has rejected one of the two sides.
+    #[error("cannot authenticate with {address}: {reason}")]
+    Authentication {
+        /// The broker's address, as `host:port`.
+        address: Arc<str>,
+        /// The cause.
+        reason: Arc<str>,
+    },
 }
 
 /// The kind of corruption in fetched records.
@@ -200,6 +208,7 @@ impl Error {
         match error {
             RpcError::Connect { address, source } => Self::Connect { address, source },
             RpcError::Disconnected { address, source } => Self::Disconnected { address, source },
+            RpcError::Authentication { address, reason } => Self::Authentication { address, reason },
             RpcError::Timeout { address, after } => Self::timeout(format!("a request to {address}"), after, None),
             RpcError::UnsupportedVersion { api, required, supported } => {
                 Self::UnsupportedVersion { api, wanted: required, served: supported }

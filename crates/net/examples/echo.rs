@@ -19,7 +19,7 @@ struct Echo;
 impl Service for Echo {
     type Session = ();
 
-    fn connect(&self, _peer: &Peer) {}
+    fn connect(&self, _peer: &Peer, _user: Option<String>) {}
 
     fn serve(&self, (): &mut (), frames: &mut Frames<'_>, replies: &mut Replies<'_>) {
         while let Some(frame) = frames.take() {

@@ -23,8 +23,8 @@ const DESCRIPTORS_PER_REACTOR: usize = 4;
 const OTHER_DESCRIPTORS: usize = 32;
 
 /// An accepted connection on its way to its reactor.
-pub(crate) struct Accepted {
-    pub(crate) socket: AcceptedSocket,
+pub(crate) struct Accepted<S = AcceptedSocket> {
+    pub(crate) socket: S,
     pub(crate) peer: Peer,
     pub(crate) permit: Permit,
 }

@@ -81,6 +81,8 @@ pub struct NetConfig {
     pub max_unsent_bytes: usize,
     /// Idle timeout, which applies even while a reply is outstanding (`connections.max.idle.ms`). `None` disables it.
     pub max_idle: Option<Duration>,
+    /// The time that a peer has for the TLS handshake, and then again to authenticate.
+    pub authentication_timeout: Duration,
     /// Initial connection limits. Change them through [`BoundServer::limits`](crate::BoundServer::limits).
     pub connections: ConnectionLimits,
     /// Kernel send buffer in bytes (`socket.send.buffer.bytes`); `None` lets the kernel adapt it.
@@ -104,6 +106,7 @@ impl Default for NetConfig {
             max_in_flight: 1000,
             max_unsent_bytes: 1 << 20,
             max_idle: Some(Duration::from_secs(600)),
+            authentication_timeout: Duration::from_secs(30),
             connections: ConnectionLimits::default(),
             send_buffer_bytes: None,
             receive_buffer_bytes: None,

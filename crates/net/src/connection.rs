@@ -13,6 +13,7 @@ use std::task::{Context, Poll, ready};
 
 use crate::accept::Accepted;
 use crate::frames::{FrameState, Frames, Gate};
+use crate::handshake::Established;
 use crate::limits::Permit;
 use crate::outgoing::{FileRange, Piece};
 use crate::prefetch::Prefetcher;
@@ -20,7 +21,7 @@ use crate::queue::{ReplyLimits, ReplyQueue};
 use crate::received::ReceiveBuffer;
 use crate::replies::Replies;
 use crate::reserve::{Allowance, HEAD_BYTES, Reservation};
-use crate::round::{BRIEF_BYTES, Schedule, Turn};
+use crate::round::{BRIEF_BYTES, Schedule, Turn, yield_turn};
 use crate::state::{ConnectionEntry, Eviction, ReactorState};
 use crate::stream::Stream;
 use crate::{Peer, Service};
@@ -49,6 +50,7 @@ impl fmt::Display for CloseReason {
             Self::Requested(reason) => f.write_str(reason),
             Self::Evicted(Eviction::Idle) => f.write_str("idle for too long"),
             Self::Evicted(Eviction::Stalled) => f.write_str("its request stalled while the memory limit was reached"),
+            Self::Evicted(Eviction::Unauthenticated) => f.write_str("it has not authenticated in time"),
             Self::Stopped | Self::Evicted(Eviction::Shutdown) => f.write_str("the server is shutting down"),
         }
     }
@@ -66,6 +68,9 @@ pub(crate) struct Connection<S: Service> {
     queue: ReplyQueue,
     prefetcher: Prefetcher,
     schedule: Schedule,
+    /// Lower until the peer has authenticated.
+    max_frame_bytes: usize,
+    is_authenticated: bool,
     /// The peer has closed its sending side.
     eof: bool,
     entry: Rc<ConnectionEntry>,
@@ -78,13 +83,12 @@ impl<S: Service> Unpin for Connection<S> {}
 
 impl<S: Service> Connection<S> {
     /// Takes over an accepted connection on its reactor.
-    pub(crate) fn open(reactor: Rc<ReactorState>, service: Arc<S>, accepted: Accepted) -> io::Result<Self> {
-        let Accepted { socket, peer, permit } = accepted;
-        let stream = Stream::new(socket)?;
-        let session = catch_unwind(AssertUnwindSafe(|| service.connect(&peer)))
+    pub(crate) fn open(reactor: Rc<ReactorState>, service: Arc<S>, (accepted, user): Established) -> io::Result<Self> {
+        let Accepted { socket: stream, peer, permit } = accepted;
+        let session = catch_unwind(AssertUnwindSafe(|| service.connect(&peer, user)))
             .map_err(|panic| io::Error::other(format!("the service panicked: {}", message(&*panic))))?;
         let entry = reactor.register(peer.id);
-        Ok(Self {
+        let mut connection = Self {
             stream,
             peer,
             service,
@@ -94,20 +98,31 @@ impl<S: Service> Connection<S> {
             queue: ReplyQueue::new(),
             prefetcher: Prefetcher::default(),
             schedule: Schedule::default(),
+            max_frame_bytes: 0,
+            is_authenticated: false,
             eof: false,
             entry,
             reactor,
             _permit: permit,
-        })
+        };
+        connection.check_authentication();
+        Ok(connection)
+    }
+
+    /// Lifts the deadline and the lower frame limit once the peer has authenticated.
+    #[cold]
+    fn check_authentication(&mut self) {
+        let limit = self.session.as_ref().and_then(|session| self.service.unauthenticated_frame_limit(session));
+        self.max_frame_bytes = limit.unwrap_or(usize::MAX).min(self.reactor.shared.config.max_frame_bytes);
+        self.is_authenticated = limit.is_none();
+        if self.is_authenticated {
+            self.entry.unauthenticated_since.set(None);
+        }
     }
 
     fn limits(&self) -> ReplyLimits {
         let config = &self.reactor.shared.config;
         ReplyLimits { max_in_flight: config.max_in_flight, max_unsent_bytes: config.max_unsent_bytes }
-    }
-
-    fn max_frame_bytes(&self) -> usize {
-        self.reactor.shared.config.max_frame_bytes
     }
 
     /// Does all work that is possible without blocking.
@@ -183,14 +198,14 @@ impl<S: Service> Connection<S> {
 
     fn has_servable_frame(&self) -> bool {
         self.queue.may_serve(self.limits())
-            && matches!(self.received.head(self.max_frame_bytes()), FrameState::Complete(_))
+            && matches!(self.received.head(self.max_frame_bytes), FrameState::Complete(_))
     }
 
     /// Passes complete frames to the service, as far as the reply limits allow.
     fn serve(&mut self) {
-        let (limits, max_frame_bytes) = (self.limits(), self.max_frame_bytes());
-        let Some(session) = &mut self.session else { return };
+        let limits = self.limits();
         while self.queue.may_serve(limits) {
+            let max_frame_bytes = self.max_frame_bytes;
             match self.received.head(max_frame_bytes) {
                 FrameState::Complete(_) => {}
                 FrameState::Unknown | FrameState::Partial(_) => return,
@@ -202,6 +217,7 @@ impl<S: Service> Connection<S> {
                     return;
                 }
             }
+            let Some(session) = &mut self.session else { return };
             let gate = Gate::default();
             let mut frames = Frames::new(self.received.bytes_mut(), max_frame_bytes, &gate);
             let mut replies = Replies::new(&mut self.queue, &gate, &self.reactor.shared.memory, limits);
@@ -214,6 +230,9 @@ impl<S: Service> Connection<S> {
             self.received.served(bytes, taken);
             self.reservation.served();
             self.reactor.begin_frame(&self.entry);
+            if !self.is_authenticated {
+                self.check_authentication();
+            }
         }
         if self.queue.is_shut() {
             self.received.clear();
@@ -279,7 +298,7 @@ impl<S: Service> Connection<S> {
 
     #[cold]
     fn allowance_at_limit(&mut self, cx: &Context<'_>) -> Allowance {
-        let (max_frame_bytes, id) = (self.max_frame_bytes(), self.peer.id);
+        let (max_frame_bytes, id) = (self.max_frame_bytes, self.peer.id);
         let shared = &self.reactor.shared;
         let allowance = if self.received.fits(max_frame_bytes) && !matches!(self.reservation, Reservation::Reading(_)) {
             Allowance::UpTo(usize::MAX)
@@ -316,7 +335,7 @@ impl<S: Service> Connection<S> {
             Allowance::Nothing => return Poll::Ready(Ok(false)),
             Allowance::Head(len) => &mut head[..len],
             Allowance::UpTo(max) => {
-                let free_space = self.received.free_space(&mut pool, self.reactor.shared.config.max_frame_bytes);
+                let free_space = self.received.free_space(&mut pool, self.max_frame_bytes);
                 let len = free_space.len().min(max);
                 &mut free_space[..len]
             }
@@ -393,7 +412,7 @@ impl<S: Service> Future for Connection<S> {
             Ok(Poll::Ready(end)) => {
                 let Peer { remote, listener, .. } = &self.peer;
                 match &end {
-                    CloseReason::Requested(_) | CloseReason::Evicted(Eviction::Stalled) => {
+                    CloseReason::Requested(_) | CloseReason::Evicted(Eviction::Stalled | Eviction::Unauthenticated) => {
                         tracing::info!(peer = %remote, %listener, "connection ended: {end}");
                     }
                     _ => tracing::debug!(peer = %remote, %listener, "connection ended: {end}"),
@@ -429,13 +448,6 @@ impl<S: Service> Drop for Connection<S> {
 fn requeue(cx: &Context<'_>) -> Poll<CloseReason> {
     cx.waker().wake_by_ref();
     Poll::Pending
-}
-
-/// Reschedules the task for after the runtime has polled for I/O. A plain wake-up would run before that, so a few busy
-/// connections could starve the others for many turns.
-fn yield_turn(cx: &mut Context<'_>) {
-    let first_poll_defers = std::pin::pin!(tokio::task::yield_now()).poll(cx);
-    debug_assert!(first_poll_defers.is_pending());
 }
 
 /// The message of a panic payload.

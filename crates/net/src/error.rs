@@ -35,6 +35,14 @@ pub enum NetError {
         /// The OS error.
         source: io::Error,
     },
+    /// The TLS or SASL settings of a listener cannot be used.
+    #[error("listener {listener}: {error}")]
+    Security {
+        /// The listener's name.
+        listener: Arc<str>,
+        /// The setting and the cause.
+        error: milena_security::SecurityError,
+    },
     /// A reactor thread could not be started.
     #[error("cannot start a network thread: {0}")]
     Reactor(#[source] io::Error),

@@ -13,6 +13,8 @@ mod connection;
 mod error;
 /// The complete frames at the front of a receive buffer.
 mod frames;
+/// TLS handshakes.
+mod handshake;
 /// Reusable boxes for deferred replies.
 mod later;
 /// Connection limits, and the memory limit for partial frames and unsent replies.

@@ -12,8 +12,10 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use crate::accept::{self, Accepted};
 use crate::connection::Connection;
+use crate::handshake::{Established, Handshakes};
 use crate::listener::Listener;
 use crate::state::{ReactorState, ServerState};
+use crate::stream::Stream;
 use crate::{Service, round};
 
 /// Maximum threads per reactor that read file ranges from disk before they are sent.
@@ -79,23 +81,40 @@ impl<S: Service> ReactorSetup<S> {
         loops.spawn_local(Rc::clone(&state).run_sweeps());
         let accept = |listener| accept::run(listener, Arc::clone(&self.shared), Arc::clone(&self.queues));
         let acceptors: Vec<_> = self.listeners.drain(..).map(|listener| loops.spawn_local(accept(listener))).collect();
+        let mut handshakes = Handshakes::new(self.shared.config.authentication_timeout);
         let timeout = loop {
             tokio::select! {
                 biased;
                 timeout = &mut stopped => break timeout.unwrap_or_default(),
                 Some(_) = loops.join_next() => self.service.reactor_failed(),
-                Some(accepted) = self.accepted.recv() => {
-                    match Connection::open(Rc::clone(&state), Arc::clone(&self.service), accepted) {
-                        Ok(connection) => drop(tokio::task::spawn_local(connection)),
-                        Err(error) => tracing::error!("cannot set up a connection: {error}"),
-                    }
-                }
+                Some(established) = handshakes.next() => self.serve(&state, Ok(established)),
+                Some(accepted) = self.accepted.recv() => self.admit(accepted, &state, &mut handshakes),
             }
         };
         acceptors.iter().for_each(AbortHandle::abort);
-        drop(self);
+        drop((self, handshakes));
         state.drain(timeout).await;
         loops.shutdown().await;
+    }
+
+    /// Begins a connection's TLS handshake, or serves it.
+    fn admit(&self, accepted: Accepted, state: &Rc<ReactorState>, handshakes: &mut Handshakes) {
+        let Accepted { socket, peer, permit } = accepted;
+        let listener = self.shared.security.listener(&peer.listener).expect("a bound listener has valid settings");
+        let accepted = Stream::new(socket).map(|socket| Accepted { socket, peer, permit });
+        match (accepted, listener.and_then(|listener| listener.tls())) {
+            (Ok(accepted), Some(tls)) => {
+                handshakes.begin(accepted, tls, self.shared.handshake_threads.clone().expect("the node has TLS"));
+            }
+            (accepted, _) => self.serve(state, accepted.map(|accepted| (accepted, None))),
+        }
+    }
+
+    fn serve(&self, state: &Rc<ReactorState>, established: io::Result<Established>) {
+        match established.and_then(|it| Connection::open(Rc::clone(state), Arc::clone(&self.service), it)) {
+            Ok(connection) => drop(tokio::task::spawn_local(connection)),
+            Err(error) => tracing::error!("cannot set up a connection: {error}"),
+        }
     }
 }
 

@@ -5,6 +5,7 @@
 //! connection whose last turn was long lets those sends go first. The first connection of a round never waits.
 
 use std::cell::Cell;
+use std::task::Context;
 
 /// Maximum bytes of requests, and of replies, in a brief turn.
 pub(crate) const BRIEF_BYTES: usize = 4 << 10;
@@ -21,6 +22,13 @@ thread_local! {
 /// Starts a new round after this thread's reactor was idle.
 pub(crate) fn begin() {
     ROUND_STARTED.set(false);
+}
+
+/// Reschedules the task for after the runtime has polled for I/O. A plain wake-up would run before that, so a few busy
+/// connections could starve the others for many turns.
+pub(crate) fn yield_turn(cx: &mut Context<'_>) {
+    let first_poll_defers = std::pin::pin!(tokio::task::yield_now()).poll(cx);
+    debug_assert!(first_poll_defers.is_pending());
 }
 
 /// How a connection served the bytes that it read.

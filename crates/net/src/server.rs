@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_runtime::Env;
+use milena_security::NodeSecurity;
 use tokio::sync::mpsc;
 
 use crate::limits::Connections;
 use crate::listener::Listener;
 use crate::reactor::{ReactorHandle, ReactorSetup};
 use crate::state::ServerState;
-use crate::{NetConfig, NetError, Service};
+use crate::{ListenerConfig, NetConfig, NetError, Service};
 
 /// Maximum number of accepted connections queued for a reactor. Accepting pauses while the queue is full.
 const MAX_QUEUED_CONNECTIONS: usize = 256;
@@ -34,11 +35,14 @@ impl BoundServer {
     /// Opens the listening sockets, all or none.
     ///
     /// # Errors
-    /// [`NetError::Resolve`], [`NetError::AddressInUse`] or [`NetError::Bind`], for the first listener that fails.
+    /// [`NetError`] for the first listener that fails.
     pub fn bind(config: NetConfig, env: &Env) -> Result<Self, NetError> {
+        for ListenerConfig { name, .. } in &config.listeners {
+            env.security().listener(name).map_err(|error| NetError::Security { listener: Arc::clone(name), error })?;
+        }
         let listeners = config.listeners.iter().map(|listener| Listener::bind(listener, &config, env.network()));
         let listeners = listeners.collect::<Result<_, _>>()?;
-        Ok(Self { env: env.clone(), listeners, shared: Arc::new(ServerState::new(config)) })
+        Ok(Self { env: env.clone(), listeners, shared: Arc::new(ServerState::new(config, env)) })
     }
 
     /// Names and addresses of the listeners, with the bound ports.
@@ -49,6 +53,11 @@ impl BoundServer {
     /// The connection limits, which can be changed while the server runs.
     pub fn limits(&self) -> Arc<Connections> {
         Arc::clone(&self.shared.connections)
+    }
+
+    /// The security of the listeners. This crate does their TLS, and the service must do their SASL.
+    pub fn security(&self) -> &Arc<NodeSecurity> {
+        &self.shared.security
     }
 
     /// Number of reactors to start.

@@ -26,8 +26,14 @@ pub trait Service: Send + Sync + 'static {
     /// State of one connection; lives on its reactor.
     type Session: 'static;
 
-    /// A connection was accepted.
-    fn connect(&self, peer: &Peer) -> Self::Session;
+    /// A connection was accepted, and has completed any TLS handshake. `user` is the name from its certificate.
+    fn connect(&self, peer: &Peer, user: Option<String>) -> Self::Session;
+
+    /// The maximum frame size in bytes while the peer has yet to authenticate. Until this returns `None`,
+    /// [`NetConfig::authentication_timeout`](crate::NetConfig::authentication_timeout) applies.
+    fn unauthenticated_frame_limit(&self, _session: &Self::Session) -> Option<usize> {
+        None
+    }
 
     /// Takes one or more of the complete frames from a wake-up, and gives each exactly one reply, in frame order:
     /// immediate, deferred or none. It is called again while frames remain. It must not block.

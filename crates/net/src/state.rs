@@ -8,6 +8,8 @@ use std::sync::atomic::AtomicU64;
 use std::task::Waker;
 use std::time::Duration;
 
+use milena_runtime::{Env, ThreadPool};
+use milena_security::NodeSecurity;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -28,15 +30,29 @@ pub(crate) struct ServerState {
     /// For frames that are read while `memory` is exhausted.
     pub(crate) reserve: Arc<ReceiveMemory>,
     pub(crate) next_connection_id: AtomicU64,
+    pub(crate) security: Arc<NodeSecurity>,
+    /// `None` if the node has no TLS.
+    pub(crate) handshake_threads: Option<ThreadPool>,
 }
 
 impl ServerState {
-    pub(crate) fn new(config: NetConfig) -> Self {
+    pub(crate) fn new(config: NetConfig, env: &Env) -> Self {
         let protected = config.inter_broker_listener.clone().filter(|_| config.listeners.len() > 1);
         let connections = Arc::new(Connections::new(config.connections.clone(), protected));
         let memory = Arc::new(ReceiveMemory::new(config.max_receive_memory_bytes));
         let reserve = Arc::new(ReceiveMemory::new(config.max_receive_memory_bytes / RESERVE_DIVISOR));
-        Self { config, connections, memory, reserve, next_connection_id: AtomicU64::new(0) }
+        let security = Arc::clone(env.security());
+        let has_tls = security.specs().any(|listener| listener.protocol.tls);
+        let handshake_threads = has_tls.then(|| env.pool("handshake", env.cores() / 2));
+        Self {
+            config,
+            connections,
+            memory,
+            reserve,
+            security,
+            handshake_threads,
+            next_connection_id: AtomicU64::new(0),
+        }
     }
 }
 
@@ -60,6 +76,8 @@ pub(crate) enum Eviction {
     Idle,
     /// Other connections need memory, and this one's frame has made no progress or is the oldest overdue one.
     Stalled,
+    /// The authentication timeout has passed.
+    Unauthenticated,
     /// The shutdown timeout has passed.
     Shutdown,
 }
@@ -75,6 +93,8 @@ pub(crate) struct ConnectionEntry {
     frame_started: Cell<Duration>,
     /// Reading is paused by the memory limit, so the lack of progress is not the connection's fault.
     pub(crate) waits_for_memory: Cell<bool>,
+    /// When the connection was registered, until it has authenticated.
+    pub(crate) unauthenticated_since: Cell<Option<Duration>>,
     eviction: Cell<Option<Eviction>>,
     waker: RefCell<Option<Waker>>,
 }
@@ -120,6 +140,7 @@ impl ReactorState {
     pub(crate) fn register(&self, id: u64) -> Rc<ConnectionEntry> {
         let entry = Rc::new(ConnectionEntry::default());
         self.touch(&entry);
+        entry.unauthenticated_since.set(Some(self.now.get()));
         self.entries.borrow_mut().insert(id, Rc::clone(&entry));
         entry
     }
@@ -177,6 +198,9 @@ impl ReactorState {
                 Eviction::Stalled
             } else if config.max_idle.is_some_and(|max| idle > max) {
                 Eviction::Idle
+            } else if entry.unauthenticated_since.get().is_some_and(|since| now - since > config.authentication_timeout)
+            {
+                Eviction::Unauthenticated
             } else {
                 continue;
             };

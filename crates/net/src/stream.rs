@@ -1,5 +1,7 @@
 //! One connection's socket. All reading and sending of bytes and file ranges happens here.
 
+mod tls;
+
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
@@ -12,6 +14,7 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 use crate::spare;
+pub(crate) use tls::TlsStream;
 
 /// Maximum bytes per `sendfile` call, so that a fast reader of a large range does not starve other connections. Each
 /// call ends with a short packet, so this is at least the default `max.partition.fetch.bytes`.
@@ -39,6 +42,7 @@ impl AcceptedSocket {
 /// A connection's byte stream.
 pub(crate) enum Stream {
     Tcp(TcpStream),
+    Tls(Box<TlsStream>),
     Simulated(Box<dyn SimStream>),
 }
 
@@ -58,6 +62,7 @@ impl Stream {
     pub(crate) fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Tcp(socket) => socket.poll_read_ready(cx),
+            Self::Tls(stream) => stream.poll_readable(cx),
             Self::Simulated(stream) => stream.poll_readable(cx),
         }
     }
@@ -66,6 +71,7 @@ impl Stream {
     pub(crate) fn try_read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let socket = match self {
             Self::Tcp(socket) => &*socket,
+            Self::Tls(stream) => return stream.try_read(buffer),
             Self::Simulated(stream) => return stream.try_read(buffer),
         };
         let (capacity, mut short) = (buffer.len(), None);
@@ -82,6 +88,7 @@ impl Stream {
     pub(crate) fn poll_writable(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Tcp(socket) => socket.poll_write_ready(cx),
+            Self::Tls(stream) => stream.poll_writable(cx),
             Self::Simulated(stream) => stream.poll_writable(cx),
         }
     }
@@ -91,6 +98,7 @@ impl Stream {
     pub(crate) fn try_send(&mut self, bytes: &[u8], more: bool) -> io::Result<usize> {
         match self {
             Self::Tcp(socket) => socket.try_io(Interest::WRITABLE, || platform::send(socket.as_fd(), bytes, more)),
+            Self::Tls(stream) => stream.try_send(bytes, more),
             Self::Simulated(stream) => stream.try_write(bytes),
         }
     }
@@ -118,6 +126,9 @@ impl Stream {
     /// Reads and sends the start of a range. Bytes that the socket does not accept are read again by the next call.
     #[inline(never)]
     fn try_copy_file(&mut self, file: &dyn File, position: u64, len: usize) -> io::Result<usize> {
+        if let Self::Tls(stream) = self {
+            return stream.try_send_file(file, position, len);
+        }
         let mut buffer = spare::take().unwrap_or_else(|| CopyBuffer(vec![0; COPY_BYTES]));
         let read = file.read_at(&mut buffer.0[..len.min(COPY_BYTES)], position);
         let sent = read.and_then(|read| self.try_send(&buffer.0[..read], false));
@@ -133,6 +144,7 @@ impl Stream {
         while drained < MAX_DRAINED_BYTES {
             let read = match self {
                 Self::Tcp(socket) => socket.try_read(&mut scratch),
+                Self::Tls(stream) => return stream.close(),
                 Self::Simulated(stream) => stream.try_read(&mut scratch),
             };
             let Ok(count @ 1..) = read else { return };

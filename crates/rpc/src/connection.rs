@@ -6,6 +6,7 @@ mod frames;
 mod handshake;
 /// Pending and received responses.
 pub(crate) mod response;
+mod sasl;
 #[cfg(test)]
 mod tests;
 
@@ -70,7 +71,7 @@ struct Shared {
 }
 
 impl Connection {
-    /// Connects and exchanges ApiVersions. `metrics` is called once that has succeeded.
+    /// Connects, exchanges ApiVersions and authenticates. `metrics` is called once that has succeeded.
     ///
     /// Returns the handle and the driver, which the caller must spawn. The driver does all I/O, and resolves to the
     /// reason why the connection closed. Dropping it closes the connection and fails the pending requests.
@@ -85,11 +86,11 @@ impl Connection {
         metrics: &(dyn Fn() -> ConnectionMetrics + Sync),
     ) -> Result<(Self, impl Future<Output = RpcError> + Send + use<>), RpcError> {
         let address: Arc<str> = format!("{host}:{port}").into();
-        let (stream, versions) = handshake::connect(connector, (host, port), &address, config).await?;
+        let (stream, versions, sasl) = handshake::connect(connector, (host, port), &address, config).await?;
         let (commands, queue) = mpsc::channel(MAX_QUEUED_REQUESTS);
         let metrics = metrics();
         let throttle = Throttle::new(config.max_throttle, metrics.throttle_time_ms.clone());
-        let driver = Driver::new(stream, Arc::clone(&address), queue, config, metrics);
+        let driver = Driver::new(stream, sasl, Arc::clone(&address), queue, config, metrics);
         let (client_id, versions) = (config.client_id.to_owned(), Arc::new(versions));
         let shared = Shared { address, client_id, versions, correlation: AtomicI32::new(0), commands, throttle };
         Ok((Self(Arc::new(shared)), driver.run()))

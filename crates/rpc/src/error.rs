@@ -26,6 +26,14 @@ pub enum RpcError {
         /// The underlying I/O error.
         source: Arc<io::Error>,
     },
+    /// TLS or SASL has rejected one of the two sides.
+    #[error("cannot authenticate with {address}: {reason}")]
+    Authentication {
+        /// The node's address, as `host:port`.
+        address: Arc<str>,
+        /// The cause.
+        reason: Arc<str>,
+    },
     /// A request timed out, which closes its connection.
     #[error("a request to {address} timed out after {} ms", after.as_millis())]
     Timeout {
@@ -61,6 +69,18 @@ pub enum RpcError {
 }
 
 impl RpcError {
+    pub(crate) fn authentication(address: &Arc<str>, reason: impl ToString) -> Self {
+        Self::Authentication { address: Arc::clone(address), reason: reason.to_string().into() }
+    }
+
+    /// With TLS 1.3, the alert for a client's certificate arrives in place of the first response.
+    pub(crate) fn during_setup(address: &Arc<str>, source: io::Error) -> Self {
+        match source.get_ref().and_then(|error| error.downcast_ref::<tokio_rustls::rustls::Error>()) {
+            Some(error) => Self::authentication(address, format!("TLS handshake failed: {error}")),
+            None => Self::disconnected(address, source),
+        }
+    }
+
     pub(crate) fn connect(address: &Arc<str>, source: io::Error) -> Self {
         Self::Connect { address: Arc::clone(address), source: Arc::new(source) }
     }

@@ -4,7 +4,7 @@
 //! reconnect backoff and the choice of a node are left to the caller.
 //!
 //! The crate spawns no task, logs nothing, uses no random numbers and reads only tokio's clock, so it runs unchanged in
-//! a deterministic simulation.
+//! a deterministic simulation. Only TLS and SASL use the kernel's random numbers and the wall clock.
 
 /// One connection: its handle and the future that drives it.
 mod connection;
@@ -16,6 +16,8 @@ mod metrics;
 mod peer;
 /// Staggered attempts, of which the first success wins.
 mod race;
+/// TLS, and connectors with security.
+mod secured;
 /// Client-side throttling.
 mod throttle;
 /// The byte streams under connections.
@@ -29,6 +31,7 @@ pub use error::RpcError;
 pub use metrics::ConnectionMetrics;
 pub use peer::Peer;
 pub use race::{CONNECT_DELAY, first_success};
+pub use secured::SecuredConnector;
 pub use throttle::Throttle;
 pub use transport::{Connecting, Connector, Resolving, TcpConnector, Transport, plain_transport};
 pub use versions::NodeApiVersions;

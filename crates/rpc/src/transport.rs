@@ -1,11 +1,11 @@
-//! The byte streams under connections. Plain TCP is implemented here. A security layer would wrap a stream in the same
-//! trait.
+//! The byte streams under connections. Plain TCP is implemented here.
 
 use std::fmt::Debug;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 
+use milena_security::{ClientSecurity, SecurityError};
 use nix::sys::socket::setsockopt;
 use tokio::io::{AsyncRead, AsyncWrite, Join};
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
@@ -63,6 +63,14 @@ pub trait Connector: Debug + Send + Sync {
 
     /// Opens a stream to an address that [`resolve`](Self::resolve) returned.
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> Connecting<'a>;
+
+    /// The TLS and SASL that a connection adds to its stream. Called for every new connection.
+    ///
+    /// # Errors
+    /// When the settings are invalid.
+    fn security(&self) -> Result<ClientSecurity, SecurityError> {
+        Ok(ClientSecurity::default())
+    }
 }
 
 /// Plain TCP.

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_io::{Clock, Disk, RealClock, RealDisk, RealRng, Rng, SimRng};
-use milena_rpc::{Connector, TcpConnector};
+use milena_rpc::{Connector, SecuredConnector, TcpConnector};
+use milena_security::{NodeSecurity, Properties, Target};
 use parking_lot::Mutex;
 
 use crate::fatal::FatalErrors;
@@ -23,6 +24,7 @@ pub struct Env {
     fatal: FatalErrors,
     network: Option<Arc<dyn Network>>,
     rng: EnvRng,
+    security: Arc<NodeSecurity>,
     /// Whether tasks and jobs run on the caller's thread.
     simulated: bool,
 }
@@ -35,8 +37,8 @@ impl Env {
 
     /// Real threads and random numbers, with the given clock and disk.
     pub fn threaded(clock: Arc<dyn Clock>, disk: Arc<dyn Disk>) -> Self {
-        let fatal = FatalErrors::default();
-        Self { clock, connector: None, disk, fatal, network: None, rng: EnvRng(None), simulated: false }
+        let (fatal, security) = Default::default();
+        Self { clock, connector: None, disk, fatal, network: None, rng: EnvRng(None), security, simulated: false }
     }
 
     /// Runs every task and job as a local task of the calling thread's tokio runtime, with seeded random numbers.
@@ -62,14 +64,50 @@ impl Env {
         Self { connector: Some(connector), ..self }
     }
 
-    /// Opens connections to other nodes. Use it on a reactor, or in a task of [`spawn_networked`](Self::spawn_networked).
+    /// Opens plain streams to other nodes. Use it on a reactor, or in a task of
+    /// [`spawn_networked`](Self::spawn_networked).
     pub fn connector(&self) -> Arc<dyn Connector> {
         self.connector_with(TcpConnector::default())
     }
 
-    /// Like [`connector`](Self::connector), with these socket options if the network is real.
-    pub fn connector_with(&self, tcp: TcpConnector) -> Arc<dyn Connector> {
+    /// Opens connections with the security of the inter-broker listener, and these socket options if the network is real.
+    pub fn broker_connector(&self, tcp: TcpConnector) -> Arc<dyn Connector> {
+        self.secured(self.connector_with(tcp), Target::Broker)
+    }
+
+    /// Opens connections with the security of the first controller listener.
+    pub fn controller_connector(&self) -> Arc<dyn Connector> {
+        self.secured(self.connector(), Target::Controller)
+    }
+
+    fn secured(&self, inner: Arc<dyn Connector>, target: Target) -> Arc<dyn Connector> {
+        let security = Arc::clone(&self.security);
+        Arc::new(SecuredConnector { inner, security: move || security.client(target) })
+    }
+
+    fn connector_with(&self, tcp: TcpConnector) -> Arc<dyn Connector> {
         self.connector.clone().unwrap_or_else(|| Arc::new(tcp))
+    }
+
+    /// Sets the TLS and SASL of the node's listeners. Without it, all are PLAINTEXT.
+    #[must_use]
+    pub fn with_security(self, security: NodeSecurity) -> Self {
+        Self { security: Arc::new(security), ..self }
+    }
+
+    /// The TLS and SASL of the node's listeners.
+    pub fn security(&self) -> &Arc<NodeSecurity> {
+        &self.security
+    }
+
+    /// Calls [`NodeSecurity::reload`], which reads files, and logs the outcome.
+    pub fn reload_stores(&self, properties: Option<&Properties>) {
+        for (listener, outcome) in self.security.reload(properties) {
+            match outcome {
+                Ok(()) => tracing::info!(%listener, "reloaded the TLS stores"),
+                Err(error) => tracing::warn!(%listener, "keeping the previous TLS stores: {error}"),
+            }
+        }
     }
 
     /// The clock.

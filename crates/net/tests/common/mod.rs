@@ -177,7 +177,7 @@ impl TestService {
 impl Service for TestService {
     type Session = ();
 
-    fn connect(&self, peer: &Peer) {
+    fn connect(&self, peer: &Peer, _user: Option<String>) {
         self.peers.lock().unwrap().push(peer.clone());
         self.record(Event::Connected);
     }

@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, Sleep};
 
 use super::frames::FrameReader;
+use super::sasl::SaslSession;
 use super::{ConnectionConfig, RequestFrame};
 use crate::error::RpcError;
 use crate::metrics::{ConnectionMetrics, MetricsGuard, ms};
@@ -57,12 +58,14 @@ struct UnwrittenFrame {
     without_response: Option<PendingRequest>,
 }
 
-/// Why the connection closes.
-enum CloseReason {
+/// Why the driver stops serving requests.
+enum Interruption {
     /// The connection is idle, or no longer has any users.
     Unused,
     /// An I/O error, protocol error or timeout.
     Failed(RpcError),
+    /// The SASL session must be renewed, and nothing is in flight.
+    SessionEnds,
 }
 
 /// The driver's state.
@@ -71,6 +74,9 @@ pub(super) struct Driver {
     address: Arc<str>,
     commands: mpsc::Receiver<Command>,
     no_more_commands: bool,
+    sasl: Option<SaslSession>,
+    /// The request that waits for the renewal of the SASL session.
+    held: Option<Command>,
     unwritten: VecDeque<UnwrittenFrame>,
     unwritten_bytes: usize,
     /// Whether written bytes may still be buffered in the transport.
@@ -89,6 +95,7 @@ pub(super) struct Driver {
 impl Driver {
     pub(super) fn new(
         stream: Box<dyn Transport>,
+        sasl: Option<SaslSession>,
         address: Arc<str>,
         commands: mpsc::Receiver<Command>,
         config: ConnectionConfig<'_>,
@@ -99,6 +106,8 @@ impl Driver {
             address,
             commands,
             no_more_commands: false,
+            sasl,
+            held: None,
             unwritten: VecDeque::new(),
             unwritten_bytes: 0,
             unflushed: false,
@@ -114,35 +123,54 @@ impl Driver {
 
     /// Runs until the connection closes, and returns the reason.
     pub(super) async fn run(mut self) -> RpcError {
-        let end = poll_fn(|cx| self.poll(cx)).await;
-        self.commands.close();
-        let error = match end {
-            CloseReason::Unused => RpcError::disconnected(&self.address, io::ErrorKind::NotConnected.into()),
-            CloseReason::Failed(error) => error,
+        let error = loop {
+            match poll_fn(|cx| self.poll(cx)).await {
+                Interruption::Unused => {
+                    break RpcError::disconnected(&self.address, io::ErrorKind::NotConnected.into());
+                }
+                Interruption::Failed(error) => break error,
+                Interruption::SessionEnds => {
+                    if let Err(error) = Box::pin(self.reauthenticate()).await {
+                        break error;
+                    }
+                }
+            }
         };
+        self.commands.close();
         let unwritten = self.unwritten.into_iter().filter_map(|frame| frame.without_response);
         for request in self.in_flight.into_iter().chain(unwritten) {
             // The caller may have dropped its receiver.
             let _ = request.reply.send(Err(error.clone()));
         }
-        while let Ok(command) = self.commands.try_recv() {
+        while let Some(command) = self.held.take().or_else(|| self.commands.try_recv().ok()) {
             let _ = command.reply.send(Err(error.clone()));
         }
         error
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
+    async fn reauthenticate(&mut self) -> Result<(), RpcError> {
+        if let Some(sasl) = &mut self.sasl {
+            sasl.authenticate(&mut *self.stream, &self.address).await?;
+        }
+        self.held.take().into_iter().for_each(|command| self.enqueue(command));
+        Ok(())
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Interruption> {
         loop {
             let full = !self.take_commands(cx);
             let progressed = self.write(cx).and_then(|wrote| Ok(self.read(cx)? || wrote));
             match progressed {
-                Err(source) => return Poll::Ready(CloseReason::Failed(RpcError::disconnected(&self.address, source))),
+                Err(source) => return Poll::Ready(Interruption::Failed(RpcError::disconnected(&self.address, source))),
                 Ok(true) if full => {}
                 Ok(_) => break,
             }
         }
+        if self.held.is_some() && self.is_written() && self.in_flight.is_empty() {
+            return Poll::Ready(Interruption::SessionEnds);
+        }
         if self.no_more_commands && self.is_written() && self.in_flight.iter().all(|r| r.reply.is_closed()) {
-            return Poll::Ready(CloseReason::Unused);
+            return Poll::Ready(Interruption::Unused);
         }
         self.poll_timeouts(cx)
     }
@@ -153,11 +181,14 @@ impl Driver {
 
     /// Takes requests from the queue. Returns `false` if a limit stopped it.
     fn take_commands(&mut self, cx: &mut Context<'_>) -> bool {
-        while !self.no_more_commands {
+        while !self.no_more_commands && self.held.is_none() {
             if self.in_flight.len() >= MAX_IN_FLIGHT || self.unwritten_bytes >= MAX_UNWRITTEN {
                 return false;
             }
             match self.commands.poll_recv(cx) {
+                Poll::Ready(Some(command)) if self.sasl.as_ref().is_some_and(SaslSession::is_due) => {
+                    self.held = Some(command);
+                }
                 Poll::Ready(Some(command)) => self.enqueue(command),
                 Poll::Ready(None) => self.no_more_commands = true,
                 Poll::Pending => break,
@@ -278,16 +309,16 @@ impl Driver {
     }
 
     /// Ends the connection when a request times out or the idle timeout expires.
-    fn poll_timeouts(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
+    fn poll_timeouts(&mut self, cx: &mut Context<'_>) -> Poll<Interruption> {
         while self.timer.as_mut().poll(cx).is_ready() {
             let now = Instant::now();
             if let Some(expired) = self.pending_requests().find(|request| request.deadline <= now) {
                 let address = Arc::clone(&self.address);
-                return Poll::Ready(CloseReason::Failed(RpcError::Timeout { address, after: expired.timeout }));
+                return Poll::Ready(Interruption::Failed(RpcError::Timeout { address, after: expired.timeout }));
             }
             let idle_at = self.last_use + self.max_idle;
             if self.in_flight.is_empty() && self.is_written() && idle_at <= now {
-                return Poll::Ready(CloseReason::Unused);
+                return Poll::Ready(Interruption::Unused);
             }
             let due = self.pending_requests().map(|request| request.deadline).min();
             // The connection is not idle while requests are pending, so check again later.

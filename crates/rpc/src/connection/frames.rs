@@ -34,10 +34,17 @@ pub(crate) struct FrameReader {
 
 /// A response size that is negative or exceeds the limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("invalid response size of {size} bytes; the limit is {max} (receive.message.max.bytes)")]
+#[error("invalid response size of {size} bytes; the limit is {max} (receive.message.max.bytes){}", self.hint())]
 pub(crate) struct InvalidFrameSize {
     size: i32,
     max: usize,
+}
+
+impl InvalidFrameSize {
+    fn hint(&self) -> &'static str {
+        let is_tls_alert = matches!(self.size.to_be_bytes(), [0x15, 3, ..]);
+        if is_tls_alert { "; the listener uses TLS, so check security.protocol" } else { "" }
+    }
 }
 
 impl FrameReader {

@@ -1,25 +1,28 @@
-//! Connection setup: the name lookup, the stream, and ApiVersions in the newest version that both sides support.
+//! Connection setup: the name lookup, the stream, TLS, ApiVersions in the newest version of both sides, and SASL.
 
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use milena_protocol::framing::encode_request;
 use milena_protocol::messages::ApiVersionsRequest;
-use milena_protocol::{ApiKey, ErrorCode, Writer};
+use milena_protocol::{ApiKey, ErrorCode, Request, Writer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::frames::FrameReader;
 use super::response::decode_response;
+use super::sasl::SaslSession;
 use super::{ConnectionConfig, driver};
 use crate::error::RpcError;
 use crate::race::{CONNECT_DELAY, first_success};
+use crate::secured::encrypt;
 use crate::transport::{Connector, Transport};
 use crate::versions::NodeApiVersions;
 
 /// The version of the first request. A node that does not support it responds in version 0.
 const NEWEST: i16 = 4;
+
+type Established = (Box<dyn Transport>, NodeApiVersions, Option<SaslSession>);
 
 /// Tries the host's addresses in order, and returns the first stream that completes the handshake.
 pub(super) async fn connect(
@@ -27,24 +30,33 @@ pub(super) async fn connect(
     (host, port): (&str, u16),
     address: &Arc<str>,
     config: ConnectionConfig<'_>,
-) -> Result<(Box<dyn Transport>, NodeApiVersions), RpcError> {
+) -> Result<Established, RpcError> {
     let resolved = timeout(config.setup_timeout, connector.resolve(host)).await;
     let resolved = resolved.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     let resolved = resolved.map_err(|error| RpcError::connect(address, error))?;
-    let attempts = resolved.iter().map(|ip| connect_to_ip(connector, (ip, port), address, config)).collect();
+    let attempts = resolved.iter().map(|ip| connect_to_ip(connector, (host, ip, port), address, config)).collect();
     Ok(first_success(attempts, CONNECT_DELAY).await?.1)
 }
 
 async fn connect_to_ip(
     connector: &dyn Connector,
-    (ip, port): (&str, u16),
+    (host, ip, port): (&str, &str, u16),
     address: &Arc<str>,
     config: ConnectionConfig<'_>,
-) -> Result<(Box<dyn Transport>, NodeApiVersions), RpcError> {
+) -> Result<Established, RpcError> {
     let attempt = async {
+        let security = connector.security().map_err(|error| RpcError::authentication(address, error))?;
         let mut stream = connector.connect(ip, port).await.map_err(|error| RpcError::connect(address, error))?;
+        if let Some(tls) = security.tls {
+            stream =
+                Box::pin(encrypt(stream, host, tls)).await.map_err(|error| RpcError::during_setup(address, error))?;
+        }
         let versions = request_versions(&mut *stream, address, config).await?;
-        Ok((stream, versions))
+        let mut sasl = security.login.map(|login| SaslSession::new(login, &versions, config)).transpose()?;
+        if let Some(sasl) = &mut sasl {
+            Box::pin(sasl.authenticate(&mut *stream, address)).await?;
+        }
+        Ok((stream, versions, sasl))
     };
     let result = timeout(config.setup_timeout, attempt).await;
     result.unwrap_or_else(|_| Err(RpcError::connect(address, io::ErrorKind::TimedOut.into())))
@@ -55,7 +67,13 @@ async fn request_versions(
     address: &Arc<str>,
     config: ConnectionConfig<'_>,
 ) -> Result<NodeApiVersions, RpcError> {
-    let frame = exchange(stream, NEWEST, config).await.map_err(|e| RpcError::disconnected(address, e))?;
+    let request = ApiVersionsRequest {
+        client_software_name: "milena".into(),
+        client_software_version: env!("CARGO_PKG_VERSION").into(),
+        ..Default::default()
+    };
+    let lost = |error| RpcError::during_setup(address, error);
+    let frame = exchange(stream, &request, NEWEST, config.client_id, config.max_response).await.map_err(lost)?;
     let code = ErrorCode(i16::from_be_bytes(frame.get(4..6).and_then(|code| code.try_into().ok()).unwrap_or_default()));
     if code != ErrorCode::UNSUPPORTED_VERSION {
         return parse_versions(&frame, NEWEST);
@@ -66,21 +84,23 @@ async fn request_versions(
         .iter()
         .find(|api| api.api_key == ApiKey::API_VERSIONS.0)
         .map_or(0, |api| api.max_version.clamp(0, NEWEST));
-    let frame = exchange(stream, version, config).await.map_err(|e| RpcError::disconnected(address, e))?;
+    let frame = exchange(stream, &request, version, config.client_id, config.max_response).await.map_err(lost)?;
     parse_versions(&frame, version)
 }
 
-async fn exchange(stream: &mut dyn Transport, version: i16, config: ConnectionConfig<'_>) -> io::Result<Bytes> {
-    let request = ApiVersionsRequest {
-        client_software_name: "milena".into(),
-        client_software_version: env!("CARGO_PKG_VERSION").into(),
-        ..Default::default()
-    };
+/// Sends one request and reads its response, on a stream that has no other in flight.
+pub(super) async fn exchange(
+    stream: &mut dyn Transport,
+    request: &(impl Request + Sync),
+    version: i16,
+    client_id: &str,
+    max_response: usize,
+) -> io::Result<Bytes> {
     let mut writer = Writer::new();
-    encode_request(&mut writer, 0, Some(config.client_id), version, &request).map_err(io::Error::other)?;
+    request.encode_request(&mut writer, 0, Some(client_id), version).map_err(io::Error::other)?;
     stream.write_all(&writer.into_bytes()).await?;
     stream.flush().await?;
-    let mut frames = FrameReader::new(config.max_response);
+    let mut frames = FrameReader::new(max_response);
     loop {
         if let Some(frame) = frames.next().map_err(io::Error::other)? {
             // The request's correlation id is 0, so the response's must be too.

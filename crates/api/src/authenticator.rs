@@ -1,0 +1,211 @@
+//! The SASL states of a connection. Until it has authenticated, and from the end of its session, only ApiVersions can
+//! reach a handler.
+
+use std::sync::Arc;
+
+use milena_net::{Frames, Outgoing, Pipelining, Replies, Reply};
+use milena_protocol::messages::metadata_response::MetadataResponseTopic;
+use milena_protocol::messages::{
+    ApiVersionsResponse, MetadataRequest, MetadataResponse, SaslAuthenticateRequest, SaslAuthenticateResponse,
+    SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use milena_protocol::{ApiKey, ErrorCode};
+use milena_security::sasl::{Mechanism, SaslError, SaslServer, ServerExchange, Step};
+use tokio::time::Instant;
+
+use crate::error::RequestError;
+use crate::handler::frame;
+use crate::header::{Header, key_and_version};
+use crate::request::Call;
+use crate::request_log;
+use crate::session::{Principal, Session};
+
+/// Limit on ApiVersions requests before the handshake, which bounds the unsent responses.
+const MAX_VERSION_REQUESTS: u8 = 8;
+/// Limit on a Metadata request that is answered in the middle of an exchange.
+const MAX_MISPLACED_BYTES: usize = 4 << 10;
+
+pub(crate) struct Authenticator {
+    server: Arc<SaslServer>,
+    state: State,
+}
+
+enum State {
+    New {
+        version_requests: u8,
+    },
+    Exchange {
+        exchange: Box<ServerExchange>,
+        /// After SaslHandshake v0, frames are tokens without a header.
+        is_bare: bool,
+    },
+    Authenticated {
+        mechanism: Mechanism,
+        expires: Option<Instant>,
+    },
+    Failed,
+}
+
+impl Authenticator {
+    pub(crate) fn new(server: Arc<SaslServer>) -> Self {
+        Self { server, state: State::New { version_requests: 0 } }
+    }
+
+    /// The frame limit until the first authentication.
+    pub(crate) fn max_frame_bytes(&self) -> usize {
+        self.server.max_frame_bytes
+    }
+
+    /// Whether the next frame is for a handler. Otherwise it is for [`serve`](Self::serve).
+    #[inline(never)]
+    pub(crate) fn passes(&mut self, frames: &Frames<'_>) -> bool {
+        let is = |key| frames.peek().and_then(key_and_version).is_some_and(|(next, _)| next == key);
+        match &mut self.state {
+            State::Authenticated { expires, .. } => {
+                expires.is_none_or(|expires| !is(ApiKey::SASL_HANDSHAKE) && Instant::now() < expires)
+            }
+            State::New { version_requests } => {
+                *version_requests += 1;
+                is(ApiKey::API_VERSIONS) && *version_requests <= MAX_VERSION_REQUESTS
+            }
+            State::Exchange { .. } | State::Failed => false,
+        }
+    }
+
+    /// Serves one frame, and replaces `session` when the client has authenticated.
+    #[cold]
+    pub(crate) fn serve(
+        &mut self,
+        frames: &mut Frames<'_>,
+        session: &mut Arc<Session>,
+        replies: &mut Replies<'_>,
+    ) -> Result<(), RequestError> {
+        let Some(bytes) = frames.take() else { return Ok(()) };
+        let state = std::mem::replace(&mut self.state, State::Failed);
+        if let State::Exchange { exchange, is_bare: true } = state {
+            match self.step(exchange, true, bytes, session) {
+                Ok((token, _)) => replies.ready(|out| out.bytes.extend(token)),
+                Err(error) => self.fail(Reply::close(error.to_string()), replies),
+            }
+            return Ok(());
+        }
+        let (mut header, body_at) = Header::parse(bytes)?;
+        header.logged = request_log::is_enabled().then(|| header.begin_logging(bytes.len(), session));
+        let call = Call { header, body: &bytes[body_at..], session: &Arc::clone(session), claim: None };
+        match (state, call.header.key) {
+            (State::New { .. }, ApiKey::SASL_HANDSHAKE) => self.handshake(&call, None, replies),
+            (State::Authenticated { mechanism, .. }, ApiKey::SASL_HANDSHAKE) => {
+                self.handshake(&call, Some(mechanism), replies)
+            }
+            (State::Authenticated { .. }, _) => Err(RequestError::SessionExpired),
+            (State::Exchange { exchange, .. }, ApiKey::SASL_AUTHENTICATE) => {
+                self.authenticate(exchange, &call, session, replies)
+            }
+            (State::Exchange { .. }, key) => {
+                let response = Reply::frame(frame(|out| illegal_state(&call, out))?);
+                self.fail(response.then_close(RequestError::Unauthenticated(key).to_string()), replies);
+                Ok(())
+            }
+            (State::New { .. } | State::Failed, key) => Err(RequestError::Unauthenticated(key)),
+        }
+    }
+
+    fn handshake(
+        &mut self,
+        call: &Call<'_>,
+        previous: Option<Mechanism>,
+        replies: &mut Replies<'_>,
+    ) -> Result<(), RequestError> {
+        let name = call.request::<SaslHandshakeRequest<'_>>()?.mechanism;
+        let mechanisms = self.server.mechanisms().map(|mechanism| mechanism.name().into()).collect();
+        let Some(exchange) = self.server.begin(&name) else {
+            let response = SaslHandshakeResponse { error_code: ErrorCode::UNSUPPORTED_SASL_MECHANISM.0, mechanisms };
+            let name: String = name.chars().take(32).collect();
+            let response = Reply::frame(frame(|out| call.respond(out, &response))?);
+            self.fail(response.then_close(format!("the SASL mechanism {name:?} is not enabled")), replies);
+            return Ok(());
+        };
+        // As in Kafka, another mechanism passes the handshake, and the next frame closes the connection.
+        if previous.is_none_or(|previous| previous == exchange.mechanism) {
+            self.state = State::Exchange { exchange: Box::new(exchange), is_bare: call.header.version == 0 };
+        }
+        replies.try_ready(|out| call.respond(out, &SaslHandshakeResponse { error_code: 0, mechanisms }))
+    }
+
+    fn authenticate(
+        &mut self,
+        exchange: Box<ServerExchange>,
+        call: &Call<'_>,
+        session: &mut Arc<Session>,
+        replies: &mut Replies<'_>,
+    ) -> Result<(), RequestError> {
+        let request = call.request::<SaslAuthenticateRequest<'_>>()?;
+        let mut response = SaslAuthenticateResponse::default();
+        match self.step(exchange, false, &request.auth_bytes, session) {
+            Ok((token, lifetime_ms)) => {
+                (response.auth_bytes, response.session_lifetime_ms) = (token.into(), lifetime_ms);
+                replies.try_ready(|out| call.respond(out, &response))
+            }
+            Err(error) => {
+                response.error_code = ErrorCode::SASL_AUTHENTICATION_FAILED.0;
+                response.error_message = Some(error.to_string().into());
+                let response = Reply::frame(frame(|out| call.respond(out, &response))?);
+                self.fail(response.then_close(error.to_string()), replies);
+                Ok(())
+            }
+        }
+    }
+
+    /// Returns the server's token, and the session's lifetime in ms or 0.
+    fn step(
+        &mut self,
+        mut exchange: Box<ServerExchange>,
+        is_bare: bool,
+        message: &[u8],
+        session: &mut Arc<Session>,
+    ) -> Result<(Vec<u8>, i64), SaslError> {
+        match self.server.step(&mut exchange, message)? {
+            Step::Continue(token) => {
+                self.state = State::Exchange { exchange, is_bare };
+                Ok((token, 0))
+            }
+            Step::Done { token, user, lifetime } => {
+                match (&session.principal, Principal::user(user)) {
+                    (None, principal) => *session = session.authenticated(principal),
+                    (Some(before), principal) if *before == principal => {}
+                    (Some(_), _) => return Err(SaslError::ChangedPrincipal),
+                }
+                let expires = lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime));
+                self.state = State::Authenticated { mechanism: exchange.mechanism, expires };
+                Ok((token, lifetime.map_or(0, |lifetime| lifetime.as_millis() as i64)))
+            }
+        }
+    }
+
+    /// Delays the last reply, which slows down the guessing of passwords.
+    fn fail(&self, reply: Reply, replies: &mut Replies<'_>) {
+        let delay = tokio::time::sleep(self.server.failure_delay);
+        let delayed = async move {
+            delay.await;
+            reply
+        };
+        replies.later(delayed, Pipelining::Hold);
+    }
+}
+
+/// Responds with ILLEGAL_SASL_STATE to the APIs that a client begins with. Other requests are not decoded.
+fn illegal_state(call: &Call<'_>, out: &mut Outgoing) -> Result<(), RequestError> {
+    let error_code = ErrorCode::ILLEGAL_SASL_STATE.0;
+    match call.header.key {
+        ApiKey::API_VERSIONS => call.respond(out, &ApiVersionsResponse { error_code, ..Default::default() }),
+        ApiKey::SASL_HANDSHAKE => call.respond(out, &SaslHandshakeResponse { error_code, ..Default::default() }),
+        ApiKey::METADATA if call.body.len() <= MAX_MISPLACED_BYTES => {
+            let topics = call.request::<MetadataRequest<'_>>()?.topics.into_iter().flatten().map(|topic| {
+                let (name, topic_id) = (Some(topic.name.unwrap_or_default()), topic.topic_id);
+                MetadataResponseTopic { error_code, name, topic_id, ..Default::default() }
+            });
+            call.respond(out, &MetadataResponse { error_code, topics: topics.collect(), ..Default::default() })
+        }
+        key => Err(RequestError::Unauthenticated(key)),
+    }
+}

@@ -1,0 +1,106 @@
+//! SASL authentication (KIP-152) and re-authentication (KIP-368).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use milena_protocol::{ApiKey, ErrorCode};
+use milena_security::sasl::Login;
+use tokio::time::{Instant, timeout};
+
+use super::ConnectionConfig;
+use super::handshake::exchange;
+use super::response::decode_response;
+use crate::error::RpcError;
+use crate::transport::Transport;
+use crate::versions::NodeApiVersions;
+
+const HANDSHAKE_VERSION: i16 = 1;
+const MAX_RESPONSE_BYTES: usize = 512 << 10;
+/// The share of a session's lifetime after which it is renewed.
+const RENEWAL_SHARE: f64 = 0.8;
+
+/// The SASL session of a connection.
+pub(super) struct SaslSession {
+    login: Arc<Login>,
+    client_id: String,
+    /// Of SaslAuthenticate.
+    version: i16,
+    timeout: Duration,
+    renew_at: Option<Instant>,
+}
+
+impl SaslSession {
+    pub(super) fn new(
+        login: Arc<Login>,
+        versions: &NodeApiVersions,
+        config: ConnectionConfig<'_>,
+    ) -> Result<Self, RpcError> {
+        let version = versions.highest(ApiKey::SASL_AUTHENTICATE, &(0..=2))?;
+        Ok(Self {
+            login,
+            client_id: config.client_id.to_owned(),
+            version,
+            timeout: config.setup_timeout,
+            renew_at: None,
+        })
+    }
+
+    /// Whether to authenticate again before the next request. The server allows that even after the session's end.
+    pub(super) fn is_due(&self) -> bool {
+        self.renew_at.is_some_and(|at| at <= Instant::now())
+    }
+
+    /// Authenticates a stream that has no request in flight.
+    pub(super) async fn authenticate(
+        &mut self,
+        stream: &mut dyn Transport,
+        address: &Arc<str>,
+    ) -> Result<(), RpcError> {
+        let (started, after) = (Instant::now(), self.timeout);
+        let lifetime_ms = timeout(after, self.exchange_tokens(stream, address)).await;
+        let lifetime_ms = lifetime_ms.map_err(|_| RpcError::Timeout { address: Arc::clone(address), after })??;
+        let lifetime = u64::try_from(lifetime_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
+        self.renew_at = lifetime.and_then(|lifetime| started.checked_add(lifetime.mul_f64(RENEWAL_SHARE)));
+        Ok(())
+    }
+
+    /// Returns the session's lifetime in ms.
+    async fn exchange_tokens(&self, stream: &mut dyn Transport, address: &Arc<str>) -> Result<i64, RpcError> {
+        let (mechanism, lost) = (self.login.mechanism.name(), |error| RpcError::during_setup(address, error));
+        let request = SaslHandshakeRequest { mechanism: mechanism.into() };
+        let frame =
+            exchange(stream, &request, HANDSHAKE_VERSION, &self.client_id, MAX_RESPONSE_BYTES).await.map_err(lost)?;
+        let response = decode_response::<SaslHandshakeRequest<'_>>(&frame, HANDSHAKE_VERSION)?;
+        match ErrorCode(response.error_code) {
+            ErrorCode::NONE => {}
+            ErrorCode::UNSUPPORTED_SASL_MECHANISM => {
+                let enabled = response.mechanisms.join(", ");
+                return Err(RpcError::authentication(
+                    address,
+                    format!("the listener has {enabled:?}, not {mechanism}"),
+                ));
+            }
+            // Kafka rejects a second re-authentication within a second. A new connection succeeds.
+            code if self.renew_at.is_some() => return Err(lost(std::io::Error::other(code.name()))),
+            code => {
+                return Err(RpcError::authentication(address, format!("the listener has no SASL ({})", code.name())));
+            }
+        }
+        let (mut steps, mut message) = self.login.begin();
+        loop {
+            let request = SaslAuthenticateRequest { auth_bytes: message.into() };
+            let frame =
+                exchange(stream, &request, self.version, &self.client_id, MAX_RESPONSE_BYTES).await.map_err(lost)?;
+            let response = decode_response::<SaslAuthenticateRequest<'_>>(&frame, self.version)?;
+            if response.error_code != 0 {
+                let reason = response.error_message.as_deref().unwrap_or(ErrorCode(response.error_code).name());
+                return Err(RpcError::authentication(address, reason.replace(char::is_control, " ")));
+            }
+            match steps.step(&response.auth_bytes).map_err(|error| RpcError::authentication(address, error))? {
+                Some(next) => message = next,
+                None => return Ok(response.session_lifetime_ms),
+            }
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! TLS on outbound streams, and the connector that adds security to another.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use milena_security::{ClientSecurity, SecurityError};
+use tokio::io::BufReader;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::ClientConfig;
+use tokio_rustls::rustls::pki_types::ServerName;
+
+use crate::transport::{Connecting, Connector, Resolving, Transport};
+
+/// rustls asks for 4 KiB at a time, which would take several system calls for each record.
+const READ_BUFFER_BYTES: usize = 64 << 10;
+
+/// Opens the streams of `inner`, with the security that `security` returns for each.
+pub struct SecuredConnector<C, F> {
+    /// A pointer to the connector of the plain streams.
+    pub inner: C,
+    /// Returns the current security.
+    pub security: F,
+}
+
+impl<C, F> fmt::Debug for SecuredConnector<C, F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SecuredConnector")
+    }
+}
+
+impl<C, F> Connector for SecuredConnector<C, F>
+where
+    C: Deref<Target: Connector> + Send + Sync,
+    F: Fn() -> Result<ClientSecurity, SecurityError> + Send + Sync,
+{
+    fn resolve<'a>(&'a self, host: &'a str) -> Resolving<'a> {
+        self.inner.resolve(host)
+    }
+
+    fn connect<'a>(&'a self, host: &'a str, port: u16) -> Connecting<'a> {
+        self.inner.connect(host, port)
+    }
+
+    fn security(&self) -> Result<ClientSecurity, SecurityError> {
+        (self.security)()
+    }
+}
+
+// No low-water mark: some of the missing plaintext may already be in a buffer.
+impl Transport for TlsStream<BufReader<Box<dyn Transport>>> {}
+
+/// Performs the TLS handshake with `host`.
+pub(crate) async fn encrypt(
+    stream: Box<dyn Transport>,
+    host: &str,
+    config: Arc<ClientConfig>,
+) -> io::Result<Box<dyn Transport>> {
+    let without_zone = host.split_once('%').map_or(host, |(ip, _)| ip);
+    let name = ServerName::try_from(without_zone.to_owned()).map_err(io::Error::other)?;
+    Ok(Box::new(TlsConnector::from(config).connect(name, BufReader::with_capacity(READ_BUFFER_BYTES, stream)).await?))
+}

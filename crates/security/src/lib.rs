@@ -1,0 +1,19 @@
+//! TLS and SASL from Kafka's settings, for the server and the client. The crate reads stores and JAAS files, and builds
+//! rustls configurations and SASL state machines. It uses no sockets and logs nothing.
+
+mod asn1;
+mod certificate;
+mod client;
+mod listener;
+mod node;
+mod properties;
+pub mod sasl;
+mod store;
+mod tls;
+
+pub use certificate::Certificate;
+pub use client::ClientSecurity;
+pub use listener::{ListenerSpec, SecuredListener, Target};
+pub use node::NodeSecurity;
+pub use properties::{Properties, Protocol, SecurityError};
+pub use tls::{PrincipalError, ServerTls};

@@ -1,0 +1,141 @@
+//! rustls configurations from Kafka's `ssl.*` settings.
+
+mod mapping;
+mod verify;
+
+use std::sync::Arc;
+
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::sign::SingleCertAndKey;
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
+
+use crate::certificate::Certificate;
+use crate::properties::{Properties, SecurityError};
+use crate::store::{KEYSTORE, Stores, TRUSTSTORE};
+use mapping::MappingRules;
+use verify::{ClientVerifier, ServerVerifier, Trust};
+
+const SUITES: &str = "ssl.cipher.suites";
+const NO_SUITE: &str = "it has no supported suite for the enabled protocols; use AES-GCM or ChaCha20, with ECDHE";
+
+/// The TLS side of a listener, with one version of its stores.
+pub struct ServerTls {
+    /// The configuration for new connections.
+    pub config: Arc<ServerConfig>,
+    /// The listener's certificate.
+    pub certificate: Certificate,
+    /// `None` if SASL decides the principal.
+    rules: Option<MappingRules>,
+}
+
+/// Why a client that has completed the handshake has no principal.
+#[derive(Debug, thiserror::Error)]
+pub enum PrincipalError {
+    /// The certificate of a resumed session has expired.
+    #[error(transparent)]
+    Certificate(#[from] rustls::Error),
+    /// No rule matches this subject.
+    #[error("no rule of ssl.principal.mapping.rules matches {0:?}")]
+    NoRule(String),
+}
+
+impl ServerTls {
+    pub(crate) fn new(properties: &Properties, stores: &Stores, has_sasl: bool) -> Result<Self, SecurityError> {
+        const CLIENT_AUTH: &str = "ssl.client.auth";
+        const RULES: &str = "ssl.principal.mapping.rules";
+        let missing = || properties.error(KEYSTORE, "a TLS listener needs a key store, or ssl.keystore.key");
+        let identity = stores.identity.as_ref().ok_or_else(missing)?;
+        let builder = ServerConfig::builder_with_provider(provider(properties)?)
+            .with_protocol_versions(&versions(properties)?)
+            .map_err(|_| properties.error(SUITES, NO_SUITE))?;
+        // With SASL, the setting counts only with the listener's prefix (KIP-684).
+        let mode = properties.get(CLIENT_AUTH).filter(|_| !has_sasl || properties.name(CLIENT_AUTH) != CLIENT_AUTH);
+        let builder = match (mode, &stores.trusted) {
+            (None | Some("none"), _) => builder.with_no_client_auth(),
+            (_, None) => return Err(properties.error(TRUSTSTORE, "ssl.client.auth needs a trust store")),
+            (Some(mode), Some(trusted)) => {
+                let verifier = ClientVerifier::new(Trust::new(trusted.clone()), mode != "requested");
+                builder.with_client_cert_verifier(Arc::new(verifier))
+            }
+        };
+        let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&identity.key))));
+        config.send_tls13_tickets = 1;
+        let rules = MappingRules::parse(properties.get(RULES).unwrap_or("DEFAULT"));
+        let rules = Some(rules.map_err(|error| properties.error(RULES, error))?).filter(|_| !has_sasl);
+        Ok(Self { config: Arc::new(config), certificate: identity.certificate.clone(), rules })
+    }
+
+    /// The user name of a client with this verified chain. `None` without a certificate, or if SASL follows.
+    ///
+    /// # Errors
+    /// [`PrincipalError`]; the connection must be closed.
+    pub fn user(&self, chain: Option<&[CertificateDer<'_>]>) -> Result<Option<String>, PrincipalError> {
+        let Some([certificate, ..]) = chain else { return Ok(None) };
+        let subject = verify::parse_valid(certificate, UnixTime::now())?.subject;
+        self.rules.as_ref().map(|rules| rules.apply(&subject).ok_or(PrincipalError::NoRule(subject))).transpose()
+    }
+}
+
+/// Without a trust store, the system's certificate authorities are trusted.
+pub(crate) fn client_config(properties: &Properties, stores: &Stores) -> Result<Arc<ClientConfig>, SecurityError> {
+    const IDENTIFICATION: &str = "ssl.endpoint.identification.algorithm";
+    let checks_name = match properties.raw(IDENTIFICATION).map(str::to_ascii_lowercase).as_deref() {
+        None | Some("https") => true,
+        Some("") => false,
+        Some(other) => return Err(properties.error(IDENTIFICATION, format!("{other:?} is neither https nor empty"))),
+    };
+    let system =
+        || rustls_native_certs::load_native_certs().certs.iter().flat_map(|it| Certificate::parse(it)).collect();
+    let trust = Trust::new(stores.trusted.clone().unwrap_or_else(system));
+    let mut versions = versions(properties)?;
+    // In Java, this setting caps the version of a client.
+    if properties.get("ssl.protocol") == Some("TLSv1.2") && versions.contains(&&TLS12) {
+        versions = vec![&TLS12];
+    }
+    let builder = ClientConfig::builder_with_provider(provider(properties)?)
+        .with_protocol_versions(&versions)
+        .map_err(|_| properties.error(SUITES, NO_SUITE))?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(ServerVerifier { trust, checks_name }));
+    Ok(Arc::new(match &stores.identity {
+        Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&own.key)))),
+        None => builder.with_no_client_auth(),
+    }))
+}
+
+/// Whether a node with these stores accepts a server that has the same.
+pub(crate) fn trusts_itself(stores: &Stores) -> bool {
+    let (Some(own), Some(trusted)) = (&stores.identity, &stores.trusted) else { return true };
+    Trust::new(trusted.clone()).verify_server(&own.certificate.der, &own.key.cert[1..], UnixTime::now()).is_ok()
+}
+
+#[allow(deprecated, reason = "ring has no post-quantum key exchange, but it builds in seconds")]
+fn default_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
+/// Suites that rustls lacks are left out.
+fn provider(properties: &Properties) -> Result<Arc<CryptoProvider>, SecurityError> {
+    properties.check_class("ssl.engine.factory.class", &["ssl.DefaultSslEngineFactory"])?;
+    properties.check_class("security.providers", &[])?;
+    let (mut provider, names) = (default_provider(), properties.list(SUITES));
+    if !names.is_empty() {
+        let is_named = |name: &str| names.contains(&&*name.replace("TLS13_", "TLS_"));
+        provider.cipher_suites.retain(|suite| suite.suite().as_str().is_some_and(is_named));
+    }
+    Ok(Arc::new(provider))
+}
+
+fn versions(properties: &Properties) -> Result<Vec<&'static SupportedProtocolVersion>, SecurityError> {
+    const KEY: &str = "ssl.enabled.protocols";
+    let (names, suites) = (properties.list(KEY), provider(properties)?);
+    let all = [("TLSv1.3", &TLS13), ("TLSv1.2", &TLS12)].into_iter();
+    let mut enabled: Vec<_> = all.filter(|(name, _)| names.is_empty() || names.contains(name)).map(|it| it.1).collect();
+    if enabled.is_empty() {
+        return Err(properties.error(KEY, "it has neither TLSv1.2 nor TLSv1.3"));
+    }
+    enabled.retain(|version| suites.cipher_suites.iter().any(|suite| suite.version() == *version));
+    Ok(enabled)
+}
