@@ -200,6 +200,16 @@ impl BrokerConfig {
         self.listeners.iter().filter(|l| self.is_controller_listener(&l.name))
     }
 
+    /// The names and protocols of the node's listeners, and of the one at which a broker reaches the controllers.
+    pub fn used_listeners(&self) -> impl Iterator<Item = (&str, SecurityProtocol)> {
+        let remote =
+            self.list("controller.listener.names").first().filter(|_| !self.is_controller()).and_then(|name| {
+                let mut map = listeners::protocol_map(self).ok()?.into_iter();
+                map.find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, protocol)| (name.as_str(), protocol))
+            });
+        self.listeners.iter().map(|listener| (listener.name.as_str(), listener.protocol)).chain(remote)
+    }
+
     /// Name of the inter-broker listener.
     pub fn inter_broker_listener_name(&self) -> &str {
         match self.value("inter.broker.listener.name") {

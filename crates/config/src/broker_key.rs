@@ -124,5 +124,12 @@ pub(crate) fn is_per_broker(name: &str) -> bool {
 
 /// Whether the running node acts on a dynamic change of this key.
 pub(crate) fn applies_dynamically(definition: &Definition) -> bool {
-    definition.effective && definition.update_mode != UpdateMode::ReadOnly && !START_ONLY.contains(&definition.name)
+    let name = definition.name;
+    let is_start_only = START_ONLY.contains(&name) || (is_security(name) && !LISTENER_ONLY.contains(&name));
+    definition.effective && definition.update_mode != UpdateMode::ReadOnly && !is_start_only
+}
+
+/// Whether the key, without a prefix, configures TLS or SASL.
+pub(crate) fn is_security(name: &str) -> bool {
+    ["ssl.", "sasl.", "connections.max.reauth.", "connection.failed."].iter().any(|prefix| name.starts_with(prefix))
 }

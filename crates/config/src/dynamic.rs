@@ -24,11 +24,11 @@ const THREAD_COUNTS: [&str; 8] = [
     "remote.log.reader.threads",
 ];
 
-/// Validates IncrementalAlterConfigs for this broker (`per_broker`) or for the cluster-wide default.
+/// Validates IncrementalAlterConfigs for this broker (`per_broker`) or for the cluster-wide default. Returns the new config.
 ///
 /// # Errors
 /// INVALID_CONFIG or INVALID_REQUEST with Kafka's message.
-pub fn check_alter(config: &BrokerConfig, per_broker: bool, edits: &[Edit<'_>]) -> Result<(), AlterError> {
+pub fn check_alter(config: &BrokerConfig, per_broker: bool, edits: &[Edit<'_>]) -> Result<BrokerConfig, AlterError> {
     let dynamic = config.dynamic();
     let mut props = if per_broker { dynamic.broker.clone() } else { dynamic.default.clone() };
     for edit in edits {
@@ -46,11 +46,15 @@ pub fn check_alter(config: &BrokerConfig, per_broker: bool, edits: &[Edit<'_>]) 
 }
 
 /// Validates `props` as the complete dynamic configuration of this broker (`per_broker`) or of the cluster-wide
-/// default, as set by AlterConfigs.
+/// default, as set by AlterConfigs. Returns the new config.
 ///
 /// # Errors
 /// INVALID_REQUEST with Kafka's message.
-pub fn check_replacement(config: &BrokerConfig, per_broker: bool, props: &Overrides) -> Result<(), AlterError> {
+pub fn check_replacement(
+    config: &BrokerConfig,
+    per_broker: bool,
+    props: &Overrides,
+) -> Result<BrokerConfig, AlterError> {
     reject_names(props, "Cannot update these configs dynamically", is_read_only)?;
     reject_names(
         props,
@@ -71,7 +75,7 @@ pub fn check_replacement(config: &BrokerConfig, per_broker: bool, props: &Overri
         false => DynamicConfig { default: props.clone(), ..dynamic },
     };
     let new = config.try_with_dynamic(dynamic).map_err(invalid_request)?;
-    check_transition(config, &new).map_err(|sentence| {
+    check_transition(config, &new).map(|()| new).map_err(|sentence| {
         AlterError::InvalidRequest(format!(
             "Invalid value org.apache.kafka.common.config.ConfigException: {sentence} for configuration Invalid \
              dynamic configuration"

@@ -1,13 +1,13 @@
 //! No broker setting is ignored silently. A static one without effect is reported at the start. A dynamic change without effect
-//! is rejected, unless a Kafka node with plaintext listeners would not act on it either; then it is stored and logged.
+//! is rejected, unless a running Kafka node would not act on it either; then it is stored and logged.
 
 use std::cell::LazyCell;
 
 use crate::Overrides;
 use crate::alter::Change;
 use crate::broker::BrokerConfig;
-use crate::broker_key::{applies_dynamically, definition_of, listener_base};
-use crate::definition::{self, Definition};
+use crate::broker_key::{LISTENER_ONLY, applies_dynamically, definition_of, is_security, listener_base};
+use crate::definition;
 use crate::dynamic::reject_names;
 use crate::error::AlterError;
 use crate::providers::is_provider_setting;
@@ -41,6 +41,10 @@ impl Settings {
     pub fn without_effect(&self) -> Option<Warning> {
         let config = LazyCell::new(|| BrokerConfig::load(self).ok());
         let has_no_effect = |(name, setting): &(&str, &Setting)| match listener_base(name) {
+            base if is_security(base.unwrap_or(name)) && definition_of(name).is_some_and(|d| d.effective) => {
+                !config.as_ref().is_some_and(|config| secures_listener(config, name))
+                    && (base.is_some() || !is_default(name, setting))
+            }
             Some(_) => is_known(name) && !config.as_ref().is_some_and(|config| is_listener_limit(config, name)),
             None if *name == "replica.selector.class" => ![RACK_AWARE_SELECTOR, ""].contains(&setting.value.trim()),
             // Without a file, `log.dirs` has a built-in value.
@@ -53,11 +57,22 @@ impl Settings {
 }
 
 fn is_without_effect(name: &str, setting: &Setting) -> bool {
-    let value = setting.value.trim();
-    let is_ignored = |d: &Definition| {
-        !d.effective && d.default_text().unwrap_or_default() != value && !SINGLE_NODE_VALUES.contains(&(name, value))
-    };
-    definition_of(name).is_some_and(is_ignored)
+    let suits = SINGLE_NODE_VALUES.contains(&(name, setting.value.trim()));
+    definition_of(name).is_some_and(|d| !d.effective) && !is_default(name, setting) && !suits
+}
+
+fn is_default(name: &str, setting: &Setting) -> bool {
+    definition_of(name).is_some_and(|d| d.default_text().unwrap_or_default() == setting.value.trim())
+}
+
+/// Whether a TLS or SASL key applies to a listener that has this layer. As in Kafka, `sasl.jaas.config` needs a prefix.
+fn secures_listener(config: &BrokerConfig, name: &str) -> bool {
+    let base = listener_base(name).unwrap_or(name);
+    config.used_listeners().any(|(listener, protocol)| {
+        let has_layer = if base.starts_with("ssl.") { protocol.has_tls() } else { protocol.has_sasl() };
+        let is_for_all = name == base && name != "sasl.jaas.config";
+        has_layer && (is_for_all || name.starts_with(&format!("listener.name.{}.", listener.to_lowercase())))
+    })
 }
 
 /// Whether `name` is a connection limit of a listener that the node opens. Kafka, too, requires the prefix in lower case.
@@ -74,6 +89,7 @@ pub fn dynamic_without_effect(config: &BrokerConfig) -> Vec<&str> {
         definition::broker().get(name).is_some_and(applies_dynamically)
             || is_provider_setting(name)
             || is_listener_limit(config, name)
+            || (listener_base(name).is_some_and(|base| LISTENER_ONLY.contains(&base)) && secures_listener(config, name))
     };
     let dynamic = config.dynamic();
     let names = dynamic.broker.keys().chain(dynamic.default.keys().filter(|name| !dynamic.broker.contains_key(*name)));

@@ -20,12 +20,6 @@ pub enum NodeError {
         "the quorum has other controllers, so this node needs a controller listener: start it with its config file"
     )]
     NoControllerListener,
-    /// A listener uses a security protocol other than PLAINTEXT.
-    #[error("listener {listener} is not PLAINTEXT, the only supported protocol")]
-    Protocol {
-        /// The listener's name.
-        listener: String,
-    },
     /// A setting enables an unsupported feature that must not be silently ignored.
     #[error("{name} is set, and Milena does not support it; remove it if the node may run without it")]
     Unsupported {

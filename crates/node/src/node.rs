@@ -72,7 +72,7 @@ impl Node {
         may_format: bool,
         interrupt: impl Future<Output = ()>,
     ) -> Result<Self, NodeError> {
-        supported::check_supported(&config)?;
+        let env = env.with_security(supported::check_supported(&config)?);
         if !config.is_broker() {
             return Self::start_controller(config, env, may_format).await;
         }
@@ -86,17 +86,7 @@ impl Node {
         // Run the steps that fail without side effects first.
         let log = open_metadata(&env, options, &storage).inspect_err(|_| storage.unlock())?;
         let is_alone = log.is_only_voter();
-        let listener = match listener {
-            Err(error) if config.is_controller() && !is_alone => {
-                storage.unlock();
-                return Err(error);
-            }
-            Err(NodeError::Net(error)) => {
-                tracing::warn!(%error, "the controller listener is closed, so no other node can join");
-                None
-            }
-            listener => listener.ok(),
-        };
+        let listener = check_reachable(&config, &env, listener, is_alone).inspect_err(|_| storage.unlock())?;
         let mut interrupt = pin!(async { if is_alone { pending().await } else { interrupt.await } });
 
         let cluster_id = directories.cluster_id;
@@ -228,6 +218,27 @@ impl Node {
     /// As `stop`.
     pub fn stop_blocking(self) -> Result<(), NodeError> {
         block_on(|| self.stop())
+    }
+}
+
+/// Checks that a node with the broker role can work with other nodes. The only voter also runs without them.
+fn check_reachable(
+    config: &BrokerConfig,
+    env: &Env,
+    listener: Result<ControllerListener, NodeError>,
+    is_alone: bool,
+) -> Result<Option<ControllerListener>, NodeError> {
+    match supported::check_cluster_security(env.security()) {
+        Err(error) if is_alone => tracing::warn!(%error, "other nodes cannot use this listener"),
+        checked => checked?,
+    }
+    match listener {
+        Err(error) if config.is_controller() && !is_alone => Err(error),
+        Err(NodeError::Net(error)) => {
+            tracing::warn!(%error, "the controller listener is closed, so no other node can join");
+            Ok(None)
+        }
+        listener => Ok(listener.ok()),
     }
 }
 

@@ -6,6 +6,7 @@ mod network;
 mod options;
 mod probes;
 mod publisher;
+mod security;
 mod snapshots;
 
 use std::future::pending;
@@ -29,6 +30,7 @@ use network::{Network, Outcome};
 pub(crate) use options::metadata_options;
 use probes::Probes;
 use publisher::Publisher;
+use security::SecurityUpdater;
 pub(crate) use snapshots::Snapshots;
 
 /// Limit on the controller requests of one round.
@@ -64,6 +66,7 @@ impl Quorum {
         // A request on the controller listener can depose the only voter, which then looks for the leader.
         let is_alone = log.is_only_voter() && !is_listening;
         let name = if config.is_controller() { "controller" } else { "raft" };
+        let security = SecurityUpdater::start(env, &config, &log).map_err(ControllerTaskError::Thread)?;
         let network = Network::new(env, &config, &cluster_id);
         let listener = config.inter_broker_listener_name().to_owned();
         let driver = Driver::start(env.clone(), log, config, cluster_id, incarnation_id, is_listening)?;
@@ -84,6 +87,7 @@ impl Quorum {
             queues,
             network,
             publisher,
+            security,
         };
         let run = move |shutdown| replica.run(shutdown);
         let task = if is_alone { env.spawn(name, run) } else { env.spawn_networked(name, run) };
@@ -120,6 +124,7 @@ struct Replica {
     queues: RequestQueues,
     network: Network,
     publisher: Publisher,
+    security: Option<SecurityUpdater>,
     /// At most one request about this controller's membership, and one to a prospective voter.
     calls: JoinSet<(ApiKey, Result<Vec<u8>, RpcError>)>,
     probes: Probes,
@@ -185,6 +190,9 @@ impl Replica {
             self.calls.spawn_local(async move { (key, call.await) });
         }
         self.leader.update(self.driver.log());
+        if let Some(security) = &mut self.security {
+            security.follow(self.driver.log(), &output.updates);
+        }
         self.publisher.publish(self.driver.log(), output.updates).await;
         for (responder, response) in output.responses {
             // The caller's connection may have closed.

@@ -3,34 +3,54 @@
 use milena_config::BrokerConfig;
 use milena_config::broker::SecurityProtocol;
 use milena_config::effect::UNSUPPORTED_KEYS;
+use milena_net::NetError;
+use milena_security::{ListenerSpec, NodeSecurity, Protocol, SecurityError, Target};
 
 use crate::error::NodeError;
 
-/// Rejects a configuration that needs unsupported features. This is the first step of startup.
+/// Rejects a configuration that needs unsupported features, and loads the security of its listeners. This is the first
+/// step of startup. A node with both roles may be the whole cluster, so what only other nodes need is checked later.
 ///
 /// # Errors
-/// [`NodeError::Protocol`], [`NodeError::Unsupported`].
-pub fn check_supported(config: &BrokerConfig) -> Result<(), NodeError> {
-    // A node with both roles leaves such a controller listener closed.
-    let mut needed =
-        config.listeners().iter().filter(|it| !config.is_broker() || !config.is_controller_listener(&it.name));
-    if let Some(listener) = needed.find(|listener| listener.protocol != SecurityProtocol::Plaintext) {
-        return Err(NodeError::Protocol { listener: listener.name.clone() });
-    }
-    if let Some(listener) = secure_controller_listener(config).filter(|_| !config.is_controller()) {
-        return Err(NodeError::Protocol { listener: listener.to_owned() });
-    }
+/// [`NodeError::Unsupported`], or [`NetError::Security`].
+pub fn check_supported(config: &BrokerConfig) -> Result<NodeSecurity, NodeError> {
     let is_enabled = |name: &&str| !matches!(config.text(name).as_deref(), None | Some("" | "false"));
-    match UNSUPPORTED_KEYS.into_iter().find(is_enabled) {
-        Some(name) => Err(NodeError::Unsupported { name }),
-        None => Ok(()),
+    if let Some(name) = UNSUPPORTED_KEYS.into_iter().find(is_enabled) {
+        return Err(NodeError::Unsupported { name });
     }
+    let security = NodeSecurity::new(listeners(config), &config.effective().iter().collect());
+    for listener in config.broker_listeners() {
+        security.listener(&listener.name).map_err(|error| invalid(&listener.name, error))?;
+    }
+    if config.is_broker() != config.is_controller() || config.quorum_voters().len() > 1 {
+        check_cluster_security(&security)?;
+    }
+    Ok(security)
 }
 
-/// The listener at which the controllers are reached, if it is not PLAINTEXT.
-fn secure_controller_listener(config: &BrokerConfig) -> Option<&str> {
-    let name = config.list("controller.listener.names").first()?;
-    let mut map = config.str("listener.security.protocol.map")?.split(',').filter_map(|entry| entry.rsplit_once(':'));
-    let (_, protocol) = map.rfind(|(listener, _)| listener.trim().eq_ignore_ascii_case(name))?;
-    (SecurityProtocol::from_name(protocol.trim())? != SecurityProtocol::Plaintext).then_some(name)
+/// Checks all listeners, and the node's own logins.
+pub(crate) fn check_cluster_security(security: &NodeSecurity) -> Result<(), NodeError> {
+    security.specs().try_for_each(|ListenerSpec { name, target, .. }| {
+        let checked = security.listener(name).and_then(|_| target.map(|target| security.client(target)).transpose());
+        checked.map(drop).map_err(|error| invalid(name, error))
+    })
+}
+
+fn invalid(listener: &str, error: SecurityError) -> NodeError {
+    NetError::Security { listener: listener.into(), error }.into()
+}
+
+fn listeners(config: &BrokerConfig) -> Vec<ListenerSpec> {
+    let controller = config.list("controller.listener.names").first();
+    let spec = |(name, protocol): (&str, SecurityProtocol)| {
+        let to_controllers = controller.is_some_and(|controller| controller.eq_ignore_ascii_case(name));
+        let to_brokers = config.is_broker() && config.inter_broker_listener_name().eq_ignore_ascii_case(name);
+        ListenerSpec {
+            name: name.to_owned(),
+            protocol: Protocol { tls: protocol.has_tls(), sasl: protocol.has_sasl() },
+            accepts: config.listeners().iter().any(|listener| listener.name == name),
+            target: to_controllers.then_some(Target::Controller).or(to_brokers.then_some(Target::Broker)),
+        }
+    };
+    config.used_listeners().map(spec).collect()
 }

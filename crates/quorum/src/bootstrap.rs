@@ -32,13 +32,22 @@ pub fn write_bootstrap_snapshot<'r>(
     snapshot::write(disk, &dir, snapshot::BOOTSTRAP, &quorum, records.map(|record| encode_value(&record)), now_ms)
 }
 
+fn decode(encoded: &[Vec<u8>]) -> Vec<VersionedRecord<'_>> {
+    let decoded = encoded.iter().map(|value| MetadataRecord::decode_framed(value).expect("this process encoded it"));
+    decoded.map(|(record, version)| VersionedRecord::new(record, version)).collect()
+}
+
+/// The image of the `encoded` records of a bootstrap snapshot, if they are valid.
+pub(crate) fn image(encoded: &[Vec<u8>]) -> Option<Image> {
+    Image::default().apply(decode(encoded).iter().map(|r| &r.record)).ok().map(|(image, _)| image)
+}
+
 /// The first records of a new cluster's log, given the `encoded` records of its bootstrap snapshot.
 pub(crate) fn first_records(
     encoded: &[Vec<u8>],
     min_insync_replicas: i32,
 ) -> Result<Vec<VersionedRecord<'_>>, QuorumError> {
-    let decoded = encoded.iter().map(|value| MetadataRecord::decode_framed(value).expect("this process encoded it"));
-    let mut records: Vec<_> = decoded.map(|(record, version)| VersionedRecord::new(record, version)).collect();
+    let mut records = decode(encoded);
     if records.is_empty() {
         let feature_level = MetadataVersion::LATEST_PRODUCTION.level();
         let record = FeatureLevelRecord { name: METADATA_VERSION.into(), feature_level };

@@ -3,6 +3,8 @@
 
 mod snapshots;
 
+mod unconfirmed;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;

@@ -132,7 +132,7 @@ pub(super) struct BrokerLink {
 impl BrokerLink {
     fn new(shared: Arc<Shared>, broker: BrokerId, purpose: &str) -> Self {
         let client_id = format!("broker-{}-{purpose}", shared.metadata.node.id);
-        let peer = Peer::new(shared.env.connector(), client_id, shared.request_timeout());
+        let peer = Peer::new(shared.env.broker_connector(Default::default()), client_id, shared.request_timeout());
         let mut liveness = tokio::time::interval(LIVENESS_INTERVAL);
         liveness.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self { shared, broker, peer, liveness }

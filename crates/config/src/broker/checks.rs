@@ -3,7 +3,7 @@
 
 use milena_types::BrokerId;
 
-use super::{BrokerConfig, SecurityProtocol};
+use super::BrokerConfig;
 use crate::error::ConfigError;
 use crate::value::Value;
 
@@ -137,14 +137,6 @@ fn broker_listeners(config: &BrokerConfig) -> Result<(), ConfigError> {
          controller.listener.names?"
             .to_owned()
     })?;
-    // Without a properties file, an error about the inter-broker listener would be confusing.
-    if config.built_in_defaults
-        && let Some(listener) = config.broker_listeners().find(|l| l.protocol != SecurityProtocol::Plaintext)
-    {
-        let (name, protocol) = (&listener.name, listener.protocol.name());
-        let message = format!("listener {name} uses {protocol}: TLS and SASL are not supported, only PLAINTEXT");
-        return Err(ConfigError::rule("listeners", message));
-    }
     require(config.advertised_listeners().iter().all(|l| l.host != "0.0.0.0"), name, || {
         format!("{name} cannot use the nonroutable meta-address 0.0.0.0. Use a routable IP address.")
     })?;

@@ -22,6 +22,16 @@ pub enum SecurityProtocol {
 }
 
 impl SecurityProtocol {
+    /// Whether connections are encrypted.
+    pub fn has_tls(self) -> bool {
+        matches!(self, Self::Ssl | Self::SaslSsl)
+    }
+
+    /// Whether clients authenticate with SASL.
+    pub fn has_sasl(self) -> bool {
+        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
+    }
+
     /// Kafka's name.
     pub fn name(self) -> &'static str {
         match self {

@@ -204,11 +204,13 @@ fn an_invalid_node_id_is_reported_once_under_the_name_that_was_set() {
 }
 
 #[test]
-fn without_a_file_an_unsupported_listener_is_reported_as_unsupported() {
+fn without_a_file_a_tls_listener_can_be_the_inter_broker_listener() {
     let mut settings = Settings::new();
     settings.override_flag("listeners=SSL://localhost:1").unwrap();
     let error = BrokerConfig::load(&settings).unwrap_err().remove(0).error.to_string();
-    assert_eq!(error, "listener SSL uses SSL: TLS and SASL are not supported, only PLAINTEXT");
+    assert!(error.contains("inter.broker.listener.name must be a listener name"), "{error}");
+    settings.override_flag("inter.broker.listener.name=SSL").unwrap();
+    assert!(BrokerConfig::load(&settings).is_ok());
 }
 
 #[test]

@@ -3,6 +3,8 @@
 #![allow(dead_code, unreachable_pub, reason = "each test file uses its part")]
 #![allow(clippy::disallowed_methods, reason = "the clients use real time")]
 
+pub mod tls;
+
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -40,6 +42,8 @@ pub struct TestService {
     gates: Mutex<HashMap<u8, Arc<Semaphore>>>,
     peers: Mutex<Vec<Peer>>,
     pub file: Option<Arc<File>>,
+    /// With a limit, no peer ever authenticates.
+    pub unauthenticated_frame_limit: Option<usize>,
 }
 
 impl TestService {
@@ -55,6 +59,10 @@ impl TestService {
 
     pub fn events(&self) -> Vec<Event> {
         self.events.lock().unwrap().clone()
+    }
+
+    pub fn forget_events(&self) {
+        self.events.lock().unwrap().clear();
     }
 
     /// The peers that have connected, in order.
@@ -182,6 +190,10 @@ impl Service for TestService {
         self.record(Event::Connected);
     }
 
+    fn unauthenticated_frame_limit(&self, (): &()) -> Option<usize> {
+        self.unauthenticated_frame_limit
+    }
+
     fn serve(&self, (): &mut (), frames: &mut Frames<'_>, replies: &mut Replies<'_>) {
         self.record(Event::Called);
         match frames.peek().and_then(<[u8]>::first) {
@@ -281,11 +293,7 @@ impl Client {
 
     /// Receives one reply.
     pub fn receive(&mut self) -> Vec<u8> {
-        let mut prefix = [0; 4];
-        self.0.read_exact(&mut prefix).unwrap();
-        let mut reply = vec![0; u32::from_be_bytes(prefix) as usize];
-        self.0.read_exact(&mut reply).unwrap();
-        reply
+        receive(&mut self.0)
     }
 
     /// Sends one frame and expects it back.
@@ -318,4 +326,13 @@ pub fn framed(frame: &[u8]) -> Vec<u8> {
     let mut bytes = u32::try_from(frame.len()).unwrap().to_be_bytes().to_vec();
     bytes.extend_from_slice(frame);
     bytes
+}
+
+/// Receives one reply.
+pub fn receive(stream: &mut impl Read) -> Vec<u8> {
+    let mut prefix = [0; 4];
+    stream.read_exact(&mut prefix).unwrap();
+    let mut reply = vec![0; u32::from_be_bytes(prefix) as usize];
+    stream.read_exact(&mut reply).unwrap();
+    reply
 }

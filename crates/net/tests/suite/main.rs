@@ -8,3 +8,4 @@ mod limits;
 mod order;
 mod replication;
 mod stop;
+mod tls;

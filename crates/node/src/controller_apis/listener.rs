@@ -2,7 +2,7 @@
 
 use milena_broker::net_config;
 use milena_config::BrokerConfig;
-use milena_config::broker::{Listener, SecurityProtocol};
+use milena_config::broker::Listener;
 use milena_net::{BoundServer, ConnectionLimits, ListenerConfig, NetConfig, NetError, Server};
 use milena_runtime::Env;
 
@@ -13,19 +13,17 @@ use crate::error::NodeError;
 pub(crate) struct ControllerListener(BoundServer);
 
 impl ControllerListener {
-    /// Binds the plaintext controller listeners.
+    /// Binds the controller listeners whose security settings are valid.
     ///
     /// # Errors
     /// When there is none, or one cannot be opened.
     pub(crate) fn bind(config: &BrokerConfig, env: &Env) -> Result<Self, NodeError> {
-        let plaintext = config.controller_listeners().filter(|it| it.protocol == SecurityProtocol::Plaintext);
+        let valid = config.controller_listeners().filter(|it| env.security().listener(&it.name).is_ok());
         let listener =
             |it: &Listener| ListenerConfig { name: it.name.as_str().into(), host: it.host.clone(), port: it.port };
-        let listeners: Vec<_> = plaintext.map(listener).collect();
+        let listeners: Vec<_> = valid.map(listener).collect();
         if listeners.is_empty() {
-            let secure =
-                config.controller_listeners().next().map(|it| NodeError::Protocol { listener: it.name.clone() });
-            return Err(secure.unwrap_or(NodeError::NoControllerListener));
+            return Err(NodeError::NoControllerListener);
         }
         // The limits on connections are meant for clients.
         let connections = ConnectionLimits::default();

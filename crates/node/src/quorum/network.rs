@@ -64,7 +64,7 @@ impl Network {
     }
 
     fn new_peer(&self) -> Peer {
-        Peer::new(self.env.connector(), self.client_id.clone(), self.request_timeout)
+        Peer::new(self.env.controller_connector(), self.client_id.clone(), self.request_timeout)
     }
 
     fn header(&mut self, key: ApiKey) -> RequestHeader<'static> {

@@ -125,7 +125,7 @@ impl RemoteController {
     fn start(&self) -> io::Result<Connections> {
         let channels = Kind::ALL.map(|_| mpsc::channel(MAX_QUEUED_REQUESTS));
         let queues = channels.each_ref().map(|(sender, _)| sender.clone());
-        let (connector, versions) = (self.env.connector(), Arc::clone(&self.versions));
+        let (connector, versions) = (self.env.controller_connector(), Arc::clone(&self.versions));
         let (client_id, request_timeout) = (self.node_id.to_string(), self.request_timeout);
         let task = self.env.spawn_networked("controller-rpc", move |shutdown| async move {
             let peer = || Peer::new(Arc::clone(&connector), client_id.clone(), request_timeout);

@@ -67,7 +67,7 @@ fn only_a_controller_only_node_needs_its_controller_listener() {
     let (taken_port, port) = (taken.local_addr().unwrap().port(), ports::free());
     format_directory(dir.path());
     assert!(start_controller(&dir, taken_port, "node.id=1").err().unwrap().is_address_in_use());
-    assert!(matches!(start_controller(&dir, port, SSL), Err(NodeError::Protocol { .. })));
+    assert!(matches!(start_controller(&dir, port, SSL), Err(NodeError::Net(milena_net::NetError::Security { .. }))));
 
     create_topic(&mut start_combined(taken_port, "node.id=1").client(), "t", 1, &[]);
     let _secure = start_combined(port, SSL);

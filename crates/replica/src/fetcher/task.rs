@@ -83,7 +83,7 @@ impl Fetcher {
         inbox: Arc<Inbox>,
     ) -> Self {
         let settings = FetchSettings::new(&context.config.load());
-        let connector = context.storage.env().connector_with(settings.socket);
+        let connector = context.storage.env().broker_connector(settings.socket);
         let peer = Peer::new(connector, format!("broker-{}-fetcher-{number}", context.node_id), settings.timeout);
         let followed = FollowedPartitions::new(context.node_id, leader, settings.max_backoff);
         Self { context, settings, leader, endpoint, peer, inbox, followed }

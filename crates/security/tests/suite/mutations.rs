@@ -40,8 +40,11 @@ fn damaged_stores_cause_no_panic() {
     let file = tempfile::NamedTempFile::new().unwrap();
     // Without a store password, the damage gets past the checksum.
     let settings = properties(&format!("ssl.keystore.location={}|ssl.key.password=key-secret", file.path().display()));
-    for (names, count) in [("unprotected.p12", 1000), ("rsa.jks", 200), ("ec-pbes2.key names.crt", 150), ("ec-3des.key v1.crt", 150)] {
-        let original: Vec<_> = names.split(' ').flat_map(|name| std::fs::read(format!("{DATA}{name}")).unwrap()).collect();
+    for (names, count) in
+        [("unprotected.p12", 1000), ("rsa.jks", 200), ("ec-pbes2.key names.crt", 150), ("ec-3des.key v1.crt", 150)]
+    {
+        let original: Vec<_> =
+            names.split(' ').flat_map(|name| std::fs::read(format!("{DATA}{name}")).unwrap()).collect();
         assert_mixed(rounds(count).map(|mut rng| {
             std::fs::write(&file, mutate(&mut rng, &original)).unwrap();
             node("SSL", None, &settings).listener("L").is_ok()
@@ -54,7 +57,8 @@ fn damaged_jaas_entries_cause_no_panic() {
     let mut settings = properties("sasl.enabled.mechanisms=PLAIN");
     assert_mixed(rounds(3000).map(|mut rng| {
         let options = mutate(&mut rng, " /* ü */ a=\"\\101\\\"é\" // c\n'user_b'=c;".as_bytes());
-        settings.set("listener.name.l.plain.sasl.jaas.config", &format!("{MODULE}{}", String::from_utf8_lossy(&options)));
+        settings
+            .set("listener.name.l.plain.sasl.jaas.config", &format!("{MODULE}{}", String::from_utf8_lossy(&options)));
         node("SASL_PLAINTEXT", None, &settings).listener("L").is_ok()
     }));
 }

@@ -18,7 +18,8 @@ fn new_stores_must_keep_the_subject_the_names_and_the_trust_between_nodes() {
     ] {
         let settings = format!("{}|ssl.truststore.location=@ca.crt|{allowed}", identity("ec"));
         let node = node("SSL", Some(Target::Broker), &properties(&settings));
-        let current = || (node.listener("L").unwrap().unwrap().tls().unwrap(), node.client(Target::Broker).unwrap().tls.unwrap());
+        let current =
+            || (node.listener("L").unwrap().unwrap().tls().unwrap(), node.client(Target::Broker).unwrap().tls.unwrap());
         let (before, new) = (current(), properties(&format!("{settings}|{CHAIN}=<{certificate}.crt")));
         let outcome = node.validate(&new, &[CHAIN]);
         assert_eq!(outcome.as_ref().err().map(|it| it.reason.contains(error.unwrap())), error.map(|_| true));

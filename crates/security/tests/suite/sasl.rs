@@ -16,7 +16,8 @@ pub(crate) const MECHANISMS: [&str; 3] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-5
 pub(crate) const USER: &str = "a,=2Cü";
 
 fn settings() -> String {
-    let jaas = |name: &str| format!("listener.name.l.{}.sasl.jaas.config={MODULE} 'user_{USER}'=pw;", name.to_lowercase());
+    let jaas =
+        |name: &str| format!("listener.name.l.{}.sasl.jaas.config={MODULE} 'user_{USER}'=pw;", name.to_lowercase());
     format!("sasl.enabled.mechanisms={}|{}", MECHANISMS.join(","), MECHANISMS.map(jaas).join("|"))
 }
 
@@ -30,13 +31,19 @@ pub(crate) fn server(more: &str) -> Arc<SaslServer> {
     let passwords = ScramMechanism::ALL.map(salted);
     node.set_credentials(Box::new(move |scram, user| {
         let (stored_key, server_key) = scram.server_keys(&passwords[scram.id() as usize - 1]);
-        [USER, "bob"].contains(&user).then(|| ScramCredential { salt: b"salt".into(), stored_key, server_key, iterations: 4096 })
+        [USER, "bob"].contains(&user).then(|| ScramCredential {
+            salt: b"salt".into(),
+            stored_key,
+            server_key,
+            iterations: 4096,
+        })
     }));
     Arc::clone(node.listener("L").unwrap().unwrap().sasl().unwrap())
 }
 
 pub(crate) fn login(mechanism: &str, user: &str, password: &str) -> Arc<Login> {
-    let settings = format!("sasl.mechanism={mechanism}|sasl.jaas.config={MODULE} username='{user}' password={password};");
+    let settings =
+        format!("sasl.mechanism={mechanism}|sasl.jaas.config={MODULE} username='{user}' password={password};");
     ClientSecurity::new(Protocol::from_name("SASL_PLAINTEXT").unwrap(), &properties(&settings)).unwrap().login.unwrap()
 }
 
@@ -95,9 +102,11 @@ fn scram_checks_the_header_and_the_nonce_of_a_valid_proof() {
         let (mut exchange, bare) = (server.begin("SCRAM-SHA-256").unwrap(), format!("n=bob,r=abc{extension}"));
         let Step::Continue(token) = server.step(&mut exchange, format!("{header}{bare}").as_bytes())? else { panic!() };
         let token = String::from_utf8(token).unwrap();
-        let signed = format!("c={},r={}", STANDARD.encode(header), nonce.replace('*', &token[2..token.find(',').unwrap()]));
+        let signed =
+            format!("c={},r={}", STANDARD.encode(header), nonce.replace('*', &token[2..token.find(',').unwrap()]));
         let signature = sign(&ScramMechanism::Sha256.server_keys(&salted).0, &format!("{bare},{token},{signed}"));
-        let proof: Vec<_> = sign(&salted, "Client Key").as_ref().iter().zip(signature.as_ref()).map(|(a, b)| a ^ b).collect();
+        let proof: Vec<_> =
+            sign(&salted, "Client Key").as_ref().iter().zip(signature.as_ref()).map(|(a, b)| a ^ b).collect();
         server.step(&mut exchange, format!("{signed},p={}", STANDARD.encode(proof)).as_bytes())
     };
     for (header, extension, nonce, is_valid) in [

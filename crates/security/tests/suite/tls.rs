@@ -59,10 +59,13 @@ fn check(server_settings: &str, client_settings: &str, host: &'static str, expec
 #[test]
 fn every_kind_of_store_is_recognised_by_its_content() {
     for store in ["ec.p12", "rsa-legacy.p12", "unprotected.p12", "rsa.jks|ssl.key.password=key-secret"] {
-        let settings = format!("ssl.keystore.type=JKS|ssl.keystore.password=store-secret|ssl.keystore.location=@{store}");
+        let settings =
+            format!("ssl.keystore.type=JKS|ssl.keystore.password=store-secret|ssl.keystore.location=@{store}");
         check(&settings, "", "localhost", "ANONYMOUS");
     }
-    for (key, chain) in [("ec", "chained"), ("ec-sec1", "ec"), ("ec-pbes2", "ec"), ("ec-3des", "ec"), ("rsa-pkcs1", "rsa")] {
+    for (key, chain) in
+        [("ec", "chained"), ("ec-sec1", "ec"), ("ec-pbes2", "ec"), ("ec-3des", "ec"), ("rsa-pkcs1", "rsa")]
+    {
         let settings = format!("{}|ssl.keystore.key=<{key}.key|ssl.key.password=key-secret", identity(chain));
         check(&settings, "", "127.0.0.1", "ANONYMOUS");
     }
@@ -150,9 +153,11 @@ fn a_subject_without_a_mapping_rule_is_rejected() {
 
 #[test]
 fn with_sasl_a_certificate_is_required_only_by_the_listeners_own_setting() {
-    let jaas = "listener.name.l.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required;";
+    let jaas =
+        "listener.name.l.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required;";
     for (prefix, expected) in [("", "ANONYMOUS"), ("listener.name.l.", "NoCertificatesPresented")] {
-        let settings = format!("{}|sasl.enabled.mechanisms=PLAIN|{jaas}|{prefix}ssl.client.auth=required", identity("ec"));
+        let settings =
+            format!("{}|sasl.enabled.mechanisms=PLAIN|{jaas}|{prefix}ssl.client.auth=required", identity("ec"));
         let server = server("SASL_SSL", &settings);
         assert_eq!(handshake(&server, client(""), "localhost"), expected);
         assert_eq!(handshake(&server, client(&identity("carol")), "localhost"), "ANONYMOUS");
@@ -168,7 +173,11 @@ fn versions_and_suites_can_be_restricted() {
             let server = server("SSL", &format!("{}|{own}", identity("ec")));
             assert_eq!(handshake(&server, client(""), "localhost"), "ANONYMOUS");
             for other in choices {
-                assert_eq!(handshake(&server, client(other), "localhost") == "ANONYMOUS", own == other, "{own} {other}");
+                assert_eq!(
+                    handshake(&server, client(other), "localhost") == "ANONYMOUS",
+                    own == other,
+                    "{own} {other}"
+                );
             }
         }
     }
