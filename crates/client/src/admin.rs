@@ -31,6 +31,7 @@ mod reassignments;
 mod records;
 mod topics;
 mod transactions;
+mod users;
 
 pub use cluster::{ApiRange, BrokerDescription, ClusterDescription, Endpoints};
 pub use configs::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym, ConfigType, ResourceType};
@@ -44,6 +45,7 @@ pub use reassignments::{ElectionType, Reassignment};
 pub use records::{ListedOffset, OffsetSpec};
 pub use topics::{CreatedTopic, NewPartitions, NewTopic, PartitionDescription, TopicDescription, TopicListing};
 pub use transactions::{ProducerState, TransactionDescription, TransactionFilter, TransactionListing};
+pub use users::{ScramCredentialInfo, ScramMechanism};
 
 use std::collections::BTreeMap;
 

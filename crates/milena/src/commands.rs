@@ -15,6 +15,7 @@ pub mod start;
 pub mod storage;
 pub mod topic;
 pub mod txn;
+pub mod user;
 
 use std::process::ExitCode;
 use std::sync::Arc;

@@ -139,8 +139,14 @@ fn advice(error: &Error) -> Option<&'static str> {
                  exceed the number of brokers. Otherwise, increase --timeout.",
             );
         }
+        Error::Authentication { .. } => {
+            return Some("Check security.protocol and the ssl.* and sasl.* settings in --command-config.");
+        }
         Error::Timeout { .. } | Error::Disconnected { .. } => {
-            return Some("The broker may be starting, stopping or overloaded. Increase --timeout to wait longer.");
+            return Some(
+                "The broker may be starting, stopping or overloaded. Increase --timeout to wait longer. A listener \
+                 with TLS or SASL needs security.protocol in --command-config.",
+            );
         }
         Error::UnsupportedVersion { .. } => {
             return Some("This cluster does not support an API version that the command needs.");

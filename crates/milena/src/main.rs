@@ -59,6 +59,8 @@ enum Command {
     Doctor(commands::doctor::Arguments),
     /// Lists, describes and aborts transactions.
     Txn(commands::txn::Arguments),
+    /// Lists, creates and deletes SCRAM users.
+    User(commands::user::Arguments),
     /// Measures producer, consumer and end-to-end performance.
     Perf(commands::perf::Arguments),
     /// Dumps, verifies and repairs the files of a log directory.
@@ -91,6 +93,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Command::Cluster(arguments) => commands::cluster::run(&arguments),
         Command::Doctor(arguments) => commands::doctor::run(&arguments),
         Command::Txn(arguments) => commands::txn::run(&arguments),
+        Command::User(arguments) => commands::user::run(&arguments),
         Command::Perf(arguments) => commands::perf::run(&arguments),
         Command::Log(command) => commands::log::run(&command),
         Command::Storage(command) => commands::storage::run(&command),

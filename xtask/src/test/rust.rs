@@ -107,7 +107,7 @@ pub(super) fn macos(_: &Settings) -> Result<Outcome> {
     let mut command = cargo_at(LOWEST_PRIORITY, &["check", "--quiet", "--locked", "--target", TARGET, "--target-dir"]);
     command.arg(target_dir().join("macos"));
     // These overrides replace the build scripts that compile C.
-    for library in ["zstd", "lz4"] {
+    for library in ["zstd", "lz4", "ring_core_0_17_14_"] {
         command.args(["--config", &format!("target.{TARGET}.{library}.rustc-link-lib=[]")]);
     }
     single(&mut command)

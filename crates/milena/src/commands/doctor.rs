@@ -4,6 +4,7 @@
 mod cluster;
 mod node;
 mod quorum;
+mod security;
 mod writes;
 
 use std::path::PathBuf;

@@ -1,4 +1,6 @@
-//! kafka-configs, for topics, brokers, loggers, groups and client metrics.
+//! kafka-configs, for topics, brokers, loggers, groups, client metrics and users.
+
+mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -71,12 +73,19 @@ pub fn run(arguments: &[String]) -> ExitCode {
         if is_plain && !exception.from_future {
             print_error(&format!("{}\n", exception.message));
         } else {
-            let line = arguments.join(" ");
+            let line = arguments.iter().map(|argument| without_secrets(argument)).collect::<Vec<_>>().join(" ");
             let (_, text) = exception.caught();
             print_error(&format!("Error while executing config command with args '{}'\n{text}\n", escape(&line)));
         }
         1
     })
+}
+
+/// Hides an argument from its first password or private key on.
+fn without_secrets(argument: &str) -> String {
+    let keys = ["password=", "keystore.key=", "jaas.config="].into_iter();
+    let start = keys.filter_map(|key| Some(argument.find(key)? + key.len())).min();
+    start.map_or_else(|| argument.to_owned(), |start| format!("{}[hidden]", &argument[..start]))
 }
 
 /// The selected entity types and names. An empty name selects the default entity.
@@ -130,6 +139,9 @@ impl Entity {
 fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read(FLAGS, ABOUT, arguments)?;
     let entity = check(&options)?;
+    if entity.types == ["users"] && entity.names.len() <= 1 && entity.names != [""] {
+        return users::execute(&options, entity.names.first().map(String::as_str));
+    }
     let kind = entity.resource_type()?;
     if options.has("describe") {
         return with_admin(&options, async |admin| describe(admin, &options, &entity, kind).await);

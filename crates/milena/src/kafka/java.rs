@@ -54,6 +54,9 @@ pub fn exception(error: &Error) -> JavaException {
         Error::UnsupportedVersion { api, .. } => {
             JavaException::new(UNSUPPORTED_VERSION, format!("The broker does not support {}", api.name()))
         }
+        Error::Authentication { .. } => {
+            JavaException::new("org.apache.kafka.common.errors.AuthenticationException", error.to_string())
+        }
         other => JavaException::new(KAFKA_EXCEPTION, other.to_string()),
     };
     JavaException { from_future: true, ..exception }

@@ -56,7 +56,10 @@ fn a_broker_that_waits_for_the_quorum_refuses_clients_and_stops_at_sigterm() {
 fn a_broker_that_cannot_start_exits_with_the_reason() {
     for (settings, reason) in [
         ("initial.broker.registration.timeout.ms=100", "controller.quorum.bootstrap.servers"),
-        ("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL", "listener CONTROLLER is not PLAINTEXT"),
+        (
+            "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
+            "listener CONTROLLER: sasl.mechanism.controller.protocol",
+        ),
     ] {
         let joining = Joining::new(settings);
         let output = joining.run("start -c server.properties").wait_with_output().unwrap();

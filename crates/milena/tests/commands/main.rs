@@ -12,6 +12,7 @@ mod membership;
 mod nodes;
 mod operations;
 mod released_data;
+mod security;
 mod signals;
 
 use std::io::{BufRead, BufReader, Read, Write};

@@ -15,11 +15,15 @@ pub(super) struct Process {
 
 impl Process {
     pub(super) fn spawn(dir: &Path, arguments: &str) -> Self {
+        Self::spawn_with(dir, arguments, &[])
+    }
+
+    pub(super) fn spawn_with(dir: &Path, arguments: &str, variables: &[(&str, &str)]) -> Self {
         let log = NamedTempFile::new().unwrap();
         let output = || log.as_file().try_clone().unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_milena"));
         command.current_dir(dir).arg("start").args(arguments.split_whitespace()).stdout(output()).stderr(output());
-        Self { child: command.spawn().unwrap(), log }
+        Self { child: command.envs(variables.iter().copied()).spawn().unwrap(), log }
     }
 
     /// Waits for a line with this prefix, and returns its remainder.
@@ -46,7 +50,7 @@ impl Process {
         assert!(self.log().contains(message), "no line has `{message}`");
     }
 
-    fn log(&self) -> String {
+    pub(super) fn log(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap()
     }
 }

@@ -52,8 +52,11 @@ pub(super) fn check(config: Option<PathBuf>, data_dir: Option<String>, findings:
                         "The node cannot start with this setting.",
                     );
                 }
-                Ok(()) if has_file => identity(&config, &info, findings),
-                Ok(()) => {}
+                Ok(security) if has_file => {
+                    identity(&config, &info, findings);
+                    super::security::check(&config, &security, findings);
+                }
+                Ok(_) => {}
             }
             for setting in settings::unreachable_replicas(&config) {
                 let advice = "The node still starts. Set it to 1, unless more brokers will join.";
