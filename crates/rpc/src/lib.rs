@@ -4,7 +4,8 @@
 //! reconnect backoff and the choice of a node are left to the caller.
 //!
 //! The crate spawns no task, logs nothing, uses no random numbers and reads only tokio's clock, so it runs unchanged in
-//! a deterministic simulation. Only TLS and SASL use the kernel's random numbers and the wall clock.
+//! a deterministic simulation. TLS and SASL are the exception: they use the kernel's random numbers and the wall clock,
+//! and OAUTHBEARER gets its token on a blocking thread.
 
 /// One connection: its handle and the future that drives it.
 mod connection;

@@ -29,12 +29,17 @@ impl fmt::Debug for ClientSecurity {
 impl ClientSecurity {
     /// Whether [`new`](Self::new) reads the setting.
     pub fn reads(key: &str) -> bool {
-        const OTHER_KEYS: [&str; 11] = [
+        const OTHER_KEYS: [&str; 16] = [
             "sasl.client.callback.handler.class",
             "sasl.jaas.config",
             "sasl.login.callback.handler.class",
             "sasl.login.class",
             "sasl.mechanism",
+            "sasl.oauthbearer.client.credentials.client.id",
+            "sasl.oauthbearer.client.credentials.client.secret",
+            "sasl.oauthbearer.jwt.retriever.class",
+            "sasl.oauthbearer.scope",
+            "sasl.oauthbearer.token.endpoint.url",
             "security.providers",
             "ssl.cipher.suites",
             "ssl.enabled.protocols",

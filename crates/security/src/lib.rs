@@ -1,5 +1,5 @@
 //! TLS and SASL from Kafka's settings, for the server and the client. The crate reads stores and JAAS files, and builds
-//! rustls configurations and SASL state machines. It uses no sockets and logs nothing.
+//! rustls configurations and SASL state machines. It logs nothing, and connects only to an OAuth provider.
 
 mod asn1;
 mod certificate;

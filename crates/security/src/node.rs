@@ -76,6 +76,11 @@ impl NodeSecurity {
         self.with_tls().filter_map(|(name, listener)| Some((name, listener.reload(properties)?))).collect()
     }
 
+    /// Fetches the keys for OAUTHBEARER that are due, and returns the failures. It blocks.
+    pub fn refresh_keys(&self) -> Vec<SecurityError> {
+        self.listeners.iter().filter_map(|(_, listener)| listener.as_ref().ok()?.sasl()?.refresh_keys().err()).collect()
+    }
+
     fn with_tls(&self) -> impl Iterator<Item = (&str, &SecuredListener)> {
         let with_tls = self.listeners.iter().filter(|(spec, _)| spec.protocol.tls);
         with_tls.filter_map(|(spec, listener)| Some((&*spec.name, listener.as_ref().ok()?)))

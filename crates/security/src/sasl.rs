@@ -1,13 +1,15 @@
-//! The SASL mechanisms PLAIN (RFC 4616) and SCRAM (RFC 5802), for both sides.
+//! The SASL mechanisms PLAIN (RFC 4616), SCRAM (RFC 5802) and OAUTHBEARER (RFC 7628), for both sides.
 
 mod client;
 mod jaas;
+mod oauth;
 mod scram;
 mod server;
 
 use std::fmt;
 
 pub use client::{ClientExchange, Login};
+pub use oauth::TokenError;
 pub use scram::{ScramCredential, ScramMechanism};
 pub use server::{SaslServer, ScramLookup, ServerExchange, Step};
 
@@ -20,6 +22,8 @@ pub enum Mechanism {
     Plain,
     /// SCRAM-SHA-256 or SCRAM-SHA-512.
     Scram(ScramMechanism),
+    /// OAUTHBEARER.
+    OAuthBearer,
 }
 
 impl Mechanism {
@@ -28,16 +32,22 @@ impl Mechanism {
         match self {
             Self::Plain => "PLAIN",
             Self::Scram(scram) => scram.name(),
+            Self::OAuthBearer => "OAUTHBEARER",
         }
     }
 
     /// Parses `name` from the setting `key`. Kafka's default for each such setting is GSSAPI.
     fn parse(properties: &Properties, key: &str, name: Option<&str>) -> Result<Self, SecurityError> {
         let scram = || ScramMechanism::from_name(name?).map(Self::Scram);
-        (name == Some("PLAIN")).then_some(Self::Plain).or_else(scram).ok_or_else(|| {
-            let name = name.map_or("the default, GSSAPI,".to_owned(), |name| format!("{name:?}"));
-            properties.error(key, format!("{name} is not supported; use PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"))
-        })
+        [Self::Plain, Self::OAuthBearer].into_iter().find(|it| Some(it.name()) == name).or_else(scram).ok_or_else(
+            || {
+                let name = name.map_or("the default, GSSAPI,".to_owned(), |name| format!("{name:?}"));
+                properties.error(
+                    key,
+                    format!("{name} is not supported; use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"),
+                )
+            },
+        )
     }
 }
 
@@ -47,7 +57,7 @@ impl fmt::Display for Mechanism {
     }
 }
 
-/// Why an exchange fails. The server's messages are Kafka's.
+/// Why an exchange fails. The server's messages for PLAIN and SCRAM are Kafka's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SaslError {
     /// A PLAIN message has this many parts.
@@ -65,6 +75,9 @@ pub enum SaslError {
     /// A malformed message, an unknown user or a wrong proof.
     #[error("Authentication failed during authentication due to invalid credentials with SASL mechanism {0}")]
     Credentials(Mechanism),
+    /// This part of a JWT is missing or invalid.
+    #[error("Authentication failed: invalid_token ({0})")]
+    Token(&'static str),
     /// Re-authentication gives another user.
     #[error("Cannot change principals during re-authentication")]
     ChangedPrincipal,

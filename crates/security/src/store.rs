@@ -91,6 +91,13 @@ pub(crate) struct Stores {
 }
 
 impl Stores {
+    /// The trust store, or else the system's certificate authorities.
+    pub(crate) fn trusted_or_system(&self) -> Vec<Certificate> {
+        let system =
+            || rustls_native_certs::load_native_certs().certs.iter().flat_map(|it| Certificate::parse(it)).collect();
+        self.trusted.clone().unwrap_or_else(system)
+    }
+
     pub(crate) fn load(properties: &Properties) -> Result<Self, SecurityError> {
         for key in TYPES {
             let is_known = |kind: &&str| ["JKS", "PKCS12", "PEM"].iter().any(|known| known.eq_ignore_ascii_case(kind));

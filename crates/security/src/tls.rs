@@ -78,7 +78,6 @@ impl ServerTls {
     }
 }
 
-/// Without a trust store, the system's certificate authorities are trusted.
 pub(crate) fn client_config(properties: &Properties, stores: &Stores) -> Result<Arc<ClientConfig>, SecurityError> {
     const IDENTIFICATION: &str = "ssl.endpoint.identification.algorithm";
     let checks_name = match properties.raw(IDENTIFICATION).map(str::to_ascii_lowercase).as_deref() {
@@ -86,9 +85,7 @@ pub(crate) fn client_config(properties: &Properties, stores: &Stores) -> Result<
         Some("") => false,
         Some(other) => return Err(properties.error(IDENTIFICATION, format!("{other:?} is neither https nor empty"))),
     };
-    let system =
-        || rustls_native_certs::load_native_certs().certs.iter().flat_map(|it| Certificate::parse(it)).collect();
-    let trust = Trust::new(stores.trusted.clone().unwrap_or_else(system));
+    let trust = Trust::new(stores.trusted_or_system());
     let mut versions = versions(properties)?;
     // In Java, this setting caps the version of a client.
     if properties.get("ssl.protocol") == Some("TLSv1.2") && versions.contains(&&TLS12) {
@@ -112,7 +109,7 @@ pub(crate) fn trusts_itself(stores: &Stores) -> bool {
 }
 
 #[allow(deprecated, reason = "ring has no post-quantum key exchange, but it builds in seconds")]
-fn default_provider() -> CryptoProvider {
+pub(crate) fn default_provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 

@@ -205,6 +205,27 @@ fn a_cluster_forms_replicates_and_restarts_with_sasl_over_mutual_tls() {
 }
 
 #[test]
+fn a_token_logs_in_once_its_key_is_published() {
+    const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
+    let (files, jaas) = (Files::new(), format!("sasl.jaas.config={PACKAGE}.OAuthBearerLoginModule required;"));
+    let settings = format!(
+        "sasl.enabled.mechanisms=OAUTHBEARER\nlistener.name.l.oauthbearer.{jaas}
+        sasl.server.callback.handler.class={PACKAGE}.OAuthBearerValidatorCallbackHandler
+        sasl.oauthbearer.jwks.endpoint.url=file:jwks\nsasl.oauthbearer.jwks.endpoint.refresh.ms=1
+        sasl.oauthbearer.expected.issuer=idp\nsasl.oauthbearer.expected.audience=kafka"
+    );
+    let server = files.format_single("SASL_SSL", &settings);
+    let keys = files.write("jwks", r#"{"keys": []}"#);
+    let _node = files.spawn(1).ready();
+    let login =
+        "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=file:@/alice.jwt";
+    let list = format!("user list {}", files.client("alice", &format!("{login}\n{jaas}")));
+    expect(&server, &list, 1, "invalid_token (signature)");
+    fs::copy(expand("@/jwks.json"), keys).unwrap();
+    expect(&server, &list, 0, "admin");
+}
+
+#[test]
 fn an_invalid_jaas_file_stops_the_start() {
     let files = Files::new();
     files.format_single("SASL_PLAINTEXT", SASL);

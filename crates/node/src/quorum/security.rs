@@ -1,4 +1,4 @@
-//! Keeps the listeners' SCRAM credentials and TLS stores current. Nodes of every role have the metadata log, and a
+//! Keeps the listeners' credentials, stores and OAuth keys current. Nodes of every role have the metadata log, and a
 //! change is applied before the broker sees it or its request gets a response.
 
 use std::io;
@@ -33,6 +33,9 @@ impl SecurityUpdater {
         let _watcher = env.spawn("security", |shutdown| async move {
             while shutdown.sleep(WATCH_INTERVAL).await {
                 watched.reload_stores(None);
+                for error in watched.security().refresh_keys() {
+                    tracing::warn!("keeping the previous keys for OAUTHBEARER: {error}");
+                }
             }
         })?;
         let updater = Self { env: env.clone(), config: config.clone(), has_caught_up: false, _watcher };

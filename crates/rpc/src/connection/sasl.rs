@@ -1,11 +1,12 @@
 //! SASL authentication (KIP-152) and re-authentication (KIP-368).
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use milena_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use milena_protocol::{ApiKey, ErrorCode};
-use milena_security::sasl::Login;
+use milena_security::sasl::{ClientExchange, Login, Mechanism};
 use tokio::time::{Instant, timeout};
 
 use super::ConnectionConfig;
@@ -65,6 +66,18 @@ impl SaslSession {
         Ok(())
     }
 
+    async fn begin(&self, address: &Arc<str>) -> Result<(ClientExchange, Vec<u8>), RpcError> {
+        let login = Arc::clone(&self.login);
+        let begun = match login.mechanism {
+            Mechanism::OAuthBearer => tokio::task::spawn_blocking(move || login.begin()).await,
+            Mechanism::Plain | Mechanism::Scram(_) => Ok(login.begin()),
+        };
+        begun.map_err(|error| RpcError::connect(address, error.into()))?.map_err(|error| match error.is_retriable {
+            true => RpcError::connect(address, io::Error::other(error)),
+            false => RpcError::authentication(address, error),
+        })
+    }
+
     /// Returns the session's lifetime in ms.
     async fn exchange_tokens(&self, stream: &mut dyn Transport, address: &Arc<str>) -> Result<i64, RpcError> {
         let (mechanism, lost) = (self.login.mechanism.name(), |error| RpcError::during_setup(address, error));
@@ -82,12 +95,12 @@ impl SaslSession {
                 ));
             }
             // Kafka rejects a second re-authentication within a second. A new connection succeeds.
-            code if self.renew_at.is_some() => return Err(lost(std::io::Error::other(code.name()))),
+            code if self.renew_at.is_some() => return Err(lost(io::Error::other(code.name()))),
             code => {
                 return Err(RpcError::authentication(address, format!("the listener has no SASL ({})", code.name())));
             }
         }
-        let (mut steps, mut message) = self.login.begin();
+        let (mut steps, mut message) = self.begin(address).await?;
         loop {
             let request = SaslAuthenticateRequest { auth_bytes: message.into() };
             let frame =

@@ -11,6 +11,7 @@ const SETTING: &str = "sasl.jaas.config";
 const FILE: &str = "java.security.auth.login.config";
 const PLAIN: &str = "plain.PlainLoginModule";
 const SCRAM: &str = "scram.ScramLoginModule";
+const OAUTH: &str = "oauthbearer.OAuthBearerLoginModule";
 
 /// A login module with its options.
 pub(super) struct Module {
@@ -22,12 +23,18 @@ pub(super) struct Module {
 pub(super) struct Context {
     /// The setting or system property that they come from.
     pub(super) source: &'static str,
+    /// At least one. Those for the mechanism come first.
     pub(super) modules: Vec<Module>,
 }
 
 impl Module {
     pub(super) fn is_for(&self, mechanism: Mechanism) -> bool {
-        kafka_class(&self.class) == Some(if mechanism == Mechanism::Plain { PLAIN } else { SCRAM })
+        let class = match mechanism {
+            Mechanism::Plain => PLAIN,
+            Mechanism::Scram(_) => SCRAM,
+            Mechanism::OAuthBearer => OAUTH,
+        };
+        kafka_class(&self.class) == Some(class)
     }
 }
 
@@ -38,7 +45,7 @@ pub(super) fn load(
     mechanism: Mechanism,
 ) -> Result<Context, SecurityError> {
     properties.check_class("sasl.login.class", &["authenticator.DefaultLogin"])?;
-    properties.check_class("sasl.login.callback.handler.class", &[])?;
+    properties.check_class("sasl.login.callback.handler.class", &["oauthbearer.OAuthBearerLoginCallbackHandler"])?;
     let (key, sections) = match listener.map(str::to_lowercase) {
         Some(listener) => (
             format!("listener.name.{listener}.{}.{SETTING}", mechanism.name().to_lowercase()),
@@ -47,7 +54,7 @@ pub(super) fn load(
         None => (SETTING.to_owned(), vec!["KafkaClient".to_owned()]),
     };
     let options = std::env::var("KAFKA_OPTS").unwrap_or_default();
-    let context = match (properties.get(&key), system_property(&options, FILE)) {
+    let mut context = match (properties.get(&key), system_property(&options, FILE)) {
         (Some(text), _) => {
             let module = syntax::parse_setting(text).map_err(|error| properties.error(&key, error))?;
             Context { source: SETTING, modules: vec![module] }
@@ -58,7 +65,8 @@ pub(super) fn load(
         }
         (None, None) => return Err(properties.error(&key, format!("it is not set, and KAFKA_OPTS has no -D{FILE}"))),
     };
-    match context.modules.iter().find(|module| !matches!(kafka_class(&module.class), Some(PLAIN | SCRAM))) {
+    context.modules.sort_by_key(|module| !module.is_for(mechanism));
+    match context.modules.iter().find(|module| !matches!(kafka_class(&module.class), Some(PLAIN | SCRAM | OAUTH))) {
         Some(Module { class, .. }) => {
             Err(properties.error(context.source, format!("the login module {class:?} is not supported")))
         }

@@ -1,4 +1,4 @@
-//! The server's side of SASL. No step hashes a password more than once, so all run on a reactor.
+//! The server's side of SASL. No step blocks or derives a key, so all run on a reactor.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use subtle::ConstantTimeEq;
 
+use super::oauth::{self, Validator};
 use super::scram::{ScramCredential, ScramMechanism, attributes, unescape};
 use super::{Mechanism, SaslError, jaas};
 use crate::properties::{Properties, SecurityError};
@@ -29,6 +30,7 @@ pub struct SaslServer {
     /// Hashes of the PLAIN passwords, so that the time of a comparison does not show their length.
     passwords: BTreeMap<String, Vec<u8>>,
     credentials: Arc<ScramLookup>,
+    validator: Option<Validator>,
 }
 
 /// An authentication in progress.
@@ -37,6 +39,8 @@ pub struct ServerExchange {
     pub mechanism: Mechanism,
     lifetime: Option<Duration>,
     challenge: Option<Challenge>,
+    /// The error that an OAUTHBEARER client has yet to acknowledge.
+    rejection: Option<SaslError>,
 }
 
 /// The state between the two messages of a SCRAM client.
@@ -75,11 +79,17 @@ impl SaslServer {
         const ENABLED: &str = "sasl.enabled.mechanisms";
         let (names, mut mechanisms, mut passwords) = (properties.list(ENABLED), Vec::new(), BTreeMap::new());
         Mechanism::parse(properties, ENABLED, names.first().copied())?;
+        let mut validator = None;
         for name in names {
             let (mechanism, scoped) = (Mechanism::parse(properties, ENABLED, Some(name))?, properties.scoped(name));
-            let handlers = ["plain.internals.PlainServerCallbackHandler", "scram.internals.ScramServerCallbackHandler"];
-            scoped.check_class("sasl.server.callback.handler.class", &handlers)?;
             let modules = jaas::load(&scoped, Some(listener), mechanism)?.modules;
+            if mechanism == Mechanism::OAuthBearer {
+                validator = Some(Validator::new(&scoped, &modules[0].options.iter().collect())?);
+            } else {
+                let handlers =
+                    ["plain.internals.PlainServerCallbackHandler", "scram.internals.ScramServerCallbackHandler"];
+                scoped.check_class("sasl.server.callback.handler.class", &handlers)?;
+            }
             let plain = modules.iter().filter(|module| mechanism == Mechanism::Plain && module.is_for(mechanism));
             for (option, password) in plain.flat_map(|module| &module.options) {
                 if let Some(user) = option.strip_prefix("user_") {
@@ -95,6 +105,7 @@ impl SaslServer {
             mechanisms,
             passwords,
             credentials,
+            validator,
         })
     }
 
@@ -106,7 +117,7 @@ impl SaslServer {
     /// Begins an exchange, if the mechanism of this name is enabled.
     pub fn begin(&self, name: &str) -> Option<ServerExchange> {
         let &(mechanism, lifetime) = self.mechanisms.iter().find(|(mechanism, _)| mechanism.name() == name)?;
-        Some(ServerExchange { mechanism, lifetime, challenge: None })
+        Some(ServerExchange { mechanism, lifetime, challenge: None, rejection: None })
     }
 
     /// Evaluates the client's next message.
@@ -118,6 +129,7 @@ impl SaslServer {
         let Ok(message) = str::from_utf8(message) else { return Err(invalid) };
         let (token, user) = match (exchange.mechanism, exchange.challenge.take()) {
             (Mechanism::Plain, _) => (String::new(), self.check_plain(message)?.to_owned()),
+            (Mechanism::OAuthBearer, _) => return self.check_token(exchange, message),
             (Mechanism::Scram(_), _) if message.len() > MAX_SCRAM_BYTES => return Err(invalid),
             (Mechanism::Scram(scram), Some(sent)) => (sent.verify(scram, message).ok_or(invalid)?, sent.user),
             (Mechanism::Scram(scram), None) => {
@@ -127,6 +139,30 @@ impl SaslServer {
             }
         };
         Ok(Step::Done { token: token.into(), user, lifetime: exchange.lifetime })
+    }
+
+    /// Fetches the keys for OAUTHBEARER if that is due. It blocks.
+    pub(crate) fn refresh_keys(&self) -> Result<(), SecurityError> {
+        self.validator.as_ref().map_or(Ok(()), Validator::refresh)
+    }
+
+    fn check_token(&self, exchange: &mut ServerExchange, message: &str) -> Result<Step, SaslError> {
+        exchange.rejection.clone().map_or(Ok(()), Err)?;
+        let parsed = self.validator.as_ref().zip(oauth::parse_message(message));
+        let (validator, (acts_as, token)) = parsed.ok_or(SaslError::Credentials(exchange.mechanism))?;
+        match validator.validate(token) {
+            Ok((user, _)) if !acts_as.is_empty() && unescape(acts_as).as_ref() != Some(&user) => {
+                Err(SaslError::AuthorizationId)
+            }
+            Ok((user, remaining)) => {
+                let lifetime = Some(exchange.lifetime.map_or(remaining, |limit| limit.min(remaining)));
+                Ok(Step::Done { token: Vec::new(), user, lifetime })
+            }
+            Err(part) => {
+                exchange.rejection = Some(SaslError::Token(part));
+                Ok(Step::Continue(br#"{"status":"invalid_token"}"#.into()))
+            }
+        }
     }
 
     fn check_plain<'a>(&self, message: &'a str) -> Result<&'a str, SaslError> {

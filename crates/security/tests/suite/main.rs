@@ -1,6 +1,7 @@
 //! Clients and listeners, configured with Kafka's settings and connected in memory.
 
 mod mutations;
+mod oauth;
 mod reload;
 mod sasl;
 mod tls;

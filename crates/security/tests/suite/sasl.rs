@@ -53,7 +53,8 @@ pub(crate) fn run(
     login: &Login,
     mut tamper: impl FnMut(Vec<u8>) -> Vec<u8>,
 ) -> Result<(String, Option<Duration>), SaslError> {
-    let (mut exchange, (mut client, mut message)) = (server.begin(login.mechanism.name()).unwrap(), login.begin());
+    let (mut exchange, (mut client, mut message)) =
+        (server.begin(login.mechanism.name()).unwrap(), login.begin().unwrap());
     loop {
         match server.step(&mut exchange, &tamper(message))? {
             Step::Continue(token) => message = client.step(&tamper(token))?.unwrap(),
