@@ -20,8 +20,6 @@ pub enum Access {
 pub enum Operation {
     /// ALTER.
     Alter,
-    /// ALTER_CONFIGS.
-    AlterConfigs,
     /// DESCRIBE.
     Describe,
     /// DESCRIBE_CONFIGS.

@@ -46,7 +46,7 @@ macro_rules! tuples {
     )*};
 }
 
-tuples!(()(A, B)(A, B, C));
+tuples!(()(A, B)(A, B, C)(A, B, C, D));
 
 /// Responds when `response` completes. Later requests on the connection wait until then.
 pub fn later(response: impl Future<Output = Result<Reply, RequestError>> + 'static, replies: &mut Replies<'_>) {

@@ -12,4 +12,4 @@ pub use format::{FormatError, FormatOptions, Formatted, format};
 pub use info::{Info, info};
 pub use mapping::{DependencyError, feature_dependencies, parse_feature, parse_features, version_mapping};
 pub use quorum_mode::{InitialController, QuorumArguments, QuorumMode, QuorumModeError};
-pub use scram::{ScramError, ScramMechanism, parse_scram};
+pub use scram::{ScramError, parse_scram};

@@ -5,87 +5,21 @@ use std::num::NonZeroU32;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use hmac::digest::Digest;
-use hmac::{Hmac, Mac};
 use milena_io::Rng;
 use milena_protocol::messages::UserScramCredentialRecord;
-use sha2::{Sha256, Sha512};
+use milena_security::sasl::ScramMechanism;
 
 /// Iteration count if the argument gives none.
 const DEFAULT_ITERATIONS: i32 = 4096;
-const MIN_ITERATIONS: i32 = 4096;
-const MAX_ITERATIONS: i32 = 16_384;
+const MIN_ITERATIONS: i32 = *ScramMechanism::ITERATIONS.start();
+const MAX_ITERATIONS: i32 = *ScramMechanism::ITERATIONS.end();
 /// Length of a random salt. As in Kafka it is base-36 text, with at least 128 bits.
 const SALT_LEN: usize = 26;
-
-/// A hash function that SCRAM is used with.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ScramMechanism {
-    /// SCRAM-SHA-256.
-    Sha256,
-    /// SCRAM-SHA-512.
-    Sha512,
-}
 
 /// An invalid `--add-scram` argument. The messages match Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ScramError(String);
-
-impl ScramMechanism {
-    /// The mechanism of a SASL name.
-    pub fn from_name(name: &str) -> Option<Self> {
-        match name {
-            "SCRAM-SHA-256" => Some(Self::Sha256),
-            "SCRAM-SHA-512" => Some(Self::Sha512),
-            _ => None,
-        }
-    }
-
-    /// The mechanism's numeric id in records and requests.
-    pub fn id(self) -> i8 {
-        match self {
-            Self::Sha256 => 1,
-            Self::Sha512 => 2,
-        }
-    }
-
-    fn constant(self) -> &'static str {
-        match self {
-            Self::Sha256 => "SCRAM_SHA_256",
-            Self::Sha512 => "SCRAM_SHA_512",
-        }
-    }
-
-    /// The password, salted and hashed `iterations` times.
-    pub fn salted_password(self, password: &str, salt: &[u8], iterations: NonZeroU32) -> Vec<u8> {
-        let rounds = iterations.get();
-        match self {
-            Self::Sha256 => pbkdf2::pbkdf2_hmac_array::<Sha256, 32>(password.as_bytes(), salt, rounds).to_vec(),
-            Self::Sha512 => pbkdf2::pbkdf2_hmac_array::<Sha512, 64>(password.as_bytes(), salt, rounds).to_vec(),
-        }
-    }
-
-    /// Derives the stored key and the server key from a salted password.
-    pub fn server_keys(self, salted_password: &[u8]) -> (Vec<u8>, Vec<u8>) {
-        let mac = |label: &[u8]| match self {
-            Self::Sha256 => keyed::<Hmac<Sha256>>(salted_password, label),
-            Self::Sha512 => keyed::<Hmac<Sha512>>(salted_password, label),
-        };
-        let client_key = mac(b"Client Key");
-        let stored_key = match self {
-            Self::Sha256 => Sha256::digest(client_key).to_vec(),
-            Self::Sha512 => Sha512::digest(client_key).to_vec(),
-        };
-        (stored_key, mac(b"Server Key"))
-    }
-}
-
-fn keyed<M: Mac + hmac::digest::KeyInit>(key: &[u8], message: &[u8]) -> Vec<u8> {
-    let mut mac = <M as hmac::digest::KeyInit>::new_from_slice(key).expect("HMAC takes keys of any length");
-    mac.update(message);
-    mac.finalize().into_bytes().to_vec()
-}
 
 /// Parses `SCRAM-SHA-256=[name=alice,password=secret,…]`. Generates a random salt if none is given.
 ///
@@ -165,7 +99,7 @@ fn decode(what: &str, text: &str) -> Result<Vec<u8>, ScramError> {
 
 fn check_iterations(mechanism: ScramMechanism, iterations: i32) -> Result<NonZeroU32, ScramError> {
     let error = |bound: String| {
-        let name = mechanism.constant();
+        let name = mechanism.name().replace('-', "_");
         ScramError(format!("The 'iterations' value must be {bound} for add-scram using {name}"))
     };
     if iterations < MIN_ITERATIONS {

@@ -25,7 +25,6 @@ macro_rules! services {
             $(pub $name: $type,)*
             /// Threads for computations that would stall a reactor's other connections.
             pub workers: ThreadPool,
-            pub env: Env,
         }
 
         $(impl FromServices<Services> for $type {
@@ -47,5 +46,6 @@ services! {
     publisher: PublisherHandle,
     maintenance: Maintenance,
     readers: Readers,
+    env: Env,
     apis: Arc<[ApiSpec]>,
 }

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use hmac::digest::core_api::BlockSizeUser;
-use hmac::{Mac, SimpleHmac};
 use milena_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -13,18 +11,14 @@ use milena_protocol::messages::{
     UserScramCredentialRecord,
 };
 use milena_protocol::{ErrorCode, MetadataRecord};
-use sha2::{Digest, Sha256, Sha512};
+use milena_security::sasl::ScramMechanism;
 
 use crate::error::ApiError;
 use crate::limits::MAX_RECORDS;
 use crate::view::{Records, View};
 
-/// The mechanisms' ids.
-const SHA_256: i8 = 1;
-const SHA_512: i8 = 2;
-
-const MIN_ITERATIONS: i32 = 4096;
-const MAX_ITERATIONS: i32 = 16_384;
+const MIN_ITERATIONS: i32 = *ScramMechanism::ITERATIONS.start();
+const MAX_ITERATIONS: i32 = *ScramMechanism::ITERATIONS.end();
 
 type Outcome = Result<MetadataRecord<'static>, ApiError>;
 
@@ -69,38 +63,28 @@ fn delete(view: View<'_>, &ScramCredentialDeletion { ref name, mechanism }: &Scr
 
 fn upsert(view: View<'_>, upsertion: &ScramCredentialUpsertion<'_>) -> Outcome {
     let &ScramCredentialUpsertion { ref name, mechanism, iterations, ref salt, ref salted_password } = upsertion;
-    check(view, name, mechanism)?;
+    let scram = check(view, name, mechanism)?;
     let unacceptable = |message| Err(ApiError::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, message));
-    let keys = match mechanism {
+    let (stored_key, server_key) = match iterations {
         _ if iterations < MIN_ITERATIONS => return unacceptable("Too few iterations"),
         _ if iterations > MAX_ITERATIONS => return unacceptable("Too many iterations"),
         _ if salted_password.is_empty() => return unacceptable("The salted password must not be empty"),
-        SHA_256 => server_keys::<Sha256>(salted_password),
-        _ => server_keys::<Sha512>(salted_password),
+        _ => scram.server_keys(salted_password),
     };
-    let (name, salt, [stored_key, server_key]) = (name.to_string().into(), salt.to_vec().into(), keys.map(Into::into));
+    let (name, [salt, stored_key, server_key]) =
+        (name.to_string().into(), [salt.to_vec(), stored_key, server_key].map(Into::into));
     Ok(UserScramCredentialRecord { name, mechanism, salt, stored_key, server_key, iterations }.into())
 }
 
-fn check(view: View<'_>, user: &str, mechanism: i8) -> Result<(), ApiError> {
+fn check(view: View<'_>, user: &str, mechanism: i8) -> Result<ScramMechanism, ApiError> {
     if !view.image.features().metadata_version().supports_scram() {
         Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, "The current metadata.version does not support SCRAM"))
     } else if user.is_empty() {
         Err(ApiError::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, "Username must not be empty"))
-    } else if !matches!(mechanism, SHA_256 | SHA_512) {
-        Err(ApiError::new(ErrorCode::UNSUPPORTED_SASL_MECHANISM, "Unknown SCRAM mechanism"))
     } else {
-        Ok(())
+        ScramMechanism::from_id(mechanism)
+            .ok_or_else(|| ApiError::new(ErrorCode::UNSUPPORTED_SASL_MECHANISM, "Unknown SCRAM mechanism"))
     }
-}
-
-/// The stored key and the server key (RFC 5802, section 3).
-fn server_keys<D: Digest + BlockSizeUser>(salted_password: &[u8]) -> [Vec<u8>; 2] {
-    let sign = |label: &str| {
-        let mac = SimpleHmac::<D>::new_from_slice(salted_password).expect("HMAC takes keys of any length");
-        mac.chain_update(label).finalize().into_bytes()
-    };
-    [D::digest(sign("Client Key")).to_vec(), sign("Server Key").to_vec()]
 }
 
 #[cfg(test)]
@@ -113,7 +97,7 @@ mod tests {
     fn the_stored_and_server_keys_are_derived_with_the_mechanisms_hash() {
         let mut node = TestNode::new();
         for (mechanism, expected) in
-            [(SHA_256, [0xa4324f74d5b895be, 0xfee09732de6d5652]), (SHA_512, [0xf3d0ea46a8c05660, 0xf9273a3772446947])]
+            [(1, [0xa4324f74d5b895be, 0xfee09732de6d5652]), (2, [0xf3d0ea46a8c05660, 0xf9273a3772446947])]
         {
             let (salt, salted_password) = (b"salt".into(), b"salted".into());
             let upsertion =

@@ -17,6 +17,7 @@ use milena_protocol::messages::{
     alter_configs_response, incremental_alter_configs_response,
 };
 use milena_protocol::{ApiKey, ErrorCode, Message, Reader, Writer};
+use milena_runtime::Env;
 use milena_types::BrokerId;
 
 use crate::forwarder::{Forwarder, RequestKind};
@@ -24,7 +25,7 @@ use crate::handlers::services::Readers;
 use crate::metadata_cache::MetadataCache;
 use check::{Alteration, Outcomes, RawEdit};
 
-type State = (Arc<MetadataCache>, Arc<Forwarder>, Readers);
+type State = (Arc<MetadataCache>, Arc<Forwarder>, Readers, Env);
 
 /// Replaces the configs of resources.
 pub(in crate::handlers) const API: Api<State> =
@@ -70,9 +71,9 @@ pub fn merge_config_results(
 
 /// The checks run on a reader thread, because a value may refer to a file.
 fn serve(request: OwnedRequest, state: State) -> HandlerFuture {
-    let (metadata, forwarder, Readers(readers)) = state;
+    let (metadata, forwarder, Readers(readers), env) = state;
     Box::pin(async move {
-        let decide = move |all: &[Alteration<'_>], validate_only| check::check_all(all, &metadata, validate_only);
+        let decide = move |all: &[Alteration<'_>], validate_only| check::check_all(all, &metadata, &env, validate_only);
         let checked = readers.call(move || (split(&request.call(), decide), request));
         let (checked, request) = checked.await.ok_or(RequestError::Abandoned)?;
         let (outcomes, remaining) = checked?;

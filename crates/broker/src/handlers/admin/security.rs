@@ -1,5 +1,5 @@
-//! Security APIs on a cluster without security. The responses match Apache Kafka's on a PLAINTEXT listener without an
-//! authorizer: no authentication, no ACLs and no delegation tokens.
+//! Security APIs that fail as in Apache Kafka: SASL requests on a connection that does not expect them, ACLs without an
+//! authorizer, and delegation tokens without a secret key.
 
 use std::borrow::Cow;
 use std::future::ready;
@@ -18,7 +18,7 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use milena_api::{Access, ListenerKind, Operation};
 use milena_api::{Api, Handler, Route, frame};
-use milena_api::{Call, RequestError, ResponseBudget};
+use milena_api::{Call, Principal, RequestError, ResponseBudget};
 
 /// SaslHandshake. Fails with ILLEGAL_SASL_STATE.
 pub(in crate::handlers) const SASL_HANDSHAKE: Api<()> =
@@ -50,7 +50,7 @@ pub(in crate::handlers) const DELETE_ACLS: Api<()> = Api::new(
 /// SaslAuthenticate. Fails with ILLEGAL_SASL_STATE.
 pub(in crate::handlers) const SASL_AUTHENTICATE: Api<()> =
     Api::new(ApiKey::SASL_AUTHENTICATE, 0..=2, ListenerKind::Broker, Access::PreAuth, Handler::Now(sasl_authenticate));
-/// CreateDelegationToken. Fails with DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
+/// CreateDelegationToken. Always fails.
 pub(in crate::handlers) const CREATE_DELEGATION_TOKEN: Api<()> = Api::new(
     ApiKey::CREATE_DELEGATION_TOKEN,
     1..=3,
@@ -58,7 +58,7 @@ pub(in crate::handlers) const CREATE_DELEGATION_TOKEN: Api<()> = Api::new(
     Access::PerResource,
     Handler::Now(create_token::<NOT_ALLOWED>),
 );
-/// RenewDelegationToken. Fails with DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
+/// RenewDelegationToken. Always fails.
 pub(in crate::handlers) const RENEW_DELEGATION_TOKEN: Api<()> = Api::new(
     ApiKey::RENEW_DELEGATION_TOKEN,
     1..=2,
@@ -66,7 +66,7 @@ pub(in crate::handlers) const RENEW_DELEGATION_TOKEN: Api<()> = Api::new(
     Access::PerResource,
     Handler::Now(renew_token::<NOT_ALLOWED>),
 );
-/// ExpireDelegationToken. Fails with DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
+/// ExpireDelegationToken. Always fails.
 pub(in crate::handlers) const EXPIRE_DELEGATION_TOKEN: Api<()> = Api::new(
     ApiKey::EXPIRE_DELEGATION_TOKEN,
     1..=2,
@@ -74,7 +74,7 @@ pub(in crate::handlers) const EXPIRE_DELEGATION_TOKEN: Api<()> = Api::new(
     Access::PerResource,
     Handler::Now(expire_token::<NOT_ALLOWED>),
 );
-/// DescribeDelegationToken. Fails with DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
+/// DescribeDelegationToken. Always fails.
 pub(in crate::handlers) const DESCRIBE_DELEGATION_TOKEN: Api<()> = Api::new(
     ApiKey::DESCRIBE_DELEGATION_TOKEN,
     1..=3,
@@ -116,8 +116,6 @@ pub fn forwarded_security_routes<S>() -> [Route<S>; 5] {
 
 const NOT_ALLOWED: i16 = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.0;
 const NO_AUTHORIZER: &str = "No Authorizer is configured.";
-/// The principal of every client on a PLAINTEXT listener.
-const PRINCIPAL: (&str, &str) = ("User", "ANONYMOUS");
 /// First version in which a token's owner can differ from the requester.
 const FIRST_OWNER_VERSION: i16 = 3;
 /// The timestamps in a response without a token.
@@ -185,15 +183,23 @@ fn known(codes: [i8; 4]) -> Result<(), RequestError> {
     if codes.contains(&UNKNOWN) { Err(RequestError::UnknownElement) } else { Ok(()) }
 }
 
+/// An authenticated client may use the token APIs, and learns that they are disabled.
+fn token_error(call: &Call<'_>, if_anonymous: i16) -> i16 {
+    let is_anonymous = call.session.principal == Some(Principal::ANONYMOUS);
+    if is_anonymous { if_anonymous } else { ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED.0 }
+}
+
 fn create_token<const CODE: i16>(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
     let request: CreateDelegationTokenRequest<'_> = call.request()?;
+    let caller = call.session.principal.as_ref().unwrap_or(&Principal::ANONYMOUS);
+    let (caller, code) = ((&*caller.kind, &*caller.name), ErrorCode(token_error(call, CODE)));
     let owner_name = request.owner_principal_name.as_deref().filter(|name| !name.is_empty());
     let (error, owner) = match (owner_name, request.owner_principal_type.as_deref()) {
-        (None, _) => (ErrorCode(CODE), PRINCIPAL),
-        (Some(name), Some(kind)) => (ErrorCode(CODE), (kind, name)),
-        (Some(_), None) => (ErrorCode::UNKNOWN_SERVER_ERROR, PRINCIPAL),
+        (None, _) => (code, caller),
+        (Some(name), Some(kind)) => (code, (kind, name)),
+        (Some(_), None) => (ErrorCode::UNKNOWN_SERVER_ERROR, caller),
     };
-    let requester = if call.header.version < FIRST_OWNER_VERSION { ("", "") } else { PRINCIPAL };
+    let requester = if call.header.version < FIRST_OWNER_VERSION { ("", "") } else { caller };
     let response = CreateDelegationTokenResponse {
         error_code: error.0,
         principal_type: Cow::Borrowed(owner.0),
@@ -212,7 +218,11 @@ fn renew_token<const CODE: i16>(call: &Call<'_>, (): &(), out: &mut Outgoing) ->
     call.request::<RenewDelegationTokenRequest<'_>>()?;
     call.respond(
         out,
-        &RenewDelegationTokenResponse { error_code: CODE, expiry_timestamp_ms: NO_TIME, ..Default::default() },
+        &RenewDelegationTokenResponse {
+            error_code: token_error(call, CODE),
+            expiry_timestamp_ms: NO_TIME,
+            ..Default::default()
+        },
     )
 }
 
@@ -220,11 +230,18 @@ fn expire_token<const CODE: i16>(call: &Call<'_>, (): &(), out: &mut Outgoing) -
     call.request::<ExpireDelegationTokenRequest<'_>>()?;
     call.respond(
         out,
-        &ExpireDelegationTokenResponse { error_code: CODE, expiry_timestamp_ms: NO_TIME, ..Default::default() },
+        &ExpireDelegationTokenResponse {
+            error_code: token_error(call, CODE),
+            expiry_timestamp_ms: NO_TIME,
+            ..Default::default()
+        },
     )
 }
 
 fn describe_tokens(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
     call.request::<DescribeDelegationTokenRequest<'_>>()?;
-    call.respond(out, &DescribeDelegationTokenResponse { error_code: NOT_ALLOWED, ..Default::default() })
+    call.respond(
+        out,
+        &DescribeDelegationTokenResponse { error_code: token_error(call, NOT_ALLOWED), ..Default::default() },
+    )
 }

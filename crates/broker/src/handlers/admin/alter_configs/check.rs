@@ -8,6 +8,7 @@ use milena_config::alter::{self, Edit, Operation, Resource};
 use milena_config::{AlterError, BrokerConfig, Overrides, dynamic, effect, logger};
 use milena_metadata::{ApiError, ConfigResource, ConfigResourceType, Image};
 use milena_protocol::ErrorCode;
+use milena_runtime::Env;
 use milena_types::BrokerId;
 
 use crate::log_levels;
@@ -38,14 +39,19 @@ pub(super) struct RawEdit<'r> {
 }
 
 /// Checks the resources of a request, and applies the accepted log levels.
-pub(super) fn check_all(alterations: &[Alteration<'_>], metadata: &MetadataCache, validate_only: bool) -> Outcomes {
+pub(super) fn check_all(
+    alterations: &[Alteration<'_>],
+    metadata: &MetadataCache,
+    env: &Env,
+    validate_only: bool,
+) -> Outcomes {
     let check_broker = |alteration: &Alteration<'_>, edits: &[Edit<'_>]| {
         // An empty name means the cluster-wide default.
         if !alteration.name.is_empty() {
             check_node(alteration.name, metadata.node.id, "Unexpected broker id, expected")?;
         }
         check_operations(alteration, "Unknown operations type")?;
-        check_dynamic(alteration, edits, metadata)
+        check_dynamic(alteration, edits, metadata, env)
     };
     check_each(alterations, |alteration| check(alteration, metadata.node.id, validate_only, check_broker))
 }
@@ -132,7 +138,12 @@ fn check_node(name: &str, own: BrokerId, expected: &str) -> Result<(), ApiError>
 }
 
 /// Checks that the running broker would accept its new config, and act on it.
-fn check_dynamic(alteration: &Alteration<'_>, edits: &[Edit<'_>], metadata: &MetadataCache) -> Result<(), ApiError> {
+fn check_dynamic(
+    alteration: &Alteration<'_>,
+    edits: &[Edit<'_>],
+    metadata: &MetadataCache,
+    env: &Env,
+) -> Result<(), ApiError> {
     // Reject an oversized value before its config provider references are resolved.
     let added = edits.iter().filter(|edit| matches!(edit.operation, Operation::Set | Operation::Append));
     if added.filter_map(|edit| edit.value).any(|value| value.len() > MAX_VALUE_BYTES && value.contains("${")) {
@@ -143,7 +154,7 @@ fn check_dynamic(alteration: &Alteration<'_>, edits: &[Edit<'_>], metadata: &Met
     }
     let resource = ConfigResource { kind: ConfigResourceType::BROKER, name: alteration.name.to_owned() };
     let existing = metadata.image().configs().get(&resource).map_or_else(Overrides::new, |it| Overrides::clone(it));
-    check_changes(alteration, edits, &metadata.config(), &existing).map_err(rejected)
+    check_changes(alteration, edits, &metadata.config(), &existing, env).map_err(rejected)
 }
 
 fn check_changes(
@@ -151,17 +162,20 @@ fn check_changes(
     edits: &[Edit<'_>],
     config: &BrokerConfig,
     existing: &Overrides,
+    env: &Env,
 ) -> Result<(), AlterError> {
     let per_broker = !alteration.name.is_empty();
-    let changes = if alteration.replaces {
+    let (new_config, changes) = if alteration.replaces {
         let new = edits.iter().filter_map(|edit| Some((edit.name.to_owned(), edit.value?.to_owned()))).collect();
-        dynamic::check_replacement(config, per_broker, &new)?;
-        alter::replace(Resource::Broker, existing, &new)
+        (dynamic::check_replacement(config, per_broker, &new)?, alter::replace(Resource::Broker, existing, &new))
     } else {
-        dynamic::check_alter(config, per_broker, edits)?;
-        alter::incremental(Resource::Broker, existing, edits)?
+        (dynamic::check_alter(config, per_broker, edits)?, alter::incremental(Resource::Broker, existing, edits)?)
     };
-    effect::check_changes(config, existing, &changes)
+    effect::check_changes(config, existing, &changes)?;
+    // Setting a store's path again reloads the file.
+    let names: Vec<_> = edits.iter().map(|edit| edit.name).chain(changes.iter().map(|it| &*it.name)).collect();
+    let stores = env.security().validate(&new_config.effective().iter().collect(), &names);
+    stores.map_err(|error| AlterError::InvalidRequest(error.to_string()))
 }
 
 fn invalid_request(message: impl Into<Cow<'static, str>>) -> ApiError {
