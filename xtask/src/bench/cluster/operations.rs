@@ -42,8 +42,10 @@ pub(super) fn run(bench: &Bench<'_>, servers: &[&str], operations: &[&Operation]
     let mut rounds = Vec::new();
     for number in 1..=bench.args.rounds {
         rounds.push(super::take_turns(number, servers, |name| {
-            let dir = tempfile::tempdir_in(root)?;
-            let mut side = start(bench.args, name, dir.path())?;
+            // Earlier clusters' files stay until the end, because deleting them can take minutes. Their writeback must
+            // not slow this cluster down.
+            rustix::fs::sync();
+            let mut side = start(bench.args, name, &root.join(format!("{name}-{number}")))?;
             writers::create_topic(&side.cluster)?;
             operations.iter().map(|operation| measure(bench, &mut side, operation, number)).collect::<Result<Vec<_>>>()
         })?);
