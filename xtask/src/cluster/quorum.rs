@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::checker;
 use super::logs::{self, ReplicaLog};
+use super::requests::{NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT};
 
 /// The cluster-wide config that markers set. No scenario depends on it.
 const MARKER_CONFIG: &str = "log.cleaner.delete.retention.ms";
@@ -132,11 +133,19 @@ pub(super) fn remove_voter(cluster: &Cluster, id: i32) -> Result<()> {
 
 /// Repeats a request until `is_done`, since a leader rejects a change during another one, and a new voter that lags.
 fn change_voters(cluster: &Cluster, api: &str, body: &Value, is_done: impl Fn(&QuorumState) -> bool) -> Result<()> {
+    let mut response = json!({"errorCode": 0});
     wait_for(&format!("{api} of {}", body["voterId"]), || {
         let state = cluster.quorum_of(&cluster.controller_ids())?;
-        ensure!(is_done(&state), "{}", cluster.controller_client(state.leader)?.call(api, 0, body)?);
+        if !is_done(&state) {
+            response = cluster.controller_client(state.leader)?.call(api, 0, body)?;
+            bail!("{response}");
+        }
         Ok(())
-    })
+    })?;
+    // These errors leave the outcome open.
+    let may_succeed = [0, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT].iter().any(|code| response["errorCode"] == *code);
+    ensure!(may_succeed, "{api} took effect, but its response is {response}");
+    Ok(())
 }
 
 fn read_log(cluster: &Cluster, id: i32) -> Result<ReplicaLog> {

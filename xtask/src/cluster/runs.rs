@@ -41,6 +41,7 @@ pub(crate) const RUNS: &[Run] = &[
         "metadata-divergence",
         "voter-changes",
         "auto-join",
+        "update-voter",
     ]),
     Run { is_oldest: true, ..run(Full, Static, &[Kafka], MOSTLY_KAFKA) },
     run(Full, Static, &[Milena], MOSTLY_KAFKA),

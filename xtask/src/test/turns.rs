@@ -28,7 +28,7 @@ pub(super) struct Fixture {
 }
 
 enum Nodes {
-    Single(Server),
+    Single(Box<Server>),
     Cluster(Cluster),
 }
 
@@ -135,7 +135,7 @@ fn single_node(options: Options) -> Result<Fixture> {
         let topics = json!([{"name": name, "partitionData": [data]}]);
         client.call("Produce", 9, &json!({"acks": -1, "timeoutMs": 30000, "topicData": topics}))?;
     }
-    Ok(Fixture { turns: single_node_turns(server.addr())?, nodes: Nodes::Single(server) })
+    Ok(Fixture { turns: single_node_turns(server.addr())?, nodes: Nodes::Single(Box::new(server)) })
 }
 
 /// Starts a controller and two brokers. The measured broker leads one topic and follows another. With acks=all, each

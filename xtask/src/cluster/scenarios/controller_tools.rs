@@ -8,6 +8,7 @@ use milena_testkit::server::CLUSTER_ID;
 use super::stage::Stage;
 use crate::tools;
 
+const LOG_LEVEL: &str = "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn";
 const QUORUM: &str = "org.apache.kafka.tools.MetadataQuorumCommand @";
 const CONFIGS: &str = "org.apache.kafka.tools.ConfigCommand @ --entity-type brokers --entity-default";
 
@@ -23,7 +24,7 @@ fn run_tools(cluster: &Cluster, leader: i32, follower: i32) -> Result<()> {
     // `@` stands for the option with the leader's address. The output must include `expected`, apart from spacing.
     let tool = |line: &str, expected: &str| {
         let line = line.replacen('@', &format!("--bootstrap-controller {}", cluster.controller_addr(leader)), 1);
-        let output = tools::output(oracle::java(&libs, 256).args(line.split(' ')))?;
+        let output = tools::output(oracle::java(&libs, 256).arg(LOG_LEVEL).args(line.split(' ')))?;
         let words = output.split_whitespace().collect::<Vec<_>>().join(" ");
         ensure!(words.contains(expected), "{line} did not print {expected:?}:\n{output}");
         Ok(())
