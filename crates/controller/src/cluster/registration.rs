@@ -93,7 +93,7 @@ pub(crate) fn register_broker(
     if let Some(previous) = previous {
         assert!(previous.fenced, "broker {id} is unfenced but has no session");
         if previous.epoch != BrokerEpoch(request.previous_broker_epoch) {
-            records = distrust_replicas(view, id);
+            records = distrust_replicas(view, previous, &log_dirs);
         }
     }
     let amended = registered.filter(|_| previous.is_none());

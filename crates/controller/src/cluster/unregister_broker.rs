@@ -30,7 +30,7 @@ fn unregister(view: View<'_>, broker_id: BrokerId) -> Result<Records, ApiError> 
         None => fail(ErrorCode::BROKER_ID_NOT_REGISTERED, "not currently registered"),
         Some(broker) if !broker.fenced => fail(ErrorCode::INVALID_REQUEST, "running"),
         Some(broker) => {
-            let mut records = distrust_replicas(view, broker_id);
+            let mut records = distrust_replicas(view, broker, &[]);
             records.push(UnregisterBrokerRecord { broker_id: broker_id.0, broker_epoch: broker.epoch.0 }.into());
             Ok(records)
         }

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use milena_metadata::{
-    ConfigResource, LeaderRecoveryState, NO_LEADER, NO_LEADER_CHANGE, Partition, PartitionSet, Topic,
+    Broker, ConfigResource, LeaderRecoveryState, NO_LEADER, NO_LEADER_CHANGE, Partition, PartitionSet, Topic,
 };
 use milena_protocol::Uuid;
 use milena_protocol::messages::PartitionChangeRecord;
@@ -51,13 +51,33 @@ pub(crate) fn elect_all(view: View<'_>, change: BrokerChange, affected: impl Fn(
 
 /// Removes a fenced broker that may have lost data from every ISR and ELR. Without ELR it is at most the last member of
 /// an ISR, and stays there.
-pub(crate) fn distrust_replicas(view: View<'_>, id: BrokerId) -> Records {
+pub(crate) fn distrust_replicas(view: View<'_>, broker: &Broker, directories: &[Uuid]) -> Records {
     if !view.image.features().elr_enabled() {
         return Records::new();
     }
-    elect_all(view, BrokerChange::UncleanShutdown(id), |partition| {
-        partition.isr.contains(&id) || partition.eligible_leader_replicas.contains(&id)
-    })
+    let (id, mut records) = (broker.id, replace_lost_last_leader(view, broker, directories));
+    let (image, _) = view.image.apply(&records).expect("the records were built from this image");
+    records.extend(elect_all(View { image: &image, ..view }, BrokerChange::UncleanShutdown(id), |partition| {
+        partition.leader.is_none() || partition.isr.contains(&id) || partition.eligible_leader_replicas.contains(&id)
+    }));
+    records
+}
+
+/// A broker that returns with new `directories` in place of a replica's has lost that replica. As the last known leader
+/// it would make the others truncate everything, so one of them takes that role.
+fn replace_lost_last_leader(view: View<'_>, broker: &Broker, directories: &[Uuid]) -> Records {
+    if directories.iter().all(|directory| broker.directories.contains(directory)) {
+        return Records::new();
+    }
+    let hosted = view.image.topics().partitions_in(PartitionSet::OnBroker(broker.id));
+    let changes = hosted.filter(|(.., it)| it.last_known_elr == [broker.id]).filter_map(|(topic, index, partition)| {
+        partition.directory_of(broker.id).filter(|it| !it.is_reserved() && !directories.contains(it))?;
+        let successor = *partition.eligible_leader_replicas.iter().chain(&partition.replicas).find(|id| **id != broker.id)?;
+        tracing::warn!(topic = %topic.name, index, %successor, "the last leader of an offline partition has lost its disk");
+        let last_known_elr = Some(id_list(&[successor]));
+        Some(PartitionChange { partition_id: index, topic_id: topic.id, last_known_elr, ..Default::default() }.into())
+    });
+    changes.collect()
 }
 
 /// Builds the change of one partition. The leader stays unless an election is requested or its replica is removed.

@@ -131,3 +131,23 @@ fn cordoned_directories_are_recorded_when_they_change() {
     assert_eq!(cluster.take_written(), [["BrokerRegistrationChangeRecord v3"]]);
     assert_eq!(cluster.broker(1).cordoned_directories, Some(vec![uuid(10)]));
 }
+
+#[test]
+fn after_a_crash_of_all_replicas_a_last_leader_with_a_new_disk_is_not_elected() {
+    for (order, directory, leader) in [([2, 3], 31, 2), ([3, 2], 31, 2), ([2, 3], 30, 3)] {
+        let mut cluster = Cluster::new();
+        (2..=3).for_each(|id| cluster.join(&cluster.registration(id)));
+        cluster.create_topic(&[3, 2]);
+        cluster.advance(SESSION_TIMEOUT);
+        assert_eq!(cluster.partition().last_known_elr, [BrokerId(3)]);
+        for id in order {
+            let log_dirs = vec![uuid(if id == 3 { directory } else { 20 })].into();
+            cluster.join(&BrokerRegistrationRequest {
+                incarnation_id: uuid(101),
+                log_dirs,
+                ..cluster.registration(id)
+            });
+        }
+        assert_eq!(cluster.partition().leader, Some(BrokerId(leader)), "{order:?}");
+    }
+}
