@@ -116,6 +116,7 @@ const STEPS: &[Step] = &[
     Step::new("build", rust::build).in_background(),
     Step::new("release", rust::release).in_background(),
     Step::new("oracle", servers::oracle),
+    Step::new("simulation", rust::simulation).after(BUILD).from(Level::Full),
     Step::new("tests", rust::tests).after(BUILD),
     Step::new("cluster", servers::cluster).after(BUILD),
     Step::new("files", servers::files).after(BUILD),

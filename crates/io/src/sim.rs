@@ -16,7 +16,7 @@ use crate::disk::{Disk, DiskLock, Entry, File, Metadata, OpenMode};
 use crate::rng::{Rng, SimRng};
 use file::SimFile;
 use inode::InodeId;
-use tree::Tree;
+use tree::{Inode, Tree};
 
 /// What a step does; faults can be narrowed to one kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -231,6 +231,22 @@ impl SimDisk {
         let mut state = self.state.lock();
         let content = state.tree.file_mut(path).expect("the file must exist");
         content.flip_bit(byte as usize, bit);
+    }
+
+    /// The content of a file after a power loss that keeps nothing unsynced; `None` if the file would not exist.
+    pub fn read_durable(&self, path: &Path) -> Option<Vec<u8>> {
+        match self.state.lock().tree.resolve_durable(path)? {
+            Inode::File(content) => Some(content.durable.clone()),
+            Inode::Dir(_) => None,
+        }
+    }
+
+    /// The sorted names in a directory after a power loss that keeps nothing unsynced.
+    pub fn list_durable(&self, dir: &Path) -> Vec<String> {
+        match self.state.lock().tree.resolve_durable(dir) {
+            Some(Inode::Dir(dir)) => dir.durable.keys().cloned().collect(),
+            _ => Vec::new(),
+        }
     }
 
     /// All steps so far, one line each, for test failure messages.

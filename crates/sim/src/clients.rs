@@ -4,16 +4,17 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use milena_client::{Client, ClientBuilder, Environment};
-use milena_io::{Clock, Rng, SimClock, SimRng};
+use milena_io::{Clock, Rng, SimRng};
 use milena_rpc::Connector;
-use turmoil::net::TcpStream;
 
-use crate::network::SimConnector;
+use crate::clock::HostClock;
+use crate::network::Interface;
 
 /// Creates the clients of one host.
 pub struct ClientFactory {
     pub(crate) bootstrap_servers: String,
-    pub(crate) clock: Arc<SimClock>,
+    pub(crate) clock: Arc<HostClock>,
+    pub(crate) interface: Interface,
     pub(crate) rng: RefCell<SimRng>,
 }
 
@@ -23,9 +24,9 @@ impl ClientFactory {
     /// # Panics
     /// If the builder's settings are invalid.
     pub fn build(&self, builder: ClientBuilder) -> Client {
-        let clock = Arc::clone(&self.clock);
+        let (clock, interface) = (Arc::clone(&self.clock), self.interface.clone());
         let environment = Environment::default()
-            .connector(|host, port| async move { TcpStream::connect((host.as_str(), port)).await })
+            .connector(move |host, port| interface.clone().open(host, port))
             .wall_clock(move || clock.now_ms())
             .seed(self.fork_rng().next_u64());
         builder.bootstrap_servers(&self.bootstrap_servers).build_with(environment).expect("invalid client settings")
@@ -33,7 +34,7 @@ impl ClientFactory {
 
     /// Opens connections without a client, for requests to one particular node.
     pub fn connector(&self) -> Arc<dyn Connector> {
-        Arc::new(SimConnector { disk: None })
+        Arc::new(self.interface.clone())
     }
 
     /// A new generator derived from the simulation's seed.

@@ -1,6 +1,6 @@
 //! Deterministic simulation of whole nodes and real clients on one thread.
 //!
-//! [`run`] gives a test a [`Simulation`]: hosts on turmoil's network and clock, each node with a [`SimDisk`](milena_io::SimDisk).
+//! [`run`] gives a test a [`Simulation`]: hosts on a simulated network and clock, each node with a [`SimDisk`](milena_io::SimDisk).
 //! The seed decides every latency, fault and random number, so a run can be replayed, with its logs:
 //!
 //! ```text
@@ -12,10 +12,16 @@
 
 /// Clients on the simulated network.
 mod clients;
+/// A host's clocks.
+mod clock;
 /// One node's disk and process.
 mod machine;
-/// turmoil's sockets behind the `Network` and `Connector` traits.
+/// TCP between hosts.
 mod network;
+/// The tasks of one process.
+mod process;
+/// Checks of the quorum's messages.
+mod quorum;
 /// The thread that a run has to itself, with its logs and panics.
 mod runner;
 /// Hosts, faults and the passing of time.
@@ -25,6 +31,8 @@ mod trace;
 
 pub use clients::ClientFactory;
 pub use machine::PORT;
+pub use network::LinkFault;
+pub use quorum::{CONTROLLER_PORT, QuorumStatus};
 pub use runner::run;
-pub use simulation::{ClientHost, Crash, Simulation};
+pub use simulation::{ClientHost, Connection, Crash, Simulation};
 pub use trace::Trace;

@@ -1,6 +1,6 @@
 //! One node's machine: its disk, which outlives crashes, and the process that runs on it.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
@@ -8,61 +8,66 @@ use std::sync::Arc;
 
 use milena_config::{BrokerConfig, Settings};
 use milena_format::{FormatOptions, QuorumMode, format};
-use milena_io::{Clock, Disk, FileExt, OpenMode, SimClock, SimDisk, SimRng};
-use milena_metadata::{Endpoint, MetadataVersion};
-use milena_node::{Node, controller_listener};
-use milena_raft::VoterEndpoint;
+use milena_io::{Clock, Disk, FileExt, OpenMode, SimDisk, SimRng};
+use milena_metadata::MetadataVersion;
+use milena_node::{Node, NodeError};
 use milena_runtime::Env;
 use tokio::sync::Notify;
 
-use crate::network::{NodeNetwork, SimConnector};
+use crate::clock::HostClock;
+use crate::network::Interface;
+use crate::process::Process;
+use crate::quorum::CLUSTER_ID;
 use crate::trace::Trace;
 
 /// The port of every broker's client listener.
 pub const PORT: u16 = 9092;
-const CLUSTER_ID: &str = "SimulatedClusterId000A";
 
-/// The state of a machine's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Process {
-    /// The machine refuses connections.
+pub(crate) enum NodeState {
     Down,
-    /// The node is starting, with this seed for its `Env`.
-    Starting(u64),
+    Starting,
     Running,
     /// The node is shutting down cleanly.
     Stopping,
 }
 
 pub(crate) struct Machine {
-    name: String,
+    pub(crate) name: String,
     pub(crate) config: BrokerConfig,
-    clock: Arc<SimClock>,
-    trace: Trace,
+    pub(crate) clock: Arc<HostClock>,
     pub(crate) disk: SimDisk,
-    pub(crate) process: Cell<Process>,
-    pub(crate) stop: Notify,
-    /// The disk's counts of steps and reads when they were last traced.
-    traced: Cell<(u64, u64)>,
+    interface: Arc<Interface>,
+    pub(crate) state: Cell<NodeState>,
+    /// The current process's SIGTERM.
+    pub(crate) stop: RefCell<Rc<Notify>>,
+    /// Whether the current process has been given a reason to exit with an error.
+    pub(crate) may_fail: Cell<bool>,
+    /// The disk's count of steps when it was last traced.
+    traced_steps: Cell<u64>,
 }
 
 impl Machine {
-    pub(crate) fn new(name: &str, settings: &Settings, disk: SimDisk, clock: Arc<SimClock>, trace: Trace) -> Self {
-        let config = BrokerConfig::load(settings).unwrap_or_else(|errors| panic!("{name}: {errors:?}"));
-        let (process, stop, traced) = (Cell::new(Process::Down), Notify::new(), Cell::default());
-        Self { name: name.to_owned(), config, clock, trace, disk, process, stop, traced }
+    pub(crate) fn new(name: &str, settings: &Settings, disk: SimDisk, clock: HostClock, interface: Interface) -> Self {
+        Self {
+            name: name.to_owned(),
+            config: BrokerConfig::load(settings).unwrap_or_else(|errors| panic!("{name}: {errors:?}")),
+            clock: Arc::new(clock),
+            disk,
+            interface: Arc::new(interface),
+            state: Cell::new(NodeState::Down),
+            stop: RefCell::default(),
+            may_fail: Cell::new(false),
+            traced_steps: Cell::new(0),
+        }
     }
 
-    /// Formats the disk for the simulation's one cluster. Without static voters, a controller is the only voter.
-    pub(crate) fn format(&self, release: MetadataVersion, rng: &mut SimRng) {
-        let Endpoint { name, host, port, .. } = controller_listener(&self.config);
-        let mode = match self.config.quorum_voters() {
-            [] if self.config.is_controller() => {
-                QuorumMode::Standalone { endpoint: VoterEndpoint { name, host, port } }
-            }
-            [] => QuorumMode::NoInitialControllers,
-            _ => QuorumMode::StaticVoters,
-        };
+    /// Erases the disk, and formats it for the simulation's one cluster.
+    pub(crate) fn format(&self, release: MetadataVersion, mode: QuorumMode, rng: &mut SimRng) {
+        let root = Path::new("/");
+        for entry in self.disk.list(root).expect("the disk has no fault") {
+            self.disk.remove_dir_all(&root.join(entry.name)).expect("the disk has no fault");
+        }
         let options = FormatOptions {
             cluster_id: CLUSTER_ID.to_owned(),
             node_id: self.config.node_id(),
@@ -79,61 +84,71 @@ impl Machine {
         format(&disk, &options, rng, self.clock.now_ms()).expect("an empty disk can be formatted");
     }
 
-    /// The host's main task. turmoil drops it with all other tasks of the host, and calls this again, on every start and crash.
-    pub(crate) async fn boot(self: Rc<Self>) -> turmoil::Result {
-        if let Process::Starting(seed) = self.process.get()
-            && let Err(error) = self.run_node(seed).await
-            && !self.disk.has_crashed()
-        {
-            return Err(format!("{} has failed: {error}", self.name).into());
+    /// The main task of a new process, with this seed for its `Env`.
+    pub(crate) fn boot(self: Rc<Self>, seed: u64) -> impl Future<Output = ()> {
+        self.state.set(NodeState::Starting);
+        async move {
+            let result = self.run_node(seed).await;
+            // The simulation ends a process that has crashed.
+            if self.disk.has_crashed() {
+                return;
+            }
+            if let Err(error) = result {
+                assert!(self.may_fail.get(), "{} has failed: {error}", self.name);
+                tracing::info!("{} exits: {error}", self.name);
+            }
+            self.state.set(NodeState::Down);
         }
-        std::future::pending().await
     }
 
-    async fn run_node(&self, seed: u64) -> turmoil::Result {
-        let network = NodeNetwork { disk: self.disk.clone(), trace: self.trace.clone() };
-        let env = Env::simulated(self.clock.clone(), Arc::new(self.disk.clone()), seed).with_network(Arc::new(network));
-        let env = env.with_connector(Arc::new(SimConnector { disk: Some(self.disk.clone()) }));
+    async fn run_node(&self, seed: u64) -> Result<(), NodeError> {
+        let env = Env::simulated(self.clock.clone(), Arc::new(self.disk.clone()), seed);
+        let env = env.with_network(self.interface.clone()).with_connector(self.interface.clone());
         let node = Node::start(self.config.clone(), env, true).await?;
-        self.process.set(Process::Running);
+        self.state.set(NodeState::Running);
+        let stop = Rc::clone(&self.stop.borrow());
         tokio::select! {
             biased;
             error = node.failed() => return Err(error.into()),
-            () = self.stop.notified() => self.process.set(Process::Stopping),
+            () = stop.notified() => self.state.set(NodeState::Stopping),
         }
-        node.stop().await?;
-        self.process.set(Process::Down);
-        Ok(())
+        node.stop().await
     }
 
-    /// Makes every further disk operation fail, so that no destructor can write.
-    pub(crate) fn halt_disk(&self) {
+    /// Drops the tasks while every disk operation fails, so that no destructor can write.
+    pub(crate) fn end_process(&self, process: Option<Process>) {
         self.disk.crash_at(Some(self.disk.steps() + 1));
         assert!(self.disk.sync_dir(Path::new("/")).is_err() && self.disk.has_crashed());
+        drop(process);
+        self.disk.kill_process();
+        self.disk.clear_faults();
+        self.state.set(NodeState::Down);
+        self.may_fail.set(false);
+        self.stop.take();
     }
 
     /// Traces the time of the disk operations since the last call. [`Self::trace_disk`] lists them by number.
-    pub(crate) fn trace_disk_activity(&self) {
-        let (steps, reads) = (self.disk.steps(), self.disk.reads());
-        if self.traced.replace((steps, reads)) != (steps, reads) {
-            self.trace.record(format_args!("{} disk at step {steps}, read {reads}", self.name));
+    pub(crate) fn trace_disk_activity(&self, trace: &Trace) {
+        let steps = self.disk.steps();
+        if self.traced_steps.replace(steps) != steps {
+            trace.record(format_args!("{} disk at step {steps}, read {}", self.name, self.disk.reads()));
         }
     }
 
     /// Traces all steps of the disk, and the content of every file.
-    pub(crate) fn trace_disk(&self) {
-        self.disk.trace().iter().for_each(|step| self.trace.record(format_args!("{} disk {step}", self.name)));
-        self.trace_files(Path::new("/")).expect("the simulated disk is unreadable");
+    pub(crate) fn trace_disk(&self, trace: &Trace) {
+        self.disk.trace().iter().for_each(|step| trace.record(format_args!("{} disk {step}", self.name)));
+        self.trace_files(Path::new("/"), trace).expect("the simulated disk is unreadable");
     }
 
-    fn trace_files(&self, dir: &Path) -> std::io::Result<()> {
+    fn trace_files(&self, dir: &Path, trace: &Trace) -> std::io::Result<()> {
         for entry in self.disk.list(dir)? {
             let path = dir.join(&entry.name);
             if entry.is_dir {
-                self.trace_files(&path)?;
+                self.trace_files(&path, trace)?;
             } else {
                 let content = self.disk.open(&path, OpenMode::Read)?.read_all(u64::MAX)?;
-                self.trace.record_bytes(format_args!("{} file {}", self.name, path.display()), &content);
+                trace.record_bytes(format_args!("{} file {}", self.name, path.display()), &content);
             }
         }
         Ok(())

@@ -1,154 +1,272 @@
-//! turmoil's sockets behind the `Network` and `Connector` traits. Every byte of a connection that a node has accepted
-//! is traced here.
+//! TCP between hosts, as a queue of packet arrivals. As in a kernel, a host accepts connections and receives data while
+//! its process is suspended, and resets connections that it has no socket for.
 
-use std::fmt;
-use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::pin::{Pin, pin};
-use std::task::{Context, Poll, Waker};
+mod socket;
 
-use milena_io::SimDisk;
-use milena_rpc::{Connecting, Connector, plain_transport};
-use milena_runtime::{Accepting, Network, SimListener, SimStream};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use turmoil::net::{TcpListener, TcpStream};
+use std::collections::{BTreeMap, VecDeque};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Poll, Waker};
+use std::time::Duration;
 
+use bytes::BytesMut;
+use milena_io::{Rng, SimDisk, SimRng};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep_until};
+
+use crate::quorum::QuorumMonitor;
 use crate::trace::Trace;
+pub(crate) use socket::Interface;
 
-/// Maximum bytes per write, so that large responses take several.
-const MAX_SEGMENT_BYTES: usize = 16 << 10;
+/// Most packets of a healthy link take 1 ms, and one in eight up to this long.
+const MAX_LATENCY_MS: u64 = 10;
+/// The longest time from the repair of a link to the retransmission of a packet.
+const MAX_RETRANSMISSION_MS: u64 = 200;
 
-/// One node's view of the network.
-#[derive(Clone)]
-pub(crate) struct NodeNetwork {
-    /// A node crashes in the middle of a disk operation, and runs on until the end of the tick. It must send nothing meanwhile.
-    pub(crate) disk: SimDisk,
-    pub(crate) trace: Trace,
+/// A fault of the packets from one host to another. Neither host is notified.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LinkFault {
+    /// Each packet takes up to this many ms.
+    Delay(u64),
+    /// Packets arrive only after the repair, as TCP retransmits them.
+    Hold,
+    /// A socket that loses a packet delivers nothing ever again, so its connection stays half open.
+    Cut,
 }
 
-struct Listener {
-    socket: TcpListener,
-    network: NodeNetwork,
+type HostId = usize;
+/// The connecting socket has an even id, and the accepted one the next.
+type SocketId = usize;
+
+enum Packet {
+    Syn,
+    SynAck,
+    /// The reset in response to `Syn`.
+    Refusal,
+    Data(Vec<u8>),
+    Fin,
+    Reset,
 }
 
-struct Stream {
-    socket: TcpStream,
-    remote: SocketAddr,
-    network: NodeNetwork,
+#[derive(Default, Clone, Copy, PartialEq, Eq)]
+enum SocketState {
+    /// Not accepted yet, or dropped by its process.
+    #[default]
+    Closed,
+    Connecting,
+    Refused,
+    Open,
+    PeerClosed,
+    Reset,
 }
 
-/// Polls once, without waiting.
-fn poll_now<T>(poll: impl FnOnce(&mut Context<'_>) -> Poll<io::Result<T>>) -> io::Result<T> {
-    match poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(result) => result,
-        Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
+#[derive(Default)]
+struct Socket {
+    host: HostId,
+    port: u16,
+    state: SocketState,
+    /// Each arrival delivers the first of these, so they keep their order.
+    in_flight: VecDeque<Packet>,
+    is_cut: bool,
+    received: BytesMut,
+    /// Bytes that were written and that the peer has not read.
+    unread: usize,
+    reader: Option<Waker>,
+    writer: Option<Waker>,
+}
+
+#[derive(Default)]
+struct Backlog {
+    sockets: VecDeque<SocketId>,
+    acceptors: Vec<Waker>,
+}
+
+struct Host {
+    name: String,
+    /// A node's disk.
+    disk: Option<SimDisk>,
+    has_power: bool,
+    listeners: BTreeMap<u16, Backlog>,
+    /// By receiving host.
+    faults: BTreeMap<HostId, LinkFault>,
+}
+
+pub(crate) type SharedNetwork = Arc<Mutex<Network>>;
+
+pub(crate) struct Network {
+    hosts: Vec<Host>,
+    sockets: Vec<Socket>,
+    /// The senders of the packets in flight, by time of arrival.
+    arrivals: BTreeMap<Instant, Vec<SocketId>>,
+    /// The senders of the packets that wait for a link or a host.
+    held: Vec<SocketId>,
+    delivery: Option<Waker>,
+    rng: SimRng,
+    trace: Trace,
+    pub(crate) quorum: QuorumMonitor,
+}
+
+fn wake(waker: &mut Option<Waker>) {
+    if let Some(waker) = waker.take() {
+        waker.wake();
     }
 }
 
-impl Network for NodeNetwork {
-    fn listen(&self, port: u16) -> io::Result<Box<dyn SimListener>> {
-        let socket = poll_now(|cx| pin!(TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))).poll(cx))?;
-        Ok(Box::new(Listener { socket, network: self.clone() }))
-    }
-}
-
-impl SimListener for Listener {
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.socket.local_addr()
-    }
-
-    fn accept(&self) -> Accepting<'_> {
-        Box::pin(async {
-            let (socket, remote) = self.socket.accept().await?;
-            let stream: Box<dyn SimStream> = Box::new(Stream { socket, remote, network: self.network.clone() });
-            Ok((stream, remote))
-        })
-    }
-}
-
-impl SimStream for Stream {
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.socket.local_addr()
+impl Network {
+    /// Starts the task that delivers packets.
+    pub(crate) fn start(seed: u64, trace: Trace) -> SharedNetwork {
+        let network = Arc::new(Mutex::new(Self {
+            hosts: Vec::new(),
+            sockets: Vec::new(),
+            arrivals: BTreeMap::new(),
+            held: Vec::new(),
+            delivery: None,
+            rng: SimRng::new(seed),
+            trace,
+            quorum: QuorumMonitor::default(),
+        }));
+        tokio::spawn(deliver_packets(Arc::clone(&network)));
+        network
     }
 
-    fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.socket.poll_peek(cx, &mut ReadBuf::new(&mut [0])).map_ok(drop)
+    fn find(&self, name: &str) -> Option<HostId> {
+        self.hosts.iter().position(|host| host.name == name)
     }
 
-    /// Reads all segments that have arrived, as a kernel does.
-    fn try_read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let mut buffer = ReadBuf::new(buffer);
-        while buffer.remaining() > 0 {
-            let before = buffer.filled().len();
-            match poll_now(|cx| Pin::new(&mut self.socket).poll_read(cx, &mut buffer)) {
-                Ok(()) if buffer.filled().len() > before => {}
-                Err(error) if before == 0 => return Err(error),
-                _ => break,
+    fn id(&self, name: &str) -> HostId {
+        self.find(name).unwrap_or_else(|| panic!("no host is named {name}"))
+    }
+
+    pub(crate) fn disturb(&mut self, from: &str, to: &str, fault: LinkFault) {
+        let (from, to) = (self.id(from), self.id(to));
+        self.hosts[from].faults.insert(to, fault);
+    }
+
+    pub(crate) fn repair(&mut self) {
+        self.hosts.iter_mut().for_each(|host| host.faults.clear());
+        self.retransmit();
+    }
+
+    /// The host's packets in flight are lost, which includes those that close its connections.
+    pub(crate) fn power_off(&mut self, name: &str) {
+        let host = self.id(name);
+        self.hosts[host].has_power = false;
+        self.sockets.iter_mut().filter(|socket| socket.host == host).for_each(|socket| socket.in_flight.clear());
+    }
+
+    pub(crate) fn power_on(&mut self, name: &str) {
+        let host = self.id(name);
+        self.hosts[host].has_power = true;
+        self.retransmit();
+    }
+
+    /// The open connections that a host has accepted.
+    pub(crate) fn connections(&self, name: &str) -> Vec<SocketId> {
+        let host = self.id(name);
+        let is_open = |id: &SocketId| self.sockets[*id].host == host && self.sockets[*id].state == SocketState::Open;
+        (1..self.sockets.len()).step_by(2).filter(is_open).collect()
+    }
+
+    /// Resets both ends of a connection, as a firewall does.
+    pub(crate) fn reset(&mut self, connection: SocketId) {
+        for socket in [connection, connection ^ 1] {
+            self.sockets[socket].in_flight.clear();
+            self.send(socket, Packet::Reset);
+        }
+    }
+
+    fn retransmit(&mut self) {
+        for sender in std::mem::take(&mut self.held) {
+            self.schedule(sender, MAX_RETRANSMISSION_MS);
+        }
+    }
+
+    fn fault(&self, sender: SocketId) -> Option<LinkFault> {
+        let (from, to) = (self.sockets[sender].host, self.sockets[sender ^ 1].host);
+        if self.hosts[to].has_power { self.hosts[from].faults.get(&to).copied() } else { Some(LinkFault::Hold) }
+    }
+
+    fn send(&mut self, sender: SocketId, packet: Packet) {
+        self.sockets[sender].in_flight.push_back(packet);
+        let max_ms = match self.fault(sender) {
+            Some(LinkFault::Delay(max_ms)) => max_ms,
+            _ if self.rng.below(8) == 0 => MAX_LATENCY_MS,
+            _ => 1,
+        };
+        self.schedule(sender, max_ms);
+    }
+
+    fn schedule(&mut self, sender: SocketId, max_ms: u64) {
+        let time = Instant::now() + Duration::from_millis(1 + self.rng.below(max_ms));
+        if self.arrivals.first_key_value().is_none_or(|(next, _)| time < *next) {
+            wake(&mut self.delivery);
+        }
+        self.arrivals.entry(time).or_default().push(sender);
+    }
+
+    fn arrive(&mut self, sender: SocketId) {
+        match self.fault(sender) {
+            Some(LinkFault::Hold) => return self.held.push(sender),
+            Some(LinkFault::Cut) => self.sockets[sender].is_cut = true,
+            _ => {}
+        }
+        if let Some(packet) = self.sockets[sender].in_flight.pop_front()
+            && !self.sockets[sender].is_cut
+        {
+            self.receive(sender ^ 1, packet);
+        }
+    }
+
+    fn receive(&mut self, id: SocketId, packet: Packet) {
+        let socket = &mut self.sockets[id];
+        wake(&mut socket.reader);
+        match (packet, socket.state) {
+            (Packet::Syn, _) => {
+                let Some(backlog) = self.hosts[socket.host].listeners.get_mut(&socket.port) else {
+                    return self.send(id, Packet::Refusal);
+                };
+                socket.state = SocketState::Open;
+                backlog.sockets.push_back(id);
+                backlog.acceptors.drain(..).for_each(Waker::wake);
+                self.send(id, Packet::SynAck);
+            }
+            (Packet::Data(_) | Packet::SynAck, SocketState::Closed) => self.send(id, Packet::Reset),
+            (_, SocketState::Closed | SocketState::Reset) => {}
+            (Packet::SynAck, _) => socket.state = SocketState::Open,
+            (Packet::Refusal, _) => socket.state = SocketState::Refused,
+            (Packet::Data(bytes), _) => socket.received.extend_from_slice(&bytes),
+            (Packet::Fin, _) => socket.state = SocketState::PeerClosed,
+            (Packet::Reset, _) => {
+                socket.state = SocketState::Reset;
+                wake(&mut socket.writer);
             }
         }
-        self.network.trace.record_bytes(format_args!("read from {}", self.remote), buffer.filled());
-        Ok(buffer.filled().len())
     }
 
-    fn poll_writable(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        pin!(self.socket.writable()).poll(cx)
+    /// As on Linux, unread data turns the close into a reset.
+    fn close(&mut self, id: SocketId) {
+        let socket = &mut self.sockets[id];
+        (socket.state, socket.reader, socket.writer) = (SocketState::Closed, None, None);
+        let packet = if std::mem::take(&mut socket.received).is_empty() { Packet::Fin } else { Packet::Reset };
+        self.send(id, packet);
     }
+}
 
-    fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.network.disk.has_crashed() {
-            return Err(io::ErrorKind::BrokenPipe.into());
+async fn deliver_packets(network: SharedNetwork) {
+    let mut timer = pin!(sleep_until(Instant::now()));
+    poll_fn(|cx| {
+        let (mut network, now) = (network.lock(), Instant::now());
+        while let Some(next) = network.arrivals.first_entry() {
+            if *next.key() > now {
+                timer.as_mut().reset(*next.key());
+                assert!(timer.as_mut().poll(cx).is_pending(), "time has passed during a poll");
+                break;
+            }
+            next.remove().into_iter().for_each(|sender| network.arrive(sender));
         }
-        let written = self.socket.try_write(&bytes[..bytes.len().min(MAX_SEGMENT_BYTES)])?;
-        self.network.trace.record_bytes(format_args!("write to {}", self.remote), &bytes[..written]);
-        Ok(written)
-    }
-}
-
-/// Opens the connections of a node or a client host.
-pub(crate) struct SimConnector {
-    /// A node's disk. As for [`NodeNetwork::disk`], nothing is sent once it has crashed.
-    pub(crate) disk: Option<SimDisk>,
-}
-
-struct OutboundStream {
-    socket: TcpStream,
-    disk: Option<SimDisk>,
-}
-
-impl fmt::Debug for SimConnector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SimConnector")
-    }
-}
-
-impl Connector for SimConnector {
-    fn connect<'a>(&'a self, host: &'a str, port: u16) -> Connecting<'a> {
-        Box::pin(async move {
-            let socket = TcpStream::connect((host, port)).await?;
-            Ok(plain_transport(OutboundStream { socket, disk: self.disk.clone() }))
-        })
-    }
-}
-
-impl AsyncRead for OutboundStream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_read(cx, buffer)
-    }
-}
-
-impl AsyncWrite for OutboundStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        if self.disk.as_ref().is_some_and(SimDisk::has_crashed) {
-            return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
-        }
-        Pin::new(&mut self.socket).poll_write(cx, &bytes[..bytes.len().min(MAX_SEGMENT_BYTES)])
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_shutdown(cx)
-    }
+        network.delivery = Some(cx.waker().clone());
+        Poll::<()>::Pending
+    })
+    .await;
 }

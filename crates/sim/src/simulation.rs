@@ -1,44 +1,51 @@
 //! A test's handle on the simulated world: it adds hosts, injects faults and advances time.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::future::poll_fn;
 use std::path::Path;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use milena_config::Settings;
-use milena_io::{Clock, Rng, SimClock, SimDisk, SimRng};
+use milena_format::QuorumMode;
+use milena_io::{Clock, Fault, Rng, SimDisk, SimRng};
 use milena_metadata::MetadataVersion;
+use parking_lot::Mutex;
+use tokio::runtime::Runtime;
+use tokio::time::{Instant, sleep};
 
 use crate::clients::ClientFactory;
-use crate::machine::{Machine, PORT, Process};
+use crate::clock::HostClock;
+use crate::machine::{Machine, NodeState, PORT};
+use crate::network::{Interface, LinkFault, Network, SharedNetwork};
+use crate::process::Process;
+use crate::quorum::QuorumStatus;
 use crate::trace::Trace;
 
-/// The simulated time of one step, which is the resolution of tokio's timers.
-const TICK: Duration = Duration::from_millis(1);
-/// Longest one-way delay of a healthy link.
-const MAX_LATENCY: Duration = Duration::from_millis(20);
-/// Segments in a socket's buffer, and connections in a listener's backlog.
-const SOCKET_CAPACITY: usize = 1024;
 /// A crash happens in one of this many next disk steps, or after this time if the disk is idle.
 const MAX_STEPS_BEFORE_CRASH: u64 = 20;
 const MAX_TIME_BEFORE_CRASH: Duration = Duration::from_millis(200);
 /// Simulated time after which a wait fails the test.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
+/// Time passes only when all tasks wait, so a busy loop fails the test after this many rounds.
+const MAX_ROUNDS_PER_INSTANT: u32 = 10_000;
 
 thread_local! {
-    /// Whether any task of this thread's simulation has panicked.
-    pub(crate) static PANICKED: Cell<bool> = const { Cell::new(false) };
+    /// The message of the first panic in this thread's simulation.
+    pub(crate) static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
 /// How a node crashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Crash {
-    /// As `kill -9`: written data stays, and the connections are closed.
+    /// As `kill -9`: written data stays, the connections are closed, and new ones are refused.
     Kill,
-    /// Data that was not fsynced may be lost, torn or reordered, and the peers are not notified.
+    /// Data that was not fsynced may be lost, torn or reordered, and the host is silent until the next start.
     PowerLoss,
 }
 
@@ -48,34 +55,41 @@ pub struct ClientHost<T> {
     output: Rc<RefCell<Option<T>>>,
 }
 
-/// Nodes and client hosts, addressed by name. Time passes only inside its methods, which panic if a task panics or a node fails.
+/// An open connection.
+#[derive(Debug, Clone, Copy)]
+pub struct Connection(usize);
+
+/// Nodes and client hosts, addressed by name. Time passes only inside its methods, which panic if a task panics, a node
+/// fails, or a message of the quorum breaks a rule of Raft.
 pub struct Simulation {
-    world: turmoil::Sim<'static>,
-    clock: Arc<SimClock>,
+    /// Each process with its machine, unless it runs clients.
+    processes: Vec<(Process, Option<Rc<Machine>>)>,
+    machines: BTreeMap<String, Rc<Machine>>,
+    network: SharedNetwork,
+    runtime: Rc<Runtime>,
+    scheduler: Arc<Mutex<Waker>>,
+    start: Instant,
     rng: SimRng,
     trace: Trace,
-    machines: BTreeMap<String, Rc<Machine>>,
-    hosts: Vec<String>,
 }
 
 impl Simulation {
-    pub(crate) fn new(seed: u64, clock: Arc<SimClock>) -> Self {
-        let mut rng = SimRng::new(seed);
-        let world = turmoil::Builder::new()
-            .rng_seed(rng.next_u64())
-            .simulation_duration(Duration::MAX)
-            .tick_duration(TICK)
-            .max_message_latency(MAX_LATENCY)
-            .tcp_capacity(SOCKET_CAPACITY)
-            .enable_random_order()
-            .build();
-        let trace = Trace::new(Arc::clone(&clock));
-        Self { world, clock, rng, trace, machines: BTreeMap::new(), hosts: Vec::new() }
+    pub(crate) fn new(seed: u64, runtime: Rc<Runtime>) -> Self {
+        let (mut rng, start) = (SimRng::new(seed), Instant::now());
+        let trace = Trace::new(start);
+        let network = Network::start(rng.next_u64(), trace.clone());
+        let scheduler = Arc::new(Mutex::new(Waker::noop().clone()));
+        Self { processes: Vec::new(), machines: BTreeMap::new(), network, runtime, scheduler, start, rng, trace }
     }
 
     /// A seeded random number in `0..bound`.
     pub fn random_below(&mut self, bound: u64) -> u64 {
         self.rng.below(bound)
+    }
+
+    /// A seeded choice.
+    pub fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.rng.below(choices.len() as u64) as usize]
     }
 
     /// Adds a single node with an empty disk and these configuration overrides. It is down until [`Self::start_node`].
@@ -89,21 +103,28 @@ impl Simulation {
         self.add_machine(name, &settings);
     }
 
-    /// Adds a node with this properties file, and formats its disk for a cluster of a Kafka release such as `4.4`. It is
-    /// down until [`Self::start_node`].
-    pub fn add_cluster_node(&mut self, name: &str, properties: &str, release: &str) {
+    /// Adds a node with this properties file. [`Self::format_node`] and [`Self::start_node`] must follow.
+    pub fn add_cluster_node(&mut self, name: &str, properties: &str) {
         let mut settings = Settings::new();
         settings.file(Path::new("server.properties"), properties).expect("invalid properties");
         self.add_machine(name, &settings);
-        self.machines[name].format(MetadataVersion::from_name(release).expect("unknown release"), &mut self.rng);
     }
 
     fn add_machine(&mut self, name: &str, settings: &Settings) {
         let disk = SimDisk::new(self.rng.next_u64());
-        let machine = Rc::new(Machine::new(name, settings, disk, Arc::clone(&self.clock), self.trace.clone()));
-        self.machines.insert(name.to_owned(), Rc::clone(&machine));
-        self.hosts.push(name.to_owned());
-        self.world.host(name, move || Rc::clone(&machine).boot());
+        let interface = Interface::new(&self.network, name, Some(disk.clone()));
+        let machine = Machine::new(name, settings, disk, HostClock::new(self.start), interface);
+        self.machines.insert(name.to_owned(), Rc::new(machine));
+    }
+
+    /// Erases the disk of a node that is down, and formats it for a cluster of a Kafka release such as `4.4`.
+    pub fn format_node(&mut self, name: &str, release: &str, mode: QuorumMode) {
+        self.record(format_args!("format {name}"));
+        let machine = &self.machines[name];
+        machine.format(MetadataVersion::from_name(release).expect("unknown release"), mode, &mut self.rng);
+        if machine.config.is_controller() {
+            self.network.lock().quorum.add_controller(name, &machine.config, machine.disk.clone());
+        }
     }
 
     /// A node's disk.
@@ -111,85 +132,116 @@ impl Simulation {
         &self.machines[name].disk
     }
 
+    /// Whether a node has no process.
+    pub fn is_down(&self, name: &str) -> bool {
+        self.machines[name].state.get() == NodeState::Down
+    }
+
+    /// The state of the metadata quorum.
+    pub fn quorum(&self) -> QuorumStatus {
+        self.network.lock().quorum.status
+    }
+
+    /// From now on, committing metadata that fewer controllers have fsynced fails the run.
+    pub fn require_majority(&mut self, controllers: usize) {
+        self.network.lock().quorum.majority = controllers;
+    }
+
     /// Starts a node that is down, without waiting for it. The first start of a single node formats its disk.
     pub fn start_node(&mut self, name: &str) {
         self.record(format_args!("start {name}"));
-        let before = self.machines[name].process.replace(Process::Starting(self.rng.next_u64()));
-        assert_eq!(before, Process::Down, "{name} is not down");
-        self.world.bounce(name);
+        assert!(self.is_down(name), "{name} is not down");
+        self.network.lock().power_on(name);
+        let machine = Rc::clone(&self.machines[name]);
+        let main = Rc::clone(&machine).boot(self.rng.next_u64());
+        self.processes.push((Process::new(name, &self.scheduler, main), Some(machine)));
     }
 
     /// Waits until a node has started.
     pub fn await_running(&mut self, name: &str) {
         let machine = Rc::clone(&self.machines[name]);
-        self.run_until(&format!("{name} is running"), || machine.process.get() == Process::Running);
+        self.run_until(&format!("{name} is running"), |_| machine.state.get() == NodeState::Running);
     }
 
     /// Begins a clean shutdown, as SIGTERM does, once the node has started.
     pub fn request_stop(&mut self, name: &str) {
         self.await_running(name);
         self.record(format_args!("stop {name}"));
-        self.machines[name].stop.notify_one();
-        self.step();
+        self.machines[name].stop.borrow().notify_one();
     }
 
     /// Shuts a node down cleanly, and waits until it is down.
     pub fn stop_node(&mut self, name: &str) {
         self.request_stop(name);
-        let machine = Rc::clone(&self.machines[name]);
-        self.run_until(&format!("{name} has stopped"), || machine.process.get() == Process::Down);
+        self.run_until(&format!("{name} has stopped"), |sim| sim.is_down(name));
     }
 
-    /// Crashes a node in the middle of one of its next disk operations. A power loss also repairs the node's links.
+    /// Crashes a node in the middle of one of its next disk operations.
     pub fn crash_node(&mut self, name: &str, crash: Crash) {
-        let machine = Rc::clone(&self.machines[name]);
-        machine.disk.crash_at(Some(machine.disk.steps() + 1 + self.rng.below(MAX_STEPS_BEFORE_CRASH)));
-        let deadline = self.clock.monotonic() + MAX_TIME_BEFORE_CRASH;
-        while !machine.disk.has_crashed() && self.clock.monotonic() < deadline {
-            self.step();
-        }
+        let disk = self.disk(name).clone();
+        disk.crash_at(Some(disk.steps() + 1 + self.rng.below(MAX_STEPS_BEFORE_CRASH)));
+        self.run_at_most(MAX_TIME_BEFORE_CRASH, |_| disk.has_crashed());
+        self.crash_node_now(name, crash);
+    }
+
+    /// Crashes a node without letting time pass.
+    pub fn crash_node_now(&mut self, name: &str, crash: Crash) {
         self.record(format_args!("{crash:?} of {name}"));
-        machine.halt_disk();
-        machine.process.set(Process::Down);
-        match crash {
-            Crash::Kill => {
-                self.world.bounce(name);
-                machine.disk.kill_process();
-            }
-            Crash::PowerLoss => {
-                // Dropped sockets send a FIN, which must not arrive.
-                let peers = || self.hosts.iter().map(String::as_str).filter(|peer| *peer != name);
-                peers().for_each(|peer| self.world.partition(name, peer));
-                self.world.bounce(name);
-                peers().for_each(|peer| self.world.release(name, peer));
-                machine.disk.restart();
-            }
+        let process = self.process_index(name).map(|index| self.processes.remove(index).0);
+        self.machines[name].end_process(process);
+        if crash == Crash::PowerLoss {
+            self.network.lock().power_off(name);
+            self.disk(name).restart();
         }
     }
 
-    /// Delays all messages between two hosts until [`Self::repair_link`].
-    pub fn hold_link(&mut self, a: &str, b: &str) {
-        self.record(format_args!("hold the link between {a} and {b}"));
-        self.world.hold(a, b);
+    /// Suspends or resumes a node, as SIGSTOP and SIGCONT do. Does nothing if it is down.
+    pub fn set_suspended(&mut self, name: &str, is_suspended: bool) {
+        if let Some(index) = self.process_index(name)
+            && std::mem::replace(&mut self.processes[index].0.is_suspended, is_suspended) != is_suspended
+        {
+            self.record(format_args!("{} {name}", if is_suspended { "suspend" } else { "resume" }));
+        }
     }
 
-    /// Drops all messages between two hosts until [`Self::repair_link`]. Nothing is retransmitted, so a connection that loses a
-    /// segment hangs until it times out.
-    pub fn cut_link(&mut self, a: &str, b: &str) {
-        self.record(format_args!("cut the link between {a} and {b}"));
-        self.world.partition(a, b);
+    fn process_index(&self, node: &str) -> Option<usize> {
+        self.processes.iter().position(|(_, machine)| machine.as_ref().is_some_and(|machine| machine.name == node))
     }
 
-    /// As [`Self::cut_link`], for the messages in one direction.
-    pub fn cut_link_one_way(&mut self, from: &str, to: &str) {
-        self.record(format_args!("cut the link from {from} to {to}"));
-        self.world.partition_oneway(from, to);
+    /// Makes a node's wall clock jump, so that it is ahead of the true time by `skew_ms`.
+    pub fn set_clock_skew(&mut self, name: &str, skew_ms: i64) {
+        self.record(format_args!("the clock of {name} is off by {skew_ms} ms"));
+        self.machines[name].clock.set_skew_ms(skew_ms);
     }
 
-    /// Ends a hold or a cut.
-    pub fn repair_link(&mut self, a: &str, b: &str) {
-        self.record(format_args!("repair the link between {a} and {b}"));
-        self.world.release(a, b);
+    /// Injects a disk error that lasts at most until the node's process ends. That process may exit with an error.
+    pub fn fail_disk(&mut self, name: &str, fault: Fault) {
+        self.record(format_args!("{fault:?} on {name}"));
+        self.machines[name].may_fail.set(true);
+        self.disk(name).fail(fault);
+    }
+
+    /// Disturbs the packets in one direction until [`Self::repair_links`].
+    pub fn disturb_link(&mut self, from: &str, to: &str, fault: LinkFault) {
+        self.record(format_args!("{fault:?} from {from} to {to}"));
+        self.network.lock().disturb(from, to, fault);
+    }
+
+    /// Ends the faults of all links.
+    pub fn repair_links(&mut self) {
+        self.record(format_args!("repair the links"));
+        self.network.lock().repair();
+    }
+
+    /// The open connections that a node has accepted.
+    pub fn connections(&self, name: &str) -> Vec<Connection> {
+        self.network.lock().connections(name).into_iter().map(Connection).collect()
+    }
+
+    /// Resets both ends of a connection. Data in flight is lost.
+    pub fn reset_connection(&mut self, connection: Connection) {
+        self.record(format_args!("reset {connection:?}"));
+        self.network.lock().reset(connection.0);
     }
 
     /// Adds a host that runs client code.
@@ -202,56 +254,85 @@ impl Simulation {
         let servers: Vec<String> = brokers.map(|(node, _)| format!("{node}:{PORT}")).collect();
         let clients = ClientFactory {
             bootstrap_servers: servers.join(","),
-            clock: Arc::clone(&self.clock),
+            clock: Arc::new(HostClock::new(self.start)),
+            interface: Interface::new(&self.network, name, None),
             rng: RefCell::new(SimRng::new(self.rng.next_u64())),
         };
         let host = ClientHost { name: name.to_owned(), output: Rc::default() };
         let output = Rc::clone(&host.output);
-        self.hosts.push(name.to_owned());
-        self.world.client(name, async move {
-            output.replace(Some(run(clients).await));
-            Ok(())
-        });
+        let main = async move { drop(output.replace(Some(run(clients).await))) };
+        self.processes.push((Process::new(name, &self.scheduler, main), None));
         host
     }
 
     /// Waits for the output of a client host.
     pub fn join<T>(&mut self, host: ClientHost<T>) -> T {
-        self.run_until(&format!("{} has finished", host.name), || host.output.borrow().is_some());
+        self.run_until(&format!("{} has finished", host.name), |_| host.output.borrow().is_some());
         host.output.take().expect("checked above")
     }
 
     /// Runs client code on a new host, and waits for its output.
     pub fn block_on<T: 'static>(&mut self, run: impl AsyncFnOnce(ClientFactory) -> T + 'static) -> T {
-        let host = self.spawn(&format!("host-{}", self.hosts.len()), run);
+        let host = self.spawn(std::any::type_name_of_val(&run), run);
         self.join(host)
     }
 
     /// Advances simulated time.
     pub fn run_for(&mut self, duration: Duration) {
-        let deadline = self.clock.monotonic() + duration;
-        while self.clock.monotonic() < deadline {
-            self.step();
-        }
+        self.run_at_most(duration, |_| false);
     }
 
     /// Advances simulated time until `condition` holds. `description` states the condition, for the panic after a timeout.
-    pub fn run_until(&mut self, description: &str, mut condition: impl FnMut() -> bool) {
-        let deadline = self.clock.monotonic() + WAIT_TIMEOUT;
-        while !condition() {
-            assert!(self.clock.monotonic() < deadline, "not true after {WAIT_TIMEOUT:?}: {description}");
-            self.step();
-        }
+    pub fn run_until(&mut self, description: &str, condition: impl FnMut(&Self) -> bool) {
+        assert!(self.run_at_most(WAIT_TIMEOUT, condition), "not true after {WAIT_TIMEOUT:?}: {description}");
     }
 
-    fn step(&mut self) {
-        self.machines.values().for_each(|machine| machine.disk.set_now_ms(self.clock.now_ms()));
-        if let Err(error) = self.world.step() {
-            panic!("at {:?}: {error}", self.clock.monotonic());
+    /// Advances simulated time until `condition` holds, or by `limit`. Returns whether it holds.
+    pub fn run_at_most(&mut self, limit: Duration, mut condition: impl FnMut(&Self) -> bool) -> bool {
+        let (mut timeout, mut instant, mut rounds) = (pin!(sleep(limit)), Instant::now(), 0);
+        if condition(self) {
+            return true;
         }
-        assert!(!PANICKED.get(), "at {:?}: a task has panicked", self.clock.monotonic());
-        self.machines.values().for_each(|machine| machine.trace_disk_activity());
-        self.clock.advance(TICK);
+        let runtime = Rc::clone(&self.runtime);
+        let run = poll_fn(|cx| {
+            self.scheduler.lock().clone_from(cx.waker());
+            let before = std::mem::replace(&mut instant, Instant::now());
+            rounds = if before == instant { rounds + 1 } else { 0 };
+            assert!(rounds < MAX_ROUNDS_PER_INSTANT, "at {:?}: a task is in a busy loop", self.start.elapsed());
+            self.run_round();
+            if condition(self) { Poll::Ready(true) } else { timeout.as_mut().poll(cx).map(|()| false) }
+        });
+        runtime.block_on(async {
+            let is_met = run.await;
+            // The runtime forgets the tasks that have yielded when `block_on` returns. This makes it wake them first.
+            tokio::task::yield_now().await;
+            is_met
+        })
+    }
+
+    /// Runs each process that is ready. Their order is immaterial, because a packet takes time.
+    fn run_round(&mut self) {
+        let mut index = 0;
+        while let Some((process, machine)) = self.processes.get_mut(index) {
+            let is_alive = match machine {
+                _ if !process.is_ready() => true,
+                Some(machine) => {
+                    machine.disk.set_now_ms(machine.clock.now_ms());
+                    process.run();
+                    machine.trace_disk_activity(&self.trace);
+                    machine.state.get() != NodeState::Down
+                }
+                None => process.run(),
+            };
+            if is_alive {
+                index += 1;
+            } else if let (process, Some(machine)) = self.processes.remove(index) {
+                machine.end_process(Some(process));
+            }
+        }
+        if let Some(message) = PANIC.take() {
+            panic!("at {:?}: a task has panicked: {message}", self.start.elapsed());
+        }
     }
 
     /// Adds a line to the trace and the log.
@@ -261,7 +342,8 @@ impl Simulation {
     }
 
     pub(crate) fn finish(self) -> Trace {
-        self.machines.values().for_each(|machine| machine.trace_disk());
+        self.record(format_args!("end, {:?}", self.quorum()));
+        self.machines.values().for_each(|machine| machine.trace_disk(&self.trace));
         self.trace
     }
 }

@@ -1,10 +1,10 @@
-//! The record of a run: every network read and write of a node, every disk operation and every fault, with its simulated time.
+//! The record of a run: every network write, every disk operation and every fault, with its simulated time.
 
 use std::fmt;
 use std::sync::Arc;
 
-use milena_io::{Clock, SimClock};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use twox_hash::XxHash3_64;
 
 /// Events shown before the first difference between two traces.
@@ -13,17 +13,17 @@ const CONTEXT_EVENTS: usize = 10;
 /// The events of a run, one line each. Clones share them.
 #[derive(Clone)]
 pub struct Trace {
-    clock: Arc<SimClock>,
+    start: Instant,
     events: Arc<Mutex<Vec<String>>>,
 }
 
 impl Trace {
-    pub(crate) fn new(clock: Arc<SimClock>) -> Self {
-        Self { clock, events: Arc::default() }
+    pub(crate) fn new(start: Instant) -> Self {
+        Self { start, events: Arc::default() }
     }
 
     pub(crate) fn record(&self, event: fmt::Arguments<'_>) {
-        self.events.lock().push(format!("{:>7} ms {event}", self.clock.monotonic().as_millis()));
+        self.events.lock().push(format!("{:>7} ms {event}", self.start.elapsed().as_millis()));
     }
 
     pub(crate) fn record_bytes(&self, event: fmt::Arguments<'_>, bytes: &[u8]) {

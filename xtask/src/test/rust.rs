@@ -18,6 +18,11 @@ const DEBUG_BUILD_PRIORITY: u8 = 7;
 const MAX_RELEASE_BYTES: u64 = 25_000_000;
 /// The test modules that a quick run repeats on the portable platform implementation.
 const QUICK_PORTABLE_TESTS: [&str; 5] = ["conformance::", "bytes::", "flush::", "restart::", "transcripts::"];
+/// The simulation of clusters under random faults, which has 32 seeds per round.
+const CLUSTER_SIMULATION: &str = "a_cluster_loses_nothing_under_faults";
+/// The rounds of the step `simulation`, with `--full` and in the nightly run.
+const FULL_SIMULATION_ROUNDS: u64 = 64;
+const NIGHTLY_SIMULATION_ROUNDS: u64 = 256;
 
 /// `cargo test` with these arguments, on the build that [`build`] creates.
 pub(super) fn cargo_test(args: &[&str]) -> Command {
@@ -82,17 +87,28 @@ pub(super) fn release(_: &Settings) -> Result<Outcome> {
 }
 
 /// Unit and model tests, simulations, golden vectors, transcripts, bounded fuzzing and the tidy test.
-pub(super) fn tests(_: &Settings) -> Result<Outcome> {
-    let mut outcome = count_tests(&mut cargo_test(&["--no-fail-fast"]), &[])?;
+pub(super) fn tests(settings: &Settings) -> Result<Outcome> {
+    let mut command = cargo_test(&["--no-fail-fast"]);
+    if settings.level > Level::Quick {
+        command.args(["--", "--skip", CLUSTER_SIMULATION]);
+    }
+    let mut outcome = count_tests(&mut command, &[])?;
     outcome.skipped.extend(full_disks_unavailable());
     Ok(outcome)
+}
+
+/// The simulator's tests with thousands of seeds, in an optimized build.
+pub(super) fn simulation(settings: &Settings) -> Result<Outcome> {
+    let rounds = if settings.level == Level::Nightly { NIGHTLY_SIMULATION_ROUNDS } else { FULL_SIMULATION_ROUNDS };
+    let mut command = cargo_at(LOWEST_PRIORITY, &["test", "--locked", "--package", "milena-sim", "--profile", "sim"]);
+    count_tests(command.env("MILENA_ROUNDS", rounds.to_string()).env("RUST_BACKTRACE", "0"), &[])
 }
 
 /// The integration tests with the portable implementation of the platform module, which macOS uses. A quick run has
 /// those of file and network I/O, and the broker's transcripts and its tests of flushes and restarts.
 pub(super) fn portable(settings: &Settings) -> Result<Outcome> {
     let filters: &[&str] = if settings.level == Level::Quick { &QUICK_PORTABLE_TESTS } else { &[] };
-    let mut command = cargo_test(&["--test", "suite", "--no-fail-fast", "--"]);
+    let mut command = cargo_test(&["--test", "suite", "--no-fail-fast", "--", "--skip", CLUSTER_SIMULATION]);
     count_tests(command.env("MILENA_PORTABLE_IO", "1"), filters)
 }
 

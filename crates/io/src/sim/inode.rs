@@ -17,13 +17,19 @@ impl Change {
             Change::Write { position, bytes } => {
                 let (start, end) = (*position as usize, *position as usize + bytes.len());
                 if to.len() < end {
-                    to.resize(end, 0);
+                    resize(to, end);
                 }
                 to[start..end].copy_from_slice(bytes);
             }
-            Change::Truncate { len } => to.resize(*len as usize, 0),
+            Change::Truncate { len } => resize(to, *len as usize),
         }
     }
+}
+
+/// As `Vec::resize` with zeros, which writes byte by byte in an unoptimized build.
+fn resize(bytes: &mut Vec<u8>, len: usize) {
+    bytes.truncate(len);
+    bytes.extend_from_slice(&vec![0; len - bytes.len()]);
 }
 
 /// A file's content.

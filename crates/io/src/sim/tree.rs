@@ -44,10 +44,7 @@ impl Directory {
     }
 
     fn sync(&mut self) {
-        if !self.pending.is_empty() {
-            self.durable.clone_from(&self.live);
-            self.pending.clear();
-        }
+        self.pending.drain(..).for_each(|change| change.apply(&mut self.durable));
     }
 }
 
@@ -95,6 +92,13 @@ impl Tree {
             }
         }
         Ok(at)
+    }
+
+    /// Follows only the entries that have been synced.
+    pub(super) fn resolve_durable(&self, path: &Path) -> Option<&Inode> {
+        let mut names = path.iter().filter(|name| *name != "/");
+        let inode = names.try_fold(ROOT, |at, name| self.dir(at).ok()?.durable.get(name.to_str()?).copied())?;
+        Some(&self.inodes[inode])
     }
 
     fn parent_and_name<'p>(&self, path: &'p Path) -> io::Result<(InodeId, &'p str)> {

@@ -111,3 +111,15 @@ fn a_sync_of_the_file_system_covers_every_name_and_byte() {
         assert_eq!(content(&disk, "/d/f").unwrap(), b"abc");
     }
 }
+
+#[test]
+fn the_durable_view_shows_only_synced_names_and_data() {
+    let (disk, root, path) = (SimDisk::new(0), Path::new("/"), Path::new("/f"));
+    let file = disk.open(path, OpenMode::Create).unwrap();
+    file.write_at(b"old", 0).unwrap();
+    file.sync_data().unwrap();
+    file.write_at(b"new", 3).unwrap();
+    assert_eq!((disk.list_durable(root), disk.read_durable(path)), (vec![], None));
+    disk.sync_dir(root).unwrap();
+    assert_eq!((disk.list_durable(root), disk.read_durable(path)), (vec!["f".to_owned()], Some(b"old".to_vec())));
+}

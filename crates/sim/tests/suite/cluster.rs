@@ -1,28 +1,27 @@
-//! One controller and three brokers, with replication factor 3, `min.insync.replicas=2` and no fsync of records.
+//! Clusters of three to six nodes under load and random faults, with replication factor 3 and `min.insync.replicas=2`.
 
 mod faults;
-mod reassignment;
+mod operations;
 mod replicas;
-mod watcher;
 
 use std::fmt::Write;
 
-use milena_sim::{ClientHost, Crash, PORT, Simulation, run};
+use milena_sim::{ClientHost, Crash, QuorumStatus, Simulation, run};
 use milena_testkit::seeds;
 
 use crate::load::{Load, SETTINGS, pause};
+use crate::topology::{Node, Quorum, Topology};
+use crate::watcher::Watcher;
 use crate::workload;
-use watcher::Watcher;
 
-/// The brokers 1, 2 and 3.
-const BROKERS: [&str; 3] = ["broker-1", "broker-2", "broker-3"];
+/// The numbers of nodes, brokers and controllers. Consecutive seeds take them in turn.
+const LAYOUTS: [(usize, usize, usize); 8] =
+    [(3, 3, 3), (5, 5, 5), (6, 3, 3), (4, 3, 1), (3, 3, 3), (5, 4, 3), (5, 3, 5), (3, 3, 1)];
+const LOG_DIRS: [&str; 2] = ["/data", "/second"];
 
-/// Timeouts that some faults exceed and others do not.
+/// Timeouts that some faults exceed and others do not. The leader trims the metadata log past a node that is down for a
+/// few seconds, and a snapshot takes several requests.
 const PROPERTIES: &str = "\
-    log.dirs=/data
-    controller.listener.names=CONTROLLER
-    default.replication.factor=3
-    min.insync.replicas=2
     broker.heartbeat.interval.ms=300
     broker.session.timeout.ms=1500
     leader.imbalance.check.interval.seconds=4
@@ -33,102 +32,120 @@ const PROPERTIES: &str = "\
     request.timeout.ms=1500
     controller.socket.timeout.ms=1500
     socket.connection.setup.timeout.ms=1000
+    controller.quorum.election.timeout.ms=400
+    controller.quorum.election.backoff.max.ms=400
+    controller.quorum.fetch.timeout.ms=1000
+    controller.quorum.request.timeout.ms=1000
+    controller.quorum.fetch.snapshot.max.bytes=1000
+    metadata.log.segment.ms=1000
+    metadata.max.retention.bytes=1
 ";
 
 struct Cluster<'a> {
     sim: &'a mut Simulation,
-    /// The node that runs the controller.
-    controller: &'static str,
+    topology: Topology,
+    /// Whether records are fsynced before they are acknowledged, so that any number of brokers may lose power.
+    fsync: bool,
     watcher: Watcher,
     load: Load,
-    reassignment: Option<ClientHost<()>>,
+    /// The nodes whose clocks are wrong.
+    skewed: Vec<Node>,
+    /// The administrative operation that runs beside the faults.
+    operation: Option<ClientHost<()>>,
+    /// The topics whose creation was acknowledged, and that are never deleted.
+    created: operations::CreatedTopics,
 }
 
 impl<'a> Cluster<'a> {
-    /// Starts the nodes and the load. One run in four has the features of Kafka 3.9: static voters, no eligible leader
-    /// replicas, and the older protocols for groups and transactions. In one of four, broker 3 is also the controller.
-    fn start(sim: &'a mut Simulation) -> Self {
-        let (release, protocol) = match sim.random_below(4) {
-            0 => ("3.9", "classic"),
-            1 => ("4.4", "classic"),
-            _ => ("4.4", "consumer"),
-        };
-        let (controller_id, controller) = if sim.random_below(4) == 0 { (3, BROKERS[2]) } else { (100, "controller") };
-        sim.record(format_args!("release {release}, {protocol} groups, the controller runs on {controller}"));
-        let quorum =
-            if release == "3.9" { format!("voters={controller_id}@") } else { "bootstrap.servers=".to_owned() };
-        let mut common = format!("{PROPERTIES}controller.quorum.{quorum}{controller}:9093\n");
-        SETTINGS.iter().for_each(|(key, value)| writeln!(common, "{key}={value}").unwrap());
-        for (id, name) in [1, 2, 3, controller_id].into_iter().zip(nodes(controller)) {
-            let (clients, quorum) = (format!("PLAINTEXT://{name}:{PORT}"), format!("CONTROLLER://{name}:9093"));
-            let (roles, listeners) = match (BROKERS.contains(&name), name == controller) {
-                (true, true) => ("broker,controller", format!("{clients},{quorum}")),
-                (true, false) => ("broker", clients),
-                (false, _) => ("controller", quorum),
-            };
-            let properties = format!("{common}process.roles={roles}\nnode.id={id}\nlisteners={listeners}");
-            sim.add_cluster_node(name, &properties, release);
-            sim.start_node(name);
-        }
-        BROKERS.into_iter().for_each(|name| sim.await_running(name));
+    /// Starts the nodes and the load. Half of the static quorums have the features of Kafka 3.9: no eligible leader
+    /// replicas, and the older protocols for groups and transactions.
+    fn start(sim: &'a mut Simulation, seed: u64) -> Self {
+        let (nodes, brokers, controllers) = LAYOUTS[seed as usize % LAYOUTS.len()];
+        let quorum = [Quorum::Static, Quorum::Dynamic, Quorum::AutoJoin][seed as usize % 3];
+        let release = if quorum == Quorum::Static { sim.pick(&["3.9", "4.4"]) } else { "4.4" };
+        let topology = Topology { release, ..Topology::new(nodes, brokers, controllers, quorum) };
+        let protocol = if release == "3.9" { "classic" } else { sim.pick(&["classic", "consumer", "consumer"]) };
+        let (fsync, log_dirs) = (sim.random_below(4) == 0, LOG_DIRS[..sim.pick(&[1, 1, 2])].join(","));
+        let varied = [
+            ("log.dirs", &*log_dirs),
+            ("log.flush.interval.messages", if fsync { "1" } else { "9223372036854775807" }),
+            ("milena.fast.failover.enable", sim.pick(&["true", "true", "true", "false"])),
+            ("controller.quorum.fetch.max.bytes", sim.pick(&["1", "1048576"])),
+        ];
+        sim.record(format_args!("{protocol} groups, {varied:?}"));
+        let mut properties = PROPERTIES.to_owned();
+        SETTINGS.iter().chain(&varied).for_each(|(key, value)| writeln!(properties, "{key}={value}").unwrap());
+        topology.start(sim, &properties);
+        sim.block_on(async move |clients| operations::await_voters(&clients, topology).await);
+        // At most one voter is removed at a time, which leaves the majority of an odd number the same.
+        sim.require_majority(controllers / 2 + 1);
         sim.block_on(workload::create_topics);
-        let (watcher, load) = (Watcher::start(sim), Load::start(sim, protocol));
-        Self { sim, controller, watcher, load, reassignment: None }
+        let (watcher, load) = (Watcher::start(sim, topology.brokers), Load::start(sim, protocol));
+        Self { sim, topology, fsync, watcher, load, skewed: Vec::new(), operation: None, created: Default::default() }
     }
 
-    /// Waits until every partition has three replicas, all in the ISR.
-    fn await_full_isr(&mut self) {
-        if let Some(host) = self.reassignment.take() {
+    fn await_operation(&mut self) {
+        if let Some(host) = self.operation.take() {
             self.sim.join(host);
         }
-        BROKERS.into_iter().for_each(|name| self.sim.await_running(name));
+    }
+
+    /// Waits until all nodes run, and all replicas are in their ISRs.
+    fn await_full_isr(&mut self) {
+        self.await_operation();
+        self.topology.nodes().iter().for_each(|node| self.sim.await_running(node));
         self.watcher.await_full_isr(self.sim);
     }
 
-    /// Drains the load, and checks the history and the replicas after a last fault.
-    fn finish(mut self, last_fault: impl FnOnce(&mut Simulation)) {
+    /// Drains the load, and checks the history and the replicas after a last power loss.
+    fn finish(mut self) {
         self.await_full_isr();
-        let Self { sim, watcher, load, .. } = self;
+        let Self { sim, topology, watcher, load, created, .. } = self;
         let history = load.finish(sim);
         watcher.await_full_isr(sim);
-        last_fault(sim);
-        BROKERS.into_iter().for_each(|name| sim.await_running(name));
-        watcher.await_full_isr(sim);
-        let logs = sim.block_on(workload::read_logs);
-        history.borrow().check(&logs);
-        replicas::check_identical(sim, &watcher.partitions());
-    }
-}
-
-/// All nodes, the controller last.
-fn nodes(controller: &'static str) -> impl Iterator<Item = &'static str> {
-    BROKERS.into_iter().filter(move |name| *name != controller).chain([controller])
-}
-
-fn run_with_faults(sim: &mut Simulation, faults: usize) {
-    let mut cluster = Cluster::start(sim);
-    for _ in 0..faults {
-        pause(cluster.sim, 2500);
-        cluster.inject_fault();
-    }
-    cluster.finish(|sim| {
-        let broker = BROKERS[sim.random_below(3) as usize];
+        let broker = sim.pick(topology.brokers);
         sim.crash_node(broker, Crash::PowerLoss);
         sim.start_node(broker);
-    });
+        sim.await_running(broker);
+        let partitions = watcher.await_full_isr(sim);
+        let logs = sim.block_on(workload::read_logs);
+        history.borrow().check(&logs);
+        for topic in created.take() {
+            assert!(partitions.keys().any(|(name, _)| *name == topic), "the created topic {topic} is lost");
+        }
+        for (partition, state) in &partitions {
+            replicas::check_identical(sim, partition, &state.replicas);
+        }
+        replicas::check_metadata_logs(sim, topology.nodes());
+    }
+}
+
+fn run_with_faults(sim: &mut Simulation, seed: u64, faults: usize) {
+    let mut cluster = Cluster::start(sim, seed);
+    for _ in 0..faults {
+        pause(cluster.sim, 1500);
+        cluster.inject_fault();
+    }
+    cluster.finish();
 }
 
 #[test]
 fn a_cluster_loses_nothing_under_faults_and_its_replicas_are_identical() {
-    for seed in seeds(2) {
-        run(seed, |sim| run_with_faults(sim, 8));
+    let mut quorums = Vec::new();
+    for seed in seeds(32) {
+        run(seed, |sim| {
+            run_with_faults(sim, seed, 8);
+            quorums.push(sim.quorum());
+        });
     }
+    let has_trimmed = |quorum: &QuorumStatus| quorum.log_start_offset.0 > 0 && quorum.fetched_snapshots > 0;
+    assert!(quorums.len() == 1 || quorums.iter().any(has_trimmed), "no run has fetched a metadata snapshot");
 }
 
 #[test]
 fn the_same_seed_gives_the_same_trace_of_a_cluster() {
-    for seed in seeds(1) {
-        let [first, second] = [seed; 2].map(|seed| run(seed, |sim| run_with_faults(sim, 3)));
+    for seed in seeds(3) {
+        let [first, second] = [seed; 2].map(|seed| run(seed, |sim| run_with_faults(sim, seed, 4)));
         if let Some(difference) = first.first_difference(&second) {
             panic!("two runs of seed {seed} differ:\n{difference}");
         }

@@ -4,6 +4,9 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
 /// Written by idempotent producers.
 pub(crate) const ORDERS: &str = "orders";
 /// Written in transactions, some of which are aborted.
@@ -41,6 +44,10 @@ pub(crate) type SharedHistory = Rc<RefCell<History>>;
 pub(crate) struct History {
     /// Acknowledged orders with their partitions and offsets. The response to a retry may have no offset.
     pub(crate) acknowledged: Vec<(RecordId, i32, Option<i64>)>,
+    /// Orders that failed with an error which says that they were not written.
+    pub(crate) rejected: Vec<(RecordId, String)>,
+    /// The orders that were read without waiting for the last stable offset or a rebalance.
+    pub(crate) tailed: Logs,
     /// Per host, the number of orders that were given to the producer.
     pub(crate) sent: [u64; 2],
     pub(crate) transactions: Vec<(Vec<RecordId>, Outcome)>,
@@ -50,6 +57,11 @@ pub(crate) struct History {
     pub(crate) copied: BTreeMap<i32, i64>,
     pub(crate) progress: Progress,
     pub(crate) active_producers: usize,
+    /// The producers are busy until then, and nearly idle afterwards, because their requests are the main cost of a run.
+    pub(crate) burst_end: Option<Instant>,
+    pub(crate) burst_started: Rc<Notify>,
+    /// The faults have ended, and the run waits for the producers.
+    pub(crate) is_draining: bool,
     pub(crate) stop_producing: bool,
     pub(crate) stop_consuming: bool,
 }
@@ -70,11 +82,12 @@ impl History {
         self.progress.as_flattened().iter().zip(before.as_flattened()).all(|(now, before)| now > before)
     }
 
-    /// Whether both groups have reached the end of `logs`.
+    /// Whether all consumers have reached the end of `logs`.
     pub(crate) fn has_consumed(&self, logs: &Logs) -> bool {
         logs.keys().rev().all(|position @ (topic, partition, offset)| {
             let is_copied = topic != ORDERS || self.copied.get(partition).is_some_and(|next| next > offset);
-            topic == INVOICES || (is_copied && self.audited.contains_key(position))
+            let is_tailed = topic != ORDERS || self.tailed.contains_key(position);
+            topic == INVOICES || (is_copied && is_tailed && self.audited.contains_key(position))
         })
     }
 
@@ -83,6 +96,9 @@ impl History {
         for (id, partition, offset) in &self.acknowledged {
             let Some(stored) = orders.get(id) else { panic!("the acknowledged {id:?} is lost") };
             assert_eq!(*stored, (*partition, offset.unwrap_or(stored.1)), "the acknowledged {id:?} has moved");
+        }
+        for (id, error) in &self.rejected {
+            assert!(!orders.contains_key(id), "{id:?} was written, but reported as failed: {error}");
         }
         for (ids, outcome) in &self.transactions {
             let visible = ids.iter().filter(|id| payments.contains_key(id)).count();
@@ -94,7 +110,7 @@ impl History {
             assert!(allowed, "{visible} records are visible of {ids:?}, whose outcome was {outcome:?}");
         }
         assert!(!orders.is_empty() && !payments.is_empty(), "the run wrote nothing");
-        for (position, id) in &self.audited {
+        for (position, id) in self.audited.iter().chain(&self.tailed) {
             assert_eq!(logs.get(position), Some(id), "a consumer read a lost or aborted record at {position:?}");
         }
         let (orders, invoices): (BTreeSet<_>, BTreeSet<_>) =

@@ -4,11 +4,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use milena_sim::{ClientHost, Simulation};
+use tokio::time::Instant;
 
 use crate::history::SharedHistory;
 use crate::workload;
 
 pub(crate) const CLIENT_HOSTS: [&str; 2] = ["clients-0", "clients-1"];
+
+/// The longest time from the start of a burst to its fault.
+const BURST_LEAD_MS: u64 = 60;
 
 /// Short intervals, so that checkpoints, compaction, snapshots and timeouts happen during a run.
 pub(crate) const SETTINGS: [(&str, &str); 15] = [
@@ -23,9 +27,9 @@ pub(crate) const SETTINGS: [(&str, &str); 15] = [
     ("group.consumer.min.session.timeout.ms", "1000"),
     ("group.consumer.session.timeout.ms", "2000"),
     ("metadata.log.max.snapshot.interval.ms", "2000"),
-    ("log.roll.ms", "1500"),
+    ("log.roll.ms", "3000"),
     ("log.initial.task.delay.ms", "100"),
-    ("log.cleaner.backoff.ms", "500"),
+    ("log.cleaner.backoff.ms", "1000"),
     ("log.flush.offset.checkpoint.interval.ms", "1000"),
 ];
 
@@ -45,17 +49,26 @@ impl Load {
         Self { history, hosts }
     }
 
+    /// Makes the producers busy for a moment, so that the next fault meets requests in flight.
+    pub(crate) fn burst(&self, sim: &mut Simulation) {
+        self.history.borrow_mut().burst_end = Some(Instant::now() + Duration::from_millis(2 * BURST_LEAD_MS));
+        self.history.borrow().burst_started.notify_waiters();
+        pause(sim, BURST_LEAD_MS);
+    }
+
     /// Waits for progress of every producer, stops them, and waits until the groups have read everything.
     pub(crate) fn finish(self, sim: &mut Simulation) -> SharedHistory {
         let Self { history, hosts } = self;
         let before = history.borrow().progress;
-        sim.run_until("every producer makes progress after the faults", || {
+        history.borrow_mut().is_draining = true;
+        history.borrow().burst_started.notify_waiters();
+        sim.run_until("every producer makes progress after the faults", |_| {
             history.borrow().has_progressed_since(&before)
         });
         history.borrow_mut().stop_producing = true;
-        sim.run_until("all producers have finished", || history.borrow().active_producers == 0);
+        sim.run_until("all producers have finished", |_| history.borrow().active_producers == 0);
         let logs = sim.block_on(workload::read_logs);
-        sim.run_until("the consumer groups have caught up", || history.borrow().has_consumed(&logs));
+        sim.run_until("the consumer groups have caught up", |_| history.borrow().has_consumed(&logs));
         history.borrow_mut().stop_consuming = true;
         hosts.into_iter().for_each(|host| sim.join(host));
         history

@@ -1,9 +1,12 @@
 //! A single node and a cluster under load and faults. `MILENA_ROUNDS` multiplies the seeds, and `MILENA_SEED` replays one.
 
 mod cluster;
+mod failover;
 mod history;
 mod load;
 mod scenario;
+mod topology;
+mod watcher;
 mod workload;
 
 use std::panic::catch_unwind;

@@ -1,6 +1,6 @@
 //! A run of a single node: load with faults, recovery, and the final checks.
 
-use milena_sim::{Crash, Simulation};
+use milena_sim::{Crash, LinkFault, Simulation};
 
 use crate::load::{CLIENT_HOSTS, Load, SETTINGS, pause};
 use crate::workload;
@@ -27,6 +27,7 @@ impl Scenario {
         let load = Load::start(sim, protocol);
         for _ in 0..self.faults {
             pause(sim, 2500);
+            load.burst(sim);
             self.inject_fault(sim);
         }
 
@@ -58,13 +59,11 @@ impl Scenario {
                 sim.crash_node(NODE, self.crash);
             }
             fault => {
-                if fault == 6 {
-                    sim.hold_link(NODE, host)
-                } else {
-                    sim.cut_link(NODE, host)
-                }
+                let fault = if fault == 6 { LinkFault::Hold } else { LinkFault::Cut };
+                sim.disturb_link(NODE, host, fault);
+                sim.disturb_link(host, NODE, fault);
                 pause(sim, 4000);
-                return sim.repair_link(NODE, host);
+                return sim.repair_links();
             }
         }
         pause(sim, 1000);

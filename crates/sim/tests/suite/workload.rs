@@ -1,21 +1,22 @@
 //! The clients. Each host runs an idempotent producer, a transactional producer, a member of a group that reads both of their
-//! topics, and a member of a group that copies the orders exactly once.
+//! topics, a member of a group that copies the orders exactly once, and a consumer of one partition of the orders.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use milena_client::admin::NewTopic;
 use milena_client::{
-    Client, Consumer, ConsumerRecords, Error, IsolationLevel, OffsetReset, Producer, Record, TopicPartition,
+    Client, Consumer, ConsumerRecords, Error, IsolationLevel, OffsetReset, Producer, Record, SeekTo, TopicPartition,
 };
 use milena_io::{Rng, SimRng};
 use milena_sim::ClientFactory;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::history::{INVOICES, Logs, ORDERS, Outcome, PAYMENTS, RecordId, SharedHistory};
 
 pub(crate) const TOPICS: [&str; 3] = [ORDERS, PAYMENTS, INVOICES];
 pub(crate) const PARTITIONS: i32 = 2;
-const POLL_TIMEOUT: Duration = Duration::from_millis(200);
+const POLL_TIMEOUT: Duration = Duration::from_millis(500);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Large enough for a fetch to send the record as a file range, in several writes.
 const LARGE_VALUE_BYTES: usize = 70_000;
@@ -52,7 +53,7 @@ pub(crate) async fn run(clients: &ClientFactory, host: usize, protocol: &str, hi
         tokio::join!(workload.produce_orders(), workload.produce_payments());
         history.borrow_mut().active_producers -= 1;
     };
-    tokio::join!(producing, workload.audit(), workload.copy_orders());
+    tokio::join!(producing, workload.audit(), workload.tail_orders(), workload.copy_orders());
 }
 
 struct Workload<'a> {
@@ -69,19 +70,25 @@ impl Workload<'_> {
         let value = vec![b'v'; LARGE_VALUE_BYTES];
         while !self.history.borrow().stop_producing {
             let mut deliveries = Vec::new();
-            for sequence in sequences.by_ref().take(5) {
+            for sequence in sequences.by_ref().take(4) {
                 let id = RecordId { host: self.host, sequence };
                 let len = if rng.below(30) == 0 { LARGE_VALUE_BYTES } else { rng.below(700) as usize };
                 self.history.borrow_mut().sent[self.host] += 1;
                 let sent = producer.send(&Record::to(ORDERS).key(&id.to_key()).value(&value[..len])).await;
                 deliveries.extend(sent.ok().map(|delivery| (id, delivery)));
-                pause(&mut rng, 160).await;
+                self.pause(&mut rng, 40).await;
             }
             for (id, delivery) in deliveries {
-                let Ok(metadata) = delivery.await else { continue };
+                let result = delivery.await;
                 let mut history = self.history.borrow_mut();
-                history.acknowledged.push((id, metadata.partition, metadata.offset));
-                history.progress[self.host][0] += 1;
+                match result {
+                    Ok(metadata) => {
+                        history.acknowledged.push((id, metadata.partition, metadata.offset));
+                        history.progress[self.host][0] += 1;
+                    }
+                    Err(error) if error.is_retriable() => {}
+                    Err(error) => history.rejected.push((id, error.to_string())),
+                }
             }
         }
         producer.close(CLOSE_TIMEOUT).await;
@@ -90,11 +97,12 @@ impl Workload<'_> {
     async fn produce_payments(&self) {
         let client = client(self.clients);
         let mut producer = self.transactional_producer(&client, PAYMENTS);
+        let mut commits = [true, true, false].into_iter().cycle();
         let (mut rng, mut sequences) = (self.clients.fork_rng(), 0..);
         while !self.history.borrow().stop_producing {
             let ids = sequences.by_ref().take(1 + rng.below(4) as usize);
             let ids: Vec<_> = ids.map(|sequence| RecordId { host: self.host, sequence }).collect();
-            let commit = rng.below(3) > 0;
+            let commit = commits.next().unwrap();
             let result = run_transaction(&producer, &ids, commit).await;
             let outcome = match &result {
                 Ok(()) if commit => Outcome::Committed,
@@ -109,7 +117,7 @@ impl Workload<'_> {
                 }
                 Err(_) => {}
             }
-            pause(&mut rng, 600).await;
+            self.pause(&mut rng, 100).await;
         }
         producer.close(CLOSE_TIMEOUT).await;
     }
@@ -125,6 +133,33 @@ impl Workload<'_> {
             }
         }
         let _ = consumer.close(CLOSE_TIMEOUT).await;
+    }
+
+    /// The orders have no markers, so their offsets are consecutive. Without an offset reset, a truncation is an error.
+    async fn tail_orders(&self) {
+        let consumer = client(self.clients).consumer().offset_reset(OffsetReset::None);
+        let mut consumer = consumer.properties(SETTINGS).unwrap().build().unwrap();
+        let (partitions, mut next) = ([TopicPartition::new(ORDERS, self.host as i32)], 0);
+        consumer.assign(partitions.clone());
+        consumer.seek(&partitions[0], SeekTo::Offset(0)).unwrap();
+        while !self.history.borrow().stop_consuming {
+            match consumer.poll(POLL_TIMEOUT).await {
+                Ok(Some(records)) => {
+                    for record in &records {
+                        assert_eq!(record.offset, next, "a poll of {} has skipped or gone back", partitions[0]);
+                        next += 1;
+                    }
+                    add_records(&mut self.history.borrow_mut().tailed, &records);
+                }
+                Ok(None) => {
+                    for (partition, end) in consumer.end_offsets(&partitions).await {
+                        let end = end.unwrap_or(next);
+                        assert!(end >= next, "the end offset of {partition} has gone back from {next} to {end}");
+                    }
+                }
+                Err(error) => assert!(error.is_retriable(), "the consumer of the orders has failed: {error}"),
+            }
+        }
     }
 
     /// After an error it starts over from the group's committed offsets, as a restarted application would.
@@ -143,6 +178,7 @@ impl Workload<'_> {
     }
 
     async fn copy_until_error(&self, consumer: &mut Consumer, producer: &Producer) -> Result<(), Error> {
+        let mut rng = self.clients.fork_rng();
         while !self.history.borrow().stop_consuming {
             if let Some(records) = consumer.poll(POLL_TIMEOUT).await? {
                 let transaction = producer.begin().await?;
@@ -151,6 +187,7 @@ impl Workload<'_> {
                 }
                 transaction.send_offsets(&consumer.positions(), &consumer.group_metadata()?).await?;
                 transaction.commit().await?;
+                self.pause(&mut rng, 40).await;
             }
             for (partition, position) in consumer.positions() {
                 let copied = &mut self.history.borrow_mut().copied;
@@ -159,6 +196,17 @@ impl Workload<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Waits less than `busy_ms` during a burst, and otherwise much longer or until the next burst.
+    async fn pause(&self, rng: &mut SimRng, busy_ms: u64) {
+        let (max_ms, burst) = {
+            let history = self.history.borrow();
+            let idle_factor = if history.is_draining { 4 } else { 40 };
+            let factor = if history.burst_end > Some(Instant::now()) { 1 } else { idle_factor };
+            (busy_ms * factor, Rc::clone(&history.burst_started))
+        };
+        _ = timeout(Duration::from_millis(rng.below(max_ms)), burst.notified()).await;
     }
 
     fn transactional_producer(&self, client: &Client, topic: &str) -> Producer {
@@ -222,6 +270,6 @@ fn add_records(logs: &mut Logs, records: &ConsumerRecords) {
     }
 }
 
-async fn pause(rng: &mut SimRng, max_ms: u64) {
+pub(crate) async fn pause(rng: &mut SimRng, max_ms: u64) {
     sleep(Duration::from_millis(rng.below(max_ms))).await;
 }

@@ -1,0 +1,105 @@
+//! Polls the metadata of every broker throughout a run, and checks that each leader epoch has one leader.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use milena_protocol::Uuid;
+use milena_protocol::messages::MetadataRequest;
+use milena_rpc::Peer;
+use milena_sim::{ClientFactory, PORT, Simulation};
+
+use crate::topology::Node;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// The wait for full ISRs fails after this many poll intervals.
+const MAX_POLLS: usize = 240;
+
+/// A topic and a partition index.
+pub(crate) type PartitionId = (String, i32);
+
+pub(crate) type Partitions = BTreeMap<PartitionId, PartitionState>;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct PartitionState {
+    pub(crate) leader: i32,
+    leader_epoch: i32,
+    pub(crate) replicas: Vec<i32>,
+    isr: Vec<i32>,
+}
+
+#[derive(Default)]
+struct Observations {
+    /// The last response of each broker: the unfenced brokers, and the partitions.
+    views: BTreeMap<Node, (BTreeSet<i32>, Partitions)>,
+    /// The leader of every leader epoch that was seen, by topic id, partition and epoch.
+    leaders: BTreeMap<(Uuid, i32, i32), i32>,
+}
+
+pub(crate) struct Watcher {
+    brokers: usize,
+    observations: Rc<RefCell<Observations>>,
+}
+
+impl Watcher {
+    pub(crate) fn start(sim: &mut Simulation, brokers: &'static [Node]) -> Self {
+        let observations = Rc::default();
+        for broker in brokers {
+            let shared = Rc::clone(&observations);
+            sim.spawn("watcher", async move |clients| watch(&clients, broker, &shared).await);
+        }
+        Self { brokers: brokers.len(), observations }
+    }
+
+    /// Waits until all brokers agree that none is fenced, and that every partition has a leader and a full ISR.
+    pub(crate) fn await_full_isr(&self, sim: &mut Simulation) -> Partitions {
+        // A broker that has just restarted may have responses of its predecessor under way.
+        sim.run_for(POLL_INTERVAL);
+        self.observations.borrow_mut().views.clear();
+        for _ in 0..MAX_POLLS {
+            sim.run_for(POLL_INTERVAL);
+            let views = &self.observations.borrow().views;
+            if let Some(first @ (unfenced, partitions)) = views.values().next()
+                && views.values().filter(|view| *view == first).count() == self.brokers
+                && unfenced.len() == self.brokers
+                && partitions.values().all(|state| state.leader >= 0 && state.isr.len() == state.replicas.len())
+            {
+                return partitions.clone();
+            }
+        }
+        panic!("the ISRs do not become full: {:?}", self.observations.borrow().views);
+    }
+
+    /// Whether the last response of any broker lacks this one.
+    pub(crate) fn has_seen_fenced(&self, broker: i32) -> bool {
+        self.observations.borrow().views.values().any(|(unfenced, _)| !unfenced.contains(&broker))
+    }
+}
+
+async fn watch(clients: &ClientFactory, broker: Node, observations: &RefCell<Observations>) {
+    let mut peer = Peer::new(clients.connector(), "watcher".to_owned(), REQUEST_TIMEOUT);
+    let request = MetadataRequest { topics: None, ..Default::default() };
+    loop {
+        if let Ok(response) = peer.call(broker, PORT, &request, 12).await {
+            let (mut observations, mut view) = (observations.borrow_mut(), BTreeMap::new());
+            let response = response.decode().unwrap();
+            for topic in response.topics {
+                for partition in topic.partitions.iter() {
+                    let id = (topic.name.as_deref().unwrap().to_owned(), partition.partition_index);
+                    let (leader, leader_epoch) = (partition.leader_id, partition.leader_epoch);
+                    // A response hides a leader that is fenced.
+                    if leader >= 0 {
+                        let known = *observations.leaders.entry((topic.topic_id, id.1, leader_epoch)).or_insert(leader);
+                        assert_eq!(leader, known, "leader epoch {leader_epoch} of {id:?} has two leaders");
+                    }
+                    let (replicas, isr) = (partition.replica_nodes.to_vec(), partition.isr_nodes.to_vec());
+                    view.insert(id, PartitionState { leader, leader_epoch, replicas, isr });
+                }
+            }
+            observations.views.insert(broker, (response.brokers.iter().map(|broker| broker.node_id).collect(), view));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
