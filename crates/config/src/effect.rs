@@ -65,12 +65,14 @@ fn is_default(name: &str, setting: &Setting) -> bool {
     definition_of(name).is_some_and(|d| d.default_text().unwrap_or_default() == setting.value.trim())
 }
 
-/// Whether a TLS or SASL key applies to a listener that has this layer. As in Kafka, `sasl.jaas.config` needs a prefix.
+/// Whether a TLS or SASL key applies to a listener that has this layer. As in Kafka, `sasl.jaas.config` needs a prefix,
+/// and with SASL so does `ssl.client.auth`.
 fn secures_listener(config: &BrokerConfig, name: &str) -> bool {
     let base = listener_base(name).unwrap_or(name);
     config.used_listeners().any(|(listener, protocol)| {
         let has_layer = if base.starts_with("ssl.") { protocol.has_tls() } else { protocol.has_sasl() };
-        let is_for_all = name == base && name != "sasl.jaas.config";
+        let is_for_all =
+            name == base && name != "sasl.jaas.config" && !(name == "ssl.client.auth" && protocol.has_sasl());
         has_layer && (is_for_all || name.starts_with(&format!("listener.name.{}.", listener.to_lowercase())))
     })
 }
@@ -106,6 +108,11 @@ pub fn check_changes(config: &BrokerConfig, existing: &Overrides, changes: &[Cha
     let set: Overrides = set.collect();
     let is_ignored = |name: &str| {
         let Some(definition) = definition_of(name) else { return false };
+        // A stricter rule or a revoked password must not seem to be in force.
+        if definition.effective && is_security(definition.name) && secures_listener(config, name) {
+            let is_unchanged = [existing, config.statics()].iter().any(|known| known.get(name) == set.get(name));
+            return !applies_dynamically(definition) && !is_unchanged;
+        }
         let only_kafka_applies = match listener_base(name) {
             Some(base) => base == "num.network.threads",
             None => !applies_dynamically(definition) && !NOT_APPLICABLE.iter().any(|prefix| name.starts_with(prefix)),
@@ -121,6 +128,19 @@ mod tests {
     use std::path::Path;
 
     use super::*;
+
+    #[test]
+    fn with_sasl_client_auth_has_an_effect_only_with_a_prefix() {
+        let mut settings = Settings::new();
+        let keys = [
+            "listeners=SASL_SSL://localhost:1",
+            "inter.broker.listener.name=SASL_SSL",
+            "ssl.client.auth=required",
+            "listener.name.sasl_ssl.ssl.client.auth=required",
+        ];
+        keys.iter().for_each(|text| settings.override_flag(text).unwrap());
+        assert_eq!(settings.without_effect().unwrap().message, "without effect: ssl.client.auth");
+    }
 
     #[test]
     fn values_that_suit_a_single_node_are_not_reported_as_without_effect() {

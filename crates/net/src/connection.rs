@@ -50,7 +50,9 @@ impl fmt::Display for CloseReason {
             Self::Requested(reason) => f.write_str(reason),
             Self::Evicted(Eviction::Idle) => f.write_str("idle for too long"),
             Self::Evicted(Eviction::Stalled) => f.write_str("its request stalled while the memory limit was reached"),
-            Self::Evicted(Eviction::Unauthenticated) => f.write_str("it has not authenticated in time"),
+            Self::Evicted(Eviction::Unauthenticated) => {
+                f.write_str("it has not authenticated within the limits of time and memory")
+            }
             Self::Stopped | Self::Evicted(Eviction::Shutdown) => f.write_str("the server is shutting down"),
         }
     }
@@ -71,6 +73,8 @@ pub(crate) struct Connection<S: Service> {
     /// Lower until the peer has authenticated.
     max_frame_bytes: usize,
     is_authenticated: bool,
+    /// Its part of the memory limit before authentication.
+    unauthenticated_bytes: u64,
     /// The peer has closed its sending side.
     eof: bool,
     entry: Rc<ConnectionEntry>,
@@ -100,6 +104,7 @@ impl<S: Service> Connection<S> {
             schedule: Schedule::default(),
             max_frame_bytes: 0,
             is_authenticated: false,
+            unauthenticated_bytes: 0,
             eof: false,
             entry,
             reactor,
@@ -117,6 +122,7 @@ impl<S: Service> Connection<S> {
         self.is_authenticated = limit.is_none();
         if self.is_authenticated {
             self.entry.unauthenticated_since.set(None);
+            self.claim_unauthenticated(0);
         }
     }
 
@@ -368,6 +374,18 @@ impl<S: Service> Connection<S> {
         // A head alone must not get a waiting connection closed.
         let received = Some(self.received.held()).filter(|held| *held > HEAD_BYTES as u64);
         self.claim(received.unwrap_or(0) + self.held_by_replies());
+        if !self.is_authenticated {
+            // The announced size counts, because the reserve sets it aside.
+            let announced =
+                if let FrameState::Partial(len) = self.received.head(self.max_frame_bytes) { len } else { 0 };
+            self.claim_unauthenticated(self.received.held().max(announced as u64));
+        }
+    }
+
+    #[cold]
+    fn claim_unauthenticated(&mut self, bytes: u64) {
+        let before = std::mem::replace(&mut self.unauthenticated_bytes, bytes);
+        self.reactor.change_unauthenticated(self.peer.id, before, bytes);
     }
 
     /// Memory held by replies if it exceeds the per-connection allowance, otherwise 0.
@@ -430,6 +448,7 @@ impl<S: Service> Future for Connection<S> {
 impl<S: Service> Drop for Connection<S> {
     fn drop(&mut self) {
         self.claim(0);
+        self.claim_unauthenticated(0);
         self.stop_waiting();
         self.reactor.unregister(self.peer.id);
         let outstanding = std::mem::replace(&mut self.queue, ReplyQueue::new());

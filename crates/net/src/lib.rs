@@ -51,6 +51,8 @@ pub mod spare;
 mod state;
 /// The socket of one connection.
 mod stream;
+/// The memory limit before authentication.
+mod unauthenticated;
 
 pub use config::{ConnectionLimits, ListenerConfig, ListenerLimits, NetConfig};
 pub use error::NetError;

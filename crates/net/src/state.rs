@@ -17,6 +17,7 @@ use crate::NetConfig;
 use crate::limits::{Connections, ReceiveMemory};
 use crate::pool::{BufferPool, READ_BUFFER_BYTES};
 use crate::reserve::RESERVE_DIVISOR;
+use crate::unauthenticated::UnauthenticatedMemory;
 
 /// Shortest and longest time between two sweeps.
 const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(10);
@@ -63,6 +64,7 @@ pub(crate) struct ReactorState {
     /// Time of the last sweep, since the reactor started. A coarse clock that costs nothing to read.
     now: Cell<Duration>,
     entries: RefCell<BTreeMap<u64, Rc<ConnectionEntry>>>,
+    unauthenticated: RefCell<UnauthenticatedMemory>,
     stopping: Cell<bool>,
     /// Notified when the last connection closes.
     empty: Notify,
@@ -76,7 +78,7 @@ pub(crate) enum Eviction {
     Idle,
     /// Other connections need memory, and this one's frame has made no progress or is the oldest overdue one.
     Stalled,
-    /// The authentication timeout has passed.
+    /// The authentication timeout has passed, or unauthenticated connections need too much memory.
     Unauthenticated,
     /// The shutdown timeout has passed.
     Shutdown,
@@ -131,6 +133,7 @@ impl ReactorState {
             pool: RefCell::default(),
             now: Cell::default(),
             entries: RefCell::default(),
+            unauthenticated: RefCell::default(),
             stopping: Cell::new(false),
             empty: Notify::new(),
         }
@@ -151,6 +154,15 @@ impl ReactorState {
         entries.remove(&id);
         if entries.is_empty() {
             self.empty.notify_one();
+        }
+    }
+
+    /// Records the memory that an unauthenticated connection needs, and closes one if they need too much.
+    pub(crate) fn change_unauthenticated(&self, id: u64, before: u64, after: u64) {
+        if let Some(largest) = self.unauthenticated.borrow_mut().change(id, before, after)
+            && let Some(entry) = self.entries.borrow().get(&largest)
+        {
+            entry.evict(Eviction::Unauthenticated);
         }
     }
 

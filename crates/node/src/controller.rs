@@ -42,6 +42,9 @@ pub(crate) enum ControllerError {
 /// Why the controller fails to start or to stop cleanly.
 #[derive(Debug, thiserror::Error)]
 pub enum ControllerTaskError {
+    /// A TLS store that the metadata log names cannot be used.
+    #[error("the dynamic config of this node is invalid: {0}")]
+    Stores(milena_security::SecurityError),
     /// The metadata log cannot be written or closed.
     #[error(transparent)]
     Quorum(#[from] QuorumError),

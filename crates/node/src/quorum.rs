@@ -66,7 +66,7 @@ impl Quorum {
         // A request on the controller listener can depose the only voter, which then looks for the leader.
         let is_alone = log.is_only_voter() && !is_listening;
         let name = if config.is_controller() { "controller" } else { "raft" };
-        let security = SecurityUpdater::start(env, &config, &log).map_err(ControllerTaskError::Thread)?;
+        let security = SecurityUpdater::start(env, &config, &log)?;
         let network = Network::new(env, &config, &cluster_id);
         let listener = config.inter_broker_listener_name().to_owned();
         let driver = Driver::start(env.clone(), log, config, cluster_id, incarnation_id, is_listening)?;

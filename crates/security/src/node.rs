@@ -70,6 +70,14 @@ impl NodeSecurity {
         })
     }
 
+    /// Loads the stores of a starting node whose `properties` include the dynamic ones.
+    ///
+    /// # Errors
+    /// When they cannot be used. The static stores are no substitute, because they may trust more.
+    pub fn restore(&self, properties: &Properties) -> Result<(), SecurityError> {
+        self.with_tls().try_for_each(|(_, listener)| listener.restore(properties))
+    }
+
     /// Loads the stores whose files have changed, or whose settings differ in `properties`. Returns the outcome by
     /// listener. After an error, the listener keeps its stores.
     pub fn reload(&self, properties: Option<&Properties>) -> Vec<(&str, Result<(), SecurityError>)> {

@@ -154,7 +154,12 @@ fn stores_are_replaced_by_a_config_change_and_by_a_new_file() {
 
     run(&server, &format!("{alter}={}", files.key_store("new.pem", "chained")));
     serves("chained");
+    let other_key = alter.replace("keystore.location", "client.auth=none");
+    expect(&server, &other_key, 1, "the change would have no effect");
     node.stop();
+    files.write("new.pem", "damaged");
+    files.spawn(1).exits(1, "the dynamic config of this node is invalid: listener.name.l.ssl.keystore.location");
+    files.key_store("new.pem", "chained");
     let mut node = files.spawn(1).ready();
     serves("chained");
     files.write("new.pem", "half written");

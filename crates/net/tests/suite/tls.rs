@@ -90,3 +90,18 @@ fn the_handshake_and_the_authentication_have_a_deadline() {
     running.connect().assert_gone();
     authenticated.echo(b"ping");
 }
+
+#[test]
+fn unauthenticated_connections_share_little_memory_and_the_largest_is_closed() {
+    let (mut service, authentication_timeout) = (TestService::default(), Duration::from_secs(600));
+    service.unauthenticated_frame_limit = Some(2 << 20);
+    let running = Running::with(NetConfig { reactors: Some(1), authentication_timeout, ..config() }, service);
+    let [mut small, mut largest, _large] = [4_u32, 1_500_000, 1_000_000].map(|len| {
+        let mut client = running.connect();
+        client.send_raw(&len.to_be_bytes());
+        client
+    });
+    largest.assert_gone();
+    small.send_raw(b"ping");
+    assert_eq!(small.receive(), b"ping");
+}

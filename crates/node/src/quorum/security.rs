@@ -1,7 +1,6 @@
 //! Keeps the listeners' credentials, stores and OAuth keys current. Nodes of every role have the metadata log, and a
 //! change is applied before the broker sees it or its request gets a response.
 
-use std::io;
 use std::time::Duration;
 
 use milena_config::BrokerConfig;
@@ -9,7 +8,10 @@ use milena_controller::with_overrides;
 use milena_metadata::{ConfigResource, Image, Update};
 use milena_quorum::MetadataLog;
 use milena_runtime::{Env, Task};
+use milena_security::Properties;
 use milena_security::sasl::ScramCredential;
+
+use crate::controller::ControllerTaskError;
 
 /// How often the files of the stores are read for changes.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
@@ -19,49 +21,75 @@ pub(super) struct SecurityUpdater {
     /// The static config.
     config: BrokerConfig,
     has_caught_up: bool,
+    has_dynamic_stores: bool,
     /// Ends when it is dropped.
     _watcher: Task,
 }
 
 impl SecurityUpdater {
     /// Returns `None` if all listeners are PLAINTEXT.
-    pub(super) fn start(env: &Env, config: &BrokerConfig, log: &MetadataLog) -> io::Result<Option<Self>> {
+    pub(super) fn start(
+        env: &Env,
+        config: &BrokerConfig,
+        log: &MetadataLog,
+    ) -> Result<Option<Self>, ControllerTaskError> {
         if env.security().specs().next().is_none() {
             return Ok(None);
         }
         let watched = env.clone();
-        let _watcher = env.spawn("security", |shutdown| async move {
+        let watcher = env.spawn("security", |shutdown| async move {
             while shutdown.sleep(WATCH_INTERVAL).await {
                 watched.reload_stores(None);
                 for error in watched.security().refresh_keys() {
                     tracing::warn!("keeping the previous keys for OAUTHBEARER: {error}");
                 }
             }
-        })?;
-        let updater = Self { env: env.clone(), config: config.clone(), has_caught_up: false, _watcher };
+        });
+        let (_watcher, image) = (watcher.map_err(ControllerTaskError::Thread)?, log.unconfirmed_image());
+        let mut updater = Self {
+            env: env.clone(),
+            config: config.clone(),
+            has_caught_up: false,
+            has_dynamic_stores: false,
+            _watcher,
+        };
         // Nodes must authenticate to each other before they can learn what is committed.
-        updater.apply(&log.unconfirmed_image(), true);
+        updater.set_credentials(&image);
+        if let Some(settings) = updater.store_settings(&image) {
+            env.security().restore(&settings).map_err(ControllerTaskError::Stores)?;
+        }
         Ok(Some(updater))
     }
 
     /// Follows the log after it has loaded `updates`.
     pub(super) fn follow(&mut self, log: &MetadataLog, updates: &[Update]) {
         let is_first = log.has_caught_up() && !std::mem::replace(&mut self.has_caught_up, true);
-        if is_first || !updates.is_empty() {
-            let own = ConfigResource::broker(self.config.node_id());
-            self.apply(log.image(), is_first || updates.iter().any(|it| it.loaded.delta.configs.contains(&own)));
+        if !is_first && updates.is_empty() {
+            return;
+        }
+        self.set_credentials(log.image());
+        let own = ConfigResource::broker(self.config.node_id());
+        if (is_first || updates.iter().any(|it| it.loaded.delta.configs.contains(&own)))
+            && let Some(settings) = self.store_settings(log.image())
+        {
+            self.env.reload_stores(Some(&settings));
         }
     }
 
-    fn apply(&self, image: &Image, has_new_settings: bool) {
+    /// The node's settings, if dynamic ones concern TLS now or did before. Otherwise this thread reads no store.
+    fn store_settings(&mut self, image: &Image) -> Option<Properties> {
+        let own = image.configs().get(&ConfigResource::broker(self.config.node_id()));
+        let has_now = own.is_some_and(|own| own.keys().any(|key| key.contains(".ssl.")));
+        let had_before = std::mem::replace(&mut self.has_dynamic_stores, has_now);
+        (has_now || had_before).then(|| with_overrides(&self.config, image).effective().iter().collect())
+    }
+
+    fn set_credentials(&self, image: &Image) {
         let credentials = image.scram().clone();
         self.env.security().set_credentials(Box::new(move |mechanism, user| {
             let milena_metadata::ScramCredential { salt, stored_key, server_key, iterations } =
                 credentials.get(mechanism.id(), user)?.as_ref().clone();
             Some(ScramCredential { salt, stored_key, server_key, iterations })
         }));
-        if has_new_settings {
-            self.env.reload_stores(Some(&with_overrides(&self.config, image).effective().iter().collect()));
-        }
     }
 }
