@@ -1,18 +1,23 @@
 //! A cluster's brokers, quorum and partitions as an admin client sees them.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use milena_client::admin::{
-    BrokerDescription, ClusterDescription, ConfigEntry, ConfigResource, Endpoints, PartitionDescription,
+    BrokerDescription, ClusterDescription, ConfigEntry, ConfigResource, Endpoints, Outcomes, PartitionDescription,
     QuorumDescription, QuorumReplica, TopicDescription, TopicPartition,
 };
 use milena_client::{Admin, Error};
 use milena_protocol::ErrorCode;
+use tokio::time::{Instant, sleep};
 
 use crate::failure::NotFound;
 
 /// A replica of the metadata log lags if it was last caught up longer ago. An idle one fetches every 500 ms.
 const MAX_QUORUM_LAG_MS: i64 = 5000;
+/// How long a voter may take to fetch again: the default of `controller.quorum.fetch.timeout.ms`.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
+const FETCH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Topics in one DescribeConfigs request, which keeps the response small.
 const MAX_TOPICS: usize = 500;
 
@@ -35,7 +40,8 @@ impl ClusterState {
     /// Describes the cluster.
     pub async fn read(admin: &Admin) -> Result<Self, Error> {
         let ClusterDescription { id, brokers, .. } = with_fenced(admin).await?;
-        Ok(Self { id, brokers, topics: topics(admin).await?, quorum: admin.describe_quorum().await })
+        let quorum = watch_quorum(async || admin.describe_quorum().await).await;
+        Ok(Self { id, brokers, topics: topics(admin).await?, quorum })
     }
 
     /// All partitions.
@@ -83,18 +89,36 @@ pub async fn with_fenced(admin: &Admin) -> Result<ClusterDescription, Error> {
     }
 }
 
-/// Describes all topics.
-pub async fn topics(admin: &Admin) -> Result<Vec<TopicDescription>, Error> {
-    let names: Vec<String> = admin.list_topics().await?.into_iter().map(|topic| topic.name).collect();
-    if names.is_empty() {
-        return Ok(Vec::new());
+/// Describes the quorum, and clears `last_caught_up` of the voters that have stopped fetching. Each must fetch twice,
+/// because the leader may still complete the last fetch of a voter that has died.
+async fn watch_quorum(
+    mut describe: impl AsyncFnMut() -> Result<QuorumDescription, Error>,
+) -> Result<QuorumDescription, Error> {
+    let (mut quorum, mut silent) = (describe().await?, Vec::new());
+    for _ in 0..2 {
+        let mut waiting = quorum.voters.clone();
+        waiting.retain(|it| it.id != quorum.leader && is_caught_up(&quorum, it) && !silent.contains(&it.id));
+        let started = Instant::now();
+        while !waiting.is_empty() && started.elapsed() < FETCH_TIMEOUT {
+            sleep(FETCH_POLL_INTERVAL).await;
+            quorum = describe().await?;
+            waiting.retain(|old| quorum.voters.iter().any(|new| new.id == old.id && new.last_fetch == old.last_fetch));
+        }
+        silent.extend(waiting.iter().map(|voter| voter.id));
     }
-    admin
-        .describe_topics(&names)
-        .await?
-        .into_iter()
-        .filter_map(|(_, topic)| unless_deleted(topic).transpose())
-        .collect()
+    quorum.voters.iter_mut().filter(|voter| silent.contains(&voter.id)).for_each(|voter| voter.last_caught_up = None);
+    Ok(quorum)
+}
+
+/// Describes all topics, and fails if any cannot be described.
+pub async fn topics(admin: &Admin) -> Result<Vec<TopicDescription>, Error> {
+    topic_outcomes(admin).await?.into_iter().filter_map(|(_, topic)| unless_deleted(topic).transpose()).collect()
+}
+
+/// The description or the error of each topic.
+pub async fn topic_outcomes(admin: &Admin) -> Result<Outcomes<String, TopicDescription>, Error> {
+    let names: Vec<String> = admin.list_topics().await?.into_iter().map(|topic| topic.name).collect();
+    if names.is_empty() { Ok(Vec::new()) } else { admin.describe_topics(&names).await }
 }
 
 /// The partitions of topics, with their names.
@@ -178,11 +202,37 @@ pub mod tests {
         ClusterState { id: "c".to_owned(), brokers, topics: Vec::new(), quorum: Ok(quorum) }
     }
 
+    /// A topic with one partition on brokers 1 and 2.
+    pub fn topic(name: &str, leader: Option<i32>, in_sync: &[i32]) -> TopicDescription {
+        let partition = PartitionDescription {
+            partition: 0,
+            leader,
+            leader_epoch: 0,
+            replicas: vec![1, 2],
+            in_sync: in_sync.to_vec(),
+            offline: vec![],
+            eligible_leaders: None,
+            last_known_eligible: None,
+        };
+        TopicDescription { name: name.to_owned(), id: Default::default(), internal: false, partitions: vec![partition] }
+    }
+
     #[test]
     fn a_voter_that_lags_or_whose_broker_is_fenced_is_not_healthy() {
         let mut state = cluster(&[0, 5000, 5001, 0]);
         state.brokers[0].fenced = true;
         state.brokers[3].fenced = true;
         assert_eq!(state.healthy_voters(), [1, 2]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_voter_that_has_just_stopped_fetching_is_not_healthy() {
+        let mut calls = 0;
+        let quorum = watch_quorum(async || {
+            calls += 1;
+            // Voter 2 keeps fetching, 3 has died, and 4 has died with a fetch pending.
+            cluster(&[0, 400 - calls / 5, 400, 400 - calls.min(2)]).quorum
+        });
+        assert_eq!(ClusterState { quorum: quorum.await, ..cluster(&[0]) }.healthy_voters(), [1, 2]);
     }
 }

@@ -78,7 +78,7 @@ impl LocalCluster {
         let servers: Vec<&str> = controllers.iter().map(|port| &*port.address).collect();
         let voters: Vec<String> = (1..).zip(&servers).map(|(id, address)| format!("{id}@{address}")).collect();
         let mut members = Vec::new();
-        for (id, (client, controller)) in (1..).zip(clients.iter().zip(&servers)) {
+        for (id, (client, controller)) in (1..=layout.nodes).zip(clients.iter().zip(&servers)) {
             let own = [
                 ("node.id", id.to_string()),
                 ("process.roles", "broker,controller".to_owned()),
@@ -86,7 +86,7 @@ impl LocalCluster {
                 ("controller.listener.names", "CONTROLLER".to_owned()),
                 ("controller.quorum.voters", voters.join(",")),
                 ("controller.quorum.bootstrap.servers", servers.join(",")),
-                ("log.dirs", layout.dir.join(format!("node-{id}")).display().to_string()),
+                ("log.dirs", node_dir(layout.dir, id).display().to_string()),
             ];
             let mut settings = shared.clone();
             set_defaults(&mut settings, "--nodes", own.into_iter().chain(replication_defaults(layout.nodes)));
@@ -227,6 +227,11 @@ impl Port {
 /// The size of the local cluster in `dir`, if it holds one.
 pub fn node_count(dir: &Path) -> Option<u16> {
     fs::read_to_string(dir.join(COUNT_FILE)).ok()?.trim().parse().ok()
+}
+
+/// The log directory of a node of the local cluster in `dir`.
+pub fn node_dir(dir: &Path, id: u16) -> PathBuf {
+    dir.join(format!("node-{id}"))
 }
 
 /// Whether a directory is missing or empty.

@@ -31,27 +31,40 @@ pub struct Move {
 pub struct Throttled {
     /// The topics that list replicas, as a reassignment does.
     pub temporary: BTreeSet<String>,
-    /// The topics that an operator has throttled with `*`. They keep it, and the brokers then keep their rates.
-    permanent: BTreeSet<String>,
+    /// The topic configs that an operator has set to `*`. They stay, and the brokers then keep their rates.
+    permanent: BTreeMap<String, Vec<&'static str>>,
 }
 
 impl Throttled {
     /// Finds the throttled topics.
     pub async fn read(admin: &Admin, topics: &[TopicDescription]) -> Result<Self, Error> {
-        let lists = topic_configs(admin, topics, |it| {
-            it.value.filter(|list| REPLICAS.contains(&&*it.name) && !list.is_empty())
-        });
-        let lists = lists.await?;
-        let (permanent, temporary) = lists.keys().cloned().partition(|topic| lists[topic] == "*");
-        Ok(Self { temporary, permanent })
+        let mut found = Self::default();
+        for key in REPLICAS {
+            let lists = topic_configs(admin, topics, |it| it.value.filter(|list| it.name == key && !list.is_empty()));
+            for (topic, list) in lists.await? {
+                if list == "*" {
+                    found.permanent.entry(topic).or_default().push(key);
+                } else {
+                    found.temporary.insert(topic);
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    fn is_permanent(&self, topic: &str, key: &str) -> bool {
+        self.permanent.get(topic).is_some_and(|keys| keys.contains(&key))
     }
 
     /// Throttles moves. A fenced broker cannot be configured, and copies nothing.
     pub async fn add(&mut self, admin: &Admin, rate: i64, moves: BTreeMap<TopicPartition, Move>) -> Result<(), Error> {
         let active = active_brokers(admin).await?;
         let mut changes = settings(&moves, rate);
-        changes.retain(|(resource, _)| match resource.kind {
-            ResourceType::Topic => !self.permanent.contains(&resource.name),
+        changes.retain_mut(|(resource, configs)| match resource.kind {
+            ResourceType::Topic => {
+                configs.retain(|it| !matches!(it, ConfigChange::Set(key, _) if self.is_permanent(&resource.name, key)));
+                !configs.is_empty()
+            }
             _ => active.contains(resource),
         });
         let topics = changes.iter().filter(|(resource, _)| resource.kind == ResourceType::Topic);
@@ -64,8 +77,11 @@ impl Throttled {
         if !self.temporary.is_empty() && self.permanent.is_empty() {
             alter(admin, active_brokers(admin).await?.into_iter().map(|it| (it, deletions(&RATES))).collect()).await?;
         }
-        alter(admin, self.temporary.iter().map(|topic| (ConfigResource::topic(topic), deletions(&REPLICAS))).collect())
-            .await
+        let changes = self.temporary.iter().map(|topic| {
+            let keys: Vec<_> = REPLICAS.into_iter().filter(|key| !self.is_permanent(topic, key)).collect();
+            (ConfigResource::topic(topic), deletions(&keys))
+        });
+        alter(admin, changes.collect()).await
     }
 }
 

@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
-use milena::local_cluster::node_count;
+use milena::local_cluster::{node_count, stored_cluster_id};
 use milena_broker::BrokerError;
 use milena_config::BrokerConfig;
 use milena_node::{Node, NodeError, check_supported};
@@ -62,11 +62,13 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     }
     let may_format = sources.config.is_none();
     let config = configure(arguments, sources)?;
+    let join = |at| member::prepare_to_join(&config, at).with_context(|| format!("--join {at}"));
+    let joined = arguments.join.as_deref().map(join).transpose()?;
     let mut signals = listen_for_signals()?;
     let data_dirs = config.log_dirs().join(", ");
     let node = signals.block_on(async |signal| {
         let interrupt = async { report_signal(signal.await) };
-        Node::start_unless(config, Env::real(), may_format, interrupt).await
+        Node::start_unless(config.clone(), Env::real(), may_format, interrupt).await
     });
     let node = match node {
         Err(NodeError::Broker(BrokerError::Interrupted)) => {
@@ -75,6 +77,16 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         }
         node => node?,
     };
+    if let Some(Err(error)) = joined.map(|joined| joined.check(&config)) {
+        node.stop_blocking()?;
+        return Err(error);
+    }
+    if arguments.node_id.is_some()
+        && !node.report().formatted.is_empty()
+        && let Some(id) = stored_cluster_id(&config)
+    {
+        print_line(format_args!("milena: created the new cluster {id}; a node of an existing one needs --join"));
+    }
     report_start(&node, &data_dirs, started);
     // A failed broker skips the clean shutdown, so that the next start runs recovery.
     report_signal(signals.wait_unless(node.failed())?);
@@ -83,7 +95,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Loads and checks the configuration of one node, and formats its directories if it joins a cluster.
+/// Loads and checks the configuration of one node.
 fn configure(arguments: &Arguments, sources: settings::Arguments) -> Result<BrokerConfig> {
     let settings = match arguments.node_id {
         Some(id) => member::settings(id, arguments.join.as_deref(), sources)?,
@@ -100,9 +112,6 @@ fn configure(arguments: &Arguments, sources: settings::Arguments) -> Result<Brok
     let dir = config.metadata_log_dir();
     if let Some(count) = node_count(Path::new(dir)) {
         bail!("{dir} holds a local cluster: use --nodes {count}, or another --data-dir");
-    }
-    if let Some(controllers) = &arguments.join {
-        member::prepare_to_join(&config, controllers).with_context(|| format!("--join {controllers}"))?;
     }
     Ok(config)
 }

@@ -413,16 +413,36 @@ fn the_services_of_the_compose_file_form_a_cluster() {
     expect(&from_host, "doctor --can-stop 1", 0, "safe to stop");
 }
 
+/// Starts a combined node of a dynamic quorum.
+fn start_controller(id: usize, address: &str, servers: &str, auto_join: bool) -> (Running, Image) {
+    let image = Image::new();
+    let mut command = image.run();
+    let listeners = format!("BROKER://127.0.0.1:0,CONTROLLER://{address}");
+    as_test_containers(&mut command).env("KAFKA_NODE_ID", id.to_string()).env("KAFKA_LISTENERS", listeners);
+    command.env("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS", servers);
+    let running = Running::start(command.env("KAFKA_CONTROLLER_QUORUM_AUTO_JOIN_ENABLE", auto_join.to_string()));
+    assert!(running.is_ready(), "{servers}: {:?}", running.lines);
+    (running, image)
+}
+
 #[test]
-fn a_controller_with_several_bootstrap_servers_joins_their_quorum() {
-    let controllers = [(); 2].map(|()| format!("127.0.0.1:{}", ports::free()));
-    let [(first, _image), _second] = [1, 2].map(|id| {
-        let image = Image::new();
-        let mut command = image.run();
-        let listeners = format!("BROKER://127.0.0.1:0,CONTROLLER://{}", controllers[id - 1]);
-        as_test_containers(&mut command).env("KAFKA_NODE_ID", id.to_string()).env("KAFKA_LISTENERS", listeners);
-        command.env("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS", controllers[..id].join(","));
-        (Running::start(command.env("KAFKA_CONTROLLER_QUORUM_AUTO_JOIN_ENABLE", "true")), image)
-    });
-    wait_until_healthy(&at(&first.address("BROKER").replace("localhost", "127.0.0.1")), 2);
+fn a_controller_whose_bootstrap_servers_name_another_joins_its_cluster() {
+    let controllers = [(); 4].map(|()| format!("127.0.0.1:{}", ports::free()));
+    let start = |id: usize, servers: usize, auto_join| {
+        start_controller(id, &controllers[id - 1], &controllers[..servers].join(","), auto_join)
+    };
+    let nodes = [start(1, 1, true), start(2, 2, true), start(3, 1, true), start(4, 1, false)];
+    let server = at(&nodes[0].0.address("BROKER").replace("localhost", "127.0.0.1"));
+    wait_until_healthy(&server, 3);
+    expect(&server, "cluster health", 0, "voters      1,2,3\nbrokers     1,2,3,4\n");
+}
+
+#[test]
+fn a_single_node_starts_with_aliases_or_an_unused_address_as_bootstrap_servers() {
+    let (port, unused) = (ports::free(), ports::free());
+    let own = format!("127.0.0.1:{port}");
+    for (servers, auto_join) in [(format!("localhost:{port}, {own}"), true), (format!("127.0.0.1:{unused}"), false)] {
+        let (running, _image) = start_controller(1, &own, &servers, auto_join);
+        assert!(running.stop().success());
+    }
 }

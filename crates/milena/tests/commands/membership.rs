@@ -94,13 +94,46 @@ fn a_released_directory_with_a_static_quorum_grows_to_three_nodes_after_an_upgra
 #[test]
 fn a_node_with_a_used_id_or_the_data_of_another_cluster_does_not_join() {
     let machines = Machines::new();
-    let _first = machines.spawn(1, "--node-id 1").ready();
+    let first = machines.spawn(1, "--node-id 1").ready();
     machines.spawn(2, &format!("--node-id 1 --join {}", machines.controller(1))).exits(1, "choose another --node-id");
     machines
         .spawn(2, &format!("--node-id 2 --join {}", machines.address(1)))
         .exits(1, "expected the controller listener");
     machines.spawn(2, "--node-id 2").ready().stop();
     machines.join(2).exits(1, "belongs to cluster");
+    first.stop();
+    machines.join(2).line("--join has no effect");
+}
+
+#[test]
+fn voters_restart_after_the_node_that_they_joined_has_created_another_cluster() {
+    let machines = Machines::new();
+    let mut second = machines.join(2);
+    second.line("waiting up to 60 s for an active controller");
+    let nodes = [machines.spawn(1, "--node-id 1"), second, machines.join(3)].map(Process::ready);
+    let server = at(&machines.address(2));
+    wait_until_healthy(&server, 3);
+    create_t(&server, "--replica-assignment 2", "one\n");
+    drop(nodes);
+    std::fs::remove_dir_all(machines.dir.path().join("1")).unwrap();
+    let mut first = machines.spawn(1, "--node-id 1").ready();
+    first.line("created the new cluster");
+    let [mut second, _third] = [2, 3].map(|id| machines.join(id)).map(Process::ready);
+    second.line("If that node has lost its disk");
+    first.stop();
+    expect(&server, "consume t --from beginning -e", 0, "one\n");
+}
+
+#[test]
+fn a_killed_voter_rejoins_at_once_with_an_empty_directory() {
+    let machines = Machines::new();
+    let (_first, server) = (machines.spawn(1, "--node-id 1").ready(), at(&machines.address(1)));
+    let [_second, third] = [2, 3].map(|id| machines.join(id)).map(Process::ready);
+    wait_until_healthy(&server, 3);
+    drop(third);
+    std::fs::remove_dir_all(machines.dir.path().join("3")).unwrap();
+    let _third = machines.join(3).ready();
+    wait_until_healthy(&server, 3);
 }
 
 #[test]

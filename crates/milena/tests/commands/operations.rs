@@ -15,6 +15,10 @@ fn health_and_doctor_follow_the_loss_and_the_return_of_a_node() {
     expect(&server, "cluster health --brokers 4", 1, "active brokers: 3, expected at least 4");
     expect(&server, "doctor --can-stop 2", 0, "node 2 is safe to stop now");
     expect(&server, "doctor --can-stop 3", 1, "1 would go offline: single-0");
+    expect(&server, "cluster rebalance -r 2", 0, "never removes replicas");
+    expect(&server, "cluster rebalance --throttle 50MB", 2, "without a unit");
+    let doctor = || String::from_utf8(command(&server, "doctor").output().unwrap().stdout).unwrap();
+    assert!(eventually(|| doctor().contains("with only one replica: single\n")));
     expect(&server, "doctor --can-stop 9", 4, "no node 9");
 
     cluster.stop(3);
@@ -75,4 +79,18 @@ fn a_leftover_throttle_is_reported_and_removed_but_a_permanent_one_stays() {
     assert!(!doctor().contains("throttles"));
     expect(&server, "config describe topic permanent", 0, "throttled.replicas");
     expect(&server, "config describe broker 1", 0, "throttled.rate");
+}
+
+#[test]
+fn a_topic_with_a_permanent_and_a_leftover_throttle_loses_only_the_leftover() {
+    let (server, key) = (server(), "replication.throttled.replicas");
+    let sides = [("leader", "follower"), ("follower", "leader")];
+    for (kept, left) in sides {
+        run(&server, &format!("topic create {kept} -c {kept}.{key}=* -c {left}.{key}=0:1"));
+    }
+    run(&server, "cluster rebalance --execute");
+    for (kept, left) in sides {
+        let configs = run(&server, &format!("config describe topic {kept}"));
+        assert_eq!([kept, left].map(|side| configs.contains(&format!("{side}.{key}"))), [true, false], "{configs}");
+    }
 }

@@ -42,11 +42,12 @@ struct Steps {
 pub async fn run(arguments: &Arguments, admin: &Admin, output: Output) -> Result<ExitCode> {
     let &Arguments { node, reduce_replicas, ref execution } = arguments;
     let goal = Goal::Drain { broker: node, may_reduce: reduce_replicas };
-    let moves =
-        Moves::plan(admin, goal).await.map_err(|error| match error.is::<TooFewBrokers>() && !reduce_replicas {
-            true => anyhow!("{error}; add a broker first, or pass --reduce-replicas"),
-            false => error,
-        })?;
+    let moves = Moves::plan(admin, goal).await.map_err(|error| match error.downcast_ref() {
+        Some(TooFewBrokers { unavailable: None, .. }) if !reduce_replicas => {
+            anyhow!("{error}; add a broker first, or pass --reduce-replicas")
+        }
+        _ => error,
+    })?;
     let mut steps = Steps::read(admin, &moves.state, node).await?;
     moves.state.check_node(node)?;
     moves.print(output);
@@ -95,7 +96,7 @@ impl Steps {
         Self::choose(state, node, auto_join)
     }
 
-    /// A running node with auto-join adds itself again, so it stays a voter until it has stopped. Brokers do not know the
+    /// A running node with auto-join may add itself again, so it stays a voter until it has stopped. Brokers do not know the
     /// setting of a controller-only node.
     fn choose(state: &ClusterState, node: i32, auto_join: Option<bool>) -> Result<Self> {
         let quorum = state.quorum.as_ref().map_err(Error::clone).context("describing the quorum")?;
@@ -117,10 +118,10 @@ impl Steps {
             _ if !is_running => {}
             Some(false) => {}
             _ if others > voters / 2 => return Ok(Self { remove_voter: None, next }),
-            Some(true) => bail!("node {node} would rejoin, and the quorum needs it: restart it with {AUTO_JOIN}=false"),
-            None => bail!(
-                "the quorum needs node {node} while it is a voter: check that it runs with {AUTO_JOIN}=false, and remove it \
-                 with `milena kafka-metadata-quorum --bootstrap-server … remove-controller -i {node} -d {} --unregister`",
+            _ => bail!(
+                "the quorum needs node {node} while it is a voter, and it may rejoin unless it has {AUTO_JOIN}=false: \
+                 remove it with `milena kafka-metadata-quorum --bootstrap-server … remove-controller -i {node} -d {}`, \
+                 then run this command again",
                 voter.directory_id
             ),
         }
@@ -164,5 +165,11 @@ mod tests {
         assert_eq!(settings.map(|it| removes(&[0, 0, 0], it)), [Some(true), Some(false), Some(false)]);
         assert_eq!(settings.map(|it| removes(&[0, 0], it)), [Some(true), None, None]);
         assert_eq!([removes(&[0], Some(false)), removes(&[0, 0, 9000], Some(false))], [None, None]);
+    }
+
+    #[test]
+    fn one_of_two_voters_with_auto_join_is_offered_a_manual_removal() {
+        let error = Steps::choose(&cluster(&[0, 0]), 2, Some(true)).unwrap_err();
+        assert!(error.to_string().contains("remove-controller -i 2 -d "), "{error}");
     }
 }

@@ -32,7 +32,7 @@ pub struct Execution {
     #[arg(long)]
     pub execute: bool,
     /// Limits the bytes per second that each broker sends and receives for the moves.
-    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(i64).range(1..))]
+    #[arg(long, value_name = "BYTES", value_parser = parse_rate)]
     throttle: Option<i64>,
 }
 
@@ -66,6 +66,10 @@ impl Execution {
         elect(admin, &moves.elections).await?;
         verify(admin, moves).await
     }
+}
+
+fn parse_rate(text: &str) -> Result<i64, &'static str> {
+    text.parse().ok().filter(|&rate| rate > 0).ok_or("expected bytes per second without a unit, such as 50000000")
 }
 
 fn name(moving: &Reassignment) -> TopicPartition {

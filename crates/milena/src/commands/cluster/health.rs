@@ -67,7 +67,7 @@ async fn check(admin: &Admin, required: &Arguments) -> Result<Health> {
     let moving = if state.quorum.is_ok() { admin.list_reassignments().await? } else { Vec::new() };
     let mut health = Health::of(&state, &moving);
     match &state.quorum {
-        Err(error) => health.problems.push(format!("the quorum cannot be described: {error}")),
+        Err(error) => health.problems.push(format!("the quorum cannot be described, so this may be stale: {error}")),
         Ok(_) => health.require("voters", health.voters.len(), required.voters),
     }
     health.require("active brokers", health.brokers.len(), required.brokers);
@@ -93,12 +93,13 @@ impl Health {
             ..Self::default()
         };
         let adding: BTreeMap<_, _> =
-            moving.iter().map(|it| (TopicPartition::new(&*it.topic, it.partition), it.adding.len())).collect();
+            moving.iter().map(|it| (TopicPartition::new(&*it.topic, it.partition), &it.adding)).collect();
         for (name, partition) in state.partitions() {
             health.partitions += 1;
+            let is_adding = |id| adding.get(&name).is_some_and(|ids| ids.contains(id));
             if partition.leader.is_none() {
                 health.offline.push(name.to_string());
-            } else if partition.in_sync.len() + adding.get(&name).unwrap_or(&0) < partition.replicas.len() {
+            } else if partition.replicas.iter().any(|id| !is_adding(id) && !partition.in_sync.contains(id)) {
                 health.under_replicated.push(name.to_string());
             }
         }
@@ -115,7 +116,7 @@ impl Health {
 
     fn require(&mut self, label: &str, found: usize, required: usize) {
         if found < required {
-            self.problems.push(format!("{label}: {found}, expected at least {required}"));
+            self.problems.push(format!("number of {label}: {found}, expected at least {required}"));
         }
     }
 
@@ -136,5 +137,22 @@ impl Health {
             "status": if self.healthy { "healthy" } else { "unhealthy" },
         }));
         self.problems.iter().for_each(|problem| output.note(&format!("  {problem}")));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster_state::tests::{cluster, topic};
+
+    #[test]
+    fn a_new_replica_in_the_isr_does_not_hide_an_old_one_outside_it() {
+        let moving =
+            [Reassignment { topic: "t".into(), partition: 0, replicas: vec![1, 2], adding: vec![2], removing: vec![] }];
+        let count = |id| {
+            let state = ClusterState { topics: vec![topic("t", Some(id), &[id])], ..cluster(&[0]) };
+            Health::of(&state, &moving).under_replicated.len()
+        };
+        assert_eq!([count(1), count(2)], [0, 1]);
     }
 }

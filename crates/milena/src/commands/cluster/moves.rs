@@ -56,6 +56,7 @@ impl Moves {
         }
         let drained = if let Goal::Drain { broker, .. } = goal { Some(broker) } else { None };
         for broker in state.brokers.iter().filter(|it| !brokers.available.contains(&it.id) && drained != Some(it.id)) {
+            brokers.unavailable.insert(broker.id);
             warn(&format!("broker {} is fenced or cordoned: it keeps its replicas and gets no more", broker.id));
         }
         let target = plan(&current, &brokers, goal)?;

@@ -20,6 +20,8 @@ const MAX_CANDIDATES: usize = 128;
 pub struct Brokers {
     /// The brokers that can take replicas. The others keep theirs, unless they are drained.
     pub available: BTreeSet<i32>,
+    /// The fenced and cordoned brokers, except one that is drained.
+    pub unavailable: BTreeSet<i32>,
     /// The racks. Brokers without one count as one rack, as for the controller.
     pub racks: BTreeMap<i32, String>,
 }
@@ -29,17 +31,22 @@ pub struct Brokers {
 pub enum Goal {
     /// Balances the cluster, and gives each partition at least `min_replicas`.
     Balance { min_replicas: usize },
-    /// Moves the replicas of `broker` and no others. With `may_reduce`, one that no broker can take is dropped.
+    /// Moves the replicas of `broker` and no others. With `may_reduce`, one that all other brokers have is dropped.
     Drain { broker: i32, may_reduce: bool },
 }
 
 /// A partition needs more brokers than are available.
 #[derive(Debug, thiserror::Error)]
-#[error("too few brokers for {partition}: it needs {needed}, and would have {found}")]
+#[error(
+    "too few brokers for {partition}: it needs {needed}, and would have {found}{}",
+    unavailable.map(|id| format!(" while broker {id} is fenced or cordoned")).unwrap_or_default()
+)]
 pub struct TooFewBrokers {
     partition: TopicPartition,
     needed: usize,
     found: usize,
+    /// A broker that could take the replica if it were available.
+    pub unavailable: Option<i32>,
 }
 
 /// Returns the new replicas of the partitions that change.
@@ -103,9 +110,17 @@ impl Load {
     }
 }
 
+/// The search for moves between two brokers, which visits each entry of `Planner::movable` once.
+#[derive(Default)]
+struct Scan {
+    candidates: Vec<(bool, usize)>,
+    next: (bool, usize),
+}
+
 struct Planner<'a> {
     goal: Goal,
     available: BTreeSet<i32>,
+    unavailable: &'a BTreeSet<i32>,
     racks: &'a BTreeMap<i32, String>,
     partitions: Vec<Partition<'a>>,
     load: Load,
@@ -129,6 +144,7 @@ impl<'a> Planner<'a> {
         let mut planner = Self {
             goal,
             available: brokers.available.iter().copied().filter(stays).collect(),
+            unavailable: &brokers.unavailable,
             racks: &brokers.racks,
             partitions: ranked.into_iter().map(|(_, partition)| partition).collect(),
             load: Load::default(),
@@ -179,11 +195,12 @@ impl<'a> Planner<'a> {
             Goal::Balance { min_replicas } => (original.len().max(min_replicas), false),
             Goal::Drain { may_reduce, .. } => (original.len(), may_reduce),
         };
+        let unavailable = self.unavailable.iter().copied().find(|id| !original.contains(id));
         for found in self.partitions[index].replicas.len()..needed {
             match self.destination(index) {
                 Some(broker) => self.add(index, broker),
-                None if may_reduce && found > 0 => break,
-                None => return Err(TooFewBrokers { partition: name.clone(), needed, found }),
+                None if may_reduce && found > 0 && unavailable.is_none() => break,
+                None => return Err(TooFewBrokers { partition: name.clone(), needed, found, unavailable }),
             }
         }
         Ok(())
@@ -204,6 +221,7 @@ impl<'a> Planner<'a> {
     /// a candidate is not scanned again in this pass.
     fn balance(&mut self) -> bool {
         let (mut exhausted, mut moved) = (BTreeSet::new(), false);
+        let mut scans = BTreeMap::new();
         loop {
             let order = self.load.ascending(&self.available);
             let pairs = order.iter().rev().filter_map(|&from| {
@@ -211,7 +229,7 @@ impl<'a> Planner<'a> {
                 Some((self.load.of(from) - self.load.of(to), from, to))
             });
             let Some((2.., from, to)) = pairs.min_by_key(|&(gap, ..)| Reverse(gap)) else { return moved };
-            match self.candidate(from, to) {
+            match self.candidate(from, to, scans.entry((from, to)).or_default()) {
                 Some(index) => {
                     self.relocate(index, from, to);
                     moved = true;
@@ -222,14 +240,21 @@ impl<'a> Planner<'a> {
     }
 
     /// The best partition to move between two brokers without narrowing its spread over the racks.
-    fn candidate(&self, from: i32, to: i32) -> Option<usize> {
+    fn candidate(&self, from: i32, to: i32, scan: &mut Scan) -> Option<usize> {
         let same_rack = self.racks.get(&from) == self.racks.get(&to);
-        let allowed = self.movable.get(&from)?.iter().filter(|&&(_, index)| {
-            !self.partitions[index].replicas.contains(&to)
+        let is_allowed = |&(_, index): &(bool, usize)| {
+            let replicas = &self.partitions[index].replicas;
+            replicas.contains(&from)
+                && !replicas.contains(&to)
                 && (same_rack || self.in_rack(index, to) < self.in_rack(index, from))
-        });
+        };
+        scan.candidates.retain(is_allowed);
+        let unseen = self.movable.get(&from)?.range(scan.next..).copied();
+        let unseen = unseen.inspect(|&(has_data, index)| scan.next = (has_data, index + 1));
+        let room = MAX_CANDIDATES - scan.candidates.len();
+        scan.candidates.extend(unseen.filter(is_allowed).take(room));
         let cost =
             |&&(has_data, index): &&(bool, usize)| (has_data, self.load.skew(self.partitions[index].topic, from, to));
-        allowed.take(MAX_CANDIDATES).min_by_key(cost).map(|&(_, index)| index)
+        scan.candidates.iter().min_by_key(cost).map(|&(_, index)| index)
     }
 }

@@ -25,6 +25,9 @@ pub struct Arguments {
 pub async fn run(arguments: &Arguments, admin: &Admin, output: Output) -> Result<ExitCode> {
     let Arguments { replication_factor, execution } = arguments;
     let moves = Moves::plan(admin, Goal::Balance { min_replicas: replication_factor.unwrap_or(1).into() }).await?;
+    if replication_factor.is_some_and(|factor| moves.current.values().any(|ids| ids.len() > usize::from(factor))) {
+        crate::settings::warn("--replication-factor never removes replicas: partitions that have more keep them");
+    }
     moves.print(output);
     if execution.execute {
         execution.run(admin, &moves).await?;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use milena_client::admin::{
-    BrokerDescription, ConfigResource, GroupListing, OffsetSpec, ProducerState, QuorumDescription, ResourceType,
-    TopicDescription, TopicPartition, TransactionFilter,
+    BrokerDescription, ConfigResource, GroupListing, OffsetSpec, Outcomes, ProducerState, QuorumDescription,
+    ResourceType, TopicDescription, TopicPartition, TransactionFilter,
 };
 use milena_client::{Admin, Error};
 use milena_io::{Clock, RealClock};
@@ -15,7 +15,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
 use super::{Findings, Level, abbreviate, check_disk_space, quorum, writes};
-use crate::cluster_state::{topics, with_fenced};
+use crate::cluster_state::{topic_outcomes, unless_deleted, with_fenced};
 use crate::commands::cluster::active_controller;
 use crate::throttle::Throttled;
 
@@ -57,10 +57,12 @@ pub(super) async fn check(admin: &Admin, findings: &mut Findings) -> Result<()> 
     }
     controller_and_clock(quorum, before, after, findings);
     log_dirs(admin, &reachable, findings).await;
-    match topics(admin).await {
+    match topic_outcomes(admin).await {
         Err(error) => findings.failed("topics", &error),
-        Ok(topics) => {
+        Ok(outcomes) => {
+            let topics = described(outcomes, findings);
             partitions(&topics, findings);
+            unreplicated(&topics, brokers.len() + fenced.len(), findings);
             throttles(admin, &topics, findings).await;
             let rejecting = writes::check(admin, &reachable, &topics, findings).await;
             let factors = replication_factors(admin, &reachable).await;
@@ -210,6 +212,30 @@ async fn throttles(admin: &Admin, topics: &[TopicDescription], findings: &mut Fi
     }
 }
 
+/// Reports the topics that cannot be described, and returns the others.
+fn described(outcomes: Outcomes<String, TopicDescription>, findings: &mut Findings) -> Vec<TopicDescription> {
+    let (mut topics, mut failed) = (Vec::new(), Vec::new());
+    for (name, outcome) in outcomes {
+        match unless_deleted(outcome) {
+            Ok(topic) => topics.extend(topic),
+            Err(error) => failed.push(format!("{name} ({error})")),
+        }
+    }
+    if !failed.is_empty() {
+        findings.failed("topics", &abbreviate(failed));
+    }
+    topics
+}
+
+fn unreplicated(topics: &[TopicDescription], brokers: usize, findings: &mut Findings) {
+    let single = topics.iter().filter(|it| !it.internal && it.partitions.iter().any(|it| it.replicas.len() == 1));
+    let names = abbreviate(single.map(|topic| &topic.name));
+    if brokers > 1 && !names.is_empty() {
+        let advice = "They go offline with their broker. Add replicas with `milena cluster rebalance -r COUNT`.";
+        findings.add(Level::Note, "topics", format!("with only one replica: {names}"), advice);
+    }
+}
+
 fn partitions(topics: &[TopicDescription], findings: &mut Findings) {
     let (mut count, mut leaderless, mut under_replicated) = (0, Vec::new(), Vec::new());
     for topic in topics {
@@ -228,8 +254,9 @@ fn partitions(topics: &[TopicDescription], findings: &mut Findings) {
     }
     if !leaderless.is_empty() {
         let message = format!("{} without a leader: {}", leaderless.len(), abbreviate(leaderless));
-        let advice =
-            "They cannot be read or written. Start the brokers that hold their replicas, or check their disks.";
+        let advice = "They cannot be read or written. Start the brokers that hold their replicas, or check their disks. \
+             If no in-sync replica can return, `milena kafka-leader-election --election-type unclean` elects another, \
+             which may lose records.";
         findings.add(Level::Error, "partitions", message, advice);
     }
     if !under_replicated.is_empty() {
@@ -264,7 +291,7 @@ fn internal_topics(topics: &[TopicDescription], brokers: usize, factors: &[usize
             if let Some(factor) = factors.get(at).filter(|factor| **factor > brokers) {
                 let message = format!("{name} cannot be created: {key} is {factor}, but the broker count is {brokers}");
                 let advice = format!(
-                    "{feature} do not work without it. Set the factor to {brokers} or less in the properties file and \
+                    "{feature} do not work without it. Start more brokers, or set the factor to {brokers} or less and \
                      restart."
                 );
                 findings.add(Level::Error, "internal topics", message, advice);
@@ -383,84 +410,4 @@ async fn lag(admin: &Admin, group: &GroupListing, led: &BTreeSet<TopicPartition>
 }
 
 #[cfg(test)]
-pub(super) mod tests {
-    use milena_client::admin::PartitionDescription;
-
-    use super::*;
-
-    pub(in super::super) fn topic(name: &str, leader: Option<i32>, in_sync: &[i32]) -> TopicDescription {
-        let partition = PartitionDescription {
-            partition: 0,
-            leader,
-            leader_epoch: 0,
-            replicas: vec![1, 2],
-            in_sync: in_sync.to_vec(),
-            offline: vec![],
-            eligible_leaders: None,
-            last_known_eligible: None,
-        };
-        TopicDescription { name: name.to_owned(), id: Default::default(), internal: false, partitions: vec![partition] }
-    }
-
-    #[test]
-    fn leaderless_partitions_are_an_error_and_under_replicated_ones_a_warning() {
-        let mut findings = Findings::default();
-        partitions(&[topic("a", None, &[]), topic("b", Some(1), &[1]), topic("c", Some(1), &[1, 2])], &mut findings);
-        let seen: Vec<_> = findings.all.iter().map(|finding| (finding.level, finding.message.as_str())).collect();
-        let expected = [(Level::Error, "1 without a leader: a-0"), (Level::Warning, "1 under-replicated: b-0")];
-        assert_eq!(seen, expected);
-    }
-
-    #[test]
-    fn an_internal_topic_that_needs_more_replicas_than_brokers_is_an_error() {
-        let levels = |brokers, factors: &[usize]| {
-            let mut findings = Findings::default();
-            internal_topics(&[], brokers, factors, &mut findings);
-            findings.all.iter().map(|finding| finding.level).collect::<Vec<_>>()
-        };
-        assert_eq!(levels(1, &[3, 1]), [Level::Error, Level::Ok]);
-        assert_eq!(levels(3, &[3, 3]), [Level::Ok, Level::Ok]);
-        assert_eq!(levels(1, &[]), [Level::Ok, Level::Ok]);
-    }
-
-    #[test]
-    fn a_quorum_that_does_not_respond_is_an_error() {
-        let timeout = Error::Timeout { what: "DescribeQuorum".to_owned(), after: Duration::ZERO, last: None };
-        let denied = Error::from(milena_protocol::ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
-        let mut findings = Findings::default();
-        controller_and_clock(Err(timeout), 0, 0, &mut findings);
-        controller_and_clock(Err(denied), 0, 0, &mut findings);
-        let seen: Vec<_> = findings.all.iter().map(|finding| (finding.level, finding.check)).collect();
-        assert_eq!(seen, [(Level::Error, "controller"), (Level::Warning, "clock")]);
-    }
-
-    #[tokio::test]
-    async fn an_unreachable_advertised_address_is_an_error() {
-        let broker = |host: &str, port| BrokerDescription { id: 1, host: host.into(), port, rack: None, fenced: false };
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let port = i32::from(listener.local_addr().unwrap().port());
-        let mut findings = Findings::default();
-        assert_eq!(addresses(&[broker("127.0.0.1", port)], &mut findings).await, [1]);
-        drop(listener);
-        assert!(addresses(&[broker("127.0.0.1", port)], &mut findings).await.is_empty());
-        assert!(addresses(&[broker("no\0name", 1)], &mut findings).await.is_empty());
-        assert_eq!((findings.count(Level::Ok), findings.count(Level::Error)), (1, 2));
-        assert!(findings.all[1].advice.as_ref().unwrap().starts_with("The broker may be down."));
-    }
-
-    #[test]
-    fn a_transaction_without_timestamps_is_not_reported_as_hanging() {
-        let producer = |transaction_start, last_timestamp| ProducerState {
-            id: 1,
-            epoch: 0,
-            coordinator_epoch: None,
-            last_sequence: 0,
-            last_timestamp,
-            transaction_start,
-        };
-        let now = 10 * MAX_TRANSACTION_AGE_MS;
-        assert!(is_hanging(&producer(Some(5), 0), now));
-        assert!(!is_hanging(&producer(None, 0), now) && !is_hanging(&producer(Some(5), now), now));
-        assert!(!is_hanging(&producer(Some(5), -1), now) && !is_hanging(&producer(Some(5), i64::MIN), now));
-    }
-}
+mod tests;

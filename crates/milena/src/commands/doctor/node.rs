@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Result;
+use milena::local_cluster::{node_count, node_dir};
 use milena_config::BrokerConfig;
 use milena_format::Info;
 use milena_io::{Disk, RealDisk};
@@ -62,7 +63,11 @@ pub(super) fn check(config: Option<PathBuf>, data_dir: Option<String>, findings:
                 let advice = "The node still starts. Set it to 1, unless more brokers will join.";
                 findings.add(Level::Warning, "settings", setting.to_string(), advice);
             }
-            directories(info, has_file, findings);
+            let dir = Path::new(config.metadata_log_dir());
+            match node_count(dir) {
+                Some(count) => (1..=count).for_each(|id| directories(inspect(&[node_dir(dir, id)]), false, findings)),
+                None => directories(info, has_file, findings),
+            }
         }
     }
     limits(findings);
@@ -287,5 +292,13 @@ mod tests {
         let found = findings_for(dir.path());
         let cut = found.iter().find(|(_, check, _)| *check == "recovery").unwrap();
         assert_eq!(cut.2, format!("files with data truncated by recovery (1): {}", file.display()));
+    }
+
+    #[test]
+    fn each_node_of_a_local_cluster_is_checked() {
+        let (dir, mut findings) = (tempfile::tempdir().unwrap(), Findings::default());
+        std::fs::write(dir.path().join("node-count"), "2").unwrap();
+        check(None, Some(dir.path().display().to_string()), &mut findings).unwrap();
+        assert!(findings.all.iter().any(|finding| finding.message.contains("node-2")), "{findings:?}");
     }
 }

@@ -76,9 +76,8 @@ fn partitions_without(state: &ClusterState, min_isrs: &BTreeMap<String, usize>, 
 
 #[cfg(test)]
 mod tests {
-    use super::super::cluster::tests::topic;
     use super::*;
-    use crate::cluster_state::tests::cluster;
+    use crate::cluster_state::tests::{cluster, topic};
 
     fn messages(findings: &Findings) -> Vec<&str> {
         findings.all.iter().map(|finding| &*finding.message).collect()

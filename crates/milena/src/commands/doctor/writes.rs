@@ -86,8 +86,8 @@ fn partitions_below(topic: &TopicDescription, min_isr: usize) -> Rejecting {
 
 #[cfg(test)]
 mod tests {
-    use super::super::cluster::tests::topic;
     use super::*;
+    use crate::cluster_state::tests::topic;
 
     #[test]
     fn a_led_partition_below_its_minimum_isr_rejects_writes() {

@@ -2,22 +2,38 @@
 //! is a dynamic quorum of one. The others get the cluster id from it, and add themselves as voters.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use milena::local_cluster::{format, is_empty, replication_defaults, set_defaults, stored_cluster_id};
+use milena_client::Error;
+use milena_client::admin::QuorumDescription;
 use milena_config::{BrokerConfig, Settings};
 use milena_format::QuorumMode;
-use milena_node::NodeError;
+use milena_node::{NodeError, controller_listener};
+use milena_protocol::ErrorCode;
 
-use super::host_and_port;
+use super::{host_and_port, print_line};
 use crate::cluster_state::{UPGRADE_QUORUM, is_caught_up, is_static};
 use crate::connect::{self, Connection};
-use crate::failure::usage;
+use crate::failure::{client_error_code, usage};
 use crate::settings;
 
-/// How long a formatted node tries to compare cluster ids. It must also start while the others are down.
-const COMPARE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout of one request to the controllers.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a new node waits for an active controller.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a new node waits for its id. A process that has died counts as caught up for half of this time.
+const ID_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+const EXPECTED_ADDRESS: &str = "expected the controller listener of a running node, by default on port 9093";
+
+/// The cluster at the addresses of `--join`, compared with that of the node's directories.
+pub(super) enum Joined {
+    Same,
+    Other(String),
+    Unreachable,
+}
 
 /// The user's settings, completed with those of a member.
 pub(super) fn settings(id: i32, join: Option<&str>, mut sources: settings::Arguments) -> Result<Settings> {
@@ -43,34 +59,107 @@ pub(super) fn settings(id: i32, join: Option<&str>, mut sources: settings::Argum
     Ok(settings)
 }
 
-/// Formats a new node for the cluster of `controllers`, or checks that a formatted one belongs to it.
-pub(super) fn prepare_to_join(config: &BrokerConfig, controllers: &str) -> Result<()> {
-    let connection = Connection::for_tool(("bootstrap.controllers", controllers), None)?;
+/// Formats a new node for the cluster of `controllers`. A formatted node starts even if they are down or belong to another
+/// cluster, because the other voters may need it for a majority.
+pub(super) fn prepare_to_join(config: &BrokerConfig, controllers: &str) -> Result<Joined> {
+    let connection = connection(controllers)?;
     if let Some(stored) = stored_cluster_id(config) {
-        let connection = connection.with_timeout(COMPARE_TIMEOUT).without_connect_retries();
-        return match connect::run(&connection, async |admin| admin.describe_cluster().await) {
-            Ok(cluster) if cluster.id != stored => bail!(
-                "{} belongs to cluster {stored}, not to {}: use an empty --data-dir",
-                config.metadata_log_dir(),
-                cluster.id
-            ),
-            _ => Ok(()),
-        };
+        return Ok(match connect::run(&connection, async |admin| admin.describe_cluster().await) {
+            Ok(cluster) if cluster.id == stored => Joined::Same,
+            Ok(cluster) => {
+                settings::warn(&format!(
+                    "{controllers} is in cluster {}, and this node in {stored}. If that node has lost its disk, \
+                     restart it with an empty directory and --join",
+                    cluster.id
+                ));
+                Joined::Other(cluster.id)
+            }
+            Err(_) => Joined::Unreachable,
+        });
     }
     if let Some(dir) = config.all_dirs().into_iter().find(|dir| !is_empty(dir)) {
         return Err(NodeError::Foreign { dir }.into());
     }
-    let (cluster, quorum) = connect::run(&connection, async |admin| {
-        anyhow::Ok((admin.describe_cluster().await?, admin.describe_quorum().await?))
-    })
-    .context("expected the controller listener of a running node, by default on port 9093")?;
-    let id = config.node_id().0;
+    let (cluster_id, mut quorum) = wait_for_cluster(&connection)?;
+    let (id, started) = (config.node_id().0, Instant::now());
     // Auto-join would take the place of a voter with this id.
-    let is_taken = quorum.voters.iter().chain(&quorum.observers).any(|it| it.id == id && is_caught_up(&quorum, it));
-    ensure!(!is_taken, "node {id} is running in this cluster, or was seconds ago: choose another --node-id");
+    while quorum.voters.iter().chain(&quorum.observers).any(|it| it.id == id && is_caught_up(&quorum, it)) {
+        ensure!(
+            id != quorum.leader && started.elapsed() < ID_TIMEOUT,
+            "node {id} is running in this cluster: choose another --node-id"
+        );
+        std::thread::sleep(RETRY_INTERVAL);
+        quorum = wait_for_cluster(&connection)?.1;
+    }
     ensure!(
         !config.is_controller() || !is_static(&quorum),
         "the quorum is static and takes no voters: {UPGRADE_QUORUM}"
     );
-    format(config, &cluster.id, QuorumMode::NoInitialControllers, BTreeMap::new())
+    format(config, &cluster_id, QuorumMode::NoInitialControllers, BTreeMap::new())?;
+    Ok(Joined::Same)
+}
+
+impl Joined {
+    /// Reports a started node that is the only voter of a cluster of its own, despite `--join`.
+    pub(super) fn check(&self, config: &BrokerConfig) -> Result<()> {
+        if matches!(self, Self::Same) || !config.is_controller() {
+            return Ok(());
+        }
+        let own = controller_listener(config);
+        let Ok((stored, quorum)) = describe(&connection(&format!("{}:{}", own.host, own.port))?) else { return Ok(()) };
+        if quorum.voters.iter().any(|voter| voter.id != config.node_id().0) {
+            return Ok(());
+        }
+        let state = format!("{} belongs to cluster {stored}, whose only voter is this node", config.metadata_log_dir());
+        if let Self::Other(id) = self {
+            bail!("{state}: use an empty --data-dir to join {id}, or omit --join");
+        }
+        settings::warn(&format!("--join has no effect: {state}. To join another cluster, use an empty --data-dir"));
+        Ok(())
+    }
+}
+
+fn connection(controllers: &str) -> Result<Connection> {
+    let connection = Connection::for_tool(("bootstrap.controllers", controllers), None)?;
+    Ok(connection.with_timeout(REQUEST_TIMEOUT).without_connect_retries())
+}
+
+/// The cluster id and the quorum.
+fn describe(connection: &Connection) -> Result<(String, QuorumDescription), Error> {
+    connect::run(connection, async |admin| Ok((admin.describe_cluster().await?.id, admin.describe_quorum().await?)))
+}
+
+fn wait_for_cluster(connection: &Connection) -> Result<(String, QuorumDescription)> {
+    let (started, limit, mut is_first) = (Instant::now(), JOIN_TIMEOUT.as_secs(), true);
+    loop {
+        let error = match describe(connection) {
+            Err(error) if is_temporary(&error) => error,
+            outcome => return outcome.context(EXPECTED_ADDRESS),
+        };
+        let advice = match error {
+            Error::Connect { .. } => EXPECTED_ADDRESS,
+            _ => "a majority of the voters must be running, with plaintext controller listeners",
+        };
+        ensure!(started.elapsed() < JOIN_TIMEOUT, "no active controller after {limit} s ({error}): {advice}");
+        if std::mem::take(&mut is_first) {
+            print_line(format_args!("milena: waiting up to {limit} s for an active controller: {advice}"));
+        }
+        std::thread::sleep(RETRY_INTERVAL);
+    }
+}
+
+/// A controller responds with UNSUPPORTED_VERSION until it has loaded the metadata version.
+fn is_temporary(error: &Error) -> bool {
+    client_error_code(error) == 3 || error.is_retriable() || error.code() == Some(ErrorCode::UNSUPPORTED_VERSION)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_controller_without_metadata_is_retried_and_a_broker_is_not() {
+        assert!(is_temporary(&ErrorCode::UNSUPPORTED_VERSION.into()));
+        assert!(!is_temporary(&ErrorCode::MISMATCHED_ENDPOINT_TYPE.into()));
+    }
 }

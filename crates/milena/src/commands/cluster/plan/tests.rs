@@ -21,7 +21,7 @@ fn random_cluster(seed: u64, with_racks: bool) -> (Assignment, Brokers) {
             current.insert(TopicPartition::new(format!("t{topic}"), partition), replicas.collect());
         }
     }
-    (current, Brokers { available, racks })
+    (current, Brokers { available, racks, ..Brokers::default() })
 }
 
 fn apply(current: &Assignment, brokers: &Brokers, goal: Goal) -> Assignment {
@@ -129,4 +129,27 @@ fn a_replica_is_dropped_only_on_request_and_never_the_last() {
         plan(&current, &brokers, Goal::Drain { broker: 1, may_reduce }).ok()?.into_values().next()
     };
     assert_eq!([drain(&[1, 2], false), drain(&[1, 2], true), drain(&[1], true)], [None, Some(vec![2]), None]);
+}
+
+#[test]
+fn a_replica_is_not_dropped_while_an_unavailable_broker_lacks_it() {
+    let brokers = Brokers { available: [1, 2].into(), unavailable: [3].into(), ..Brokers::default() };
+    let drain = |replicas: Vec<i32>| {
+        plan(&[(TopicPartition::new("t", 0), replicas)].into(), &brokers, Goal::Drain { broker: 1, may_reduce: true })
+    };
+    assert!(drain(vec![1, 2]).unwrap_err().to_string().ends_with("while broker 3 is fenced or cordoned"));
+    assert_eq!(drain(vec![1, 2, 3]).unwrap().into_values().next().unwrap().len(), 2);
+}
+
+#[test]
+fn a_scan_continues_where_it_stopped() {
+    let before: Assignment = (0..1000).map(|index| (TopicPartition::new("t", index), vec![1, 2, 3])).collect();
+    let brokers = Brokers { available: (1..=4).collect(), ..Brokers::default() };
+    let (mut planner, mut scan) = (Planner::new(&before, &brokers, BALANCE), Scan::default());
+    for moved in 0..200 {
+        let index = planner.candidate(1, 4, &mut scan).unwrap();
+        assert_eq!(scan.next, (true, MAX_CANDIDATES + moved));
+        planner.relocate(index, 2, 4);
+    }
+    assert_eq!(counts(&apply(&before, &brokers, BALANCE), 1..=4, usize::MAX), [750; 4]);
 }

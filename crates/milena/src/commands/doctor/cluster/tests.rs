@@ -1,0 +1,72 @@
+use super::*;
+use crate::cluster_state::tests::topic;
+
+#[test]
+fn leaderless_partitions_are_an_error_and_under_replicated_ones_a_warning() {
+    let mut findings = Findings::default();
+    partitions(&[topic("a", None, &[]), topic("b", Some(1), &[1]), topic("c", Some(1), &[1, 2])], &mut findings);
+    let seen: Vec<_> = findings.all.iter().map(|finding| (finding.level, finding.message.as_str())).collect();
+    let expected = [(Level::Error, "1 without a leader: a-0"), (Level::Warning, "1 under-replicated: b-0")];
+    assert_eq!(seen, expected);
+}
+
+#[test]
+fn an_internal_topic_that_needs_more_replicas_than_brokers_is_an_error() {
+    let levels = |brokers, factors: &[usize]| {
+        let mut findings = Findings::default();
+        internal_topics(&[], brokers, factors, &mut findings);
+        findings.all.iter().map(|finding| finding.level).collect::<Vec<_>>()
+    };
+    assert_eq!(levels(1, &[3, 1]), [Level::Error, Level::Ok]);
+    assert_eq!(levels(3, &[3, 3]), [Level::Ok, Level::Ok]);
+    assert_eq!(levels(1, &[]), [Level::Ok, Level::Ok]);
+}
+
+#[test]
+fn a_quorum_that_does_not_respond_is_an_error() {
+    let timeout = Error::Timeout { what: "DescribeQuorum".to_owned(), after: Duration::ZERO, last: None };
+    let denied = Error::from(milena_protocol::ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+    let mut findings = Findings::default();
+    controller_and_clock(Err(timeout), 0, 0, &mut findings);
+    controller_and_clock(Err(denied), 0, 0, &mut findings);
+    let seen: Vec<_> = findings.all.iter().map(|finding| (finding.level, finding.check)).collect();
+    assert_eq!(seen, [(Level::Error, "controller"), (Level::Warning, "clock")]);
+}
+
+#[tokio::test]
+async fn an_unreachable_advertised_address_is_an_error() {
+    let broker = |host: &str, port| BrokerDescription { id: 1, host: host.into(), port, rack: None, fenced: false };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = i32::from(listener.local_addr().unwrap().port());
+    let mut findings = Findings::default();
+    assert_eq!(addresses(&[broker("127.0.0.1", port)], &mut findings).await, [1]);
+    drop(listener);
+    assert!(addresses(&[broker("127.0.0.1", port)], &mut findings).await.is_empty());
+    assert!(addresses(&[broker("no\0name", 1)], &mut findings).await.is_empty());
+    assert_eq!((findings.count(Level::Ok), findings.count(Level::Error)), (1, 2));
+    assert!(findings.all[1].advice.as_ref().unwrap().starts_with("The broker may be down."));
+}
+
+#[test]
+fn a_transaction_without_timestamps_is_not_reported_as_hanging() {
+    let producer = |transaction_start, last_timestamp| ProducerState {
+        id: 1,
+        epoch: 0,
+        coordinator_epoch: None,
+        last_sequence: 0,
+        last_timestamp,
+        transaction_start,
+    };
+    let now = 10 * MAX_TRANSACTION_AGE_MS;
+    assert!(is_hanging(&producer(Some(5), 0), now));
+    assert!(!is_hanging(&producer(None, 0), now) && !is_hanging(&producer(Some(5), now), now));
+    assert!(!is_hanging(&producer(Some(5), -1), now) && !is_hanging(&producer(Some(5), i64::MIN), now));
+}
+
+#[test]
+fn a_topic_that_cannot_be_described_does_not_hide_the_others() {
+    let denied = Error::from(milena_protocol::ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    let (mut findings, good) = (Findings::default(), topic("b", None, &[]));
+    assert_eq!(described(vec![("a".into(), Err(denied)), ("b".into(), Ok(good.clone()))], &mut findings), [good]);
+    assert_eq!(findings.all[0].message, "the check failed: a (TOPIC_AUTHORIZATION_FAILED)");
+}
