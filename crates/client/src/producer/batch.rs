@@ -30,7 +30,7 @@ pub(super) struct SealedBatch {
     pub(super) sequence: i32,
     /// The number of send attempts.
     pub(super) sent: u32,
-    /// Whether an attempt got no response, so that the broker may have the batch.
+    /// Whether an attempt got no response or an ambiguous error, so that the broker may have the batch.
     pub(super) in_doubt: bool,
 }
 

@@ -307,6 +307,9 @@ impl Sender {
         if !partition.is_idle() {
             return partition.sequences.allow_pipelining(identity);
         }
+        if self.transactional.is_none() && partition.must_retry_unchanged() {
+            return true;
+        }
         // A transactional producer gets its new epoch when the transaction is aborted.
         if partition.settle(identity) || self.transactional.is_some() {
             return partition.sequences.are_valid(identity);

@@ -71,11 +71,16 @@ impl Sequences {
         self.repair = Repair::NewEpoch;
     }
 
+    /// Whether the broker has rejected the sequence of the oldest unacknowledged batch.
+    pub(super) fn are_lost(&self) -> bool {
+        self.repair == Repair::NewEpoch
+    }
+
     /// Whether a new epoch is needed. Call it only when nothing is in flight. `is_idle` means that no batch waits for a
     /// retry either.
     pub(super) fn needs_epoch(&self, is_idle: bool) -> bool {
         // A renumbered batch must not reuse the sequence of a batch that the broker may have.
-        self.repair == Repair::NewEpoch || self.in_doubt && (is_idle || self.repair == Repair::Renumber)
+        self.are_lost() || self.in_doubt && (is_idle || self.repair == Repair::Renumber)
     }
 
     /// Whether batches can be sent as `current` without a repair.

@@ -1,6 +1,7 @@
 //! The producer against a fake broker that drops connections and rejects requests, driven by a seed. It checks
 //! sequences as Apache Kafka does. Despite the faults, its log must have each record once and in order.
 
+mod ambiguous;
 mod transactions;
 
 use std::collections::VecDeque;
@@ -108,6 +109,8 @@ struct State {
     coordinator: Option<transactions::Coordinator>,
     /// Whether some batches are rejected with a non-retriable error.
     fatal_faults: bool,
+    /// Returned for every batch that was appended.
+    error_after_append: Option<ErrorCode>,
     /// The throttle time in Produce responses.
     throttle_time_ms: i32,
     /// The time from appending a batch to responding.
@@ -150,6 +153,7 @@ impl FakeBroker {
             limit,
             coordinator: None,
             fatal_faults: false,
+            error_after_append: None,
             throttle_time_ms: 0,
             produce_delay: Duration::ZERO,
             received: Vec::new(),
@@ -237,7 +241,7 @@ impl FakeBroker {
                 _ if *leader != id => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
                 _ => state.append(partition.index, &batch, limit),
             };
-            let error_code = appended.err().map_or(0, |code| code.0);
+            let error_code = appended.err().or(state.error_after_append).map_or(0, |code| code.0);
             PartitionProduceResponse {
                 index: partition.index,
                 error_code,

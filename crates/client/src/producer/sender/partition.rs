@@ -58,6 +58,12 @@ impl Partition {
         self.retry_queue.insert(index, batch);
     }
 
+    /// Whether the broker may have the next batch to retry. It detects the duplicate only by the same epoch and sequence,
+    /// even if another partition has bumped the producer's epoch since.
+    pub(super) fn must_retry_unchanged(&self) -> bool {
+        self.retry_queue.front().is_some_and(|batch| batch.in_doubt) && !self.sequences.are_lost()
+    }
+
     /// Repairs the sequence numbers while nothing is in flight. Returns `false` if that needs a new epoch.
     pub(super) fn settle(&mut self, current: ProducerIdAndEpoch) -> bool {
         if self.sequences.needs_epoch(self.retry_queue.is_empty()) && self.sequences.identity() == Some(current) {

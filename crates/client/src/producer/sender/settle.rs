@@ -90,7 +90,7 @@ impl Sender {
     }
 
     /// Handles the broker's response for one batch.
-    fn settle(&mut self, topic: &Topic, batch: SealedBatch, result: PartitionResult) {
+    fn settle(&mut self, topic: &Topic, mut batch: SealedBatch, result: PartitionResult) {
         self.request_completed(&batch);
         let error = || Error::Broker { code: result.code, message: result.message.clone() };
         match result.code {
@@ -114,6 +114,7 @@ impl Sender {
                 self.retry_or_fail(batch, error(), false);
             }
             code => {
+                batch.in_doubt |= may_follow_append(code);
                 if is_stale_metadata(code) {
                     self.refresh.request(batch.key.0, topic);
                 }
@@ -300,6 +301,12 @@ fn is_fatal_for_batch(error: &Error) -> bool {
         ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
     ];
     matches!(error, Error::UnsupportedVersion { .. }) || error.code().is_some_and(|code| codes.contains(&code))
+}
+
+/// Whether a leader can return this code for a batch that it has appended, such as when the replication times out or
+/// its leadership ends.
+fn may_follow_append(code: ErrorCode) -> bool {
+    (code.is_retriable() && code != ErrorCode::NOT_ENOUGH_REPLICAS) || code == ErrorCode::UNKNOWN_SERVER_ERROR
 }
 
 /// Whether the code indicates stale metadata: another leader, or a changed topic.

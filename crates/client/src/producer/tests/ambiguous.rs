@@ -1,0 +1,50 @@
+//! A leader that appends batches and then returns an error, until some of them expire.
+
+use std::time::Duration;
+
+use milena_protocol::ErrorCode;
+use tokio::time::sleep;
+
+use super::{FakeBroker, TOPIC};
+use crate::test_peer::quick;
+use crate::{Delivery, Producer, Record};
+
+const DELIVERY_TIMEOUT: Duration = Duration::from_millis(100);
+
+fn start(error: ErrorCode) -> (FakeBroker, Producer) {
+    let broker = FakeBroker::new(0, 0, usize::MAX);
+    broker.0.lock().error_after_append = Some(error);
+    let client = quick().request_timeout(DELIVERY_TIMEOUT / 2).build_over(std::sync::Arc::new(broker.clone())).unwrap();
+    (broker, client.producer().delivery_timeout(DELIVERY_TIMEOUT).build().unwrap())
+}
+
+async fn send(producer: &Producer, partition: i32, value: &str) -> Delivery {
+    producer.send(&Record::to(TOPIC).partition(partition).value(value)).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_sequence_of_an_expired_batch_that_may_be_written_is_not_reused() {
+    use ErrorCode as E;
+    for error in [E::REQUEST_TIMED_OUT, E::NOT_ENOUGH_REPLICAS_AFTER_APPEND, E::NOT_LEADER_OR_FOLLOWER] {
+        let (broker, producer) = start(error);
+        send(&producer, 0, "1").await.await.unwrap_err();
+        broker.0.lock().error_after_append = None;
+        send(&producer, 0, "2").await.await.unwrap();
+        assert_eq!(broker.values(0), [1, 2], "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_that_may_be_written_keeps_its_epoch_when_another_partition_needs_a_new_one() {
+    let (broker, producer) = start(ErrorCode::REQUEST_TIMED_OUT);
+    let expiring = send(&producer, 0, "1").await;
+    sleep(DELIVERY_TIMEOUT * 3 / 4).await;
+    let retried = send(&producer, 1, "2").await;
+    expiring.await.unwrap_err();
+    send(&producer, 0, "3").await;
+    sleep(DELIVERY_TIMEOUT / 4).await;
+    assert_eq!(broker.0.lock().logs[&0].epoch, 1);
+    broker.0.lock().error_after_append = None;
+    retried.await.unwrap();
+    assert_eq!(broker.values(1), [2]);
+}
