@@ -100,6 +100,12 @@ fn check_events(history: &[Entry], records: &Records, violations: &mut Vec<Viola
             Event::Ack(at, id) if records.get(at) != Some(id) => {
                 violations.push((Anomaly::LostWrite, format!("{id} was acknowledged, but {at} holds {}", stored(at))));
             }
+            Event::ImplicitAck(partition, id)
+                if !records.iter().any(|(at, held)| at.partition == *partition && held == id) =>
+            {
+                violations
+                    .push((Anomaly::LostWrite, format!("{id} was acknowledged, but partition {partition} lacks it")));
+            }
             Event::Read(at, id) if records.get(at) != Some(id) => {
                 violations.push((Anomaly::PhantomRead, format!("{client} read {id}, but {at} holds {}", stored(at))));
             }
@@ -126,7 +132,7 @@ fn check_visibility(history: &[Entry], violations: &mut Vec<Violation>) {
     for Entry { client, event } in history {
         match event {
             Event::CommitTransaction(number) => transactions.insert((client, *number)),
-            Event::Ack(_, id) => acknowledged.insert(id),
+            Event::Ack(_, id) | Event::ImplicitAck(_, id) => acknowledged.insert(id),
             Event::Read(_, id) => reads.entry(client).or_default().insert(id),
             _ => continue,
         };

@@ -44,6 +44,9 @@ impl std::fmt::Display for Position {
 pub(super) enum Event {
     /// A write was acknowledged.
     Ack(Position, RecordId),
+    /// A write to this partition was acknowledged without an offset. librdkafka does so when a batch timed out and a
+    /// later one of the same producer succeeded.
+    ImplicitAck(usize, RecordId),
     /// A `read_committed` consumer received a record.
     Read(Position, RecordId),
     CommitTransaction(u64),
@@ -74,6 +77,7 @@ fn parse_event(text: &str) -> Result<Event> {
     let position =
         |partition: &str, offset: &str| anyhow::Ok(Position { partition: partition.parse()?, offset: offset.parse()? });
     Ok(match text.split(' ').collect::<Vec<_>>()[..] {
+        ["ack", partition, "None", value] => Event::ImplicitAck(partition.parse()?, RecordId::parse(value)?),
         ["ack", partition, offset, value] => Event::Ack(position(partition, offset)?, RecordId::parse(value)?),
         ["read", partition, offset, value] => Event::Read(position(partition, offset)?, RecordId::parse(value)?),
         ["commit-transaction", number] => Event::CommitTransaction(number.parse()?),

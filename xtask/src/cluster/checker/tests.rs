@@ -54,6 +54,13 @@ fn a_missing_or_overwritten_record_is_a_lost_write() {
 }
 
 #[test]
+fn a_record_acknowledged_without_an_offset_must_be_in_its_partition() {
+    assert_eq!(with_event("plain ack 0 None plain:0:1"), []);
+    assert_eq!(with_event("plain ack 1 None plain:0:1"), [Anomaly::LostWrite]);
+    assert_eq!(with_event("plain ack 0 None plain:0:2"), [Anomaly::LostWrite, Anomaly::MissedRead]);
+}
+
+#[test]
 fn a_record_stored_twice_is_a_duplicate() {
     assert_eq!(anomalies(HISTORY, &[&LOG[..], &["plain:0:1"]].concat()), [Anomaly::DuplicateWrite]);
 }
