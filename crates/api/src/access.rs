@@ -1,6 +1,9 @@
 //! Who may use an API. Every API states its rule, and dispatch checks it before any handler runs.
 
-use crate::session::{Principal, Session};
+use std::sync::Arc;
+
+use milena_acl::{Caller, Operation};
+use milena_protocol::ErrorCode;
 
 /// An API's access rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -9,41 +12,36 @@ pub enum Access {
     PreAuth,
     /// Needs this operation on the cluster.
     Cluster(Operation),
+    /// Needs ClusterAction or Alter on the cluster: brokers use the API, and so do administrators.
+    ClusterActionOrAlter,
     /// Needs authentication. The rest depends on the topics, groups or transactional ids in the request.
     PerResource,
     /// Needs authentication. The controller applies its own rule to the principal in the Envelope.
     Forwarded,
 }
 
-/// An ACL operation on the cluster resource.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Operation {
-    /// ALTER.
-    Alter,
-    /// DESCRIBE.
-    Describe,
-    /// DESCRIBE_CONFIGS.
-    DescribeConfigs,
-    /// CLUSTER_ACTION, for requests between nodes.
-    ClusterAction,
-}
-
-/// Decides what a principal may do. Without an authorizer, as in Kafka, it may do everything.
-pub trait Authorizer: Send + Sync {
-    /// Whether `principal` may perform `operation` on the cluster.
-    fn allows_on_cluster(&self, principal: &Principal, operation: Operation) -> bool;
-}
-
 impl Access {
-    /// Whether the session passes the part of the rule that does not depend on the request.
-    #[inline]
-    pub(crate) fn admits(self, session: &Session, authorizer: Option<&dyn Authorizer>) -> bool {
-        match (self, &session.principal) {
-            (Self::PreAuth, _) | (Self::PerResource | Self::Forwarded, Some(_)) => true,
-            (Self::Cluster(operation), Some(principal)) => {
-                authorizer.is_none_or(|authorizer| authorizer.allows_on_cluster(principal, operation))
-            }
-            (_, None) => false,
+    /// Checks the part of the rule that does not depend on the request.
+    pub(crate) fn check(self, caller: &Caller) -> Result<(), ErrorCode> {
+        match self {
+            Self::PreAuth | Self::PerResource | Self::Forwarded => Ok(()),
+            Self::Cluster(operation) => caller.cluster(operation),
+            Self::ClusterActionOrAlter if caller.may_on_cluster(Operation::Alter) => Ok(()),
+            Self::ClusterActionOrAlter => caller.cluster(Operation::ClusterAction),
         }
     }
+
+    /// Whether quotas leave an admitted request alone, so that they cannot stall the cluster itself.
+    pub(crate) fn is_exempt_from_quotas(self) -> bool {
+        matches!(self, Self::PreAuth | Self::Cluster(Operation::ClusterAction) | Self::ClusterActionOrAlter)
+    }
 }
+
+/// Handler state that gives out topics, groups and transactions only for a [`Caller`] or a proof from one. The handler of
+/// an [`Access::PerResource`] API can have no other state.
+pub trait Guarded {}
+
+impl Guarded for () {}
+impl<T: Guarded> Guarded for Arc<T> {}
+impl<A: Guarded, B: Guarded> Guarded for (A, B) {}
+impl<A: Guarded, B: Guarded, C: Guarded> Guarded for (A, B, C) {}

@@ -1,17 +1,21 @@
-//! Routes frames to handlers: looks up the API, and checks the version and the access rule.
+//! Routes frames to handlers: looks up the API, and checks the version, the access rule and the quotas.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use milena_metadata::error_response;
 use milena_net::{BoundServer, Frames, NetError, Outgoing, Peer, Replies, Server, Service};
 use milena_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
 use milena_protocol::{ApiKey, ErrorCode, reused};
 use milena_runtime::{Fatal, FatalErrors, ThreadPool};
 use milena_security::NodeSecurity;
 
-use crate::access::Authorizer;
+use crate::access::Access;
 use crate::authenticator::Authenticator;
 use crate::error::RequestError;
+use crate::handler::{Handler, frame};
 use crate::header::{Header, key_and_version, write_response};
+use crate::policies::Policies;
 use crate::registry::{ApiSpec, ListenerKind, Route, Serve};
 use crate::request::{Call, OwnedRequest};
 use crate::request_log;
@@ -42,7 +46,8 @@ const REPLICATION_APIS: [ApiKey; 14] = [
 pub struct Dispatch {
     /// By API key.
     apis: Vec<Option<BoundApi>>,
-    authorizer: Option<Arc<dyn Authorizer>>,
+    listener: ListenerKind,
+    policies: Arc<Policies>,
     on_disconnect: Box<dyn Fn(&Peer) + Send + Sync>,
     security: Arc<NodeSecurity>,
     /// For large requests.
@@ -66,6 +71,7 @@ impl Dispatch {
         listener: ListenerKind,
         routes: Vec<Route<S>>,
         services: &S,
+        policies: Arc<Policies>,
         unstable: bool,
         workers: ThreadPool,
         fatal: FatalErrors,
@@ -79,13 +85,7 @@ impl Dispatch {
             let earlier = apis[index].replace(BoundApi { spec, is_batched, handler: bind(services) });
             assert!(earlier.is_none(), "{key} is registered twice");
         }
-        Self { apis, authorizer: None, security: Arc::default(), on_disconnect: Box::new(|_| {}), workers, fatal }
-    }
-
-    /// Checks the APIs' access rules with `authorizer`.
-    #[must_use]
-    pub fn with_authorizer(self, authorizer: Arc<dyn Authorizer>) -> Self {
-        Self { authorizer: Some(authorizer), ..self }
+        Self { apis, listener, policies, security: Arc::default(), on_disconnect: Box::new(|_| {}), workers, fatal }
     }
 
     /// Calls `hook` whenever a connection has ended.
@@ -112,7 +112,10 @@ impl Dispatch {
     /// Those that would close a connection.
     pub async fn call(&self, request: OwnedRequest) -> Result<Outgoing, RequestError> {
         let Call { header: Header { key, version, .. }, session, .. } = request.call();
-        let api = self.admit(key, version, session)?;
+        let api = match self.admit(key, version, session) {
+            Err(RequestError::Denied(_)) => return frame(|out| deny(&request.call(), &(), out)),
+            admitted => admitted?,
+        };
         api.handler.call(request).ok_or(RequestError::Unsupported { key: key.0, version })?.await
     }
 
@@ -121,10 +124,32 @@ impl Dispatch {
     fn admit(&self, key: ApiKey, version: i16, session: &Session) -> Result<&BoundApi, RequestError> {
         let api = self.find(key).filter(|api| api.spec.versions.contains(&version));
         match api {
-            Some(api) if api.spec.access.admits(session, self.authorizer.as_deref()) => Ok(api),
-            Some(_) => Err(RequestError::Denied(key)),
+            Some(api) if session.principal.is_some() && !self.policies.has_authorizer() => Ok(api),
+            Some(api) => self.authorize(&api.spec, session).map(|()| api),
             None => Err(RequestError::Unsupported { key: key.0, version }),
         }
+    }
+
+    #[inline(never)]
+    fn authorize(&self, api: &ApiSpec, session: &Session) -> Result<(), RequestError> {
+        match api.access {
+            Access::PreAuth => Ok(()),
+            _ if session.principal.is_none() => Err(RequestError::Unauthenticated(api.key)),
+            _ if !self.policies.is_ready_for(session) => Err(RequestError::AclsNotLoaded),
+            access => access.check(&session.caller).map_err(|_| RequestError::Denied(api.key)),
+        }
+    }
+
+    /// Charges a request to its quotas, and returns its throttle time.
+    fn charge(&self, header: &Header<'_>, frame: &[u8], session: &Session) -> i32 {
+        let client_id = header.client_id.as_deref().unwrap_or_default();
+        let produced = (header.key == ApiKey::PRODUCE).then_some(frame.len());
+        let throttle_ms = session.throttle.begin(&self.policies.quotas, session.user(), client_id, produced);
+        // Only the handler of a Fetch knows whether it comes from a follower.
+        if header.key != ApiKey::FETCH {
+            session.throttle.mute(throttle_ms);
+        }
+        throttle_ms
     }
 
     #[inline]
@@ -132,13 +157,18 @@ impl Dispatch {
         self.apis.get(usize::try_from(key.0).ok()?)?.as_ref()
     }
 
-    /// Serves the first frame, and with it the following ones of the same batched API.
-    fn serve_next(
+    /// Serves the first frame, and with it the following ones of the same batched API, up to the first that is
+    /// throttled.
+    fn serve_next<const HAS_QUOTAS: bool>(
         &self,
         frames: &mut Frames<'_>,
         session: &Arc<Session>,
         replies: &mut Replies<'_>,
     ) -> Result<(), RequestError> {
+        if HAS_QUOTAS && let Some(deadline) = session.throttle.muted_until() {
+            replies.mute_until(deadline);
+            return Ok(());
+        }
         let Some(frame) = frames.take() else { return Ok(()) };
         let admitted = key_and_version(frame).map(|(key, version)| self.admit(key, version, session));
         if let Some(Ok(api)) = admitted
@@ -146,25 +176,67 @@ impl Dispatch {
         {
             let is_same = |(key, version)| key == api.spec.key && api.spec.versions.contains(&version);
             let mut taken = reused!(&'static mut [u8]);
+            let charge = |frame: &[u8]| match HAS_QUOTAS {
+                true => Header::parse(frame).map_or(0, |(header, _)| self.charge(&header, frame, session)),
+                false => 0,
+            };
+            let mut throttle_ms = charge(frame);
             taken.push(frame);
-            while taken.len() < MAX_BATCHED_REQUESTS && frames.peek().and_then(key_and_version).is_some_and(is_same) {
-                taken.extend(frames.take());
+            while throttle_ms == 0
+                && taken.len() < MAX_BATCHED_REQUESTS
+                && frames.peek().and_then(key_and_version).is_some_and(is_same)
+            {
+                taken.extend(frames.take().inspect(|frame| throttle_ms = charge(frame)));
             }
-            return api.handler.serve_batch(&mut taken, session, replies);
+            let mut serve = || api.handler.serve_batch(&mut taken, session, throttle_ms, replies);
+            if HAS_QUOTAS {
+                session.throttle.timed(serve)?
+            } else {
+                serve()?
+            }
+            // At once, so that the next records do not wait in the receive memory.
+            if throttle_ms > 0
+                && let Some(deadline) = session.throttle.muted_until()
+            {
+                replies.mute_until(deadline);
+            }
+            return Ok(());
         }
         let (mut header, body_at) = Header::parse(frame)?;
         if request_log::is_enabled() {
             header.logged = Some(header.begin_logging(frame.len(), session));
         }
+        if HAS_QUOTAS && self.find(header.key).is_some_and(|api| !api.spec.access.is_exempt_from_quotas()) {
+            header.throttle_ms = Some(self.charge(&header, frame, session));
+        } else if HAS_QUOTAS && matches!(admitted, Some(Err(RequestError::Denied(_)))) {
+            // Only nodes are exempt. These responses may have no throttle time.
+            self.charge(&header, frame, session);
+        }
         let call = Call { header, body: &frame[body_at..], session, claim: None };
         match admitted.expect("a header has a key and a version") {
+            Ok(api) if call.header.throttle_ms.is_some() => {
+                session.throttle.timed(|| api.handler.serve(&call, &self.workers, replies))
+            }
             Ok(api) => api.handler.serve(&call, &self.workers, replies),
+            Err(RequestError::Denied(_)) => {
+                session.throttle.timed(|| (Handler::Now(deny), ()).serve(&call, &self.workers, replies))
+            }
             Err(error) => match self.find(call.header.key).filter(|api| api.spec.key == ApiKey::API_VERSIONS) {
                 Some(api) => replies.try_ready(|out| unsupported_api_versions(&call, &api.spec, out)),
                 None => Err(error),
             },
         }
     }
+}
+
+/// Fails a whole request with CLUSTER_AUTHORIZATION_FAILED.
+fn deny(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
+    let (key, code) = (call.header.key, ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+    let body = error_response(key, call.header.version, call.body, code).map_err(|_| RequestError::Denied(key))?;
+    if let Some(logged) = &call.header.logged {
+        logged.responded(|visit| visit(code.0));
+    }
+    call.relay(out, &body)
 }
 
 /// Responds to an unsupported version of ApiVersions with a v0 response that lists only that API, so that the client can
@@ -186,10 +258,18 @@ pub struct Client {
 impl Service for Dispatch {
     type Session = Client;
 
+    fn reject_after(&self, peer: &Peer) -> Option<Duration> {
+        let quotas =
+            Some(&self.policies.quotas).filter(|it| it.is_any_set() && self.listener == ListenerKind::Broker)?;
+        let delay = quotas.charge_connection(peer.remote.ip())?;
+        tracing::debug!(peer = %peer.remote, "rejected a connection: the address exceeds its connection_creation_rate");
+        Some(delay)
+    }
+
     fn connect(&self, peer: &Peer, user: Option<String>) -> Client {
         let listener = self.security.listener(&peer.listener).expect("a bound listener has valid settings");
         let sasl = listener.and_then(|it| it.sasl()).map(|server| Box::new(Authenticator::new(Arc::clone(server))));
-        let session = Session { peer: peer.clone(), principal: sasl.is_none().then_some(Principal::ANONYMOUS) };
+        let session = self.policies.session(peer.clone(), sasl.is_none().then_some(Principal::ANONYMOUS));
         let session = match user {
             Some(user) if sasl.is_none() => session.authenticated(Principal::user(user)),
             _ => Arc::new(session),
@@ -206,8 +286,10 @@ impl Service for Dispatch {
             && !sasl.passes(frames)
         {
             sasl.serve(frames, session, replies)
+        } else if self.policies.quotas.is_any_set() {
+            self.serve_next::<true>(frames, session, replies)
         } else {
-            self.serve_next(frames, session, replies)
+            self.serve_next::<false>(frames, session, replies)
         };
         if let Err(error) = served {
             replies.close(error.to_string());
@@ -232,60 +314,79 @@ mod tests {
     use milena_runtime::Env;
 
     use super::*;
-    use crate::{Access, Api, Handler, Operation};
+    use crate::{Api, Operation};
 
-    struct OnlyDescribe;
+    const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
-    impl Authorizer for OnlyDescribe {
-        fn allows_on_cluster(&self, _: &Principal, operation: Operation) -> bool {
-            operation == Operation::Describe
-        }
-    }
-
-    fn dispatch() -> Dispatch {
+    fn dispatch(overrides: &[&str]) -> Dispatch {
+        let mut settings = milena_config::Settings::new();
+        overrides.iter().for_each(|text| settings.override_flag(text).unwrap());
+        let policies = Policies::new(&milena_config::BrokerConfig::load(&settings).unwrap());
         let route = |key, access| {
             let handler = Handler::Later(|_, ()| Box::pin(async { Ok(Outgoing::new()) }));
             Api::new(key, 1..=1, ListenerKind::Broker, access, handler).route()
         };
-        let batched = Handler::Batched(|_, _, (), _| Ok(()));
+        let batched = Handler::Batched(|_, _, _, (), _| Ok(()));
         let routes = vec![
-            Api::new(ApiKey::PRODUCE, 1..=1, ListenerKind::Broker, Access::PerResource, batched).route(),
+            Api::per_resource(ApiKey::PRODUCE, 1..=1, ListenerKind::Broker, batched).route(),
             route(ApiKey::API_VERSIONS, Access::PreAuth),
             route(ApiKey::DESCRIBE_LOG_DIRS, Access::Cluster(Operation::Describe)),
             route(ApiKey::ALTER_REPLICA_LOG_DIRS, Access::Cluster(Operation::Alter)),
         ];
         let env = Env::real();
-        Dispatch::new(ListenerKind::Broker, routes, &(), false, env.pool("worker", 1), env.fatal().clone())
+        Dispatch::new(ListenerKind::Broker, routes, &(), policies, false, env.pool("worker", 1), env.fatal().clone())
     }
 
     /// Which of the four APIs a principal is admitted to.
     fn admitted(dispatch: &Dispatch, principal: Option<Principal>) -> [bool; 4] {
         let address = ([127, 0, 0, 1], 1).into();
-        let peer = Peer { id: 0, listener: "L".into(), local: address, remote: address, reactor: 0 };
-        let session = Session { peer, principal };
+        let peer = Peer { id: 0, listener: "CONTROLLER".into(), local: address, remote: address, reactor: 0 };
+        let session = dispatch.policies.session(peer, principal);
         [ApiKey::API_VERSIONS, ApiKey::PRODUCE, ApiKey::DESCRIBE_LOG_DIRS, ApiKey::ALTER_REPLICA_LOG_DIRS]
             .map(|key| dispatch.admit(key, 1, &session).is_ok())
     }
 
     #[test]
     fn before_authentication_only_pre_auth_apis_are_admitted_and_produce_is_not() {
-        assert_eq!(admitted(&dispatch(), None), [true, false, false, false]);
+        assert_eq!(admitted(&dispatch(&[]), None), [true, false, false, false]);
     }
 
     #[test]
     fn replication_may_use_the_memory_reserve_and_produce_may_not() {
-        let may = |key: ApiKey| dispatch().may_use_reserve(&key.0.to_be_bytes());
+        let may = |key: ApiKey| dispatch(&[]).may_use_reserve(&key.0.to_be_bytes());
         assert_eq!(
             [ApiKey::API_VERSIONS, ApiKey::FETCH, ApiKey::WRITE_TXN_MARKERS, ApiKey::PRODUCE].map(may),
             [true, true, true, false]
         );
-        assert!(!dispatch().may_use_reserve(&[0]));
+        assert!(!dispatch(&[]).may_use_reserve(&[0]));
     }
 
     #[test]
     fn cluster_operations_are_checked_if_there_is_an_authorizer() {
-        assert_eq!(admitted(&dispatch(), Some(Principal::ANONYMOUS)), [true; 4]);
-        let checked = dispatch().with_authorizer(Arc::new(OnlyDescribe));
+        assert_eq!(admitted(&dispatch(&[]), Some(Principal::ANONYMOUS)), [true; 4]);
+        let checked = dispatch(&[AUTHORIZER]);
+        let describe = milena_protocol::messages::AccessControlEntryRecord {
+            resource_type: 4,
+            resource_name: "kafka-cluster".into(),
+            pattern_type: 3,
+            principal: "User:*".into(),
+            host: "*".into(),
+            operation: 8,
+            permission_type: 3,
+            ..Default::default()
+        };
+        checked.policies.publish(&milena_metadata::Image::default().apply(&[describe.into()]).unwrap().0);
         assert_eq!(admitted(&checked, Some(Principal::ANONYMOUS)), [true, true, true, false]);
+    }
+
+    #[test]
+    fn until_the_acls_are_loaded_only_super_users_on_early_listeners_are_admitted() {
+        let with = |settings| admitted(&dispatch(settings), Some(Principal::ANONYMOUS));
+        assert_eq!(with(&[AUTHORIZER, "allow.everyone.if.no.acl.found=true"]), [true, false, false, false]);
+        assert_eq!(with(&[AUTHORIZER, "super.users=User:a; User:ANONYMOUS"]), [true; 4]);
+        assert_eq!(
+            with(&[AUTHORIZER, "super.users=User:ANONYMOUS", "early.start.listeners=PLAINTEXT"]),
+            [true, false, false, false]
+        );
     }
 }

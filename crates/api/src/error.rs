@@ -34,9 +34,12 @@ pub enum RequestError {
     /// The handler's thread panicked, or the broker is stopping.
     #[error("the request was abandoned")]
     Abandoned,
-    /// The connection is not authenticated, or its principal may not use the API.
+    /// The principal may not use the API. Dispatch turns this into a response.
     #[error("access to {0} is denied")]
     Denied(ApiKey),
+    /// The node has not caught up with the metadata log.
+    #[error("the ACLs are not loaded yet, so only super.users on early.start.listeners are served")]
+    AclsNotLoaded,
     /// A SASL listener does not expect this request from a client that has not authenticated.
     #[error("received {0} before SASL authentication; check the client's security.protocol")]
     Unauthenticated(ApiKey),

@@ -14,7 +14,7 @@ use crate::session::Session;
 pub type HandlerFuture = Pin<Box<dyn Future<Output = Result<Outgoing, RequestError>>>>;
 
 type Respond<C> = fn(&Call<'_>, &C, &mut Outgoing) -> Result<(), RequestError>;
-type ServeBatch<C> = fn(&mut [&mut [u8]], &Arc<Session>, &C, &mut Replies<'_>) -> Result<(), RequestError>;
+type ServeBatch<C> = fn(&mut [&mut [u8]], &Arc<Session>, i32, &C, &mut Replies<'_>) -> Result<(), RequestError>;
 
 /// How an API is served. `C` is the state that the handler uses.
 pub enum Handler<C> {
@@ -25,7 +25,8 @@ pub enum Handler<C> {
     Later(fn(OwnedRequest, C) -> HandlerFuture),
     /// Responds immediately or later, as the handler decides.
     MaybeDeferred(fn(&Call<'_>, &C, &mut Replies<'_>) -> Result<(), RequestError>),
-    /// Takes the frames of consecutive requests from one wake-up together, and gives each a reply.
+    /// Takes the frames of consecutive requests from one wake-up together, and gives each a reply. The number is the
+    /// throttle time of the last one, in ms.
     Batched(ServeBatch<C>),
 }
 
@@ -68,7 +69,10 @@ pub fn run_on<C: Clone + Send + 'static>(
 ) -> HandlerFuture {
     let (threads, state) = (threads.clone(), state.clone());
     Box::pin(async move {
-        let response = threads.call(move || frame(|out| respond(&request.call(), &state, out)));
+        let response = threads.call(move || {
+            let call = request.call();
+            call.session.throttle.timed(|| frame(|out| respond(&call, &state, out)))
+        });
         response.await.ok_or(RequestError::Abandoned)?
     })
 }

@@ -11,6 +11,7 @@ use milena_protocol::{ApiKey, Gap, Message, Writer, framing, response_header_ver
 use crate::error::RequestError;
 use crate::request_log::LoggedRequest;
 use crate::session::Session;
+use crate::throttle::raise_throttle_time;
 
 /// A request header.
 #[derive(Clone, Debug)]
@@ -25,6 +26,8 @@ pub struct Header<'a> {
     pub client_id: Option<Cow<'a, str>>,
     /// Its entry in the request log, if that is enabled.
     pub logged: Option<Arc<LoggedRequest>>,
+    /// The throttle time for the response, in ms; `None` if quotas do not apply.
+    pub throttle_ms: Option<i32>,
 }
 
 impl<'a> Header<'a> {
@@ -50,7 +53,7 @@ impl<'a> Header<'a> {
     /// A header with these fields.
     #[inline]
     pub fn new(key: ApiKey, version: i16, correlation_id: i32, client_id: Option<Cow<'a, str>>) -> Self {
-        Self { key, version, correlation_id, client_id, logged: None }
+        Self { key, version, correlation_id, client_id, logged: None, throttle_ms: None }
     }
 
     /// Starts the request's entry in the request log. `bytes` is the size of its frame.
@@ -62,7 +65,11 @@ impl<'a> Header<'a> {
 
     /// The header for a deferred response: without the client id, so it borrows nothing.
     pub fn detached(&self) -> Header<'static> {
-        Header { logged: self.logged.clone(), ..Header::new(self.key, self.version, self.correlation_id, None) }
+        Header {
+            logged: self.logged.clone(),
+            throttle_ms: self.throttle_ms,
+            ..Header::new(self.key, self.version, self.correlation_id, None)
+        }
     }
 }
 
@@ -96,5 +103,10 @@ fn write<'r, M: Message<'r>>(header: &Header<'_>, writer: &mut Writer, response:
     let head = ResponseHeader { correlation_id: header.correlation_id };
     let version = response_header_version(header.key, header.version).unwrap_or(0);
     head.encode(writer, version)?;
-    Ok(response.encode(writer, header.version)?)
+    let body_at = writer.buf.len();
+    response.encode(writer, header.version)?;
+    if let Some(throttle_ms) = header.throttle_ms {
+        raise_throttle_time(header.key, header.version, &mut writer.buf[body_at..], throttle_ms);
+    }
+    Ok(())
 }

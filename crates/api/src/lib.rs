@@ -1,4 +1,4 @@
-//! What broker and controller listeners share: the API registry, access rules, and the dispatch of requests to
+//! What broker and controller listeners share: the API registry, access rules, quotas, and the dispatch of requests to
 //! handlers.
 
 mod access;
@@ -8,17 +8,23 @@ mod dispatch;
 mod error;
 mod handler;
 mod header;
+mod policies;
+mod quotas;
 mod registry;
 mod request;
 pub mod request_log;
 mod session;
+mod throttle;
 
-pub use access::{Access, Authorizer, Operation};
+pub use access::{Access, Guarded};
 pub use budget::{ResponseBudget, YieldBudget};
 pub use dispatch::Dispatch;
 pub use error::RequestError;
 pub use handler::{FromServices, Handler, HandlerFuture, defer, frame, later, run_on};
 pub use header::{Header, write_response};
+pub use milena_acl::Operation;
+pub use policies::Policies;
 pub use registry::{Api, ApiSpec, ListenerKind, Route};
 pub use request::{Call, OwnedRequest};
 pub use session::{Principal, Session};
+pub use throttle::Throttle;

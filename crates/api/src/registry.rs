@@ -1,5 +1,6 @@
 //! A listener's table of APIs. ApiVersions and dispatch read the same table, so the advertised APIs are the served ones.
 
+use std::future::poll_fn;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use milena_net::Replies;
 use milena_protocol::ApiKey;
 use milena_runtime::ThreadPool;
 
-use crate::access::Access;
+use crate::access::{Access, Guarded};
 use crate::error::RequestError;
 use crate::handler::{FromServices, Handler, HandlerFuture, defer, run_on};
 use crate::request::{Call, OwnedRequest};
@@ -56,6 +57,9 @@ pub struct Api<C> {
 
 impl<C> Api<C> {
     /// An API whose served versions are all stable and advertised.
+    ///
+    /// # Panics
+    /// For [`Access::PerResource`], which in a constant is a compile error.
     pub const fn new(
         key: ApiKey,
         versions: RangeInclusive<i16>,
@@ -63,8 +67,24 @@ impl<C> Api<C> {
         access: Access,
         handler: Handler<C>,
     ) -> Self {
+        assert!(!matches!(access, Access::PerResource), "use `Api::per_resource`");
         let advertised_min = *versions.start();
         Self { spec: ApiSpec { key, versions, unstable: None, advertised_min, listener, access }, handler }
+    }
+
+    /// An API whose handler authorizes each resource of a request.
+    pub const fn per_resource(
+        key: ApiKey,
+        versions: RangeInclusive<i16>,
+        listener: ListenerKind,
+        handler: Handler<C>,
+    ) -> Self
+    where
+        C: Guarded,
+    {
+        let mut api = Self::new(key, versions, listener, Access::PreAuth, handler);
+        api.spec.access = Access::PerResource;
+        api
     }
 
     /// The same API with an unstable newest version.
@@ -110,6 +130,7 @@ pub(crate) trait Serve: Send + Sync {
         &self,
         frames: &mut [&mut [u8]],
         session: &Arc<Session>,
+        throttle_ms: i32,
         replies: &mut Replies<'_>,
     ) -> Result<(), RequestError>;
 
@@ -124,6 +145,11 @@ impl<C: Clone + Send + Sync + 'static> Serve for (Handler<C>, C) {
             Handler::Now(respond) if !call.is_long() => return replies.try_ready(|out| respond(call, state, out)),
             Handler::MaybeDeferred(serve) => return serve(call, state, replies),
             Handler::Now(respond) => run_on(workers, OwnedRequest::new(call, replies), state, respond),
+            Handler::Later(serve) if call.header.throttle_ms.is_some() => {
+                let (mut response, session) =
+                    (serve(OwnedRequest::new(call, replies), state.clone()), Arc::clone(call.session));
+                Box::pin(poll_fn(move |cx| session.throttle.timed(|| response.as_mut().poll(cx))))
+            }
             Handler::Later(serve) => serve(OwnedRequest::new(call, replies), state.clone()),
             Handler::Batched(_) => unreachable!("dispatch passes the requests of a batched API together"),
         };
@@ -135,10 +161,11 @@ impl<C: Clone + Send + Sync + 'static> Serve for (Handler<C>, C) {
         &self,
         frames: &mut [&mut [u8]],
         session: &Arc<Session>,
+        throttle_ms: i32,
         replies: &mut Replies<'_>,
     ) -> Result<(), RequestError> {
         let (Handler::Batched(serve), state) = self else { unreachable!("the API is not batched") };
-        serve(frames, session, state, replies)
+        serve(frames, session, throttle_ms, state, replies)
     }
 
     fn call(&self, request: OwnedRequest) -> Option<HandlerFuture> {

@@ -5,11 +5,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use milena_net::{Claim, Outgoing, Replies};
-use milena_protocol::{Message, Reader};
+use milena_protocol::messages::ResponseHeader;
+use milena_protocol::{Message, Reader, Writer, response_header_version};
 
 use crate::error::RequestError;
 use crate::header::{Header, write_response};
 use crate::session::Session;
+use crate::throttle::raise_throttle_time;
 
 /// A request of one connection, borrowed from the buffer it was received in.
 pub struct Call<'a> {
@@ -51,6 +53,23 @@ impl<'a> Call<'a> {
     pub fn respond<'r, M: Message<'r>>(&self, out: &mut Outgoing, response: &M) -> Result<(), RequestError> {
         let gaps = write_response(&self.header, out, response)?;
         debug_assert!(gaps.is_empty(), "only Fetch leaves gaps");
+        Ok(())
+    }
+
+    /// Responds with an encoded body. If that has a throttle time, as from the controller, the connection is muted.
+    ///
+    /// # Errors
+    /// [`RequestError::Encode`] when the header can't be encoded.
+    pub fn relay(&self, out: &mut Outgoing, body: &[u8]) -> Result<(), RequestError> {
+        let Header { key, version, correlation_id, throttle_ms, .. } = self.header;
+        let mut head = Writer::new();
+        ResponseHeader { correlation_id }.encode(&mut head, response_header_version(key, version).unwrap_or(0))?;
+        out.bytes.extend(head.into_bytes());
+        let body_at = out.bytes.len();
+        out.bytes.extend_from_slice(body);
+        if let Some(throttle_ms) = throttle_ms {
+            self.session.throttle.mute(raise_throttle_time(key, version, &mut out.bytes[body_at..], throttle_ms));
+        }
         Ok(())
     }
 }

@@ -3,7 +3,10 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use milena_acl::{Authorizer, Caller, Identity};
 use milena_net::Peer;
+
+use crate::throttle::Throttle;
 
 /// A client's connection and identity.
 #[derive(Debug)]
@@ -12,13 +15,44 @@ pub struct Session {
     pub peer: Peer,
     /// `None` until the client has authenticated.
     pub principal: Option<Principal>,
+    /// The principal's rights.
+    pub caller: Caller,
+    /// The connection's quotas.
+    pub throttle: Throttle,
+    authorizer: Option<Arc<Authorizer>>,
+}
+
+/// A session within this process, without a principal.
+impl Default for Session {
+    fn default() -> Self {
+        let address = ([127, 0, 0, 1], 0).into();
+        Self::new(
+            Peer { id: 0, listener: "in-process".into(), local: address, remote: address, reactor: 0 },
+            None,
+            None,
+        )
+    }
 }
 
 impl Session {
+    /// A session whose requests `authorizer` decides. Without one, as in Kafka, a principal may do everything.
+    pub fn new(peer: Peer, principal: Option<Principal>, authorizer: Option<Arc<Authorizer>>) -> Self {
+        let caller = authorizer.as_ref().map_or(Caller::UNRESTRICTED, |authorizer| {
+            let principal = principal.as_ref().map(|it| format!("{}:{}", it.kind, it.name)).unwrap_or_default();
+            authorizer.caller(Identity { principal, host: peer.remote.ip().to_canonical() })
+        });
+        Self { peer, principal, caller, throttle: Throttle::default(), authorizer }
+    }
+
+    /// The principal's name, which quotas go by.
+    pub fn user(&self) -> &str {
+        self.principal.as_ref().map_or("", |principal| &principal.name)
+    }
+
     /// The session of the same connection after authentication.
     pub(crate) fn authenticated(&self, principal: Principal) -> Arc<Self> {
         tracing::debug!(peer = %self.peer.remote, listener = %self.peer.listener, user = &*principal.name, "authenticated");
-        Arc::new(Self { peer: self.peer.clone(), principal: Some(principal) })
+        Arc::new(Self::new(self.peer.clone(), Some(principal), self.authorizer.clone()))
     }
 }
 

@@ -3,18 +3,21 @@
 mod internal;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::repeat;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_acl::{Authorized, kind};
+use milena_api::{Call, Guarded, Header, Session};
 use milena_config::BrokerConfig;
-use milena_protocol::ErrorCode;
 use milena_protocol::messages::create_topics_request::CreatableTopic;
 use milena_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
+use milena_protocol::{ApiKey, ErrorCode, Message, Writer};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::controller_channel::ControllerChannel;
+use crate::controller_channel::{ControllerChannel, Response};
 use crate::metadata_cache::MetadataCache;
 use crate::publisher::PublisherHandle;
 
@@ -26,24 +29,53 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_LOGGED_ERRORS: usize = 100;
 /// The last version whose response does not list every topic's configs.
 const CREATE_TOPICS_VERSION: i16 = 4;
+/// The first version that fails when the mutation quota is exceeded.
+const STRICT_QUOTA_VERSION: i16 = 6;
 const CREATE_TIMEOUT_MS: i32 = 30_000;
 
 /// The distinct topics that clients have asked for since the last CreateTopics request.
 #[derive(Default)]
 pub(crate) struct AutoTopics {
-    names: Mutex<BTreeSet<String>>,
+    names: Mutex<BTreeMap<String, Option<Arc<Requester>>>>,
     added: Notify,
 }
 
+impl Guarded for AutoTopics {}
+
+/// A client in whose name topics are created, so that its ACLs and quota apply instead of the broker's.
+struct Requester {
+    session: Arc<Session>,
+    client_id: Option<String>,
+}
+
 impl AutoTopics {
+    /// Has the topic of a coordinator created, with the broker's own rights.
+    pub(crate) fn create_internal(&self, name: &'static str) {
+        self.queue([name], || None);
+    }
+
+    /// Has the topics created that the client of `call` has asked for. Without ACLs and quotas, clients share requests.
+    pub(crate) fn create<'n>(
+        &self,
+        topics: impl IntoIterator<Item = Authorized<'n, kind::Topic>>,
+        call: &Call<'_>,
+        config: &BrokerConfig,
+    ) {
+        self.queue(topics.into_iter().map(|topic| topic.name()), || {
+            let (session, client_id) = (Arc::clone(call.session), call.header.client_id.as_deref().map(str::to_owned));
+            (config.has_authorizer() || call.header.throttle_ms.is_some())
+                .then(|| Arc::new(Requester { session, client_id }))
+        });
+    }
+
     /// Has missing topics created. Errors are logged, not returned, and the topic stays unknown. Names beyond the limit
     /// of one request are dropped until clients ask for them again.
-    pub(crate) fn create<'n>(&self, names: impl IntoIterator<Item = &'n str>) {
+    fn queue<'n>(&self, names: impl IntoIterator<Item = &'n str>, requester: impl FnOnce() -> Option<Arc<Requester>>) {
         let mut names = names.into_iter().peekable();
         if names.peek().is_some() {
-            let mut queued = self.names.lock();
+            let (requester, mut queued) = (requester(), self.names.lock());
             let free = MAX_RECORDS.saturating_sub(queued.len());
-            queued.extend(names.take(free).map(str::to_owned));
+            queued.extend(names.take(free).map(|name| (name.to_owned(), requester.clone())));
             self.added.notify_one();
         }
     }
@@ -53,11 +85,17 @@ impl AutoTopics {
         let mut errors = LoggedErrors::default();
         loop {
             self.added.notified().await;
-            let names = std::mem::take(&mut *self.names.lock());
-            for topics in requests(&names, &Arc::clone(&metadata.config())) {
-                let request = CreateTopicsRequest { topics, timeout_ms: CREATE_TIMEOUT_MS, validate_only: false };
+            let mut by_client = BTreeMap::new();
+            for (name, requester) in std::mem::take(&mut *self.names.lock()) {
+                let connection = requester.as_ref().map(|it| it.session.peer.id);
+                by_client.entry(connection).or_insert((requester, BTreeSet::new())).1.insert(name);
+            }
+            let config = Arc::clone(&metadata.config());
+            for (requester, topics) in
+                by_client.values().flat_map(|(by, names)| repeat(by).zip(requests(names, &config)))
+            {
                 // After a failure the client asks again.
-                let Ok(response) = channel.call(CREATE_TOPICS_VERSION, request).await else { continue };
+                let Ok(response) = send(topics, requester.as_deref(), channel).await else { continue };
                 let topics = response.decode().map_or_else(|_| Vec::new(), |it: CreateTopicsResponse<'_>| it.topics);
                 for topic in topics {
                     let (code, message) = (ErrorCode(topic.error_code), topic.error_message.unwrap_or_default());
@@ -70,6 +108,21 @@ impl AutoTopics {
             publisher.sync().await;
         }
     }
+}
+
+async fn send(
+    topics: Vec<CreatableTopic<'_>>,
+    requester: Option<&Requester>,
+    channel: &ControllerChannel,
+) -> Result<Response, ErrorCode> {
+    let request = CreateTopicsRequest { topics, timeout_ms: CREATE_TIMEOUT_MS, validate_only: false };
+    let Some(Requester { session, client_id }) = requester else {
+        return channel.call(CREATE_TOPICS_VERSION, request).await;
+    };
+    let mut body = Writer::new();
+    request.encode(&mut body, STRICT_QUOTA_VERSION).map_err(|_| ErrorCode::INVALID_REQUEST)?;
+    let header = Header::new(ApiKey::CREATE_TOPICS, STRICT_QUOTA_VERSION, 0, client_id.as_deref().map(Into::into));
+    channel.forward(&Call { header, body: &body.into_bytes(), session, claim: None }).await
 }
 
 /// The topics of each request. An internal topic has its own, so that no other can make it fail. The others share one,
@@ -167,8 +220,8 @@ mod tests {
     fn the_queue_of_names_is_bounded() {
         let topics = AutoTopics::default();
         let names: Vec<String> = (0..2 * MAX_RECORDS).map(|number| number.to_string()).collect();
-        topics.create(names.iter().map(String::as_str));
-        topics.create(["another"]);
+        topics.queue(names.iter().map(String::as_str), || None);
+        topics.create_internal("another");
         assert_eq!(topics.names.lock().len(), MAX_RECORDS);
     }
 }

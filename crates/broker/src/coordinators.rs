@@ -113,6 +113,8 @@ pub(crate) struct Coordinators {
     producer_ids: ProducerIds,
 }
 
+impl milena_api::Guarded for Coordinators {}
+
 impl Coordinators {
     /// Creates coordinators without partitions.
     pub(crate) fn new(
@@ -245,7 +247,7 @@ impl Coordinators {
         loop {
             for id in self.aborts.next().await {
                 if let Ok(fresh_id) = self.producer_ids.next().await {
-                    self.transactions.request(&id, Request::Abort { id: &id, fresh_id });
+                    self.transactions.own_request(&id, Request::Abort { id: &id, fresh_id });
                 }
             }
         }

@@ -81,7 +81,7 @@ mod tests {
         framing::encode_request(&mut frame, 0, None, 7, &CreateTopicsRequest { topics, ..Default::default() }).unwrap();
         let address = ([127, 0, 0, 1], 0).into();
         let peer = Peer { id: 0, listener: "test".into(), local: address, remote: address, reactor: 0 };
-        let session = Arc::new(Session { peer, principal: Some(Principal::ANONYMOUS) });
+        let session = Arc::new(Session::new(peer, Some(Principal::ANONYMOUS), None));
         let request = OwnedRequest::from_frame(frame.into_bytes().split_off(4), session).unwrap();
         let body = exchange(&ControllerChannel::new(transport, BrokerId(1)), &request.call()).await.unwrap();
         let topic = CreateTopicsResponse::decode(&mut Reader::new(&body), 7).unwrap().topics.remove(0);

@@ -7,33 +7,21 @@ mod services;
 mod transaction;
 
 use milena_api::{ApiSpec, Route};
-use milena_rpc::NodeApiVersions;
 
 pub use admin::api_versions::{api_versions_response, check_api_versions};
-pub(crate) use services::{Readers, Services};
+pub(crate) use services::{Checkpoints, Readers, Services};
 
 /// The handlers that a controller listener has in common with a broker listener.
 pub mod shared {
+    pub use super::admin::acls::describe_acls;
     pub use super::admin::alter_configs::{check_controller_configs, merge_config_results};
     pub use super::admin::describe_configs::describe_configs;
     pub use super::admin::describe_user_scram_credentials::describe_user_scram_credentials;
     pub use super::admin::security::{controller_security_routes, forwarded_security_routes};
 }
 
-/// The registry, in the order of the API keys. A remote `controller` may have an authorizer, so it gets the ACL changes.
-pub(crate) fn routes(controller: Option<&NodeApiVersions>) -> Vec<Route<Services>> {
-    let mut routes = own_routes();
-    for route in [admin::forwarded::CREATE_ACLS.route(), admin::forwarded::DELETE_ACLS.route()] {
-        if controller.is_some_and(|controller| controller.highest(route.spec.key, &route.spec.versions).is_ok())
-            && let Some(own) = routes.iter_mut().find(|own| own.spec.key == route.spec.key)
-        {
-            *own = route;
-        }
-    }
-    routes
-}
-
-fn own_routes() -> Vec<Route<Services>> {
+/// The registry, in the order of the API keys.
+pub(crate) fn routes() -> Vec<Route<Services>> {
     vec![
         data::produce::API.route(),
         data::fetch::API.route(),
@@ -60,9 +48,9 @@ fn own_routes() -> Vec<Route<Services>> {
         transaction::end_txn::API.route(),
         transaction::write_txn_markers::API.route(),
         group::txn_offset_commit::API.route(),
-        admin::security::DESCRIBE_ACLS.route(),
-        admin::security::CREATE_ACLS.route(),
-        admin::security::DELETE_ACLS.route(),
+        admin::acls::DESCRIBE.route(),
+        admin::acls::CREATE.route(),
+        admin::acls::DELETE.route(),
         admin::describe_configs::API.route(),
         admin::alter_configs::API.route(),
         admin::alter_replica_log_dirs::API.route(),
@@ -102,7 +90,7 @@ fn own_routes() -> Vec<Route<Services>> {
 
 /// The APIs that a broker serves, in the order of their keys.
 pub fn apis() -> Vec<ApiSpec> {
-    own_routes().into_iter().map(|route| route.spec).collect()
+    routes().into_iter().map(|route| route.spec).collect()
 }
 
 #[cfg(test)]

@@ -2,12 +2,12 @@
 //! the controller only by Kafka requests, and learns of changes only from committed metadata.
 
 pub mod api_table;
-mod authorized_operations;
 mod auto_topics;
 mod cluster_view;
 mod controller_channel;
 mod coordinators;
 mod forwarder;
+mod guarded;
 mod handlers;
 mod isr_changes;
 mod lifecycle;
@@ -19,7 +19,6 @@ mod purgatory;
 mod server;
 mod settings;
 
-pub use authorized_operations::cluster as cluster_authorized_operations;
 pub use controller_channel::{ControllerTransport, TransportFuture};
 pub use handlers::{api_versions_response, apis, check_api_versions, shared};
 pub use server::{Broker, BrokerError, BrokerSetup, StoppedBroker};

@@ -1,7 +1,6 @@
 //! The committed cluster metadata and the broker's settings, as requests see them.
 
 mod published;
-mod unenforced;
 
 use std::sync::Arc;
 
@@ -35,7 +34,6 @@ pub(crate) struct MetadataCache {
 
 impl MetadataCache {
     pub(crate) fn new(node: NodeIdentity, image: Published, config: BrokerConfig) -> Arc<Self> {
-        unenforced::warn(&Image::default(), &image);
         let (image, config) = (ArcSwap::from_pointee(image), Arc::new(ArcSwap::from_pointee(config)));
         Arc::new(Self { node, image, config, published: Notify::new(), waiters: Notify::new() })
     }
@@ -67,7 +65,6 @@ impl MetadataCache {
             before.last_contained_offset <= after.last_contained_offset,
             "the metadata offset decreased: {before:?}, {after:?}"
         );
-        unenforced::warn(&self.image(), &image);
         self.image.store(Arc::new(Published::new(image, kraft_version)));
         self.published.notify_one();
         self.waiters.notify_waiters();

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_api::{Dispatch, ListenerKind};
+use milena_api::{Dispatch, ListenerKind, Policies};
 use milena_config::BrokerConfig;
 use milena_log::LogError;
 use milena_metadata::{Endpoint, Image, Update};
@@ -30,7 +30,8 @@ use crate::auto_topics::AutoTopics;
 use crate::controller_channel::{ControllerChannel, ControllerTransport};
 use crate::coordinators::Coordinators;
 use crate::forwarder::Forwarder;
-use crate::handlers::{self, Readers, Services};
+use crate::guarded::{GuardedMetadata, GuardedReplicas};
+use crate::handlers::{self, Checkpoints, Readers, Services};
 use crate::isr_changes::IsrChanges;
 use crate::lifecycle::{LifecycleDriver, LifecycleHandle, Registration, explain};
 use crate::metadata_cache::{MetadataCache, NodeIdentity, Published};
@@ -56,6 +57,8 @@ pub struct BrokerSetup {
     pub storage: Arc<Storage>,
     /// The transport to the controller.
     pub transport: Arc<dyn ControllerTransport>,
+    /// The node's ACLs and quotas.
+    pub policies: Arc<Policies>,
     /// The committed metadata so far.
     pub image: Image,
     /// The level of `kraft.version` that goes with `image`.
@@ -193,7 +196,7 @@ impl Broker {
         let started = tokio::select! {
             biased;
             fatal = failed => Err(fatal.into()),
-            started = components.serve(bound, Pending { updates, handle, queue, recovered }, auto_topics) => started,
+            started = components.serve(bound, Pending { updates, handle, queue, recovered }, auto_topics, setup.policies) => started,
             () = interrupt => Err(BrokerError::Interrupted),
         };
         match started {
@@ -258,6 +261,7 @@ impl Components {
         bound: BoundServer,
         Pending { mut updates, handle, queue, recovered }: Pending,
         auto_topics: Arc<AutoTopics>,
+        policies: Arc<Policies>,
     ) -> Result<(Server, OpenReport), BrokerError> {
         let caught_up = recovery::catch_up(&self.lifecycle, &self.metadata, &mut updates).await;
         caught_up.map_err(|error| BrokerError::Controller { step: "register", error })?;
@@ -294,7 +298,7 @@ impl Components {
         self.cleaner = Some(LogCleaner::start(Arc::clone(storage), Arc::clone(replicas), Arc::clone(live))?);
         let (isr_changes, task) = IsrChanges::start(&self.env, &self.channel, &self.metadata, replicas)?;
         self.log_tasks.push(task);
-        let routes = handlers::routes(self.channel.api_versions().as_deref());
+        let routes = handlers::routes();
         let services = Services {
             apis: routes.iter().map(|route| route.spec.clone()).collect(),
             replicas: Arc::clone(replicas),
@@ -305,13 +309,16 @@ impl Components {
             auto_topics,
             isr_changes,
             publisher: handle,
-            maintenance,
+            checkpoints: Checkpoints(maintenance),
+            guarded_replicas: GuardedReplicas::new(Arc::clone(replicas)),
+            guarded_metadata: GuardedMetadata::new(Arc::clone(&self.metadata)),
             readers: Readers(self.readers.clone()),
             workers: self.workers.clone(),
             env: self.env.clone(),
         };
         let (unstable, fatal) = (config.unstable_api_versions_enable(), self.env.fatal().clone());
-        let dispatch = Dispatch::new(ListenerKind::Broker, routes, &services, unstable, self.workers.clone(), fatal);
+        let dispatch =
+            Dispatch::new(ListenerKind::Broker, routes, &services, policies, unstable, self.workers.clone(), fatal);
         Ok((dispatch.listen(bound)?, opened))
     }
 

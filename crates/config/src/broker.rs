@@ -228,6 +228,24 @@ impl BrokerConfig {
         self.list("process.roles").iter().any(|role| role == "controller")
     }
 
+    /// Whether ACLs are enforced.
+    pub fn has_authorizer(&self) -> bool {
+        self.str("authorizer.class.name").is_some_and(|class| !class.is_empty())
+    }
+
+    /// The principals in `super.users`. Semicolons separate them, because certificate subjects contain commas.
+    pub fn super_users(&self) -> impl Iterator<Item = &str> {
+        let listed = self.statics().get("super.users").into_iter().flat_map(|users| users.split(';'));
+        listed.map(str::trim).filter(|user| !user.is_empty())
+    }
+
+    /// `allow.everyone.if.no.acl.found`.
+    pub fn allows_everyone_without_acls(&self) -> bool {
+        self.statics()
+            .get("allow.everyone.if.no.acl.found")
+            .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    }
+
     /// `log.dirs`, or `log.dir` when it is not set.
     pub fn log_dirs(&self) -> &[String] {
         match self.value("log.dirs") {

@@ -9,6 +9,9 @@ use crate::Overrides;
 use crate::definition::{self, Definition, UpdateMode};
 use crate::error::ConfigError;
 
+/// The keys that the authorizer reads. Kafka has no definitions for them, so DescribeConfigs hides their values.
+pub(crate) const AUTHORIZER_KEYS: [&str; 2] = ["allow.everyone.if.no.acl.found", "super.users"];
+
 /// Keys that take a listener's and a SASL mechanism's prefix: `listener.name.{listener}.{mechanism}.{key}`.
 const LISTENER_MECHANISM_KEYS: [&str; 5] = [
     "connections.max.reauth.ms",

@@ -6,7 +6,9 @@ use std::cell::LazyCell;
 use crate::Overrides;
 use crate::alter::Change;
 use crate::broker::BrokerConfig;
-use crate::broker_key::{LISTENER_ONLY, applies_dynamically, definition_of, is_security, listener_base};
+use crate::broker_key::{
+    AUTHORIZER_KEYS, LISTENER_ONLY, applies_dynamically, definition_of, is_security, listener_base,
+};
 use crate::definition;
 use crate::dynamic::reject_names;
 use crate::error::AlterError;
@@ -15,12 +17,11 @@ use crate::settings::{Setting, Settings, Warning, is_known};
 
 /// Keys of features that Milena lacks. Ignoring one would bypass a check or hide records, so any value other than an empty one or
 /// `false` fails the start.
-pub const UNSUPPORTED_KEYS: [&str; 4] = [
-    "authorizer.class.name",
-    "alter.config.policy.class.name",
-    "create.topic.policy.class.name",
-    "remote.log.storage.system.enable",
-];
+pub const UNSUPPORTED_KEYS: [&str; 3] =
+    ["alter.config.policy.class.name", "create.topic.policy.class.name", "remote.log.storage.system.enable"];
+
+/// The only supported value of `authorizer.class.name`.
+pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 /// The only value of `replica.selector.class` that changes anything.
 pub const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
@@ -46,6 +47,7 @@ impl Settings {
                     && (base.is_some() || !is_default(name, setting))
             }
             Some(_) => is_known(name) && !config.as_ref().is_some_and(|config| is_listener_limit(config, name)),
+            None if AUTHORIZER_KEYS.contains(name) => !config.as_ref().is_some_and(BrokerConfig::has_authorizer),
             None if *name == "replica.selector.class" => ![RACK_AWARE_SELECTOR, ""].contains(&setting.value.trim()),
             // Without a file, `log.dirs` has a built-in value.
             None if *name == "log.dir" => !self.has_file() || self.get("log.dirs").is_some(),

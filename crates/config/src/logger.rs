@@ -19,7 +19,7 @@ const TRANSACTIONS: &[&str] = &["milena_coordinator::transaction", "milena_broke
 /// Kafka's loggers, each with the `tracing` targets (module paths) whose level it sets. No target has two loggers. The
 /// packages above these loggers, such as `kafka.server`, are loggers too.
 pub const LOGGERS: &[(&str, &[&str])] = &[
-    ("kafka.authorizer.logger", &[]),
+    ("kafka.authorizer.logger", &["milena_acl"]),
     ("kafka.cluster.Partition", &["milena_replica::partition"]),
     ("kafka.controller", &[]),
     ("kafka.coordinator.transaction.TransactionCoordinator", TRANSACTIONS),

@@ -286,6 +286,7 @@ impl Settings {
 pub(crate) fn is_known(name: &str) -> bool {
     const PROVIDER_SUFFIXES: [&str; 3] = [".class", ".param.allowed.paths", ".param.allowlist.pattern"];
     broker_key::definition_of(name).is_some()
+        || broker_key::AUTHORIZER_KEYS.contains(&name)
         || (is_provider_setting(name) && PROVIDER_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)))
 }
 

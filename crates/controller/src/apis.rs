@@ -13,7 +13,7 @@ use crate::configs::alter;
 use crate::limits::check_response_size;
 use crate::partitions::{alter_partition, directories, elect_leaders, reassignments};
 use crate::request::{Request, RequestError};
-use crate::security::{client_quotas, scram};
+use crate::security::{acls, client_quotas, scram};
 use crate::topics::{create, create_partitions, delete};
 use crate::view::{Records, View};
 
@@ -69,6 +69,8 @@ pub(crate) fn handle(context: Context<'_>, request: &Request) -> Result<Decision
             request,
             (Records::new(), reassignments::list_partition_reassignments(view.image, &request.decode()?)),
         ),
+        ApiKey::CREATE_ACLS => encode_or_reject(request, acls::create_acls(view, &request.decode()?, rng)),
+        ApiKey::DELETE_ACLS => encode_or_reject(request, acls::delete_acls(view, &request.decode()?)),
         ApiKey::ALTER_CLIENT_QUOTAS => {
             encode_or_reject(request, client_quotas::alter_client_quotas(view, &request.decode()?))
         }

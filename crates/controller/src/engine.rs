@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
+use milena_acl::Caller;
 use milena_config::BrokerConfig;
 use milena_io::Rng;
 use milena_metadata::{ConfigResourceType, Image, KRAFT_VERSION, ReplayError, VersionedRecord};
@@ -19,6 +20,7 @@ use crate::apis::{self, Context};
 use crate::cluster::heartbeat;
 use crate::cluster::sessions::BrokerSessions;
 use crate::configs::with_overrides;
+use crate::mutations::MutationBuckets;
 use crate::partitions::periodic_elections::PeriodicElections;
 use crate::request::{Request, RequestError};
 use crate::view::{Records, View};
@@ -97,6 +99,7 @@ pub struct Engine {
     rng: Box<dyn Rng>,
     committed: Committed,
     active: Option<Active>,
+    mutations: MutationBuckets,
 }
 
 /// The state that only the leader has.
@@ -129,7 +132,15 @@ struct DeferredResponse {
 impl Engine {
     /// A standby controller with an empty image. `incarnation_id` identifies this process, also as a broker.
     pub fn new(static_config: BrokerConfig, cluster_id: String, incarnation_id: Uuid, rng: Box<dyn Rng>) -> Self {
-        Self { static_config, cluster_id, incarnation_id, rng, committed: Committed::default(), active: None }
+        Self {
+            static_config,
+            cluster_id,
+            incarnation_id,
+            rng,
+            committed: Committed::default(),
+            active: None,
+            mutations: MutationBuckets::default(),
+        }
     }
 
     /// When to step with [`Event::Tick`], on the monotonic clock.
@@ -194,8 +205,9 @@ impl Engine {
         let Some(Active { pending, sessions, deferred }) = &mut self.active else {
             return effects.push(reject(ErrorCode::NOT_CONTROLLER));
         };
-        let context =
-            Context { view: pending.view(), cluster_id: &self.cluster_id, sessions, rng: &mut *self.rng, now };
+        let quota = self.mutations.quota(&request, &pending.image, &pending.config, now);
+        let view = View { caller: &request.sender.caller, quota: quota.as_ref(), ..pending.view() };
+        let context = Context { view, cluster_id: &self.cluster_id, sessions, rng: &mut *self.rng, now };
         let (records, response) = match catch_unwind(AssertUnwindSafe(|| apis::handle(context, &request))) {
             Ok(Ok(decision)) => decision,
             Ok(Err(error)) => return effects.push(Effect::Respond(id, Err(error))),
@@ -224,7 +236,15 @@ impl Engine {
     fn on_tick(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let Some(Active { pending, sessions, .. }) = &mut self.active else { return };
         let Pending { image, kraft_version, voters, config, end_offset, elections } = pending;
-        let view = View { image, kraft_version: *kraft_version, voters, config, next_offset: *end_offset };
+        let view = View {
+            image,
+            kraft_version: *kraft_version,
+            voters,
+            config,
+            next_offset: *end_offset,
+            caller: &Caller::UNRESTRICTED,
+            quota: None,
+        };
         let mut expired = std::iter::from_fn(|| sessions.take_expired(now));
         let records = match expired.find_map(|id| image.cluster().broker(id).filter(|broker| !broker.fenced)) {
             Some(broker) => {
@@ -289,6 +309,8 @@ impl Pending {
             voters: &self.voters,
             config: &self.config,
             next_offset: self.end_offset,
+            caller: &Caller::UNRESTRICTED,
+            quota: None,
         }
     }
 

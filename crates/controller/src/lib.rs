@@ -10,8 +10,9 @@
 //! | `cluster` | registrations, heartbeats, broker sessions, feature levels, producer ids |
 //! | `partitions` | leader elections, ISR changes, reassignments, replica directories |
 //! | `topics` | topic creation and deletion, replica placement |
+//! | `mutations` | the quota on created and deleted partitions |
 //! | `configs` | dynamic configs |
-//! | `security` | client quotas, SCRAM credentials |
+//! | `security` | ACLs, client quotas, SCRAM credentials |
 //! | `view`, `limits`, `error`, `duplicates` | what all handlers share |
 
 mod apis;
@@ -21,6 +22,7 @@ mod duplicates;
 mod engine;
 mod error;
 mod limits;
+mod mutations;
 mod partitions;
 mod request;
 mod security;
@@ -31,4 +33,4 @@ mod view;
 
 pub use configs::with_overrides;
 pub use engine::{Append, Committed, Effect, Engine, Event, RequestId};
-pub use request::{Request, RequestError};
+pub use request::{Request, RequestError, Sender};

@@ -1,5 +1,6 @@
 //! An encoded request to the controller.
 
+use milena_acl::Caller;
 pub use milena_metadata::RequestError;
 use milena_protocol::{ApiKey, DecodeError, EncodeError, Message, Reader, Writer};
 
@@ -12,6 +13,22 @@ pub struct Request {
     pub version: i16,
     /// The encoded body.
     pub body: Box<[u8]>,
+    /// The client that sent it.
+    pub sender: Sender,
+}
+
+/// The client behind a request. The listener has checked the operations that the API needs on the cluster.
+#[derive(Debug, Clone)]
+pub struct Sender {
+    /// Its rights.
+    pub caller: Caller,
+    /// Its user name and client id, if quotas apply to it.
+    pub client: Option<(String, String)>,
+}
+
+impl Sender {
+    /// The node itself.
+    pub const NODE: Self = Self { caller: Caller::UNRESTRICTED, client: None };
 }
 
 impl Request {

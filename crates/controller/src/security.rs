@@ -1,4 +1,5 @@
-//! The credentials and quotas of clients.
+//! The ACLs, credentials and quotas of clients.
 
+pub(crate) mod acls;
 pub(crate) mod client_quotas;
 pub(crate) mod scram;

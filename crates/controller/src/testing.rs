@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::path::Path;
 
+use milena_acl::Caller;
 use milena_config::{BrokerConfig, Settings};
 use milena_metadata::{Broker, Image, VersionRange};
 use milena_protocol::messages::create_topics_request::CreatableTopic;
@@ -105,6 +106,8 @@ impl TestNode {
             voters: &self.voters,
             config: &self.config,
             next_offset: Offset(100),
+            caller: &Caller::UNRESTRICTED,
+            quota: None,
         }
     }
 

@@ -28,6 +28,11 @@ impl ApiError {
         Self { code, message: Some(message) }
     }
 
+    /// Creates an error with the code's standard message.
+    pub fn described(code: ErrorCode) -> Self {
+        Self::new(code, code.text())
+    }
+
     /// Creates an error without a message.
     pub const fn code(code: ErrorCode) -> Self {
         Self { code, message: None }

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use milena_acl::{Caller, Operation};
+use milena_protocol::ErrorCode;
 use milena_types::BrokerId;
 use rpds::RedBlackTreeMapSync;
 
@@ -23,6 +25,18 @@ impl ConfigResourceType {
     pub const CLIENT_METRICS: Self = Self(16);
     /// A group.
     pub const GROUP: Self = Self(32);
+
+    /// Requires an operation on a resource of this type. Brokers, loggers and client metrics belong to the cluster.
+    ///
+    /// # Errors
+    /// The `AUTHORIZATION_FAILED` code of the topic, group or cluster.
+    pub fn authorize(self, caller: &Caller, operation: Operation, name: &str) -> Result<(), ErrorCode> {
+        match self {
+            Self::TOPIC => caller.topic(operation, name).map(drop),
+            Self::GROUP => caller.group(operation, name).map(drop),
+            _ => caller.cluster(operation),
+        }
+    }
 
     /// Kafka's name of the type; `UNKNOWN` for any other id.
     pub const fn name(self) -> &'static str {

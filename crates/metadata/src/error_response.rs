@@ -1,5 +1,5 @@
-//! The response to a controller request that fails as a whole. Controllers send it, and so does a broker that cannot
-//! forward the request.
+//! The response to a request that fails as a whole: it is denied on the cluster, the controller is not active, or a
+//! broker cannot forward it.
 
 use std::collections::BTreeSet;
 
@@ -24,12 +24,12 @@ pub enum RequestError {
 /// The body of the response that fails every item of the request `body` with `code`.
 ///
 /// # Errors
-/// When the request is malformed, or its API is neither forwarded nor decided by the controller.
+/// When the request is malformed, or its API cannot fail in these ways.
 pub fn error_response(key: ApiKey, version: i16, body: &[u8], code: ErrorCode) -> Result<Vec<u8>, RequestError> {
     let (error_code, mut out) = (code.0, Writer::new());
     macro_rules! top_level {
-        ($response:ident $(, $message:ident)?) => {
-            $response { error_code, $($message: None,)? ..Default::default() }.encode(&mut out, version)
+        ($response:ident $(, $null:ident)*) => {
+            $response { error_code, $($null: None,)* ..Default::default() }.encode(&mut out, version)
         };
     }
     macro_rules! per_item {
@@ -62,6 +62,21 @@ pub fn error_response(key: ApiKey, version: i16, body: &[u8], code: ErrorCode) -
         ApiKey::ALTER_PARTITION => top_level!(AlterPartitionResponse),
         ApiKey::ASSIGN_REPLICAS_TO_DIRS => top_level!(AssignReplicasToDirsResponse),
         ApiKey::ALLOCATE_PRODUCER_IDS => top_level!(AllocateProducerIdsResponse),
+        ApiKey::FETCH => top_level!(FetchResponse),
+        ApiKey::FETCH_SNAPSHOT => top_level!(FetchSnapshotResponse),
+        ApiKey::VOTE => top_level!(VoteResponse),
+        ApiKey::BEGIN_QUORUM_EPOCH => top_level!(BeginQuorumEpochResponse),
+        ApiKey::END_QUORUM_EPOCH => top_level!(EndQuorumEpochResponse),
+        ApiKey::UPDATE_RAFT_VOTER => top_level!(UpdateRaftVoterResponse),
+        ApiKey::ENVELOPE => top_level!(EnvelopeResponse),
+        ApiKey::DESCRIBE_CLUSTER => top_level!(DescribeClusterResponse),
+        ApiKey::DESCRIBE_ACLS => top_level!(DescribeAclsResponse, error_message),
+        ApiKey::DESCRIBE_LOG_DIRS => top_level!(DescribeLogDirsResponse),
+        ApiKey::LIST_CONFIG_RESOURCES => top_level!(ListConfigResourcesResponse),
+        ApiKey::DESCRIBE_CLIENT_QUOTAS => top_level!(DescribeClientQuotasResponse, error_message, entries),
+        ApiKey::DESCRIBE_USER_SCRAM_CREDENTIALS => per_item!(describe_user_scram_credentials),
+        ApiKey::ALTER_REPLICA_LOG_DIRS => per_item!(alter_replica_log_dirs),
+        ApiKey::WRITE_TXN_MARKERS => per_item!(write_txn_markers),
         _ => return Err(DecodeError::UnsupportedVersion { message: key.name(), version }.into()),
     }?;
     Ok(out.into_bytes())
@@ -148,4 +163,38 @@ fn alter_user_scram_credentials(
     let results =
         users.into_iter().map(|user| AlterUserScramCredentialsResult { user, error_code, error_message: None });
     AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
+}
+
+/// As in Kafka, the results have no user names.
+fn describe_user_scram_credentials(
+    request: DescribeUserScramCredentialsRequest<'_>,
+    error_code: i16,
+) -> DescribeUserScramCredentialsResponse<'_> {
+    use describe_user_scram_credentials_response::DescribeUserScramCredentialsResult;
+    let result = DescribeUserScramCredentialsResult { error_code, error_message: None, ..Default::default() };
+    let results = vec![result; request.users.map_or(0, |users| users.len())];
+    DescribeUserScramCredentialsResponse { error_code, error_message: None, results, ..Default::default() }
+}
+
+fn alter_replica_log_dirs(request: AlterReplicaLogDirsRequest<'_>, error_code: i16) -> AlterReplicaLogDirsResponse<'_> {
+    use alter_replica_log_dirs_response::{AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult};
+    let failed = |&partition_index: &i32| AlterReplicaLogDirPartitionResult { partition_index, error_code };
+    let results = request.dirs.into_iter().flat_map(|dir| dir.topics).map(|topic| AlterReplicaLogDirTopicResult {
+        topic_name: topic.name,
+        partitions: topic.partitions.iter().map(failed).collect(),
+    });
+    AlterReplicaLogDirsResponse { results: results.collect(), ..Default::default() }
+}
+
+fn write_txn_markers(request: WriteTxnMarkersRequest<'_>, error_code: i16) -> WriteTxnMarkersResponse<'_> {
+    use write_txn_markers_response::*;
+    let failed = |&partition_index: &i32| WritableTxnMarkerPartitionResult { partition_index, error_code };
+    let markers = request.markers.into_iter().map(|marker| {
+        let topics = marker.topics.into_iter().map(|topic| WritableTxnMarkerTopicResult {
+            name: topic.name,
+            partitions: topic.partition_indexes.iter().map(failed).collect(),
+        });
+        WritableTxnMarkerResult { producer_id: marker.producer_id, topics: topics.collect() }
+    });
+    WriteTxnMarkersResponse { markers: markers.collect() }
 }

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use milena_acl::Acls;
 use milena_types::{LeaderEpoch, Offset};
 
 use crate::cluster::Cluster;
 use crate::configs::Configs;
 use crate::features::Features;
 use crate::quotas::ClientQuotas;
-use crate::security::{Acls, DelegationTokens, ScramCredentials};
+use crate::security::{DelegationTokens, ScramCredentials};
 use crate::topics::Topics;
 
 /// The position in the metadata log that an image covers.

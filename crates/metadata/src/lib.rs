@@ -36,14 +36,15 @@ pub use features::{
 };
 pub use image::{Image, Provenance};
 pub use loader::{Loaded, Loader};
+pub use milena_acl::{Acl, Acls};
 pub use partition::{
     LeaderRecoveryState, NO_LEADER, NO_LEADER_CHANGE, Partition, directory_lost, directory_migrating,
     directory_unassigned,
 };
 pub use partition_index::{PartitionId, PartitionSet};
-pub use quotas::{ClientQuotas, QuotaEntity, QuotaValues};
+pub use quotas::{ClientQuotas, Quota, QuotaEntity, QuotaValues};
 pub use replay::ImageBuilder;
-pub use security::{Acl, Acls, DelegationToken, DelegationTokens, ScramCredential, ScramCredentials};
+pub use security::{DelegationToken, DelegationTokens, ScramCredential, ScramCredentials};
 pub use snapshot::VersionedRecord;
 pub use topic_name::{MAX_NAME_LENGTH, is_internal, validate_topic_name};
 pub use topics::{Topic, Topics};

@@ -1,6 +1,7 @@
 //! Client quotas as stored in the metadata log.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync;
@@ -10,6 +11,22 @@ pub type QuotaEntity = BTreeMap<String, Option<String>>;
 
 /// Quota key to value.
 pub type QuotaValues = BTreeMap<String, f64>;
+
+/// The quota that applies to a client.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Quota {
+    /// The limit, in the unit of its key.
+    pub limit: f64,
+    /// Equal for the clients that share the limit. It is a hash, because clients choose their ids.
+    pub account: u64,
+}
+
+impl Quota {
+    /// A quota that is shared by the clients with an equal `owner`.
+    pub fn new(limit: f64, owner: impl std::hash::Hash) -> Self {
+        Self { limit, account: BuildHasherDefault::<DefaultHasher>::new().hash_one(owner) }
+    }
+}
 
 /// All client quotas. Clones share their data.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -26,6 +43,29 @@ impl ClientQuotas {
     /// All entities with quotas.
     pub fn iter(&self) -> impl Iterator<Item = (&QuotaEntity, &Arc<QuotaValues>)> {
         self.entities.iter()
+    }
+
+    /// Whether no quota is set.
+    pub fn is_empty(&self) -> bool {
+        self.entities.is_empty()
+    }
+
+    /// Whether one is an unchanged clone of the other.
+    pub fn is_clone_of(&self, other: &Self) -> bool {
+        self.entities.ptr_eq(&other.entities)
+    }
+
+    /// The quota `key` of the most specific entity that has it. The user ranks before the client id, and for each a name
+    /// ranks before the default, and the default before an entity without that part.
+    pub fn resolve(&self, key: &str, user: &str, client_id: &str) -> Option<Quota> {
+        let parts = |kind, name| [Some((kind, Some(name))), Some((kind, None)), None];
+        let mut entities =
+            parts("user", user).into_iter().flat_map(|user| parts("client-id", client_id).map(|id| [user, id]));
+        entities.find_map(|parts| {
+            let entity = parts.into_iter().flatten().map(|(kind, name)| (String::from(kind), name.map(String::from)));
+            let limit = *self.get(&entity.collect())?.get(key)?;
+            Some(Quota::new(limit, (key, parts[0].and(Some(user)), parts[1].and(Some(client_id)))))
+        })
     }
 
     pub(crate) fn set(&mut self, entity: &QuotaEntity, key: &str, value: Option<f64>) {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use milena_acl::Acl;
 use milena_protocol::messages::{
     AccessControlEntryRecord, BrokerRegistrationChangeRecord, ClearElrRecord, ClientQuotaRecord, ConfigRecord,
     DelegationTokenRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, RegisterControllerRecord,
@@ -17,7 +18,7 @@ use crate::delta::Delta;
 use crate::error::ReplayError;
 use crate::image::{Image, Provenance};
 use crate::partition::Partition;
-use crate::security::{Acl, DelegationToken, ScramCredential};
+use crate::security::{DelegationToken, ScramCredential};
 use crate::topics::Topic;
 
 impl Image {
@@ -351,12 +352,12 @@ impl ImageBuilder {
             operation: r.operation,
             permission_type: r.permission_type,
         };
-        self.image.acls.entries.insert_mut(r.id, Arc::new(acl));
+        self.image.acls.insert(r.id, acl);
         self.delta.acls.insert(r.id);
     }
 
     fn remove_acl(&mut self, id: Uuid) -> Result<(), ReplayError> {
-        if !self.image.acls.entries.remove_mut(&id) {
+        if !self.image.acls.remove(id) {
             return Err(ReplayError::UnknownAcl { id });
         }
         self.delta.acls.insert(id);

@@ -1,57 +1,9 @@
-//! ACLs, SCRAM credentials and delegation tokens as stored in the metadata log.
+//! SCRAM credentials and delegation tokens as stored in the metadata log.
 
 use std::fmt;
 use std::sync::Arc;
 
-use milena_protocol::Uuid;
 use rpds::RedBlackTreeMapSync;
-
-/// One access control entry; the numbers are Kafka's ids.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Acl {
-    /// Resource type: 2 topic, 3 group, 4 cluster, 5 transactional id, 6 delegation token, 7 user.
-    pub resource_type: i8,
-    /// The resource name or name prefix.
-    pub resource_name: String,
-    /// 3 literal, 4 prefixed.
-    pub pattern_type: i8,
-    /// The principal, such as `User:alice`.
-    pub principal: String,
-    /// The client host. `*` matches any host.
-    pub host: String,
-    /// The ACL operation code.
-    pub operation: i8,
-    /// 2 deny, 3 allow.
-    pub permission_type: i8,
-}
-
-/// All ACLs by id. Clones share their data.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Acls {
-    pub(crate) entries: RedBlackTreeMapSync<Uuid, Arc<Acl>>,
-}
-
-impl Acls {
-    /// Looks up an entry by id.
-    pub fn get(&self, id: Uuid) -> Option<&Arc<Acl>> {
-        self.entries.get(&id)
-    }
-
-    /// All entries, ascending by id.
-    pub fn iter(&self) -> impl Iterator<Item = (Uuid, &Arc<Acl>)> {
-        self.entries.iter().map(|(id, acl)| (*id, acl))
-    }
-
-    /// Number of entries.
-    pub fn len(&self) -> usize {
-        self.entries.size()
-    }
-
-    /// Whether there is no entry.
-    pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
-    }
-}
 
 /// The values that a server stores for a SCRAM password.
 #[derive(Clone, PartialEq, Eq)]

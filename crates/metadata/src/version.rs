@@ -123,6 +123,11 @@ impl MetadataVersion {
         self.0 >= 30
     }
 
+    /// Whether the host of an ACL may be a CIDR block (4.4-IV1).
+    pub const fn supports_cidr_acls(self) -> bool {
+        self.level() >= 32
+    }
+
     /// Whether an ISR shrink must bump the leader epoch.
     pub const fn bumps_leader_epoch_on_isr_shrink(self) -> bool {
         self.0 < 12

@@ -230,6 +230,10 @@ impl<S: Service> Connection<S> {
             self.service.serve(session, &mut frames, &mut replies);
             let (taken, bytes) = (frames.taken(), frames.taken_bytes());
             if !replies.is_complete(taken) || taken == 0 {
+                if replies.is_complete(taken) && !self.queue.may_serve(limits) {
+                    // The service has muted the connection.
+                    break;
+                }
                 tracing::error!(peer = %self.peer.remote, "the service took {taken} frames and did not reply to each exactly once");
                 self.queue.close_now(Cow::Borrowed("frames without a reply"));
             }

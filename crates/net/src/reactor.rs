@@ -99,6 +99,12 @@ impl<S: Service> ReactorSetup<S> {
 
     /// Begins a connection's TLS handshake, or serves it.
     fn admit(&self, accepted: Accepted, state: &Rc<ReactorState>, handshakes: &mut Handshakes) {
+        if let Some(delay) = self.service.reject_after(&accepted.peer) {
+            return drop(tokio::task::spawn_local(async move {
+                tokio::time::sleep(delay).await;
+                drop(accepted);
+            }));
+        }
         let Accepted { socket, peer, permit } = accepted;
         let listener = self.shared.security.listener(&peer.listener).expect("a bound listener has valid settings");
         let accepted = Stream::new(socket).map(|socket| Accepted { socket, peer, permit });

@@ -81,6 +81,17 @@ impl<'a> Replies<'a> {
         self.count_reply();
     }
 
+    /// Stops serving and reading frames until `deadline`. Earlier replies are still sent. It is not a reply, and the
+    /// service need not have taken a frame.
+    pub fn mute_until(&mut self, deadline: tokio::time::Instant) {
+        let unmuted = async move {
+            tokio::time::sleep_until(deadline).await;
+            Reply::none()
+        };
+        self.queue.push(later::future(unmuted), Pipelining::Hold);
+        self.gate.shut();
+    }
+
     /// Sends no reply for the frame, as for a Produce with acks=0.
     pub fn none(&mut self) {
         self.count_reply();

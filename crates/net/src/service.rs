@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::{Frames, Replies};
 
@@ -25,6 +26,11 @@ pub struct Peer {
 pub trait Service: Send + Sync + 'static {
     /// State of one connection; lives on its reactor.
     type Session: 'static;
+
+    /// Whether to reject a new connection, and how long to hold it first, which slows down a client that reconnects.
+    fn reject_after(&self, _peer: &Peer) -> Option<Duration> {
+        None
+    }
 
     /// A connection was accepted, and has completed any TLS handshake. `user` is the name from its certificate.
     fn connect(&self, peer: &Peer, user: Option<String>) -> Self::Session;

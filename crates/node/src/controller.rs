@@ -12,7 +12,7 @@ mod voter_changes;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use milena_controller::{Committed, Request, RequestError};
+use milena_controller::{Committed, Request, RequestError, Sender};
 use milena_protocol::{ApiKey, DecodeError, EncodeError, ErrorCode, Message, Writer};
 use milena_quorum::QuorumError;
 use milena_raft::wire;
@@ -72,6 +72,9 @@ pub(crate) struct RequestQueues {
     pub(crate) raft: mpsc::Receiver<(Request, Responder)>,
 }
 
+/// Every request carries the rights of its sender.
+impl milena_api::Guarded for ControllerHandle {}
+
 impl ControllerHandle {
     pub(crate) fn new(driver: &Driver) -> (Self, RequestQueues) {
         let [(controller, controller_queue), (raft, raft_queue)] = [(); 2].map(|()| mpsc::channel(MAX_QUEUED_REQUESTS));
@@ -100,10 +103,16 @@ impl ControllerHandle {
     ///
     /// # Errors
     /// [`ControllerError`]. All other failures are error codes in the response.
-    pub(crate) async fn request(&self, key: ApiKey, version: i16, body: Box<[u8]>) -> Result<Vec<u8>, ControllerError> {
+    pub(crate) async fn request(
+        &self,
+        key: ApiKey,
+        version: i16,
+        body: Box<[u8]>,
+        sender: Sender,
+    ) -> Result<Vec<u8>, ControllerError> {
         let (responder, response) = oneshot::channel();
         let queue = if wire::is_raft_api(key) { &self.raft } else { &self.controller };
-        queue.send((Request { key, version, body }, responder)).await.map_err(|_| ControllerError::Stopped)?;
+        queue.send((Request { key, version, body, sender }, responder)).await.map_err(|_| ControllerError::Stopped)?;
         response.await.map_err(|_| ControllerError::Stopped)?.map_err(|error| match error {
             RequestError::Decode(error) => ControllerError::Decode(error),
             RequestError::Encode(error) => ControllerError::Encode(error),
@@ -120,7 +129,7 @@ pub(crate) fn top_level_error(body: &[u8]) -> ErrorCode {
 fn own_request<'a, M: Message<'a> + milena_protocol::Request>(message: &M, version: i16) -> Request {
     let mut body = Writer::new();
     message.encode(&mut body, version).expect("listener names and hosts fit a string field");
-    Request { key: M::KEY, version, body: body.into_bytes().into() }
+    Request { key: M::KEY, version, body: body.into_bytes().into(), sender: Sender::NODE }
 }
 
 #[cfg(test)]

@@ -5,21 +5,22 @@ mod configs;
 mod describe_cluster;
 mod listener;
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use milena_api::{
-    Access, Api, ApiSpec, Dispatch, FromServices, Handler, HandlerFuture, ListenerKind, Operation, OwnedRequest,
-    Principal, RequestError, Route, Session, frame,
+    Access, Api, ApiSpec, Call, Dispatch, FromServices, Guarded, Handler, HandlerFuture, ListenerKind, Operation,
+    OwnedRequest, Policies, Principal, RequestError, Route, Session, frame,
 };
-use milena_broker::shared::{controller_security_routes, describe_user_scram_credentials, forwarded_security_routes};
+use milena_broker::shared::{
+    controller_security_routes, describe_acls, describe_user_scram_credentials, forwarded_security_routes,
+};
 use milena_broker::{ControllerTransport, TransportFuture};
 use milena_config::BrokerConfig;
+use milena_controller::Sender;
 use milena_net::{Outgoing, Peer};
-use milena_protocol::messages::{self, DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse, ResponseHeader};
-use milena_protocol::{
-    ApiKey, DecodeError, ErrorCode, Message, Reader, Writer, api_info, framing, response_header_version,
-};
+use milena_protocol::messages::{self, DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse};
+use milena_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, api_info, framing};
 use milena_runtime::{Env, ThreadPool};
 use milena_types::BrokerId;
 
@@ -36,13 +37,15 @@ const APIS: &[(ApiKey, i16, i16, Access)] = &[
     (ApiKey::FETCH, 13, 18, CLUSTER_ACTION),
     (ApiKey::CREATE_TOPICS, 2, 7, Access::PerResource),
     (ApiKey::DELETE_TOPICS, 1, 6, Access::PerResource),
+    (ApiKey::CREATE_ACLS, 1, 3, ALTER),
+    (ApiKey::DELETE_ACLS, 1, 3, ALTER),
     (ApiKey::ALTER_CONFIGS, 0, 2, Access::PerResource),
     (ApiKey::CREATE_PARTITIONS, 0, 3, Access::PerResource),
     (ApiKey::ELECT_LEADERS, 0, 2, ALTER),
     (ApiKey::INCREMENTAL_ALTER_CONFIGS, 0, 1, Access::PerResource),
     (ApiKey::ALTER_PARTITION_REASSIGNMENTS, 0, 1, ALTER),
     (ApiKey::LIST_PARTITION_REASSIGNMENTS, 0, 0, DESCRIBE),
-    (ApiKey::ALTER_CLIENT_QUOTAS, 0, 1, ALTER),
+    (ApiKey::ALTER_CLIENT_QUOTAS, 0, 1, Access::Cluster(Operation::AlterConfigs)),
     (ApiKey::ALTER_USER_SCRAM_CREDENTIALS, 0, 0, ALTER),
     (ApiKey::VOTE, 0, 2, CLUSTER_ACTION),
     (ApiKey::BEGIN_QUORUM_EPOCH, 0, 1, CLUSTER_ACTION),
@@ -75,11 +78,20 @@ const DESCRIBE_USER_SCRAM_CREDENTIALS: Api<ControllerHandle> = Api::new(
     Handler::Now(|call, controller, out| describe_user_scram_credentials(call, &controller.committed().image, out)),
 );
 
+const DESCRIBE_ACLS: Api<ControllerApis> = Api::new(
+    ApiKey::DESCRIBE_ACLS,
+    1..=3,
+    ListenerKind::Controller,
+    DESCRIBE,
+    Handler::Now(|call, apis, out| describe_acls(call, &apis.controller.committed().image, &apis.config, out)),
+);
+
 /// The state of the handlers.
 #[derive(Clone)]
 pub(crate) struct ControllerApis {
     controller: ControllerHandle,
     leader: LeaderHandle,
+    policies: Arc<Policies>,
     node_id: BrokerId,
     cluster_id: Arc<str>,
     /// Without the dynamic settings.
@@ -88,16 +100,18 @@ pub(crate) struct ControllerApis {
     env: Env,
 }
 
+impl Guarded for ControllerApis {}
+
 impl ControllerApis {
     pub(crate) fn new(quorum: &Quorum, config: &BrokerConfig, cluster_id: &str, env: &Env) -> Self {
-        let (controller, leader) = (quorum.controller(), quorum.leader());
+        let (controller, leader, policies) = (quorum.controller(), quorum.leader(), quorum.policies());
         let (node_id, config, workers) = (config.node_id(), Arc::new(config.clone()), env.pool("worker", 1));
-        Self { controller, leader, node_id, cluster_id: cluster_id.into(), config, workers, env: env.clone() }
+        Self { controller, leader, policies, node_id, cluster_id: cluster_id.into(), config, workers, env: env.clone() }
     }
 
     fn dispatch(&self, routes: Vec<Route<Self>>) -> Dispatch {
         let (workers, fatal) = (self.workers.clone(), self.env.fatal().clone());
-        Dispatch::new(ListenerKind::Controller, routes, self, false, workers, fatal)
+        Dispatch::new(ListenerKind::Controller, routes, self, Arc::clone(&self.policies), false, workers, fatal)
     }
 }
 
@@ -105,12 +119,8 @@ impl ControllerApis {
 fn routes() -> Vec<Route<ControllerApis>> {
     let direct = submitted().map(|route| match route.spec {
         ApiSpec {
-            key: key @ (ApiKey::ALTER_CONFIGS | ApiKey::INCREMENTAL_ALTER_CONFIGS),
-            versions,
-            listener,
-            access,
-            ..
-        } => Api::new(key, versions, listener, access, Handler::Later(configs::alter)).route(),
+            key: key @ (ApiKey::ALTER_CONFIGS | ApiKey::INCREMENTAL_ALTER_CONFIGS), versions, listener, ..
+        } => Api::per_resource(key, versions, listener, Handler::Later(configs::alter)).route(),
         _ => route,
     });
     let local = [
@@ -118,6 +128,7 @@ fn routes() -> Vec<Route<ControllerApis>> {
         api_versions::API.route(),
         describe_cluster::API.route(),
         configs::DESCRIBE.route(),
+        DESCRIBE_ACLS.route(),
         DESCRIBE_USER_SCRAM_CREDENTIALS.route(),
     ];
     direct.chain(local).chain(controller_security_routes()).collect()
@@ -125,8 +136,11 @@ fn routes() -> Vec<Route<ControllerApis>> {
 
 /// The routes that pass a request to the controller's thread as it is.
 fn submitted() -> impl Iterator<Item = Route<ControllerApis>> {
-    APIS.iter().map(|&(key, min, max, access)| {
-        Api::new(key, min..=max, ListenerKind::Controller, access, Handler::Later(submit)).route()
+    APIS.iter().map(|&(key, min, max, access)| match access {
+        Access::PerResource => {
+            Api::per_resource(key, min..=max, ListenerKind::Controller, Handler::Later(submit)).route()
+        }
+        _ => Api::new(key, min..=max, ListenerKind::Controller, access, Handler::Later(submit)).route(),
     })
 }
 
@@ -154,12 +168,12 @@ impl FromServices<ControllerApis> for ControllerHandle {
 
 /// The APIs that an Envelope may carry.
 #[derive(Clone)]
-struct Forwardable(Arc<Dispatch>);
+struct Forwardable(Arc<Dispatch>, Arc<Policies>);
 
 impl FromServices<ControllerApis> for Forwardable {
     fn from_services(apis: &ControllerApis) -> Self {
         let routes = submitted().filter(|route| api_info(route.spec.key).is_some_and(|api| api.forwardable));
-        Self(Arc::new(apis.dispatch(routes.chain(forwarded_security_routes()).collect())))
+        Self(Arc::new(apis.dispatch(routes.chain(forwarded_security_routes()).collect())), Arc::clone(&apis.policies))
     }
 }
 
@@ -167,26 +181,27 @@ fn submit(mut request: OwnedRequest, controller: ControllerHandle) -> HandlerFut
     Box::pin(async move {
         let header = request.call().header.detached();
         let sender = HeartbeatConnections::identify(&request.call());
-        let body = controller.request(header.key, header.version, request.take_body()).await?;
+        let body =
+            controller.request(header.key, header.version, request.take_body(), sender_of(&request.call())).await?;
         if let Some(sender) = sender.filter(|_| top_level_error(&body) == ErrorCode::NONE) {
             controller.connections().on_accepted(sender);
         }
-        let mut writer = Writer::new();
-        let version = response_header_version(header.key, header.version).unwrap_or(0);
-        ResponseHeader { correlation_id: header.correlation_id }.encode(&mut writer, version)?;
-        let mut out = Outgoing::new();
-        out.bytes.extend(writer.into_bytes().into_iter().chain(body));
-        Ok(out)
+        frame(|out| request.call().relay(out, &body))
     })
 }
 
-fn envelope(request: OwnedRequest, Forwardable(forwardable): Forwardable) -> HandlerFuture {
+fn sender_of(Call { header, session, .. }: &Call<'_>) -> Sender {
+    let client = (session.user().to_owned(), header.client_id.as_deref().unwrap_or_default().to_owned());
+    Sender { caller: session.caller.clone(), client: Some(client) }
+}
+
+fn envelope(request: OwnedRequest, Forwardable(forwardable, policies): Forwardable) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let (header, envelope) = (call.header.detached(), call.request::<EnvelopeRequest<'_>>()?);
         let start = envelope.request_data.first().and_then(|first| call.body.element_offset(first)).unwrap_or(0);
         let (inner, client) =
-            (start..start + envelope.request_data.len(), client_session(&envelope, &call.session.peer));
+            (start..start + envelope.request_data.len(), client_session(&envelope, &call.session.peer, &policies));
         let handle = async {
             let request = request.unwrap_envelope(inner, client?)?;
             let header = request.call().header.detached();
@@ -197,9 +212,9 @@ fn envelope(request: OwnedRequest, Forwardable(forwardable): Forwardable) -> Han
         let error = match &response {
             Ok(Some(_)) => ErrorCode::NONE,
             // A broker looks only at this code to decide whether to try the next controller.
-            Ok(None) | Err(RequestError::Abandoned) => ErrorCode::NOT_CONTROLLER,
+            Ok(None) | Err(RequestError::Abandoned | RequestError::AclsNotLoaded) => ErrorCode::NOT_CONTROLLER,
             Err(RequestError::Malformed(_) | RequestError::Unsupported { .. }) => ErrorCode::INVALID_REQUEST,
-            Err(RequestError::Denied(_)) => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+            Err(RequestError::Denied(_) | RequestError::Unauthenticated(_)) => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
             Err(_) => ErrorCode::UNKNOWN_SERVER_ERROR,
         };
         let response = EnvelopeResponse { response_data: response.ok().flatten().map(Into::into), error_code: error.0 };
@@ -225,13 +240,17 @@ fn is_from_standby(key: ApiKey, version: i16, frame: &[u8]) -> Result<bool, Deco
         IncrementalAlterConfigsResponse AlterPartitionReassignmentsResponse ListPartitionReassignmentsResponse
         AlterClientQuotasResponse AlterUserScramCredentialsResponse DescribeQuorumResponse UpdateFeaturesResponse
         UnregisterBrokerResponse AllocateProducerIdsResponse AddRaftVoterResponse RemoveRaftVoterResponse
-        UnregisterControllerResponse
+        UnregisterControllerResponse CreateAclsResponse DeleteAclsResponse
     }
     Ok(found)
 }
 
 /// The session of the client that sent the enveloped request.
-fn client_session(envelope: &EnvelopeRequest<'_>, broker: &Peer) -> Result<Arc<Session>, DecodeError> {
+fn client_session(
+    envelope: &EnvelopeRequest<'_>,
+    broker: &Peer,
+    policies: &Policies,
+) -> Result<Arc<Session>, DecodeError> {
     let decode = |bytes| framing::decode_prefixed::<DefaultPrincipalData<'_>>(&mut Reader::new(bytes));
     let principal = envelope.request_principal.as_deref().map(decode).transpose()?;
     let principal = principal
@@ -240,7 +259,7 @@ fn client_session(envelope: &EnvelopeRequest<'_>, broker: &Peer) -> Result<Arc<S
     let ip =
         <[u8; 4]>::try_from(address).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(address).map(IpAddr::from));
     let remote = ip.map_or(broker.remote, |ip| SocketAddr::new(ip, 0));
-    Ok(Arc::new(Session { peer: Peer { remote, ..broker.clone() }, principal }))
+    Ok(Arc::new(policies.session(Peer { remote, ..broker.clone() }, principal)))
 }
 
 /// A response frame without the space for its size.
@@ -258,9 +277,8 @@ pub(crate) struct InProcess {
 impl InProcess {
     pub(crate) fn new(apis: &ControllerApis) -> Self {
         let dispatch = apis.dispatch(routes());
-        let address = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 0);
-        let peer = Peer { id: 0, listener: "in-process".into(), local: address, remote: address, reactor: 0 };
-        Self { dispatch, session: Arc::new(Session { peer, principal: Some(Principal::ANONYMOUS) }) }
+        // The node needs no ACLs to talk to itself. An Envelope is still decided for the client in it.
+        Self { dispatch, session: Arc::new(Session::new(Session::default().peer, Some(Principal::ANONYMOUS), None)) }
     }
 }
 
@@ -277,6 +295,8 @@ impl ControllerTransport for InProcess {
 
 #[cfg(test)]
 mod tests {
+    use milena_protocol::Writer;
+
     use super::*;
 
     #[test]

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use milena_broker::BrokerError;
+use milena_config::effect::STANDARD_AUTHORIZER;
 use milena_format::{DirectoryError, FormatError};
 use milena_log::LogError;
 use milena_net::NetError;
@@ -26,6 +27,12 @@ pub enum NodeError {
         /// The setting's name.
         name: &'static str,
     },
+    /// `authorizer.class.name` names a plugin.
+    #[error("authorizer.class.name is {0:?}, and Milena supports only {STANDARD_AUTHORIZER}")]
+    Authorizer(String),
+    /// An entry of `super.users` is not a principal.
+    #[error("super.users has {0:?}, which needs a type, as in User:admin; separate entries with semicolons")]
+    SuperUser(String),
     /// An unformatted directory is not empty.
     #[error(
         "{} is not empty and has no meta.properties; if it is the right one, run `milena storage format`", dir.display()

@@ -101,6 +101,7 @@ impl Node {
                 transport: Arc::new(ActiveController::new(&env, &config, member.quorum.leader(), local)),
                 listeners: endpoints::advertised_listeners(&config, &bound.local_addrs()),
                 storage: Arc::clone(&storage),
+                policies: member.quorum.policies(),
                 image: loaded.image,
                 kraft_version,
                 updates,

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use milena_api::Policies;
 use milena_config::BrokerConfig;
 use milena_metadata::Update;
 use milena_protocol::{ApiKey, Uuid};
@@ -40,6 +41,7 @@ const MAX_REQUESTS_PER_ROUND: usize = 100;
 pub(crate) struct Quorum {
     task: Task<Result<(), QuorumError>>,
     controller: ControllerHandle,
+    policies: Arc<Policies>,
     leader: LeaderHandle,
     is_killed: Arc<AtomicBool>,
 }
@@ -67,11 +69,13 @@ impl Quorum {
         let is_alone = log.is_only_voter() && !is_listening;
         let name = if config.is_controller() { "controller" } else { "raft" };
         let security = SecurityUpdater::start(env, &config, &log)?;
+        let policies = Policies::new(&config);
         let network = Network::new(env, &config, &cluster_id);
         let listener = config.inter_broker_listener_name().to_owned();
         let driver = Driver::start(env.clone(), log, config, cluster_id, incarnation_id, is_listening)?;
         let (controller, queues) = ControllerHandle::new(&driver);
         let (mut publisher, updates) = Publisher::new();
+        publish_policies(&policies, driver.log());
         publisher.start(driver.log());
         let leader = LeaderHandle::default();
         leader.update(driver.log());
@@ -82,6 +86,7 @@ impl Quorum {
             snapshots: Snapshots::new(env),
             calls: JoinSet::new(),
             leader: leader.clone(),
+            policies: Arc::clone(&policies),
             is_killed: Arc::clone(&is_killed),
             driver,
             queues,
@@ -91,12 +96,20 @@ impl Quorum {
         };
         let run = move |shutdown| replica.run(shutdown);
         let task = if is_alone { env.spawn(name, run) } else { env.spawn_networked(name, run) };
-        Ok((Self { task: task.map_err(ControllerTaskError::Thread)?, controller, leader, is_killed }, updates))
+        Ok((
+            Self { task: task.map_err(ControllerTaskError::Thread)?, controller, policies, leader, is_killed },
+            updates,
+        ))
     }
 
     /// A handle for sending requests to the controller in this process.
     pub(crate) fn controller(&self) -> ControllerHandle {
         self.controller.clone()
+    }
+
+    /// The committed ACLs and quotas. A change applies here before its request gets a response.
+    pub(crate) fn policies(&self) -> Arc<Policies> {
+        Arc::clone(&self.policies)
     }
 
     /// A handle that follows the quorum's leader.
@@ -124,6 +137,7 @@ struct Replica {
     queues: RequestQueues,
     network: Network,
     publisher: Publisher,
+    policies: Arc<Policies>,
     security: Option<SecurityUpdater>,
     /// At most one request about this controller's membership, and one to a prospective voter.
     calls: JoinSet<(ApiKey, Result<Vec<u8>, RpcError>)>,
@@ -193,6 +207,7 @@ impl Replica {
         if let Some(security) = &mut self.security {
             security.follow(self.driver.log(), &output.updates);
         }
+        publish_policies(&self.policies, self.driver.log());
         self.publisher.publish(self.driver.log(), output.updates).await;
         for (responder, response) in output.responses {
             // The caller's connection may have closed.
@@ -206,6 +221,13 @@ impl Replica {
             self.leader.on_fetched();
         }
         self.driver.on_raft_response(&outcome.address, response, payload);
+    }
+}
+
+/// A log that is still catching up may have an Allow without the later Deny.
+fn publish_policies(policies: &Policies, log: &MetadataLog) {
+    if log.has_caught_up() {
+        policies.publish(log.image());
     }
 }
 

@@ -2,7 +2,7 @@
 
 use milena_config::BrokerConfig;
 use milena_config::broker::SecurityProtocol;
-use milena_config::effect::UNSUPPORTED_KEYS;
+use milena_config::effect::{STANDARD_AUTHORIZER, UNSUPPORTED_KEYS};
 use milena_net::NetError;
 use milena_security::{ListenerSpec, NodeSecurity, Protocol, SecurityError, Target};
 
@@ -18,6 +18,7 @@ pub fn check_supported(config: &BrokerConfig) -> Result<NodeSecurity, NodeError>
     if let Some(name) = UNSUPPORTED_KEYS.into_iter().find(is_enabled) {
         return Err(NodeError::Unsupported { name });
     }
+    check_authorizer(config)?;
     let security = NodeSecurity::new(listeners(config), &config.effective().iter().collect());
     for listener in config.broker_listeners() {
         security.listener(&listener.name).map_err(|error| invalid(&listener.name, error))?;
@@ -26,6 +27,17 @@ pub fn check_supported(config: &BrokerConfig) -> Result<NodeSecurity, NodeError>
         check_cluster_security(&security)?;
     }
     Ok(security)
+}
+
+fn check_authorizer(config: &BrokerConfig) -> Result<(), NodeError> {
+    match config.str("authorizer.class.name") {
+        None | Some("") => Ok(()),
+        Some(STANDARD_AUTHORIZER) => config
+            .super_users()
+            .find(|user| !user.contains(':'))
+            .map_or(Ok(()), |user| Err(NodeError::SuperUser(user.to_owned()))),
+        Some(class) => Err(NodeError::Authorizer(class.to_owned())),
+    }
 }
 
 /// Checks all listeners, and the node's own logins.

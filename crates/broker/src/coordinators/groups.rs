@@ -4,9 +4,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use milena_acl::{Caller, Operation, ResourceType, kind};
 use milena_config::{BrokerConfig, Overrides, group};
 use milena_coordinator::group::consumer::{Metadata, TopicInfo};
-use milena_coordinator::group::{GroupSettings, Groups, Migration, Request};
+use milena_coordinator::group::{GroupSettings, Groups, Migration, Reply, Request};
 use milena_metadata::{ConfigResource, Image, Partition, Topic};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_records::Compression;
@@ -18,6 +19,8 @@ use crate::metadata_cache::MetadataCache;
 use crate::metadata_cache::Published;
 
 impl CoordinatorEngine for Groups {
+    type Key = kind::Group;
+
     const TOPIC: &'static str = "__consumer_offsets";
 
     fn empty() -> Self {
@@ -59,6 +62,15 @@ impl CoordinatorEngine for Groups {
             _ => ErrorCode::COORDINATOR_NOT_AVAILABLE,
         };
         CommitTimeout { ms: config.offsets_commit_timeout_ms(), error }
+    }
+
+    fn visible(mut listing: Reply, caller: &Caller) -> Reply {
+        if let Reply::List(groups) = &mut listing
+            && !caller.may_on_cluster(Operation::Describe)
+        {
+            groups.retain(|group| caller.may(Operation::Describe, ResourceType::Group, &group.group_id));
+        }
+        listing
     }
 
     fn summary(&self) -> String {
@@ -119,6 +131,10 @@ impl Metadata for Cluster {
 
     fn names(&self) -> Vec<String> {
         self.image.topics().iter().map(|topic: &Arc<Topic>| topic.name.to_string()).collect()
+    }
+
+    fn regex_refresh_interval_ms(&self) -> Option<i64> {
+        self.config.integer("group.consumer.regex.refresh.interval.ms").filter(|_| self.config.has_authorizer())
     }
 
     fn assignors(&self) -> Vec<String> {

@@ -1,5 +1,6 @@
 //! The handlers that describe and change the cluster.
 
+pub(super) mod acls;
 pub(super) mod alter_configs;
 pub(super) mod alter_replica_log_dirs;
 pub(super) mod api_versions;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use milena_api::{ApiSpec, FromServices};
+use milena_api::{ApiSpec, FromServices, Guarded};
 use milena_replica::maintenance::Maintenance;
 use milena_replica::replicas::Replicas;
 use milena_replica::storage::Storage;
@@ -11,6 +11,7 @@ use milena_runtime::{Env, ThreadPool};
 use crate::auto_topics::AutoTopics;
 use crate::coordinators::Coordinators;
 use crate::forwarder::Forwarder;
+use crate::guarded::{GuardedMetadata, GuardedReplicas};
 use crate::isr_changes::IsrChanges;
 use crate::metadata_cache::MetadataCache;
 use crate::publisher::PublisherHandle;
@@ -18,6 +19,14 @@ use crate::publisher::PublisherHandle;
 /// Threads for disk reads that must not block a reactor.
 #[derive(Clone)]
 pub(crate) struct Readers(pub ThreadPool);
+
+impl Guarded for Readers {}
+
+/// Writes the checkpoint files.
+#[derive(Clone)]
+pub(crate) struct Checkpoints(pub Maintenance);
+
+impl Guarded for Checkpoints {}
 
 macro_rules! services {
     ($($name:ident: $type:ty,)*) => {
@@ -44,7 +53,9 @@ services! {
     auto_topics: Arc<AutoTopics>,
     isr_changes: Arc<IsrChanges>,
     publisher: PublisherHandle,
-    maintenance: Maintenance,
+    checkpoints: Checkpoints,
+    guarded_replicas: GuardedReplicas,
+    guarded_metadata: GuardedMetadata,
     readers: Readers,
     env: Env,
     apis: Arc<[ApiSpec]>,

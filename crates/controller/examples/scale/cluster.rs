@@ -92,7 +92,12 @@ impl Cluster {
     fn send<'a, M: Message<'a> + milena_protocol::Request>(&mut self, message: &M) {
         let (mut body, before) = (Writer::new(), self.committed.high_watermark);
         message.encode(&mut body, M::MAX_VERSION).expect("the newest version has all fields");
-        let request = Request { key: M::KEY, version: M::MAX_VERSION, body: body.into_bytes().into() };
+        let request = Request {
+            key: M::KEY,
+            version: M::MAX_VERSION,
+            body: body.into_bytes().into(),
+            sender: milena_controller::Sender::NODE,
+        };
         self.step(Event::Request(RequestId(0), request));
         assert!(self.committed.high_watermark > before, "{} changed nothing", M::KEY);
     }

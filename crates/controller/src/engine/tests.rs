@@ -32,7 +32,7 @@ fn uuid(n: u8) -> Uuid {
 fn encoded<'a, M: Message<'a>>(message: &M, version: i16) -> Request {
     let mut body = Writer::new();
     message.encode(&mut body, version).unwrap();
-    Request { key: ApiKey(M::API_KEY.unwrap()), version, body: body.into_bytes().into() }
+    Request { key: ApiKey(M::API_KEY.unwrap()), version, body: body.into_bytes().into(), sender: crate::Sender::NODE }
 }
 
 /// Decodes a response. It borrows from the bytes, so they are leaked.

@@ -4,10 +4,11 @@
 use std::borrow::Cow;
 use std::collections::HashSet;
 
+use milena_acl::{Operation, ResourceType};
 use milena_config::describe::{self, Options};
 use milena_config::{Overrides, topic};
 use milena_io::Rng;
-use milena_metadata::validate_topic_name;
+use milena_metadata::{is_internal, validate_topic_name};
 use milena_protocol::messages::create_topics_request::CreatableTopic;
 use milena_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use milena_protocol::messages::{ConfigRecord, CreateTopicsRequest, CreateTopicsResponse, TopicRecord};
@@ -38,7 +39,7 @@ pub(crate) fn create_topics<'a>(
         let rejected = request.topics.iter().map(|topic| rejected(&topic.name, &error));
         (Vec::new(), rejected.collect())
     });
-    (records, CreateTopicsResponse { topics, ..CreateTopicsResponse::default() })
+    (records, CreateTopicsResponse { topics, throttle_time_ms: view.throttle_ms() })
 }
 
 fn prohibited() -> ApiError {
@@ -54,7 +55,8 @@ fn decide<'a>(
     let duplicates =
         Duplicates::of(request.topics.iter().map(|topic| &topic.name).filter(|name| *name != METADATA_TOPIC));
     let requested = |t: &&CreatableTopic<'a>| t.name != METADATA_TOPIC && !duplicates.contains(&t.name);
-    let requested: Vec<&CreatableTopic<'a>> = request.topics.iter().filter(requested).collect();
+    let is_allowed = |topic: &&CreatableTopic<'a>| view.caller.cluster_or_topic(Operation::Create, &topic.name).is_ok();
+    let (requested, denied): (Vec<_>, Vec<_>) = request.topics.iter().filter(requested).partition(is_allowed);
     let mut records = Vec::new();
     let mut results = Vec::with_capacity(request.topics.len());
     if !requested.is_empty() {
@@ -76,6 +78,8 @@ fn decide<'a>(
     if let Some(topic) = request.topics.iter().find(|t| t.name == METADATA_TOPIC) {
         results.push(rejected(&topic.name, &prohibited()));
     }
+    let denial = ApiError::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, "Authorization failed.");
+    results.extend(denied.iter().map(|topic| rejected(&topic.name, &denial)));
     if request.validate_only {
         records.clear();
     }
@@ -124,6 +128,10 @@ impl NewTopic {
         let overrides = check_configs(view, topic)?;
         let partitions =
             if topic.assignments.is_empty() { assigned(view, topic, rng)? } else { manually_assigned(view, topic)? };
+        // Brokers create the internal topics, on the connection that carries the requests of all their clients.
+        if !is_internal(&topic.name) {
+            view.charge(partitions.len())?;
+        }
         Ok(Self { overrides, partitions })
     }
 
@@ -138,16 +146,16 @@ impl NewTopic {
         // A seeded generator repeats its ids after a restart, and a record with a used id replaces that topic.
         let mut ids = std::iter::repeat_with(|| Uuid::random(|bytes| rng.fill(bytes)));
         let topic_id = ids.find(|id| view.image.topics().get_by_id(*id).is_none()).expect("the ids never end");
-        let result = CreatableTopicResult {
-            name: topic.name.clone(),
-            topic_id,
-            error_message: None,
+        let mut result =
+            CreatableTopicResult { name: topic.name.clone(), topic_id, error_message: None, ..Default::default() };
+        if view.caller.may(Operation::DescribeConfigs, ResourceType::Topic, &topic.name) {
             // The count was checked to be at most 10,000, and replicas are distinct brokers.
-            num_partitions: i32::try_from(self.partitions.len()).unwrap_or(i32::MAX),
-            replication_factor: i16::try_from(self.partitions[0].assigned.len()).unwrap_or(i16::MAX),
-            configs: Some(effective_configs(view, &self.overrides)),
-            ..CreatableTopicResult::default()
-        };
+            result.num_partitions = i32::try_from(self.partitions.len()).unwrap_or(i32::MAX);
+            result.replication_factor = i16::try_from(self.partitions[0].assigned.len()).unwrap_or(i16::MAX);
+            result.configs = Some(effective_configs(view, &self.overrides));
+        } else {
+            result.topic_config_error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED.0;
+        }
         records.push(TopicRecord { name: Cow::Owned(topic.name.to_string()), topic_id }.into());
         let configs = records.len();
         records.extend(config_names(topic).map(|name| {

@@ -1,5 +1,6 @@
 //! CreatePartitions: adds partitions to existing topics.
 
+use milena_acl::Operation;
 use milena_io::Rng;
 use milena_metadata::Topic;
 use milena_protocol::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
@@ -27,7 +28,7 @@ pub(crate) fn create_partitions<'a>(
     let (records, results) = decide(view, request, rng).unwrap_or_else(|error| {
         (Vec::new(), request.topics.iter().map(|topic| result(&topic.name, Err(&error))).collect())
     });
-    (records, CreatePartitionsResponse { results, ..CreatePartitionsResponse::default() })
+    (records, CreatePartitionsResponse { results, throttle_time_ms: view.throttle_ms() })
 }
 
 fn decide<'a>(
@@ -39,7 +40,10 @@ fn decide<'a>(
     let twice = ApiError::new(ErrorCode::INVALID_REQUEST, "Duplicate topic name.");
     let mut results: Vec<_> = duplicates.in_order.iter().map(|name| result(name, Err(&twice))).collect();
     let requested = request.topics.iter().filter(|topic| !duplicates.contains(&topic.name));
-    let requested: Vec<&CreatePartitionsTopic<'a>> = requested.collect();
+    let (requested, denied): (Vec<_>, Vec<_>) =
+        requested.partition(|topic| view.caller.topic(Operation::Alter, &topic.name).is_ok());
+    let denial = ApiError::code(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    results.extend(denied.iter().map(|topic| result(&topic.name, Err(&denial))));
     if requested.is_empty() {
         return Ok((Vec::new(), results));
     }
@@ -95,6 +99,7 @@ fn grow(view: View<'_>, request: &CreatePartitionsTopic<'_>, rng: &mut dyn Rng) 
         Some(assignments) => manually_assigned(view, topic, assignments, count - present)?,
         None => assigned(view, topic, count - present, rng)?,
     };
+    view.charge(additional.len())?;
     let first = partition_index(topic);
     let record = |(index, replicas)| partition_record(view.image, topic.id, index, replicas);
     Ok((first..).zip(additional).map(record).collect())

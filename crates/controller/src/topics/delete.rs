@@ -1,8 +1,9 @@
 //! DeleteTopics. Topics are identified by name up to version 5, and by name or id from version 6.
 
 use std::borrow::Cow;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
+use milena_acl::Operation;
 use milena_protocol::messages::delete_topics_response::DeletableTopicResult;
 use milena_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, RemoveTopicRecord};
 use milena_protocol::{ErrorCode, Str, Uuid};
@@ -24,7 +25,7 @@ pub(crate) fn delete_topics<'a>(
         let topics = named.chain(request.topics.iter().map(|t| (t.name.clone(), t.topic_id)));
         (Vec::new(), topics.map(|(name, id)| result(name, id, &ApiError::code(code))).collect())
     });
-    (records, DeleteTopicsResponse { responses, ..DeleteTopicsResponse::default() })
+    (records, DeleteTopicsResponse { responses, throttle_time_ms: view.throttle_ms() })
 }
 
 type Results<'a> = Vec<DeletableTopicResult<'a>>;
@@ -49,8 +50,9 @@ fn decide<'a>(
     let to_delete = named.resolve(view, &mut results);
     let mut records = Vec::with_capacity(to_delete.len());
     for (topic_id, name) in to_delete {
-        records.push(RemoveTopicRecord { topic_id }.into());
-        results.push(result(Some(name), topic_id, &ApiError::code(ErrorCode::NONE)));
+        let partitions = view.image.topics().get_by_id(topic_id).map_or(0, |topic| topic.partitions.len());
+        let deleted = view.charge(partitions).map(|()| records.push(RemoveTopicRecord { topic_id }.into()));
+        results.push(result(Some(name), topic_id, &deleted.err().unwrap_or(ApiError::code(ErrorCode::NONE))));
     }
     check_records(&records).map_err(|error| error.code)?;
     Ok((records, results))
@@ -133,13 +135,16 @@ impl<'a> RequestedTopics<'a> {
     /// Returns the topics to delete, excluding any topic listed by both id and name.
     fn resolve(&self, view: View<'_>, results: &mut Results<'a>) -> Vec<(Uuid, Str<'a>)> {
         let mut to_delete: Vec<(Uuid, Str<'a>)> = Vec::new();
-        let mut taken: HashMap<Uuid, usize> = HashMap::new();
+        let is_visible =
+            |name: &str| view.caller.may_on_cluster(Operation::Delete) || view.caller.may_describe_topic(name);
+        let is_denied = |name: &str| view.caller.cluster_or_topic(Operation::Delete, name).is_err();
+        let denial = ApiError::described(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
         for id in self.ids.unique() {
             match view.image.topics().get_by_id(*id) {
-                Some(topic) => {
-                    taken.insert(*id, to_delete.len());
-                    to_delete.push((*id, Cow::Owned(topic.name.to_string())));
+                Some(topic) if is_denied(&topic.name) => {
+                    results.push(result(is_visible(&topic.name).then(|| topic.name.to_string().into()), *id, &denial));
                 }
+                Some(topic) => to_delete.push((*id, Cow::Owned(topic.name.to_string()))),
                 None => {
                     let message = "This server does not host this topic ID.";
                     results.push(result(None, *id, &ApiError::new(ErrorCode::UNKNOWN_TOPIC_ID, message)));
@@ -148,7 +153,15 @@ impl<'a> RequestedTopics<'a> {
         }
         let mut twice: HashSet<Uuid> = self.ids.duplicates.clone();
         for name in self.names.unique() {
-            let Some(topic) = view.image.topics().get(name) else {
+            let topic = view.image.topics().get(name);
+            // Describe is enough to learn that a topic does not exist.
+            if (topic.is_some() && is_denied(name))
+                || (!is_visible(name) && view.caller.topic(Operation::Describe, name).is_err())
+            {
+                results.push(result(Some(name.clone()), Uuid::ZERO, &denial));
+                continue;
+            }
+            let Some(topic) = topic else {
                 let message = "This server does not host this topic-partition.";
                 let error = ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message);
                 results.push(result(Some(name.clone()), Uuid::ZERO, &error));

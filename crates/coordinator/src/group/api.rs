@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use milena_acl::Caller;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::consumer_group_describe_response;
 use milena_protocol::messages::delete_groups_response::DeletableGroupResult;
@@ -80,6 +81,8 @@ pub struct ConsumerHeartbeat<'r> {
     pub client_host: &'r str,
     /// The member must supply its own id (from version 1).
     pub requires_member_id: bool,
+    /// Regex subscriptions resolve only to the topics that it may describe.
+    pub caller: &'r Caller,
 }
 
 /// The ListGroups filter. An empty set matches all groups.

@@ -19,7 +19,7 @@ impl RaftRequests {
     /// Decodes a request and keeps its responder. Responds at once if it is malformed or not for this quorum.
     pub(super) fn accept(
         &mut self,
-        Request { key, version, body }: &Request,
+        Request { key, version, body, .. }: &Request,
         responder: Responder,
         cluster_id: &str,
     ) -> Option<(RequestId, milena_raft::Request)> {

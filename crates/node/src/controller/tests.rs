@@ -63,7 +63,12 @@ fn start(env: &Env, run: u8) -> Result<Driver, QuorumError> {
 fn encoded<'a, M: Message<'a>>(message: &M) -> Request {
     let mut body = Writer::new();
     message.encode(&mut body, M::MAX_VERSION).unwrap();
-    Request { key: ApiKey(M::API_KEY.unwrap()), version: M::MAX_VERSION, body: body.into_bytes().into() }
+    Request {
+        key: ApiKey(M::API_KEY.unwrap()),
+        version: M::MAX_VERSION,
+        body: body.into_bytes().into(),
+        sender: milena_controller::Sender::NODE,
+    }
 }
 
 /// Decodes a response. It borrows from the bytes, so they are leaked.
@@ -286,7 +291,7 @@ fn no_acknowledged_topic_is_lost_by_a_crash_at_any_step() {
 }
 
 async fn send(handle: &ControllerHandle, request: Request) -> Result<Vec<u8>, ControllerError> {
-    handle.request(request.key, request.version, request.body).await
+    handle.request(request.key, request.version, request.body, request.sender).await
 }
 
 #[test]
@@ -311,7 +316,7 @@ fn the_task_publishes_before_it_responds_and_fences_a_silent_broker() {
 
         drop(updates);
         send(&handle, encoded(&heartbeat(2, registered.broker_epoch))).await.unwrap();
-        let malformed = handle.request(ApiKey::CREATE_TOPICS, 7, [0x7f].into()).await;
+        let malformed = handle.request(ApiKey::CREATE_TOPICS, 7, [0x7f].into(), milena_controller::Sender::NODE).await;
         assert!(matches!(malformed, Err(ControllerError::Decode(_))));
         controller.stop().await.unwrap();
         assert_eq!(send(&handle, create_request("a")).await, Err(ControllerError::Stopped));

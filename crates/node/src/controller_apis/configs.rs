@@ -1,20 +1,19 @@
 //! The config APIs for the clients of a controller listener (KIP-919). A standby controller describes configs and
 //! changes its log levels too.
 
-use milena_api::{Access, Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, RequestError, run_on};
+use milena_api::{Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, RequestError, run_on};
 use milena_broker::shared::{check_controller_configs, describe_configs, merge_config_results};
 use milena_controller::with_overrides;
 use milena_net::Outgoing;
 use milena_protocol::ApiKey;
 
-use super::ControllerApis;
+use super::{ControllerApis, sender_of};
 
 /// Runs off the reactor, because a dynamic value may refer to a file.
-pub(super) const DESCRIBE: Api<ControllerApis> = Api::new(
+pub(super) const DESCRIBE: Api<ControllerApis> = Api::per_resource(
     ApiKey::DESCRIBE_CONFIGS,
     1..=4,
     ListenerKind::Controller,
-    Access::PerResource,
     Handler::Later(|request, apis| run_on(&apis.workers, request, &apis, describe)),
 );
 
@@ -32,7 +31,9 @@ pub(super) fn alter(request: OwnedRequest, apis: ControllerApis) -> HandlerFutur
         let (checked, request) = checked.await.ok_or(RequestError::Abandoned)?;
         let (outcomes, remaining) = checked?;
         let response = match remaining {
-            Some(body) => Some(apis.controller.request(header.key, header.version, body.into()).await?),
+            Some(body) => Some(
+                apis.controller.request(header.key, header.version, body.into(), sender_of(&request.call())).await?,
+            ),
             None => None,
         };
         let merged = apis.workers.call(move || merge_config_results(&request.call(), outcomes, response.as_deref()));

@@ -1,7 +1,6 @@
 //! DescribeCluster on a controller listener, with which an admin client finds the active controller (KIP-919).
 
 use milena_api::{Api, Call, Handler, ListenerKind, RequestError};
-use milena_broker::cluster_authorized_operations;
 use milena_net::Outgoing;
 use milena_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use milena_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
@@ -47,7 +46,10 @@ fn handle(call: &Call<'_>, apis: &ControllerApis, out: &mut Outgoing) -> Result<
         endpoint_type: CONTROLLERS,
         cluster_id: (&*apis.cluster_id).into(),
         controller_id: active.filter(|id| brokers.iter().any(|listed| listed.broker_id == *id)).unwrap_or(-1),
-        cluster_authorized_operations: cluster_authorized_operations(request.include_cluster_authorized_operations),
+        cluster_authorized_operations: call
+            .session
+            .caller
+            .cluster_operations(request.include_cluster_authorized_operations),
         brokers,
         ..Default::default()
     };

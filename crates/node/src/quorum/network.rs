@@ -82,7 +82,7 @@ impl Network {
     pub(super) fn call(
         &mut self,
         Address { host, port }: Address,
-        milena_controller::Request { key, version, body }: milena_controller::Request,
+        milena_controller::Request { key, version, body, .. }: milena_controller::Request,
     ) -> impl Future<Output = Result<Vec<u8>, RpcError>> + use<> {
         let (mut peer, header) = (self.new_peer(), self.header(key));
         async move {

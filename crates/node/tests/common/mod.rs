@@ -74,7 +74,10 @@ impl Node {
     /// Starts a stopped node on its folder.
     pub fn start_again(&mut self) {
         let overrides: Vec<_> = self.overrides.iter().map(String::as_str).collect();
-        self.broker = Some(start(&self.data_dir(), "127.0.0.1:0", &overrides, false).unwrap());
+        // `--listen` would leave only one broker listener.
+        let has_several = overrides.iter().any(|text| text.starts_with("listeners=") && text.split(',').count() > 2);
+        self.broker =
+            Some(start(&self.data_dir(), if has_several { "" } else { "127.0.0.1:0" }, &overrides, false).unwrap());
     }
 
     /// Adds a `key=value` setting, effective from the next start.
@@ -136,11 +139,13 @@ impl Drop for Node {
     }
 }
 
-/// The config that `milena start --data-dir … --listen …` would use.
+/// The config that `milena start --data-dir … --listen …` would use. An empty `listen` omits that flag.
 pub fn config(data_dir: &Path, listen: &str, overrides: &[&str]) -> BrokerConfig {
     let mut settings = Settings::new();
     settings.data_dir_flag(&data_dir.display().to_string());
-    settings.listen_flag(listen).unwrap();
+    if !listen.is_empty() {
+        settings.listen_flag(listen).unwrap();
+    }
     for text in overrides {
         settings.override_flag(text).unwrap();
     }

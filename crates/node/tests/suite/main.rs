@@ -5,6 +5,7 @@
 mod common;
 
 mod api_table;
+mod authorization;
 mod cases;
 mod client_settings;
 mod compaction;

@@ -64,7 +64,7 @@ fn used() -> (TempDir, PathBuf) {
 fn unsupported_security_and_remote_storage_settings_fail_startup() {
     let (root, data) = used();
     for setting in [
-        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "authorizer.class.name=org.example.Guard",
         "create.topic.policy.class.name=com.example.Policy",
         "remote.log.storage.system.enable=true",
     ] {

@@ -53,7 +53,9 @@ fn split(call: &Call<'_>, decide: impl FnOnce(&[Alteration<'_>], bool) -> Outcom
 /// # Errors
 /// When the request is malformed.
 pub fn check_controller_configs(call: &Call<'_>, image: &Image, node: BrokerId) -> Checked {
-    split(call, |alterations, validate_only| check::check_on_controller(alterations, image, node, validate_only))
+    split(call, |alterations, validate_only| {
+        check::check_on_controller(alterations, &call.session.caller, image, node, validate_only)
+    })
 }
 
 /// Responds with this node's outcomes and those in the controller's response body, in the order of the request.
@@ -73,7 +75,9 @@ pub fn merge_config_results(
 fn serve(request: OwnedRequest, state: State) -> HandlerFuture {
     let (metadata, forwarder, Readers(readers), env) = state;
     Box::pin(async move {
-        let decide = move |all: &[Alteration<'_>], validate_only| check::check_all(all, &metadata, &env, validate_only);
+        let caller = request.call().session.caller.clone();
+        let decide =
+            move |all: &[Alteration<'_>], validate_only| check::check_all(all, &caller, &metadata, &env, validate_only);
         let checked = readers.call(move || (split(&request.call(), decide), request));
         let (checked, request) = checked.await.ok_or(RequestError::Abandoned)?;
         let (outcomes, remaining) = checked?;

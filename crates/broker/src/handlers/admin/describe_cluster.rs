@@ -1,39 +1,36 @@
 //! DescribeCluster. v1: brokers or controllers. v2: fenced brokers.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
-use milena_metadata::Image;
 use milena_net::Outgoing;
 use milena_protocol::messages::DescribeClusterRequest;
 use milena_protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
 use milena_protocol::{ApiKey, ErrorCode};
 
-use crate::authorized_operations;
 use crate::cluster_view::ClusterView;
-use crate::metadata_cache::MetadataCache;
+use crate::guarded::{GuardedImage, GuardedMetadata};
 use crate::metadata_cache::NodeIdentity;
-use milena_api::{Access, ListenerKind};
+use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, RequestError};
 use milena_types::BrokerId;
 
 /// Returns the cluster id, the controller id and the brokers.
-pub(in crate::handlers) const API: Api<Arc<MetadataCache>> =
-    Api::new(ApiKey::DESCRIBE_CLUSTER, 0..=2, ListenerKind::Broker, Access::PerResource, Handler::Now(handle));
+pub(in crate::handlers) const API: Api<GuardedMetadata> =
+    Api::per_resource(ApiKey::DESCRIBE_CLUSTER, 0..=2, ListenerKind::Broker, Handler::Now(handle));
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-fn handle(call: &Call<'_>, metadata: &Arc<MetadataCache>, out: &mut Outgoing) -> Result<(), RequestError> {
+fn handle(call: &Call<'_>, metadata: &GuardedMetadata, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: DescribeClusterRequest = call.request()?;
-    let image = metadata.image();
-    call.respond(out, &response(&request, &image, &metadata.node, &call.session.peer.listener))
+    let image = metadata.image(&call.session.caller);
+    call.respond(out, &response(&request, &image, metadata.node(), &call.session.peer.listener))
 }
 
 fn response<'r>(
     request: &DescribeClusterRequest,
-    image: &'r Image,
+    image: &'r GuardedImage<'_>,
     node: &'r NodeIdentity,
     listener: &str,
 ) -> DescribeClusterResponse<'r> {
@@ -58,7 +55,7 @@ fn response<'r>(
                 is_fenced: broker.fenced,
             })
             .collect(),
-        cluster_authorized_operations: authorized_operations::cluster(request.include_cluster_authorized_operations),
+        cluster_authorized_operations: image.caller.cluster_operations(request.include_cluster_authorized_operations),
         ..Default::default()
     }
 }
@@ -81,6 +78,7 @@ mod tests {
         let image = image([broker(1, false), broker(2, true)]);
         let node = NodeIdentity { id: BrokerId(1), cluster_id: "c".into() };
         let request = DescribeClusterRequest { endpoint_type, include_fenced_brokers, ..Default::default() };
+        let image = GuardedImage::all(&image);
         let response = response(&request, &image, &node, LISTENER);
         let brokers = response.brokers.iter().map(|broker| (broker.broker_id, broker.is_fenced)).collect();
         (response.error_code, response.controller_id, brokers)

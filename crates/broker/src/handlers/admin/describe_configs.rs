@@ -2,13 +2,13 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
+use milena_acl::Operation;
 use milena_api::{defer, run_on};
 use milena_config::describe::{self, Entry, Options, Synonym};
 use milena_config::{BrokerConfig, Overrides};
 use milena_metadata::{ApiError, validate_topic_name};
-use milena_metadata::{ConfigResource, ConfigResourceType, Image};
+use milena_metadata::{ConfigResource, ConfigResourceType};
 use milena_net::{Outgoing, Replies};
 use milena_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use milena_protocol::messages::describe_configs_response::{
@@ -16,19 +16,19 @@ use milena_protocol::messages::describe_configs_response::{
 };
 use milena_protocol::{ApiKey, ErrorCode};
 
+use crate::guarded::{GuardedImage, GuardedMetadata};
 use crate::handlers::services::Readers;
 use crate::log_levels;
-use crate::metadata_cache::MetadataCache;
-use milena_api::{Access, ListenerKind};
+use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, OwnedRequest, RequestError, ResponseBudget};
 use milena_types::BrokerId;
 
-type State = (Arc<MetadataCache>, Readers);
+type State = (GuardedMetadata, Readers);
 
 /// Returns the configs of topics, brokers, loggers, groups and client metrics subscriptions.
 pub(in crate::handlers) const API: Api<State> =
-    Api::new(ApiKey::DESCRIBE_CONFIGS, 1..=4, ListenerKind::Broker, Access::PerResource, Handler::MaybeDeferred(serve));
+    Api::per_resource(ApiKey::DESCRIBE_CONFIGS, 1..=4, ListenerKind::Broker, Handler::MaybeDeferred(serve));
 
 /// Maximum number of resources described inline, on the reactor.
 const MAX_AT_ONCE: usize = 16;
@@ -38,15 +38,16 @@ const MAX_AT_ONCE: usize = 16;
 fn serve(call: &Call<'_>, (metadata, readers): &State, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let request: DescribeConfigsRequest<'_> = call.request()?;
     if request.resources.len() <= MAX_AT_ONCE {
-        return replies.try_ready(|out| respond(call, &request, &metadata.image(), &metadata.config(), out));
+        return replies
+            .try_ready(|out| respond(call, &request, &metadata.image(&call.session.caller), &metadata.config(), out));
     }
     let request = OwnedRequest::new(call, replies);
     defer(run_on(&readers.0, request, metadata, handle), replies);
     Ok(())
 }
 
-fn handle(call: &Call<'_>, metadata: &Arc<MetadataCache>, out: &mut Outgoing) -> Result<(), RequestError> {
-    describe_configs(call, &metadata.image(), &metadata.config(), out)
+fn handle(call: &Call<'_>, metadata: &GuardedMetadata, out: &mut Outgoing) -> Result<(), RequestError> {
+    respond(call, &call.request()?, &metadata.image(&call.session.caller), &metadata.config(), out)
 }
 
 /// Responds to DescribeConfigs on the node with `config`, which includes the dynamic settings.
@@ -55,17 +56,17 @@ fn handle(call: &Call<'_>, metadata: &Arc<MetadataCache>, out: &mut Outgoing) ->
 /// When the request is malformed or the response is too large.
 pub fn describe_configs(
     call: &Call<'_>,
-    image: &Image,
+    image: &milena_metadata::Image,
     config: &BrokerConfig,
     out: &mut Outgoing,
 ) -> Result<(), RequestError> {
-    respond(call, &call.request()?, image, config, out)
+    respond(call, &call.request()?, &GuardedImage::new(image.clone(), &call.session.caller), config, out)
 }
 
 fn respond(
     call: &Call<'_>,
     request: &DescribeConfigsRequest<'_>,
-    image: &Image,
+    image: &GuardedImage<'_>,
     config: &BrokerConfig,
     out: &mut Outgoing,
 ) -> Result<(), RequestError> {
@@ -106,7 +107,7 @@ fn bytes_of(entry: &Entry) -> usize {
 
 /// The sources of the configs.
 struct Described<'i> {
-    image: &'i Image,
+    image: &'i GuardedImage<'i>,
     config: &'i BrokerConfig,
     /// This node's id.
     node: BrokerId,
@@ -139,8 +140,15 @@ impl Described<'_> {
             documentation: request.include_documentation,
         };
         let name = &*resource.resource_name;
-        match ConfigResourceType(resource.resource_type) {
-            ConfigResourceType::TOPIC => self.topic(name, options),
+        static NONE: Overrides = Overrides::new();
+        let kind = ConfigResourceType(resource.resource_type);
+        let overrides = self
+            .image
+            .configs(&ConfigResource { kind, name: name.to_owned() })
+            .map_err(ApiError::described)?
+            .unwrap_or(&NONE);
+        match kind {
+            ConfigResourceType::TOPIC => self.topic(name, overrides, options),
             ConfigResourceType::BROKER if name.is_empty() => Ok(describe::broker_default(self.config, options)),
             ConfigResourceType::BROKER => {
                 self.check_broker(name, " or empty string,")?;
@@ -154,19 +162,15 @@ impl Described<'_> {
             ConfigResourceType::CLIENT_METRICS if name.is_empty() => {
                 Err(invalid("Client metrics subscription name must not be empty"))
             }
-            ConfigResourceType::CLIENT_METRICS => Ok(describe::client_metrics(self.overrides(resource), options)),
+            ConfigResourceType::CLIENT_METRICS => Ok(describe::client_metrics(overrides, options)),
             _ if name.is_empty() => Err(invalid("Group name must not be empty")),
-            _ => Ok(describe::group(self.config, self.overrides(resource), options)),
+            _ => Ok(describe::group(self.config, overrides, options)),
         }
     }
 
-    fn topic(&self, name: &str, options: Options<'_>) -> Result<Vec<Entry>, ApiError> {
+    fn topic(&self, name: &str, overrides: &Overrides, options: Options<'_>) -> Result<Vec<Entry>, ApiError> {
         validate_topic_name(name)?;
-        if self.image.topics().get(name).is_none() {
-            return Err(ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ""));
-        }
-        static NONE: Overrides = Overrides::new();
-        let overrides = self.image.configs().topic(name).map_or(&NONE, |overrides| overrides);
+        self.image.topic(Operation::DescribeConfigs, name).map_err(|code| ApiError::new(code, ""))?;
         Ok(describe::topic(self.config, overrides, options))
     }
 
@@ -177,13 +181,6 @@ impl Described<'_> {
             Ok(id) => Err(invalid(format!("Unexpected broker id, expected {}{also} but received {id}", self.node))),
             Err(_) => Err(invalid(format!("Broker id must be an integer, but it is: {name}"))),
         }
-    }
-
-    fn overrides(&self, resource: &DescribeConfigsResource<'_>) -> &Overrides {
-        static NONE: Overrides = Overrides::new();
-        let kind = ConfigResourceType(resource.resource_type);
-        let resource = ConfigResource { kind, name: resource.resource_name.to_string() };
-        self.image.configs().get(&resource).map_or(&NONE, |overrides| overrides)
     }
 }
 

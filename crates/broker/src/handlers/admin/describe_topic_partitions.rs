@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
-use std::sync::Arc;
 
+use milena_acl::{Caller, OPERATIONS_OMITTED, Operation, ResourceType};
 use milena_metadata::is_internal;
-use milena_metadata::{Image, Partition, Topic};
+use milena_metadata::{Partition, Topic};
 use milena_net::Outgoing;
 use milena_protocol::messages::describe_topic_partitions_request::{
     Cursor as RequestCursor, DescribeTopicPartitionsRequest, TopicRequest,
@@ -18,21 +18,20 @@ use milena_protocol::messages::describe_topic_partitions_response::{
 use milena_protocol::{ApiKey, ErrorCode};
 
 use super::metadata::missing;
-use crate::authorized_operations;
 use crate::cluster_view::ClusterView;
-use crate::metadata_cache::MetadataCache;
-use milena_api::{Access, ListenerKind};
+use crate::guarded::{GuardedImage, GuardedMetadata};
+use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, RequestError};
 use milena_types::BrokerId;
 
 /// Describes topics and their partitions, one page at a time.
-pub(in crate::handlers) const API: Api<Arc<MetadataCache>> =
-    Api::new(ApiKey::DESCRIBE_TOPIC_PARTITIONS, 0..=0, ListenerKind::Broker, Access::PerResource, Handler::Now(handle));
+pub(in crate::handlers) const API: Api<GuardedMetadata> =
+    Api::per_resource(ApiKey::DESCRIBE_TOPIC_PARTITIONS, 0..=0, ListenerKind::Broker, Handler::Now(handle));
 
-fn handle(call: &Call<'_>, metadata: &Arc<MetadataCache>, out: &mut Outgoing) -> Result<(), RequestError> {
+fn handle(call: &Call<'_>, metadata: &GuardedMetadata, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: DescribeTopicPartitionsRequest<'_> = call.request()?;
-    let image = metadata.image();
+    let image = metadata.image(&call.session.caller);
     let limit = metadata.config().max_request_partition_size_limit();
     call.respond(out, &response(&request, &image, &call.session.peer.listener, limit))
 }
@@ -40,7 +39,7 @@ fn handle(call: &Call<'_>, metadata: &Arc<MetadataCache>, out: &mut Outgoing) ->
 /// `limit` is the broker's limit on partitions per response.
 fn response<'r>(
     request: &'r DescribeTopicPartitionsRequest<'r>,
-    image: &'r Image,
+    image: &'r GuardedImage<'_>,
     listener: &str,
     limit: i32,
 ) -> DescribeTopicPartitionsResponse<'r> {
@@ -50,6 +49,7 @@ fn response<'r>(
         return rejected(&request.topics);
     }
     let mut page = Page {
+        caller: image.caller,
         view: ClusterView::new(image.cluster(), listener),
         cursor: request.cursor.as_ref(),
         left: usize::try_from(request.response_partition_limit.min(limit)).unwrap_or(0).max(1),
@@ -58,11 +58,15 @@ fn response<'r>(
     };
     let from = page.cursor.map_or("", |cursor| &*cursor.topic_name);
     if request.topics.is_empty() {
-        let _ = image.topics().iter_from(from).try_for_each(|topic| page.add(&topic.name, Some(topic)));
+        let _ = image.visible_topics(from).try_for_each(|topic| page.add(&topic.name, Some(topic)));
     } else {
         let names: BTreeSet<&str> =
             request.topics.iter().map(|topic| &*topic.name).filter(|&name| name >= from).collect();
-        let _ = names.into_iter().try_for_each(|name| page.add(name, image.topics().get(name).map(|topic| &**topic)));
+        let found = names.into_iter().map(|name| (name, image.topic(Operation::Describe, name)));
+        let denial = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
+        let (denied, allowed): (Vec<_>, Vec<_>) = found.partition(|(_, topic)| topic.err() == Some(denial));
+        let _ = allowed.into_iter().try_for_each(|(name, topic)| page.add(name, topic.ok().map(|topic| &**topic)));
+        page.topics.extend(denied.into_iter().map(|(name, _)| failed(name, denial)));
     }
     DescribeTopicPartitionsResponse { topics: page.topics, next_cursor: page.next, ..Default::default() }
 }
@@ -74,17 +78,22 @@ fn is_within(cursor: &RequestCursor<'_>, topics: &[TopicRequest<'_>]) -> bool {
 }
 
 fn rejected<'r>(topics: &'r [TopicRequest<'r>]) -> DescribeTopicPartitionsResponse<'r> {
-    let topic = |topic: &'r TopicRequest<'r>| DescribeTopicPartitionsResponseTopic {
-        error_code: ErrorCode::INVALID_REQUEST.0,
-        name: Some(Cow::Borrowed(&topic.name)),
-        topic_authorized_operations: authorized_operations::NOT_REQUESTED,
+    let topics = topics.iter().map(|topic| failed(&topic.name, ErrorCode::INVALID_REQUEST));
+    DescribeTopicPartitionsResponse { topics: topics.collect(), ..Default::default() }
+}
+
+fn failed(name: &str, error: ErrorCode) -> DescribeTopicPartitionsResponseTopic<'_> {
+    DescribeTopicPartitionsResponseTopic {
+        error_code: error.0,
+        name: Some(Cow::Borrowed(name)),
+        topic_authorized_operations: OPERATIONS_OMITTED,
         ..Default::default()
-    };
-    DescribeTopicPartitionsResponse { topics: topics.iter().map(topic).collect(), ..Default::default() }
+    }
 }
 
 /// A response page under construction.
 struct Page<'r> {
+    caller: &'r Caller,
     view: ClusterView<'r>,
     cursor: Option<&'r RequestCursor<'r>>,
     left: usize,
@@ -101,7 +110,7 @@ impl<'r> Page<'r> {
         let mut result = DescribeTopicPartitionsResponseTopic {
             name: Some(Cow::Borrowed(name)),
             is_internal: is_internal(name),
-            topic_authorized_operations: authorized_operations::topic(true),
+            topic_authorized_operations: self.caller.operations(ResourceType::Topic, name, true),
             ..Default::default()
         };
         let Some(topic) = topic else {

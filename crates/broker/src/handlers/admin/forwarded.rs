@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_api::{Access, Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, RequestError};
+use milena_api::{Access, Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, RequestError, frame};
 use milena_net::Outgoing;
-use milena_protocol::messages::{self, CreateTopicsRequest, CreateTopicsResponse, ResponseHeader};
-use milena_protocol::{ApiKey, ErrorCode, Message, Reader, Uuid, Writer, response_header_version};
+use milena_protocol::messages::{self, CreateTopicsRequest, CreateTopicsResponse};
+use milena_protocol::{ApiKey, ErrorCode, Message, Reader, Uuid};
 use tokio::time::timeout;
 
 use crate::forwarder::{Forwarder, RequestKind};
@@ -28,8 +28,6 @@ macro_rules! forwarded {
 
 forwarded! {
     DELETE_TOPICS, 1..=6, Write, DeleteTopicsResponse;
-    CREATE_ACLS, 1..=3, Write, CreateAclsResponse;
-    DELETE_ACLS, 1..=3, Write, DeleteAclsResponse;
     CREATE_PARTITIONS, 0..=3, Write, CreatePartitionsResponse;
     ELECT_LEADERS, 0..=2, Write, ElectLeadersResponse;
     ALTER_PARTITION_REASSIGNMENTS, 0..=1, Write, AlterPartitionReassignmentsResponse;
@@ -88,18 +86,13 @@ fn forward(
 }
 
 /// Frames the controller's response body, and passes its error codes to the request log if that is enabled.
-fn relay<'r, M: Message<'r>>(call: &Call<'_>, body: &'r [u8]) -> Result<Outgoing, RequestError> {
+pub(super) fn relay<'r, M: Message<'r>>(call: &Call<'_>, body: &'r [u8]) -> Result<Outgoing, RequestError> {
     let header = &call.header;
     if let Some(logged) = &header.logged {
         let response = M::decode(&mut Reader::new(body), header.version)?;
         logged.responded(|visit| response.for_each_error_code(visit));
     }
-    let (mut head, mut out) = (Writer::new(), Outgoing::new());
-    let version = response_header_version(header.key, header.version).unwrap_or(0);
-    ResponseHeader { correlation_id: header.correlation_id }.encode(&mut head, version)?;
-    out.bytes.extend(head.into_bytes());
-    out.bytes.extend_from_slice(body);
-    Ok(out)
+    frame(|out| call.relay(out, body))
 }
 
 #[cfg(test)]
@@ -110,6 +103,7 @@ mod tests {
     use tokio::time::{Instant, sleep};
 
     use super::*;
+    use milena_protocol::Writer;
 
     #[tokio::test(start_paused = true)]
     async fn a_response_waits_a_limited_time_for_the_created_topic() {

@@ -9,7 +9,8 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use milena_metadata::{Image, Partition, Topic};
+use milena_acl::{Authorized, Caller, Operation, ResourceType, kind};
+use milena_metadata::{Partition, Topic};
 use milena_metadata::{is_internal, validate_topic_name};
 use milena_net::Outgoing;
 use milena_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
@@ -18,22 +19,20 @@ use milena_protocol::messages::metadata_response::{
 };
 use milena_protocol::{ApiKey, EncodeError, ErrorCode, Structs, Uuid};
 
-use crate::authorized_operations;
 use crate::auto_topics::AutoTopics;
 use crate::cluster_view::ClusterView;
-use crate::metadata_cache::MetadataCache;
+use crate::guarded::{GuardedImage, GuardedMetadata};
 use crate::metadata_cache::NodeIdentity;
-use crate::metadata_cache::Published;
-use milena_api::{Access, ListenerKind};
+use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, RequestError};
 use milena_types::BrokerId;
 
-type State = (Arc<MetadataCache>, Arc<AutoTopics>);
+type State = (GuardedMetadata, Arc<AutoTopics>);
 
 /// Returns brokers, topics and partition leaders, and may auto-create topics.
 pub(in crate::handlers) const API: Api<State> =
-    Api::new(ApiKey::METADATA, 0..=13, ListenerKind::Broker, Access::PerResource, Handler::Now(handle));
+    Api::per_resource(ApiKey::METADATA, 0..=13, ListenerKind::Broker, Handler::Now(handle));
 
 /// First version in which an empty list requests no topics.
 const FIRST_NULL_IS_ALL_VERSION: i16 = 1;
@@ -49,17 +48,16 @@ fn handle(call: &Call<'_>, (metadata, auto_topics): &State, out: &mut Outgoing) 
     if are_unaddressed(topics, version) {
         return call.respond(out, &rejected(topics));
     }
-    let image = metadata.image();
-    let requested = Requested::of(&request, version, &image);
+    let image = metadata.image(&call.session.caller);
+    let mut requested = Requested::of(&request, version, &image);
+    if request.allow_auto_topic_creation && metadata.config().auto_create_topics_enable() {
+        auto_topics.create(requested.creatable(image.caller), call, &metadata.config());
+    }
     let view = ClusterView::new(image.cluster(), &call.session.peer.listener);
     let partitions =
         |topic: &Arc<Topic>| encoded_partitions(topic, &image, &view, &call.session.peer.listener, version);
-    let response = response(&request, &requested, &view, partitions, &metadata.node)?;
-    call.respond(out, &response)?;
-    if request.allow_auto_topic_creation && metadata.config().auto_create_topics_enable() {
-        auto_topics.create(requested.creatable());
-    }
-    Ok(())
+    let response = response(&request, &requested, image.caller, &view, partitions, metadata.node())?;
+    call.respond(out, &response)
 }
 
 /// Whether topics are identified in a way that the version does not support. If any topic has an id, the others need no
@@ -87,16 +85,18 @@ fn rejected<'r>(topics: &'r [MetadataRequestTopic<'r>]) -> MetadataResponse<'r> 
 /// The requested topics, deduplicated.
 #[derive(Default)]
 struct Requested<'r> {
-    /// Ids that no topic has.
-    unknown_ids: Vec<Uuid>,
+    /// Ids that are unknown or denied.
+    failed_ids: Vec<(Uuid, ErrorCode)>,
     /// Topics that exist.
     topics: Vec<&'r Arc<Topic>>,
     /// Names that no topic has.
     unknown_names: Vec<&'r str>,
+    /// Names that the client may not describe, or would have to create and may not.
+    denied_names: Vec<&'r str>,
 }
 
 impl<'r> Requested<'r> {
-    fn of(request: &'r MetadataRequest<'r>, version: i16, image: &'r Image) -> Self {
+    fn of(request: &'r MetadataRequest<'r>, version: i16, image: &'r GuardedImage<'_>) -> Self {
         match request.topics.as_deref() {
             None => Self::all(image),
             Some([]) if version < FIRST_NULL_IS_ALL_VERSION => Self::all(image),
@@ -105,53 +105,62 @@ impl<'r> Requested<'r> {
         }
     }
 
-    fn all(image: &'r Image) -> Self {
-        Self { topics: image.topics().iter().collect(), ..Default::default() }
+    fn all(image: &'r GuardedImage<'_>) -> Self {
+        Self { topics: image.visible_topics("").collect(), ..Default::default() }
     }
 
     /// If any topic is requested by id, topics without an id are ignored.
-    fn by_id(topics: &[MetadataRequestTopic<'_>], image: &'r Image) -> Self {
+    fn by_id(topics: &[MetadataRequestTopic<'_>], image: &'r GuardedImage<'_>) -> Self {
         let mut requested = Self::default();
         let mut seen = HashSet::new();
         let ids = topics.iter().map(|topic| topic.topic_id).filter(|&id| id != Uuid::ZERO);
         for id in ids.filter(|&id| seen.insert(id)) {
-            match image.topics().get_by_id(id) {
-                Some(topic) => requested.topics.push(topic),
-                None => requested.unknown_ids.push(id),
+            match image.topic_by_id(Operation::Describe, id) {
+                Ok(topic) => requested.topics.push(topic),
+                Err(error) => requested.failed_ids.push((id, error)),
             }
         }
         requested
     }
 
-    fn by_name(topics: &'r [MetadataRequestTopic<'r>], image: &'r Image) -> Self {
+    fn by_name(topics: &'r [MetadataRequestTopic<'r>], image: &'r GuardedImage<'_>) -> Self {
         let mut requested = Self::default();
         let mut seen = HashSet::new();
         let names = topics.iter().filter_map(|topic| topic.name.as_deref());
         for name in names.filter(|&name| seen.insert(name)) {
-            match image.topics().get(name) {
-                Some(topic) => requested.topics.push(topic),
-                None => requested.unknown_names.push(name),
+            match image.topic(Operation::Describe, name) {
+                Ok(topic) => requested.topics.push(topic),
+                Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => requested.denied_names.push(name),
+                Err(_) => requested.unknown_names.push(name),
             }
         }
         requested
     }
 
-    /// Unknown names that are valid for a new topic.
-    fn creatable(&self) -> impl Iterator<Item = &'r str> {
-        self.unknown_names.iter().copied().filter(|name| validate_topic_name(name).is_ok())
+    /// Unknown names that are valid for a new topic. Those that `caller` may not create become denied.
+    fn creatable(&mut self, caller: &Caller) -> Vec<Authorized<'r, kind::Topic>> {
+        let mut creatable = Vec::new();
+        let is_denied = |name: &mut &'r str| {
+            caller.cluster_or_topic(Operation::Create, name).map(|topic| creatable.push(topic)).is_err()
+        };
+        self.denied_names.extend(self.unknown_names.extract_if(.., is_denied));
+        creatable.retain(|topic| validate_topic_name(topic.name()).is_ok());
+        creatable
     }
 }
 
 fn response<'r>(
     request: &MetadataRequest<'_>,
     requested: &Requested<'r>,
+    caller: &Caller,
     view: &ClusterView<'r>,
     partitions: impl Fn(&'r Arc<Topic>) -> Result<Structs<MetadataResponsePartition<'r>>, EncodeError>,
     node: &'r NodeIdentity,
 ) -> Result<MetadataResponse<'r>, EncodeError> {
-    let operations = authorized_operations::topic(request.include_topic_authorized_operations);
-    let unknown_ids = requested.unknown_ids.iter().map(|&topic_id| MetadataResponseTopic {
-        error_code: ErrorCode::UNKNOWN_TOPIC_ID.0,
+    let operations =
+        |name: &str| caller.operations(ResourceType::Topic, name, request.include_topic_authorized_operations);
+    let failed_ids = requested.failed_ids.iter().map(|&(topic_id, error)| MetadataResponseTopic {
+        error_code: error.0,
         name: None,
         topic_id,
         ..Default::default()
@@ -162,7 +171,7 @@ fn response<'r>(
             topic_id: topic.id,
             is_internal: is_internal(&topic.name),
             partitions: partitions(topic)?,
-            topic_authorized_operations: operations,
+            topic_authorized_operations: operations(&topic.name),
             ..Default::default()
         })
     });
@@ -170,15 +179,21 @@ fn response<'r>(
         error_code: missing(name).0,
         name: Some(Cow::Borrowed(name)),
         is_internal: is_internal(name),
-        topic_authorized_operations: operations,
+        topic_authorized_operations: operations(name),
         ..Default::default()
     });
+    let denied_names = requested.denied_names.iter().map(|&name| MetadataResponseTopic {
+        error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED.0,
+        name: Some(Cow::Borrowed(name)),
+        ..Default::default()
+    });
+    let topics = failed_ids.map(Ok).chain(known).chain(unknown_names.chain(denied_names).map(Ok));
     Ok(MetadataResponse {
         brokers: brokers(view),
         cluster_id: Some(Cow::Borrowed(&node.cluster_id)),
         controller_id: BrokerId::to_wire(view.controller_id(node.id)),
-        topics: unknown_ids.map(Ok).chain(known).chain(unknown_names.map(Ok)).collect::<Result<_, _>>()?,
-        cluster_authorized_operations: authorized_operations::cluster(request.include_cluster_authorized_operations),
+        topics: topics.collect::<Result<_, _>>()?,
+        cluster_authorized_operations: caller.cluster_operations(request.include_cluster_authorized_operations),
         ..Default::default()
     })
 }
@@ -201,7 +216,7 @@ fn brokers<'r>(view: &ClusterView<'r>) -> Vec<MetadataResponseBroker<'r>> {
 
 fn encoded_partitions<'r>(
     topic: &Topic,
-    image: &Published,
+    image: &GuardedImage<'_>,
     view: &ClusterView<'_>,
     listener: &Arc<str>,
     version: i16,

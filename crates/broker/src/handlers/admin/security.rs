@@ -1,113 +1,75 @@
-//! Security APIs that fail as in Apache Kafka: SASL requests on a connection that does not expect them, ACLs without an
-//! authorizer, and delegation tokens without a secret key.
+//! Security APIs that fail as in Apache Kafka: SASL requests on a connection that does not expect them, and delegation
+//! tokens without a secret key.
 
 use std::borrow::Cow;
 use std::future::ready;
 
+use milena_acl::{Operation, ResourceType};
 use milena_net::Outgoing;
-use milena_protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
-use milena_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsResponse};
 use milena_protocol::messages::{
-    CreateAclsRequest, CreateDelegationTokenRequest, CreateDelegationTokenResponse, DeleteAclsRequest,
-    DescribeAclsRequest, DescribeAclsResponse, DescribeDelegationTokenRequest, DescribeDelegationTokenResponse,
-    ExpireDelegationTokenRequest, ExpireDelegationTokenResponse, RenewDelegationTokenRequest,
-    RenewDelegationTokenResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
-    SaslHandshakeResponse,
+    CreateDelegationTokenRequest, CreateDelegationTokenResponse, DescribeDelegationTokenRequest,
+    DescribeDelegationTokenResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
+    RenewDelegationTokenRequest, RenewDelegationTokenResponse, SaslAuthenticateRequest, SaslAuthenticateResponse,
+    SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use milena_protocol::{ApiKey, ErrorCode};
 
-use milena_api::{Access, ListenerKind, Operation};
+use milena_api::{Access, ListenerKind};
 use milena_api::{Api, Handler, Route, frame};
-use milena_api::{Call, Principal, RequestError, ResponseBudget};
+use milena_api::{Call, Principal, RequestError};
 
 /// SaslHandshake. Fails with ILLEGAL_SASL_STATE.
 pub(in crate::handlers) const SASL_HANDSHAKE: Api<()> =
     Api::new(ApiKey::SASL_HANDSHAKE, 0..=1, ListenerKind::Broker, Access::PreAuth, Handler::Now(sasl_handshake));
-/// DescribeAcls. Fails with SECURITY_DISABLED.
-pub(in crate::handlers) const DESCRIBE_ACLS: Api<()> = Api::new(
-    ApiKey::DESCRIBE_ACLS,
-    1..=3,
-    ListenerKind::Broker,
-    Access::Cluster(Operation::Describe),
-    Handler::Now(describe_acls),
-);
-/// CreateAcls. Fails each ACL with SECURITY_DISABLED.
-pub(in crate::handlers) const CREATE_ACLS: Api<()> = Api::new(
-    ApiKey::CREATE_ACLS,
-    1..=3,
-    ListenerKind::Broker,
-    Access::Cluster(Operation::Alter),
-    Handler::Now(create_acls),
-);
-/// DeleteAcls. Fails each filter with SECURITY_DISABLED.
-pub(in crate::handlers) const DELETE_ACLS: Api<()> = Api::new(
-    ApiKey::DELETE_ACLS,
-    1..=3,
-    ListenerKind::Broker,
-    Access::Cluster(Operation::Alter),
-    Handler::Now(delete_acls),
-);
 /// SaslAuthenticate. Fails with ILLEGAL_SASL_STATE.
 pub(in crate::handlers) const SASL_AUTHENTICATE: Api<()> =
     Api::new(ApiKey::SASL_AUTHENTICATE, 0..=2, ListenerKind::Broker, Access::PreAuth, Handler::Now(sasl_authenticate));
 /// CreateDelegationToken. Always fails.
-pub(in crate::handlers) const CREATE_DELEGATION_TOKEN: Api<()> = Api::new(
+pub(in crate::handlers) const CREATE_DELEGATION_TOKEN: Api<()> = Api::per_resource(
     ApiKey::CREATE_DELEGATION_TOKEN,
     1..=3,
     ListenerKind::Broker,
-    Access::PerResource,
     Handler::Now(create_token::<NOT_ALLOWED>),
 );
 /// RenewDelegationToken. Always fails.
-pub(in crate::handlers) const RENEW_DELEGATION_TOKEN: Api<()> = Api::new(
+pub(in crate::handlers) const RENEW_DELEGATION_TOKEN: Api<()> = Api::per_resource(
     ApiKey::RENEW_DELEGATION_TOKEN,
     1..=2,
     ListenerKind::Broker,
-    Access::PerResource,
     Handler::Now(renew_token::<NOT_ALLOWED>),
 );
 /// ExpireDelegationToken. Always fails.
-pub(in crate::handlers) const EXPIRE_DELEGATION_TOKEN: Api<()> = Api::new(
+pub(in crate::handlers) const EXPIRE_DELEGATION_TOKEN: Api<()> = Api::per_resource(
     ApiKey::EXPIRE_DELEGATION_TOKEN,
     1..=2,
     ListenerKind::Broker,
-    Access::PerResource,
     Handler::Now(expire_token::<NOT_ALLOWED>),
 );
 /// DescribeDelegationToken. Always fails.
-pub(in crate::handlers) const DESCRIBE_DELEGATION_TOKEN: Api<()> = Api::new(
-    ApiKey::DESCRIBE_DELEGATION_TOKEN,
-    1..=3,
-    ListenerKind::Broker,
-    Access::PerResource,
-    Handler::Now(describe_tokens),
-);
+pub(in crate::handlers) const DESCRIBE_DELEGATION_TOKEN: Api<()> =
+    Api::per_resource(ApiKey::DESCRIBE_DELEGATION_TOKEN, 1..=3, ListenerKind::Broker, Handler::Now(describe_tokens));
 
 /// The same APIs for the clients of a controller listener.
 pub fn controller_security_routes<S>() -> impl Iterator<Item = Route<S>> {
     let tokens = [CREATE_DELEGATION_TOKEN, RENEW_DELEGATION_TOKEN, EXPIRE_DELEGATION_TOKEN, DESCRIBE_DELEGATION_TOKEN];
-    [SASL_HANDSHAKE, SASL_AUTHENTICATE, DESCRIBE_ACLS, CREATE_ACLS, DELETE_ACLS].into_iter().chain(tokens).map(
-        |mut api| {
-            api.spec.listener = ListenerKind::Controller;
-            api.route()
-        },
-    )
+    [SASL_HANDSHAKE, SASL_AUTHENTICATE].into_iter().chain(tokens).map(|mut api| {
+        api.spec.listener = ListenerKind::Controller;
+        api.route()
+    })
 }
 
 /// A controller's handlers of the requests that brokers forward. The broker has allowed a token request, so it fails
 /// because the controller has no secret key.
-pub fn forwarded_security_routes<S>() -> [Route<S>; 5] {
+pub fn forwarded_security_routes<S>() -> [Route<S>; 3] {
     const DISABLED: i16 = ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED.0;
     macro_rules! route {
         ($api:ident, $respond:expr) => {{
             let handler =
                 Handler::Later(|request, ()| Box::pin(ready(frame(|out| $respond(&request.call(), &(), out)))));
-            Api::new($api.spec.key, $api.spec.versions, ListenerKind::Controller, $api.spec.access, handler).route()
+            Api::per_resource($api.spec.key, $api.spec.versions, ListenerKind::Controller, handler).route()
         }};
     }
     [
-        route!(CREATE_ACLS, create_acls),
-        route!(DELETE_ACLS, delete_acls),
         route!(CREATE_DELEGATION_TOKEN, create_token::<DISABLED>),
         route!(RENEW_DELEGATION_TOKEN, renew_token::<DISABLED>),
         route!(EXPIRE_DELEGATION_TOKEN, expire_token::<DISABLED>),
@@ -115,13 +77,10 @@ pub fn forwarded_security_routes<S>() -> [Route<S>; 5] {
 }
 
 const NOT_ALLOWED: i16 = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.0;
-const NO_AUTHORIZER: &str = "No Authorizer is configured.";
 /// First version in which a token's owner can differ from the requester.
 const FIRST_OWNER_VERSION: i16 = 3;
 /// The timestamps in a response without a token.
 const NO_TIME: i64 = -1;
-/// Response budget charged per ACL or filter, in bytes.
-const RESULT_BYTES: usize = 128;
 
 fn sasl_handshake(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
     call.request::<SaslHandshakeRequest<'_>>()?;
@@ -139,50 +98,6 @@ fn sasl_authenticate(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(),
     call.respond(out, &response)
 }
 
-fn describe_acls(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
-    let request: DescribeAclsRequest<'_> = call.request()?;
-    known([request.resource_type_filter, request.pattern_type_filter, request.operation, request.permission_type])?;
-    let response = DescribeAclsResponse {
-        error_code: ErrorCode::SECURITY_DISABLED.0,
-        error_message: Some("No Authorizer is configured on the broker".into()),
-        ..Default::default()
-    };
-    call.respond(out, &response)
-}
-
-fn create_acls(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
-    let request: CreateAclsRequest<'_> = call.request()?;
-    let rules = &request.creations;
-    rules.iter().try_for_each(|rule| {
-        known([rule.resource_type, rule.resource_pattern_type, rule.operation, rule.permission_type])
-    })?;
-    ResponseBudget::default().take(rules.len().saturating_mul(RESULT_BYTES))?;
-    let rejected =
-        AclCreationResult { error_code: ErrorCode::SECURITY_DISABLED.0, error_message: Some(NO_AUTHORIZER.into()) };
-    call.respond(out, &CreateAclsResponse { results: vec![rejected; rules.len()], ..Default::default() })
-}
-
-fn delete_acls(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError> {
-    let request: DeleteAclsRequest<'_> = call.request()?;
-    let filters = &request.filters;
-    filters.iter().try_for_each(|filter| {
-        known([filter.resource_type_filter, filter.pattern_type_filter, filter.operation, filter.permission_type])
-    })?;
-    ResponseBudget::default().take(filters.len().saturating_mul(RESULT_BYTES))?;
-    let rejected = DeleteAclsFilterResult {
-        error_code: ErrorCode::SECURITY_DISABLED.0,
-        error_message: Some(NO_AUTHORIZER.into()),
-        matching_acls: Vec::new(),
-    };
-    call.respond(out, &DeleteAclsResponse { filter_results: vec![rejected; filters.len()], ..Default::default() })
-}
-
-/// Rejects an UNKNOWN resource type, pattern type, operation or permission, which Apache Kafka fails to parse.
-fn known(codes: [i8; 4]) -> Result<(), RequestError> {
-    const UNKNOWN: i8 = 0;
-    if codes.contains(&UNKNOWN) { Err(RequestError::UnknownElement) } else { Ok(()) }
-}
-
 /// An authenticated client may use the token APIs, and learns that they are disabled.
 fn token_error(call: &Call<'_>, if_anonymous: i16) -> i16 {
     let is_anonymous = call.session.principal == Some(Principal::ANONYMOUS);
@@ -196,6 +111,11 @@ fn create_token<const CODE: i16>(call: &Call<'_>, (): &(), out: &mut Outgoing) -
     let owner_name = request.owner_principal_name.as_deref().filter(|name| !name.is_empty());
     let (error, owner) = match (owner_name, request.owner_principal_type.as_deref()) {
         (None, _) => (code, caller),
+        (Some(name), Some(kind)) if code.0 != NOT_ALLOWED && (kind, name) != caller => {
+            let allowed =
+                call.session.caller.check(Operation::CreateTokens, ResourceType::User, &format!("{kind}:{name}"));
+            (allowed.err().unwrap_or(code), (kind, name))
+        }
         (Some(name), Some(kind)) => (code, (kind, name)),
         (Some(_), None) => (ErrorCode::UNKNOWN_SERVER_ERROR, caller),
     };

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use indexmap::IndexMap;
+use milena_acl::Operation;
 use milena_log::LogError;
 use milena_metadata::is_internal;
 use milena_protocol::messages::delete_records_request::DeleteRecordsRequest;
@@ -13,36 +14,34 @@ use milena_protocol::messages::delete_records_response::{
 };
 use milena_protocol::{ApiKey, ErrorCode};
 
+use milena_api::ListenerKind;
 use milena_api::OwnedRequest;
 use milena_api::frame;
-use milena_api::{Access, ListenerKind};
 use milena_api::{Api, Handler, HandlerFuture};
-use milena_replica::maintenance::Maintenance;
 use milena_replica::millis::millis;
 use milena_replica::partition::Partition;
-use milena_replica::replicas::Replicas;
-use milena_replica::replicas::Topics;
 use milena_types::{BrokerId, Offset};
 use tokio::time::Instant;
 
-use crate::metadata_cache::MetadataCache;
+use crate::guarded::{GuardedMetadata, GuardedReplicas, GuardedTopics};
+use crate::handlers::services::Checkpoints;
 use crate::purgatory::Waiting;
 
-type State = (Arc<Replicas>, Maintenance, Arc<MetadataCache>);
+type State = (GuardedReplicas, Checkpoints, GuardedMetadata);
 
 /// Advances the log start offset of partitions.
 pub(in crate::handlers) const API: Api<State> =
-    Api::new(ApiKey::DELETE_RECORDS, 0..=2, ListenerKind::Broker, Access::PerResource, Handler::Later(handle));
+    Api::per_resource(ApiKey::DELETE_RECORDS, 0..=2, ListenerKind::Broker, Handler::Later(handle));
 
 /// Stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
-fn handle(request: OwnedRequest, (replicas, maintenance, metadata): State) -> HandlerFuture {
+fn handle(request: OwnedRequest, (replicas, Checkpoints(maintenance), metadata): State) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let requested: DeleteRecordsRequest<'_> = call.request()?;
         let deadline = Instant::now() + millis(requested.timeout_ms);
-        let topics = Arc::clone(&replicas.topics());
+        let topics = replicas.topics(&call.session.caller, Operation::Delete);
         let mut response = delete(&requested, &topics);
         if responses(&mut response).any(|result| succeeded(result)) && !maintenance.checkpoint_log_start_offsets().await
         {
@@ -50,7 +49,8 @@ fn handle(request: OwnedRequest, (replicas, maintenance, metadata): State) -> Ha
                 *result = failed(result.partition_index, ErrorCode::KAFKA_STORAGE_ERROR);
             });
         }
-        let is_alive = |id| metadata.image().cluster().broker(id).is_some_and(|broker| !broker.fenced);
+        let is_alive =
+            |id| metadata.image(&call.session.caller).cluster().broker(id).is_some_and(|broker| !broker.fenced);
         await_followers(&mut response, &topics, is_alive, deadline).await;
         frame(|out| call.respond(out, &response))
     })
@@ -59,13 +59,13 @@ fn handle(request: OwnedRequest, (replicas, maintenance, metadata): State) -> Ha
 /// Waits until the followers' log start offsets have reached the leader's, which the successful results hold.
 async fn await_followers(
     response: &mut DeleteRecordsResponse<'_>,
-    topics: &Topics,
+    topics: &GuardedTopics<'_>,
     is_alive: impl Fn(BrokerId) -> bool + Copy,
     deadline: Instant,
 ) {
     let mut pending = Vec::new();
-    for topic in &mut response.topics {
-        let hosted = topics.by_name(&topic.name);
+    for topic in response.topics.iter_mut().filter(|topic| topic.partitions.iter().any(succeeded)) {
+        let hosted = topics.by_name(&topic.name).ok();
         for result in topic.partitions.iter_mut().filter(|result| succeeded(result)) {
             let partition = hosted.and_then(|hosted| hosted.partition(result.partition_index));
             pending.extend(partition.map(|partition| (partition, Offset(result.low_watermark), result)));
@@ -104,14 +104,14 @@ fn failed(partition_index: i32, error: ErrorCode) -> DeleteRecordsPartitionResul
 }
 
 /// One result per partition, grouped by topic. If a partition is named several times, the last offset wins.
-fn delete<'r>(request: &'r DeleteRecordsRequest<'r>, topics: &Topics) -> DeleteRecordsResponse<'r> {
+fn delete<'r>(request: &'r DeleteRecordsRequest<'r>, topics: &GuardedTopics<'_>) -> DeleteRecordsResponse<'r> {
     let mut requested: IndexMap<&str, IndexMap<i32, i64>> = IndexMap::new();
     for topic in request.topics.iter().filter(|topic| !topic.partitions.is_empty()) {
         let offsets = topic.partitions.iter().map(|requested| (requested.partition_index, requested.offset));
         requested.entry(&*topic.name).or_default().extend(offsets);
     }
     let results = requested.into_iter().map(|(name, offsets)| {
-        let hosted = topics.by_name(name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+        let hosted = topics.by_name(name);
         let result = |(partition_index, offset)| {
             let partition = hosted.and_then(|hosted| hosted.leader(partition_index));
             match delete_from(name, partition.map(|partition| &**partition), offset) {
@@ -178,7 +178,7 @@ mod tests {
             partitions: partitions.into_iter().map(|(index, offset)| partition(index, offset)).collect(),
         });
         let request = DeleteRecordsRequest { topics: requested.collect(), timeout_ms: 0 };
-        let response = delete(&request, &replicas.topics());
+        let response = delete(&request, &GuardedTopics::all(&replicas.topics()));
         let responses = response.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|it| (it.partition_index, it.low_watermark, it.error_code));
             (topic.name.to_string(), partitions.collect())
@@ -247,6 +247,7 @@ mod tests {
         let request =
             DeleteRecordsRequest { topics: vec![DeleteRecordsTopic { name: "t".into(), partitions }], timeout_ms: 0 };
         let run = async || {
+            let topics = GuardedTopics::all(&topics);
             let mut response = delete(&request, &topics);
             await_followers(&mut response, &topics, |id| id.0 == 2, Instant::now() + Duration::from_secs(5)).await;
             (response.topics[0].partitions[0].low_watermark, ErrorCode(response.topics[0].partitions[0].error_code))

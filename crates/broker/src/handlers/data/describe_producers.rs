@@ -2,8 +2,8 @@
 //! `milena doctor` reports.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
+use milena_acl::Operation;
 use milena_log::ProducerState;
 use milena_metadata::validate_topic_name;
 use milena_net::Outgoing;
@@ -14,20 +14,19 @@ use milena_protocol::messages::describe_producers_response::{
 };
 use milena_protocol::{ApiKey, ErrorCode};
 
-use milena_api::{Access, ListenerKind};
+use crate::guarded::{GuardedReplicas, GuardedTopics};
+use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, RequestError, ResponseBudget};
-use milena_replica::replicas::Replicas;
-use milena_replica::replicas::Topics;
 use milena_types::Offset;
 
 /// Lists the active producers of partitions.
-pub(in crate::handlers) const API: Api<Arc<Replicas>> =
-    Api::new(ApiKey::DESCRIBE_PRODUCERS, 0..=0, ListenerKind::Broker, Access::PerResource, Handler::Now(handle));
+pub(in crate::handlers) const API: Api<GuardedReplicas> =
+    Api::per_resource(ApiKey::DESCRIBE_PRODUCERS, 0..=0, ListenerKind::Broker, Handler::Now(handle));
 
-fn handle(call: &Call<'_>, replicas: &Arc<Replicas>, out: &mut Outgoing) -> Result<(), RequestError> {
+fn handle(call: &Call<'_>, replicas: &GuardedReplicas, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: DescribeProducersRequest<'_> = call.request()?;
-    let topics = replicas.topics();
+    let topics = replicas.topics(&call.session.caller, Operation::Read);
     let mut budget = ResponseBudget::default();
     let described =
         request.topics.iter().map(|requested| topic(requested, &topics, &mut budget)).collect::<Result<_, _>>()?;
@@ -36,17 +35,19 @@ fn handle(call: &Call<'_>, replicas: &Arc<Replicas>, out: &mut Outgoing) -> Resu
 
 fn topic<'r>(
     requested: &'r TopicRequest<'r>,
-    topics: &Topics,
+    topics: &GuardedTopics<'_>,
     budget: &mut ResponseBudget,
 ) -> Result<TopicResponse<'r>, RequestError> {
     let hosted = topics.by_name(&requested.name);
+    let denial = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
     let unknown = match validate_topic_name(&requested.name) {
+        Ok(()) if hosted.err() == Some(denial) => (denial, denial.text()),
         Ok(()) => (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "This server does not host this topic-partition."),
         Err(error) => (error.code, "no topic can have this name"),
     };
     let partition = |&partition_index: &i32| {
         let mut response = PartitionResponse { partition_index, ..Default::default() };
-        match hosted.map(|topic| topic.replica(partition_index)) {
+        match hosted.ok().map(|topic| topic.replica(partition_index)) {
             Some(Ok(partition)) => match partition.write_error() {
                 None => response.active_producers = partition.log().producers().map(producer).collect(),
                 Some(why) => {
@@ -103,7 +104,7 @@ mod tests {
         let mut bytes = batch.build().unwrap();
         hosted.log().append(&mut [&mut bytes], &[guard], LeaderEpoch(0), 1000).unwrap();
         let requested = TopicRequest { name: topic_name.into(), partition_indexes: vec![partition].into() };
-        let mut response = topic(&requested, &topics, &mut ResponseBudget::default()).unwrap();
+        let mut response = topic(&requested, &GuardedTopics::all(&topics), &mut ResponseBudget::default()).unwrap();
         let results = response.partitions.remove(0);
         PartitionResponse { error_message: results.error_message.map(|text| text.into_owned().into()), ..results }
     }

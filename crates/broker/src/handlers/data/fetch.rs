@@ -19,14 +19,14 @@ use std::ops::ControlFlow::{Break, Continue};
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_api::{Access, Api, Call, FromServices, Handler, ListenerKind, OwnedRequest, RequestError, later};
+use milena_api::{Api, Call, FromServices, Guarded, Handler, ListenerKind, OwnedRequest, RequestError, later};
 use milena_io::{Clock, Rng};
 use milena_net::{Outgoing, Replies, Reply};
 use milena_protocol::ApiKey;
-use milena_replica::replicas::Replicas;
 use milena_replication::ReplicationQuota;
 use milena_runtime::ThreadPool;
 
+use crate::guarded::GuardedReplicas;
 use crate::handlers::Services;
 use crate::isr_changes::IsrChanges;
 use crate::metadata_cache::MetadataCache;
@@ -35,14 +35,14 @@ use sessions::FetchSessions;
 
 /// Reads records from partitions.
 pub(in crate::handlers) const API: Api<Arc<FetchState>> =
-    Api::new(ApiKey::FETCH, 4..=18, ListenerKind::Broker, Access::PerResource, Handler::MaybeDeferred(serve));
+    Api::per_resource(ApiKey::FETCH, 4..=18, ListenerKind::Broker, Handler::MaybeDeferred(serve));
 
 /// How long a fetch session must be idle before a new one may evict it. Not configurable in Kafka either.
 const SESSION_EVICTION: Duration = Duration::from_secs(120);
 
 /// What fetches use.
 pub(in crate::handlers) struct FetchState {
-    replicas: Arc<Replicas>,
+    replicas: GuardedReplicas,
     metadata: Arc<MetadataCache>,
     sessions: FetchSessions,
     isr_changes: Arc<IsrChanges>,
@@ -53,12 +53,14 @@ pub(in crate::handlers) struct FetchState {
     workers: ThreadPool,
 }
 
+impl Guarded for FetchState {}
+
 impl FromServices<Services> for Arc<FetchState> {
     fn from_services(services: &Services) -> Self {
         let slots =
             usize::try_from(services.metadata.config().max_incremental_fetch_session_cache_slots()).unwrap_or(0);
         Self::new(FetchState {
-            replicas: Arc::clone(&services.replicas),
+            replicas: services.guarded_replicas.clone(),
             metadata: Arc::clone(&services.metadata),
             sessions: FetchSessions::new(slots, SESSION_EVICTION, services.env.rng().next_u64()),
             isr_changes: Arc::clone(&services.isr_changes),

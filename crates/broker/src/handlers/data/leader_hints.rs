@@ -5,22 +5,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_protocol::Uuid;
-use milena_replica::replicas::{Replicas, Topics};
 use milena_types::BrokerId;
 
+use crate::guarded::GuardedReplicas;
 use crate::metadata_cache::{MetadataCache, Published};
 
 /// Where leaders are looked up, for a client on this listener.
 #[derive(Clone, Copy)]
 pub(super) struct LeaderLookup<'s> {
-    pub replicas: &'s Replicas,
+    pub replicas: &'s GuardedReplicas,
     pub metadata: &'s MetadataCache,
     pub listener: &'s str,
 }
 
 /// The hints of one response.
 pub(super) struct LeaderHints<'s> {
-    topics: Arc<Topics>,
+    replicas: &'s GuardedReplicas,
     image: Arc<Published>,
     listener: &'s str,
     named: BTreeSet<BrokerId>,
@@ -28,8 +28,7 @@ pub(super) struct LeaderHints<'s> {
 
 impl<'s> LeaderHints<'s> {
     pub(super) fn new(LeaderLookup { replicas, metadata, listener }: LeaderLookup<'s>) -> Self {
-        let (topics, image) = (Arc::clone(&replicas.topics()), Arc::clone(&metadata.image()));
-        Self { topics, image, listener, named: BTreeSet::new() }
+        Self { replicas, image: Arc::clone(&metadata.image()), listener, named: BTreeSet::new() }
     }
 
     /// The leader's id and epoch, or -1. The topic is looked up by `id` if `name` is empty.
@@ -39,9 +38,8 @@ impl<'s> LeaderHints<'s> {
             return (-1, -1);
         };
         // A local replica learns of a change before the image is published.
-        let local = self.topics.by_id(topic.id).and_then(|topic| topic.partition(index));
-        let (leader, epoch) =
-            local.map_or((partition.leader, partition.leader_epoch), |local| local.leader_and_epoch());
+        let local = self.replicas.leader_and_epoch(topic.id, index);
+        let (leader, epoch) = local.unwrap_or((partition.leader, partition.leader_epoch));
         self.named.extend(leader);
         (BrokerId::to_wire(leader), epoch.0)
     }

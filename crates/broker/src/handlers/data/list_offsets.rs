@@ -3,9 +3,9 @@
 //! first offset that waits for tiering.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
 use indexmap::IndexMap;
+use milena_acl::Operation;
 use milena_api::{defer, run_on};
 use milena_log::{Log, LogError, LogView, TimestampOffset};
 use milena_net::{Outgoing, Replies};
@@ -17,19 +17,18 @@ use milena_protocol::{ApiKey, ErrorCode};
 use milena_records::Decompressor;
 use milena_types::{LeaderEpoch, Offset};
 
+use crate::guarded::{GuardedReplicas, GuardedTopics};
 use crate::handlers::services::Readers;
-use milena_api::{Access, ListenerKind};
+use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, OwnedRequest, RequestError};
 use milena_replica::partition::Partition;
-use milena_replica::replicas::Replicas;
-use milena_replica::replicas::Topics;
 
-type State = (Arc<Replicas>, Readers);
+type State = (GuardedReplicas, Readers);
 
 /// Looks up a partition's offset by timestamp, or its earliest or latest offset.
 pub(in crate::handlers) const API: Api<State> =
-    Api::new(ApiKey::LIST_OFFSETS, 1..=11, ListenerKind::Broker, Access::PerResource, Handler::MaybeDeferred(serve));
+    Api::per_resource(ApiKey::LIST_OFFSETS, 1..=11, ListenerKind::Broker, Handler::MaybeDeferred(serve));
 
 /// First version that returns leader epochs.
 const FIRST_LEADER_EPOCH_VERSION: i16 = 4;
@@ -60,7 +59,7 @@ fn serve(call: &Call<'_>, (replicas, readers): &State, replies: &mut Replies<'_>
     }
     let request = OwnedRequest::new(call, replies);
     let search =
-        |call: &Call<'_>, replicas: &Arc<Replicas>, out: &mut Outgoing| handle(call, &call.request()?, replicas, out);
+        |call: &Call<'_>, replicas: &GuardedReplicas, out: &mut Outgoing| handle(call, &call.request()?, replicas, out);
     defer(run_on(&readers.0, request, replicas, search), replies);
     Ok(())
 }
@@ -68,14 +67,18 @@ fn serve(call: &Call<'_>, (replicas, readers): &State, replies: &mut Replies<'_>
 fn handle(
     call: &Call<'_>,
     request: &ListOffsetsRequest<'_>,
-    replicas: &Replicas,
+    replicas: &GuardedReplicas,
     out: &mut Outgoing,
 ) -> Result<(), RequestError> {
-    let topics = replicas.topics();
+    let topics = replicas.topics(&call.session.caller, Operation::Describe);
     call.respond(out, &response(request, call.header.version, &topics))
 }
 
-fn response<'r>(request: &'r ListOffsetsRequest<'r>, version: i16, topics: &Topics) -> ListOffsetsResponse<'r> {
+fn response<'r>(
+    request: &'r ListOffsetsRequest<'r>,
+    version: i16,
+    topics: &GuardedTopics<'_>,
+) -> ListOffsetsResponse<'r> {
     let results = match Bound::of(request) {
         Some(bound) => {
             let (needs_leader, decompressor) = (request.replica_id != DEBUGGING, Decompressor::new(MAX_DECOMPRESSED));
@@ -122,7 +125,7 @@ impl Bound {
 fn result<'r>(
     request: &'r ListOffsetsRequest<'r>,
     lookup: &mut Lookup,
-    topics: &Topics,
+    topics: &GuardedTopics<'_>,
 ) -> Vec<ListOffsetsTopicResponse<'r>> {
     let mut requested: IndexMap<&str, IndexMap<i32, Result<&ListOffsetsPartition, ErrorCode>>> = IndexMap::new();
     for topic in request.topics.iter().filter(|topic| !topic.partitions.is_empty()) {
@@ -133,8 +136,11 @@ fn result<'r>(
         }
     }
     let results = requested.into_iter().map(|(name, partitions)| {
-        let hosted = topics.by_name(name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+        let hosted = topics.by_name(name);
         let result = |(index, requested): (i32, Result<&ListOffsetsPartition, ErrorCode>)| match requested {
+            _ if hosted.err() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
+                failed(index, ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+            }
             Ok(requested) => {
                 let partition = hosted.and_then(|topic| topic.replica(index));
                 lookup.result(requested, partition.map(|partition| &**partition))

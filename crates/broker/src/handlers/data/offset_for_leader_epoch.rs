@@ -1,8 +1,8 @@
 //! OffsetForLeaderEpoch. v3: replica id. v4: flexible.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
+use milena_acl::Operation;
 use milena_net::Outgoing;
 use milena_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -13,27 +13,32 @@ use milena_protocol::messages::offset_for_leader_epoch_response::{
 use milena_protocol::{ApiKey, ErrorCode};
 use milena_types::LeaderEpoch;
 
-use milena_api::{Access, ListenerKind};
+use crate::guarded::{GuardedReplicas, GuardedTopics};
+use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, RequestError};
-use milena_replica::replicas::Replicas;
-use milena_replica::replicas::{HostedTopic, Topics};
+use milena_replica::replicas::HostedTopic;
 
 /// Returns the end offset of a leader epoch.
-pub(in crate::handlers) const API: Api<Arc<Replicas>> =
-    Api::new(ApiKey::OFFSET_FOR_LEADER_EPOCH, 2..=4, ListenerKind::Broker, Access::PerResource, Handler::Now(handle));
+pub(in crate::handlers) const API: Api<GuardedReplicas> =
+    Api::per_resource(ApiKey::OFFSET_FOR_LEADER_EPOCH, 2..=4, ListenerKind::Broker, Handler::Now(handle));
 
 /// The client does not know the current leader epoch.
 const NO_EPOCH: i32 = -1;
 
-fn handle(call: &Call<'_>, replicas: &Arc<Replicas>, out: &mut Outgoing) -> Result<(), RequestError> {
+fn handle(call: &Call<'_>, replicas: &GuardedReplicas, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: OffsetForLeaderEpochRequest<'_> = call.request()?;
-    let topics = replicas.topics();
+    let caller = &call.session.caller;
+    let topics = if caller.may_on_cluster(Operation::ClusterAction) {
+        replicas.for_follower(caller)
+    } else {
+        replicas.topics(caller, Operation::Describe)
+    };
     let results = request.topics.iter().map(|requested| topic(requested, &topics)).collect();
     call.respond(out, &OffsetForLeaderEpochResponse { topics: results, ..Default::default() })
 }
 
-fn topic<'r>(requested: &'r OffsetForLeaderTopic<'r>, topics: &Topics) -> OffsetForLeaderTopicResult<'r> {
+fn topic<'r>(requested: &'r OffsetForLeaderTopic<'r>, topics: &GuardedTopics<'_>) -> OffsetForLeaderTopicResult<'r> {
     let hosted = topics.by_name(&requested.topic).map(|topic| &**topic);
     OffsetForLeaderTopicResult {
         topic: Cow::Borrowed(&requested.topic),
@@ -41,7 +46,7 @@ fn topic<'r>(requested: &'r OffsetForLeaderTopic<'r>, topics: &Topics) -> Offset
     }
 }
 
-fn partition(requested: &OffsetForLeaderPartition, topic: Option<&HostedTopic>) -> EpochEndOffset {
+fn partition(requested: &OffsetForLeaderPartition, topic: Result<&HostedTopic, ErrorCode>) -> EpochEndOffset {
     let mut response = EpochEndOffset { partition: requested.partition, ..Default::default() };
     match end_of_epoch(requested, topic) {
         Ok((epoch, end)) => (response.leader_epoch, response.end_offset) = (epoch, end),
@@ -50,8 +55,11 @@ fn partition(requested: &OffsetForLeaderPartition, topic: Option<&HostedTopic>) 
     response
 }
 
-fn end_of_epoch(requested: &OffsetForLeaderPartition, topic: Option<&HostedTopic>) -> Result<(i32, i64), ErrorCode> {
-    let partition = topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.replica(requested.partition)?;
+fn end_of_epoch(
+    requested: &OffsetForLeaderPartition,
+    topic: Result<&HostedTopic, ErrorCode>,
+) -> Result<(i32, i64), ErrorCode> {
+    let partition = topic?.replica(requested.partition)?;
     let current_epoch = requested.current_leader_epoch;
     partition.check_leader((current_epoch != NO_EPOCH).then_some(LeaderEpoch(current_epoch)))?;
     let end = partition.end_offset_for_epoch(LeaderEpoch(requested.leader_epoch));
@@ -69,7 +77,7 @@ mod tests {
         let topics = replicas.topics();
         let requested = OffsetForLeaderPartition { partition, current_leader_epoch, leader_epoch };
         let requested = OffsetForLeaderTopic { topic: "t".into(), partitions: vec![requested] };
-        let response = topic(&requested, &topics);
+        let response = topic(&requested, &GuardedTopics::all(&topics));
         let end = &response.partitions[0];
         (end.error_code, end.leader_epoch, end.end_offset)
     }

@@ -21,14 +21,15 @@ mod wait;
 
 use std::sync::Arc;
 
-use milena_api::{Access, Api, FromServices, Handler, Header, ListenerKind, RequestError, Session, request_log};
+use milena_acl::Operation;
+use milena_api::{Api, FromServices, Guarded, Handler, Header, ListenerKind, RequestError, Session, request_log};
 use milena_io::Clock;
 use milena_net::Replies;
 use milena_protocol::ApiKey;
-use milena_replica::replicas::{Replicas, Topics};
 use milena_runtime::ThreadPool;
 
 use crate::coordinators::Coordinators;
+use crate::guarded::{GuardedReplicas, GuardedTopics};
 use crate::handlers::Services;
 use crate::handlers::data::leader_hints::LeaderLookup;
 use crate::metadata_cache::MetadataCache;
@@ -37,17 +38,18 @@ use records::Effort;
 
 /// Appends record batches to partitions.
 pub(in crate::handlers) const API: Api<Arc<ProduceState>> =
-    Api::new(ApiKey::PRODUCE, 3..=13, ListenerKind::Broker, Access::PerResource, Handler::Batched(serve))
-        .advertised_from(0);
+    Api::per_resource(ApiKey::PRODUCE, 3..=13, ListenerKind::Broker, Handler::Batched(serve)).advertised_from(0);
 
 /// What Produce requests use.
 pub(in crate::handlers) struct ProduceState {
-    replicas: Arc<Replicas>,
+    replicas: GuardedReplicas,
     metadata: Arc<MetadataCache>,
     coordinators: Arc<Coordinators>,
     workers: ThreadPool,
     clock: Arc<dyn Clock>,
 }
+
+impl Guarded for ProduceState {}
 
 impl ProduceState {
     fn leaders<'s>(&'s self, session: &'s Session) -> LeaderLookup<'s> {
@@ -58,7 +60,7 @@ impl ProduceState {
 impl FromServices<Services> for Arc<ProduceState> {
     fn from_services(services: &Services) -> Self {
         Self::new(ProduceState {
-            replicas: Arc::clone(&services.replicas),
+            replicas: services.guarded_replicas.clone(),
             metadata: Arc::clone(&services.metadata),
             coordinators: Arc::clone(&services.coordinators),
             workers: services.workers.clone(),
@@ -75,16 +77,22 @@ impl FromServices<Services> for Arc<ProduceState> {
 fn serve(
     frames: &mut [&mut [u8]],
     session: &Arc<Session>,
+    throttle_ms: i32,
     state: &Arc<ProduceState>,
     replies: &mut Replies<'_>,
 ) -> Result<(), RequestError> {
-    let (topics, now_ms) = (state.replicas.topics(), state.clock.now_ms());
+    let (topics, now_ms) = (state.replicas.topics(&session.caller, Operation::Write), state.clock.now_ms());
     let mut plan = Plan::take();
     let checked = if request_log::is_enabled() {
         frames.iter().try_for_each(|frame| check_logged(frame, session, &topics, &mut plan))
     } else {
-        frames.iter().try_for_each(|frame| check::request(frame, &topics, &mut plan))
+        frames.iter().try_for_each(|frame| check::request(frame, &session.caller, &topics, &mut plan))
     };
+    if throttle_ms > 0
+        && let Some(last) = plan.requests.last_mut()
+    {
+        last.throttle_ms = throttle_ms;
+    }
     if plan.requests.iter().any(|request| request.transactional_id.is_some()) {
         if let Some(pending) = verify::verify(frames, &mut plan, 0, state) {
             wait::for_verification(frames, plan, pending, session, state, replies);
@@ -109,9 +117,14 @@ fn serve(
 
 /// Checks a request and begins its entry in the request log.
 #[cold]
-fn check_logged(frame: &[u8], session: &Arc<Session>, topics: &Topics, plan: &mut Plan) -> Result<(), RequestError> {
+fn check_logged(
+    frame: &[u8],
+    session: &Arc<Session>,
+    topics: &GuardedTopics<'_>,
+    plan: &mut Plan,
+) -> Result<(), RequestError> {
     let logged = Header::parse(frame)?.0.begin_logging(frame.len(), session);
-    check::request(frame, topics, plan)?;
+    check::request(frame, &session.caller, topics, plan)?;
     plan.requests.last_mut().expect("the check has added the request").logged = Some(logged);
     Ok(())
 }

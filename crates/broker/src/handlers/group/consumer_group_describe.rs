@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use milena_acl::{Caller, Operation, ResourceType};
 use milena_coordinator::group::{Reply as GroupReply, Request};
 use milena_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use milena_protocol::messages::consumer_group_describe_response::{
@@ -9,16 +10,15 @@ use milena_protocol::messages::consumer_group_describe_response::{
 };
 use milena_protocol::{ApiKey, ErrorCode, Str};
 
-use crate::authorized_operations;
 use crate::coordinators::Coordinators;
+use milena_api::ListenerKind;
 use milena_api::frame;
-use milena_api::{Access, ListenerKind};
 use milena_api::{Api, Handler, HandlerFuture};
 use milena_api::{OwnedRequest, ResponseBudget, YieldBudget};
 
 /// Describes groups that use the consumer protocol.
 pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
-    Api::new(ApiKey::CONSUMER_GROUP_DESCRIBE, 0..=1, ListenerKind::Broker, Access::PerResource, Handler::Later(handle));
+    Api::per_resource(ApiKey::CONSUMER_GROUP_DESCRIBE, 0..=1, ListenerKind::Broker, Handler::Later(handle));
 
 fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFuture {
     Box::pin(async move {
@@ -28,9 +28,10 @@ fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFutu
         let (mut budget, mut yields) = (ResponseBudget::default(), YieldBudget::default());
         for id in &requested.group_ids {
             yields.tick().await;
-            let mut group = describe(id, &coordinators).await;
+            let mut group = describe(id, &call.session.caller, &coordinators).await;
             if group.error_code == 0 {
-                group.authorized_operations = authorized_operations::group(requested.include_authorized_operations);
+                group.authorized_operations =
+                    call.session.caller.operations(ResourceType::Group, id, requested.include_authorized_operations);
             }
             budget.take(bytes_of(&group))?;
             groups.push(group);
@@ -55,15 +56,28 @@ fn bytes_of(group: &DescribedGroup<'_>) -> usize {
     size_of::<DescribedGroup<'_>>() + group.members.iter().map(member).sum::<usize>()
 }
 
-async fn describe<'r>(id: &'r Str<'r>, coordinators: &Arc<Coordinators>) -> DescribedGroup<'r> {
+fn has_denied_topic(group: &DescribedGroup<'_>, caller: &Caller) -> bool {
+    let assignments = group.members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
+    assignments.flat_map(|it| &it.topic_partitions).any(|it| caller.topic(Operation::Describe, &it.topic_name).is_err())
+}
+
+async fn describe<'r>(id: &'r Str<'r>, caller: &Caller, coordinators: &Arc<Coordinators>) -> DescribedGroup<'r> {
     let response = if !coordinators.is_consumer_protocol_enabled() {
         Err(ErrorCode::UNSUPPORTED_VERSION)
-    } else if id.is_empty() {
-        Err(ErrorCode::INVALID_GROUP_ID)
     } else {
-        coordinators.groups().request(id, Request::DescribeConsumers(id)).get().await
+        match caller.group(Operation::Describe, id) {
+            Err(error) => Err(error),
+            Ok(_) if id.is_empty() => Err(ErrorCode::INVALID_GROUP_ID),
+            Ok(group) => coordinators.groups().request(&group, Request::DescribeConsumers(id)).get().await,
+        }
     };
     match response {
+        Ok(GroupReply::DescribeConsumers(group)) if has_denied_topic(&group, caller) => DescribedGroup {
+            group_id: group.group_id,
+            error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED.0,
+            error_message: Some("The group is assigned topics that the client may not describe.".into()),
+            ..Default::default()
+        },
         Ok(GroupReply::DescribeConsumers(group)) => group,
         other => {
             let error = other.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR);

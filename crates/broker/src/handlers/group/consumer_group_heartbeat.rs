@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use milena_acl::Operation;
 use milena_coordinator::group::{ConsumerHeartbeat, Reply, Request};
 use milena_net::{Outgoing, Replies};
 use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
@@ -9,18 +10,13 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::coordinators::CoordinatorResponse;
 use crate::coordinators::Coordinators;
-use milena_api::{Access, ListenerKind};
+use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
 
 /// Joins, stays in or leaves a group that uses the consumer protocol.
-pub(in crate::handlers) const API: Api<Arc<Coordinators>> = Api::new(
-    ApiKey::CONSUMER_GROUP_HEARTBEAT,
-    0..=1,
-    ListenerKind::Broker,
-    Access::PerResource,
-    Handler::MaybeDeferred(serve),
-);
+pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
+    Api::per_resource(ApiKey::CONSUMER_GROUP_HEARTBEAT, 0..=1, ListenerKind::Broker, Handler::MaybeDeferred(serve));
 
 /// First version in which the client generates the member id.
 const FIRST_OWN_ID_VERSION: i16 = 1;
@@ -30,13 +26,22 @@ fn serve(call: &Call<'_>, coordinators: &Arc<Coordinators>, replies: &mut Replie
     if !coordinators.is_consumer_protocol_enabled() {
         return CoordinatorResponse::Now(Err(ErrorCode::UNSUPPORTED_VERSION)).send(call, replies, write);
     }
-    let group = request.group_id.clone();
+    let (id, caller) = (request.group_id.clone(), &call.session.caller);
+    let mut topics = request.subscribed_topic_names.iter().flatten();
+    let authorized = caller.group(Operation::Read, &id).and_then(|group| {
+        topics.try_for_each(|name| caller.topic(Operation::Describe, name).map(drop)).map(|()| group)
+    });
+    let group = match authorized {
+        Ok(group) => group,
+        Err(error) => return CoordinatorResponse::Now(Err(error)).send(call, replies, write),
+    };
     let client_host = format!("/{}", milena_net::address::java_text(call.session.peer.remote.ip()));
     let heartbeat = ConsumerHeartbeat {
         request,
         client_id: call.header.client_id.as_deref().unwrap_or_default(),
         client_host: &client_host,
         requires_member_id: call.header.version >= FIRST_OWN_ID_VERSION,
+        caller,
     };
     coordinators.groups().request(&group, Request::ConsumerHeartbeat(heartbeat)).send(call, replies, write)
 }

@@ -3,20 +3,21 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use milena_acl::Operation;
 use milena_coordinator::group::{Reply as GroupReply, Request};
 use milena_protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use milena_protocol::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::coordinators::Coordinators;
+use milena_api::ListenerKind;
 use milena_api::frame;
-use milena_api::{Access, ListenerKind};
 use milena_api::{Api, Handler, HandlerFuture};
 use milena_api::{OwnedRequest, YieldBudget};
 
 /// Deletes groups. A group that is named twice gets one result.
 pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
-    Api::new(ApiKey::DELETE_GROUPS, 0..=3, ListenerKind::Broker, Access::PerResource, Handler::Later(handle));
+    Api::per_resource(ApiKey::DELETE_GROUPS, 0..=3, ListenerKind::Broker, Handler::Later(handle));
 
 fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFuture {
     Box::pin(async move {
@@ -27,7 +28,11 @@ fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFutu
         let mut budget = YieldBudget::default();
         for id in requested.groups_names.iter().filter(|id| seen.insert(&***id)) {
             budget.tick().await;
-            results.push(match coordinators.groups().request(id, Request::Delete(id)).get().await {
+            let deleted = async {
+                let group = call.session.caller.group(Operation::Delete, id)?;
+                coordinators.groups().request(&group, Request::Delete(id)).get().await
+            };
+            results.push(match deleted.await {
                 Ok(GroupReply::Delete(deleted)) => deleted,
                 other => {
                     let error = other.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR);

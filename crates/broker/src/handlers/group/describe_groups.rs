@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use milena_acl::{Operation, ResourceType};
 use milena_coordinator::group::{Reply as GroupReply, Request};
 use milena_metadata::ApiError;
 use milena_protocol::messages::describe_groups_request::DescribeGroupsRequest;
@@ -11,16 +12,15 @@ use milena_protocol::messages::describe_groups_response::{
 };
 use milena_protocol::{ApiKey, ErrorCode, Str};
 
-use crate::authorized_operations;
 use crate::coordinators::Coordinators;
+use milena_api::ListenerKind;
 use milena_api::frame;
-use milena_api::{Access, ListenerKind};
 use milena_api::{Api, Handler, HandlerFuture};
 use milena_api::{OwnedRequest, ResponseBudget, YieldBudget};
 
 /// Describes groups and their members.
 pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
-    Api::new(ApiKey::DESCRIBE_GROUPS, 0..=6, ListenerKind::Broker, Access::PerResource, Handler::Later(handle));
+    Api::per_resource(ApiKey::DESCRIBE_GROUPS, 0..=6, ListenerKind::Broker, Handler::Later(handle));
 
 /// First version in which a group that does not exist is an error.
 const FIRST_NOT_FOUND_VERSION: i16 = 6;
@@ -36,8 +36,16 @@ fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFutu
         let (mut budget, mut yields) = (ResponseBudget::default(), YieldBudget::default());
         for id in &requested.groups {
             yields.tick().await;
-            let response = coordinators.groups().request(id, Request::Describe(id)).get().await;
-            let group = described(id, response, requested.include_authorized_operations, version);
+            let caller = &call.session.caller;
+            let response = async {
+                coordinators
+                    .groups()
+                    .request(&caller.group(Operation::Describe, id)?, Request::Describe(id))
+                    .get()
+                    .await
+            };
+            let operations = caller.operations(ResourceType::Group, id, requested.include_authorized_operations);
+            let group = described(id, response.await, operations, version);
             budget.take(bytes_of(&group))?;
             groups.push(group);
         }
@@ -57,7 +65,7 @@ fn bytes_of(group: &DescribedGroup<'_>) -> usize {
 fn described<'r>(
     id: &'r Str<'r>,
     response: Result<GroupReply, ErrorCode>,
-    asked_for_operations: bool,
+    operations: i32,
     version: i16,
 ) -> DescribedGroup<'r> {
     let mut group = match response {
@@ -73,7 +81,7 @@ fn described<'r>(
         let error = ApiError::new(ErrorCode::GROUP_ID_NOT_FOUND, message);
         (group.error_code, group.error_message) = (error.code.0, error.message);
     } else {
-        group.authorized_operations = authorized_operations::group(asked_for_operations);
+        group.authorized_operations = operations;
     }
     group
 }

@@ -7,26 +7,27 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use milena_acl::{Operation, ResourceType};
 use milena_coordinator::partition_for;
-use milena_metadata::{Endpoint, Image};
+use milena_metadata::Endpoint;
 use milena_net::Outgoing;
 use milena_protocol::messages::FindCoordinatorRequest;
 use milena_protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
-use milena_protocol::{ApiKey, ErrorCode, Str, Uuid};
+use milena_protocol::{ApiKey, ErrorCode, Message, Str, Uuid};
 
 use crate::auto_topics::AutoTopics;
 use crate::cluster_view::ClusterView;
-use crate::metadata_cache::MetadataCache;
-use milena_api::{Access, ListenerKind};
+use crate::guarded::{GuardedImage, GuardedMetadata};
+use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, RequestError};
 use milena_types::BrokerId;
 
-type State = (Arc<MetadataCache>, Arc<AutoTopics>);
+type State = (GuardedMetadata, Arc<AutoTopics>);
 
 /// Locates the coordinator of a group or transactional id.
 pub(in crate::handlers) const API: Api<State> =
-    Api::new(ApiKey::FIND_COORDINATOR, 0..=6, ListenerKind::Broker, Access::PerResource, Handler::Now(handle));
+    Api::per_resource(ApiKey::FIND_COORDINATOR, 0..=6, ListenerKind::Broker, Handler::Now(handle));
 
 /// First version with a list of keys.
 const FIRST_KEYS_VERSION: i16 = 4;
@@ -53,20 +54,23 @@ fn topic_of(key_type: i8) -> Option<&'static str> {
 
 fn handle(call: &Call<'_>, (metadata, auto_topics): &State, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: FindCoordinatorRequest<'_> = call.request()?;
-    let image = metadata.image();
+    let image = metadata.image(&call.session.caller);
     let finder = Finder { image: &image, view: ClusterView::new(image.cluster(), &call.session.peer.listener) };
-    call.respond(out, &finder.response(&request, call.header.version))?;
-    if let Some(topic) = topic_of(request.key_type).filter(|topic| image.topics().get(topic).is_none()) {
-        auto_topics.create([topic]);
+    let response = finder.response(&request, call.header.version);
+    let mut is_awaited = false;
+    response.for_each_error_code(&mut |code| is_awaited |= code == ErrorCode::COORDINATOR_NOT_AVAILABLE.0);
+    if let Some(topic) = topic_of(request.key_type).filter(|topic| is_awaited && image.internal_topic(topic).is_none())
+    {
+        auto_topics.create_internal(topic);
     }
-    Ok(())
+    call.respond(out, &response)
 }
 
 /// A coordinator's broker id and endpoint.
 type CoordinatorEndpoint<'i> = (BrokerId, &'i Endpoint);
 
 struct Finder<'i> {
-    image: &'i Image,
+    image: &'i GuardedImage<'i>,
     view: ClusterView<'i>,
 }
 
@@ -108,6 +112,13 @@ impl<'i> Finder<'i> {
 
     /// The coordinator for a key, or the error to return.
     fn find(&self, key_type: i8, key: &str, version: i16) -> Result<CoordinatorEndpoint<'i>, ErrorCode> {
+        let caller = self.image.caller;
+        match key_type {
+            GROUP => caller.check(Operation::Describe, ResourceType::Group, key)?,
+            TRANSACTION => caller.check(Operation::Describe, ResourceType::TransactionalId, key)?,
+            SHARE if version >= FIRST_SHARE_VERSION => caller.cluster(Operation::ClusterAction)?,
+            _ => {}
+        }
         if let Some(topic) = topic_of(key_type) {
             return self.leader(topic, key).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
@@ -118,8 +129,8 @@ impl<'i> Finder<'i> {
     }
 
     /// The leader of the partition of an internal topic that a key belongs to.
-    fn leader(&self, topic: &str, key: &str) -> Option<CoordinatorEndpoint<'i>> {
-        let topic = self.image.topics().get(topic)?;
+    fn leader(&self, topic: &'static str, key: &str) -> Option<CoordinatorEndpoint<'i>> {
+        let topic = self.image.internal_topic(topic)?;
         let partition = topic.partition(partition_for(key, i32::try_from(topic.partitions.len()).ok()?))?;
         let mut alive = self.view.alive();
         alive.find(|(broker, _)| Some(broker.id) == partition.leader).map(|(broker, endpoint)| (broker.id, endpoint))
@@ -147,13 +158,15 @@ fn message(error: ErrorCode) -> Str<'static> {
     match error {
         ErrorCode::NONE => "NONE".into(),
         ErrorCode::COORDINATOR_NOT_AVAILABLE => "no coordinator is available".into(),
-        _ => "the key or its type is not valid in this version".into(),
+        ErrorCode::INVALID_REQUEST => "the key or its type is not valid in this version".into(),
+        denial => denial.text().into(),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use milena_metadata::Image;
     use milena_replica::testing::image::{LISTENER, broker, image, topic};
 
     #[test]
@@ -173,7 +186,7 @@ mod tests {
     }
 
     fn find(image: &Image, version: i16, request: &FindCoordinatorRequest<'static>) -> Vec<(i16, i32, String, i32)> {
-        let finder = Finder { image, view: ClusterView::new(image.cluster(), LISTENER) };
+        let finder = Finder { image: &GuardedImage::all(image), view: ClusterView::new(image.cluster(), LISTENER) };
         let response = finder.response(request, version);
         let one = (response.error_code, response.node_id, response.host.to_string(), response.port);
         if version < FIRST_KEYS_VERSION {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use milena_acl::Operation;
 use milena_coordinator::group::{Reply, Request};
 use milena_net::{Outgoing, Replies};
 use milena_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
@@ -9,21 +10,21 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::coordinators::CoordinatorResponse;
 use crate::coordinators::Coordinators;
-use milena_api::{Access, ListenerKind};
+use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
 
 /// Keeps a classic group member's session alive.
 pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
-    Api::new(ApiKey::HEARTBEAT, 0..=4, ListenerKind::Broker, Access::PerResource, Handler::MaybeDeferred(serve));
+    Api::per_resource(ApiKey::HEARTBEAT, 0..=4, ListenerKind::Broker, Handler::MaybeDeferred(serve));
 
 fn serve(call: &Call<'_>, coordinators: &Arc<Coordinators>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let request: HeartbeatRequest<'_> = call.request()?;
-    let result = if request.group_id.is_empty() {
-        CoordinatorResponse::Now(Err(ErrorCode::INVALID_GROUP_ID))
-    } else {
-        let group = request.group_id.clone();
-        coordinators.groups().request(&group, Request::Heartbeat(request))
+    let id = request.group_id.clone();
+    let result = match call.session.caller.group(Operation::Read, &id) {
+        Err(error) => CoordinatorResponse::Now(Err(error)),
+        Ok(_) if id.is_empty() => CoordinatorResponse::Now(Err(ErrorCode::INVALID_GROUP_ID)),
+        Ok(group) => coordinators.groups().request(&group, Request::Heartbeat(request)),
     };
     result.send(call, replies, write)
 }

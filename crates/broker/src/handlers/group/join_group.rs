@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use milena_acl::Operation;
 use milena_coordinator::group::{Join, Reply, Request, check_join};
 use milena_net::{Outgoing, Replies};
 use milena_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
@@ -10,13 +11,13 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::coordinators::CoordinatorResponse;
 use crate::coordinators::Coordinators;
-use milena_api::{Access, ListenerKind};
+use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
 
 /// Joins a classic group.
 pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
-    Api::new(ApiKey::JOIN_GROUP, 0..=9, ListenerKind::Broker, Access::PerResource, Handler::MaybeDeferred(serve));
+    Api::per_resource(ApiKey::JOIN_GROUP, 0..=9, ListenerKind::Broker, Handler::MaybeDeferred(serve));
 
 /// First version with a rebalance timeout.
 const FIRST_REBALANCE_TIMEOUT_VERSION: i16 = 1;
@@ -33,13 +34,17 @@ fn serve(call: &Call<'_>, coordinators: &Arc<Coordinators>, replies: &mut Replie
     if version < FIRST_REBALANCE_TIMEOUT_VERSION {
         request.rebalance_timeout_ms = request.session_timeout_ms;
     }
+    let id = request.group_id.clone();
+    let group = match call.session.caller.group(Operation::Read, &id) {
+        Ok(group) => group,
+        Err(error) => return CoordinatorResponse::Now(Err(error)).send(call, replies, write),
+    };
     let groups = coordinators.groups();
     let client_id = call.header.client_id.as_deref().unwrap_or_default();
     if let Err(error) = check_join(&request, client_id, &groups.settings()) {
         let rejected = JoinGroupResponse { member_id: request.member_id.to_string().into(), ..rejected(error) };
         return CoordinatorResponse::Now(Ok(Reply::Join(rejected))).send(call, replies, write);
     }
-    let group = request.group_id.clone();
     let client_host = format!("/{}", milena_net::address::java_text(call.session.peer.remote.ip()));
     let join = Join {
         request,

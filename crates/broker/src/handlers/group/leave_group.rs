@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use milena_acl::Operation;
 use milena_coordinator::group::{Reply, Request};
 use milena_net::{Outgoing, Replies};
 use milena_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
@@ -10,13 +11,13 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::coordinators::CoordinatorResponse;
 use crate::coordinators::Coordinators;
-use milena_api::{Access, ListenerKind};
+use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
 
 /// Removes members from a group.
 pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
-    Api::new(ApiKey::LEAVE_GROUP, 0..=5, ListenerKind::Broker, Access::PerResource, Handler::MaybeDeferred(serve));
+    Api::per_resource(ApiKey::LEAVE_GROUP, 0..=5, ListenerKind::Broker, Handler::MaybeDeferred(serve));
 
 /// First version with a list of members.
 const FIRST_MEMBERS_VERSION: i16 = 3;
@@ -27,11 +28,11 @@ fn serve(call: &Call<'_>, coordinators: &Arc<Coordinators>, replies: &mut Replie
         let member_id = std::mem::take(&mut request.member_id);
         request.members = vec![MemberIdentity { member_id, ..Default::default() }];
     }
-    let result = if request.group_id.is_empty() {
-        CoordinatorResponse::Now(Err(ErrorCode::INVALID_GROUP_ID))
-    } else {
-        let group = request.group_id.clone();
-        coordinators.groups().request(&group, Request::Leave(request))
+    let id = request.group_id.clone();
+    let result = match call.session.caller.group(Operation::Read, &id) {
+        Err(error) => CoordinatorResponse::Now(Err(error)),
+        Ok(_) if id.is_empty() => CoordinatorResponse::Now(Err(ErrorCode::INVALID_GROUP_ID)),
+        Ok(group) => coordinators.groups().request(&group, Request::Leave(request)),
     };
     result.send(call, replies, write)
 }

@@ -8,14 +8,14 @@ use milena_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 use milena_protocol::{ApiKey, ErrorCode, Str};
 
 use crate::coordinators::Coordinators;
+use milena_api::ListenerKind;
 use milena_api::OwnedRequest;
 use milena_api::frame;
-use milena_api::{Access, ListenerKind};
 use milena_api::{Api, Handler, HandlerFuture};
 
 /// Lists the groups that this broker coordinates.
 pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
-    Api::new(ApiKey::LIST_GROUPS, 0..=5, ListenerKind::Broker, Access::PerResource, Handler::Later(handle));
+    Api::per_resource(ApiKey::LIST_GROUPS, 0..=5, ListenerKind::Broker, Handler::Later(handle));
 
 fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFuture {
     Box::pin(async move {
@@ -23,10 +23,10 @@ fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFutu
         let requested: ListGroupsRequest<'_> = call.request()?;
         let (states, types) = (lower_case(&requested.states_filter), lower_case(&requested.types_filter));
         let filter = || ListFilter { states: &states, types: &types };
-        let responses = coordinators.groups().request_all(|| Request::List(filter()));
+        let responses = coordinators.groups().list(&call.session.caller, || Request::List(filter())).await;
         let mut response = ListGroupsResponse::default();
         for result in responses {
-            match result.get().await {
+            match result {
                 Ok(GroupReply::List(groups)) => response.groups.extend(groups),
                 // The partition has moved to another broker.
                 Err(ErrorCode::NOT_COORDINATOR) => {}

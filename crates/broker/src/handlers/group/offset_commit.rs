@@ -1,14 +1,15 @@
 //! OffsetCommit. v2 to v4: retention time. v3: throttle time. v6: leader epochs. v7: static members. v8: flexible. v9:
 //! members of either protocol, GROUP_ID_NOT_FOUND. v10: topics by id.
 //!
-//! Unknown topics and partitions are rejected here. The group coordinator writes the rest in one append.
+//! Denied and unknown topics and partitions are rejected here. The group coordinator writes the rest in one append.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
+use milena_acl::Operation;
 use milena_coordinator::group::{Reply, Request};
-use milena_metadata::{Image, Topic};
+use milena_metadata::Topic;
 use milena_net::{Outgoing, Replies};
 use milena_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestTopic};
 use milena_protocol::messages::offset_commit_response::{
@@ -18,16 +19,16 @@ use milena_protocol::{ApiKey, ErrorCode, Uuid};
 
 use crate::coordinators::CoordinatorResponse;
 use crate::coordinators::Coordinators;
-use crate::metadata_cache::MetadataCache;
-use milena_api::{Access, ListenerKind};
+use crate::guarded::{GuardedImage, GuardedMetadata};
+use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
 
-type State = (Arc<Coordinators>, Arc<MetadataCache>);
+type State = (Arc<Coordinators>, GuardedMetadata);
 
 /// Commits a group's offsets.
 pub(in crate::handlers) const API: Api<State> =
-    Api::new(ApiKey::OFFSET_COMMIT, 2..=10, ListenerKind::Broker, Access::PerResource, Handler::MaybeDeferred(serve));
+    Api::per_resource(ApiKey::OFFSET_COMMIT, 2..=10, ListenerKind::Broker, Handler::MaybeDeferred(serve));
 
 /// First version that names topics by id.
 const FIRST_TOPIC_ID_VERSION: i16 = 10;
@@ -39,7 +40,15 @@ fn serve(call: &Call<'_>, (coordinators, metadata): &State, replies: &mut Replie
     let mut request: OffsetCommitRequest<'_> = call.request()?;
     let version = call.header.version;
     let requested = std::mem::take(&mut request.topics);
-    let (good, rejected) = sort(requested, &metadata.image(), version >= FIRST_TOPIC_ID_VERSION);
+    let id = request.group_id.clone();
+    let group = match call.session.caller.group(Operation::Read, &id) {
+        Ok(group) => group,
+        Err(error) => {
+            return replies
+                .try_ready(|out| write(&call.header, Err(error), empty_results(&requested), Vec::new(), out));
+        }
+    };
+    let (good, rejected) = sort(requested, &metadata.image(&call.session.caller), version >= FIRST_TOPIC_ID_VERSION);
     if good.is_empty() {
         return CoordinatorResponse::Now(Ok(Reply::Commit(Vec::new()))).send(
             call,
@@ -49,7 +58,6 @@ fn serve(call: &Call<'_>, (coordinators, metadata): &State, replies: &mut Replie
     }
     let all = empty_results(&good);
     request.topics = good;
-    let group = request.group_id.clone();
     let response = coordinators.groups().request(&group, Request::Commit { request, version });
     response.send(call, replies, move |header, reply, out| write(header, reply, all, rejected, out))
 }
@@ -62,7 +70,7 @@ pub(super) fn empty_results(requested: &[OffsetCommitRequestTopic<'_>]) -> Topic
 /// Splits the topics into existing partitions, with topic name and id filled in, and error responses for the rest.
 pub(super) fn sort<'r>(
     requested: Vec<OffsetCommitRequestTopic<'r>>,
-    image: &Image,
+    image: &GuardedImage<'_>,
     by_id: bool,
 ) -> (Vec<OffsetCommitRequestTopic<'r>>, TopicResults) {
     let (mut good, mut rejected) = (Vec::with_capacity(requested.len()), Gathered::default());
@@ -110,12 +118,12 @@ impl Gathered {
     }
 }
 
-fn find<'i>(topic: &OffsetCommitRequestTopic<'_>, image: &'i Image, by_id: bool) -> Result<&'i Arc<Topic>, ErrorCode> {
-    if by_id {
-        image.topics().get_by_id(topic.topic_id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)
-    } else {
-        image.topics().get(&topic.name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
-    }
+fn find<'i>(
+    topic: &OffsetCommitRequestTopic<'_>,
+    image: &'i GuardedImage<'_>,
+    by_id: bool,
+) -> Result<&'i Arc<Topic>, ErrorCode> {
+    if by_id { image.topic_by_id(Operation::Read, topic.topic_id) } else { image.topic(Operation::Read, &topic.name) }
 }
 
 fn topic_result(
@@ -197,7 +205,7 @@ mod tests {
             ..Default::default()
         };
         let topics = vec![requested("a", &[7]), requested("b", &[]), requested("a", &[8])];
-        let (good, rejected) = sort(topics, &Image::default(), false);
+        let (good, rejected) = sort(topics, &GuardedImage::all(&Default::default()), false);
         assert!(good.is_empty());
         let rejected: Vec<_> = rejected.iter().map(|topic| (&*topic.name, topic.partitions.len())).collect();
         assert_eq!(rejected, [("a", 2), ("b", 0)]);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use indexmap::IndexMap;
+use milena_acl::Operation;
 use milena_coordinator::group::{Reply, Request};
 use milena_net::{Outgoing, Replies};
 use milena_protocol::messages::offset_delete_request::OffsetDeleteRequest;
@@ -13,32 +14,37 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::coordinators::CoordinatorResponse;
 use crate::coordinators::Coordinators;
-use crate::metadata_cache::MetadataCache;
-use milena_api::{Access, ListenerKind};
+use crate::guarded::GuardedMetadata;
+use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
 
-type State = (Arc<Coordinators>, Arc<MetadataCache>);
+type State = (Arc<Coordinators>, GuardedMetadata);
 
 /// Deletes a group's committed offsets.
 pub(in crate::handlers) const API: Api<State> =
-    Api::new(ApiKey::OFFSET_DELETE, 0..=0, ListenerKind::Broker, Access::PerResource, Handler::MaybeDeferred(serve));
+    Api::per_resource(ApiKey::OFFSET_DELETE, 0..=0, ListenerKind::Broker, Handler::MaybeDeferred(serve));
 
 fn serve(call: &Call<'_>, (coordinators, metadata): &State, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let mut request: OffsetDeleteRequest<'_> = call.request()?;
-    let image = metadata.image();
+    let id = request.group_id.clone();
+    let group = match call.session.caller.group(Operation::Delete, &id) {
+        Ok(group) => group,
+        Err(error) => return replies.try_ready(|out| write(&call.header, Err(error), Rejected::new(), out)),
+    };
+    let image = metadata.image(&call.session.caller);
     let mut rejected = Rejected::new();
     for topic in &mut request.topics {
-        let found = image.topics().get(&topic.name);
-        let exists = |partition: i32| found.is_some_and(|found| found.partition(partition).is_some());
+        let found = image.topic(Operation::Read, &topic.name);
+        let exists = |partition: i32| found.is_ok_and(|found| found.partition(partition).is_some());
         let unknown = topic.partitions.iter().filter(|partition| !exists(partition.partition_index));
         let unknown = unknown.map(|partition| OffsetDeleteResponsePartition {
             partition_index: partition.partition_index,
-            error_code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0,
+            error_code: found.err().unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION).0,
         });
         let partitions: Vec<_> = unknown.collect();
         // An unknown topic appears in the response even if the request names none of its partitions.
-        if !partitions.is_empty() || found.is_none() {
+        if !partitions.is_empty() || found.is_err() {
             rejected.entry(topic.name.to_string()).or_default().extend(partitions);
         }
         topic.partitions.retain(|partition| exists(partition.partition_index));
@@ -47,13 +53,12 @@ fn serve(call: &Call<'_>, (coordinators, metadata): &State, replies: &mut Replie
     let result = if request.group_id.is_empty() {
         CoordinatorResponse::Now(Err(ErrorCode::INVALID_GROUP_ID))
     } else {
-        let group = request.group_id.clone();
         coordinators.groups().request(&group, Request::DeleteOffsets(request))
     };
     result.send(call, replies, move |header, reply, out| write(header, reply, rejected, out))
 }
 
-/// Unknown partitions, by topic.
+/// Denied and unknown partitions, by topic.
 type Rejected = IndexMap<String, Vec<OffsetDeleteResponsePartition>>;
 
 /// Appends the coordinator's results to the rejected partitions, one entry per topic. If nothing was rejected, the

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
+use milena_acl::{Caller, Operation};
 use milena_coordinator::group::{FetchedGroup, FetchedOffset, Reply as GroupReply, Request};
-use milena_metadata::Image;
 use milena_protocol::messages::offset_fetch_request::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
@@ -15,17 +15,17 @@ use milena_protocol::messages::offset_fetch_response::{
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::coordinators::Coordinators;
-use crate::metadata_cache::MetadataCache;
+use crate::guarded::{GuardedImage, GuardedMetadata};
+use milena_api::ListenerKind;
 use milena_api::frame;
-use milena_api::{Access, ListenerKind};
 use milena_api::{Api, Handler, HandlerFuture};
 use milena_api::{OwnedRequest, RequestError, ResponseBudget, YieldBudget};
 
-type State = (Arc<Coordinators>, Arc<MetadataCache>);
+type State = (Arc<Coordinators>, GuardedMetadata);
 
 /// Returns the committed offsets of groups.
 pub(in crate::handlers) const API: Api<State> =
-    Api::new(ApiKey::OFFSET_FETCH, 1..=10, ListenerKind::Broker, Access::PerResource, Handler::Later(handle));
+    Api::per_resource(ApiKey::OFFSET_FETCH, 1..=10, ListenerKind::Broker, Handler::Later(handle));
 
 /// First version with a top-level error.
 const FIRST_ERROR_VERSION: i16 = 2;
@@ -43,7 +43,7 @@ fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
         let (mut groups, mut budget, mut yields) = (Vec::new(), ResponseBudget::default(), YieldBudget::default());
         for group in in_groups(requested, version) {
             yields.tick().await;
-            groups.push(fetch(group, require_stable, version, &state, &mut budget).await?);
+            groups.push(fetch(group, require_stable, version, &call.session.caller, &state, &mut budget).await?);
         }
         let response = if version < FIRST_GROUPS_VERSION {
             of_one_group(groups.pop().unwrap_or_default())
@@ -71,20 +71,24 @@ async fn fetch<'r>(
     mut group: OffsetFetchRequestGroup<'r>,
     require_stable: bool,
     version: i16,
+    caller: &Caller,
     (coordinators, metadata): &State,
     budget: &mut ResponseBudget,
 ) -> Result<OffsetFetchResponseGroup<'r>, RequestError> {
     budget.take(bytes_of(&group))?;
     let group_id = group.group_id.clone();
-    let unknown =
-        if version >= FIRST_TOPIC_ID_VERSION { name_topics(&mut group, &metadata.image()) } else { Vec::new() };
+    let authorized = caller.group(Operation::Describe, &group_id);
+    let unknown = match authorized {
+        Ok(_) => resolve_topics(&mut group, &metadata.image(caller), version >= FIRST_TOPIC_ID_VERSION),
+        Err(_) => Vec::new(),
+    };
     let requested = group.topics.clone();
     let request = Request::Fetch { group, require_stable, max_bytes: budget.left() };
-    let result = coordinators.groups().request(&group_id, request).get().await;
+    let result = async { coordinators.groups().request(&authorized?, request).get().await }.await;
     Ok(match result {
         Ok(GroupReply::Fetch(fetched)) if fetched.error == ErrorCode::NONE => {
             budget.take(fetched.bytes())?;
-            let mut topics = results(fetched, version, &metadata.image());
+            let mut topics = results(fetched, version, &metadata.image(caller));
             topics.extend(unknown);
             OffsetFetchResponseGroup { group_id, topics, error_code: 0 }
         }
@@ -109,18 +113,25 @@ fn bytes_of(requested: &OffsetFetchRequestGroup<'_>) -> usize {
     size_of::<OffsetFetchResponseGroup<'_>>() + partitions * size_of::<OffsetFetchResponsePartitions<'_>>()
 }
 
-/// Resolves topic ids to names. Returns error responses for unknown ids.
-fn name_topics<'r>(group: &mut OffsetFetchRequestGroup<'r>, image: &Image) -> Vec<OffsetFetchResponseTopics<'r>> {
+/// Resolves topic ids to names. Returns error responses for unknown ids and denied topics.
+fn resolve_topics<'r>(
+    group: &mut OffsetFetchRequestGroup<'r>,
+    image: &GuardedImage<'_>,
+    by_id: bool,
+) -> Vec<OffsetFetchResponseTopics<'r>> {
     let mut unknown = Vec::new();
     let Some(topics) = &mut group.topics else { return unknown };
     let mut known = Vec::with_capacity(topics.len());
     for mut topic in std::mem::take(topics) {
-        match image.topics().get_by_id(topic.topic_id) {
-            Some(found) => {
-                topic.name = found.name.to_string().into();
-                known.push(topic);
+        let resolved = match by_id {
+            true => {
+                image.topic_by_id(Operation::Describe, topic.topic_id).map(|it| topic.name = it.name.to_string().into())
             }
-            None => unknown.push(rejected(topic, ErrorCode::UNKNOWN_TOPIC_ID)),
+            false => image.caller.topic(Operation::Describe, &topic.name).map(drop),
+        };
+        match resolved {
+            Ok(()) => known.push(topic),
+            Err(error) => unknown.push(rejected(topic, error)),
         }
     }
     *topics = known;
@@ -140,12 +151,12 @@ fn rejected<'r>(topic: OffsetFetchRequestTopics<'r>, error: ErrorCode) -> Offset
 }
 
 /// Converts fetched offsets to response topics. From v10 on, a deleted topic is omitted because it has no id.
-fn results(fetched: FetchedGroup, version: i16, image: &Image) -> Vec<OffsetFetchResponseTopics<'static>> {
+fn results(fetched: FetchedGroup, version: i16, image: &GuardedImage<'_>) -> Vec<OffsetFetchResponseTopics<'static>> {
     let topic = |(name, offsets): (String, Vec<FetchedOffset>)| {
-        let topic_id = match image.topics().get(&name) {
-            Some(topic) => topic.id,
-            None if version >= FIRST_TOPIC_ID_VERSION => return None,
-            None => Default::default(),
+        let topic_id = match image.topic(Operation::Describe, &name) {
+            Ok(topic) => topic.id,
+            Err(_) if version >= FIRST_TOPIC_ID_VERSION => return None,
+            Err(_) => Default::default(),
         };
         let partitions = offsets.into_iter().map(|offset| OffsetFetchResponsePartitions {
             partition_index: offset.partition,
@@ -156,7 +167,7 @@ fn results(fetched: FetchedGroup, version: i16, image: &Image) -> Vec<OffsetFetc
         });
         Some(OffsetFetchResponseTopics { name: name.into(), topic_id, partitions: partitions.collect() })
     };
-    fetched.topics.into_iter().filter_map(topic).collect()
+    fetched.topics.into_iter().filter(|(name, _)| image.caller.may_describe_topic(name)).filter_map(topic).collect()
 }
 
 fn of_one_group(group: OffsetFetchResponseGroup<'_>) -> OffsetFetchResponse<'_> {

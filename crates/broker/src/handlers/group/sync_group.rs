@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use milena_acl::Operation;
 use milena_coordinator::group::{Reply, Request};
 use milena_net::{Outgoing, Replies};
 use milena_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
@@ -10,13 +11,13 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::coordinators::CoordinatorResponse;
 use crate::coordinators::Coordinators;
-use milena_api::{Access, ListenerKind};
+use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
 
 /// Distributes the leader's assignment to the members of a classic group.
 pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
-    Api::new(ApiKey::SYNC_GROUP, 0..=5, ListenerKind::Broker, Access::PerResource, Handler::MaybeDeferred(serve));
+    Api::per_resource(ApiKey::SYNC_GROUP, 0..=5, ListenerKind::Broker, Handler::MaybeDeferred(serve));
 
 /// First version that must name the protocol.
 const FIRST_PROTOCOL_VERSION: i16 = 5;
@@ -24,13 +25,14 @@ const FIRST_PROTOCOL_VERSION: i16 = 5;
 fn serve(call: &Call<'_>, coordinators: &Arc<Coordinators>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let request: SyncGroupRequest<'_> = call.request()?;
     let has_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
-    let result = if call.header.version >= FIRST_PROTOCOL_VERSION && !has_protocol {
-        CoordinatorResponse::Now(Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL))
-    } else if request.group_id.is_empty() {
-        CoordinatorResponse::Now(Err(ErrorCode::INVALID_GROUP_ID))
-    } else {
-        let group = request.group_id.clone();
-        coordinators.groups().request(&group, Request::Sync(request))
+    let id = request.group_id.clone();
+    let result = match call.session.caller.group(Operation::Read, &id) {
+        _ if call.header.version >= FIRST_PROTOCOL_VERSION && !has_protocol => {
+            CoordinatorResponse::Now(Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL))
+        }
+        Err(error) => CoordinatorResponse::Now(Err(error)),
+        Ok(_) if id.is_empty() => CoordinatorResponse::Now(Err(ErrorCode::INVALID_GROUP_ID)),
+        Ok(group) => coordinators.groups().request(&group, Request::Sync(request)),
     };
     result.send(call, replies, write)
 }

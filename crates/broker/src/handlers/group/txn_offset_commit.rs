@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use milena_acl::Operation;
 use milena_coordinator::coordinator_error;
 use milena_coordinator::group::{Reply, Request};
 use milena_coordinator::transaction::Producer;
@@ -20,17 +21,17 @@ use super::offset_commit::{TopicResults, empty_results, merge_results, sort};
 use crate::coordinators::Coordinators;
 use crate::coordinators::GROUPS_TOPIC;
 use crate::coordinators::{Begin, TransactionSupportedOperation};
-use crate::metadata_cache::MetadataCache;
-use milena_api::{Access, ListenerKind};
+use crate::guarded::GuardedMetadata;
+use milena_api::ListenerKind;
 use milena_api::{Api, Handler, HandlerFuture, OwnedRequest, frame};
 use milena_api::{Header, RequestError, write_response};
 use milena_replica::partition::Partition;
 
-type State = (Arc<Coordinators>, Arc<MetadataCache>);
+type State = (Arc<Coordinators>, GuardedMetadata);
 
 /// Commits a group's offsets as part of a transaction.
 pub(in crate::handlers) const API: Api<State> =
-    Api::new(ApiKey::TXN_OFFSET_COMMIT, 0..=6, ListenerKind::Broker, Access::PerResource, Handler::Later(handle));
+    Api::per_resource(ApiKey::TXN_OFFSET_COMMIT, 0..=6, ListenerKind::Broker, Handler::Later(handle));
 
 /// First version that names members.
 const FIRST_MEMBER_VERSION: i16 = 3;
@@ -48,8 +49,14 @@ fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
         let ((coordinators, metadata), call) = (&state, request.call());
         let mut requested: TxnOffsetCommitRequest<'_> = call.request()?;
         let version = call.header.version;
-        let topics = std::mem::take(&mut requested.topics).into_iter().map(topic).collect();
-        let (good, rejected) = sort(topics, &metadata.image(), version >= FIRST_TOPIC_ID_VERSION);
+        let topics: Vec<_> = std::mem::take(&mut requested.topics).into_iter().map(topic).collect();
+        let caller = &call.session.caller;
+        let transaction = caller.transactional_id(Operation::Write, &requested.transactional_id);
+        let group = match transaction.and_then(|_| caller.group(Operation::Read, &requested.group_id)) {
+            Ok(group) => group,
+            Err(error) => return frame(|out| write(&call.header, Err(error), empty_results(&topics), Vec::new(), out)),
+        };
+        let (good, rejected) = sort(topics, &metadata.image(caller), version >= FIRST_TOPIC_ID_VERSION);
         let all = empty_results(&good);
         let reply = if good.is_empty() {
             Ok(Reply::Commit(Vec::new()))
@@ -61,7 +68,7 @@ fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
                         version,
                         producer: Producer { id: requested.producer_id, epoch: requested.producer_epoch },
                     };
-                    coordinators.groups().request_verified(&requested.group_id, request, guard).get().await
+                    coordinators.groups().request_verified(&group, request, guard).get().await
                 }
                 Err(error) => Err(coordinator_error(error)),
             }

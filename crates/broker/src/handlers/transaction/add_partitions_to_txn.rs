@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milena_acl::{Authorized, Caller, Operation, kind};
 use milena_coordinator::transaction::{Producer, Reply as TransactionReply, Request};
-use milena_metadata::Image;
 use milena_protocol::messages::AddPartitionsToTxnRequest;
 use milena_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -18,18 +18,18 @@ use milena_protocol::{ApiKey, ErrorCode, Str};
 
 use super::end_txn::{FIRST_FENCED_VERSION, fenced};
 use crate::coordinators::{CoordinatorResponse, Coordinators, partition_errors};
-use crate::metadata_cache::MetadataCache;
+use crate::guarded::{GuardedImage, GuardedMetadata};
+use milena_api::ListenerKind;
 use milena_api::frame;
-use milena_api::{Access, ListenerKind};
 use milena_api::{Api, Handler, HandlerFuture};
 use milena_api::{OwnedRequest, YieldBudget};
 use milena_metadata::is_internal;
 
-type State = (Arc<Coordinators>, Arc<MetadataCache>);
+type State = (Arc<Coordinators>, GuardedMetadata);
 
 /// Adds partitions to a transaction, or verifies that they are part of it.
 pub(in crate::handlers) const API: Api<State> =
-    Api::new(ApiKey::ADD_PARTITIONS_TO_TXN, 0..=5, ListenerKind::Broker, Access::PerResource, Handler::Later(handle));
+    Api::per_resource(ApiKey::ADD_PARTITIONS_TO_TXN, 0..=5, ListenerKind::Broker, Handler::Later(handle));
 
 /// First version that brokers use. Clients use the earlier ones.
 const FIRST_BROKER_VERSION: i16 = 4;
@@ -69,9 +69,13 @@ fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
                 verify_only: false,
                 topics: &requested.v3_and_below_topics,
             };
-            response.results_by_topic_v3_and_below = submit(one, version, &state).results(version).await;
+            response.results_by_topic_v3_and_below =
+                submit(one, version, &call.session.caller, &state).results(version).await;
+        } else if let Err(error) = call.session.caller.cluster(Operation::ClusterAction) {
+            response.error_code = error.0;
+        } else {
+            response.results_by_transaction = serve_all(&requested.transactions, version, &state).await;
         }
-        response.results_by_transaction = serve_all(&requested.transactions, version, &state).await;
         frame(|out| call.respond(out, &response))
     })
 }
@@ -92,7 +96,8 @@ async fn serve_all<'r>(
             verify_only: transaction.verify_only,
             topics: &transaction.topics,
         };
-        submitted.push(submit(one, version, state));
+        // The broker has authorized its client.
+        submitted.push(submit(one, version, &Caller::UNRESTRICTED, state));
     }
     let mut results = Vec::with_capacity(submitted.len());
     for one in submitted {
@@ -104,17 +109,24 @@ async fn serve_all<'r>(
 }
 
 /// If one partition can't be added, none is.
-fn submit<'r>(requested: Requested<'r>, version: i16, (coordinators, metadata): &State) -> Submitted<'r> {
+fn submit<'r>(
+    requested: Requested<'r>,
+    version: i16,
+    caller: &Caller,
+    (coordinators, metadata): &State,
+) -> Submitted<'r> {
     let all =
         requested.topics.iter().flat_map(|topic| topic.partitions.iter().map(|partition| (&*topic.name, *partition)));
     let unique: BTreeSet<(&'r str, i32)> = all.collect();
     let partitions: Vec<(Str<'r>, i32)> = unique.iter().map(|(topic, at)| ((*topic).into(), *at)).collect();
-    let rejected = rejected(&partitions, version, &metadata.image());
+    let id = caller.transactional_id(Operation::Write, requested.id);
+    let rejected = id.as_ref().ok().and_then(|_| rejected(&partitions, version, &metadata.image(caller)));
     let is_in_request_order = rejected.is_none() && !requested.verify_only;
-    let response = match rejected {
-        Some(errors) => CoordinatorResponse::Now(Ok(TransactionReply::Verified(errors))),
-        None if requested.id.is_empty() => CoordinatorResponse::Now(Err(ErrorCode::INVALID_REQUEST)),
-        None => send(&requested, &partitions, version, coordinators),
+    let response = match (id, rejected) {
+        (Err(error), _) => CoordinatorResponse::Now(Err(error)),
+        (_, Some(errors)) => CoordinatorResponse::Now(Ok(TransactionReply::Verified(errors))),
+        _ if requested.id.is_empty() => CoordinatorResponse::Now(Err(ErrorCode::INVALID_REQUEST)),
+        (Ok(id), None) => send(&id, &requested, &partitions, version, coordinators),
     };
     Submitted { requested, partitions: unique, is_in_request_order, response }
 }
@@ -162,14 +174,13 @@ fn once_each<'r>(results: &BTreeMap<(&'r str, i32), ErrorCode>) -> Vec<AddPartit
 }
 
 /// Per-partition errors if any partition may not be added. Clients may not add internal topics.
-fn rejected(partitions: &[(Str<'_>, i32)], version: i16, image: &Image) -> Option<Vec<ErrorCode>> {
+fn rejected(partitions: &[(Str<'_>, i32)], version: i16, image: &GuardedImage<'_>) -> Option<Vec<ErrorCode>> {
     let check = |(topic, partition): &(Str<'_>, i32)| {
         if version < FIRST_BROKER_VERSION && is_internal(topic) {
             Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
-        } else if image.topics().get(topic).and_then(|topic| topic.partition(*partition)).is_none() {
-            Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
         } else {
-            None
+            let topic = image.topic(Operation::Write, topic);
+            topic.and_then(|topic| topic.partition(*partition).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)).err()
         }
     };
     let errors: Vec<Option<ErrorCode>> = partitions.iter().map(check).collect();
@@ -178,6 +189,7 @@ fn rejected(partitions: &[(Str<'_>, i32)], version: i16, image: &Image) -> Optio
 }
 
 fn send(
+    authorized: &Authorized<'_, kind::TransactionalId>,
     requested: &Requested<'_>,
     partitions: &[(Str<'_>, i32)],
     version: i16,
@@ -190,7 +202,7 @@ fn send(
         let client_version = if version >= FIRST_BROKER_VERSION { BROKERS_ADD } else { 0 };
         Request::Add { id, producer, partitions, client_version }
     };
-    coordinators.transactions().request(id, request)
+    coordinators.transactions().request(authorized, request)
 }
 
 #[cfg(test)]
@@ -211,7 +223,7 @@ mod tests {
                 topics: vec![AddPartitionsToTxnTopic { name: "t".into(), partitions: vec![1].into() }],
                 ..Default::default()
             });
-            let state = (Arc::clone(&cluster.coordinators), Arc::clone(&cluster.metadata));
+            let state = (Arc::clone(&cluster.coordinators), GuardedMetadata::new(Arc::clone(&cluster.metadata)));
             let (results, ()) = tokio::join!(biased; serve_all(&transactions, 5, &state), async {
                 let partition = cluster.partition(TRANSACTIONS, 0);
                 assert_eq!(partition.log().log_end_offset(), partition.high_watermark() + 2);

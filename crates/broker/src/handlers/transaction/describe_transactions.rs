@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use milena_acl::{Caller, Operation};
 use milena_coordinator::transaction::{Reply as TransactionReply, Request};
 use milena_protocol::messages::DescribeTransactionsRequest;
 use milena_protocol::messages::describe_transactions_response::{
@@ -10,14 +11,14 @@ use milena_protocol::messages::describe_transactions_response::{
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::coordinators::Coordinators;
+use milena_api::ListenerKind;
 use milena_api::frame;
-use milena_api::{Access, ListenerKind};
 use milena_api::{Api, Handler, HandlerFuture};
 use milena_api::{OwnedRequest, ResponseBudget, YieldBudget};
 
 /// Returns the transaction state of transactional ids.
 pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
-    Api::new(ApiKey::DESCRIBE_TRANSACTIONS, 0..=0, ListenerKind::Broker, Access::PerResource, Handler::Later(handle));
+    Api::per_resource(ApiKey::DESCRIBE_TRANSACTIONS, 0..=0, ListenerKind::Broker, Handler::Later(handle));
 
 fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFuture {
     Box::pin(async move {
@@ -27,7 +28,7 @@ fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFutu
         let mut transaction_states = Vec::with_capacity(requested.transactional_ids.len());
         for id in &requested.transactional_ids {
             yields.tick().await;
-            let described = match describe(id, &coordinators).await {
+            let described = match describe(id, &call.session.caller, &coordinators).await {
                 Ok(described) => described,
                 Err(error) => {
                     TransactionState { error_code: error.0, transactional_id: id.as_ref().into(), ..Default::default() }
@@ -46,12 +47,20 @@ fn bytes_of(transaction: &TransactionState<'_>) -> usize {
     size_of_val(transaction) + transaction.topics.iter().map(topic).sum::<usize>()
 }
 
-async fn describe(id: &str, coordinators: &Arc<Coordinators>) -> Result<TransactionState<'static>, ErrorCode> {
+async fn describe(
+    id: &str,
+    caller: &Caller,
+    coordinators: &Arc<Coordinators>,
+) -> Result<TransactionState<'static>, ErrorCode> {
+    let authorized = caller.transactional_id(Operation::Describe, id)?;
     if id.is_empty() {
         return Err(ErrorCode::INVALID_REQUEST);
     }
-    match coordinators.transactions().request(id, Request::Describe(id)).get().await? {
-        TransactionReply::Described(described) => Ok(*described),
+    match coordinators.transactions().request(&authorized, Request::Describe(id)).get().await? {
+        TransactionReply::Described(mut described) => {
+            described.topics.retain(|topic| caller.may_describe_topic(&topic.topic));
+            Ok(*described)
+        }
         _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
     }
 }

@@ -3,19 +3,20 @@
 
 use std::sync::Arc;
 
+use milena_acl::{Caller, Operation};
 use milena_coordinator::transaction::{End, Producer, Reply as TransactionReply, Request};
 use milena_protocol::messages::{EndTxnRequest, EndTxnResponse};
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::coordinators::Coordinators;
+use milena_api::ListenerKind;
 use milena_api::OwnedRequest;
 use milena_api::frame;
-use milena_api::{Access, ListenerKind};
 use milena_api::{Api, Handler, HandlerFuture};
 
 /// Commits or aborts a transaction.
 pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
-    Api::new(ApiKey::END_TXN, 0..=5, ListenerKind::Broker, Access::PerResource, Handler::Later(handle));
+    Api::per_resource(ApiKey::END_TXN, 0..=5, ListenerKind::Broker, Handler::Later(handle));
 
 /// First version of AddPartitionsToTxn, AddOffsetsToTxn and EndTxn with PRODUCER_FENCED.
 pub(super) const FIRST_FENCED_VERSION: i16 = 2;
@@ -38,7 +39,7 @@ fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFutu
             fresh_id: None,
         };
         let mut response = EndTxnResponse { producer_id: -1, producer_epoch: -1, ..Default::default() };
-        match send(end, &coordinators).await {
+        match send(end, &call.session.caller, &coordinators).await {
             Ok(_) if client_version == 0 => {}
             Ok(Producer { id, epoch }) => (response.producer_id, response.producer_epoch) = (id, epoch),
             Err(error) => response.error_code = fenced(error, version, FIRST_FENCED_VERSION).0,
@@ -48,12 +49,13 @@ fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFutu
 }
 
 /// Sends the request to the coordinator, and retries once if the coordinator needs a new producer id.
-async fn send(mut end: End<'_>, coordinators: &Arc<Coordinators>) -> Result<Producer, ErrorCode> {
+async fn send(mut end: End<'_>, caller: &Caller, coordinators: &Arc<Coordinators>) -> Result<Producer, ErrorCode> {
+    let id = caller.transactional_id(Operation::Write, end.id)?;
     if end.id.is_empty() {
         return Err(ErrorCode::INVALID_REQUEST);
     }
     loop {
-        match coordinators.transactions().request(end.id, Request::End(end)).get().await? {
+        match coordinators.transactions().request(&id, Request::End(end)).get().await? {
             TransactionReply::Producer(given) => return given,
             TransactionReply::ProducerIdRequired if end.fresh_id.is_none() => {
                 end.fresh_id = Some(coordinators.next_producer_id().await?);

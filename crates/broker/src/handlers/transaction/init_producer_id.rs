@@ -3,24 +3,24 @@
 
 use std::sync::Arc;
 
+use milena_acl::{Authorized, Caller, Operation, kind};
 use milena_coordinator::transaction::{Init, Producer, Reply as TransactionReply, Request};
 use milena_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use milena_protocol::{ApiKey, ErrorCode};
 
 use super::end_txn::fenced;
 use crate::coordinators::Coordinators;
-use crate::metadata_cache::MetadataCache;
+use crate::guarded::GuardedMetadata;
+use milena_api::ListenerKind;
 use milena_api::OwnedRequest;
 use milena_api::frame;
-use milena_api::{Access, ListenerKind};
 use milena_api::{Api, Handler, HandlerFuture};
 
-type State = (Arc<Coordinators>, Arc<MetadataCache>);
+type State = (Arc<Coordinators>, GuardedMetadata);
 
 /// Gives an idempotent or transactional producer its id and epoch.
 pub(in crate::handlers) const API: Api<State> =
-    Api::new(ApiKey::INIT_PRODUCER_ID, 0..=5, ListenerKind::Broker, Access::PerResource, Handler::Later(handle))
-        .unstable(6);
+    Api::per_resource(ApiKey::INIT_PRODUCER_ID, 0..=5, ListenerKind::Broker, Handler::Later(handle)).unstable(6);
 
 /// First version with PRODUCER_FENCED.
 const FIRST_FENCED_VERSION: i16 = 4;
@@ -33,12 +33,13 @@ fn handle(request: OwnedRequest, (coordinators, metadata): State) -> HandlerFutu
             longest_ms: metadata.config().transaction_max_timeout_ms(),
             two_phases: metadata.config().transaction_two_phase_commit_enable(),
         };
-        let given = match check(&requested, &limits) {
-            Ok(None) => coordinators.next_producer_id().await.map(|id| Producer { id, epoch: 0 }),
-            Ok(Some(init)) => send(init, &coordinators).await,
-            Err(error) => Err(error),
+        let given = async {
+            match authorize(&requested, &call.session.caller)?.zip(check(&requested, &limits)?) {
+                None => coordinators.next_producer_id().await.map(|id| Producer { id, epoch: 0 }),
+                Some((id, init)) => send(&id, init, &coordinators).await,
+            }
         };
-        let response = match given {
+        let response = match given.await {
             Ok(Producer { id, epoch }) => {
                 InitProducerIdResponse { producer_id: id, producer_epoch: epoch, ..Default::default() }
             }
@@ -48,10 +49,29 @@ fn handle(request: OwnedRequest, (coordinators, metadata): State) -> HandlerFutu
     })
 }
 
+/// Returns the transactional id, if the request has one.
+fn authorize<'r>(
+    requested: &'r InitProducerIdRequest<'_>,
+    caller: &Caller,
+) -> Result<Option<Authorized<'r, kind::TransactionalId>>, ErrorCode> {
+    let Some(id) = &requested.transactional_id else {
+        let is_allowed = caller.may_on_cluster(Operation::IdempotentWrite) || caller.may_write_some_topic();
+        return if is_allowed { Ok(None) } else { caller.cluster(Operation::IdempotentWrite).map(|()| None) };
+    };
+    if requested.enable2_pc {
+        caller.transactional_id(Operation::TwoPhaseCommit, id)?;
+    }
+    caller.transactional_id(Operation::Write, id).map(Some)
+}
+
 /// Sends the request to the coordinator, and retries once if the coordinator needs a new producer id.
-async fn send(mut init: Init<'_>, coordinators: &Coordinators) -> Result<Producer, ErrorCode> {
+async fn send(
+    id: &Authorized<'_, kind::TransactionalId>,
+    mut init: Init<'_>,
+    coordinators: &Coordinators,
+) -> Result<Producer, ErrorCode> {
     loop {
-        match coordinators.transactions().request(init.id, Request::Init(init)).get().await? {
+        match coordinators.transactions().request(id, Request::Init(init)).get().await? {
             TransactionReply::Producer(given) => return given,
             TransactionReply::ProducerIdRequired if init.fresh_id.is_none() => {
                 init.fresh_id = Some(coordinators.next_producer_id().await?);

@@ -3,26 +3,27 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use milena_acl::Caller;
 use milena_coordinator::transaction::{ListFilter, Reply as TransactionReply, Request, State};
 use milena_coordinator::whole_match;
 use milena_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::coordinators::Coordinators;
+use milena_api::ListenerKind;
 use milena_api::OwnedRequest;
 use milena_api::frame;
-use milena_api::{Access, ListenerKind};
 use milena_api::{Api, Handler, HandlerFuture};
 
 /// Lists the transactions that this broker coordinates.
 pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
-    Api::new(ApiKey::LIST_TRANSACTIONS, 0..=2, ListenerKind::Broker, Access::PerResource, Handler::Later(handle));
+    Api::per_resource(ApiKey::LIST_TRANSACTIONS, 0..=2, ListenerKind::Broker, Handler::Later(handle));
 
 fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let requested: ListTransactionsRequest<'_> = call.request()?;
-        let mut response = list(&requested, &coordinators).await;
+        let mut response = list(&requested, &call.session.caller, &coordinators).await;
         if response.error_code == 0 {
             let unknown = requested.state_filters.iter().filter(|name| !State::is_name(name)).cloned();
             response.unknown_state_filters = unknown.collect::<BTreeSet<_>>().into_iter().collect();
@@ -33,6 +34,7 @@ fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFutu
 
 async fn list<'r>(
     requested: &ListTransactionsRequest<'r>,
+    caller: &Caller,
     coordinators: &Arc<Coordinators>,
 ) -> ListTransactionsResponse<'r> {
     let failed = |error: ErrorCode| ListTransactionsResponse { error_code: error.0, ..Default::default() };
@@ -48,10 +50,10 @@ async fn list<'r>(
         longer_than_ms: requested.duration_filter,
         matches_id: &matches_id,
     };
-    let responses = coordinators.transactions().request_all(|| Request::List(filter()));
+    let responses = coordinators.transactions().list(caller, || Request::List(filter())).await;
     let mut response = ListTransactionsResponse::default();
     for result in responses {
-        match result.get().await {
+        match result {
             Ok(TransactionReply::Listed(listed)) => response.transaction_states.extend(listed),
             // The partition has moved to another broker.
             Err(ErrorCode::NOT_COORDINATOR) => {}

@@ -20,8 +20,10 @@ pub(super) fn alter(view: View<'_>, alteration: &Alteration<'_, '_>) -> Result<R
     check_shape(alteration)?;
     let resource = Resource::from_code(alteration.kind)
         .ok_or_else(|| invalid_request(format!("Unknown resource type {}", alteration.kind)))?;
+    let kind = ConfigResourceType(alteration.kind);
+    kind.authorize(view.caller, milena_acl::Operation::AlterConfigs, &alteration.name).map_err(ApiError::described)?;
     let edits = alteration.edits().map_err(|_| ApiError::code(ErrorCode::UNKNOWN_SERVER_ERROR))?;
-    let changed = ConfigResource { kind: ConfigResourceType(alteration.kind), name: alteration.name.to_string() };
+    let changed = ConfigResource { kind, name: alteration.name.to_string() };
     let existing = view.image.configs().get(&changed).map(|stored| resource.supported(stored)).unwrap_or_default();
     let changes = if alteration.replaces {
         alter::replace(resource, &existing, &replacement(&edits))

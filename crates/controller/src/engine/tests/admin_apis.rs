@@ -121,14 +121,19 @@ fn inter_node_apis_report_errors_at_the_top_level_in_every_version() {
 fn malformed_and_unserved_requests_get_no_response() {
     let (mut cluster, mut served) = (Cluster::new(), 0);
     for api in milena_protocol::apis() {
-        let id = cluster.send(Request { key: api.key, version: api.min, body: [0x7f; 3].into() });
+        let id = cluster.send(Request {
+            key: api.key,
+            version: api.min,
+            body: [0x7f; 3].into(),
+            sender: crate::Sender::NODE,
+        });
         match cluster.responses.remove(&id).unwrap() {
             Err(RequestError::Decode(DecodeError::UnsupportedVersion { .. })) => {}
             Err(RequestError::Decode(_)) => served += 1,
             other => panic!("{}: {other:?}", api.name),
         }
     }
-    assert_eq!((served, cluster.uncommitted.len()), (19, 0));
+    assert_eq!((served, cluster.uncommitted.len()), (21, 0));
 }
 
 #[test]

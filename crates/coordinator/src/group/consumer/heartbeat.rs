@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use milena_acl::Caller;
 use milena_protocol::messages::ConsumerGroupHeartbeatRequest;
 use milena_protocol::messages::consumer_group_heartbeat_response::{
     Assignment, ConsumerGroupHeartbeatResponse, TopicPartitions,
@@ -41,8 +42,8 @@ pub(super) type HeartbeatError = (ErrorCode, String);
 pub struct PendingHeartbeat {
     pub(super) ticket: Ticket,
     pub(super) response: ConsumerGroupHeartbeatResponse<'static>,
-    /// The group whose regular expressions are resolved after the commit.
-    pub(super) resolve: Option<Arc<str>>,
+    /// The group whose regular expressions are resolved after the commit, and with whose rights.
+    pub(super) resolve: Option<(Arc<str>, Caller)>,
 }
 
 impl Groups {
@@ -68,6 +69,7 @@ impl Groups {
                 return cx.reply(ticket, Reply::ConsumerHeartbeat(response));
             }
         };
+        let resolve = resolve.map(|group| (group, heartbeat.caller.clone()));
         // The response depends on earlier writes, so it waits for their commit even if `records` is empty.
         write(records, downgraded, After::PendingHeartbeat(PendingHeartbeat { ticket, response, resolve }), cx);
     }
@@ -82,8 +84,8 @@ impl Groups {
         match outcome {
             Ok(()) => {
                 cx.reply(pending.ticket, Reply::ConsumerHeartbeat(pending.response));
-                if let Some(group) = pending.resolve {
-                    self.resolve(&group, cx);
+                if let Some((group, caller)) = pending.resolve {
+                    self.resolve(&group, &caller, cx);
                 }
             }
             Err(error) => cx.reply(pending.ticket, Reply::ConsumerHeartbeat(rejected(error, String::new()))),

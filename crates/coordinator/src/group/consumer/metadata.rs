@@ -25,6 +25,11 @@ pub trait Metadata: Debug + Send + Sync {
     /// The names of all topics.
     fn names(&self) -> Vec<String>;
 
+    /// How often regex subscriptions are resolved without a change of the topics; `None` if no ACLs apply.
+    fn regex_refresh_interval_ms(&self) -> Option<i64> {
+        None
+    }
+
     /// The names of the assignors that members may request. The first one is the default.
     fn assignors(&self) -> Vec<String>;
 

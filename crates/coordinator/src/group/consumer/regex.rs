@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use milena_acl::Caller;
+
 use super::member::Member;
 use super::{ConsumerGroup, GroupWriter, Metadata, Resolved};
 use crate::expression::whole_match;
@@ -22,7 +24,7 @@ pub(super) fn check(expression: &str) -> Result<(), String> {
 }
 
 /// Whether the group's expressions need resolving after a heartbeat of `member`, because the expressions or the cluster
-/// metadata have changed.
+/// metadata have changed, or the ACLs may have.
 pub(super) fn is_due(
     group: &ConsumerGroup,
     member: &Member,
@@ -37,13 +39,16 @@ pub(super) fn is_due(
     }
     let expressions = group.members_with(Some(member), gone).map(|member| &member.regex);
     let expressions: BTreeSet<_> = expressions.filter(|expression| !expression.is_empty()).collect();
-    let is_old = || last.is_none_or(|last| last.version < metadata.version());
+    let has_expired = |last: &Resolved| {
+        metadata.regex_refresh_interval_ms().is_some_and(|ms| now_ms.saturating_sub(last.timestamp) > ms)
+    };
+    let is_old = || last.is_none_or(|last| last.version < metadata.version() || has_expired(last));
     !expressions.is_empty() && (expressions.len() != group.regexes.len() || is_old())
 }
 
 impl Groups {
     /// Resolves all expressions of a group, and bumps the group epoch if the matching topics changed.
-    pub(super) fn resolve(&mut self, id: &Arc<str>, cx: &mut GroupCx<'_, '_>) {
+    pub(super) fn resolve(&mut self, id: &Arc<str>, caller: &Caller, cx: &mut GroupCx<'_, '_>) {
         let Some(group) = self.consumers.get(id) else { return };
         let metadata = Arc::clone(&cx.settings().metadata);
         let names = metadata.names();
@@ -57,7 +62,8 @@ impl Groups {
             // nothing.
             let matches = whole_match(expression).ok();
             let matches = |name: &&String| matches.as_ref().is_some_and(|matches| matches(name));
-            let topics: BTreeSet<_> = names.iter().filter(matches).cloned().collect();
+            let topics: BTreeSet<_> =
+                names.iter().filter(matches).filter(|name| caller.may_describe_topic(name)).cloned().collect();
             // An unresolved expression counts as matching no topics.
             differ |= group.regexes.get(expression).map_or(!topics.is_empty(), |known| known.topics != topics);
             let found = Resolved { topics, version: metadata.version(), timestamp: cx.now().wall_ms };

@@ -74,7 +74,13 @@ pub(super) fn send(
     harness: &mut Group,
     request: ConsumerGroupHeartbeatRequest<'_>,
 ) -> ConsumerGroupHeartbeatResponse<'static> {
-    let heartbeat = ConsumerHeartbeat { request, client_id: "c", client_host: "/127.0.0.1", requires_member_id: true };
+    let heartbeat = ConsumerHeartbeat {
+        request,
+        client_id: "c",
+        client_host: "/127.0.0.1",
+        requires_member_id: true,
+        caller: &milena_acl::Caller::UNRESTRICTED,
+    };
     match harness.call(Request::ConsumerHeartbeat(heartbeat)) {
         Reply::ConsumerHeartbeat(response) => response,
         other => panic!("{other:?}"),
@@ -111,8 +117,13 @@ fn a_client_id_too_long_for_a_record_is_rejected() {
     let mut harness = with_partitions(3);
     let one = Consumer::new("m");
     let mut rejected = |client_id: &str| {
-        let heartbeat =
-            ConsumerHeartbeat { request: one.request(), client_id, client_host: "/h", requires_member_id: true };
+        let heartbeat = ConsumerHeartbeat {
+            request: one.request(),
+            client_id,
+            client_host: "/h",
+            requires_member_id: true,
+            caller: &milena_acl::Caller::UNRESTRICTED,
+        };
         match harness.call(Request::ConsumerHeartbeat(heartbeat)) {
             Reply::ConsumerHeartbeat(response) => ErrorCode(response.error_code),
             other => panic!("{other:?}"),

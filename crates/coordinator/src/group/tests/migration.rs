@@ -69,6 +69,7 @@ fn send_later(harness: &mut Group, consumer: &Consumer) -> Ticket {
         client_id: "c",
         client_host: "/127.0.0.1",
         requires_member_id: true,
+        caller: &milena_acl::Caller::UNRESTRICTED,
     }))
 }
 

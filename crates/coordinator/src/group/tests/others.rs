@@ -65,7 +65,13 @@ fn request(harness: &mut Group, api: &str) -> i16 {
                 topic_partitions: Some(Vec::new()),
                 ..Default::default()
             };
-            let heartbeat = ConsumerHeartbeat { request, client_id: "c", client_host: "/h", requires_member_id: true };
+            let heartbeat = ConsumerHeartbeat {
+                request,
+                client_id: "c",
+                client_host: "/h",
+                requires_member_id: true,
+                caller: &milena_acl::Caller::UNRESTRICTED,
+            };
             Request::ConsumerHeartbeat(heartbeat)
         }
         "OffsetCommit" => Request::Commit { request: offsets("", -1), version: 8 },

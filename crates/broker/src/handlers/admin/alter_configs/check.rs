@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 
+use milena_acl::Caller;
 use milena_config::alter::{self, Edit, Operation, Resource};
 use milena_config::{AlterError, BrokerConfig, Overrides, dynamic, effect, logger};
 use milena_metadata::{ApiError, ConfigResource, ConfigResourceType, Image};
@@ -41,6 +42,7 @@ pub(super) struct RawEdit<'r> {
 /// Checks the resources of a request, and applies the accepted log levels.
 pub(super) fn check_all(
     alterations: &[Alteration<'_>],
+    caller: &Caller,
     metadata: &MetadataCache,
     env: &Env,
     validate_only: bool,
@@ -53,17 +55,20 @@ pub(super) fn check_all(
         check_operations(alteration, "Unknown operations type")?;
         check_dynamic(alteration, edits, metadata, env)
     };
-    check_each(alterations, |alteration| check(alteration, metadata.node.id, validate_only, check_broker))
+    check_each(alterations, |alteration| check(alteration, caller, metadata.node.id, validate_only, check_broker))
 }
 
 /// As [`check_all`] on a controller listener. It takes the configs of any broker, also of one that is down.
 pub(super) fn check_on_controller(
     alterations: &[Alteration<'_>],
+    caller: &Caller,
     image: &Image,
     node: BrokerId,
     validate_only: bool,
 ) -> Outcomes {
-    check_each(alterations, |it| check(it, node, validate_only, |it, edits| check_uncordoning(it, edits, image)))
+    check_each(alterations, |it| {
+        check(it, caller, node, validate_only, |it, edits| check_uncordoning(it, edits, image))
+    })
 }
 
 /// Only a broker can check the names of its log directories, so a controller's client may uncordon but not cordon.
@@ -96,6 +101,7 @@ fn check_each(
 
 fn check(
     alteration: &Alteration<'_>,
+    caller: &Caller,
     node: BrokerId,
     validate_only: bool,
     check_broker: impl Fn(&Alteration<'_>, &[Edit<'_>]) -> Result<(), ApiError>,
@@ -105,10 +111,13 @@ fn check(
     let edits = alteration.edits.iter().map(|raw| Edit { name: raw.name, operation: edit(raw), value: raw.value });
     let edits: Vec<_> = edits.collect();
     alter::check_shape(&edits).map_err(rejected)?;
+    // The controller authorizes the other resources.
+    let authorize = || caller.cluster(milena_acl::Operation::AlterConfigs).map_err(ApiError::code);
     match Resource::from_code(alteration.kind) {
-        Some(Resource::Broker) => check_broker(alteration, &edits).map(|()| None),
+        Some(Resource::Broker) => authorize().and_then(|()| check_broker(alteration, &edits)).map(|()| None),
         Some(_) => Ok(None),
         None if alteration.kind == ConfigResourceType::BROKER_LOGGER.0 && !alteration.replaces => {
+            authorize()?;
             check_node(alteration.name, node, "Unexpected node id. Expected")?;
             check_operations(alteration, "Unknown operation type:")?;
             logger::validate(&edits, logger::exists).map_err(rejected)?;

@@ -17,6 +17,7 @@ fn request(
 fn send(request: &DescribeTopicPartitionsRequest<'_>) -> String {
     let topics = [topic("a", 1, &[&[1], &[1], &[1]]), topic("b", 2, &[&[1]])];
     let image = image([broker(1, false)].into_iter().chain(topics.into_iter().flatten()));
+    let image = GuardedImage::all(&image);
     let response = response(request, &image, LISTENER, 2000);
     let mut listed: Vec<String> = Vec::new();
     for topic in &response.topics {
@@ -58,7 +59,7 @@ fn a_cursor_must_name_a_requested_topic_and_a_partition() {
 
 #[test]
 fn a_partition_without_a_leader_has_no_error() {
-    let (request, image) = (request(&["a"], 10, None), image(topic("a", 1, &[&[2]])));
+    let (request, image) = (request(&["a"], 10, None), GuardedImage::all(&image(topic("a", 1, &[&[2]]))));
     let partition = &response(&request, &image, LISTENER, 2000).topics[0].partitions[0];
     assert_eq!((partition.error_code, partition.leader_id, &*partition.offline_replicas), (0, -1, &[2][..]));
 }

@@ -2,9 +2,9 @@ use super::*;
 use milena_replica::testing::image::{INSIDE, LISTENER, broker, id, image, topic, without_broker};
 use milena_types::BrokerId;
 
-fn cluster() -> Image {
+fn cluster() -> GuardedImage<'static> {
     let topics = [topic("b", 2, &[&[1], &[1, 2]]), topic("a", 1, &[&[2]]), topic("__consumer_offsets", 3, &[&[1]])];
-    image([broker(1, false), broker(2, false)].into_iter().chain(topics.into_iter().flatten()))
+    GuardedImage::all(&image([broker(1, false), broker(2, false)].into_iter().chain(topics.into_iter().flatten())))
 }
 
 fn node() -> NodeIdentity {
@@ -15,12 +15,12 @@ fn node() -> NodeIdentity {
 fn respond<'r>(
     request: &MetadataRequest<'_>,
     requested: &Requested<'r>,
-    image: &'r Image,
+    image: &'r GuardedImage<'_>,
     version: i16,
     node: &'r NodeIdentity,
 ) -> MetadataResponse<'r> {
     let view = ClusterView::new(image.cluster(), LISTENER);
-    response(request, requested, &view, |topic| Ok(partitions(topic, &view, version)), node).unwrap()
+    response(request, requested, image.caller, &view, |topic| Ok(partitions(topic, &view, version)), node).unwrap()
 }
 
 fn named(names: &[&'static str]) -> MetadataRequest<'static> {
@@ -84,7 +84,10 @@ fn topics_are_addressed_by_name_before_version_12_and_by_one_of_both_from_then_o
 #[test]
 fn only_names_that_are_legal_and_unknown_are_created() {
     let (request, image) = (named(&["new", "a", "x y", "new"]), cluster());
-    assert_eq!(Requested::of(&request, 4, &image).creatable().collect::<Vec<_>>(), ["new"]);
+    assert_eq!(
+        Requested::of(&request, 4, &image).creatable(image.caller).iter().map(Authorized::name).collect::<Vec<_>>(),
+        ["new"]
+    );
 }
 
 #[test]
@@ -145,7 +148,7 @@ fn encoded(response: &MetadataResponse<'_>, version: i16) -> Vec<u8> {
 
 #[test]
 fn every_version_encodes_the_same_response_with_cached_partitions() {
-    let (image, node) = (Published::new(cluster(), 0), node());
+    let (image, node) = (cluster(), node());
     let view = ClusterView::new(image.cluster(), LISTENER);
     for version in API.spec.versions.clone() {
         let request = named(&["a", "b", "no", "__consumer_offsets"]);
@@ -153,7 +156,7 @@ fn every_version_encodes_the_same_response_with_cached_partitions() {
         let plain = encoded(&respond(&request, &requested, &image, version, &node), version);
         for _first_then_again in 0..2 {
             let partitions = |topic: &Arc<Topic>| encoded_partitions(topic, &image, &view, &LISTENER.into(), version);
-            let response = response(&request, &requested, &view, partitions, &node).unwrap();
+            let response = response(&request, &requested, image.caller, &view, partitions, &node).unwrap();
             assert_eq!(encoded(&response, version), plain, "version {version}");
         }
     }
@@ -161,9 +164,9 @@ fn every_version_encodes_the_same_response_with_cached_partitions() {
 
 #[test]
 fn encoded_partitions_are_cached_per_listener_and_image() {
-    let at = |image: &Published, listener: &str| {
+    let at = |image: &GuardedImage<'_>, listener: &str| {
         let view = ClusterView::new(image.cluster(), listener);
-        let topic = image.topics().get("t").unwrap();
+        let topic = image.topic(Operation::Describe, "t").unwrap();
         match encoded_partitions(topic, image, &view, &listener.into(), 12).unwrap() {
             Structs::Encoded(bytes) => bytes,
             Structs::Items(_) => panic!("they are encoded"),
@@ -171,7 +174,7 @@ fn encoded_partitions_are_cached_per_listener_and_image() {
     };
     let both = image([broker(1, false), broker(2, false)].into_iter().chain(topic("t", 1, &[&[1, 2], &[2]])));
     let one_fenced = image([broker(1, false), broker(2, true)].into_iter().chain(topic("t", 1, &[&[1, 2], &[2]])));
-    let (both, one_fenced) = (Published::new(both, 0), Published::new(one_fenced, 0));
+    let (both, one_fenced) = (GuardedImage::all(&both), GuardedImage::all(&one_fenced));
     assert_ne!(at(&both, LISTENER), at(&both, INSIDE));
     assert_ne!(at(&both, LISTENER), at(&one_fenced, LISTENER));
     assert!(Arc::ptr_eq(&at(&both, LISTENER), &at(&both, LISTENER)));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+use milena_acl::Operation;
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use milena_protocol::{ApiKey, ErrorCode, Uuid, reused};
 use parking_lot::Mutex;
@@ -11,13 +12,14 @@ use parking_lot::Mutex;
 use super::FetchState;
 use super::follower::Follower;
 use super::sessions::{FINAL_EPOCH, FetchPartitions, FetchSessions, INITIAL_EPOCH, Slot, TopicKey, TopicName};
+use crate::guarded::GuardedTopics;
 use crate::metadata_cache::MetadataCache;
 use milena_api::request_log::LoggedRequest;
-use milena_api::{Call, Header, RequestError};
+use milena_api::{Call, Header, RequestError, Session};
 use milena_config::effect::RACK_AWARE_SELECTOR;
 use milena_replica::millis::millis;
 use milena_replica::partition::{Isolation, TopicIdentity};
-use milena_replica::replicas::{HostedTopic, Topics};
+use milena_replica::replicas::HostedTopic;
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 
 /// First version with sessions.
@@ -60,8 +62,10 @@ pub(super) struct Fetch {
     pub allows_follower: bool,
     /// The brokers that the consumer would rather read from.
     pub closer_brokers: Vec<BrokerId>,
-    /// The listener that the request came in on.
-    pub listener: Arc<str>,
+    /// The connection that the request came in on.
+    pub client: Arc<Session>,
+    /// The throttle time of the request quota; `None` if quotas do not apply.
+    pub throttle_ms: Option<i32>,
     /// The partitions to fetch.
     pub partitions: Arc<Mutex<FetchPartitions>>,
     /// How the request uses a fetch session.
@@ -86,6 +90,16 @@ impl Fetch {
             0 => Isolation::Uncommitted,
             _ => Isolation::Committed,
         }
+    }
+
+    /// Limits a consumer's response to what its quota can admit. Followers have no quotas.
+    fn apply_quota(&mut self) {
+        if self.follower.is_some() {
+            self.throttle_ms = None;
+            return self.client.throttle.exempt();
+        }
+        self.max_bytes = self.max_bytes.min(self.client.throttle.max_fetch_bytes());
+        self.min_bytes = self.min_bytes.min(self.max_bytes);
     }
 
     /// Call after responding. A sessionless fetch passes its memory on to the next one.
@@ -116,7 +130,7 @@ pub(super) enum SessionUse {
 }
 
 /// A requested topic, and the hosted topic that it resolves to.
-type RequestedTopic<'r> = (&'r FetchTopic<'r>, Option<&'r Arc<HostedTopic>>);
+type RequestedTopic<'r> = (&'r FetchTopic<'r>, Result<&'r Arc<HostedTopic>, ErrorCode>);
 
 /// Decodes a request and opens its session.
 ///
@@ -125,12 +139,15 @@ type RequestedTopic<'r> = (&'r FetchTopic<'r>, Option<&'r Arc<HostedTopic>>);
 pub(super) fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, RequestError> {
     let mut request: FetchRequest<'_> = call.request()?;
     let version = call.header.version;
-    let (partitions, session) = open_session(&mut request, version, &state.replicas.topics(), &state.sessions);
     let replica =
         if version >= FIRST_REPLICA_STATE_VERSION { request.replica_state.replica_id } else { request.replica_id };
+    let caller = &call.session.caller;
+    let topics =
+        if replica < 0 { state.replicas.topics(caller, Operation::Read) } else { state.replicas.for_follower(caller) };
+    let (partitions, session) = open_session(&mut request, call, &topics, &state.sessions);
     let max_bytes = request.max_bytes.min(state.metadata.config().fetch_max_bytes()).min(MAX_BYTES);
     let listener = &call.session.peer.listener;
-    let fetch = Fetch {
+    let mut fetch = Fetch {
         version,
         correlation_id: call.header.correlation_id,
         logged: call.header.logged.clone(),
@@ -139,6 +156,7 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, Request
         max_bytes: i64::from(max_bytes),
         isolation: request.isolation_level,
         follower: BrokerId::from_wire(replica)
+            .filter(|_| !topics.is_restricted())
             .map(|id| Follower::new(id, BrokerEpoch::from_wire(request.replica_state.replica_epoch))),
         allows_follower: replica == DEBUGGING || (replica < 0 && version >= FIRST_RACK_VERSION),
         closer_brokers: if replica < 0 && !request.rack_id.is_empty() {
@@ -146,10 +164,14 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, Request
         } else {
             Vec::new()
         },
-        listener: Arc::clone(listener),
+        client: Arc::clone(call.session),
+        throttle_ms: call.header.throttle_ms,
         partitions,
         session,
     };
+    if fetch.throttle_ms.is_some() {
+        fetch.apply_quota();
+    }
     request.recycle();
     Ok(fetch)
 }
@@ -168,10 +190,11 @@ fn closer_brokers(rack: &str, listener: &str, metadata: &MetadataCache) -> Vec<B
 /// A request with too many unknown partitions gets no session, as if the session cache were full, and does not wait.
 fn open_session(
     request: &mut FetchRequest<'_>,
-    version: i16,
-    topics: &Topics,
+    call: &Call<'_>,
+    topics: &GuardedTopics<'_>,
     sessions: &FetchSessions,
 ) -> (Arc<Mutex<FetchPartitions>>, SessionUse) {
+    let (version, client) = (call.header.version, call.session);
     let by_id = version >= FIRST_TOPIC_ID_VERSION;
     let find = |topic: &FetchTopic<'_>| if by_id { topics.by_id(topic.topic_id) } else { topics.by_name(&topic.topic) };
     let named = request.topics.iter().filter(|topic| !topic.partitions.is_empty());
@@ -192,12 +215,12 @@ fn open_session(
     let (id, epoch) = (request.session_id, request.session_epoch);
     if epoch == INITIAL_EPOCH || epoch == FINAL_EPOCH {
         if id != 0 {
-            sessions.end(id);
+            sessions.close(id, client);
         }
         return full(if epoch == INITIAL_EPOCH && may_be_cached { SessionUse::Begin } else { SessionUse::None });
     }
-    match sessions.resume(id, epoch, by_id, Instant::now()) {
-        Ok(partitions) if unknown > 0 && unknown + cached_unknown_bytes(&partitions) > MAX_UNKNOWN_BYTES => {
+    match sessions.resume(id, client, epoch, by_id, Instant::now()) {
+        Ok(partitions) if must_restart(&partitions, unknown, topics) => {
             sessions.end(id);
             (Arc::default(), SessionUse::Rejected(ErrorCode::FETCH_SESSION_ID_NOT_FOUND))
         }
@@ -211,8 +234,14 @@ fn open_session(
 
 /// Upper bound on the memory needed for the topic's requested partitions that are not served here.
 fn unknown_bytes((requested, found): RequestedTopic<'_>) -> usize {
-    let is_unknown = |it: &&FetchPartition| found.is_none_or(|topic| topic.replica(it.partition).is_err());
+    let is_unknown = |it: &&FetchPartition| found.ok().is_none_or(|topic| topic.replica(it.partition).is_err());
     requested.partitions.iter().filter(is_unknown).count() * (size_of::<Slot>() + requested.topic.len())
+}
+
+/// Whether a session would hold too many unknown partitions, or has parked ones, whose access is not checked again.
+fn must_restart(partitions: &Mutex<FetchPartitions>, unknown_bytes: usize, topics: &GuardedTopics<'_>) -> bool {
+    (unknown_bytes > 0 && unknown_bytes + cached_unknown_bytes(partitions) > MAX_UNKNOWN_BYTES)
+        || (topics.is_restricted() && partitions.lock().woken().is_some())
 }
 
 /// Memory used by the unknown partitions that are already in a session.
@@ -229,7 +258,7 @@ fn apply_incremental_fetch(
     request: &FetchRequest<'_>,
     requested: &[RequestedTopic<'_>],
     by_id: bool,
-    topics: &Topics,
+    topics: &GuardedTopics<'_>,
     sessions: &FetchSessions,
 ) -> Option<SessionUse> {
     let mut partitions = partitions.lock();
@@ -249,7 +278,21 @@ fn apply_incremental_fetch(
     for slot in partitions.slots() {
         refresh(slot, by_id, topics);
     }
+    if topics.is_restricted() {
+        authorize_again(partitions.slots(), topics);
+    }
     Some(SessionUse::Incremental { id: request.session_id, request: partitions.begin_request() })
+}
+
+/// The ACLs may have changed since the session's partitions were resolved.
+fn authorize_again(slots: &mut [Slot], topics: &GuardedTopics<'_>) {
+    for slots in slots.chunk_by_mut(|slot, next| Arc::ptr_eq(&slot.topic, &next.topic)) {
+        if slots.iter().any(|slot| slot.partition.is_ok())
+            && let Err(error) = topics.check(&slots[0].topic.name)
+        {
+            slots.iter_mut().for_each(|slot| slot.partition = Err(error));
+        }
+    }
 }
 
 fn key(id: Uuid, name: &str, by_id: bool) -> TopicKey {
@@ -260,20 +303,15 @@ fn key(id: Uuid, name: &str, by_id: bool) -> TopicKey {
 fn add(partitions: &mut FetchPartitions, requested: &[RequestedTopic<'_>], by_id: bool) {
     for &(topic, found) in requested {
         let identity = match found {
-            Some(found) => Arc::clone(&found.identity),
-            None => Arc::new(TopicIdentity { name: topic.topic.to_string(), id: topic.topic_id }),
+            Ok(found) => Arc::clone(&found.identity),
+            Err(_) => Arc::new(TopicIdentity { name: topic.topic.to_string(), id: topic.topic_id }),
         };
         let key = if by_id { TopicKey::Id(topic.topic_id) } else { TopicKey::Name(TopicName(Arc::clone(&identity))) };
         let mut slots = partitions.topic(key);
         for partition in &topic.partitions {
             let index = partition.partition;
             let slot = slots.entry(index, || {
-                let unknown = if by_id && found.is_none() {
-                    ErrorCode::UNKNOWN_TOPIC_ID
-                } else {
-                    ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
-                };
-                let resolved = found.ok_or(unknown).and_then(|topic| topic.replica(index)).cloned();
+                let resolved = found.and_then(|topic| topic.replica(index)).cloned();
                 Slot::new(Arc::clone(&identity), index, resolved)
             });
             update(slot, partition);
@@ -290,21 +328,20 @@ fn update(slot: &mut Slot, requested: &FetchPartition) {
     slot.last_fetched_epoch = requested.last_fetched_epoch;
 }
 
-/// Resolves a partition again if it was unknown or has been removed. A session by id keeps its topic id, and reports
+/// Resolves a partition again if it was unknown, denied or has been removed. A session by id keeps its topic id, and reports
 /// INCONSISTENT_TOPIC_ID if another topic has taken the name. A session by name follows the name.
-fn refresh(slot: &mut Slot, by_id: bool, topics: &Topics) {
+fn refresh(slot: &mut Slot, by_id: bool, topics: &GuardedTopics<'_>) {
     if slot.partition.as_ref().is_ok_and(|partition| !partition.is_retired()) {
         return;
     }
     let is_resolved = !slot.topic.name.is_empty();
     let found = if by_id && !is_resolved { topics.by_id(slot.topic.id) } else { topics.by_name(&slot.topic.name) };
     slot.partition = match found {
-        Some(found) if by_id && found.identity.id != slot.topic.id => Err(ErrorCode::INCONSISTENT_TOPIC_ID),
-        Some(found) => {
+        Ok(found) if by_id && found.identity.id != slot.topic.id => Err(ErrorCode::INCONSISTENT_TOPIC_ID),
+        Ok(found) => {
             slot.topic = Arc::clone(&found.identity);
             found.replica(slot.index).cloned()
         }
-        None if by_id && !is_resolved => Err(ErrorCode::UNKNOWN_TOPIC_ID),
-        None => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+        Err(error) => Err(error),
     };
 }

@@ -45,6 +45,16 @@ pub(super) fn respond(
     state: &FetchState,
     out: &mut Outgoing,
 ) -> Result<(), RequestError> {
+    if let Some(throttle_time_ms @ 1..) = fetch.throttle_ms.map(|ms| throttle(fetch, read, ms)) {
+        // Nothing is recorded as sent, so the session's next response has all of it.
+        let mut response = FetchResponse { throttle_time_ms, ..Default::default() };
+        match fetch.session {
+            SessionUse::Incremental { id, .. } => response.session_id = id,
+            SessionUse::Rejected(error) => response.error_code = error.0,
+            SessionUse::None | SessionUse::Begin => {}
+        }
+        return put(fetch, out, &response, []);
+    }
     if let SessionUse::Rejected(error) = fetch.session {
         return fail_all(fetch, 0, error, out);
     }
@@ -67,7 +77,11 @@ pub(super) fn respond(
         ..Default::default()
     };
     if fetch.version >= FIRST_LEADER_VERSION && read.partitions.iter().any(|read| is_misdirected(read.error)) {
-        let leaders = LeaderLookup { replicas: &state.replicas, metadata: &state.metadata, listener: &fetch.listener };
+        let leaders = LeaderLookup {
+            replicas: &state.replicas,
+            metadata: &state.metadata,
+            listener: &fetch.client.peer.listener,
+        };
         add_leaders(&mut response, LeaderHints::new(leaders));
         if fetch.follower.is_some() {
             // A broker has the addresses in its metadata.
@@ -88,6 +102,17 @@ pub(super) fn respond(
         partitions.park(follower::is_idle);
     }
     Ok(())
+}
+
+/// Charges the response to the fetch quota, or mutes the connection and returns the throttle time.
+#[inline(never)]
+fn throttle(fetch: &Fetch, read: &Read, request_throttle_ms: i32) -> i32 {
+    let throttle_ms = match request_throttle_ms {
+        0 => fetch.client.throttle.try_charge_fetch(read.partitions.iter().map(PartitionRead::len).sum()),
+        ms => ms,
+    };
+    fetch.client.throttle.mute(throttle_ms);
+    throttle_ms
 }
 
 fn is_misdirected(error: ErrorCode) -> bool {
@@ -137,7 +162,7 @@ fn session_id(fetch: &Fetch, size: usize, sessions: &FetchSessions) -> i32 {
     match fetch.session {
         SessionUse::Begin => {
             let by_id = fetch.version >= FIRST_TOPIC_ID_VERSION;
-            sessions.begin(&fetch.partitions, size, by_id, fetch.follower.is_some(), Instant::now())
+            sessions.begin(&fetch.client, &fetch.partitions, size, by_id, fetch.follower.is_some(), Instant::now())
         }
         SessionUse::Incremental { id, .. } => id,
         _ => 0,

@@ -3,6 +3,7 @@
 
 mod parked;
 
+use milena_api::Session;
 use milena_io::{Rng, SimRng};
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
@@ -83,9 +84,14 @@ impl Slot {
         FetchEpochs { current: LeaderEpoch::from_wire(current), last_fetched: LeaderEpoch::from_wire(last_fetched) }
     }
 
-    /// Whether the topic or partition is unknown.
+    /// Whether the topic or partition is unknown or denied.
     pub(crate) fn is_unknown(&self) -> bool {
-        matches!(self.partition, Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::UNKNOWN_TOPIC_ID))
+        matches!(
+            self.partition,
+            Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+                | ErrorCode::UNKNOWN_TOPIC_ID
+                | ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+        )
     }
 }
 
@@ -308,12 +314,21 @@ pub(crate) struct FetchSession {
     pub(crate) uses_topic_ids: bool,
     /// The session's partitions.
     pub partitions: Arc<Mutex<FetchPartitions>>,
+    /// The connection that began it.
+    owner: Arc<Session>,
     is_followers: bool,
     epoch: i32,
     /// The partition count.
     size: usize,
     started: Instant,
     used: Instant,
+}
+
+impl FetchSession {
+    /// A session belongs to a principal, on any of its connections.
+    fn belongs_to(&self, client: &Arc<Session>) -> bool {
+        Arc::ptr_eq(&self.owner, client) || self.owner.principal == client.principal
+    }
 }
 
 /// All sessions of the broker.
@@ -337,6 +352,7 @@ impl FetchSessions {
     /// follower's session may evict any consumer's.
     pub(crate) fn begin(
         &self,
+        owner: &Arc<Session>,
         partitions: &Arc<Mutex<FetchPartitions>>,
         size: usize,
         uses_topic_ids: bool,
@@ -353,10 +369,20 @@ impl FetchSessions {
                 break id;
             }
         };
-        let partitions = Arc::clone(partitions);
+        let (partitions, owner) = (Arc::clone(partitions), Arc::clone(owner));
         sessions.insert(
             id,
-            FetchSession { id, uses_topic_ids, partitions, is_followers, epoch: 1, size, started: now, used: now },
+            FetchSession {
+                id,
+                uses_topic_ids,
+                partitions,
+                owner,
+                is_followers,
+                epoch: 1,
+                size,
+                started: now,
+                used: now,
+            },
         );
         id
     }
@@ -364,6 +390,14 @@ impl FetchSessions {
     /// Updates a session's partition count.
     pub(crate) fn resized(&self, id: i32, size: usize) {
         self.sessions.lock().entry(id).and_modify(|session| session.size = size);
+    }
+
+    /// Ends a session if it belongs to `client`.
+    pub(crate) fn close(&self, id: i32, client: &Arc<Session>) {
+        let mut sessions = self.sessions.lock();
+        if sessions.get(&id).is_some_and(|session| session.belongs_to(client)) {
+            sessions.remove(&id);
+        }
     }
 
     /// Ends a session.
@@ -378,12 +412,14 @@ impl FetchSessions {
     pub(crate) fn resume(
         &self,
         id: i32,
+        client: &Arc<Session>,
         epoch: i32,
         uses_topic_ids: bool,
         now: Instant,
     ) -> Result<Arc<Mutex<FetchPartitions>>, ErrorCode> {
         let mut sessions = self.sessions.lock();
-        let session = sessions.get_mut(&id).ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
+        let session = sessions.get_mut(&id).filter(|session| session.belongs_to(client));
+        let session = session.ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
         if session.epoch != epoch {
             return Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH);
         }

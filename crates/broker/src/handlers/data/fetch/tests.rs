@@ -9,6 +9,7 @@ use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, Fet
 use milena_protocol::messages::fetch_response::FetchResponse;
 use milena_protocol::{ErrorCode, Message, MetadataRecord, Reader, Request, Writer};
 use milena_replica::partition::Partition;
+use milena_replica::replicas::Replicas;
 use milena_replica::testing::image::{self, LISTENER};
 use milena_replica::testing::partitions::{EPOCH, append, led_by, settings, topic};
 use milena_replication::Leadership;
@@ -33,7 +34,7 @@ pub(super) fn state(replicas: Replicas, overrides: &[&str]) -> Arc<FetchState> {
     let image = image::image((1..=3).map(in_rack).chain(image::topic("t", 1, &[&[1, 2, 3]])));
     let env = Env::real();
     Arc::new(FetchState {
-        replicas: Arc::new(replicas),
+        replicas: GuardedReplicas::new(Arc::new(replicas)),
         metadata: MetadataCache::for_test(image, overrides),
         sessions: FetchSessions::new(10, SESSION_EVICTION, 0),
         isr_changes: Arc::default(),
@@ -47,7 +48,7 @@ pub(super) fn state(replicas: Replicas, overrides: &[&str]) -> Arc<FetchState> {
 /// Leads `count` empty partitions with the replicas 1, 2 and 3.
 fn leader(count: usize, isr: &[i32], overrides: &[&str]) -> (Arc<FetchState>, Vec<Arc<Partition>>) {
     let state = state(topic(&vec![&[][..]; count]), overrides);
-    let partitions: Vec<_> = state.replicas.topics().partitions().cloned().collect();
+    let partitions: Vec<_> = state.replicas.unguarded().topics().partitions().cloned().collect();
     let leadership = Leadership { replicas: [1, 2, 3].map(BrokerId).into(), ..led_by(1, EPOCH, isr) };
     partitions.iter().for_each(|partition| partition.apply_leadership(&leadership).unwrap());
     (state, partitions)
@@ -76,7 +77,7 @@ fn opened(state: &FetchState, request: &FetchRequest<'_>) -> Fetch {
     let (address, mut frame) = (([127, 0, 0, 1], 1).into(), Writer::new());
     let peer = milena_net::Peer { id: 0, listener: LISTENER.into(), local: address, remote: address, reactor: 0 };
     request.encode_request(&mut frame, 1, None, VERSION).unwrap();
-    let session = Arc::new(Session { peer, principal: None });
+    let session = Arc::new(Session::new(peer, None, None));
     open(&OwnedRequest::from_frame(frame.into_bytes()[4..].to_vec(), session).unwrap().call(), state).unwrap()
 }
 

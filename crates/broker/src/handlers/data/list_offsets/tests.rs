@@ -1,5 +1,6 @@
 use milena_io::{SimDisk, StepKind};
 use milena_protocol::messages::list_offsets_request::ListOffsetsTopic;
+use std::sync::Arc;
 
 use super::*;
 use milena_replica::testing::partitions::{EPOCH, append, follower_fetch, led_by, topic, topic_on};
@@ -21,7 +22,7 @@ fn request(partitions: Vec<ListOffsetsPartition>) -> ListOffsetsRequest<'static>
 fn send(request: &ListOffsetsRequest<'_>, version: i16, partitions: &[&[&[i64]]]) -> Vec<(i32, i16, i64, i64, i32)> {
     let replicas = topic(partitions);
     let topics = replicas.topics();
-    let response = response(request, version, &topics);
+    let response = response(request, version, &GuardedTopics::all(&topics));
     let listed =
         |p: &ListOffsetsPartitionResponse| (p.partition_index, p.error_code, p.timestamp, p.offset, p.leader_epoch);
     response.topics.iter().flat_map(|topic| &topic.partitions).map(listed).collect()
@@ -152,7 +153,7 @@ fn a_new_leader_reports_no_end_offset_until_its_high_watermark_reaches_its_epoch
     partition.apply_leadership(&led_by(1, EPOCH + 1, &[1, 2])).unwrap();
     let lookup = |replica_id, timestamp, version| {
         let request = ListOffsetsRequest { replica_id, ..request(vec![requested(0, timestamp)]) };
-        let result = &response(&request, version, &topics).topics[0].partitions[0];
+        let result = &response(&request, version, &GuardedTopics::all(&topics)).topics[0].partitions[0];
         if result.error_code == 0 { Ok(result.offset) } else { Err(ErrorCode(result.error_code)) }
     };
     let unavailable = Err(ErrorCode::OFFSET_NOT_AVAILABLE);

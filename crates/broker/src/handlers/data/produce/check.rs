@@ -4,6 +4,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use milena_acl::{Caller, Operation};
 use milena_metadata::is_internal;
 use milena_protocol::messages::produce_request::{ProduceRequest, TopicProduceData};
 use milena_protocol::{ErrorCode, Message, Reader, Records};
@@ -11,10 +12,10 @@ use milena_records::{Batch, BatchError, Compression, batches};
 
 use super::plan::{Plan, ProducePart, Request, Topic, TopicName};
 use super::repeats;
+use crate::guarded::GuardedTopics;
 use milena_api::{Header, RequestError};
 use milena_replica::millis::millis;
 use milena_replica::partition::Partition;
-use milena_replica::replicas::Topics;
 
 /// First version that may carry zstd.
 const FIRST_ZSTD_VERSION: i16 = 7;
@@ -28,7 +29,12 @@ type WholeRequestError = (ErrorCode, Option<&'static str>);
 ///
 /// # Errors
 /// If the request is malformed, which closes the connection.
-pub(super) fn request(frame: &[u8], topics: &Topics, plan: &mut Plan) -> Result<(), RequestError> {
+pub(super) fn request(
+    frame: &[u8],
+    caller: &Caller,
+    topics: &GuardedTopics<'_>,
+    plan: &mut Plan,
+) -> Result<(), RequestError> {
     let (header, body_at) = Header::parse(frame)?;
     let body = ProduceRequest::decode(&mut Reader::new(&frame[body_at..]), header.version)?;
     let (first, first_topic) = (plan.parts.len(), plan.topics.len());
@@ -42,7 +48,7 @@ pub(super) fn request(frame: &[u8], topics: &Topics, plan: &mut Plan) -> Result<
         repeats::mark(&mut plan.topics[first_topic..], &mut plan.parts);
     }
     let parts = &mut plan.parts[first..];
-    let checked = match check_leading_headers(parts, frame, body.transactional_id.is_some()) {
+    let checked = match check_leading_headers(parts, frame, body.transactional_id.as_deref(), caller) {
         Ok(()) if has_null_records => Err((ErrorCode::INVALID_RECORD, None)),
         Ok(()) => check_parts(parts, frame, header.version, body.acks),
         Err(error) => Err(error),
@@ -60,6 +66,7 @@ pub(super) fn request(frame: &[u8], topics: &Topics, plan: &mut Plan) -> Result<
         timeout: millis(body.timeout_ms),
         transactional_id: is_transactional.then(|| body.transactional_id.as_deref().map(Box::from)).flatten(),
         topics: first_topic..plan.topics.len(),
+        throttle_ms: 0,
         logged: None,
     });
     body.recycle();
@@ -73,22 +80,21 @@ fn add_topic(
     response: usize,
     version: i16,
     frame: &[u8],
-    topics: &Topics,
+    topics: &GuardedTopics<'_>,
     plan: &mut Plan,
 ) -> bool {
     let by_id = version >= FIRST_TOPIC_ID_VERSION;
     let found = if by_id { topics.by_id(topic.topic_id) } else { topics.by_name(&topic.name) };
-    let unknown = if by_id { ErrorCode::UNKNOWN_TOPIC_ID } else { ErrorCode::UNKNOWN_TOPIC_OR_PARTITION };
     let (start, mut has_null_records) = (plan.parts.len(), false);
     for data in &topic.partition_data {
-        let served = found.ok_or(unknown).and_then(|topic| topic.leader(data.index));
+        let served = found.and_then(|topic| topic.leader(data.index));
         has_null_records |= data.records.is_none() && served.is_ok();
         let batch = range_in_frame(frame, data.records.as_ref());
         plan.parts.push(ProducePart::new(plan.requests.len(), batch, data.index, served.cloned()));
     }
     let name = match found {
-        Some(topic) => TopicName::Known(Arc::clone(&topic.identity)),
-        None => TopicName::Unknown(topic.name.to_string()),
+        Ok(topic) => TopicName::Known(Arc::clone(&topic.identity)),
+        Err(_) => TopicName::Unknown(topic.name.to_string()),
     };
     plan.topics.push(Topic { name, id: topic.topic_id, parts: start..plan.parts.len(), response_index: response });
     has_null_records
@@ -120,11 +126,12 @@ fn check_parts(parts: &mut [ProducePart], frame: &[u8], version: i16, acks: i16)
 /// Kafka reads the first header of each partition until one is transactional.
 ///
 /// # Errors
-/// A header before that one is unreadable, or the request lacks a transactional id.
+/// A header before that one is unreadable, or the request lacks a transactional id that its client may use.
 fn check_leading_headers(
     parts: &[ProducePart],
     frame: &[u8],
-    has_transactional_id: bool,
+    transactional_id: Option<&str>,
+    caller: &Caller,
 ) -> Result<(), WholeRequestError> {
     for part in parts {
         let bytes = &frame[part.batch.clone()];
@@ -137,7 +144,8 @@ fn check_leading_headers(
             _ => false,
         };
         if is_transactional {
-            return has_transactional_id.then_some(()).ok_or((ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, None));
+            let is_allowed = transactional_id.is_some_and(|id| caller.transactional_id(Operation::Write, id).is_ok());
+            return is_allowed.then_some(()).ok_or((ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, None));
         }
     }
     Ok(())

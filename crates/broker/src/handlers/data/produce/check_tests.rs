@@ -61,7 +61,7 @@ impl Requested<'_> {
     fn outcome(&self) -> Vec<(ErrorCode, i64)> {
         let replicas = topic(&[&[], &[]]);
         let mut plan = Plan::default();
-        request(&self.frame(), &replicas.topics(), &mut plan).unwrap();
+        request(&self.frame(), &Caller::UNRESTRICTED, &GuardedTopics::all(&replicas.topics()), &mut plan).unwrap();
         plan.parts.iter().map(|part| (part.error, part.log_start_offset)).collect()
     }
 }

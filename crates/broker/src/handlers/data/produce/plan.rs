@@ -86,6 +86,8 @@ pub(super) struct Request {
     pub acks: i16,
     /// How long acks=all waits for the followers.
     pub timeout: Duration,
+    /// The throttle time of the response.
+    pub throttle_ms: i32,
     /// Set if the request has transactional batches.
     pub transactional_id: Option<Box<str>>,
     /// Its topics, as positions in [`Plan::topics`].
@@ -110,7 +112,7 @@ pub(super) struct Topic {
 pub(super) enum TopicName {
     /// An existing topic.
     Known(Arc<TopicIdentity>),
-    /// An unknown topic, with the name from the request.
+    /// An unknown or denied topic, with the name from the request.
     Unknown(String),
 }
 

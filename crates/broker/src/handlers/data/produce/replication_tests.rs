@@ -1,10 +1,12 @@
 //! Produce to a partition that has followers.
 
+use milena_acl::Caller;
 use milena_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use milena_protocol::messages::produce_response::ProduceResponse;
 use milena_protocol::{ErrorCode, Message, Reader, Records, Request, Writer};
 use milena_records::BatchBuilder;
 use milena_replica::partition::{Leadership, Partition};
+use milena_replica::replicas::Replicas;
 use milena_replica::testing::image::{LISTENER, broker, image, topic as topic_records};
 use milena_replica::testing::partitions::{EPOCH, follower_fetch, led_by, settings, topic};
 use milena_types::{BrokerId, Offset};
@@ -36,7 +38,7 @@ fn produce(replicas: &Replicas, acks: i16) -> Plan {
     let topic_data = vec![TopicProduceData { name: "t".into(), partition_data, ..Default::default() }];
     ProduceRequest { acks, topic_data, ..Default::default() }.encode_request(&mut frame, 1, None, VERSION).unwrap();
     let frame = &mut frame.into_bytes()[4..];
-    check::request(frame, &replicas.topics(), &mut plan).unwrap();
+    check::request(frame, &Caller::UNRESTRICTED, &GuardedTopics::all(&replicas.topics()), &mut plan).unwrap();
     assert!(append::append(&mut [frame], &mut plan, Effort::Short, 0));
     plan
 }
@@ -89,7 +91,8 @@ fn a_deposed_leader_names_its_successor_to_waiting_and_new_requests() {
     partition.apply_leadership(&led_by(2, EPOCH + 1, &[1, 2])).unwrap();
     let records = [broker(1, false), broker(2, false)].into_iter().chain(topic_records("t", 1, &[&[1, 2]]));
     let metadata = MetadataCache::for_test(image(records), &[]);
-    for mut plan in [waiting, produce(&replicas, 1)] {
+    let (plans, replicas) = ([waiting, produce(&replicas, 1)], GuardedReplicas::new(Arc::new(replicas)));
+    for mut plan in plans {
         assert_eq!(outcome(&mut plan, false), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         let leaders = LeaderLookup { replicas: &replicas, metadata: &metadata, listener: LISTENER };
         let out = milena_api::frame(|out| reply::put(&plan.requests[0], &plan, leaders, out)).unwrap();

@@ -62,7 +62,7 @@ pub(super) fn put(
     out: &mut Outgoing,
 ) -> Result<(), RequestError> {
     let responses = topic_responses(plan.topics(request), &plan.parts, request.version);
-    let mut response = ProduceResponse { responses, ..Default::default() };
+    let mut response = ProduceResponse { responses, throttle_time_ms: request.throttle_ms, ..Default::default() };
     let mut results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     if results.any(is_misdirected) && request.version >= FIRST_LEADER_VERSION {
         add_leaders(&mut response, LeaderHints::new(leaders));

@@ -60,6 +60,7 @@ impl Call {
                 client_id,
                 client_host,
                 requires_member_id: true,
+                caller: &milena_acl::Caller::UNRESTRICTED,
             }),
             Self::Join(request) => Request::Join(Join {
                 request,

@@ -22,7 +22,13 @@ fn alteration<'r>(replaces: bool, kind: i8, name: &'r str, edits: Edits<'r>) -> 
 fn outcomes(alterations: &[Alteration<'_>]) -> Vec<Option<(i16, String)>> {
     let (name, value) = ("background.threads".into(), Some("12".into()));
     let stored = ConfigRecord { resource_type: 4, resource_name: "1".into(), name, value };
-    let outcomes = check_all(alterations, &MetadataCache::for_test(image([stored.into()]), &[]), true);
+    let outcomes = check_all(
+        alterations,
+        &Caller::UNRESTRICTED,
+        &MetadataCache::for_test(image([stored.into()]), &[]),
+        &Env::real(),
+        true,
+    );
     let text = |error: ApiError| (error.code.0, error.message.unwrap_or_default().into_owned());
     outcomes.into_iter().map(|outcome| outcome.map(text)).collect()
 }

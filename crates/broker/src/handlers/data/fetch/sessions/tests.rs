@@ -66,35 +66,41 @@ fn nothing_is_kept_of_a_topic_without_partitions() {
 fn a_session_requires_its_next_epoch_and_its_use_of_topic_ids() {
     let sessions = FetchSessions::new(1, Duration::from_secs(120), 0);
     let now = Instant::now();
-    let id = sessions.begin(&Arc::default(), 1, true, false, now);
+    let id = sessions.begin(&Arc::default(), &Arc::default(), 1, true, false, now);
     assert_ne!(id, 0);
-    assert_eq!(sessions.resume(id, 2, true, now).err(), Some(ErrorCode::INVALID_FETCH_SESSION_EPOCH));
-    assert_eq!(sessions.resume(id, 1, false, now).err(), Some(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR));
-    assert!(sessions.resume(id, 1, true, now).is_ok());
-    assert!(sessions.resume(id, 2, true, now).is_ok());
+    assert_eq!(sessions.resume(id, &Arc::default(), 2, true, now).err(), Some(ErrorCode::INVALID_FETCH_SESSION_EPOCH));
+    assert_eq!(
+        sessions.resume(id, &Arc::default(), 1, false, now).err(),
+        Some(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR)
+    );
+    assert!(sessions.resume(id, &Arc::default(), 1, true, now).is_ok());
+    assert!(sessions.resume(id, &Arc::default(), 2, true, now).is_ok());
     sessions.end(id);
-    assert_eq!(sessions.resume(id, 3, true, now).err(), Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
+    assert_eq!(sessions.resume(id, &Arc::default(), 3, true, now).err(), Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
 }
 
 #[test]
 fn the_epoch_wraps_to_one() {
     let sessions = FetchSessions::new(1, Duration::from_secs(120), 0);
     let now = Instant::now();
-    let id = sessions.begin(&Arc::default(), 1, true, false, now);
+    let id = sessions.begin(&Arc::default(), &Arc::default(), 1, true, false, now);
     sessions.sessions.lock().get_mut(&id).unwrap().epoch = i32::MAX;
-    assert!(sessions.resume(id, i32::MAX, true, now).is_ok());
-    assert!(sessions.resume(id, 1, true, now).is_ok());
+    assert!(sessions.resume(id, &Arc::default(), i32::MAX, true, now).is_ok());
+    assert!(sessions.resume(id, &Arc::default(), 1, true, now).is_ok());
 }
 
 #[test]
 fn a_full_cache_evicts_only_idle_sessions() {
     let sessions = FetchSessions::new(1, Duration::from_secs(120), 0);
     let now = Instant::now();
-    let first = sessions.begin(&Arc::default(), 1, true, false, now);
-    assert_eq!(sessions.begin(&Arc::default(), 1, true, false, now + Duration::from_secs(120)), 0);
-    let second = sessions.begin(&Arc::default(), 1, true, false, now + Duration::from_secs(121));
+    let first = sessions.begin(&Arc::default(), &Arc::default(), 1, true, false, now);
+    assert_eq!(sessions.begin(&Arc::default(), &Arc::default(), 1, true, false, now + Duration::from_secs(120)), 0);
+    let second = sessions.begin(&Arc::default(), &Arc::default(), 1, true, false, now + Duration::from_secs(121));
     assert_ne!(second, 0);
-    assert_eq!(sessions.resume(first, 1, true, now).err(), Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
+    assert_eq!(
+        sessions.resume(first, &Arc::default(), 1, true, now).err(),
+        Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)
+    );
     assert_eq!(sessions.sessions.lock().len(), 1);
 }
 
@@ -102,15 +108,18 @@ fn a_full_cache_evicts_only_idle_sessions() {
 fn an_old_session_is_evicted_for_a_larger_one() {
     let sessions = FetchSessions::new(1, Duration::from_secs(120), 0);
     let now = Instant::now();
-    let begin = |size, now| sessions.begin(&Arc::default(), size, true, false, now);
+    let begin = |size, now| sessions.begin(&Arc::default(), &Arc::default(), size, true, false, now);
     let first = begin(1, now);
     sessions.resized(first, 2);
     assert_eq!(begin(3, now), 0);
     let later = now + Duration::from_secs(121);
-    sessions.resume(first, 1, true, later).unwrap();
+    sessions.resume(first, &Arc::default(), 1, true, later).unwrap();
     assert_eq!(begin(2, later), 0);
     assert_ne!(begin(3, later), 0);
-    assert_eq!(sessions.resume(first, 2, true, later).err(), Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
+    assert_eq!(
+        sessions.resume(first, &Arc::default(), 2, true, later).err(),
+        Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)
+    );
 }
 
 #[test]
@@ -135,9 +144,9 @@ fn recycled_partitions_keep_only_their_capacity() {
 #[test]
 fn a_follower_evicts_a_consumer_but_no_consumer_evicts_a_follower() {
     let (sessions, now) = (FetchSessions::new(1, Duration::from_secs(120), 0), Instant::now());
-    sessions.begin(&Arc::default(), 9, true, false, now);
-    let follower = sessions.begin(&Arc::default(), 1, true, true, now);
+    sessions.begin(&Arc::default(), &Arc::default(), 9, true, false, now);
+    let follower = sessions.begin(&Arc::default(), &Arc::default(), 1, true, true, now);
     let later = now + Duration::from_secs(121);
-    assert!(sessions.resume(follower, 1, true, later).is_ok());
-    assert_eq!(sessions.begin(&Arc::default(), 9, true, false, later), 0);
+    assert!(sessions.resume(follower, &Arc::default(), 1, true, later).is_ok());
+    assert_eq!(sessions.begin(&Arc::default(), &Arc::default(), 9, true, false, later), 0);
 }

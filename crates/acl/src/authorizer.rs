@@ -1,0 +1,237 @@
+//! A node's authorizer, and its decisions for one client.
+
+use std::marker::PhantomData;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwapOption;
+use milena_protocol::ErrorCode;
+
+use crate::acl::{CLUSTER_NAME, Operation, ResourceType};
+use crate::index::{Acls, Decision, Identity};
+
+/// The authorized operations in a response, if the client did not request them.
+pub const OPERATIONS_OMITTED: i32 = i32::MIN;
+/// Denials per second at INFO. The others are logged at DEBUG, because one request can name a million resources.
+const MAX_LOGGED_DENIALS: u64 = 100;
+const MAX_LOGGED_NAME_BYTES: usize = 256;
+
+/// The committed ACLs together with the node's settings.
+#[derive(Debug)]
+pub struct Authorizer {
+    super_users: Vec<String>,
+    allows_without_acls: bool,
+    acls: ArcSwapOption<Acls>,
+    denials: Mutex<Denials>,
+}
+
+/// The denials since the start of a second. The clock affects only the log.
+#[derive(Debug, Default)]
+struct Denials {
+    since: Option<Instant>,
+    count: u64,
+}
+
+impl Denials {
+    /// Counts a denial, and returns its number within its second.
+    fn count(&mut self, now: Instant) -> u64 {
+        if self.since.is_none_or(|since| now - since >= Duration::from_secs(1)) {
+            *self = Self { since: Some(now), count: 0 };
+        }
+        self.count += 1;
+        self.count
+    }
+}
+
+impl Authorizer {
+    /// An authorizer that allows only `super_users` until ACLs are published.
+    pub fn new(super_users: Vec<String>, allows_without_acls: bool) -> Arc<Self> {
+        Arc::new(Self { super_users, allows_without_acls, acls: ArcSwapOption::empty(), denials: Mutex::default() })
+    }
+
+    /// Replaces all ACLs at once.
+    pub fn publish(&self, acls: &Acls) {
+        if !self.acls.load().as_ref().is_some_and(|current| current.is_clone_of(acls)) {
+            self.acls.store(Some(Arc::new(acls.clone())));
+        }
+    }
+
+    /// The rights of a client. They follow later changes of the ACLs.
+    pub fn caller(self: &Arc<Self>, identity: Identity) -> Caller {
+        let is_restricted = !self.super_users.contains(&identity.principal);
+        Caller(is_restricted.then(|| Arc::new(Restricted { authorizer: Arc::clone(self), identity })))
+    }
+}
+
+/// The resource types of proofs.
+pub mod kind {
+    /// A topic.
+    pub enum Topic {}
+    /// A group.
+    pub enum Group {}
+    /// A transactional id.
+    pub enum TransactionalId {}
+}
+
+/// Proof that a client may access the resource with this name.
+///
+/// ```compile_fail
+/// let forged = milena_acl::Authorized::<milena_acl::kind::Group>("payments", Default::default());
+/// ```
+pub struct Authorized<'n, K>(&'n str, PhantomData<K>);
+
+impl<'n, K> Authorized<'n, K> {
+    /// The resource's name.
+    pub fn name(&self) -> &'n str {
+        self.0
+    }
+}
+
+/// The rights of one client. The methods that return a `Result` log a denial, and fail with the resource type's
+/// `AUTHORIZATION_FAILED` code. The `may` methods are silent: they filter listings and try alternatives.
+#[derive(Debug, Clone)]
+pub struct Caller(Option<Arc<Restricted>>);
+
+#[derive(Debug)]
+struct Restricted {
+    authorizer: Arc<Authorizer>,
+    identity: Identity,
+}
+
+impl Caller {
+    /// A super user, the node itself, or any client of a node without an authorizer.
+    pub const UNRESTRICTED: Self = Self(None);
+
+    /// Whether ACLs apply.
+    #[inline]
+    pub fn is_restricted(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Requires an operation on a resource.
+    #[inline]
+    pub fn check(&self, operation: Operation, resource: ResourceType, name: &str) -> Result<(), ErrorCode> {
+        match &self.0 {
+            Some(client) if !client.may(operation, resource, name) => Err(client.deny(operation, resource, name)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Requires an operation on a topic.
+    #[inline]
+    pub fn topic<'n>(&self, operation: Operation, name: &'n str) -> Result<Authorized<'n, kind::Topic>, ErrorCode> {
+        self.check(operation, ResourceType::Topic, name).map(|()| Authorized(name, PhantomData))
+    }
+
+    /// Requires an operation on a group.
+    #[inline]
+    pub fn group<'n>(&self, operation: Operation, name: &'n str) -> Result<Authorized<'n, kind::Group>, ErrorCode> {
+        self.check(operation, ResourceType::Group, name).map(|()| Authorized(name, PhantomData))
+    }
+
+    /// Requires an operation on a transactional id.
+    #[inline]
+    pub fn transactional_id<'n>(
+        &self,
+        operation: Operation,
+        name: &'n str,
+    ) -> Result<Authorized<'n, kind::TransactionalId>, ErrorCode> {
+        self.check(operation, ResourceType::TransactionalId, name).map(|()| Authorized(name, PhantomData))
+    }
+
+    /// Requires an operation on the cluster, or else on the topic, as creating and deleting topics does.
+    pub fn cluster_or_topic<'n>(
+        &self,
+        operation: Operation,
+        name: &'n str,
+    ) -> Result<Authorized<'n, kind::Topic>, ErrorCode> {
+        if self.may_on_cluster(operation) { Ok(Authorized(name, PhantomData)) } else { self.topic(operation, name) }
+    }
+
+    /// Requires an operation on the cluster.
+    #[inline]
+    pub fn cluster(&self, operation: Operation) -> Result<(), ErrorCode> {
+        self.check(operation, ResourceType::Cluster, CLUSTER_NAME)
+    }
+
+    /// Whether an operation is allowed.
+    #[inline]
+    pub fn may(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
+        self.0.as_ref().is_none_or(|client| client.may(operation, resource, name))
+    }
+
+    /// Whether an operation on the cluster is allowed.
+    pub fn may_on_cluster(&self, operation: Operation) -> bool {
+        self.may(operation, ResourceType::Cluster, CLUSTER_NAME)
+    }
+
+    /// Whether a topic may appear in a response.
+    #[inline]
+    pub fn may_describe_topic(&self, name: &str) -> bool {
+        self.may(Operation::Describe, ResourceType::Topic, name)
+    }
+
+    /// Whether the client may write to some topic, which need not exist (KIP-679).
+    pub fn may_write_some_topic(&self) -> bool {
+        let (operation, resource) = (Operation::Write, ResourceType::Topic);
+        self.0.as_ref().is_none_or(|client| {
+            // The empty name stands for the topics that only `*` matches.
+            client.may(operation, resource, "")
+                || client
+                    .authorizer
+                    .acls
+                    .load()
+                    .as_ref()
+                    .is_some_and(|acls| acls.allows_some(&client.identity, operation, resource))
+        })
+    }
+
+    /// The authorized operations for a response: one bit for each operation code.
+    pub fn operations(&self, resource: ResourceType, name: &str, is_requested: bool) -> i32 {
+        let allowed = resource.operations().iter().filter(|&&operation| self.may(operation, resource, name));
+        if is_requested { allowed.map(|&operation| 1 << operation as i8).sum() } else { OPERATIONS_OMITTED }
+    }
+
+    /// The authorized operations on the cluster. A client that may not describe it sees none.
+    pub fn cluster_operations(&self, is_requested: bool) -> i32 {
+        let is_hidden = is_requested && !self.may_on_cluster(Operation::Describe);
+        if is_hidden { 0 } else { self.operations(ResourceType::Cluster, CLUSTER_NAME, is_requested) }
+    }
+}
+
+impl Restricted {
+    fn may(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
+        match self.authorizer.acls.load().as_ref().map(|acls| acls.decide(&self.identity, operation, resource, name)) {
+            Some(Decision::Allowed(_)) => true,
+            Some(Decision::NoAcls) => self.authorizer.allows_without_acls,
+            Some(Decision::Denied(_) | Decision::NoMatch) | None => false,
+        }
+    }
+
+    #[cold]
+    fn deny(&self, operation: Operation, resource: ResourceType, name: &str) -> ErrorCode {
+        let Identity { principal, host } = &self.identity;
+        let name = &name[..name.floor_char_boundary(MAX_LOGGED_NAME_BYTES)];
+        let count = self.authorizer.denials.lock().unwrap_or_else(PoisonError::into_inner).count(Instant::now());
+        if count == MAX_LOGGED_DENIALS + 1 {
+            tracing::info!("further denials in this second are logged at DEBUG");
+        }
+        if count <= MAX_LOGGED_DENIALS {
+            tracing::info!(?principal, %host, ?operation, ?resource, ?name, "access denied");
+        } else {
+            tracing::debug!(?principal, %host, ?operation, ?resource, ?name, "access denied");
+        }
+        resource.denial()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn denials_are_counted_per_second() {
+        let (mut denials, start) = (Denials::default(), Instant::now());
+        assert_eq!([0, 999, 1000, 1001].map(|ms| denials.count(start + Duration::from_millis(ms))), [1, 2, 1, 2]);
+    }
+}

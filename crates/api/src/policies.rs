@@ -1,0 +1,67 @@
+//! The ACLs and quotas that all listeners of a node enforce.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use milena_acl::Authorizer;
+use milena_config::BrokerConfig;
+use milena_metadata::Image;
+use milena_net::Peer;
+
+use crate::quotas::Quotas;
+use crate::session::{Principal, Session};
+
+/// A node's authorizer and quotas.
+pub struct Policies {
+    authorizer: Option<Arc<Authorizer>>,
+    is_loaded: AtomicBool,
+    has_warned: AtomicBool,
+    early_listeners: Vec<String>,
+    pub(crate) quotas: Quotas,
+}
+
+impl Policies {
+    /// Policies that wait for their first metadata.
+    pub fn new(config: &BrokerConfig) -> Arc<Self> {
+        const EARLY: &str = "early.start.listeners";
+        let super_users = config.super_users().map(str::to_owned).collect();
+        Arc::new(Self {
+            authorizer: config
+                .has_authorizer()
+                .then(|| Authorizer::new(super_users, config.allows_everyone_without_acls())),
+            is_loaded: AtomicBool::new(false),
+            has_warned: AtomicBool::new(false),
+            early_listeners: config
+                .list(if config.text(EARLY).is_some() { EARLY } else { "controller.listener.names" })
+                .to_vec(),
+            quotas: Quotas::new(config),
+        })
+    }
+
+    /// Applies committed metadata that has caught up with the quorum. Cheap if the ACLs and quotas are unchanged.
+    pub fn publish(&self, image: &Image) {
+        match &self.authorizer {
+            Some(authorizer) => authorizer.publish(image.acls()),
+            None if image.acls().is_empty() || self.has_warned.swap(true, Ordering::Relaxed) => {}
+            None => tracing::warn!("the cluster has ACLs, but this node allows everything; set authorizer.class.name"),
+        }
+        self.quotas.publish(image.client_quotas());
+        self.is_loaded.store(true, Ordering::Release);
+    }
+
+    /// The session of a client.
+    pub fn session(&self, peer: Peer, principal: Option<Principal>) -> Session {
+        Session::new(peer, principal, self.authorizer.clone())
+    }
+
+    #[inline]
+    pub(crate) fn has_authorizer(&self) -> bool {
+        self.authorizer.is_some()
+    }
+
+    /// Whether a session can be served yet. Nodes must reach each other before they know the committed ACLs.
+    pub(crate) fn is_ready_for(&self, session: &Session) -> bool {
+        let is_early = || self.early_listeners.iter().any(|name| name.eq_ignore_ascii_case(&session.peer.listener));
+        self.is_loaded.load(Ordering::Acquire) || (!session.caller.is_restricted() && is_early())
+    }
+}

@@ -1,0 +1,199 @@
+//! A node's client quotas, and the usage that is measured against them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use milena_config::BrokerConfig;
+use milena_metadata::{ClientQuotas, Quota};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// Limit on the accounts in use, because clients choose their ids. Further clients share one account per limit.
+const MAX_ACCOUNTS: usize = 100_000;
+
+pub(crate) struct Quotas {
+    is_any_set: AtomicBool,
+    pub(crate) table: ArcSwap<QuotaTable>,
+    windows: Windows,
+    accounts: Mutex<Accounts>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct QuotaTable {
+    pub(crate) clients: ClientQuotas,
+    /// Connections per second by address. `None` is the default.
+    connection_rates: BTreeMap<Option<IpAddr>, f64>,
+}
+
+/// `quota.window.num` and `quota.window.size.seconds`.
+#[derive(Debug, Clone, Copy)]
+struct Windows {
+    count: u32,
+    size: Duration,
+}
+
+/// The start and the usage of each recent window, oldest first.
+type Samples = VecDeque<(Instant, f64)>;
+
+#[derive(Default)]
+struct Accounts {
+    samples: BTreeMap<u64, Arc<Mutex<Samples>>>,
+    swept_at: Option<Instant>,
+}
+
+impl Quotas {
+    pub(crate) fn new(config: &BrokerConfig) -> Self {
+        let number = |key| config.integer(key).and_then(|value| u32::try_from(value).ok()).unwrap_or(1);
+        let size = Duration::from_secs(number("quota.window.size.seconds").into());
+        let windows = Windows { count: number("quota.window.num"), size };
+        Self { is_any_set: false.into(), table: ArcSwap::default(), windows, accounts: Mutex::default() }
+    }
+
+    #[inline]
+    pub(crate) fn is_any_set(&self) -> bool {
+        self.is_any_set.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn publish(&self, clients: &ClientQuotas) {
+        if self.table.load().clients.is_clone_of(clients) {
+            return;
+        }
+        let rates = clients.iter().filter_map(|(entity, values)| {
+            let address = entity.get("ip")?.as_deref().map(str::parse::<IpAddr>).transpose().ok()?;
+            Some((address.map(|ip| ip.to_canonical()), *values.get("connection_creation_rate")?))
+        });
+        self.table.store(Arc::new(QuotaTable { clients: clients.clone(), connection_rates: rates.collect() }));
+        self.is_any_set.store(!clients.is_empty(), Ordering::Release);
+    }
+
+    /// The meter of a quota. Its usage outlives connections and changes of the limit.
+    pub(crate) fn meter(&self, Quota { limit, account }: Quota, now: Instant) -> Meter {
+        let (windows, Accounts { samples, swept_at }) = (self.windows, &mut *self.accounts.lock());
+        if swept_at.is_none_or(|at| windows.has_expired(at, now)) {
+            *swept_at = Some(now);
+            let is_recent = |samples: &Samples| samples.back().is_some_and(|last| !windows.has_expired(last.0, now));
+            samples.retain(|_, samples| Arc::strong_count(samples) > 1 || is_recent(&samples.lock()));
+        }
+        let fits = samples.len() < MAX_ACCOUNTS || samples.contains_key(&account);
+        let samples = samples.entry(if fits { account } else { limit.to_bits() }).or_default();
+        Meter { limit, windows, samples: Arc::clone(samples) }
+    }
+
+    /// Counts a new connection, or returns its throttle time if its address has exceeded its rate.
+    pub(crate) fn charge_connection(&self, ip: IpAddr) -> Option<Duration> {
+        let rates = &self.table.load().connection_rates;
+        let (limit, now) = (*rates.get(&Some(ip)).or_else(|| rates.get(&None))?, Instant::now());
+        let throttle_ms = self.meter(Quota::new(limit, ip), now).try_charge(1.0, now);
+        (throttle_ms > 0).then(|| Duration::from_millis(throttle_ms as u64).min(self.windows.size))
+    }
+}
+
+impl Windows {
+    fn has_expired(self, start: Instant, now: Instant) -> bool {
+        now - start >= self.size * self.count
+    }
+
+    /// The least time that usage is averaged over, in seconds.
+    fn min_span(self) -> f64 {
+        (self.size * (self.count - 1).max(1)).as_secs_f64()
+    }
+}
+
+/// A limit per second, with the usage of all clients that share it. A throttle time is the pause, in ms, after which the
+/// average over the windows is down to the limit.
+#[derive(Debug)]
+pub(crate) struct Meter {
+    limit: f64,
+    windows: Windows,
+    samples: Arc<Mutex<Samples>>,
+}
+
+impl Meter {
+    /// Adds usage, and returns the throttle time.
+    pub(crate) fn charge(&self, amount: f64, now: Instant) -> i32 {
+        let mut samples = self.samples.lock();
+        self.add(&mut samples, amount, now);
+        self.throttle_ms(&mut samples, 0.0, now)
+    }
+
+    /// Adds usage if it is within the limit. Otherwise returns the throttle time.
+    pub(crate) fn try_charge(&self, amount: f64, now: Instant) -> i32 {
+        let mut samples = self.samples.lock();
+        let throttle_ms = self.throttle_ms(&mut samples, amount, now);
+        if throttle_ms == 0 {
+            self.add(&mut samples, amount, now);
+        }
+        throttle_ms
+    }
+
+    /// The throttle time for the usage so far, up to one window.
+    pub(crate) fn bounded_throttle_ms(&self, now: Instant) -> i32 {
+        let max = i32::try_from(self.windows.size.as_millis()).unwrap_or(i32::MAX);
+        self.throttle_ms(&mut self.samples.lock(), 0.0, now).min(max)
+    }
+
+    /// The most that an idle client may use at once.
+    pub(crate) fn burst(&self) -> f64 {
+        self.limit * self.windows.min_span()
+    }
+
+    fn add(&self, samples: &mut Samples, amount: f64, now: Instant) {
+        match samples.back_mut() {
+            Some((start, used)) if now - *start < self.windows.size => *used += amount,
+            _ => samples.push_back((now, amount)),
+        }
+    }
+
+    fn throttle_ms(&self, samples: &mut Samples, additional: f64, now: Instant) -> i32 {
+        while samples.front().is_some_and(|oldest| self.windows.has_expired(oldest.0, now)) {
+            samples.pop_front();
+        }
+        let used = samples.iter().map(|(_, used)| used).sum::<f64>() + additional;
+        let span = samples.front().map_or(0.0, |oldest| (now - oldest.0).as_secs_f64()).max(self.windows.min_span());
+        ((used / self.limit - span) * 1e3).round().max(0.0) as i32
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const QUOTA: Quota = Quota { limit: 10_000.0, account: 0 };
+
+    fn quotas() -> Quotas {
+        Quotas::new(&BrokerConfig::load(&milena_config::Settings::new()).unwrap())
+    }
+
+    #[test]
+    fn the_throttle_time_pays_for_the_excess_and_a_refused_charge_is_not_counted() {
+        let now = Instant::now();
+        let meter = quotas().meter(QUOTA, now);
+        assert_eq!((meter.try_charge(150_000.0, now), meter.try_charge(100_000.0, now)), (5000, 0));
+        assert_eq!((meter.charge(100_000.0, now), meter.bounded_throttle_ms(now)), (10_000, 1000));
+        assert_eq!(meter.charge(1.0, now + Duration::from_secs(11)), 0);
+    }
+
+    #[test]
+    fn a_client_that_is_muted_for_its_throttle_times_gets_about_its_rate() {
+        let start = Instant::now();
+        let (meter, mut now, mut sent) = (quotas().meter(QUOTA, start), start, 0.0);
+        while now - start < Duration::from_secs(1000) {
+            now += Duration::from_millis(1 + meter.charge(1000.0, now) as u64);
+            sent += 1000.0;
+        }
+        assert!((0.95..1.15).contains(&(sent / 1000.0 / QUOTA.limit)), "{sent}");
+    }
+
+    #[test]
+    fn accounts_are_bounded_and_idle_ones_are_dropped() {
+        let (quotas, now) = (quotas(), Instant::now());
+        (0..MAX_ACCOUNTS as u64 + 9).for_each(|account| drop(quotas.meter(Quota { account, ..QUOTA }, now)));
+        assert_eq!(quotas.accounts.lock().samples.len(), MAX_ACCOUNTS + 1);
+        quotas.meter(QUOTA, now + Duration::from_secs(11));
+        assert_eq!(quotas.accounts.lock().samples.len(), 1);
+    }
+}

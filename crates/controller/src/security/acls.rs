@@ -1,0 +1,121 @@
+//! CreateAcls and DeleteAcls. v2: flexible. v3: the resource type User.
+
+use std::collections::BTreeSet;
+
+use milena_acl::{Acl, AclFilter};
+use milena_io::Rng;
+use milena_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
+use milena_protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
+use milena_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
+use milena_protocol::messages::{
+    AccessControlEntryRecord, DeleteAclsRequest, DeleteAclsResponse, RemoveAccessControlEntryRecord,
+};
+use milena_protocol::{ErrorCode, Uuid};
+
+use crate::error::ApiError;
+use crate::limits::MAX_RECORDS;
+use crate::view::{Records, View};
+
+/// Limit on the ACLs in a DeleteAcls response, where an ACL appears once for each filter that matches it.
+const MAX_MATCHES: usize = 10 * MAX_RECORDS;
+
+/// Handles a CreateAcls request. Each ACL succeeds or fails independently, and one that exists succeeds.
+pub(crate) fn create_acls(
+    view: View<'_>,
+    request: &CreateAclsRequest<'_>,
+    rng: &mut dyn Rng,
+) -> Result<(Records, CreateAclsResponse<'static>), ErrorCode> {
+    check_count(view, request.creations.len())?;
+    let mut new = BTreeSet::new();
+    let results = request.creations.iter().map(|creation| match check(view, creation).map(|acl| new.insert(acl)) {
+        Ok(_) => AclCreationResult::default(),
+        Err(error) => AclCreationResult { error_code: error.code.0, error_message: error.message },
+    });
+    let response = CreateAclsResponse { results: results.collect(), ..Default::default() };
+    let records = new.into_iter().filter(|acl| !view.image.acls().contains(acl)).map(|acl| AccessControlEntryRecord {
+        id: Uuid::random(|bytes| rng.fill(bytes)),
+        resource_type: acl.resource_type,
+        resource_name: acl.resource_name.into(),
+        pattern_type: acl.pattern_type,
+        principal: acl.principal.into(),
+        host: acl.host.into(),
+        operation: acl.operation,
+        permission_type: acl.permission_type,
+    });
+    Ok((records.map(Into::into).collect(), response))
+}
+
+fn check(view: View<'_>, creation: &AclCreation<'_>) -> Result<Acl, ApiError> {
+    check_enabled(view)?;
+    let acl = Acl {
+        resource_type: creation.resource_type,
+        resource_name: creation.resource_name.to_string(),
+        pattern_type: creation.resource_pattern_type,
+        principal: creation.principal.to_string(),
+        host: creation.host.to_string(),
+        operation: creation.operation,
+        permission_type: creation.permission_type,
+    };
+    if acl.has_cidr_host() && !view.image.features().metadata_version().supports_cidr_acls() {
+        return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, "A CIDR host needs metadata.version 4.4-IV1."));
+    }
+    acl.defect().map_or(Ok(acl), |message| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message)))
+}
+
+/// Handles a DeleteAcls request. Each filter deletes all of its ACLs or none.
+pub(crate) fn delete_acls<'v>(
+    view: View<'v>,
+    request: &DeleteAclsRequest<'_>,
+) -> Result<(Records, DeleteAclsResponse<'v>), ErrorCode> {
+    check_count(view, request.filters.len())?;
+    let (all, mut deleted, mut matches): (Vec<_>, _, _) = (view.image.acls().iter().collect(), BTreeSet::new(), 0);
+    let mut delete = |filter: AclFilter<'_>| {
+        check_enabled(view)?;
+        if !filter.is_valid() {
+            return Err(ApiError::new(ErrorCode::INVALID_REQUEST, "The filter has an unknown element."));
+        }
+        let found: Vec<_> = all.iter().filter(|(_, acl)| filter.matches(acl)).collect();
+        let additional = found.iter().filter(|(id, _)| !deleted.contains(id));
+        if matches + found.len() > MAX_MATCHES || deleted.len() + additional.count() > MAX_RECORDS {
+            let message = format!("One request can delete at most {MAX_RECORDS} ACLs. Use narrower filters.");
+            return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
+        }
+        matches += found.len();
+        deleted.extend(found.iter().map(|(id, _)| *id));
+        Ok(found.into_iter().map(|&(_, acl)| matching(acl)).collect())
+    };
+    let results = request.filters.iter().map(|filter| match delete(filter.into()) {
+        Ok(matching_acls) => DeleteAclsFilterResult { error_code: 0, error_message: None, matching_acls },
+        Err(error) => {
+            DeleteAclsFilterResult { error_code: error.code.0, error_message: error.message, matching_acls: Vec::new() }
+        }
+    });
+    let response = DeleteAclsResponse { filter_results: results.collect(), ..Default::default() };
+    Ok((deleted.into_iter().map(|id| RemoveAccessControlEntryRecord { id }.into()).collect(), response))
+}
+
+fn matching(acl: &Acl) -> DeleteAclsMatchingAcl<'_> {
+    DeleteAclsMatchingAcl {
+        error_code: 0,
+        error_message: None,
+        resource_type: acl.resource_type,
+        resource_name: acl.resource_name.as_str().into(),
+        pattern_type: acl.pattern_type,
+        principal: acl.principal.as_str().into(),
+        host: acl.host.as_str().into(),
+        operation: acl.operation,
+        permission_type: acl.permission_type,
+    }
+}
+
+fn check_enabled(view: View<'_>) -> Result<(), ApiError> {
+    let disabled = ApiError::new(ErrorCode::SECURITY_DISABLED, "No Authorizer is configured.");
+    view.config.has_authorizer().then_some(()).ok_or(disabled)
+}
+
+fn check_count(view: View<'_>, count: usize) -> Result<(), ErrorCode> {
+    if count <= MAX_RECORDS {
+        return Ok(());
+    }
+    Err(check_enabled(view).map_or_else(|error| error.code, |()| ErrorCode::POLICY_VIOLATION))
+}
