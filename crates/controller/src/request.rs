@@ -1,5 +1,7 @@
 //! An encoded request to the controller.
 
+use std::sync::Arc;
+
 use milena_acl::Caller;
 pub use milena_metadata::RequestError;
 use milena_protocol::{ApiKey, DecodeError, EncodeError, Message, Reader, Writer};
@@ -24,11 +26,13 @@ pub struct Sender {
     pub caller: Caller,
     /// Its user name and client id, if quotas apply to it.
     pub client: Option<(String, String)>,
+    /// The name of the listener that it has connected to.
+    pub listener: Option<Arc<str>>,
 }
 
 impl Sender {
     /// The node itself.
-    pub const NODE: Self = Self { caller: Caller::UNRESTRICTED, client: None };
+    pub const NODE: Self = Self { caller: Caller::UNRESTRICTED, client: None, listener: None };
 }
 
 impl Request {

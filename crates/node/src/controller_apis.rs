@@ -192,7 +192,7 @@ fn submit(mut request: OwnedRequest, controller: ControllerHandle) -> HandlerFut
 
 fn sender_of(Call { header, session, .. }: &Call<'_>) -> Sender {
     let client = (session.user().to_owned(), header.client_id.as_deref().unwrap_or_default().to_owned());
-    Sender { caller: session.caller.clone(), client: Some(client) }
+    Sender { caller: session.caller.clone(), client: Some(client), listener: Some(Arc::clone(&session.peer.listener)) }
 }
 
 fn envelope(request: OwnedRequest, Forwardable(forwardable, policies): Forwardable) -> HandlerFuture {

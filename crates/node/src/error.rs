@@ -18,7 +18,7 @@ use crate::controller::ControllerTaskError;
 pub enum NodeError {
     /// A controller that is not the only voter has no listener.
     #[error(
-        "the quorum has other controllers, so this node needs a controller listener: start it with its config file"
+        "the quorum has other controllers, so this node needs a controller listener: start it with --node-id or its config file"
     )]
     NoControllerListener,
     /// A setting enables an unsupported feature that must not be silently ignored.

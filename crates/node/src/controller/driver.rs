@@ -245,7 +245,7 @@ impl Driver {
             match outgoing {
                 Outgoing::Request(address, request) => self.output.requests.push((address, request)),
                 Outgoing::Response(id, response, payload) => {
-                    self.output.responses.extend(self.raft_requests.complete(id, &response, &payload));
+                    self.output.responses.extend(self.raft_requests.complete(id, response, &payload, &self.log));
                 }
             }
         }

@@ -136,3 +136,16 @@ fn a_controller_without_security_responds_to_direct_and_forwarded_security_reque
         assert_eq!(responses.map(|response| response.pointer(result).unwrap()["errorCode"].clone()), codes, "{api}");
     }
 }
+
+#[test]
+fn the_leader_is_named_with_its_address_on_the_listener_of_the_request() {
+    let ports @ [a, b] = [ports::free(), ports::free()];
+    let listeners = format!("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{a},B://127.0.0.1:{b}");
+    let protocols = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,B:PLAINTEXT";
+    let _node = Node::start_with(&[&listeners, protocols, "controller.listener.names=CONTROLLER,B"]);
+    let stale = json!({"topics": [{"topicName": "__cluster_metadata", "partitions": [{"replicaId": 2}]}]});
+    for port in ports {
+        let response = connect(port).unwrap().call("Vote", 2, &stale).unwrap();
+        assert_eq!(response["nodeEndpoints"][0]["port"], port, "{response}");
+    }
+}
