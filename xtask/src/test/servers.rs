@@ -82,7 +82,11 @@ pub(super) fn transcripts(settings: &Settings) -> Result<Outcome> {
     if settings.level == Level::Quick {
         command.env("MILENA_APIS", QUICK_TRANSCRIPTS);
     }
-    let tests = ["apache_kafka_has_the_same_transcripts", "kafka_reads_our_batches_in_every_codec_and_level"];
+    let tests = [
+        "apache_kafka_has_the_same_transcripts",
+        "apache_kafka_has_the_same_permission_matrix",
+        "kafka_reads_our_batches_in_every_codec_and_level",
+    ];
     count_tests(command.env("MILENA_KAFKA_LIBS", &libs), &tests)
 }
 
