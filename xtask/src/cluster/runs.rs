@@ -45,7 +45,9 @@ pub(crate) const RUNS: &[Run] = &[
     ]),
     Run { is_oldest: true, ..run(Full, Static, &[Kafka], MOSTLY_KAFKA) },
     run(Full, Static, &[Milena], MOSTLY_KAFKA),
-    run(Full, Dynamic, COMBINED, MOSTLY_MILENA).only(&["swap", "faults", "partitions"]),
+    run(Full, Dynamic, COMBINED, MOSTLY_MILENA).only(&["swap", "faults"]),
+    // Not with Kafka brokers: after a late retry from an earlier transaction, one can reject the correct next sequence
+    // number, which is fatal for librdkafka.
     run(Full, Static, COMBINED, &[Milena; 3]).only(&["partitions"]),
     run(Full, Dynamic, MOSTLY_MILENA, &[Kafka, Milena]),
     run(Full, Static, MOSTLY_MILENA, &[Milena]),
