@@ -32,6 +32,8 @@ pub(super) struct SealedBatch {
     pub(super) sent: u32,
     /// Whether an attempt got no response or an ambiguous error, so that the broker may have the batch.
     pub(super) in_doubt: bool,
+    /// Whether its retry was out of sequence, so that the retry of a later batch must show whether it was written.
+    pub(super) awaits_successor: bool,
 }
 
 impl SealedBatch {
@@ -64,11 +66,13 @@ impl SealedBatch {
             sequence,
             sent: 0,
             in_doubt: false,
+            awaits_successor: false,
         })
     }
 
     /// Rewrites the batch's producer id, epoch and base sequence.
     pub(super) fn set_producer_state(&mut self, identity: ProducerIdAndEpoch, sequence: i32) {
+        self.awaits_successor = false;
         let mut bytes: Vec<u8> = std::mem::take(&mut self.bytes).into();
         if let Ok(mut batch) = BatchMut::parse(&mut bytes) {
             batch.set_producer(identity.id, identity.epoch, sequence);

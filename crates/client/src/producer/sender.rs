@@ -218,15 +218,18 @@ impl Sender {
         let keys: Vec<Key> = self.retry_queue.iter().copied().collect();
         for key in keys {
             let topic = self.accumulator.topic(key.0);
-            let Some(size) =
-                self.partitions.get(&key).and_then(|p| p.retry_queue.front()).map(|batch| batch.bytes.len())
+            let Some(size) = self
+                .partitions
+                .get(&key)
+                .and_then(|p| p.retry_queue.get(p.next_retry()))
+                .map(|batch| batch.bytes.len())
             else {
                 self.retry_queue.remove(&key);
                 continue;
             };
             let Some(broker) = self.ready_broker(key, &topic, size, true, round) else { continue };
             if let Some(partition) = self.partitions.get_mut(&key)
-                && let Some(batch) = partition.retry_queue.pop_front()
+                && let Some(batch) = partition.retry_queue.remove(partition.next_retry())
             {
                 partition.sending(broker);
                 round.requests.entry(broker).or_default().push((topic, batch));

@@ -49,7 +49,22 @@ impl Partition {
 
     /// Whether a returned batch precedes all batches that wait for a retry.
     pub(super) fn is_first(&self, batch: &SealedBatch) -> bool {
-        self.retry_queue.front().is_none_or(|first| batch.order < first.order)
+        self.retry_queue.iter().find(|it| !it.awaits_successor).is_none_or(|first| batch.order < first.order)
+    }
+
+    /// The position in the queue of the next batch to retry.
+    pub(super) fn next_retry(&self) -> usize {
+        self.retry_queue.iter().position(|batch| !batch.awaits_successor).unwrap_or(0)
+    }
+
+    /// Handles OUT_OF_ORDER_SEQUENCE_NUMBER for the first batch. A restarted broker remembers only a producer's last
+    /// batch, and returns that error for the duplicate of an earlier one too.
+    pub(super) fn out_of_sequence(&mut self, batch: &mut SealedBatch) {
+        batch.awaits_successor =
+            batch.in_doubt && self.retry_queue.iter().any(|it| it.in_doubt && !it.awaits_successor);
+        if !batch.awaits_successor {
+            self.sequences.lost();
+        }
     }
 
     /// Queues a batch for a retry, in its original order.

@@ -103,8 +103,10 @@ impl Sender {
                 let transactional = self.transactional.is_some();
                 let partition = self.partitions.entry(batch.key).or_default();
                 let first = partition.is_first(&batch);
-                if first && !transactional {
-                    partition.sequences.lost();
+                match result.code {
+                    _ if !first || transactional => {}
+                    ErrorCode::UNKNOWN_PRODUCER_ID => partition.sequences.lost(),
+                    _ => partition.out_of_sequence(&mut batch),
                 }
                 self.retry_or_fail(batch, error(), !first || !transactional);
             }
@@ -134,6 +136,11 @@ impl Sender {
         let partition = self.partitions.entry(batch.key).or_default();
         partition.failures = 0;
         partition.sequences.written(add_sequence(batch.sequence, batch.records));
+        let confirmed =
+            partition.retry_queue.iter().take_while(|it| it.awaits_successor && it.order < batch.order).count();
+        for earlier in partition.retry_queue.drain(..confirmed).collect::<Vec<_>>() {
+            self.finish(earlier, Outcome::Written { base_offset: None, append_time: None });
+        }
         self.finish(batch, Outcome::Written { base_offset, append_time });
     }
 

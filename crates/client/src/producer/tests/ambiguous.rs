@@ -48,3 +48,21 @@ async fn a_batch_that_may_be_written_keeps_its_epoch_when_another_partition_need
     retried.await.unwrap();
     assert_eq!(broker.values(1), [2]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn pipelined_batches_are_written_once_although_the_broker_remembers_only_the_last() {
+    let broker = FakeBroker::new(0, 0, usize::MAX);
+    let producer = super::client(&broker).producer().batch_size(1).build().unwrap();
+    send(&producer, 0, "1").await.await.unwrap();
+    broker.0.lock().error_after_append = Some(ErrorCode::REQUEST_TIMED_OUT);
+    broker.0.lock().produce_delay = Duration::from_millis(10);
+    let deliveries = [send(&producer, 0, "2").await, send(&producer, 0, "3").await, send(&producer, 0, "4").await];
+    sleep(Duration::from_millis(100)).await;
+    assert_eq!(broker.values(0), [1, 2, 3, 4]);
+    broker.0.lock().logs.get_mut(&0).unwrap().batches.drain(..3);
+    broker.0.lock().error_after_append = None;
+    for delivery in deliveries {
+        delivery.await.unwrap();
+    }
+    assert_eq!(broker.values(0), [1, 2, 3, 4]);
+}
