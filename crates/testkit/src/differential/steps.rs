@@ -33,6 +33,8 @@ const FIRST_TOPIC_ID_VERSION: i64 = 13;
 const NOW: std::ops::Range<i64> = 50_000..900_000;
 /// Maximum number of records in a batch that are listed individually.
 const SHOWN: usize = 12;
+/// Many cases write ancient timestamps, which a retention check would delete in the middle of the case.
+const KEEP: (&str, &str) = ("retention.ms", "-1");
 
 /// A running case.
 struct Steps<'c, 's> {
@@ -46,11 +48,14 @@ struct Steps<'c, 's> {
 /// Runs a data-driven case.
 pub(super) fn run(cx: &mut Context<'_>, case: &Value) -> Result<Value> {
     match case["topics"].as_object() {
-        None => drop(cx.create("t", 1, &[])?),
+        None => drop(cx.create("t", 1, &[KEEP])?),
         Some(topics) => {
             for (short, topic) in topics {
                 let configs = topic["configs"].as_object().cloned().unwrap_or_default();
-                let configs: Vec<_> = configs.iter().map(|(k, v)| (&**k, v.as_str().unwrap_or_default())).collect();
+                let mut configs: Vec<_> = configs.iter().map(|(k, v)| (&**k, v.as_str().unwrap_or_default())).collect();
+                if configs.iter().all(|(key, _)| *key != KEEP.0) {
+                    configs.push(KEEP);
+                }
                 cx.create(short, topic["partitions"].as_i64().unwrap_or(1) as i32, &configs)?;
             }
         }
