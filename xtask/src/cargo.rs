@@ -30,6 +30,11 @@ fn program() -> OsString {
 
 fn in_repository(mut command: Command, args: &[&str]) -> Command {
     command.args(args).current_dir(cache::repository());
+    // `cargo run` has set these for xtask. ring's build script watches them, and would cause a rebuild of most crates.
+    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    for name in names.filter(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
+        command.env_remove(name);
+    }
     command
 }
 
@@ -41,4 +46,12 @@ pub(crate) fn target_dir() -> PathBuf {
 /// The target triple of this machine.
 pub(crate) fn host() -> Result<String> {
     tools::output(Command::new("rustc").args(["--print", "host-tuple"]))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_build_does_not_inherit_the_variables_of_this_package() {
+        assert!(super::cargo(&[]).get_envs().any(|(name, value)| name == "CARGO_MANIFEST_DIR" && value.is_none()));
+    }
 }
