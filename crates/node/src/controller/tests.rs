@@ -67,7 +67,7 @@ fn encoded<'a, M: Message<'a>>(message: &M) -> Request {
         key: ApiKey(M::API_KEY.unwrap()),
         version: M::MAX_VERSION,
         body: body.into_bytes().into(),
-        sender: milena_controller::Sender::NODE,
+        sender: Sender::NODE,
     }
 }
 
@@ -316,7 +316,7 @@ fn the_task_publishes_before_it_responds_and_fences_a_silent_broker() {
 
         drop(updates);
         send(&handle, encoded(&heartbeat(2, registered.broker_epoch))).await.unwrap();
-        let malformed = handle.request(ApiKey::CREATE_TOPICS, 7, [0x7f].into(), milena_controller::Sender::NODE).await;
+        let malformed = handle.request(ApiKey::CREATE_TOPICS, 7, [0x7f].into(), Sender::NODE).await;
         assert!(matches!(malformed, Err(ControllerError::Decode(_))));
         controller.stop().await.unwrap();
         assert_eq!(send(&handle, create_request("a")).await, Err(ControllerError::Stopped));

@@ -49,12 +49,7 @@ fn fetch(driver: &mut Driver) -> Vec<ErrorCode> {
     let (epoch, log_end, mut body) = (driver.log().epoch(), driver.log().view().end(), Writer::new());
     let fetch = Fetch { replica: OTHER, epoch, log_end, high_watermark: None, max_wait: Duration::ZERO, max_bytes: 1 };
     wire::encode_request(&mut body, &milena_raft::Request::Fetch(fetch), 18, "c").unwrap();
-    let request = Request {
-        key: ApiKey::FETCH,
-        version: 18,
-        body: body.into_bytes().into(),
-        sender: milena_controller::Sender::NODE,
-    };
+    let request = Request { key: ApiKey::FETCH, version: 18, body: body.into_bytes().into(), sender: Sender::NODE };
     driver.on_raft_request(&request, oneshot::channel().0);
     errors(driver, None)
 }
