@@ -1,4 +1,4 @@
-//! Administration of a cluster: topics, configurations, groups and their offsets, transactions, log directories.
+//! Administration of a cluster: topics, configurations, groups, transactions, log directories, users, ACLs and quotas.
 //!
 //! [`Admin`] routes each request to the right node: the controller, a partition leader or a group coordinator. It
 //! retries retriable errors for up to `default.api.timeout.ms`. An operation on several items returns one result per
@@ -19,6 +19,7 @@
 //! # }
 //! ```
 
+mod acls;
 mod cluster;
 mod configs;
 mod features;
@@ -27,12 +28,14 @@ mod leaders;
 mod log_dirs;
 mod offsets;
 mod quorum;
+mod quotas;
 mod reassignments;
 mod records;
 mod topics;
 mod transactions;
 mod users;
 
+pub use acls::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType};
 pub use cluster::{ApiRange, BrokerDescription, ClusterDescription, Endpoints};
 pub use configs::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym, ConfigType, ResourceType};
 pub use features::{Feature, FeatureUpdate, Features, UpgradeType};
@@ -41,6 +44,7 @@ pub use log_dirs::{LogDir, ReplicaInfo, ReplicaMove};
 pub use offsets::CommittedOffset;
 pub(crate) use offsets::fetched_offsets;
 pub use quorum::{QuorumDescription, QuorumReplica, VoterEndpoint};
+pub use quotas::{QuotaEntity, Quotas};
 pub use reassignments::{ElectionType, Reassignment};
 pub use records::{ListedOffset, OffsetSpec};
 pub use topics::{CreatedTopic, NewPartitions, NewTopic, PartitionDescription, TopicDescription, TopicListing};

@@ -1,5 +1,6 @@
 //! One file for each command.
 
+pub mod acl;
 pub mod cluster;
 pub mod completion;
 pub mod config;
@@ -11,6 +12,7 @@ pub mod log;
 pub mod offsets;
 pub mod perf;
 pub mod produce;
+pub mod quota;
 pub mod start;
 pub mod storage;
 pub mod topic;

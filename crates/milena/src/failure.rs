@@ -165,6 +165,11 @@ fn advice(error: &Error) -> Option<&'static str> {
             "The group is in use: stop its members first. `milena group describe --members` shows them."
         }
         E::TRANSACTIONAL_ID_NOT_FOUND => "`milena txn list` shows the existing transactional ids.",
+        E::SECURITY_DISABLED => "ACLs need authorizer.class.name in the settings of every node.",
+        E::TOPIC_AUTHORIZATION_FAILED
+        | E::GROUP_AUTHORIZATION_FAILED
+        | E::CLUSTER_AUTHORIZATION_FAILED
+        | E::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => "An administrator can see why with `milena acl explain`.",
         E::OFFSET_OUT_OF_RANGE => "`milena offsets` shows the start and end offsets of partitions.",
         E::INVALID_CONFIG => "`milena config describe TYPE NAME --all` shows the config names and their values.",
         _ => return None,

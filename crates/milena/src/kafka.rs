@@ -4,6 +4,7 @@
 //! Each tool has its own file. This module holds the tool list, the conversion of errors to Java exceptions, and exit
 //! handling.
 
+mod acls;
 mod aliases;
 mod api_versions;
 mod argparse;
@@ -61,6 +62,7 @@ pub struct Tool {
 
 /// All tools, by name.
 pub const TOOLS: &[Tool] = &[
+    Tool { name: "kafka-acls", run: acls::run },
     Tool { name: "kafka-broker-api-versions", run: api_versions::run },
     Tool { name: "kafka-cluster", run: cluster::run },
     Tool { name: "kafka-configs", run: configs::run },

@@ -2,6 +2,7 @@
 
 #![allow(unreachable_pub)] // Nothing is exported; `pub` marks what a module offers to other modules.
 
+mod acl_resources;
 mod cluster_state;
 mod commands;
 mod connect;
@@ -61,6 +62,10 @@ enum Command {
     Txn(commands::txn::Arguments),
     /// Lists, creates and deletes SCRAM users.
     User(commands::user::Arguments),
+    /// Lists, adds, deletes and explains ACLs.
+    Acl(commands::acl::Arguments),
+    /// Lists, sets and deletes client quotas.
+    Quota(commands::quota::Arguments),
     /// Measures producer, consumer and end-to-end performance.
     Perf(commands::perf::Arguments),
     /// Dumps, verifies and repairs the files of a log directory.
@@ -94,6 +99,8 @@ fn run(arguments: Arguments) -> ExitCode {
         Command::Doctor(arguments) => commands::doctor::run(&arguments),
         Command::Txn(arguments) => commands::txn::run(&arguments),
         Command::User(arguments) => commands::user::run(&arguments),
+        Command::Acl(arguments) => commands::acl::run(&arguments),
+        Command::Quota(arguments) => commands::quota::run(&arguments),
         Command::Perf(arguments) => commands::perf::run(&arguments),
         Command::Log(command) => commands::log::run(&command),
         Command::Storage(command) => commands::storage::run(&command),

@@ -25,7 +25,8 @@ const RUNS_OF_KAFKA: &str = include_str!("../../data/faces_kafka.txt");
 const MAX_RETRIES: u32 = 50;
 
 /// The tools in Milena's binary, by Kafka's class name.
-const ALIASES: [(&str, &str); 20] = [
+const ALIASES: [(&str, &str); 21] = [
+    ("AclCommand", "kafka-acls"),
     ("BrokerApiVersionsCommand", "kafka-broker-api-versions"),
     ("ClusterTool", "kafka-cluster"),
     ("ConfigCommand", "kafka-configs"),

@@ -1,5 +1,6 @@
-//! kafka-configs, for topics, brokers, loggers, groups, client metrics and users.
+//! kafka-configs, for topics, brokers, loggers, groups, client metrics, users, clients and IPs.
 
+mod quotas;
 mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -121,17 +122,22 @@ impl Entity {
         &kind[..kind.len().saturating_sub(1)]
     }
 
-    fn resource_type(&self) -> Result<ResourceType, JavaException> {
-        Ok(match self.kind() {
+    fn print_completed(&self) {
+        print(&match self.names.first().filter(|name| !name.is_empty()) {
+            Some(name) => format!("Completed updating config for {} {}.\n", self.singular(), escape(name)),
+            None => format!("Completed updating default config for {} in the cluster.\n", self.kind()),
+        });
+    }
+
+    /// `None` for the types that have quotas instead of configs.
+    fn resource_type(&self) -> Option<ResourceType> {
+        Some(match self.kind() {
             "topics" => ResourceType::Topic,
             "brokers" => ResourceType::Broker,
             "broker-loggers" => ResourceType::BrokerLogger,
             "client-metrics" => ResourceType::ClientMetrics,
             "groups" => ResourceType::Group,
-            other => {
-                let message = format!("This tool does not support the configurations of {other}");
-                return Err(JavaException::new(java::UNSUPPORTED_VERSION, message));
-            }
+            _ => return None,
         })
     }
 }
@@ -139,15 +145,12 @@ impl Entity {
 fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read(FLAGS, ABOUT, arguments)?;
     let entity = check(&options)?;
-    if entity.types == ["users"] && entity.names.len() <= 1 && entity.names != [""] {
-        return users::execute(&options, entity.names.first().map(String::as_str));
+    if options.has("alter") && entity.types.len() != entity.names.len() {
+        return Err(JavaException::argument("An entity name must be specified for every entity type").into());
     }
-    let kind = entity.resource_type()?;
+    let Some(kind) = entity.resource_type() else { return quotas::execute(&options, &entity) };
     if options.has("describe") {
         return with_admin(&options, async |admin| describe(admin, &options, &entity, kind).await);
-    }
-    if entity.types.len() != entity.names.len() {
-        return Err(JavaException::argument("An entity name must be specified for every entity type").into());
     }
     let added = added(&options)?;
     with_admin(&options, async |admin| alter(admin, &options, &entity, kind, added).await)
@@ -394,15 +397,11 @@ async fn alter(
     }
     let deleted = deleted.into_iter().map(|name| ConfigChange::Delete(name.to_owned()));
     let changes = deleted.chain(added.into_iter().map(|(name, value)| ConfigChange::Set(name, value))).collect();
-    let resource = ConfigResource { kind, name: name.clone() };
+    let resource = ConfigResource { kind, name };
     for (_, changed) in admin.alter_configs(vec![(resource, changes)], false).await? {
         changed?;
     }
-    if name.is_empty() {
-        print(&format!("Completed updating default config for {} in the cluster.\n", entity.kind()));
-    } else {
-        print(&format!("Completed updating config for {} {}.\n", entity.singular(), escape(&name)));
-    }
+    entity.print_completed();
     Ok(())
 }
 

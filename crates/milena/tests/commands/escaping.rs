@@ -16,11 +16,13 @@ fn outputs(server: &Server, line: &str) -> String {
 
 #[test]
 fn names_and_values_are_escaped_in_tables_messages_and_errors() {
-    let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()));
-    let server = options.set("broker.rack", ESCAPED).start().expect("a broker");
+    let server = authorization::with_authorizer().set("broker.rack", ESCAPED).start().expect("a broker");
     topic(&server, "t", 1, "v\n");
     outputs(&server, "produce t -X transactional.id={name} --file /dev/null");
     for line in [
+        "acl add User:{name} read --topic x{name}",
+        "kafka-acls {at} --add --allow-principal User:{name} --allow-host {name} --group x{name}",
+        "quota set --user {name} producer_byte_rate=1",
         "group describe {name}",
         "kafka-consumer-groups {at} --describe --group {name}",
         "group reset {name} --topic t --to-earliest --execute",
@@ -41,6 +43,11 @@ fn names_and_values_are_escaped_in_tables_messages_and_errors() {
         "txn list",
         "txn describe {name}",
         "kafka-transactions {at} list",
+        "acl list",
+        "acl explain User:{name} read --topic x{name}",
+        "kafka-acls {at} --list --principal User:{name}",
+        "quota list",
+        "kafka-configs {at} --describe --entity-type users",
         "cluster",
         "kafka-cluster list-endpoints {at}",
         "kafka-broker-api-versions {at}",

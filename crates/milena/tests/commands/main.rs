@@ -1,5 +1,6 @@
 //! Runs commands and tools against a broker, including long-running ones that a signal stops.
 
+mod authorization;
 mod broker_log;
 mod doctor;
 mod escaping;
@@ -399,7 +400,7 @@ fn every_alias_is_the_tool_that_it_is_named_after() {
         }
         assert_eq!(help(&mut Command::new(alias.path())), help(Command::new(binary).arg(tool)), "{name}");
     }
-    assert_eq!((plain, scripts), (22, 22));
+    assert_eq!((plain, scripts), (23, 23));
 }
 
 #[test]

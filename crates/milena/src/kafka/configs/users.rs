@@ -1,20 +1,22 @@
 //! kafka-configs for the SCRAM credentials of users.
 
+use std::collections::BTreeMap;
+
 use milena_client::Admin;
 use milena_client::admin::ScramMechanism;
 
-use super::{JavaException, Options, ToolError, added, java, with_admin};
+use super::{JavaException, Options, ToolError, with_admin};
 use crate::output::{escape, print};
 
-/// `name` is `None` for all users.
-pub(super) fn execute(options: &Options, name: Option<&str>) -> Result<(), ToolError> {
-    let Some(name) = name.filter(|_| options.has("alter")) else {
-        return with_admin(options, async |admin| describe(admin, name).await);
-    };
-    let added = added(options)?;
+pub(super) fn alter(
+    options: &Options,
+    name: &str,
+    added: &BTreeMap<String, String>,
+    deleted: &[&str],
+) -> Result<(), ToolError> {
     let added = added.iter().map(|(key, value)| Ok((mechanism(key)?, credential(key, value)?)));
     let added: Vec<_> = added.collect::<Result<_, JavaException>>()?;
-    let deleted: Vec<_> = options.values("delete-config").into_iter().map(mechanism).collect::<Result<_, _>>()?;
+    let deleted: Vec<_> = deleted.iter().copied().map(mechanism).collect::<Result<_, _>>()?;
     with_admin(options, async |admin| {
         for mechanism in deleted {
             admin.delete_scram_credential(name, mechanism).await?;
@@ -22,14 +24,12 @@ pub(super) fn execute(options: &Options, name: Option<&str>) -> Result<(), ToolE
         for (mechanism, (password, iterations)) in added {
             admin.set_scram_credential(name, mechanism, password, iterations).await?;
         }
-        print(&format!("Completed updating config for user {}.\n", escape(name)));
         Ok(())
     })
 }
 
 fn mechanism(key: &str) -> Result<ScramMechanism, JavaException> {
-    let message = || format!("This tool supports only SCRAM credentials for users, not {}", escape(key));
-    ScramMechanism::from_name(key.trim()).ok_or_else(|| JavaException::new(java::UNSUPPORTED_VERSION, message()))
+    ScramMechanism::from_name(key).ok_or_else(|| JavaException::argument(format!("Unknown SCRAM mechanism {key}")))
 }
 
 /// Parses `password=…`, after an optional `iterations=N,`.
@@ -41,7 +41,8 @@ fn credential<'a>(key: &str, value: &'a str) -> Result<(&'a str, i32), JavaExcep
     rest.strip_prefix("password=").zip(count).ok_or_else(|| JavaException::argument(invalid()))
 }
 
-async fn describe(admin: &Admin, name: Option<&str>) -> Result<(), ToolError> {
+/// `name` is `None` for all users.
+pub(super) async fn describe(admin: &Admin, name: Option<&str>) -> Result<(), ToolError> {
     let mut all = admin.list_scram_credentials().await?;
     all.retain(|it| name.is_none_or(|name| it.user == name));
     for user in all.chunk_by(|a, b| a.user == b.user) {

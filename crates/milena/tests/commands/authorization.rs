@@ -1,0 +1,130 @@
+//! The commands and tools for ACLs and quotas.
+
+use super::nodes::{expect, run_json};
+use super::*;
+
+/// A node where the test's client is subject to ACLs, but may use the resources that have none.
+pub(super) fn with_authorizer() -> Options {
+    Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()))
+        .set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .set("allow.everyone.if.no.acl.found", "true")
+}
+
+#[test]
+fn acls_take_effect_as_explained() {
+    let server = with_authorizer().start().unwrap();
+    topic(&server, "orders", 1, "v\n");
+    let explain = "acl explain User:ANONYMOUS describe --topic orders";
+    expect(&server, explain, 0, "the resource has no ACLs");
+
+    run(&server, "acl add User:bob all --topic * --host ::1");
+    expect(&server, explain, 0, "denied from 127.0.0.1: none of the resource's ACLs");
+    expect(&server, "acl explain User:bob write --topic orders --host ::1", 0, "allowed from ::1");
+    expect(&server, "offsets orders", 4, "UNKNOWN_TOPIC_OR_PARTITION");
+
+    run(&server, "acl add User:* read,alter-configs --topic ord --prefix");
+    expect(&server, "offsets orders", 0, "PARTITION");
+    let read = json!({
+        "permission": "allow", "principal": "User:*", "operation": "read",
+        "resource": "topic", "pattern": "prefixed", "name": "ord", "host": "*",
+    });
+    let answer = run_json(&server, explain);
+    assert_eq!((&answer["allowed"], &answer["acl"]), (&json!(true), &read));
+    assert_eq!(run_json(&server, "acl list User:* --topic orders")[0], read);
+    assert_eq!(run_json(&server, "acl list --group orders"), json!([]));
+
+    let deny = "User:ANONYMOUS all --topic orders --host 127.0.0.1 --deny";
+    run(&server, &format!("acl add {deny}"));
+    expect(&server, "offsets orders", 4, "UNKNOWN_TOPIC_OR_PARTITION");
+    let answer = run_json(&server, explain);
+    assert_eq!((&answer["allowed"], &answer["acl"]["permission"]), (&json!(false), &json!("deny")));
+    run(&server, &format!("acl delete {deny}"));
+    expect(&server, "offsets orders", 0, "PARTITION");
+    expect(&server, &format!("acl delete {deny}"), 4, "RESOURCE_NOT_FOUND");
+    assert_eq!(run_json(&server, "acl list").as_array().unwrap().len(), 3);
+}
+
+#[test]
+fn invalid_acls_and_quotas_are_rejected() {
+    let server = server();
+    for (line, code, text) in [
+        ("acl list", 1, "authorizer.class.name"),
+        ("acl add User:a read --topic t", 1, "SECURITY_DISABLED"),
+        ("acl add a read --topic t", 2, "such as User:alice"),
+        ("acl add User:a read", 2, "expected --topic"),
+        ("acl add User:a read --topic t --group g", 2, "cannot be used with"),
+        ("acl add User:a write --group g", 2, "the operations on a group are read, "),
+        ("acl add User:a read --topic t --host localhost", 2, "expected an IP address"),
+        ("acl delete User:a any --topic t", 2, "expected an operation"),
+        ("acl explain User:a all --cluster", 2, "a single operation"),
+        ("quota set producer_byte_rate=1", 2, "expected --user"),
+        ("quota set --user a producer_byte_rate=nan", 2, "expected key=number"),
+        ("quota set --user a rate=1", 1, "INVALID_REQUEST"),
+        ("quota list --user a --default-user", 2, "cannot be used with"),
+        ("quota list --user a --default-ip", 2, "cannot be used with"),
+        ("quota delete --user a", 4, "user a has no quotas"),
+        ("kafka-acls {at} --list", 1, "SecurityDisabledException"),
+        ("kafka-acls {at} --add --topic t", 1, "You must specify one of: --allow-principal"),
+        ("kafka-acls {at} --remove --force", 1, "You must provide at least one resource"),
+        ("kafka-acls {at} --remove --topic t", 1, "use --force"),
+        ("kafka-configs {at} --alter --client c --add-config rate=1", 1, "Only quota configs can be added"),
+        ("kafka-configs {at} --alter --user-defaults --delete-config SCRAM-SHA-256", 1, "is not allowed"),
+        ("kafka-configs {at} --alter --user a --delete-config SCRAM-SHA-256,request_percentage", 1, "alter both"),
+    ] {
+        expect(&server, line, code, text);
+    }
+}
+
+#[test]
+fn kafka_acls_adds_lists_and_removes() {
+    let server = with_authorizer().start().unwrap();
+    let acls = |line: &str| run(&server, &format!("kafka-acls {{at}} {line}"));
+    let group = "ResourcePattern(resourceType=GROUP, name=g, patternType=LITERAL)";
+    let read = "(principal=User:a, host=*, operation=READ, permissionType=ALLOW)";
+    let added = acls("--add --allow-principal User:a --producer --consumer --topic t --group g");
+    assert!(added.ends_with(&format!("Adding ACLs for resource `{group}`: \n \t{read}\n\n")), "{added}");
+    let listed = format!("Current ACLs for resource `{group}`:\n\t{read}\n\n");
+    expect(&server, "kafka-acls {at} --list --group g", 0, &listed);
+    assert_eq!(acls("--list --topic t").matches("principal=").count(), 4);
+    assert_eq!(acls("--list --principal User:b"), "ACLs for principal `User:b`\n");
+    let again = acls("--add --allow-principal User:a --operation Read --group g");
+    assert_eq!(again, format!("Acl (pattern={group}, entry={read}) already exists.\n"));
+
+    // A producer has no ACLs on a group, so the group's stay.
+    acls("--remove --force --allow-principal User:a --producer --topic t --group g");
+    expect(&server, "kafka-acls {at} --list", 0, &format!("`:\n\t{read}\n\n{listed}"));
+    acls("--remove --force --topic t");
+    assert!(eventually(|| acls("--list") == listed));
+}
+
+#[test]
+fn quotas_are_set_listed_and_deleted() {
+    let server = server();
+    let configs = |line: &str| run(&server, &format!("kafka-configs {{at}} {line}"));
+    run(&server, "quota set --user a producer_byte_rate=10000000 request_percentage=1.5");
+    configs("--alter --user a --client-defaults --add-config consumer_byte_rate=5");
+    let changed = configs("--alter --ip 127.0.0.2 --add-config connection_creation_rate=3");
+    assert_eq!(changed, "Completed updating config for ip 127.0.0.2.\n");
+    expect(
+        &server,
+        "kafka-configs {at} --describe --entity-type ips",
+        0,
+        "ip '127.0.0.2' are connection_creation_rate=3.0\n",
+    );
+    assert_eq!(
+        configs("--describe --entity-type users"),
+        "Quota configs for user-principal 'a' are producer_byte_rate=1.0E7, request_percentage=1.5\n"
+    );
+    assert_eq!(
+        configs("--describe --entity-type users --entity-type clients"),
+        "Quota configs for user-principal 'a', the default client-id are consumer_byte_rate=5.0\n"
+    );
+    let both = json!([{ "entity": { "user": "a", "client-id": null }, "key": "consumer_byte_rate", "value": 5 }]);
+    assert_eq!(run_json(&server, "quota list --default-client-id"), both);
+
+    expect(&server, "quota delete --user a consumer_byte_rate", 4, "has no quota consumer_byte_rate");
+    assert_eq!(run(&server, "quota delete --user a request_percentage"), "request_percentage of user a deleted\n");
+    run(&server, "quota delete --user a");
+    configs("--alter --ip 127.0.0.2 --delete-config connection_creation_rate");
+    assert!(eventually(|| run_json(&server, "quota list") == both));
+}
