@@ -1,0 +1,1 @@
+//! Counters, histograms and the Prometheus text format.
