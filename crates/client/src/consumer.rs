@@ -19,6 +19,7 @@ mod range;
 mod records;
 mod session;
 mod settle;
+mod share;
 mod subscription;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,7 @@ pub use config::{ConsumerBuilder, IsolationLevel, OffsetReset};
 pub use group::{Assignor, GroupProtocol};
 pub use offsets::Commit;
 pub use records::{ConsumerRecord, ConsumerRecordIter, ConsumerRecords};
+pub use share::{AcknowledgeType, AcknowledgementMode, AcquireMode, ShareConsumer, ShareConsumerBuilder, ShareRecords};
 pub use subscription::RebalanceListener;
 
 use std::future::poll_fn;

@@ -3,7 +3,7 @@
 //! [`Client`] is a cheap handle to a cluster's connections and cached metadata. Everything else is built on it. It
 //! needs a tokio runtime with I/O and time enabled. It runs one task per connection, and one during a metadata refresh.
 //! A [`Producer`] adds one task. A [`Consumer`] adds one while it commits offsets and two while it is a member of a
-//! group.
+//! group. A [`ShareConsumer`] adds one for heartbeats and one per request in flight.
 //!
 //! ```no_run
 //! use milena_client::{Client, Target};
@@ -91,8 +91,9 @@ pub use client::Client;
 pub use config::ClientBuilder;
 pub use connection::{ApiVersions, Connection, Pending, Reply};
 pub use consumer::{
-    Assignor, Commit, Consumer, ConsumerBuilder, ConsumerRecord, ConsumerRecordIter, ConsumerRecords, GroupProtocol,
-    IsolationLevel, OffsetReset, RebalanceListener, SeekTo,
+    AcknowledgeType, AcknowledgementMode, AcquireMode, Assignor, Commit, Consumer, ConsumerBuilder, ConsumerRecord,
+    ConsumerRecordIter, ConsumerRecords, GroupProtocol, IsolationLevel, OffsetReset, RebalanceListener, SeekTo,
+    ShareConsumer, ShareConsumerBuilder, ShareRecords,
 };
 pub use coordinators::CoordinatorKind;
 pub use environment::Environment;

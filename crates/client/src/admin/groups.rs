@@ -45,7 +45,7 @@ pub struct GroupListing {
 pub struct GroupDescription {
     /// The group id.
     pub id: String,
-    /// `classic` or `consumer`.
+    /// `classic`, `consumer`, `share` or `streams`.
     pub kind: &'static str,
     /// `consumer`, `connect`, …; empty for a group that only stores offsets.
     pub protocol_type: String,
@@ -76,7 +76,7 @@ pub struct GroupMember {
     pub epoch: Option<i32>,
     /// The member's current assignment.
     pub assignment: Vec<TopicPartition>,
-    /// The member's target assignment; `None` in a classic group.
+    /// The member's target assignment; `None` in a classic or share group.
     pub target: Option<Vec<TopicPartition>>,
     /// Whether the member uses the `consumer` protocol rather than the classic one; `None` if the broker does not
     /// report it.
@@ -123,13 +123,35 @@ impl Admin {
     pub async fn describe_groups(&self, ids: &[String]) -> Result<Outcomes<String, GroupDescription>, Error> {
         let mut groups = Vec::new();
         for id in ids {
-            let described = match self.describe_consumer_group(id).await {
-                Err(error) if is_classic(&error) => self.describe_classic_group(id).await,
-                other => other,
-            };
-            groups.push((id.clone(), described));
+            groups.push((id.clone(), self.describe_group(id).await));
         }
         Ok(groups)
+    }
+
+    /// Describes a group of any type. The assignment of a Streams member is the input of its active tasks.
+    ///
+    /// # Errors
+    /// `GROUP_ID_NOT_FOUND` when the group does not exist.
+    pub async fn describe_any_group(&self, id: &str) -> Result<GroupDescription, Error> {
+        let not_found = match Box::pin(self.describe_group(id)).await {
+            Err(error) if may_have_other_type(&error) => error,
+            other => return other,
+        };
+        match Box::pin(self.describe_share_group(id)).await {
+            Err(error) if may_have_other_type(&error) => {}
+            other => return other,
+        }
+        match Box::pin(self.describe_streams_group(id)).await {
+            Err(error) if may_have_other_type(&error) => Err(not_found),
+            other => Ok(other?.to_group()),
+        }
+    }
+
+    async fn describe_group(&self, id: &str) -> Result<GroupDescription, Error> {
+        match self.describe_consumer_group(id).await {
+            Err(error) if may_have_other_type(&error) => self.describe_classic_group(id).await,
+            other => other,
+        }
     }
 
     async fn describe_consumer_group(&self, id: &str) -> Result<GroupDescription, Error> {
@@ -202,8 +224,8 @@ impl Admin {
     }
 }
 
-/// Whether this ConsumerGroupDescribe error calls for a fallback to DescribeGroups.
-fn is_classic(error: &Error) -> bool {
+/// Whether the API of another group type may find the group after this error.
+fn may_have_other_type(error: &Error) -> bool {
     let codes = [ErrorCode::GROUP_ID_NOT_FOUND, ErrorCode::UNSUPPORTED_VERSION];
     matches!(error, Error::UnsupportedVersion { .. }) || error.code().is_some_and(|code| codes.contains(&code))
 }

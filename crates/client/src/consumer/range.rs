@@ -109,6 +109,18 @@ impl Range {
         Ok(Some((Self { bytes, at: 0, aborted: aborted.map(Aborted::new), rest: None }, end)))
     }
 
+    /// Takes all of `bytes`. [`next`](Self::next) fails when it reaches a truncated batch.
+    pub(super) fn unchecked(bytes: Bytes) -> Self {
+        Self { bytes, at: 0, aborted: None, rest: None }
+    }
+
+    /// Passes over the next batch, and returns the offset after it. Returns `None` if its header is invalid.
+    pub(super) fn skip_batch(&mut self) -> Option<i64> {
+        let batch = any_batches(&self.bytes[self.at..]).next()?.ok()?;
+        self.at += batch.size();
+        Some(batch.next_offset())
+    }
+
     /// Bytes that are not decoded yet.
     pub(super) fn len(&self) -> usize {
         self.bytes.len() - self.at
@@ -124,7 +136,11 @@ impl Range {
             return Ok(self.next_of_remainder(decoder));
         }
         let mut chunk: Option<Chunk> = None;
-        while let Some(batch) = any_batches(&self.bytes[self.at..]).next().transpose()? {
+        while let Some(batch) = any_batches(&self.bytes[self.at..]).next() {
+            let batch = match batch {
+                Err(_) if chunk.is_some() => break,
+                batch => batch?,
+            };
             let filling = chunk.get_or_insert_with(|| decoder.begin(&batch, &self.bytes, from));
             if decoder.is_full(filling, &batch) {
                 break;
