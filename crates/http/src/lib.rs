@@ -1,1 +1,51 @@
-//! The HTTP server of the metrics endpoint and the web console.
+//! The HTTP/1.1 server of the metrics endpoint and the web console. It limits connections, headers, bodies and time, and
+//! leaves routing to its handler.
+
+mod body;
+mod server;
+mod socket;
+
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+
+pub use body::Body;
+use bytes::Bytes;
+use hyper::header::HeaderValue;
+pub use hyper::{HeaderMap, Method, StatusCode, Uri, header};
+pub use server::{Options, Server, TlsSource};
+
+/// A request with its whole body. Its extensions hold a [`Peer`].
+pub type Request = hyper::Request<Bytes>;
+/// A response.
+pub type Response = hyper::Response<Body>;
+/// A response in progress. It is dropped if the client disconnects.
+pub type ResponseFuture = Pin<Box<dyn Future<Output = Response>>>;
+/// Handles requests on the server's thread, where it can spawn tasks, also local ones.
+pub type Handler = Arc<dyn Fn(Request) -> ResponseFuture + Send + Sync>;
+
+/// The client's end of a connection.
+#[derive(Debug, Clone, Copy)]
+pub struct Peer {
+    /// The client's address.
+    pub address: SocketAddr,
+    /// Whether the connection uses TLS.
+    pub is_tls: bool,
+}
+
+/// A response whose content type browsers must not guess.
+pub fn response(status: StatusCode, content_type: &'static str, body: impl Into<Body>) -> Response {
+    let mut response = Response::new(body.into());
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
+}
+
+/// A plain text response.
+pub fn text(status: StatusCode, body: impl Into<Body>) -> Response {
+    response(status, "text/plain; charset=utf-8", body)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,172 @@
+//! The server's thread and its connections.
+
+use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use hyper::body::{Body, Incoming};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Semaphore, oneshot};
+use tokio::task::{LocalSet, spawn_local};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+
+use crate::socket::Socket;
+use crate::{Handler, Peer, Request, Response, StatusCode, text};
+
+/// Limits the request line with the headers, and the buffered part of a streamed response.
+const MAX_BUFFER_BYTES: usize = 64 << 10;
+/// The pause after a failed `accept`, such as at the limit of open files.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+
+/// Returns the TLS configuration for the next connection, so that certificates can be replaced.
+pub type TlsSource = Arc<dyn Fn() -> Arc<rustls::ServerConfig> + Send + Sync>;
+
+/// The security and the limits of a server.
+#[derive(Clone)]
+pub struct Options {
+    /// `None` for plain HTTP.
+    pub tls: Option<TlsSource>,
+    /// Further connections wait in the kernel's backlog.
+    pub max_connections: usize,
+    /// A larger request body gets status 413.
+    pub max_body_bytes: usize,
+    /// The timeout of a TLS handshake, of the next request's headers, of its body, and of a blocked write.
+    pub io_timeout: Duration,
+    /// A slower handler is dropped, with status 504. A streamed body has no time limit.
+    pub handler_timeout: Duration,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            tls: None,
+            max_connections: 128,
+            max_body_bytes: 4 << 20,
+            io_timeout: Duration::from_secs(30),
+            handler_timeout: Duration::from_secs(90),
+        }
+    }
+}
+
+/// A server on a thread of its own. Dropping it closes its listener and its connections.
+pub struct Server {
+    address: SocketAddr,
+    running: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
+}
+
+impl Server {
+    /// Starts to serve the connections of `listener`.
+    ///
+    /// # Errors
+    /// When the thread or its runtime cannot be created.
+    pub fn start(listener: std::net::TcpListener, options: Options, handler: Handler) -> io::Result<Self> {
+        let address = listener.local_addr()?;
+        listener.set_nonblocking(true)?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let listener = {
+            let _context = runtime.enter();
+            TcpListener::from_std(listener)?
+        };
+        let (stop, stopped) = oneshot::channel();
+        let thread = thread::Builder::new().name("http".to_owned()).spawn(move || {
+            LocalSet::new().block_on(&runtime, async {
+                spawn_local(accept(listener, options, handler));
+                let _closed = stopped.await;
+            });
+            // A name lookup in progress must not delay the shutdown.
+            runtime.shutdown_background();
+        })?;
+        Ok(Self { address, running: Some((stop, thread)) })
+    }
+
+    /// The bound address.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        if let Some((stop, thread)) = self.running.take() {
+            drop(stop);
+            let _already_reported = thread.join();
+        }
+    }
+}
+
+async fn accept(listener: TcpListener, options: Options, handler: Handler) {
+    let permits = Arc::new(Semaphore::new(options.max_connections));
+    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
+        let Ok((stream, address)) = listener.accept().await else {
+            sleep(ACCEPT_BACKOFF).await;
+            continue;
+        };
+        let (options, handler) = (options.clone(), Arc::clone(&handler));
+        spawn_local(async move {
+            if let Err(error) = serve(stream, address, &options, &handler).await {
+                tracing::debug!("closed the HTTP connection from {address}: {error}");
+            }
+            drop(permit);
+        });
+    }
+}
+
+/// A trait object, so that hyper is compiled once for both kinds of stream.
+trait Stream: AsyncRead + AsyncWrite + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
+
+async fn serve(stream: TcpStream, address: SocketAddr, options: &Options, handler: &Handler) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    let socket = Socket::new(stream, options.io_timeout);
+    let stream: Box<dyn Stream> = match &options.tls {
+        Some(config) => Box::new(timeout(options.io_timeout, TlsAcceptor::from(config()).accept(socket)).await??),
+        None => Box::new(socket),
+    };
+    let peer = Peer { address, is_tls: options.tls.is_some() };
+    let service = service_fn(|request| async move {
+        let response = respond(request, peer, options, handler).await;
+        Ok::<_, Infallible>(response.unwrap_or_else(|status| text(status, format!("{status}\n"))))
+    });
+    let mut builder = http1::Builder::new();
+    // Without `writev`, hyper would copy each body into its buffer.
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(options.io_timeout)
+        .max_buf_size(MAX_BUFFER_BYTES)
+        .writev(true);
+    builder.serve_connection(TokioIo::new(stream), service).await.map_err(io::Error::other)
+}
+
+async fn respond(
+    request: hyper::Request<Incoming>,
+    peer: Peer,
+    options: &Options,
+    handler: &Handler,
+) -> Result<Response, StatusCode> {
+    let (mut head, body) = request.into_parts();
+    head.extensions.insert(peer);
+    let body = timeout(options.io_timeout, read_body(body, options.max_body_bytes)).await;
+    let request = Request::from_parts(head, body.map_err(|_| StatusCode::REQUEST_TIMEOUT)??);
+    timeout(options.handler_timeout, handler(request)).await.map_err(|_| StatusCode::GATEWAY_TIMEOUT)
+}
+
+/// Copies the chunks, because each of many small ones could keep a whole read buffer alive.
+async fn read_body(mut body: Incoming, max_bytes: usize) -> Result<Bytes, StatusCode> {
+    let mut bytes = Vec::new();
+    while body.size_hint().lower().saturating_add(bytes.len() as u64) <= max_bytes as u64 {
+        let Some(frame) = body.frame().await else { return Ok(bytes.into()) };
+        bytes.extend_from_slice(&frame.map_err(|_| StatusCode::BAD_REQUEST)?.into_data().unwrap_or_default());
+    }
+    Err(StatusCode::PAYLOAD_TOO_LARGE)
+}

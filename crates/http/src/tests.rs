@@ -1,0 +1,77 @@
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
+
+use super::*;
+
+const SHORT: Duration = Duration::from_millis(200);
+
+async fn handle(request: Request) -> Response {
+    match request.uri().path() {
+        "/never" => std::future::pending().await,
+        "/panic" => panic!("a bug in the handler"),
+        "/endless" => {
+            let (chunks, body) = Body::channel();
+            tokio::spawn(async move { while chunks.send(Bytes::from_static(&[b'x'; 8192])).await.is_ok() {} });
+            text(StatusCode::OK, body)
+        }
+        _ => text(StatusCode::OK, request.into_body()),
+    }
+}
+
+fn start(options: Options) -> Server {
+    Server::start(TcpListener::bind("127.0.0.1:0").unwrap(), options, Arc::new(|it| Box::pin(handle(it)))).unwrap()
+}
+
+/// `rest` follows the first header.
+fn send(server: &Server, path: &str, rest: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(server.address()).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    let _reset = stream.write_all(format!("POST {path} HTTP/1.1\r\nconnection: close\r\n{rest}").as_bytes());
+    stream
+}
+
+fn receive(mut stream: TcpStream) -> String {
+    let mut response = String::new();
+    if let Err(error) = stream.read_to_string(&mut response) {
+        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
+    }
+    response
+}
+
+#[test]
+fn bodies_and_headers_are_limited() {
+    let server = start(Options { max_body_bytes: 4, ..Options::default() });
+    assert!(receive(send(&server, "/", "content-length: 4\r\n\r\nabcd")).ends_with("\r\n\r\nabcd"));
+    for (rest, status) in [
+        ("content-length: 5\r\n\r\n", 413),
+        ("transfer-encoding: chunked\r\n\r\n3\r\nabc\r\n2\r\nde\r\n", 413),
+        ("transfer-encoding: chunked\r\n\r\nx\r\n", 400),
+        (&format!("long: {}", "x".repeat(70_000)), 431),
+        (&format!("{}\r\n", "many: x\r\n".repeat(200)), 431),
+    ] {
+        let response = receive(send(&server, "/", rest));
+        assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{rest:.40}: {response}");
+    }
+}
+
+#[test]
+fn a_stalled_or_failed_request_frees_its_connection() {
+    let server = start(Options { max_connections: 1, io_timeout: SHORT, handler_timeout: SHORT, ..Options::default() });
+    let requests =
+        [("/", ""), ("/", "content-length: 1\r\n\r\n"), ("/never", "\r\n"), ("/panic", "\r\n"), ("/endless", "\r\n")];
+    let _stalled = requests.map(|(path, rest)| send(&server, path, rest));
+    // A pause of this thread can time out an attempt.
+    assert!((0..10).any(|_| receive(send(&server, "/", "\r\n")).starts_with("HTTP/1.1 200")));
+}
+
+#[test]
+fn dropping_the_server_ends_a_streamed_response() {
+    let server = start(Options::default());
+    let mut stream = send(&server, "/endless", "\r\n");
+    let mut start = vec![0; 100_000];
+    stream.read_exact(&mut start).unwrap();
+    assert!(String::from_utf8(start).unwrap().contains("transfer-encoding: chunked"));
+    drop(server);
+    assert!(!receive(stream).ends_with("\r\n0\r\n\r\n"));
+}
