@@ -16,6 +16,7 @@ use milena_format::{FormatOptions, QuorumMode};
 use milena_io::{Clock, Disk, RealClock, RealDisk, RealRng, Rng};
 use milena_node::{Node, check_supported};
 use milena_protocol::Uuid;
+use milena_protocol::messages::UserScramCredentialRecord;
 use milena_runtime::Env;
 use tokio::net::TcpSocket;
 use tokio::sync::SetOnce;
@@ -98,7 +99,7 @@ impl LocalCluster {
         let cluster_id = members.iter().find_map(|member| stored_cluster_id(&member.config));
         let cluster_id = cluster_id.unwrap_or_else(|| Uuid::random(|bytes| RealRng.fill(bytes)).to_string());
         for member in &members {
-            format(&member.config, &cluster_id, QuorumMode::StaticVoters, features.clone())?;
+            format(&member.config, &cluster_id, QuorumMode::StaticVoters, features.clone(), Vec::new())?;
         }
         let reachable = |port: &Port| match layout.host {
             "" => format!("localhost{}", port.address),
@@ -278,6 +279,7 @@ pub fn format(
     cluster_id: &str,
     mode: QuorumMode,
     features: BTreeMap<String, i16>,
+    scram: Vec<UserScramCredentialRecord<'static>>,
 ) -> Result<()> {
     let options = FormatOptions {
         cluster_id: cluster_id.to_owned(),
@@ -289,7 +291,7 @@ pub fn format(
         release: None,
         features,
         ignore_formatted: true,
-        scram: Vec::new(),
+        scram,
     };
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new());
     milena_format::format(&disk, &options, &mut RealRng, RealClock::new().now_ms())?;

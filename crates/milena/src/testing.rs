@@ -158,8 +158,13 @@ impl Broker {
     fn format(&self, features: BTreeMap<String, i16>) {
         let controller = controller_listener(&self.config());
         let endpoint = VoterEndpoint { name: controller.name, host: controller.host, port: controller.port };
-        let formatted =
-            local_cluster::format(&self.config(), "milena-testing", QuorumMode::Standalone { endpoint }, features);
+        let formatted = local_cluster::format(
+            &self.config(),
+            "milena-testing",
+            QuorumMode::Standalone { endpoint },
+            features,
+            Vec::new(),
+        );
         formatted.unwrap_or_else(|error| panic!("the data directory can't be formatted: {error}"));
     }
 

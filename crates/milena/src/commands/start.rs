@@ -3,6 +3,7 @@
 mod local;
 mod logging;
 mod member;
+mod secure;
 
 use std::fmt;
 use std::io::Write;
@@ -39,6 +40,9 @@ pub struct Arguments {
     /// Joins the cluster of these controllers, separated by commas. The first node of a cluster omits it.
     #[arg(long, value_name = "HOST:PORT", requires = "node_id", conflicts_with_all = ["nodes", "config", "file"])]
     join: Option<String>,
+    /// Runs a node with TLS, the user `admin` and ACLs. The first start writes its certificates and settings to --data-dir, by default ./milena-secure.
+    #[arg(long, conflicts_with_all = ["nodes", "node_id", "config", "file"])]
+    secure: bool,
     /// The same as `--config`, in the form of kafka-server-start.
     #[arg(hide = true)]
     file: Option<PathBuf>,
@@ -59,6 +63,9 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     raise_open_files_limit();
     if let Some(nodes) = arguments.nodes {
         return local::run(nodes, sources, started);
+    }
+    if arguments.secure {
+        secure::prepare(&mut sources)?;
     }
     let may_format = sources.config.is_none();
     let config = configure(arguments, sources)?;

@@ -1,6 +1,7 @@
 //! Nodes and commands with TLS and SASL.
 
 mod sasl_states;
+mod setup;
 
 use std::fs;
 

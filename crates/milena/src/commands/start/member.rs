@@ -95,7 +95,7 @@ pub(super) fn prepare_to_join(config: &BrokerConfig, controllers: &str) -> Resul
         !config.is_controller() || !is_static(&quorum),
         "the quorum is static and takes no voters: {UPGRADE_QUORUM}"
     );
-    format(config, &cluster_id, QuorumMode::NoInitialControllers, BTreeMap::new())?;
+    format(config, &cluster_id, QuorumMode::NoInitialControllers, BTreeMap::new(), Vec::new())?;
     Ok(Joined::Same)
 }
 
