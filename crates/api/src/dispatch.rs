@@ -268,7 +268,8 @@ impl Service for Dispatch {
 
     fn connect(&self, peer: &Peer, user: Option<String>) -> Client {
         let listener = self.security.listener(&peer.listener).expect("a bound listener has valid settings");
-        let sasl = listener.and_then(|it| it.sasl()).map(|server| Box::new(Authenticator::new(Arc::clone(server))));
+        let sasl =
+            listener.as_ref().and_then(|it| it.sasl()).map(|server| Box::new(Authenticator::new(Arc::clone(server))));
         let session = self.policies.session(peer.clone(), sasl.is_none().then_some(Principal::ANONYMOUS));
         let session = match user {
             Some(user) if sasl.is_none() => session.authenticated(Principal::user(user)),

@@ -11,6 +11,7 @@ mod guarded;
 mod handlers;
 mod isr_changes;
 mod lifecycle;
+mod listeners;
 pub mod log_levels;
 mod metadata_cache;
 mod producer_ids;
@@ -21,5 +22,6 @@ mod settings;
 
 pub use controller_channel::{ControllerTransport, TransportFuture};
 pub use handlers::{api_versions_response, apis, check_api_versions, shared};
+pub use listeners::endpoint;
 pub use server::{Broker, BrokerError, BrokerSetup, StoppedBroker};
 pub use settings::net_config;

@@ -156,6 +156,7 @@ impl LifecycleDriver {
         BrokerFacts {
             metadata_offset: image.provenance().last_contained_offset,
             metadata_version: image.features().metadata_version(),
+            listeners: self.registration.listeners.load_full(),
             is_unfenced: image.cluster().broker(id).is_some_and(|own| !own.fenced),
             peer_is_stopping: image
                 .cluster()

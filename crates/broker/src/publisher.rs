@@ -22,6 +22,7 @@ use milena_runtime::ThreadPool;
 use milena_types::BrokerId;
 
 use crate::coordinators::Coordinators;
+use crate::listeners::Listeners;
 use crate::metadata_cache::MetadataCache;
 use crate::settings::{changes_connection_limits, connection_limits};
 pub(crate) use task::{PublisherHandle, PublisherQueue, RecoveredLeaders};
@@ -42,6 +43,8 @@ pub(crate) struct Publisher {
     pub readers: ThreadPool,
     /// The connection limits.
     pub connections: Arc<Connections>,
+    /// The open listeners.
+    pub listeners: Listeners,
     /// Where uncleanly elected leaders are queued for the controller.
     pub recovered: RecoveredLeaders,
 }
@@ -61,6 +64,7 @@ impl Publisher {
     pub(crate) fn configure_broker(&self, config: &BrokerConfig) {
         self.set_io_threads(config);
         self.connections.limit(connection_limits(config));
+        self.listeners.follow(config);
     }
 
     /// Updates settings and partitions to match `image`. `delta` holds the changes since the previous image.
@@ -99,6 +103,9 @@ impl Publisher {
         // Only on a change, because host names may need DNS lookups.
         if changes_connection_limits(&before, &config) {
             self.connections.limit(connection_limits(&config));
+        }
+        if before.listeners() != config.listeners() {
+            self.listeners.follow(&config);
         }
         self.storage.cordon(config.list("cordoned.log.dirs"));
         self.metadata.live_config().store(Arc::new(config));

@@ -14,7 +14,7 @@ use std::time::Duration;
 use milena_api::{Dispatch, ListenerKind, Policies};
 use milena_config::BrokerConfig;
 use milena_log::LogError;
-use milena_metadata::{Endpoint, Image, Update};
+use milena_metadata::{Image, Update};
 use milena_net::{BoundServer, NetError, Server};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_replica::cleaner::LogCleaner;
@@ -34,6 +34,7 @@ use crate::guarded::{GuardedMetadata, GuardedReplicas};
 use crate::handlers::{self, Checkpoints, Readers, Services};
 use crate::isr_changes::IsrChanges;
 use crate::lifecycle::{LifecycleDriver, LifecycleHandle, Registration, explain};
+use crate::listeners::Listeners;
 use crate::metadata_cache::{MetadataCache, NodeIdentity, Published};
 use crate::producer_ids::ProducerIds;
 use crate::publisher::{Publisher, PublisherHandle, PublisherQueue, RecoveredLeaders};
@@ -49,8 +50,6 @@ pub struct BrokerSetup {
     pub cluster_id: String,
     /// Random id of the process.
     pub incarnation_id: Uuid,
-    /// The advertised listeners.
-    pub listeners: Vec<Endpoint>,
     /// The bound sockets.
     pub bound: BoundServer,
     /// The locked and scanned log directories.
@@ -136,6 +135,7 @@ struct Pending {
     handle: PublisherHandle,
     queue: PublisherQueue,
     recovered: RecoveredLeaders,
+    listeners: Listeners,
 }
 
 impl Broker {
@@ -144,12 +144,17 @@ impl Broker {
     /// # Errors
     /// [`BrokerError`]. Nothing is left running then.
     pub async fn start(setup: BrokerSetup, interrupt: impl Future<Output = ()>) -> Result<Self, BrokerError> {
-        let BrokerSetup { config, cluster_id, incarnation_id, listeners, bound, storage, transport, updates, .. } =
-            setup;
+        let BrokerSetup { config, cluster_id, incarnation_id, bound, storage, transport, updates, .. } = setup;
         let (env, rack) = (storage.env().clone(), config.str("broker.rack").map(str::to_owned));
         let previous_epoch = storage.previous_broker_epoch();
-        let registration =
-            Registration { cluster_id: cluster_id.clone(), incarnation_id, listeners, rack, previous_epoch };
+        let listeners = Listeners::new(&config, &bound);
+        let registration = Registration {
+            cluster_id: cluster_id.clone(),
+            incarnation_id,
+            listeners: Arc::clone(&listeners.advertised),
+            rack,
+            previous_epoch,
+        };
         let channel = ControllerChannel::new(transport, config.node_id());
         let node = NodeIdentity { id: config.node_id(), cluster_id };
         let metadata = MetadataCache::new(node, Published::new(setup.image, setup.kraft_version), config);
@@ -192,11 +197,12 @@ impl Broker {
             channel,
             lifecycle,
         };
+        let pending = Pending { updates, handle, queue, recovered, listeners };
         let failed = components.env.fatal().wait();
         let started = tokio::select! {
             biased;
             fatal = failed => Err(fatal.into()),
-            started = components.serve(bound, Pending { updates, handle, queue, recovered }, auto_topics, setup.policies) => started,
+            started = components.serve(bound, pending, auto_topics, setup.policies) => started,
             () = interrupt => Err(BrokerError::Interrupted),
         };
         match started {
@@ -259,7 +265,7 @@ impl Components {
     async fn serve(
         &mut self,
         bound: BoundServer,
-        Pending { mut updates, handle, queue, recovered }: Pending,
+        Pending { mut updates, handle, queue, recovered, listeners }: Pending,
         auto_topics: Arc<AutoTopics>,
         policies: Arc<Policies>,
     ) -> Result<(Server, OpenReport), BrokerError> {
@@ -277,6 +283,7 @@ impl Components {
             coordinators: Arc::clone(&self.coordinators),
             readers: self.readers.clone(),
             connections: bound.limits(),
+            listeners,
             recovered,
         };
         publisher.configure_broker(&config);

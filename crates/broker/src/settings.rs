@@ -6,23 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_config::BrokerConfig;
+use milena_config::broker::Listener;
 use milena_net::{ConnectionLimits, ListenerConfig, ListenerLimits, NetConfig, address};
 
 /// The network layer's configuration. Without `num.network.threads` there is one reactor per core. Without
 /// `socket.receive.buffer.bytes` and `socket.send.buffer.bytes` the OS sizes the socket buffers, because Kafka's
 /// default of 100 KiB makes receiving large requests cost 50% more.
 pub fn net_config(config: &BrokerConfig) -> NetConfig {
-    let listeners = config.broker_listeners().map(|listener| ListenerConfig {
-        name: listener.name.as_str().into(),
-        host: listener.host.clone(),
-        port: listener.port,
-    });
     let limit = |limit: i32| usize::try_from(limit).unwrap_or(0);
     let receive_memory = u64::try_from(config.queued_max_request_bytes()).ok();
     let given = |key: &str| config.statics().get(key).and_then(|value| value.trim().parse::<usize>().ok());
     let defaults = NetConfig::default();
     NetConfig {
-        listeners: listeners.collect(),
+        listeners: config.broker_listeners().map(listener_config).collect(),
         reactors: given("num.network.threads"),
         max_frame_bytes: limit(config.socket_request_max_bytes()),
         max_idle: u64::try_from(config.connections_max_idle_ms()).ok().map(Duration::from_millis),
@@ -36,6 +32,10 @@ pub fn net_config(config: &BrokerConfig) -> NetConfig {
         refuse_until_started: !config.is_controller() || config.quorum_voters().len() > 1,
         ..defaults
     }
+}
+
+pub(crate) fn listener_config(listener: &Listener) -> ListenerConfig {
+    ListenerConfig { name: listener.name.as_str().into(), host: listener.host.clone(), port: listener.port }
 }
 
 /// The limits on connections.

@@ -40,7 +40,7 @@ const CLUSTER_LEVEL_LISTENER_KEYS: [&str; 3] =
     ["max.connection.creation.rate", "max.connections", "num.network.threads"];
 
 /// Keys that Kafka applies while it runs, and Milena only at the start.
-const START_ONLY: [&str; 3] = ["listener.security.protocol.map", "listeners", "num.network.threads"];
+const START_ONLY: [&str; 1] = ["num.network.threads"];
 
 /// Groups of synonyms, highest precedence first.
 const SYNONYMS: [&[&str]; 3] = [
@@ -133,6 +133,6 @@ pub(crate) fn applies_dynamically(definition: &Definition) -> bool {
 }
 
 /// Whether the key, without a prefix, configures TLS or SASL.
-pub(crate) fn is_security(name: &str) -> bool {
+pub fn is_security(name: &str) -> bool {
     ["ssl.", "sasl.", "connections.max.reauth.", "connection.failed."].iter().any(|prefix| name.starts_with(prefix))
 }

@@ -150,9 +150,8 @@ mod tests {
     fn keys_that_are_only_read_at_startup_are_listed_as_read_only() {
         let page = page();
         let row = |key: &str| page.lines().rfind(|row| row.starts_with(&format!("| `{key}` |"))).unwrap();
-        for key in ["listeners", "listener.security.protocol.map", "num.network.threads"] {
-            assert!(row(key).contains("| read-only |"), "{}", row(key));
-        }
+        assert!(row("num.network.threads").contains("| read-only |"));
+        assert!(row("listeners").contains("| per-broker |"));
         assert!(row("num.io.threads").contains("| cluster-wide |"));
     }
 

@@ -7,7 +7,7 @@ use crate::Overrides;
 use crate::alter::{Edit, Operation};
 use crate::broker::{BrokerConfig, DynamicConfig};
 use crate::broker_key::{LISTENER_ONLY, is_per_broker, is_read_only, resolve};
-pub use crate::broker_key::{check_value, definition_of, is_dynamic, listener_base, synonyms};
+pub use crate::broker_key::{check_value, definition_of, is_dynamic, is_security, listener_base, synonyms};
 use crate::definition::{self, ConfigType};
 use crate::error::{AlterError, ConfigError};
 use crate::value::Value;
@@ -121,6 +121,7 @@ fn edit_list(edit: &Edit<'_>, current: Option<&String>) -> Result<String, AlterE
 
 /// The checks that a running broker's components apply on reconfiguration.
 fn check_transition(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String> {
+    check_listeners(old, new)?;
     for name in THREAD_COUNTS {
         check_threads(name, old.integer(name), new.integer(name))?;
     }
@@ -136,6 +137,21 @@ fn check_transition(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String
     }
     check_local_retention(new, "ms", new.log_retention_ms())?;
     check_local_retention(new, "bytes", new.integer("log.retention.bytes").unwrap_or(-1))
+}
+
+/// A broker listener can be added or removed, but not changed.
+fn check_listeners(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String> {
+    for (name, protocol) in new.used_listeners() {
+        if old.used_listeners().any(|before| before.0 == name && before.1 != protocol) {
+            return Err(format!("Security protocol cannot be updated for existing listener ListenerName({name})"));
+        }
+    }
+    for listener in new.listeners().iter().filter(|listener| !old.listeners().contains(listener)) {
+        if old.listeners().iter().any(|before| before.name == listener.name) {
+            return Err(format!("The address of listener {} cannot change; remove it, then add it", listener.name));
+        }
+    }
+    Ok(())
 }
 
 fn check_threads(name: &str, old: Option<i64>, new: Option<i64>) -> Result<(), String> {

@@ -6,9 +6,7 @@ use std::cell::LazyCell;
 use crate::Overrides;
 use crate::alter::Change;
 use crate::broker::BrokerConfig;
-use crate::broker_key::{
-    AUTHORIZER_KEYS, LISTENER_ONLY, applies_dynamically, definition_of, is_security, listener_base,
-};
+use crate::broker_key::{AUTHORIZER_KEYS, applies_dynamically, definition_of, is_security, listener_base};
 use crate::definition;
 use crate::dynamic::reject_names;
 use crate::error::AlterError;
@@ -93,7 +91,8 @@ pub fn dynamic_without_effect(config: &BrokerConfig) -> Vec<&str> {
         definition::broker().get(name).is_some_and(applies_dynamically)
             || is_provider_setting(name)
             || is_listener_limit(config, name)
-            || (listener_base(name).is_some_and(|base| LISTENER_ONLY.contains(&base)) && secures_listener(config, name))
+            || (definition_of(name).is_some_and(|d| d.effective && is_security(d.name))
+                && secures_listener(config, name))
     };
     let dynamic = config.dynamic();
     let names = dynamic.broker.keys().chain(dynamic.default.keys().filter(|name| !dynamic.broker.contains_key(*name)));

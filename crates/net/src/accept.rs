@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use crate::Peer;
 use crate::limits::Permit;
 use crate::listener::Listener;
+use crate::listener_set::Removal;
 use crate::state::ServerState;
 use crate::stream::AcceptedSocket;
 
@@ -27,10 +28,16 @@ pub(crate) struct Accepted<S = AcceptedSocket> {
     pub(crate) socket: S,
     pub(crate) peer: Peer,
     pub(crate) permit: Permit,
+    pub(crate) removal: Removal,
 }
 
 /// Accepts until dropped.
-pub(crate) async fn run(listener: Listener, shared: Arc<ServerState>, queues: Arc<[mpsc::Sender<Accepted>]>) {
+pub(crate) async fn run(
+    listener: Listener,
+    removal: Removal,
+    shared: Arc<ServerState>,
+    queues: Arc<[mpsc::Sender<Accepted>]>,
+) {
     let Listener { name, socket, address } = listener;
     let socket = match socket.register() {
         Ok(socket) => socket,
@@ -54,7 +61,7 @@ pub(crate) async fn run(listener: Listener, shared: Arc<ServerState>, queues: Ar
             }
             Ok((socket, remote)) => {
                 exhausted = false;
-                assign(socket, remote, &name, &shared, &queues, &mut next_reactor).await;
+                assign(socket, remote, &name, removal.clone(), &shared, &queues, &mut next_reactor).await;
             }
             Err(e) if is_out_of_files(&e) && close_idle_file() => {}
             Err(e) if is_exhausted(&e) => {
@@ -73,6 +80,7 @@ async fn assign(
     socket: AcceptedSocket,
     remote: SocketAddr,
     name: &Arc<str>,
+    removal: Removal,
     shared: &ServerState,
     queues: &[mpsc::Sender<Accepted>],
     next_reactor: &mut usize,
@@ -98,7 +106,7 @@ async fn assign(
         reactor,
     };
     // Fails only when the server stops.
-    let _ = queues[reactor].send(Accepted { socket, peer, permit }).await;
+    let _ = queues[reactor].send(Accepted { socket, peer, permit, removal }).await;
 }
 
 /// Maximum connections under an open-files limit. An eighth is reserved for the logs, so that connections cannot block

@@ -53,6 +53,7 @@ impl fmt::Display for CloseReason {
             Self::Evicted(Eviction::Unauthenticated) => {
                 f.write_str("it has not authenticated within the limits of time and memory")
             }
+            Self::Evicted(Eviction::ListenerRemoved) => f.write_str("its listener was removed"),
             Self::Stopped | Self::Evicted(Eviction::Shutdown) => f.write_str("the server is shutting down"),
         }
     }
@@ -88,10 +89,11 @@ impl<S: Service> Unpin for Connection<S> {}
 impl<S: Service> Connection<S> {
     /// Takes over an accepted connection on its reactor.
     pub(crate) fn open(reactor: Rc<ReactorState>, service: Arc<S>, (accepted, user): Established) -> io::Result<Self> {
-        let Accepted { socket: stream, peer, permit } = accepted;
+        let Accepted { socket: stream, peer, permit, removal } = accepted;
         let session = catch_unwind(AssertUnwindSafe(|| service.connect(&peer, user)))
             .map_err(|panic| io::Error::other(format!("the service panicked: {}", message(&*panic))))?;
-        let entry = reactor.register(peer.id);
+        // After the service has looked up the listener's security, which a removed listener no longer has.
+        let entry = reactor.register(peer.id, removal);
         let mut connection = Self {
             stream,
             peer,

@@ -67,7 +67,7 @@ impl Handshakes {
 }
 
 async fn run(accepted: Accepted<Stream>, tls: Arc<ServerTls>, threads: ThreadPool) -> io::Result<Established> {
-    let Accepted { socket, peer, mut permit } = accepted;
+    let Accepted { socket, peer, mut permit, removal } = accepted;
     let mut stream = Box::new(TlsStream::new(socket, Arc::clone(&tls.config))?);
     while stream.is_handshaking() {
         stream.receive_handshake().await?;
@@ -80,5 +80,5 @@ async fn run(accepted: Accepted<Stream>, tls: Arc<ServerTls>, threads: ThreadPoo
     }
     let user = tls.user(stream.peer_certificates()).inspect_err(|_| stream.close());
     let user = user.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-    Ok((Accepted { socket: Stream::Tls(stream), peer, permit }, user))
+    Ok((Accepted { socket: Stream::Tls(stream), peer, permit, removal }, user))
 }

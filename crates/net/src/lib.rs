@@ -21,6 +21,7 @@ mod later;
 mod limits;
 /// Listening sockets.
 mod listener;
+mod listener_set;
 /// The output buffer of bytes and file ranges.
 mod outgoing;
 /// The pool of free buffers.
@@ -58,6 +59,7 @@ pub use config::{ConnectionLimits, ListenerConfig, ListenerLimits, NetConfig};
 pub use error::NetError;
 pub use frames::Frames;
 pub use limits::{Claim, Connections};
+pub use listener_set::ListenerSet;
 pub use milena_io::FileOwner;
 pub use outgoing::{FileRange, Outgoing};
 pub use replies::Replies;

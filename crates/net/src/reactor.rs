@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::JoinSet;
 
 use crate::accept::{self, Accepted};
 use crate::connection::Connection;
 use crate::handshake::{Established, Handshakes};
 use crate::listener::Listener;
+use crate::listener_set::{ListenerSet, Removal};
 use crate::state::{ReactorState, ServerState};
 use crate::stream::Stream;
 use crate::{Service, round};
@@ -26,7 +27,8 @@ pub(crate) struct ReactorSetup<S> {
     pub(crate) shared: Arc<ServerState>,
     pub(crate) service: Arc<S>,
     /// Listeners that this reactor accepts from.
-    pub(crate) listeners: Vec<Listener>,
+    pub(crate) listeners: Vec<(Listener, Removal)>,
+    pub(crate) all_listeners: Arc<ListenerSet>,
     /// Connections assigned to this reactor.
     pub(crate) accepted: mpsc::Receiver<Accepted>,
     /// The senders to `accepted` of all reactors.
@@ -79,19 +81,28 @@ impl<S: Service> ReactorSetup<S> {
         let state = Rc::new(ReactorState::new(Arc::clone(&self.shared)));
         let mut loops = JoinSet::new();
         loops.spawn_local(Rc::clone(&state).run_sweeps());
-        let accept = |listener| accept::run(listener, Arc::clone(&self.shared), Arc::clone(&self.queues));
-        let acceptors: Vec<_> = self.listeners.drain(..).map(|listener| loops.spawn_local(accept(listener))).collect();
+        let mut acceptors = JoinSet::new();
         let mut handshakes = Handshakes::new(self.shared.config.authentication_timeout);
         let timeout = loop {
+            for (listener, removal) in self.listeners.drain(..) {
+                let accept = accept::run(listener, removal.clone(), Arc::clone(&self.shared), Arc::clone(&self.queues));
+                acceptors.spawn_local(async {
+                    tokio::select! { biased; () = removal.wait() => true, () = accept => false }
+                });
+            }
             tokio::select! {
                 biased;
                 timeout = &mut stopped => break timeout.unwrap_or_default(),
                 Some(_) = loops.join_next() => self.service.reactor_failed(),
+                Some(was_removed) = acceptors.join_next() => if !was_removed.unwrap_or(false) {
+                    self.service.reactor_failed();
+                },
+                () = self.all_listeners.added() => self.listeners = self.all_listeners.take_new(),
                 Some(established) = handshakes.next() => self.serve(&state, Ok(established)),
                 Some(accepted) = self.accepted.recv() => self.admit(accepted, &state, &mut handshakes),
             }
         };
-        acceptors.iter().for_each(AbortHandle::abort);
+        acceptors.shutdown().await;
         drop((self, handshakes));
         state.drain(timeout).await;
         loops.shutdown().await;
@@ -105,12 +116,12 @@ impl<S: Service> ReactorSetup<S> {
                 drop(accepted);
             }));
         }
-        let Accepted { socket, peer, permit } = accepted;
+        let Accepted { socket, peer, permit, removal } = accepted;
         let listener = self.shared.security.listener(&peer.listener).expect("a bound listener has valid settings");
-        let accepted = Stream::new(socket).map(|socket| Accepted { socket, peer, permit });
+        let accepted = Stream::new(socket).map(|socket| Accepted { socket, peer, permit, removal });
         match (accepted, listener.and_then(|listener| listener.tls())) {
             (Ok(accepted), Some(tls)) => {
-                handshakes.begin(accepted, tls, self.shared.handshake_threads.clone().expect("the node has TLS"));
+                handshakes.begin(accepted, tls, self.shared.handshake_threads.clone());
             }
             (accepted, _) => self.serve(state, accepted.map(|accepted| (accepted, None))),
         }

@@ -9,7 +9,7 @@ use milena_security::NodeSecurity;
 use tokio::sync::mpsc;
 
 use crate::limits::Connections;
-use crate::listener::Listener;
+use crate::listener_set::ListenerSet;
 use crate::reactor::{ReactorHandle, ReactorSetup};
 use crate::state::ServerState;
 use crate::{ListenerConfig, NetConfig, NetError, Service};
@@ -20,7 +20,7 @@ const MAX_QUEUED_CONNECTIONS: usize = 256;
 /// Bound listening sockets. Connections wait in the backlog, or are refused, until [`BoundServer::start`].
 pub struct BoundServer {
     env: Env,
-    listeners: Vec<Listener>,
+    listeners: Arc<ListenerSet>,
     shared: Arc<ServerState>,
 }
 
@@ -40,14 +40,18 @@ impl BoundServer {
         for ListenerConfig { name, .. } in &config.listeners {
             env.security().listener(name).map_err(|error| NetError::Security { listener: Arc::clone(name), error })?;
         }
-        let listeners = config.listeners.iter().map(|listener| Listener::bind(listener, &config, env.network()));
-        let listeners = listeners.collect::<Result<_, _>>()?;
+        let listeners = Arc::new(ListenerSet::bind(&config, env)?);
         Ok(Self { env: env.clone(), listeners, shared: Arc::new(ServerState::new(config, env)) })
     }
 
     /// Names and addresses of the listeners, with the bound ports.
     pub fn local_addrs(&self) -> Vec<(Arc<str>, SocketAddr)> {
-        self.listeners.iter().map(|listener| (Arc::clone(&listener.name), listener.address)).collect()
+        self.listeners.addresses()
+    }
+
+    /// The listeners, which can be changed while the server runs.
+    pub fn listeners(&self) -> Arc<ListenerSet> {
+        Arc::clone(&self.listeners)
     }
 
     /// The connection limits, which can be changed while the server runs.
@@ -72,15 +76,16 @@ impl BoundServer {
     /// [`NetError::Reactor`], or with [`NetConfig::refuse_until_started`] those of [`bind`](Self::bind). No reactor is
     /// left running.
     pub fn start<S: Service>(self, service: Arc<S>) -> Result<Server, NetError> {
+        let listeners = self.listeners.take_new();
         if self.shared.config.refuse_until_started {
-            self.listeners.iter().try_for_each(|listener| listener.listen(&self.shared.config))?;
+            listeners.iter().try_for_each(|(listener, _)| listener.listen(&self.shared.config))?;
         }
         let count = self.reactors();
         let mut server = Server { addresses: self.local_addrs(), connections: self.limits(), reactors: Vec::new() };
         let (queues, receivers): (Vec<_>, Vec<_>) = (0..count).map(|_| mpsc::channel(MAX_QUEUED_CONNECTIONS)).unzip();
         let queues: Arc<[_]> = queues.into();
-        let mut assigned: Vec<Vec<Listener>> = (0..count).map(|_| Vec::new()).collect();
-        for (index, listener) in self.listeners.into_iter().enumerate() {
+        let mut assigned: Vec<Vec<_>> = (0..count).map(|_| Vec::new()).collect();
+        for (index, listener) in listeners.into_iter().enumerate() {
             assigned[index % count].push(listener);
         }
         for (index, (accepted, listeners)) in receivers.into_iter().zip(assigned).enumerate() {
@@ -88,6 +93,7 @@ impl BoundServer {
                 shared: Arc::clone(&self.shared),
                 service: Arc::clone(&service),
                 listeners,
+                all_listeners: Arc::clone(&self.listeners),
                 accepted,
                 queues: Arc::clone(&queues),
             };
@@ -99,7 +105,7 @@ impl BoundServer {
 }
 
 impl Server {
-    /// Names and addresses of the listeners, with the bound ports.
+    /// Names and addresses of the listeners that the server started with.
     pub fn local_addrs(&self) -> &[(Arc<str>, SocketAddr)] {
         &self.addresses
     }

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use crate::NetConfig;
 use crate::limits::{Connections, ReceiveMemory};
+use crate::listener_set::Removal;
 use crate::pool::{BufferPool, READ_BUFFER_BYTES};
 use crate::reserve::RESERVE_DIVISOR;
 use crate::unauthenticated::UnauthenticatedMemory;
@@ -32,8 +33,7 @@ pub(crate) struct ServerState {
     pub(crate) reserve: Arc<ReceiveMemory>,
     pub(crate) next_connection_id: AtomicU64,
     pub(crate) security: Arc<NodeSecurity>,
-    /// `None` if the node has no TLS.
-    pub(crate) handshake_threads: Option<ThreadPool>,
+    pub(crate) handshake_threads: ThreadPool,
 }
 
 impl ServerState {
@@ -43,8 +43,7 @@ impl ServerState {
         let memory = Arc::new(ReceiveMemory::new(config.max_receive_memory_bytes));
         let reserve = Arc::new(ReceiveMemory::new(config.max_receive_memory_bytes / RESERVE_DIVISOR));
         let security = Arc::clone(env.security());
-        let has_tls = security.specs().any(|listener| listener.protocol.tls);
-        let handshake_threads = has_tls.then(|| env.pool("handshake", env.cores() / 2));
+        let handshake_threads = env.pool("handshake", env.cores() / 2);
         Self {
             config,
             connections,
@@ -80,6 +79,7 @@ pub(crate) enum Eviction {
     Stalled,
     /// The authentication timeout has passed, or unauthenticated connections need too much memory.
     Unauthenticated,
+    ListenerRemoved,
     /// The shutdown timeout has passed.
     Shutdown,
 }
@@ -97,6 +97,7 @@ pub(crate) struct ConnectionEntry {
     pub(crate) waits_for_memory: Cell<bool>,
     /// When the connection was registered, until it has authenticated.
     pub(crate) unauthenticated_since: Cell<Option<Duration>>,
+    removal: Option<Removal>,
     eviction: Cell<Option<Eviction>>,
     waker: RefCell<Option<Waker>>,
 }
@@ -112,6 +113,12 @@ impl ConnectionEntry {
 
     pub(crate) fn eviction(&self) -> Option<Eviction> {
         self.eviction.get()
+    }
+
+    fn evict_if_listener_is_removed(&self) {
+        if self.removal.as_ref().is_some_and(Removal::has_happened) {
+            self.evict(Eviction::ListenerRemoved);
+        }
     }
 
     fn evict(&self, eviction: Eviction) {
@@ -140,8 +147,9 @@ impl ReactorState {
     }
 
     /// Registers a connection.
-    pub(crate) fn register(&self, id: u64) -> Rc<ConnectionEntry> {
-        let entry = Rc::new(ConnectionEntry::default());
+    pub(crate) fn register(&self, id: u64, removal: Removal) -> Rc<ConnectionEntry> {
+        let entry = Rc::new(ConnectionEntry { removal: Some(removal), ..ConnectionEntry::default() });
+        entry.evict_if_listener_is_removed();
         self.touch(&entry);
         entry.unauthenticated_since.set(Some(self.now.get()));
         self.entries.borrow_mut().insert(id, Rc::clone(&entry));
@@ -204,6 +212,7 @@ impl ReactorState {
         let slowest = entries.values().filter(|entry| is_evictable(entry) && timed_out(&entry.frame_started));
         let slowest = slowest.min_by_key(|entry| entry.frame_started.get());
         for entry in entries.values() {
+            entry.evict_if_listener_is_removed();
             let idle = now.saturating_sub(entry.last_active.get());
             let is_slowest = slowest.is_some_and(|slowest| Rc::ptr_eq(slowest, entry));
             let eviction = if is_slowest || (is_evictable(entry) && timed_out(&entry.last_active)) {

@@ -27,7 +27,7 @@ use crate::error::NodeError;
 use crate::quorum::metadata_options;
 use crate::quorum_member::QuorumMember;
 use crate::transport::ActiveController;
-use crate::{directories, endpoints, supported};
+use crate::{directories, supported};
 
 /// A running node.
 pub struct Node {
@@ -99,7 +99,6 @@ impl Node {
             let local = InProcess::new(&member.apis);
             let setup = BrokerSetup {
                 transport: Arc::new(ActiveController::new(&env, &config, member.quorum.leader(), local)),
-                listeners: endpoints::advertised_listeners(&config, &bound.local_addrs()),
                 storage: Arc::clone(&storage),
                 policies: member.quorum.policies(),
                 image: loaded.image,

@@ -138,7 +138,7 @@ struct Replica {
     network: Network,
     publisher: Publisher,
     policies: Arc<Policies>,
-    security: Option<SecurityUpdater>,
+    security: SecurityUpdater,
     /// At most one request about this controller's membership, and one to a prospective voter.
     calls: JoinSet<(ApiKey, Result<Vec<u8>, RpcError>)>,
     probes: Probes,
@@ -204,9 +204,7 @@ impl Replica {
             self.calls.spawn_local(async move { (key, call.await) });
         }
         self.leader.update(self.driver.log());
-        if let Some(security) = &mut self.security {
-            security.follow(self.driver.log(), &output.updates);
-        }
+        self.security.follow(self.driver.log(), &output.updates);
         publish_policies(&self.policies, self.driver.log());
         self.publisher.publish(self.driver.log(), output.updates).await;
         for (responder, response) in output.responses {

@@ -43,8 +43,8 @@ fn check_authorizer(config: &BrokerConfig) -> Result<(), NodeError> {
 /// Checks all listeners, and the node's own logins.
 pub(crate) fn check_cluster_security(security: &NodeSecurity) -> Result<(), NodeError> {
     security.specs().try_for_each(|ListenerSpec { name, target, .. }| {
-        let checked = security.listener(name).and_then(|_| target.map(|target| security.client(target)).transpose());
-        checked.map(drop).map_err(|error| invalid(name, error))
+        let checked = security.listener(&name).and_then(|_| target.map(|target| security.client(target)).transpose());
+        checked.map(drop).map_err(|error| invalid(&name, error))
     })
 }
 

@@ -128,28 +128,15 @@ impl SecuredListener {
         self.load_replacement(&properties).map(drop)
     }
 
-    /// Like [`reload`](Self::reload) before the first connection, so the stores need not resemble the previous ones.
-    pub(crate) fn restore(&self, node: &Properties) -> Result<(), SecurityError> {
-        self.replace(Some(node), |properties| self.spec.load_tls(properties)).unwrap_or(Ok(()))
-    }
-
     /// Loads the stores if their settings or files have changed since the last attempt.
     pub(crate) fn reload(&self, node: Option<&Properties>) -> Option<Result<(), SecurityError>> {
-        self.replace(node, |properties| self.load_replacement(properties))
-    }
-
-    fn replace(
-        &self,
-        node: Option<&Properties>,
-        load: impl FnOnce(&Properties) -> Result<Tls, SecurityError>,
-    ) -> Option<Result<(), SecurityError>> {
         let mut source = self.source.lock();
         if let Some(node) = node {
             source.properties = source.properties.with_keys_of(&self.spec.scope(node), &STORE_KEYS);
         }
         let fingerprint = fingerprint(&source.properties);
         let has_changed = std::mem::replace(&mut source.fingerprint, fingerprint) != source.fingerprint;
-        has_changed.then(|| load(&source.properties).map(|tls| *self.tls.lock() = tls))
+        has_changed.then(|| self.load_replacement(&source.properties).map(|tls| *self.tls.lock() = tls))
     }
 
     /// As in Kafka, new stores must not lock out clients or other nodes.

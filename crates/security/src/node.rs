@@ -9,35 +9,57 @@ use crate::listener::{ListenerSpec, SecuredListener, Target};
 use crate::properties::{Properties, Protocol, SecurityError};
 use crate::sasl::ScramLookup;
 
+type Entry = (ListenerSpec, Result<Arc<SecuredListener>, SecurityError>);
+
 /// The listeners that are not PLAINTEXT. One with invalid settings keeps its error, so it is never taken for PLAINTEXT.
 #[derive(Default)]
 pub struct NodeSecurity {
-    listeners: Vec<(ListenerSpec, Result<SecuredListener, SecurityError>)>,
+    listeners: Mutex<Vec<Entry>>,
     credentials: Arc<Mutex<Option<Box<ScramLookup>>>>,
 }
 
 impl NodeSecurity {
     /// Loads the listeners with the node's settings.
     pub fn new(specs: Vec<ListenerSpec>, properties: &Properties) -> Self {
-        let mut node = Self::default();
-        let current = Arc::clone(&node.credentials);
-        let lookup: Arc<ScramLookup> = Arc::new(move |mechanism, user| current.lock().as_ref()?(mechanism, user));
-        for spec in specs.into_iter().filter(|spec| spec.protocol != Protocol::default()) {
-            node.listeners.push((spec.clone(), SecuredListener::new(spec, properties, Arc::clone(&lookup))));
-        }
+        let node = Self::default();
+        let secured = specs.into_iter().filter(|spec| spec.protocol != Protocol::default());
+        *node.listeners.lock() = secured.map(|spec| (spec.clone(), node.load(spec, properties))).collect();
         node
     }
 
+    fn load(&self, spec: ListenerSpec, properties: &Properties) -> Result<Arc<SecuredListener>, SecurityError> {
+        let current = Arc::clone(&self.credentials);
+        let lookup: Arc<ScramLookup> = Arc::new(move |mechanism, user| current.lock().as_ref()?(mechanism, user));
+        SecuredListener::new(spec, properties, lookup).map(Arc::new)
+    }
+
+    /// Loads a listener that accepts no connections yet, in place of one with its name.
+    ///
+    /// # Errors
+    /// When its settings are invalid. Nothing has changed then.
+    pub fn insert(&self, spec: ListenerSpec, properties: &Properties) -> Result<(), SecurityError> {
+        let loaded = (spec.protocol != Protocol::default()).then(|| self.load(spec.clone(), properties)).transpose()?;
+        let mut listeners = self.listeners.lock();
+        listeners.retain(|(other, _)| other.name != spec.name);
+        listeners.extend(loaded.map(|listener| (spec, Ok(listener))));
+        Ok(())
+    }
+
+    /// Unloads a listener that is closed.
+    pub fn remove(&self, name: &str) {
+        self.listeners.lock().retain(|(spec, _)| spec.name != name);
+    }
+
     /// The listeners that are not PLAINTEXT.
-    pub fn specs(&self) -> impl Iterator<Item = &ListenerSpec> {
-        self.listeners.iter().map(|(spec, _)| spec)
+    pub fn specs(&self) -> impl Iterator<Item = ListenerSpec> {
+        self.listeners.lock().clone().into_iter().map(|(spec, _)| spec)
     }
 
     /// The listener of this name; `None` for PLAINTEXT.
     ///
     /// # Errors
     /// When its settings are invalid.
-    pub fn listener(&self, name: &str) -> Result<Option<&SecuredListener>, SecurityError> {
+    pub fn listener(&self, name: &str) -> Result<Option<Arc<SecuredListener>>, SecurityError> {
         self.find(|spec| spec.name == name)
     }
 
@@ -46,12 +68,11 @@ impl NodeSecurity {
     /// # Errors
     /// When its settings are invalid.
     pub fn client(&self, target: Target) -> Result<ClientSecurity, SecurityError> {
-        self.find(|spec| spec.target == Some(target))?.map_or(Ok(ClientSecurity::default()), SecuredListener::client)
+        self.find(|spec| spec.target == Some(target))?.map_or(Ok(ClientSecurity::default()), |it| it.client())
     }
 
-    fn find(&self, is_wanted: impl Fn(&ListenerSpec) -> bool) -> Result<Option<&SecuredListener>, SecurityError> {
-        let found = self.listeners.iter().find(|(spec, _)| is_wanted(spec));
-        found.map(|(_, listener)| listener.as_ref().map_err(Clone::clone)).transpose()
+    fn find(&self, is_wanted: impl Fn(&ListenerSpec) -> bool) -> Result<Option<Arc<SecuredListener>>, SecurityError> {
+        self.listeners.lock().iter().find(|(spec, _)| is_wanted(spec)).map(|(_, it)| it.clone()).transpose()
     }
 
     /// Replaces the SCRAM credentials. There are none at first.
@@ -70,27 +91,31 @@ impl NodeSecurity {
         })
     }
 
-    /// Loads the stores of a starting node whose `properties` include the dynamic ones.
+    /// Loads the listeners of a starting node again, now that its `properties` include the dynamic ones.
     ///
     /// # Errors
-    /// When they cannot be used. The static stores are no substitute, because they may trust more.
+    /// When they cannot be used. The static settings are no substitute, because they may trust more.
     pub fn restore(&self, properties: &Properties) -> Result<(), SecurityError> {
-        self.with_tls().try_for_each(|(_, listener)| listener.restore(properties))
+        self.valid().try_for_each(|(spec, _)| self.insert(spec, properties))
     }
 
     /// Loads the stores whose files have changed, or whose settings differ in `properties`. Returns the outcome by
     /// listener. After an error, the listener keeps its stores.
-    pub fn reload(&self, properties: Option<&Properties>) -> Vec<(&str, Result<(), SecurityError>)> {
+    pub fn reload(&self, properties: Option<&Properties>) -> Vec<(String, Result<(), SecurityError>)> {
         self.with_tls().filter_map(|(name, listener)| Some((name, listener.reload(properties)?))).collect()
     }
 
     /// Fetches the keys for OAUTHBEARER that are due, and returns the failures. It blocks.
     pub fn refresh_keys(&self) -> Vec<SecurityError> {
-        self.listeners.iter().filter_map(|(_, listener)| listener.as_ref().ok()?.sasl()?.refresh_keys().err()).collect()
+        self.valid().filter_map(|(_, listener)| listener.sasl()?.refresh_keys().err()).collect()
     }
 
-    fn with_tls(&self) -> impl Iterator<Item = (&str, &SecuredListener)> {
-        let with_tls = self.listeners.iter().filter(|(spec, _)| spec.protocol.tls);
-        with_tls.filter_map(|(spec, listener)| Some((&*spec.name, listener.as_ref().ok()?)))
+    fn with_tls(&self) -> impl Iterator<Item = (String, Arc<SecuredListener>)> {
+        self.valid().filter(|(spec, _)| spec.protocol.tls).map(|(spec, listener)| (spec.name, listener))
+    }
+
+    /// A copy, so that the lock is not held while files are read.
+    fn valid(&self) -> impl Iterator<Item = (ListenerSpec, Arc<SecuredListener>)> {
+        self.listeners.lock().clone().into_iter().filter_map(|(spec, listener)| Some((spec, listener.ok()?)))
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use milena_metadata::{Endpoint, LeaderRecoveryState, Partition, features};
+use milena_metadata::{LeaderRecoveryState, Partition, features};
 use milena_protocol::messages::{
     AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsRequest, AssignReplicasToDirsResponse,
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
@@ -14,6 +14,7 @@ use milena_types::{BrokerEpoch, BrokerId, Offset};
 
 use super::state::{Heartbeat, HeartbeatReply};
 use crate::controller_channel::{ControllerChannel, check};
+use crate::listeners::Advertised;
 
 /// Limit on the partitions in one request, each of which may take a metadata record.
 pub(super) const MAX_PARTITIONS: usize = 5_000;
@@ -30,7 +31,7 @@ pub(crate) struct Registration {
     /// Random id of the process.
     pub incarnation_id: Uuid,
     /// The advertised listeners.
-    pub listeners: Vec<Endpoint>,
+    pub listeners: Advertised,
     /// `broker.rack`.
     pub rack: Option<String>,
     /// The epoch in the clean-shutdown marker of all log directories.
@@ -40,7 +41,8 @@ pub(crate) struct Registration {
 impl ControllerChannel {
     /// BrokerRegistration. The new broker epoch is used for all later requests.
     pub(super) async fn register(&self, registration: &Registration, log_dirs: Vec<Uuid>) -> Result<(), ErrorCode> {
-        let listeners = registration.listeners.iter().map(|endpoint| broker_registration_request::Listener {
+        let advertised = registration.listeners.load_full();
+        let listeners = advertised.iter().map(|endpoint| broker_registration_request::Listener {
             name: endpoint.name.as_str().into(),
             host: endpoint.host.as_str().into(),
             port: endpoint.port,

@@ -1,9 +1,10 @@
 //! The broker's lifecycle as a state machine (KIP-631): registration, heartbeats, reports on replicas and controlled
 //! shutdown. It does no I/O. One registration or heartbeat is in flight at a time, and beside it one report.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use milena_metadata::MetadataVersion;
+use milena_metadata::{Endpoint, MetadataVersion};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_types::Offset;
 
@@ -49,6 +50,8 @@ pub(super) struct BrokerFacts {
     /// The last offset in the broker's metadata image.
     pub metadata_offset: Option<Offset>,
     pub metadata_version: MetadataVersion,
+    /// The advertised listeners. A change renews the registration.
+    pub listeners: Arc<Vec<Endpoint>>,
     /// Whether the image has this broker unfenced.
     pub is_unfenced: bool,
     /// Whether another broker is in controlled shutdown, which ends only when this one has reported a new enough offset.
@@ -132,6 +135,9 @@ pub(super) struct Lifecycle {
     began: Duration,
     /// The metadata version under which the broker last registered. A newer one may store more of the registration.
     registered_in: Option<MetadataVersion>,
+    /// The listeners of the last registration sent, and of the last one accepted.
+    sent_listeners: Arc<Vec<Endpoint>>,
+    registered_listeners: Arc<Vec<Endpoint>>,
     /// When a rejected renewal of the registration is tried again. Heartbeats continue until then.
     register_at: Duration,
     /// The last heartbeat sent, and the last one that the controller accepted.
@@ -160,6 +166,8 @@ impl Lifecycle {
             facts,
             began: now,
             registered_in: None,
+            sent_listeners: Arc::default(),
+            registered_listeners: Arc::default(),
             sent: None,
             accepted: None,
             accepted_at: now,
@@ -188,6 +196,7 @@ impl Lifecycle {
             Event::Facts(facts) => self.observe(now, facts),
             Event::Registered(Ok(())) => {
                 self.registered_in = Some(self.facts.metadata_version);
+                self.registered_listeners = Arc::clone(&self.sent_listeners);
                 self.heartbeats.succeeded(now);
             }
             Event::Registered(Err(_)) if self.state == BrokerState::Running => {
@@ -313,8 +322,10 @@ impl Lifecycle {
             return None;
         }
         let is_stopping = self.state == BrokerState::PendingControlledShutdown;
-        if self.registered_in != Some(self.facts.metadata_version) && !is_stopping && now >= self.register_at {
-            self.heartbeats.in_flight = true;
+        let is_outdated = self.registered_in != Some(self.facts.metadata_version)
+            || self.registered_listeners != self.facts.listeners;
+        if is_outdated && !is_stopping && now >= self.register_at {
+            (self.sent_listeners, self.heartbeats.in_flight) = (Arc::clone(&self.facts.listeners), true);
             return Some(Effect::Register);
         }
         let facts = &self.facts;

@@ -57,7 +57,7 @@ async fn a_broker_is_not_unfenced_while_a_replica_that_it_found_elsewhere_is_unr
         registration: Registration {
             cluster_id: "c".into(),
             incarnation_id: id(2),
-            listeners: Vec::new(),
+            listeners: Arc::default(),
             rack: None,
             previous_epoch: None,
         },

@@ -46,11 +46,21 @@ impl Cluster {
         let producer_ids = ProducerIds::new(ControllerChannel::new(Arc::new(Unreachable), NODE));
         let coordinators = Coordinators::new(&env, Arc::clone(&metadata), Arc::clone(&replicas), producer_ids);
         let (readers, recovered) = (env.pool("reader", 1), Arc::default());
-        let connections = milena_net::BoundServer::bind(milena_net::NetConfig::default(), &env).unwrap().limits();
+        let bound = milena_net::BoundServer::bind(milena_net::NetConfig::default(), &env).unwrap();
+        let (connections, listeners) = (bound.limits(), Listeners::new(&metadata.config(), &bound));
         let live = Arc::clone(metadata.live_config());
         let fetchers = Arc::new(Fetchers::new(Arc::clone(&storage), Arc::clone(&replicas), live, || None));
-        let publisher =
-            Publisher { metadata, replicas, storage, fetchers, coordinators, readers, connections, recovered };
+        let publisher = Publisher {
+            metadata,
+            replicas,
+            storage,
+            fetchers,
+            coordinators,
+            readers,
+            connections,
+            listeners,
+            recovered,
+        };
         Self { disk, publisher }
     }
 

@@ -1,5 +1,6 @@
 //! Nodes and commands with TLS and SASL.
 
+mod listeners;
 mod sasl_states;
 mod setup;
 

@@ -1,5 +1,6 @@
 //! This node's identity as a controller.
 
+use milena_broker::endpoint;
 use milena_config::BrokerConfig;
 use milena_controller::Request;
 use milena_metadata::{Endpoint, Image, features};
@@ -7,7 +8,7 @@ use milena_protocol::Uuid;
 use milena_protocol::messages::{ControllerRegistrationRequest, controller_registration_request};
 use milena_types::BrokerId;
 
-use crate::endpoints::{controller_listener, endpoint};
+use crate::endpoints::controller_listener;
 
 pub(super) struct LocalController {
     id: BrokerId,

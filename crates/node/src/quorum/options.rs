@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use milena_broker::endpoint;
 use milena_config::BrokerConfig;
 use milena_config::validator::host_and_port;
 use milena_format::Directories;
@@ -13,7 +14,7 @@ use milena_quorum::MetadataLogOptions;
 use milena_raft::{Address, RaftConfig, ReplicaKey, Voter, VoterEndpoint, VoterSet};
 use milena_runtime::Env;
 
-use crate::endpoints::{controller_listener, endpoint};
+use crate::endpoints::controller_listener;
 
 /// The options for opening the metadata log.
 pub(crate) fn metadata_options(env: &Env, config: &BrokerConfig, directories: &Directories) -> MetadataLogOptions {

@@ -1,9 +1,11 @@
 //! Keeps the listeners' credentials, stores and OAuth keys current. Nodes of every role have the metadata log, and a
 //! change is applied before the broker sees it or its request gets a response.
 
+use std::io;
 use std::time::Duration;
 
 use milena_config::BrokerConfig;
+use milena_config::dynamic::{is_security, listener_base};
 use milena_controller::with_overrides;
 use milena_metadata::{ConfigResource, Image, Update};
 use milena_quorum::MetadataLog;
@@ -22,22 +24,35 @@ pub(super) struct SecurityUpdater {
     config: BrokerConfig,
     has_caught_up: bool,
     has_dynamic_stores: bool,
-    /// Ends when it is dropped.
-    _watcher: Task,
+    /// `None` while all listeners are PLAINTEXT. Ends when it is dropped.
+    watcher: Option<Task>,
 }
 
 impl SecurityUpdater {
-    /// Returns `None` if all listeners are PLAINTEXT.
-    pub(super) fn start(
-        env: &Env,
-        config: &BrokerConfig,
-        log: &MetadataLog,
-    ) -> Result<Option<Self>, ControllerTaskError> {
+    pub(super) fn start(env: &Env, config: &BrokerConfig, log: &MetadataLog) -> Result<Self, ControllerTaskError> {
+        let mut updater = Self {
+            env: env.clone(),
+            config: config.clone(),
+            has_caught_up: false,
+            has_dynamic_stores: false,
+            watcher: None,
+        };
         if env.security().specs().next().is_none() {
-            return Ok(None);
+            return Ok(updater);
         }
-        let watched = env.clone();
-        let watcher = env.spawn("security", |shutdown| async move {
+        updater.watch().map_err(ControllerTaskError::Thread)?;
+        let image = log.unconfirmed_image();
+        // Nodes must authenticate to each other before they can learn what is committed.
+        updater.set_credentials(&image);
+        if let Some(settings) = updater.store_settings(&image) {
+            env.security().restore(&settings).map_err(ControllerTaskError::Stores)?;
+        }
+        Ok(updater)
+    }
+
+    fn watch(&mut self) -> io::Result<()> {
+        let watched = self.env.clone();
+        let watcher = self.env.spawn("security", |shutdown| async move {
             while shutdown.sleep(WATCH_INTERVAL).await {
                 watched.reload_stores(None);
                 for error in watched.security().refresh_keys() {
@@ -45,20 +60,7 @@ impl SecurityUpdater {
                 }
             }
         });
-        let (_watcher, image) = (watcher.map_err(ControllerTaskError::Thread)?, log.unconfirmed_image());
-        let mut updater = Self {
-            env: env.clone(),
-            config: config.clone(),
-            has_caught_up: false,
-            has_dynamic_stores: false,
-            _watcher,
-        };
-        // Nodes must authenticate to each other before they can learn what is committed.
-        updater.set_credentials(&image);
-        if let Some(settings) = updater.store_settings(&image) {
-            env.security().restore(&settings).map_err(ControllerTaskError::Stores)?;
-        }
-        Ok(Some(updater))
+        watcher.map(|task| self.watcher = Some(task))
     }
 
     /// Follows the log after it has loaded `updates`.
@@ -67,8 +69,17 @@ impl SecurityUpdater {
         if !is_first && updates.is_empty() {
             return;
         }
-        self.set_credentials(log.image());
         let own = ConfigResource::broker(self.config.node_id());
+        if self.watcher.is_none() {
+            let is_dynamic = |key: &&str| log.image().configs().value(&own, key).is_some();
+            if !["listeners", "listener.security.protocol.map"].iter().any(is_dynamic) {
+                return;
+            }
+            if let Err(error) = self.watch() {
+                tracing::error!("cannot start the thread that reloads TLS stores: {error}");
+            }
+        }
+        self.set_credentials(log.image());
         if (is_first || updates.iter().any(|it| it.loaded.delta.configs.contains(&own)))
             && let Some(settings) = self.store_settings(log.image())
         {
@@ -76,10 +87,10 @@ impl SecurityUpdater {
         }
     }
 
-    /// The node's settings, if dynamic ones concern TLS now or did before. Otherwise this thread reads no store.
+    /// The node's settings, if dynamic ones concern TLS or SASL now or did before. Otherwise this thread reads no store.
     fn store_settings(&mut self, image: &Image) -> Option<Properties> {
         let own = image.configs().get(&ConfigResource::broker(self.config.node_id()));
-        let has_now = own.is_some_and(|own| own.keys().any(|key| key.contains(".ssl.")));
+        let has_now = own.is_some_and(|own| own.keys().any(|key| is_security(listener_base(key).unwrap_or(key))));
         let had_before = std::mem::replace(&mut self.has_dynamic_stores, has_now);
         (has_now || had_before).then(|| with_overrides(&self.config, image).effective().iter().collect())
     }

@@ -24,7 +24,7 @@ fn new_stores_must_keep_the_subject_the_names_and_the_trust_between_nodes() {
         let outcome = node.validate(&new, &[CHAIN]);
         assert_eq!(outcome.as_ref().err().map(|it| it.reason.contains(error.unwrap())), error.map(|_| true));
         assert!(node.validate(&new, &["log.retention.ms"]).is_ok() && Arc::ptr_eq(&before.0, &current().0));
-        assert_eq!(node.reload(Some(&new)), [("L", outcome)]);
+        assert_eq!(node.reload(Some(&new)), [("L".to_owned(), outcome)]);
         assert_eq!([Arc::ptr_eq(&before.0, &current().0), Arc::ptr_eq(&before.1, &current().1)], [error.is_some(); 2]);
     }
 }

@@ -24,6 +24,7 @@ impl Broker {
         let facts = BrokerFacts {
             metadata_offset: None,
             metadata_version: MetadataVersion::MINIMUM,
+            listeners: Arc::default(),
             is_unfenced: true,
             peer_is_stopping: false,
             offline_dirs: Vec::new(),

@@ -12,8 +12,8 @@ use milena_protocol::ErrorCode;
 use milena_runtime::Env;
 use milena_types::BrokerId;
 
-use crate::log_levels;
 use crate::metadata_cache::MetadataCache;
+use crate::{listeners, log_levels};
 
 /// The controller's limit on a value, in bytes.
 const MAX_VALUE_BYTES: usize = 32_767;
@@ -181,6 +181,7 @@ fn check_changes(
         (dynamic::check_alter(config, per_broker, edits)?, alter::incremental(Resource::Broker, existing, edits)?)
     };
     effect::check_changes(config, existing, &changes)?;
+    listeners::check_added(config, &new_config, env).map_err(|error| AlterError::InvalidRequest(error.to_string()))?;
     // Setting a store's path again reloads the file.
     let names: Vec<_> = edits.iter().map(|edit| edit.name).chain(changes.iter().map(|it| &*it.name)).collect();
     let stores = env.security().validate(&new_config.effective().iter().collect(), &names);

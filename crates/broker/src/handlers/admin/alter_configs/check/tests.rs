@@ -106,13 +106,12 @@ fn the_length_of_a_value_is_checked_before_its_references_are_resolved() {
 #[test]
 fn a_broker_change_that_only_kafka_would_act_on_is_rejected() {
     let ignored = [
-        ("listeners", 0, Some("PLAINTEXT://:9094,CONTROLLER://:9093")),
         ("num.network.threads", 0, Some("4")),
         ("listener.name.plaintext.num.network.threads", 0, Some("4")),
         ("metric.reporters", 0, Some("com.example.Reporter")),
     ];
     let message = "Cannot update these configs dynamically, because the change would have no effect: \
-                   [listener.name.plaintext.num.network.threads, listeners, metric.reporters, num.network.threads]";
+                   [listener.name.plaintext.num.network.threads, metric.reporters, num.network.threads]";
     assert_eq!(outcome(INCREMENTAL, 4, "1", &ignored), Some((42, message.to_owned())));
     let harmless = [
         ("background.threads", 0, Some("12")),

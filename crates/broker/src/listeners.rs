@@ -1,0 +1,115 @@
+//! Opens, closes and advertises the broker's listeners as the dynamic value of `listeners` changes.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use milena_config::BrokerConfig;
+use milena_config::broker::Listener;
+use milena_metadata::Endpoint;
+use milena_net::address::canonical_host_name;
+use milena_net::{BoundServer, ListenerSet, NetConfig, NetError};
+use milena_runtime::Env;
+use milena_security::{ListenerSpec, NodeSecurity, Protocol, Target};
+use parking_lot::Mutex;
+
+use crate::settings::listener_config;
+
+/// The endpoints of the broker's registration.
+pub(crate) type Advertised = Arc<ArcSwap<Vec<Endpoint>>>;
+
+pub(crate) struct Listeners {
+    sockets: Arc<ListenerSet>,
+    security: Arc<NodeSecurity>,
+    /// With the bound ports.
+    open: Mutex<Vec<(Listener, u16)>>,
+    /// The static listeners. Only these can be in `advertised.listeners`, so others advertise their own address.
+    static_names: Vec<String>,
+    pub advertised: Advertised,
+}
+
+impl Listeners {
+    /// `bound` has the listeners of the static `config`.
+    pub(crate) fn new(config: &BrokerConfig, bound: &BoundServer) -> Self {
+        let ports = bound.local_addrs().into_iter().map(|(_, address)| address.port());
+        let listeners = Self {
+            sockets: bound.listeners(),
+            security: Arc::clone(bound.security()),
+            open: Mutex::new(config.broker_listeners().cloned().zip(ports).collect()),
+            static_names: config.broker_listeners().map(|listener| listener.name.clone()).collect(),
+            advertised: Advertised::default(),
+        };
+        listeners.advertise(config, &listeners.open.lock());
+        listeners
+    }
+
+    /// Applies the listeners of `config`. One that cannot be opened is tried again when they change, and at the next start.
+    pub(crate) fn follow(&self, config: &BrokerConfig) {
+        let mut open = self.open.lock();
+        for (removed, _) in open.extract_if(.., |(listener, _)| !config.listeners().contains(listener)) {
+            self.sockets.remove(&removed.name);
+            // Connections to other brokers must not fall back to plaintext.
+            if !is_inter_broker(&removed, config) {
+                self.security.remove(&removed.name);
+            }
+            tracing::info!("closed listener {}", removed.name);
+        }
+        for listener in config.broker_listeners() {
+            if open.iter().any(|(known, _)| known == listener) {
+                continue;
+            }
+            match secure(&self.security, listener, config).and_then(|()| self.sockets.add(&listener_config(listener))) {
+                Ok(address) => {
+                    tracing::info!("opened listener {} on {address}", listener.name);
+                    open.push((listener.clone(), address.port()));
+                }
+                Err(error) => tracing::error!("a listener of the dynamic config stays closed: {error}"),
+            }
+        }
+        self.advertise(config, &open);
+    }
+
+    fn advertise(&self, config: &BrokerConfig, open: &[(Listener, u16)]) {
+        let is_static = |listener: &&Listener| self.static_names.contains(&listener.name);
+        let added = config.broker_listeners().filter(|listener| !is_static(listener));
+        let endpoints = config.advertised_listeners().iter().filter(is_static).chain(added).filter_map(|listener| {
+            let (_, bound) = open.iter().find(|(open, _)| open.name == listener.name)?;
+            Some(Endpoint { port: if listener.port == 0 { *bound } else { listener.port }, ..endpoint(listener) })
+        });
+        self.advertised.store(Arc::new(endpoints.collect()));
+    }
+}
+
+/// Checks that the listeners which `new` adds can be opened.
+pub(crate) fn check_added(old: &BrokerConfig, new: &BrokerConfig, env: &Env) -> Result<(), NetError> {
+    new.broker_listeners().filter(|listener| !old.listeners().contains(listener)).try_for_each(|listener| {
+        secure(&NodeSecurity::default(), listener, new)?;
+        let listeners = vec![listener_config(listener)];
+        BoundServer::bind(NetConfig { listeners, refuse_until_started: true, ..NetConfig::default() }, env).map(drop)
+    })
+}
+
+fn secure(security: &NodeSecurity, listener: &Listener, config: &BrokerConfig) -> Result<(), NetError> {
+    let spec = ListenerSpec {
+        name: listener.name.clone(),
+        protocol: Protocol { tls: listener.protocol.has_tls(), sasl: listener.protocol.has_sasl() },
+        accepts: true,
+        target: is_inter_broker(listener, config).then_some(Target::Broker),
+    };
+    let inserted = security.insert(spec, &config.effective().iter().collect());
+    inserted.map_err(|error| NetError::Security { listener: listener.name.as_str().into(), error })
+}
+
+fn is_inter_broker(listener: &Listener, config: &BrokerConfig) -> bool {
+    listener.name.eq_ignore_ascii_case(config.inter_broker_listener_name())
+}
+
+/// A listener as it is advertised. A wildcard becomes the name of this machine.
+pub fn endpoint(listener: &Listener) -> Endpoint {
+    let is_wildcard = matches!(&*listener.host, "" | "0.0.0.0");
+    Endpoint {
+        name: listener.name.clone(),
+        host: if is_wildcard { canonical_host_name().to_owned() } else { listener.host.clone() },
+        port: listener.port,
+        security_protocol: listener.protocol.id(),
+    }
+}

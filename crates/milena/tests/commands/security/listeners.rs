@@ -1,0 +1,52 @@
+//! Listeners that are added and removed by the dynamic config.
+
+use std::io::Read;
+use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
+
+use super::*;
+
+#[test]
+fn a_secured_listener_is_added_to_a_plaintext_node_and_removed() {
+    let files = Files::new();
+    let server = files.format_single("PLAINTEXT", "");
+    let statics = fs::read_to_string(files.0.path().join("1.properties")).unwrap();
+    let listeners = statics.lines().find(|line| line.starts_with("listeners=")).unwrap();
+    let (node, added) = (files.spawn(1).ready(), format!("127.0.0.1:{}", ports::free()));
+    let alter = |more: &str, code, text| {
+        let settings = format!(
+            "{listeners},N://{added}\nlistener.security.protocol.map=L:PLAINTEXT,C:PLAINTEXT,N:SASL_SSL
+            listener.name.n.sasl.enabled.mechanisms=SCRAM-SHA-512
+            listener.name.n.scram-sha-512.sasl.jaas.config={{scram}};\n{more}"
+        );
+        let file = files.write("change", &settings);
+        expect(&server, &format!("kafka-configs {{at}} --broker 1 --alter --add-config-file {file}"), code, text);
+    };
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let elsewhere = format!("{listeners},N://{}", taken.local_addr().unwrap());
+    alter(&elsewhere, 1, "in use");
+    alter("listener.name.n.ssl.keystore.location=missing", 1, "cannot use \"missing\"");
+    alter("listener.security.protocol.map=L:SSL,C:PLAINTEXT,N:SSL", 1, "Security protocol cannot be updated");
+    alter("", 0, "Completed");
+    alter(&elsewhere, 1, "The address of listener N cannot change");
+
+    let describe =
+        |password| format!("kafka-broker-api-versions {{at}} {}", files.login("SCRAM-SHA-512", "admin", password));
+    expect(&at(&added), &describe("a-secret"), 0, &format!("{added} (id: 1"));
+    expect(&at(&added), &describe("wrong"), 1, "invalid credentials");
+    node.stop();
+    let mut node = files.spawn(1).ready();
+    expect(&at(&added), &describe("a-secret"), 0, &format!("{added} (id: 1"));
+
+    let other = format!("127.0.0.1:{}", ports::free());
+    let protocols = "listener.security.protocol.map=L:PLAINTEXT,C:PLAINTEXT,P:PLAINTEXT";
+    alter(&format!("{listeners},P://{other}\n{protocols}"), 0, "Completed");
+    node.line("closed listener N");
+    expect(&at(&added), "topic list --timeout 1", 3, "refused");
+    let mut connection = TcpStream::connect(&other).unwrap();
+    expect(&at(&other), "kafka-broker-api-versions {at}", 0, &format!("{other} (id: 1"));
+    run(&server, "kafka-configs {at} --broker 1 --alter --delete-config listeners");
+    connection.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
+    assert_eq!(connection.read(&mut [0]).unwrap(), 0);
+    node.stop();
+}
