@@ -1,1 +1,32 @@
-//! Views of a Kafka cluster that the command line and the web console share.
+//! Views of a Kafka cluster that the command line and the web console share. They use only the client APIs, so they work
+//! with any Kafka cluster.
+
+pub mod cluster_state;
+pub mod doctor;
+pub mod reset;
+pub mod throttle;
+pub mod time;
+
+/// Text that is not a valid time, position or quantity. The message gives the expected forms.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ParseError(pub String);
+
+/// Joins the first few names and counts the rest.
+pub fn abbreviate<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
+    const MAX_SHOWN: usize = 5;
+    let all: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
+    let shown = all[..all.len().min(MAX_SHOWN)].join(", ");
+    if all.len() > MAX_SHOWN { format!("{shown} and {} more", all.len() - MAX_SHOWN) } else { shown }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_list_of_names_is_abbreviated() {
+        assert_eq!(abbreviate(["a", "b"]), "a, b");
+        assert_eq!(abbreviate(1..=7), "1, 2, 3, 4, 5 and 2 more");
+    }
+}

@@ -12,6 +12,7 @@ use std::io;
 
 use milena_client::Error;
 use milena_format::DirectoryError;
+use milena_inspect::cluster_state::UnknownNode;
 use milena_log::LogError;
 use milena_node::NodeError;
 use milena_protocol::ErrorCode;
@@ -68,8 +69,8 @@ pub fn code(error: &anyhow::Error) -> u8 {
     if has::<Usage>(error) {
         return 2;
     }
-    client_error(error)
-        .map_or(if has::<NotFound>(error) || is_file_not_found(error) { 4 } else { 1 }, client_error_code)
+    let is_missing = has::<NotFound>(error) || has::<UnknownNode>(error) || is_file_not_found(error);
+    client_error(error).map_or(if is_missing { 4 } else { 1 }, client_error_code)
 }
 
 /// Whether a cause is of this type.

@@ -3,7 +3,6 @@
 #![allow(unreachable_pub)] // Nothing is exported; `pub` marks what a module offers to other modules.
 
 mod acl_resources;
-mod cluster_state;
 mod commands;
 mod connect;
 mod coordinator_records;
@@ -16,10 +15,8 @@ mod kafka;
 mod output;
 mod perf;
 mod record_writer;
-mod reset;
 mod settings;
 mod signal;
-mod throttle;
 
 use std::process::ExitCode;
 

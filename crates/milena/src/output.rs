@@ -155,14 +155,6 @@ impl Output {
     }
 }
 
-/// Joins the first few names and counts the rest.
-pub fn abbreviate<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
-    const MAX_SHOWN: usize = 5;
-    let all: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
-    let shown = all[..all.len().min(MAX_SHOWN)].join(", ");
-    if all.len() > MAX_SHOWN { format!("{shown} and {} more", all.len() - MAX_SHOWN) } else { shown }
-}
-
 /// One field per line.
 fn names_and_values(fields: &Map<String, Value>) -> String {
     let width = fields.keys().map(String::len).max().unwrap_or(0);
@@ -207,12 +199,6 @@ mod tests {
         table.row([json!("orders"), json!(12), json!([1, 2])]);
         table.row([json!("a"), json!(1), Value::Null]);
         table
-    }
-
-    #[test]
-    fn a_long_list_of_names_is_abbreviated() {
-        assert_eq!(abbreviate(["a", "b"]), "a, b");
-        assert_eq!(abbreviate(1..=7), "1, 2, 3, 4, 5 and 2 more");
     }
 
     #[test]

@@ -11,13 +11,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use milena_client::admin::QuorumDescription;
-use milena_client::{Admin, Error};
+use milena_client::Admin;
+use milena_inspect::cluster_state::{active_controller, with_fenced};
 use milena_protocol::api_info;
 use serde_json::{Value, json};
 
 use super::ItemResults;
-use crate::cluster_state::with_fenced;
 use crate::connect;
 use crate::output::{Output, Table};
 
@@ -113,16 +112,6 @@ async fn describe(admin: &Admin, output: Output) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The quorum's leader. `advertised`, the controller id in a broker's metadata, is in KRaft only a broker that forwards
-/// requests. It is used if the cluster rejects DescribeQuorum.
-pub(super) fn active_controller(quorum: &Result<QuorumDescription, Error>, advertised: Option<i32>) -> Option<i32> {
-    match quorum {
-        Ok(quorum) => Some(quorum.leader),
-        Err(Error::Timeout { .. }) => None,
-        Err(_) => advertised,
-    }
-}
-
 async fn log_dirs(admin: &Admin, output: Output) -> Result<ExitCode> {
     let brokers: Vec<i32> = admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect();
     let columns = ["broker", "path", "partitions", "bytes", "usable", "total", "error"];
@@ -189,27 +178,4 @@ async fn api_versions(admin: &Admin, output: Output, broker: Option<i32>) -> Res
     }
     output.table(&table);
     Ok(ExitCode::SUCCESS)
-}
-
-#[cfg(test)]
-mod tests {
-    use milena_protocol::ErrorCode;
-
-    use super::*;
-
-    #[test]
-    fn the_active_controller_is_the_leader_of_the_quorum() {
-        let quorum = QuorumDescription {
-            leader: 100,
-            leader_epoch: 1,
-            high_watermark: 0,
-            voters: Vec::new(),
-            observers: Vec::new(),
-            endpoints: Default::default(),
-        };
-        let timeout = Error::Timeout { what: "DescribeQuorum".to_owned(), after: Duration::ZERO, last: None };
-        assert_eq!(active_controller(&Ok(quorum), Some(2)), Some(100));
-        assert_eq!(active_controller(&Err(timeout), Some(2)), None);
-        assert_eq!(active_controller(&Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED.into()), Some(2)), Some(2));
-    }
 }

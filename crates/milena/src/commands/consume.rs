@@ -10,12 +10,12 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use milena_client::admin::OffsetSpec;
 use milena_client::{Client, Consumer, Error, SeekTo, TopicPartition};
+use milena_inspect::time;
 
 use crate::connect::{self, run_client};
 use crate::failure::usage;
 use crate::output::{Format, print_error};
 use crate::record_writer::{RecordWriter, WriteOutcome};
-use crate::reset;
 use crate::signal::Signal;
 pub use end_offsets::EndOffsets;
 use print::Printer;
@@ -183,11 +183,11 @@ impl Arguments {
             "beginning" => SeekTo::Beginning,
             "end" => SeekTo::End,
             text if text.starts_with('P') => {
-                SeekTo::Time(reset::ago(text).map_err(|reason| usage!("--from: {reason}"))?)
+                SeekTo::Time(time::ago(text).map_err(|reason| usage!("--from: {reason}"))?)
             }
             text => match text.parse() {
                 Ok(offset) if offset >= 0 => SeekTo::Offset(offset),
-                _ => SeekTo::Time(reset::datetime(text).map_err(|_| {
+                _ => SeekTo::Time(time::datetime(text).map_err(|_| {
                     usage!(
                         "--from {text}: expected beginning, end, an offset, a time such as 2026-12-01T10:15:30Z, or a \
                          duration such as PT15M"

@@ -6,6 +6,8 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use milena_client::Admin;
 use milena_client::admin::{CommittedOffset, GroupDescription, OffsetSpec, TopicPartition};
+use milena_inspect::reset::{self, ResetTarget};
+use milena_inspect::time;
 use milena_log::counted;
 use milena_protocol::ErrorCode;
 use serde_json::{Value, json};
@@ -14,7 +16,6 @@ use super::ItemResults;
 use crate::connect;
 use crate::failure::usage;
 use crate::output::{Output, Table};
-use crate::reset::{self, ResetTarget};
 
 /// Arguments of `milena group`.
 #[derive(clap::Args)]
@@ -262,12 +263,12 @@ impl Reset {
             return Ok(ResetTarget::Shift(by));
         }
         if let Some(text) = &self.to_datetime {
-            return reset::datetime(text)
+            return time::datetime(text)
                 .map(ResetTarget::Timestamp)
                 .map_err(|reason| usage!("--to-datetime: {reason}"));
         }
         if let Some(text) = &self.by_duration {
-            return reset::ago(text).map(ResetTarget::Timestamp).map_err(|reason| usage!("--by-duration: {reason}"));
+            return time::ago(text).map(ResetTarget::Timestamp).map_err(|reason| usage!("--by-duration: {reason}"));
         }
         Ok(ResetTarget::Listed(OffsetSpec::Latest))
     }

@@ -6,13 +6,13 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use milena_client::Admin;
 use milena_client::admin::{ListedOffset, OffsetSpec, Outcomes, TopicPartition};
+use milena_inspect::time;
 use serde_json::json;
 
 use super::ItemResults;
 use crate::connect;
 use crate::failure::usage;
 use crate::output::{Output, Table};
-use crate::reset;
 
 /// Arguments of `milena offsets`.
 #[derive(clap::Args)]
@@ -31,8 +31,8 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let output = arguments.at.output();
     let time = arguments.time.as_deref().map(|text| {
-        let ago = text.starts_with('P').then(|| reset::ago(text));
-        ago.unwrap_or_else(|| reset::datetime(text)).map_err(|reason| usage!("--time: {reason}"))
+        let ago = text.starts_with('P').then(|| time::ago(text));
+        ago.unwrap_or_else(|| time::datetime(text)).map_err(|reason| usage!("--time: {reason}"))
     });
     let time = time.transpose()?;
     arguments.at.with_admin(async |admin| {

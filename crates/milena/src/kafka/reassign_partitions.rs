@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use milena_client::Admin;
 use milena_client::admin::{Outcomes, Reassignment, TopicPartition};
+use milena_inspect::throttle::Assignment;
 use milena_protocol::ErrorCode;
 
 use self::plan::Plan;
@@ -19,7 +20,6 @@ use super::json::JsonFile;
 use super::options::{Flag, Options};
 use super::{JavaException, ToolError, end, java, read, require, with_admin};
 use crate::output::print;
-use crate::throttle::Assignment;
 
 const ABOUT: &str = "This tool helps to move topic partitions between replicas.";
 

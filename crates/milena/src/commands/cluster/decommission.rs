@@ -4,15 +4,15 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use milena_client::{Admin, Error};
+use milena_inspect::cluster_state::{ClusterState, UPGRADE_QUORUM, is_static};
+use milena_inspect::throttle::broker;
 use milena_protocol::{ErrorCode, Uuid};
 use serde_json::json;
 
 use super::execute::{DRY_RUN, Execution};
 use super::moves::Moves;
 use super::plan::{Goal, TooFewBrokers};
-use crate::cluster_state::{ClusterState, UPGRADE_QUORUM, is_static};
 use crate::output::Output;
-use crate::throttle::broker;
 
 const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
 
@@ -153,8 +153,9 @@ fn ignore(outcome: Result<(), Error>, codes: &[ErrorCode]) -> Result<(), Error> 
 
 #[cfg(test)]
 mod tests {
+    use milena_inspect::cluster_state::fixtures::cluster;
+
     use super::*;
-    use crate::cluster_state::tests::cluster;
 
     #[test]
     fn a_voter_is_removed_only_if_it_stays_out_and_a_majority_remains() {

@@ -6,15 +6,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use milena_client::admin::{ElectionType, Reassignment, TopicPartition};
 use milena_client::{Admin, Error};
+use milena_inspect::abbreviate;
+use milena_inspect::cluster_state::{partitions, topics, unless_deleted};
+use milena_inspect::throttle::{self, Assignment, Throttled};
 use milena_protocol::ErrorCode;
 use tokio::time::sleep;
 
 use super::POLL_INTERVAL;
 use super::moves::Moves;
-use crate::cluster_state::{partitions, topics, unless_deleted};
-use crate::output::{Progress, abbreviate};
+use crate::output::Progress;
 use crate::signal::Signal;
-use crate::throttle::{self, Assignment, Throttled};
 
 /// Partitions that move at one time. This bounds the extra disk space, and keeps a topic's list of throttled replicas
 /// within the size of a config value.

@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use milena_client::Admin;
 use milena_client::admin::{Reassignment, TopicPartition};
+use milena_inspect::abbreviate;
+use milena_inspect::cluster_state::ClusterState;
 use serde::Serialize;
 use serde_json::json;
 
 use super::POLL_INTERVAL;
-use crate::cluster_state::ClusterState;
-use crate::output::{Output, abbreviate};
+use crate::output::Output;
 use crate::{connect, failure};
 
 /// Arguments of `milena cluster health`.
@@ -142,8 +143,9 @@ impl Health {
 
 #[cfg(test)]
 mod tests {
+    use milena_inspect::cluster_state::fixtures::{cluster, topic};
+
     use super::*;
-    use crate::cluster_state::tests::{cluster, topic};
 
     #[test]
     fn a_new_replica_in_the_isr_does_not_hide_an_old_one_outside_it() {

@@ -6,14 +6,15 @@ use anyhow::{Context, Result, ensure};
 use indicatif::HumanBytes;
 use milena_client::Admin;
 use milena_client::admin::{Reassignment, TopicPartition};
+use milena_inspect::abbreviate;
+use milena_inspect::cluster_state::ClusterState;
+use milena_inspect::throttle::Assignment;
 use milena_log::counted;
 use serde_json::{Value, json};
 
 use super::plan::{Brokers, Goal, plan};
-use crate::cluster_state::ClusterState;
-use crate::output::{Output, Table, abbreviate};
+use crate::output::{Output, Table};
 use crate::settings::warn;
-use crate::throttle::Assignment;
 
 /// The most moves in the text table.
 const MAX_SHOWN: usize = 20;

@@ -10,11 +10,11 @@ use milena_client::Error;
 use milena_client::admin::QuorumDescription;
 use milena_config::{BrokerConfig, Settings};
 use milena_format::QuorumMode;
+use milena_inspect::cluster_state::{UPGRADE_QUORUM, is_caught_up, is_static};
 use milena_node::{NodeError, controller_listener};
 use milena_protocol::ErrorCode;
 
 use super::{host_and_port, print_line};
-use crate::cluster_state::{UPGRADE_QUORUM, is_caught_up, is_static};
 use crate::connect::{self, Connection};
 use crate::failure::{client_error_code, usage};
 use crate::settings;

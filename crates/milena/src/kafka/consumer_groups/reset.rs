@@ -6,6 +6,8 @@ use std::path::Path;
 
 use milena_client::Admin;
 use milena_client::admin::{CommittedOffset, OffsetSpec, TopicPartition};
+use milena_inspect::reset::{self, ResetTarget};
+use milena_inspect::{ParseError, time};
 use milena_protocol::ErrorCode;
 
 use super::super::options::Options;
@@ -13,7 +15,6 @@ use super::super::{JavaException, ToolError, java, reject_combination};
 use super::offsets_csv::{self, Plan, Row};
 use crate::input::text;
 use crate::output::{Cell, column_width, escape, print, print_data, print_error};
-use crate::reset::{self, ResetTarget};
 
 /// The mutually exclusive options that select the new offsets.
 const SCENARIOS: [&str; 8] =
@@ -179,12 +180,12 @@ async fn check_exist(admin: &Admin, partitions: &[TopicPartition]) -> Result<(),
 fn target(options: &Options, group: &str, given: &Plan) -> Result<ResetTarget, ToolError> {
     let scenario = SCENARIOS.into_iter().find(|scenario| options.has(scenario));
     let text = |name: &str| Ok::<_, ToolError>(options.value(name)?.unwrap_or_default());
-    let bad = |message: String| ToolError::from(JavaException::new(java::PARSE_EXCEPTION, message));
+    let bad = |ParseError(message)| ToolError::from(JavaException::new(java::PARSE_EXCEPTION, message));
     Ok(match scenario {
         Some("to-offset") => ResetTarget::Offset(options.number("to-offset")?.unwrap_or_default()),
         Some("shift-by") => ResetTarget::Shift(options.number("shift-by")?.unwrap_or_default()),
-        Some("to-datetime") => ResetTarget::Timestamp(reset::datetime(text("to-datetime")?).map_err(bad)?),
-        Some("by-duration") => ResetTarget::Timestamp(reset::ago(text("by-duration")?).map_err(bad)?),
+        Some("to-datetime") => ResetTarget::Timestamp(time::datetime(text("to-datetime")?).map_err(bad)?),
+        Some("by-duration") => ResetTarget::Timestamp(time::ago(text("by-duration")?).map_err(bad)?),
         Some("to-earliest") => ResetTarget::Listed(OffsetSpec::Earliest),
         Some("to-latest") => ResetTarget::Listed(OffsetSpec::Latest),
         Some("to-current") => ResetTarget::Current,

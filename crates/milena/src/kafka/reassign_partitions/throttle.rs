@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use milena_client::Admin;
 use milena_client::admin::{ConfigChange, ConfigResource, Reassignment};
+use milena_inspect::throttle::{RATES, REPLICAS, broker, deletions, moves, settings};
 
 use super::plan::{Moves, Plan};
 use super::{Assignment, ToolError, commas};
 use crate::output::print;
-use crate::throttle::{RATES, REPLICAS, broker, deletions, moves, settings};
 
 const DIRS_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::Result;
-use milena_client::Admin;
 use milena_client::admin::QuorumDescription;
-use milena_log::counted;
+use milena_client::{Admin, Error};
 
-use super::{Findings, Level, abbreviate};
+use super::{Findings, Level};
+use crate::abbreviate;
 use crate::cluster_state::{ClusterState, is_caught_up, min_isrs};
 
 /// Reports the voters that do not keep up with the leader.
@@ -22,7 +21,8 @@ pub(super) fn lag(quorum: &QuorumDescription, findings: &mut Findings) {
         let behind = quorum.high_watermark.saturating_sub(voter.log_end_offset).max(0).unsigned_abs();
         let state = match voter.log_end_offset {
             ..0 => "it has not fetched from this leader".to_owned(),
-            _ => format!("{} behind", counted(behind, "record", "records")),
+            _ if behind == 1 => "1 record behind".to_owned(),
+            _ => format!("{behind} records behind"),
         };
         let advice = format!("Start it, or check its disk and network. Of the other voters, {spare} can fail.");
         findings.add(Level::Warning, "quorum", format!("voter {} is down or lagging: {state}", voter.id), advice);
@@ -30,14 +30,12 @@ pub(super) fn lag(quorum: &QuorumDescription, findings: &mut Findings) {
 }
 
 /// Reports an error for everything that would become unavailable if `node` stopped now.
-pub(super) async fn can_stop(admin: &Admin, node: i32, findings: &mut Findings) -> Result<()> {
-    let state = ClusterState::read(admin).await?;
+pub async fn can_stop(admin: &Admin, state: &ClusterState, node: i32, findings: &mut Findings) -> Result<(), Error> {
     let (voters, left) = (state.voters().len(), state.healthy_voters_without(node));
     if let Err(error) = &state.quorum {
         let advice = "Without an active controller, the node's partitions get no new leaders.";
         findings.add(Level::Error, "quorum", format!("cannot be described: {error}"), advice);
     } else {
-        state.check_node(node)?;
         let message = format!("voters that are caught up without node {node}: {left} of {voters}");
         if left > voters / 2 {
             findings.ok("quorum", message);
@@ -45,7 +43,7 @@ pub(super) async fn can_stop(admin: &Admin, node: i32, findings: &mut Findings) 
             findings.add(Level::Error, "quorum", message, "The quorum needs a majority. Start or add voters first.");
         }
     }
-    partitions_without(&state, &min_isrs(admin, &state.topics).await?, node, findings);
+    partitions_without(state, &min_isrs(admin, &state.topics).await?, node, findings);
     if findings.count(Level::Error) == 0 {
         findings.ok("stop", format!("node {node} is safe to stop now"));
     }
@@ -77,7 +75,7 @@ fn partitions_without(state: &ClusterState, min_isrs: &BTreeMap<String, usize>, 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster_state::tests::{cluster, topic};
+    use crate::cluster_state::fixtures::{cluster, topic};
 
     fn messages(findings: &Findings) -> Vec<&str> {
         findings.all.iter().map(|finding| &*finding.message).collect()

@@ -3,21 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::Result;
 use milena_client::admin::{
     BrokerDescription, ConfigResource, GroupListing, OffsetSpec, Outcomes, ProducerState, QuorumDescription,
     ResourceType, TopicDescription, TopicPartition, TransactionFilter,
 };
 use milena_client::{Admin, Error};
-use milena_io::{Clock, RealClock};
-use milena_log::counted;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use super::{Findings, Level, abbreviate, check_disk_space, quorum, writes};
-use crate::cluster_state::{topic_outcomes, unless_deleted, with_fenced};
-use crate::commands::cluster::active_controller;
+use super::{Findings, Level, check_disk_space, quorum, writes};
+use crate::abbreviate;
+use crate::cluster_state::{active_controller, topic_outcomes, unless_deleted, with_fenced};
 use crate::throttle::Throttled;
+use crate::time::now_ms;
 
 /// Connect timeout per broker.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -34,15 +32,15 @@ const MAX_PARTITIONS_CHECKED: usize = 1000;
 ///
 /// # Errors
 /// The cluster cannot be described.
-pub(super) async fn check(admin: &Admin, findings: &mut Findings) -> Result<()> {
+pub async fn check(admin: &Admin, findings: &mut Findings) -> Result<(), Error> {
     let cluster = with_fenced(admin).await?;
     let (fenced, brokers): (Vec<_>, Vec<_>) = cluster.brokers.into_iter().partition(|broker| broker.fenced);
-    let before = RealClock::new().now_ms();
+    let before = now_ms();
     let quorum = admin.describe_quorum().await;
-    let after = RealClock::new().now_ms();
+    let after = now_ms();
     let controller = active_controller(&quorum, cluster.controller);
     let controller = controller.map_or_else(|| "none known".to_owned(), |id| id.to_string());
-    let count = counted(brokers.len() as u64, "broker", "brokers");
+    let count = if brokers.len() == 1 { "1 broker".to_owned() } else { format!("{} brokers", brokers.len()) };
     findings.ok("cluster", format!("{}: {count}, controller {controller}", cluster.id));
     if !fenced.is_empty() {
         let ids = abbreviate(fenced.iter().map(|broker| broker.id));
@@ -331,17 +329,17 @@ async fn transactions(
     }
     let led = topics.iter().filter(|topic| !topic.internal).flat_map(led_partitions);
     // The client would retry these until its timeout.
-    let led = led.filter(|partition| !rejecting.contains(&partition.to_string()));
+    let led: Vec<_> = led.filter(|partition| !rejecting.contains(&partition.to_string())).collect();
     let (mut hanging, mut checked) = (Vec::new(), 0);
-    let now = RealClock::new().now_ms();
-    for partition in led.clone().take(MAX_PARTITIONS_CHECKED) {
+    let now = now_ms();
+    for partition in led.iter().take(MAX_PARTITIONS_CHECKED) {
         checked += 1;
-        let Ok(producers) = admin.describe_producers(&partition, None).await else { continue };
+        let Ok(producers) = admin.describe_producers(partition, None).await else { continue };
         if producers.iter().any(|producer| is_hanging(producer, now)) {
             hanging.push(format!("{}:{}", partition.topic, partition.partition));
         }
     }
-    let skipped = led.count() - checked;
+    let skipped = led.len() - checked;
     if skipped > 0 {
         let advice = "`milena kafka-transactions find-hanging --broker-id ID` checks all partitions of a broker.";
         findings.add(Level::Note, "transactions", format!("{skipped} partitions were not checked"), advice);
@@ -387,7 +385,7 @@ async fn groups(admin: &Admin, topics: &[TopicDescription], findings: &mut Findi
 }
 
 /// Partitions of a topic that have a leader.
-fn led_partitions(topic: &TopicDescription) -> impl Iterator<Item = TopicPartition> + Clone {
+fn led_partitions(topic: &TopicDescription) -> impl Iterator<Item = TopicPartition> {
     let led = topic.partitions.iter().filter(|partition| partition.leader.is_some());
     led.map(|partition| TopicPartition::new(topic.name.as_str(), partition.partition))
 }

@@ -7,7 +7,8 @@ use milena_client::{Admin, Error, Target};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 
-use super::{Findings, Level, abbreviate};
+use super::{Findings, Level};
+use crate::abbreviate;
 use crate::cluster_state::min_isrs;
 
 /// Partitions in one request, which keeps the response small.
@@ -67,10 +68,11 @@ async fn failed_on(admin: &Admin, broker: i32, topics: &[TopicDescription]) -> R
 }
 
 async fn below_min_isr(admin: &Admin, topics: &[TopicDescription]) -> Rejecting {
-    let shrunk = topics.iter().filter(|topic| topic.partitions.iter().any(|it| it.in_sync.len() < it.replicas.len()));
+    let shrunk: Vec<_> =
+        topics.iter().filter(|topic| topic.partitions.iter().any(|it| it.in_sync.len() < it.replicas.len())).collect();
     // Without the configs these partitions are still reported as under-replicated.
     let minimums = min_isrs(admin, shrunk.clone()).await.unwrap_or_default();
-    shrunk.filter_map(|topic| Some(partitions_below(topic, *minimums.get(&topic.name)?))).flatten().collect()
+    shrunk.iter().filter_map(|topic| Some(partitions_below(topic, *minimums.get(&topic.name)?))).flatten().collect()
 }
 
 /// A minimum above the replication factor counts as the replication factor.
@@ -87,7 +89,7 @@ fn partitions_below(topic: &TopicDescription, min_isr: usize) -> Rejecting {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster_state::tests::topic;
+    use crate::cluster_state::fixtures::topic;
 
     #[test]
     fn a_led_partition_below_its_minimum_isr_rejects_writes() {

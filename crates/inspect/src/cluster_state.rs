@@ -11,8 +11,6 @@ use milena_client::{Admin, Error};
 use milena_protocol::ErrorCode;
 use tokio::time::{Instant, sleep};
 
-use crate::failure::NotFound;
-
 /// A replica of the metadata log lags if it was last caught up longer ago. An idle one fetches every 500 ms.
 const MAX_QUORUM_LAG_MS: i64 = 5000;
 /// How long a voter may take to fetch again: the default of `controller.quorum.fetch.timeout.ms`.
@@ -23,6 +21,11 @@ const MAX_TOPICS: usize = 500;
 
 /// How to make a static quorum dynamic.
 pub const UPGRADE_QUORUM: &str = "run `milena kafka-features --bootstrap-server … upgrade --feature kraft.version=1`";
+
+/// A node id that the cluster does not have.
+#[derive(Debug, thiserror::Error)]
+#[error("the cluster has no node {0}")]
+pub struct UnknownNode(i32);
 
 /// One view of a cluster.
 pub struct ClusterState {
@@ -40,7 +43,7 @@ impl ClusterState {
     /// Describes the cluster.
     pub async fn read(admin: &Admin) -> Result<Self, Error> {
         let ClusterDescription { id, brokers, .. } = with_fenced(admin).await?;
-        let quorum = watch_quorum(async || admin.describe_quorum().await).await;
+        let quorum = watch_quorum(|| admin.describe_quorum()).await;
         Ok(Self { id, brokers, topics: topics(admin).await?, quorum })
     }
 
@@ -73,11 +76,11 @@ impl ClusterState {
     }
 
     /// Rejects an id that no broker, voter or replica has.
-    pub fn check_node(&self, node: i32) -> Result<(), NotFound> {
+    pub fn check_node(&self, node: i32) -> Result<(), UnknownNode> {
         let is_known = self.brokers.iter().any(|broker| broker.id == node)
             || self.voters().iter().any(|voter| voter.id == node)
             || self.partitions().any(|(_, partition)| partition.replicas.contains(&node));
-        if is_known { Ok(()) } else { Err(NotFound(format!("the cluster has no node {node}"))) }
+        if is_known { Ok(()) } else { Err(UnknownNode(node)) }
     }
 }
 
@@ -91,8 +94,8 @@ pub async fn with_fenced(admin: &Admin) -> Result<ClusterDescription, Error> {
 
 /// Describes the quorum, and clears `last_caught_up` of the voters that have stopped fetching. Each must fetch twice,
 /// because the leader may still complete the last fetch of a voter that has died.
-async fn watch_quorum(
-    mut describe: impl AsyncFnMut() -> Result<QuorumDescription, Error>,
+async fn watch_quorum<F: Future<Output = Result<QuorumDescription, Error>>>(
+    mut describe: impl FnMut() -> F,
 ) -> Result<QuorumDescription, Error> {
     let (mut quorum, mut silent) = (describe().await?, Vec::new());
     for _ in 0..2 {
@@ -174,8 +177,19 @@ pub fn is_static(quorum: &QuorumDescription) -> bool {
     quorum.voters.iter().any(|voter| voter.directory_id.is_zero())
 }
 
-#[cfg(test)]
-pub mod tests {
+/// The quorum's leader. `advertised`, the controller id in a broker's metadata, is in KRaft only a broker that forwards
+/// requests. It is used if the cluster rejects DescribeQuorum.
+pub fn active_controller(quorum: &Result<QuorumDescription, Error>, advertised: Option<i32>) -> Option<i32> {
+    match quorum {
+        Ok(quorum) => Some(quorum.leader),
+        Err(Error::Timeout { .. }) => None,
+        Err(_) => advertised,
+    }
+}
+
+/// Made-up clusters, for the tests of this crate and of the commands.
+#[doc(hidden)]
+pub mod fixtures {
     use milena_protocol::Uuid;
 
     use super::*;
@@ -216,6 +230,28 @@ pub mod tests {
         };
         TopicDescription { name: name.to_owned(), id: Default::default(), internal: false, partitions: vec![partition] }
     }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::fixtures::cluster;
+    use super::*;
+
+    #[test]
+    fn the_active_controller_is_the_leader_of_the_quorum() {
+        let quorum = QuorumDescription {
+            leader: 100,
+            leader_epoch: 1,
+            high_watermark: 0,
+            voters: Vec::new(),
+            observers: Vec::new(),
+            endpoints: Default::default(),
+        };
+        let timeout = Error::Timeout { what: "DescribeQuorum".to_owned(), after: Duration::ZERO, last: None };
+        assert_eq!(active_controller(&Ok(quorum), Some(2)), Some(100));
+        assert_eq!(active_controller(&Err(timeout), Some(2)), None);
+        assert_eq!(active_controller(&Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED.into()), Some(2)), Some(2));
+    }
 
     #[test]
     fn a_voter_that_lags_or_whose_broker_is_fenced_is_not_healthy() {
@@ -228,10 +264,10 @@ pub mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_voter_that_has_just_stopped_fetching_is_not_healthy() {
         let mut calls = 0;
-        let quorum = watch_quorum(async || {
+        let quorum = watch_quorum(|| {
             calls += 1;
             // Voter 2 keeps fetching, 3 has died, and 4 has died with a fetch pending.
-            cluster(&[0, 400 - calls / 5, 400, 400 - calls.min(2)]).quorum
+            std::future::ready(cluster(&[0, 400 - calls / 5, 400, 400 - calls.min(2)]).quorum)
         });
         assert_eq!(ClusterState { quorum: quorum.await, ..cluster(&[0]) }.healthy_voters(), [1, 2]);
     }

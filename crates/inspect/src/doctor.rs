@@ -1,0 +1,92 @@
+//! Checks a cluster for problems, and suggests fixes.
+
+mod cluster;
+mod quorum;
+mod writes;
+
+pub use cluster::check;
+pub use quorum::can_stop;
+
+/// The severity of a finding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Level {
+    /// The check passed.
+    Ok,
+    /// Informational.
+    Note,
+    /// Works now, but may fail soon.
+    Warning,
+    /// Does not work.
+    Error,
+}
+
+impl Level {
+    /// The name in reports.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Note => "note",
+            Self::Warning => "warning",
+            Self::Error => "error",
+        }
+    }
+}
+
+/// The result of one check.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    /// The severity.
+    pub level: Level,
+    /// The name of the check.
+    pub check: &'static str,
+    /// What the check found.
+    pub message: String,
+    /// A suggested fix.
+    pub advice: Option<String>,
+}
+
+/// The findings in the order of their checks.
+#[derive(Debug, Clone, Default)]
+pub struct Findings {
+    /// Every finding, including those of checks that passed.
+    pub all: Vec<Finding>,
+}
+
+impl Findings {
+    /// Adds a check that passed.
+    pub fn ok(&mut self, check: &'static str, message: impl Into<String>) {
+        self.all.push(Finding { level: Level::Ok, check, message: message.into(), advice: None });
+    }
+
+    /// Adds a finding with a suggested fix.
+    pub fn add(&mut self, level: Level, check: &'static str, message: impl Into<String>, advice: impl Into<String>) {
+        self.all.push(Finding { level, check, message: message.into(), advice: Some(advice.into()) });
+    }
+
+    /// Adds a warning that a check could not be run.
+    pub fn failed(&mut self, check: &'static str, error: &impl ToString) {
+        let advice = "The other checks still ran.";
+        self.add(Level::Warning, check, format!("the check failed: {}", error.to_string()), advice);
+    }
+
+    /// The number of findings of a severity.
+    pub fn count(&self, level: Level) -> usize {
+        self.all.iter().filter(|finding| finding.level == level).count()
+    }
+}
+
+/// Reports the free space on the file system of a log directory.
+pub fn check_disk_space(findings: &mut Findings, location: &str, usable: u64, total: u64) {
+    /// Free space in percent below which a warning (`WARNING_PERCENT`) or an error (`ERROR_PERCENT`) is reported.
+    const WARNING_PERCENT: u64 = 10;
+    const ERROR_PERCENT: u64 = 2;
+    let left = usable.saturating_mul(100).checked_div(total).unwrap_or(100);
+    let message = format!("{location}: {left} % of {} MiB are left", total >> 20);
+    let advice = "Shorter retention (retention.ms, retention.bytes) or `milena topic delete` frees space. A full disk \
+                  stops all writes.";
+    match left {
+        _ if left < ERROR_PERCENT => findings.add(Level::Error, "disk space", message, advice),
+        _ if left < WARNING_PERCENT => findings.add(Level::Warning, "disk space", message, advice),
+        _ => findings.ok("disk space", message),
+    }
+}
