@@ -3,9 +3,12 @@
 
 pub mod cluster_state;
 pub mod doctor;
+pub mod groups;
+pub mod offsets;
 pub mod reset;
 pub mod throttle;
 pub mod time;
+pub mod units;
 
 /// Text that is not a valid time, position or quantity. The message gives the expected forms.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -23,6 +26,18 @@ pub fn abbreviate<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The console spawns these futures.
+    fn _futures_are_send(admin: &milena_client::Admin) -> impl Send {
+        async move {
+            doctor::check(admin, &mut doctor::Findings::default()).await?;
+            cluster_state::ClusterState::read(admin).await?;
+            groups::partition_lags(admin, &groups::describe(admin, "").await?).await?;
+            groups::alter_offsets(admin, "", "", &groups::committed(admin, "", "").await?).await?;
+            offsets::topic_totals(admin, &[]).await;
+            reset::plan(admin, "", Vec::new(), &reset::ResetTarget::Current).await
+        }
+    }
 
     #[test]
     fn a_long_list_of_names_is_abbreviated() {

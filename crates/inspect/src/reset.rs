@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use milena_client::admin::{OffsetSpec, TopicPartition};
 use milena_client::{Admin, Error};
 
+use crate::groups;
+use crate::time::Position;
+
 /// The target of a reset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ResetTarget {
@@ -20,6 +23,17 @@ pub enum ResetTarget {
     Current,
     /// An explicit offset for each partition.
     Given(BTreeMap<TopicPartition, i64>),
+}
+
+impl From<Position> for ResetTarget {
+    fn from(position: Position) -> Self {
+        match position {
+            Position::Earliest => Self::Listed(OffsetSpec::Earliest),
+            Position::Latest => Self::Listed(OffsetSpec::Latest),
+            Position::Offset(offset) => Self::Offset(offset),
+            Position::Time(time) => Self::Timestamp(time),
+        }
+    }
 }
 
 /// The result of planning a reset.
@@ -42,10 +56,24 @@ pub enum PlanError {
     Client(#[from] Error),
 }
 
-/// Computes the new offsets of a group without committing them.
+/// Computes the new offsets of a consumer group without committing them.
 pub async fn plan(
     admin: &Admin,
     group: &str,
+    partitions: Vec<TopicPartition>,
+    target: &ResetTarget,
+) -> Result<Outcome, PlanError> {
+    let committed = match target {
+        ResetTarget::Shift(_) | ResetTarget::Current => groups::committed(admin, group, "consumer").await?,
+        _ => BTreeMap::new(),
+    };
+    plan_from(admin, &committed, partitions, target).await
+}
+
+/// Computes the new offsets of a group of any type from its `committed` offsets.
+pub async fn plan_from(
+    admin: &Admin,
+    committed: &BTreeMap<TopicPartition, i64>,
     partitions: Vec<TopicPartition>,
     target: &ResetTarget,
 ) -> Result<Outcome, PlanError> {
@@ -63,23 +91,21 @@ pub async fn plan(
             outcome.offsets = clamp(admin, targets).await?;
         }
         ResetTarget::Shift(by) => {
-            let committed: BTreeMap<_, _> = admin.committed_offsets(group).await?.into_iter().collect();
             let mut targets = BTreeMap::new();
             for partition in partitions {
                 let Some(current) = committed.get(&partition) else {
                     return Err(PlanError::NeverCommitted(partition));
                 };
-                targets.insert(partition, current.offset.saturating_add(*by));
+                targets.insert(partition, current.saturating_add(*by));
             }
             outcome.offsets = clamp(admin, targets).await?;
         }
         ResetTarget::Current => {
-            let committed: BTreeMap<_, _> = admin.committed_offsets(group).await?.into_iter().collect();
             let (known, new): (Vec<_>, Vec<_>) =
                 partitions.into_iter().partition(|partition| committed.contains_key(partition));
             outcome.offsets = listed(admin, new, OffsetSpec::Latest).await?.0;
             outcome.offsets.extend(known.into_iter().map(|partition| {
-                let offset = committed[&partition].offset;
+                let offset = committed[&partition];
                 (partition, offset)
             }));
         }

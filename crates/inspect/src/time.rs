@@ -1,6 +1,70 @@
 //! Times, durations and positions in a partition, as users write them.
 
+use std::str::FromStr;
+
 use crate::ParseError;
+
+const TIME_FORMS: &str =
+    "a date or time such as 2026-12-01T10:15:30Z, a duration such as 15m, or @ and epoch milliseconds";
+
+/// A position in a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Position {
+    /// The log start offset: `earliest` or `beginning`.
+    Earliest,
+    /// The end of the log: `latest` or `end`.
+    Latest,
+    /// An offset.
+    Offset(i64),
+    /// The first record at or after an [`instant`].
+    Time(i64),
+}
+
+impl FromStr for Position {
+    type Err = ParseError;
+
+    fn from_str(text: &str) -> Result<Self, ParseError> {
+        let bad = |_| ParseError(format!("{text}: expected beginning, end, an offset, {TIME_FORMS}"));
+        match (&*text.trim().to_ascii_lowercase(), text.trim().parse()) {
+            ("earliest" | "beginning", _) => Ok(Self::Earliest),
+            ("latest" | "end", _) => Ok(Self::Latest),
+            (_, Ok(offset @ 0..)) => Ok(Self::Offset(offset)),
+            _ => instant(text).map(Self::Time).map_err(bad),
+        }
+    }
+}
+
+/// Parses a time to milliseconds since the epoch: a date with an optional time and zone, a duration before now (`15m`,
+/// `PT15M`), or `@` and the number itself.
+///
+/// # Errors
+/// The text has none of these forms.
+pub fn instant(text: &str) -> Result<i64, ParseError> {
+    let text = text.trim();
+    let number = text.strip_prefix('@').and_then(|digits| digits.parse().ok()).filter(|ms| *ms >= 0);
+    let time = number
+        .or_else(|| ago(text).ok())
+        .or_else(|| Some(now_ms() - duration_ms(text)?))
+        .or_else(|| datetime(&text.replacen(' ', "T", 1)).ok())
+        .or_else(|| datetime(&format!("{text}T00:00")).ok().filter(|_| text.contains('-')));
+    // ListOffsets gives negative timestamps other meanings.
+    time.map(|ms| ms.max(0)).ok_or_else(|| ParseError(format!("`{text}` is not {TIME_FORMS}")))
+}
+
+/// Parses a duration such as `7d` or `1h30m`. Months and years have no fixed length, and `10:15` looks like a time of day.
+pub fn duration_ms(text: &str) -> Option<i64> {
+    let span: jiff::Span = text.parse().ok().filter(|_| !text.contains([':', ',', '+']))?;
+    let duration = span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok()?;
+    duration.as_millis().try_into().ok().filter(|ms| *ms >= 0)
+}
+
+/// Formats a timestamp as `2026-12-01T10:15:30.000Z`. One that is not a time, such as -1, stays a number.
+pub fn format(ms: i64) -> String {
+    match jiff::Timestamp::from_millisecond(ms) {
+        Ok(time) if ms >= 0 => format!("{time:.3}"),
+        _ => ms.to_string(),
+    }
+}
 
 /// The current time in milliseconds since the epoch.
 pub fn now_ms() -> i64 {
@@ -43,13 +107,13 @@ fn offset_zone(text: &str) -> Option<jiff::tz::TimeZone> {
 /// # Errors
 /// The text is not a valid duration.
 pub fn ago(text: &str) -> Result<i64, ParseError> {
-    let duration =
-        duration(text).ok_or_else(|| ParseError(format!("`{text}` is not a duration such as P1DT2H30M or PT15M")))?;
+    let duration = iso_duration(text)
+        .ok_or_else(|| ParseError(format!("`{text}` is not a duration such as P1DT2H30M or PT15M")))?;
     Ok(now_ms().saturating_sub(duration))
 }
 
 /// Parses an ISO 8601 duration of days, hours, minutes and seconds to milliseconds.
-fn duration(text: &str) -> Option<i64> {
+fn iso_duration(text: &str) -> Option<i64> {
     let (sign, text) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
     let text = text.strip_prefix(['P', 'p'])?;
     let (days, time) = text.split_once(['T', 't']).map_or((text, None), |(days, time)| (days, Some(time)));
@@ -82,6 +146,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_position_is_a_name_an_offset_or_a_time() {
+        let parse = |text: &str| text.parse::<Position>().ok();
+        assert_eq!(parse("Earliest"), Some(Position::Earliest));
+        assert_eq!(parse("20261201"), Some(Position::Offset(20_261_201)));
+        for text in ["@1796119200000", "2026-12-01 10:00Z", &format(1_796_119_200_000)] {
+            assert_eq!(parse(text), Some(Position::Time(1_796_119_200_000)), "{text}");
+        }
+        assert_eq!(instant("2026-12-01"), datetime("2026-12-01T00:00:00"));
+        assert_eq!(instant("1969-12-31T23:59:59.999Z"), Ok(0));
+        let (before, parsed, after) = (now_ms(), instant("15m").unwrap(), now_ms());
+        assert!((before..=after).contains(&(parsed + 900_000)));
+        for text in ["", "-1", "@-1", "@", "+15m", "10:15:00", "01/02/2026", "1y"] {
+            assert_eq!(parse(text), None, "{text}");
+        }
+    }
+
+    #[test]
     fn times_are_parsed_with_their_zone() {
         let expected = 1_796_119_200_000;
         for text in ["2026-12-01T10:00:00.000Z", "2026-12-01T12:00:00+02", "2026-12-01T07:30:00.000-0230"] {
@@ -95,11 +176,11 @@ mod tests {
 
     #[test]
     fn durations_follow_iso_8601() {
-        assert_eq!(duration("P1DT2H3M4.5S"), Some(((26 * 60 + 3) * 60 + 4) * 1000 + 500));
-        assert_eq!(duration("PT15M"), Some(900_000));
-        assert_eq!(duration("-PT1S"), Some(-1000));
+        assert_eq!(iso_duration("P1DT2H3M4.5S"), Some(((26 * 60 + 3) * 60 + 4) * 1000 + 500));
+        assert_eq!(iso_duration("PT15M"), Some(900_000));
+        assert_eq!(iso_duration("-PT1S"), Some(-1000));
         for text in ["", "P", "PT", "1D", "P1H", "PT1.5H", "PT1S1M", "PTxS", "PTNaNS"] {
-            assert_eq!(duration(text), None, "{text}");
+            assert_eq!(iso_duration(text), None, "{text}");
         }
     }
 }

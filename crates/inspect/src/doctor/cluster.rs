@@ -1,11 +1,11 @@
 //! Checks a cluster through the client APIs: broker addresses, clocks, partitions, disks, groups and transactions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use milena_client::admin::{
-    BrokerDescription, ConfigResource, GroupListing, OffsetSpec, Outcomes, ProducerState, QuorumDescription,
-    ResourceType, TopicDescription, TopicPartition, TransactionFilter,
+    BrokerDescription, ConfigResource, Outcomes, ProducerState, QuorumDescription, ResourceType, TopicDescription,
+    TopicPartition, TransactionFilter,
 };
 use milena_client::{Admin, Error};
 use tokio::net::{TcpStream, lookup_host};
@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use super::{Findings, Level, check_disk_space, quorum, writes};
 use crate::abbreviate;
 use crate::cluster_state::{active_controller, topic_outcomes, unless_deleted, with_fenced};
+use crate::groups::{lags, total_lag};
 use crate::throttle::Throttled;
 use crate::time::now_ms;
 
@@ -67,7 +68,7 @@ pub async fn check(admin: &Admin, findings: &mut Findings) -> Result<(), Error> 
             // The controller places replicas on fenced brokers too.
             internal_topics(&topics, brokers.len() + fenced.len(), &factors, findings);
             transactions(admin, &topics, &rejecting, findings).await;
-            groups(admin, &topics, findings).await;
+            groups(admin, findings).await;
         }
     }
     Ok(())
@@ -354,16 +355,14 @@ async fn transactions(
     }
 }
 
-async fn groups(admin: &Admin, topics: &[TopicDescription], findings: &mut Findings) {
+async fn groups(admin: &Admin, findings: &mut Findings) {
     let groups = match admin.list_groups(&[], &[]).await {
         Err(error) => return findings.failed("groups", &error),
         Ok(groups) => groups,
     };
     let (mut inactive, mut slow) = (Vec::new(), Vec::new());
-    let led: BTreeSet<TopicPartition> = topics.iter().flat_map(led_partitions).collect();
-    // Share groups do not commit offsets.
-    for group in groups.iter().filter(|group| group.kind != "share") {
-        match lag(admin, group, &led).await {
+    for (group, partitions) in groups.iter().zip(lags(admin, &groups).await) {
+        match partitions.as_deref().map(total_lag) {
             Err(error) => findings.failed("groups", &format!("{}: {error}", group.id)),
             Ok(lag) if lag > 0 && group.state == "Empty" => inactive.push(format!("{} ({lag} records)", group.id)),
             Ok(lag) if lag >= HIGH_LAG => slow.push(format!("{} ({lag} records)", group.id)),
@@ -394,17 +393,6 @@ fn led_partitions(topic: &TopicDescription) -> impl Iterator<Item = TopicPartiti
 fn is_hanging(producer: &ProducerState, now: i64) -> bool {
     let since = producer.last_timestamp;
     producer.transaction_start.is_some() && since >= 0 && now.saturating_sub(since) > MAX_TRANSACTION_AGE_MS
-}
-
-/// The total lag of a group, over the partitions that have a leader and return an end offset.
-async fn lag(admin: &Admin, group: &GroupListing, led: &BTreeSet<TopicPartition>) -> Result<i64, Error> {
-    let mut committed: BTreeMap<TopicPartition, i64> =
-        admin.committed_offsets(&group.id).await?.into_iter().map(|(partition, it)| (partition, it.offset)).collect();
-    committed.retain(|partition, _| led.contains(partition));
-    let requested = committed.keys().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
-    let ends = admin.list_offsets(requested).await.into_iter();
-    let ends = ends.filter_map(|(partition, end)| Some((partition, end.ok()?.offset?)));
-    Ok(ends.fold(0, |sum: i64, (partition, end)| sum.saturating_add(end.saturating_sub(committed[&partition]).max(0))))
 }
 
 #[cfg(test)]
