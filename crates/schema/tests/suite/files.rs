@@ -1,0 +1,109 @@
+use milena_schema::{Codec, SchemaError};
+use prost_reflect::prost::Message;
+use prost_reflect::prost_types::Any;
+use serde_json::json;
+
+use crate::mock::{data, samples};
+use crate::registry::record;
+
+fn compile(name: &str, text: impl AsRef<[u8]>) -> Result<Codec, SchemaError> {
+    let dir = tempfile::Builder::new().prefix("a #1 ").tempdir().unwrap();
+    std::fs::write(dir.path().join(name), text).unwrap();
+    Codec::from_file(&dir.path().join(name), None)
+}
+
+#[track_caller]
+fn assert_fails<T>(outcome: Result<T, SchemaError>, cause: &str) {
+    let error = outcome.err().expect("an error").to_string();
+    assert!(error.contains(cause), "{error}");
+}
+
+#[test]
+fn a_file_with_imports_writes_no_header_and_reads_records_with_or_without_one() {
+    for sample in &samples()[2..] {
+        let path = data(&format!("order.{}", sample["topic"].as_str().unwrap()));
+        let codec = Codec::from_file(&path, sample["message"].as_str()).unwrap();
+        let bare = codec.encode(&sample["value"]).unwrap();
+        assert_ne!(bare[0], 0);
+        assert_eq!(codec.decode(&bare).unwrap(), sample["value"]);
+        assert_eq!(codec.decode(&record(sample)).unwrap(), sample["value"]);
+    }
+}
+
+#[test]
+fn windows_text_is_read_and_errors_name_the_line() {
+    let utf16: Vec<u8> = "\u{feff}\"int\"\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert_eq!(compile("A.AVSC", utf16).unwrap().encode(&json!(1)).unwrap(), [2]);
+    assert!(compile("a.json", "\u{feff}{}").is_ok());
+    for (name, text) in [("a.avsc", "{\n,"), ("a.json", "{\n,"), ("a.proto", "// a\rmassage A {}")] {
+        assert_fails(compile(name, text), "line 2");
+    }
+    assert_fails(Codec::from_file(&data("order.proto"), Some("Customer")), "only shop.Order, shop.Refund");
+}
+
+#[test]
+fn avro_fills_in_defaults_and_accepts_both_forms_of_a_union() {
+    let decimal =
+        json!({ "type": "fixed", "name": "D", "size": 4, "logicalType": "decimal", "precision": 6, "scale": 1 });
+    let schema = json!({ "type": "record", "name": "R", "fields": [
+        { "name": "a", "type": ["null", "double"], "default": "not a valid default" },
+        { "name": "b", "type": decimal, "default": "\0\0\u{0}1" },
+        { "name": "c", "type": ["null", "D"] },
+    ] });
+    let codec = compile("a.avsc", schema.to_string()).unwrap();
+    for a in [json!("-Infinity"), json!({ "double": "-Infinity" })] {
+        let record = codec.encode(&json!({ "a": a, "c": -2.5 })).unwrap();
+        assert_eq!(codec.decode(&record).unwrap(), json!({ "a": "-Infinity", "b": "4.9", "c": "-2.5" }));
+    }
+}
+
+#[test]
+fn confluents_imports_are_built_in() {
+    let schema = r#"syntax = "proto3"; import "confluent/meta.proto"; import "google/type/date.proto";
+        message M { google.type.Date day = 1 [(confluent.field_meta) = { params: [{ key: "a", value: "b" }] }]; }"#;
+    assert_eq!(compile("a.proto", schema).unwrap().encode(&json!({ "day": { "year": 1 } })).unwrap(), [10, 2, 8, 1]);
+}
+
+#[test]
+fn huge_lengths_are_errors() {
+    // 200 million bytes or items.
+    let length = b"\x80\x88\xde\xbe\x01";
+    for schema in [r#""bytes""#, r#"{"type": "array", "items": "null"}"#, r#"{"type": "map", "values": "null"}"#] {
+        assert_fails(compile("a.avsc", schema).unwrap().decode(length), "allocate");
+    }
+    let schema = format!("syntax = 'proto3'; message M {{ repeated M {} = 1; }}", "a".repeat(10_000));
+    assert_fails(compile("a.proto", schema).unwrap().decode(&[10, 0].repeat(10_000)), "larger than 32 MiB");
+}
+
+#[test]
+fn deep_nesting_is_an_error() {
+    let list = r#"{"type": "record", "name": "L", "fields": [{"name": "next", "type": ["L", "null"], "default": {}}]}"#;
+    let avro = compile("a.avsc", list).unwrap();
+    assert_fails(avro.decode(&[0; 100_000]), "recursion");
+    assert_fails(avro.encode(&json!({})), "deeply nested");
+    assert_fails(compile("a.json", "{}").unwrap().decode(&[b'['; 100_000]), "recursion");
+
+    let schema = "syntax = 'proto3'; import 'google/protobuf/any.proto'; message M { google.protobuf.Any any = 2; }";
+    let protobuf = compile("a.proto", schema).unwrap();
+    // Each byte starts a group.
+    assert_fails(protobuf.decode(&[0x0b; 100_000]), "recursion");
+    let wrap = |value, _| {
+        let any = Any { type_url: "type.googleapis.com/M".to_owned(), value };
+        [vec![0x12], any.encode_length_delimited_to_vec()].concat()
+    };
+    assert_fails(protobuf.decode(&(0..3000).fold(Vec::new(), wrap)), "nested deeper");
+}
+
+#[test]
+fn a_deeply_nested_schema_is_an_error() {
+    let arrays = |depth| format!("{}\"int\"{}", r#"{"type":"array","items":"#.repeat(depth), "}".repeat(depth));
+    assert!(compile("a.avsc", arrays(120)).is_ok());
+    assert_fails(compile("a.avsc", arrays(10_000)), "recursion");
+    assert_fails(compile("a.proto", "message M {".repeat(10_000)), "recursion");
+    let (open, close) = ("{ m ".repeat(10_000), "}".repeat(10_000));
+    let option = format!(
+        "syntax = 'proto3'; import 'google/protobuf/descriptor.proto'; message M {{ M m = 1; }}
+        extend google.protobuf.FileOptions {{ M o = 1000; }} option (o) = {open} {{}} {close};"
+    );
+    assert_fails(compile("a.proto", option), "nested");
+}
