@@ -13,6 +13,9 @@
 //! | `transactions` | the transaction coordinator's settings and effects |
 //! | `markers` | writing transaction markers, here and on other brokers |
 //! | `verify` | whether a transaction may write to partitions |
+//! | `share_states` | the share coordinator's settings and effects |
+//! | `persister` | takes share state to its coordinator, here or on another broker |
+//! | `produce` | the broker's own Produce requests |
 //! | `sender` | a queue and a connection for each other broker |
 
 mod alarm;
@@ -20,9 +23,12 @@ mod coordinator;
 mod groups;
 mod load;
 mod markers;
+mod persister;
+mod produce;
 mod response;
 mod sender;
 mod shard;
+mod share_states;
 #[cfg(test)]
 pub(crate) mod testing;
 mod transactions;
@@ -44,13 +50,16 @@ use milena_types::Offset;
 
 pub(crate) use coordinator::Coordinator;
 pub(crate) use markers::MarkerWriter;
+pub(crate) use persister::Persister;
 pub(crate) use response::CoordinatorResponse;
 pub(crate) use verify::{Begin, TransactionSupportedOperation, Verification, partition_errors};
 
+use crate::auto_topics::AutoTopics;
 use crate::metadata_cache::MetadataCache;
 use crate::producer_ids::ProducerIds;
 use alarm::Alarm;
 use coordinator::CoordinatorEngine;
+use produce::PendingProduce;
 use sender::BrokerQueues;
 use transactions::PendingAborts;
 use verify::RemoteVerification;
@@ -110,6 +119,8 @@ pub(crate) struct Coordinators {
     transactions: Coordinator<Transactions>,
     verifications: BrokerQueues<RemoteVerification>,
     aborts: Arc<PendingAborts>,
+    persister: Arc<Persister>,
+    produces: BrokerQueues<PendingProduce>,
     producer_ids: ProducerIds,
 }
 
@@ -122,14 +133,26 @@ impl Coordinators {
         metadata: Arc<MetadataCache>,
         replicas: Arc<Replicas>,
         producer_ids: ProducerIds,
+        auto_topics: Arc<AutoTopics>,
     ) -> Arc<Self> {
         let shared = Shared::new(metadata, env.clone());
+        let (persister, produces) = (Persister::new(Arc::clone(&shared), auto_topics), BrokerQueues::new());
         let groups = Arc::new(Coordinator::new(Arc::clone(&shared), Arc::new(|_, never| match never {})));
         let markers = Arc::new(MarkerWriter::new(Arc::clone(&shared), replicas, Arc::clone(&groups)));
         let (aborts, verifications) = (Arc::<PendingAborts>::default(), BrokerQueues::new());
         let perform = transactions::perform(Arc::clone(&markers), Arc::clone(&aborts));
         let transactions = Coordinator::new(Arc::clone(&shared), perform);
-        Arc::new(Self { shared, groups, markers, transactions, verifications, aborts, producer_ids })
+        Arc::new(Self {
+            shared,
+            groups,
+            markers,
+            transactions,
+            verifications,
+            aborts,
+            persister,
+            produces,
+            producer_ids,
+        })
     }
 
     /// The wall clock, in ms since 1970.
@@ -170,9 +193,19 @@ impl Coordinators {
         groups::is_consumer_protocol_enabled(&self.shared.metadata)
     }
 
+    /// The way to the share coordinators.
+    pub(crate) fn persister(&self) -> &Arc<Persister> {
+        &self.persister
+    }
+
+    /// The level of `share.version`. Share groups are disabled at 0.
+    pub(crate) fn share_version(&self) -> i16 {
+        self.shared.metadata.image().features().level("share.version")
+    }
+
     /// Groups come first, because transaction markers are written to their partitions.
-    fn all(&self) -> [&dyn HostedCoordinator; 2] {
-        [&*self.groups, &self.transactions]
+    fn all(&self) -> [&dyn HostedCoordinator; 3] {
+        [&*self.groups, &self.transactions, &self.persister.local]
     }
 
     /// Loads and unloads engines to match the hosted partitions. The thread that applies metadata calls this for every
@@ -194,8 +227,9 @@ impl Coordinators {
     pub(crate) fn start(self: &Arc<Self>) -> std::io::Result<Task> {
         let coordinators = Arc::clone(self);
         self.shared.env.spawn("coordinator", |shutdown| async move {
-            let both = async { tokio::join!(biased; coordinators.fire_timers(), coordinators.abort_with_new_ids()) };
-            tokio::join!(biased; shutdown.unless_requested(both), coordinators.host_sender(&shutdown));
+            let (timers, aborts) = (coordinators.fire_timers(), coordinators.abort_with_new_ids());
+            let all = async { tokio::join!(biased; timers, aborts, coordinators.persister.run_tasks()) };
+            tokio::join!(biased; shutdown.unless_requested(all), coordinators.host_sender(&shutdown));
         })
     }
 
@@ -212,14 +246,24 @@ impl Coordinators {
             biased;
             () = self.markers.queues.used() => {}
             () = self.verifications.used() => {}
+            () = self.persister.queues.used() => {}
+            () = self.produces.used() => {}
         }
         let mut has_failed = false;
         loop {
             let coordinators = Arc::clone(self);
             let started = self.shared.env.spawn_networked("txn-sender", |shutdown| async move {
-                let Self { shared, markers, verifications, .. } = &*coordinators;
-                let both = async { tokio::join!(biased; markers.queues.serve(shared), verifications.serve(shared)) };
-                shutdown.unless_requested(both).await;
+                let Self { shared, markers, verifications, persister, produces, .. } = &*coordinators;
+                let all = async {
+                    tokio::join!(
+                        biased;
+                        markers.queues.serve(shared),
+                        verifications.serve(shared),
+                        persister.queues.serve(shared),
+                        produces.serve(shared),
+                    )
+                };
+                shutdown.unless_requested(all).await;
             });
             match started {
                 Ok(sender) => return sender,

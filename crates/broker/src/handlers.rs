@@ -4,6 +4,7 @@ mod admin;
 mod data;
 mod group;
 mod services;
+mod share;
 mod transaction;
 
 use milena_api::{ApiSpec, Route};
@@ -82,8 +83,15 @@ pub(crate) fn routes() -> Vec<Route<Services>> {
         group::consumer_group_describe::API.route(),
         admin::list_config_resources::API.route(),
         admin::describe_topic_partitions::API.route(),
+        share::share_fetch::API.route(),
+        share::share_acknowledge::API.route(),
         admin::forwarded::ADD_RAFT_VOTER.route(),
         admin::forwarded::REMOVE_RAFT_VOTER.route(),
+        share::share_group_state::INITIALIZE.route(),
+        share::share_group_state::READ.route(),
+        share::share_group_state::WRITE.route(),
+        share::share_group_state::DELETE.route(),
+        share::share_group_state::READ_SUMMARY.route(),
         admin::forwarded::UNREGISTER_CONTROLLER.route(),
     ]
 }

@@ -19,6 +19,7 @@ mod publisher;
 mod purgatory;
 mod server;
 mod settings;
+mod share;
 
 pub use controller_channel::{ControllerTransport, TransportFuture};
 pub use handlers::{api_versions_response, apis, check_api_versions, shared};

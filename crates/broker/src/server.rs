@@ -38,6 +38,7 @@ use crate::listeners::Listeners;
 use crate::metadata_cache::{MetadataCache, NodeIdentity, Published};
 use crate::producer_ids::ProducerIds;
 use crate::publisher::{Publisher, PublisherHandle, PublisherQueue, RecoveredLeaders};
+use crate::share::{ShareContext, ShareSessions};
 
 /// How long shutdown waits for in-flight requests.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -182,7 +183,13 @@ impl Broker {
         let fetchers =
             Fetchers::new(Arc::clone(&storage), Arc::clone(&replicas), live, move || registered.broker_epoch());
         let mut components = Components {
-            coordinators: Coordinators::new(&env, Arc::clone(&metadata), Arc::clone(&replicas), producer_ids),
+            coordinators: Coordinators::new(
+                &env,
+                Arc::clone(&metadata),
+                Arc::clone(&replicas),
+                producer_ids,
+                Arc::clone(&auto_topics),
+            ),
             readers: env.pool("reader", 1),
             workers: env.pool("worker", bound.reactors()),
             fetchers: Arc::new(fetchers),
@@ -315,6 +322,7 @@ impl Components {
             forwarder,
             auto_topics,
             isr_changes,
+            share_sessions: self.share_sessions(),
             publisher: handle,
             checkpoints: Checkpoints(maintenance),
             guarded_replicas: GuardedReplicas::new(Arc::clone(replicas)),
@@ -326,7 +334,18 @@ impl Components {
         let (unstable, fatal) = (config.unstable_api_versions_enable(), self.env.fatal().clone());
         let dispatch =
             Dispatch::new(ListenerKind::Broker, routes, &services, policies, unstable, self.workers.clone(), fatal);
+        let dispatch = dispatch.on_disconnect(move |peer| services.share_sessions.disconnected(peer.id));
         Ok((dispatch.listen(bound)?, opened))
+    }
+
+    fn share_sessions(&self) -> Arc<ShareSessions> {
+        ShareSessions::new(ShareContext {
+            env: self.env.clone(),
+            metadata: Arc::clone(&self.metadata),
+            coordinators: Arc::clone(&self.coordinators),
+            channel: Arc::clone(&self.channel),
+            readers: self.readers.clone(),
+        })
     }
 
     /// Stops what a failed start has started. A clean shutdown stays one if no log was opened or the start was interrupted.

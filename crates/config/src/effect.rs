@@ -31,10 +31,6 @@ const PER_LISTENER: [&str; 2] = ["max.connection.creation.rate", "max.connection
 const NOT_APPLICABLE: [&str; 6] =
     ["follower.fetch.last.tiered.", "log.local.", "log.remote.", "remote.", "sasl.", "ssl."];
 
-/// Values that suit a single node, so they need no warning although they have no effect.
-const SINGLE_NODE_VALUES: [(&str, &str); 2] =
-    [("share.coordinator.state.topic.min.isr", "1"), ("share.coordinator.state.topic.replication.factor", "1")];
-
 impl Settings {
     /// A startup warning that lists the settings whose values have no effect.
     pub fn without_effect(&self) -> Option<Warning> {
@@ -57,8 +53,7 @@ impl Settings {
 }
 
 fn is_without_effect(name: &str, setting: &Setting) -> bool {
-    let suits = SINGLE_NODE_VALUES.contains(&(name, setting.value.trim()));
-    definition_of(name).is_some_and(|d| !d.effective) && !is_default(name, setting) && !suits
+    definition_of(name).is_some_and(|d| !d.effective) && !is_default(name, setting)
 }
 
 fn is_default(name: &str, setting: &Setting) -> bool {
@@ -150,9 +145,6 @@ mod tests {
                     share.coordinator.state.topic.min.isr=1\ntransaction.state.log.min.isr=1\nauthorizer.class.name=";
         settings.file(Path::new("f"), text).unwrap();
         assert_eq!(settings.without_effect(), None);
-        settings.override_flag("share.coordinator.state.topic.replication.factor=2").unwrap();
-        let message = settings.without_effect().unwrap().message;
-        assert_eq!(message, "without effect: share.coordinator.state.topic.replication.factor");
     }
 
     #[test]

@@ -254,35 +254,25 @@ fn throttled_replicas_are_valid(entries: &[String]) -> bool {
 }
 
 fn offset_reset_is_valid(text: &str) -> bool {
-    match text.strip_prefix("by_duration:") {
-        Some(duration) => duration_is_valid(java_trim(duration)),
-        None => text == "earliest" || text == "latest",
-    }
+    text == "earliest" || text == "latest" || offset_reset_duration_ms(text).is_some()
 }
 
-/// `PnDTnHnMn.nS` with at least one part, no negative amount.
-fn duration_is_valid(text: &str) -> bool {
-    let text = text.to_ascii_uppercase();
-    let Some(rest) = text.strip_prefix('P') else { return false };
-    let (days, time) = match rest.split_once('T') {
-        Some((_, "")) => return false,
-        Some((days, time)) => (days, time),
-        None => (rest, ""),
-    };
-    let amounts = |mut part: &str, units: &str| {
-        let mut allowed = units.chars();
-        while !part.is_empty() {
-            let Some(end) = part.find(|c: char| c.is_ascii_alphabetic()) else { return false };
-            let unit = part[end..].chars().next().unwrap_or('?');
-            let amount = part[..end].strip_prefix('+').unwrap_or(&part[..end]);
-            let whole = amount.bytes().all(|b| b.is_ascii_digit());
-            let fraction = unit == 'S' && amount.bytes().all(|b| b.is_ascii_digit() || b == b'.');
-            if amount.is_empty() || !(whole || fraction) || !allowed.any(|u| u == unit) {
-                return false;
-            }
-            part = &part[end + 1..];
+/// The duration of the strategy `by_duration:PnDTnHnMn.nS`, which needs at least one part and no negative amount.
+pub fn offset_reset_duration_ms(strategy: &str) -> Option<i64> {
+    let text = java_trim(strategy.strip_prefix("by_duration:")?).to_ascii_uppercase();
+    let rest = text.strip_prefix('P').filter(|rest| !rest.is_empty() && !rest.ends_with('T'))?;
+    let (days, time) = rest.split_once('T').unwrap_or((rest, ""));
+    let seconds = |mut part: &str, units: &[(char, f64)]| {
+        let mut sum = 0.0;
+        for &(unit, seconds) in units {
+            let Some((amount, rest)) = part.split_once(unit) else { continue };
+            let amount = amount.strip_prefix('+').unwrap_or(amount);
+            let is_plain = amount.bytes().all(|b| b.is_ascii_digit() || (unit == 'S' && b == b'.'));
+            sum += amount.parse::<f64>().ok().filter(|_| is_plain)? * seconds;
+            part = rest;
         }
-        true
+        part.is_empty().then_some(sum)
     };
-    !rest.is_empty() && amounts(days, "D") && amounts(time, "HMS")
+    let total = seconds(days, &[('D', 86_400.0)])? + seconds(time, &[('H', 3_600.0), ('M', 60.0), ('S', 1.0)])?;
+    Some((total * 1e3) as i64)
 }

@@ -12,6 +12,7 @@
 //! | `expression` | client-supplied regular expressions |
 //! | `partition` | maps a key to its partition |
 //! | `group` | the state machine of `__consumer_offsets`: groups and their offsets |
+//! | `share` | the state machine of `__share_group_state`, and share partitions |
 //! | `transaction` | the state machine of `__transaction_state`: transactional ids and their transactions |
 
 mod engine;
@@ -22,6 +23,7 @@ mod partition;
 mod records;
 mod replay;
 mod runtime;
+pub mod share;
 #[cfg(test)]
 mod test_log;
 mod timers;

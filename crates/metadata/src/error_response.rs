@@ -37,6 +37,17 @@ pub fn error_response(key: ApiKey, version: i16, body: &[u8], code: ErrorCode) -
             $build(Message::decode(&mut Reader::new(body), version)?, error_code).encode(&mut out, version)
         };
     }
+    macro_rules! share_state {
+        ($request:ident => $module:ident::{$response:ident, $topic:ident}) => {{
+            let topics = $request::decode(&mut Reader::new(body), version)?.topics;
+            let failed = |partition| $module::PartitionResult { partition, error_code, ..Default::default() };
+            let results = topics.iter().map(|topic| $module::$topic {
+                topic_id: topic.topic_id,
+                partitions: topic.partitions.iter().map(|data| failed(data.partition)).collect(),
+            });
+            $response { results: results.collect() }.encode(&mut out, version)
+        }};
+    }
     match key {
         ApiKey::CREATE_TOPICS => per_item!(create_topics),
         ApiKey::DELETE_TOPICS => per_item!(delete_topics),
@@ -77,6 +88,16 @@ pub fn error_response(key: ApiKey, version: i16, body: &[u8], code: ErrorCode) -
         ApiKey::DESCRIBE_USER_SCRAM_CREDENTIALS => per_item!(describe_user_scram_credentials),
         ApiKey::ALTER_REPLICA_LOG_DIRS => per_item!(alter_replica_log_dirs),
         ApiKey::WRITE_TXN_MARKERS => per_item!(write_txn_markers),
+        ApiKey::INITIALIZE_SHARE_GROUP_STATE => share_state!(InitializeShareGroupStateRequest =>
+            initialize_share_group_state_response::{InitializeShareGroupStateResponse, InitializeStateResult}),
+        ApiKey::READ_SHARE_GROUP_STATE => share_state!(ReadShareGroupStateRequest =>
+            read_share_group_state_response::{ReadShareGroupStateResponse, ReadStateResult}),
+        ApiKey::WRITE_SHARE_GROUP_STATE => share_state!(WriteShareGroupStateRequest =>
+            write_share_group_state_response::{WriteShareGroupStateResponse, WriteStateResult}),
+        ApiKey::DELETE_SHARE_GROUP_STATE => share_state!(DeleteShareGroupStateRequest =>
+            delete_share_group_state_response::{DeleteShareGroupStateResponse, DeleteStateResult}),
+        ApiKey::READ_SHARE_GROUP_STATE_SUMMARY => share_state!(ReadShareGroupStateSummaryRequest =>
+            read_share_group_state_summary_response::{ReadShareGroupStateSummaryResponse, ReadStateSummaryResult}),
         _ => return Err(DecodeError::UnsupportedVersion { message: key.name(), version }.into()),
     }?;
     Ok(out.into_bytes())

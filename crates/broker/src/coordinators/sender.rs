@@ -25,7 +25,7 @@ const RECONNECT_BACKOFF: Duration = Duration::from_millis(50);
 /// Interval between checks that the broker of an unanswered request has not been fenced.
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(200);
 
-/// One transaction's part of a request.
+/// One transaction's or partition's part of a request.
 pub(super) trait RequestEntry: Send + Sized + 'static {
     /// The purpose of the requests, for the client id and the log.
     const PURPOSE: &'static str;
@@ -36,7 +36,7 @@ pub(super) trait RequestEntry: Send + Sized + 'static {
     /// When there is no valid response. The entries that are left then fail.
     async fn send(batch: &mut Vec<Self>, link: &mut BrokerLink) -> Result<(), RpcError>;
 
-    /// Completes the entry with NETWORK_EXCEPTION.
+    /// Completes the entry with a retriable error.
     fn fail(self);
 }
 

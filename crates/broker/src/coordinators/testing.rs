@@ -76,7 +76,8 @@ impl TestCluster {
                 .with_connector(Arc::new(Peers([to_second, to_third])));
             let (metadata, replicas) = (MetadataCache::for_test(image([]), &[]), Arc::<Replicas>::default());
             let producer_ids = ProducerIds::new(ControllerChannel::new(Arc::new(NoController), NODE));
-            let coordinators = Coordinators::new(&env, Arc::clone(&metadata), Arc::clone(&replicas), producer_ids);
+            let coordinators =
+                Coordinators::new(&env, Arc::clone(&metadata), Arc::clone(&replicas), producer_ids, Arc::default());
             let task = coordinators.start().unwrap();
             let cluster = Self { coordinators, metadata, replicas, requests: [second, third] };
             let records = [

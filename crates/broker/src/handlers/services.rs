@@ -15,6 +15,7 @@ use crate::guarded::{GuardedMetadata, GuardedReplicas};
 use crate::isr_changes::IsrChanges;
 use crate::metadata_cache::MetadataCache;
 use crate::publisher::PublisherHandle;
+use crate::share::ShareSessions;
 
 /// Threads for disk reads that must not block a reactor.
 #[derive(Clone)]
@@ -52,6 +53,7 @@ services! {
     forwarder: Arc<Forwarder>,
     auto_topics: Arc<AutoTopics>,
     isr_changes: Arc<IsrChanges>,
+    share_sessions: Arc<ShareSessions>,
     publisher: PublisherHandle,
     checkpoints: Checkpoints,
     guarded_replicas: GuardedReplicas,

@@ -12,14 +12,14 @@ use crate::metadata_cache::{MetadataCache, Published};
 
 /// Where leaders are looked up, for a client on this listener.
 #[derive(Clone, Copy)]
-pub(super) struct LeaderLookup<'s> {
+pub(in crate::handlers) struct LeaderLookup<'s> {
     pub replicas: &'s GuardedReplicas,
     pub metadata: &'s MetadataCache,
     pub listener: &'s str,
 }
 
 /// The hints of one response.
-pub(super) struct LeaderHints<'s> {
+pub(in crate::handlers) struct LeaderHints<'s> {
     replicas: &'s GuardedReplicas,
     image: Arc<Published>,
     listener: &'s str,
@@ -27,12 +27,12 @@ pub(super) struct LeaderHints<'s> {
 }
 
 impl<'s> LeaderHints<'s> {
-    pub(super) fn new(LeaderLookup { replicas, metadata, listener }: LeaderLookup<'s>) -> Self {
+    pub(in crate::handlers) fn new(LeaderLookup { replicas, metadata, listener }: LeaderLookup<'s>) -> Self {
         Self { replicas, image: Arc::clone(&metadata.image()), listener, named: BTreeSet::new() }
     }
 
     /// The leader's id and epoch, or -1. The topic is looked up by `id` if `name` is empty.
-    pub(super) fn current_leader(&mut self, name: &str, id: Uuid, index: i32) -> (i32, i32) {
+    pub(in crate::handlers) fn current_leader(&mut self, name: &str, id: Uuid, index: i32) -> (i32, i32) {
         let topic = if name.is_empty() { self.image.topics().get_by_id(id) } else { self.image.topics().get(name) };
         let Some((topic, partition)) = topic.and_then(|topic| Some((topic, topic.partition(index)?))) else {
             return (-1, -1);
@@ -45,7 +45,10 @@ impl<'s> LeaderHints<'s> {
     }
 
     /// The named leaders that the client can reach, built from node id, host, port and rack.
-    pub(super) fn endpoints<'r, E>(self, new: impl Fn(i32, Cow<'r, str>, i32, Option<Cow<'r, str>>) -> E) -> Vec<E> {
+    pub(in crate::handlers) fn endpoints<'r, E>(
+        self,
+        new: impl Fn(i32, Cow<'r, str>, i32, Option<Cow<'r, str>>) -> E,
+    ) -> Vec<E> {
         let endpoint = |&id: &BrokerId| {
             let broker = self.image.cluster().broker(id).filter(|broker| !broker.fenced)?;
             let endpoint = broker.listener(self.listener)?;

@@ -1,8 +1,8 @@
 //! FindCoordinator. v1: key type, message. v3: flexible. v4: several keys. v6: share groups.
 //!
 //! A group's coordinator is the leader of its `__consumer_offsets` partition. A transactional id's coordinator is the
-//! leader of its `__transaction_state` partition. Both topics are created on first request. Other coordinators do not
-//! run here, and their keys get a retriable error.
+//! leader of its `__transaction_state` partition, and a share partition's that of its `__share_group_state` partition.
+//! The topics are created on first request.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use milena_types::BrokerId;
 
 type State = (GuardedMetadata, Arc<AutoTopics>);
 
-/// Locates the coordinator of a group or transactional id.
+/// Locates the coordinator of a group, transactional id or share partition.
 pub(in crate::handlers) const API: Api<State> =
     Api::per_resource(ApiKey::FIND_COORDINATOR, 0..=6, ListenerKind::Broker, Handler::Now(handle));
 
@@ -42,12 +42,15 @@ const SHARE: i8 = 2;
 pub(super) const GROUPS_TOPIC: &str = "__consumer_offsets";
 /// The topic whose partitions' leaders coordinate transactions.
 const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+/// The topic whose partitions' leaders store the state of share partitions.
+const SHARE_TOPIC: &str = "__share_group_state";
 
 /// The topic whose partitions' leaders coordinate keys of a type.
 fn topic_of(key_type: i8) -> Option<&'static str> {
     match key_type {
         GROUP => Some(GROUPS_TOPIC),
         TRANSACTION => Some(TRANSACTIONS_TOPIC),
+        SHARE => Some(SHARE_TOPIC),
         _ => None,
     }
 }
@@ -119,13 +122,9 @@ impl<'i> Finder<'i> {
             SHARE if version >= FIRST_SHARE_VERSION => caller.cluster(Operation::ClusterAction)?,
             _ => {}
         }
-        if let Some(topic) = topic_of(key_type) {
-            return self.leader(topic, key).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE);
-        }
-        match key_type {
-            SHARE if version >= FIRST_SHARE_VERSION && is_share_key(key) => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
-            _ => Err(ErrorCode::INVALID_REQUEST),
-        }
+        let is_valid = key_type != SHARE || (version >= FIRST_SHARE_VERSION && is_share_key(key));
+        let topic = topic_of(key_type).filter(|_| is_valid).ok_or(ErrorCode::INVALID_REQUEST)?;
+        self.leader(topic, key).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)
     }
 
     /// The leader of the partition of an internal topic that a key belongs to.

@@ -1,0 +1,83 @@
+//! Connects the share coordinator to the broker.
+
+use milena_acl::{Caller, kind};
+use milena_config::BrokerConfig;
+use milena_coordinator::share::{ShareStates, StateRequest, StateResult, StateSettings};
+use milena_protocol::ErrorCode;
+use milena_records::Compression;
+use milena_types::Offset;
+
+use super::Shared;
+use super::coordinator::{CommitTimeout, CoordinatorEngine};
+use super::shard::Shard;
+
+/// The value of an INT key that has a default.
+fn int(config: &BrokerConfig, name: &str) -> i32 {
+    config.integer(name).and_then(|value| value.try_into().ok()).expect("the key is an INT with a default")
+}
+
+impl CoordinatorEngine for ShareStates {
+    type Key = kind::Group;
+
+    const TOPIC: &'static str = "__share_group_state";
+
+    fn empty() -> Self {
+        Self::default()
+    }
+
+    fn settings(Shared { metadata, .. }: &Shared) -> StateSettings {
+        let (config, image) = (metadata.config(), metadata.image());
+        StateSettings {
+            updates_per_snapshot: int(&config, "share.coordinator.snapshot.update.records.per.snapshot").into(),
+            cold_snapshot_interval_ms: int(&config, "share.coordinator.cold.partition.snapshot.interval.ms").into(),
+            prune_interval_ms: int(&config, "share.coordinator.state.topic.prune.interval.ms").into(),
+            exists: Box::new(move |id, index| {
+                image.topics().get_by_id(id).is_some_and(|it| it.partition(index).is_some())
+            }),
+        }
+    }
+
+    fn compression(config: &BrokerConfig) -> Compression {
+        let id = i16::try_from(int(config, "share.coordinator.state.topic.compression.codec")).ok();
+        id.and_then(Compression::from_id).unwrap_or(Compression::None)
+    }
+
+    fn load_buffer_bytes(config: &BrokerConfig) -> i32 {
+        int(config, "share.coordinator.load.buffer.size")
+    }
+
+    fn commit_timeout(&self, _: &StateRequest<'_>, config: &BrokerConfig) -> CommitTimeout {
+        CommitTimeout {
+            ms: int(config, "share.coordinator.write.timeout.ms"),
+            error: ErrorCode::COORDINATOR_NOT_AVAILABLE,
+        }
+    }
+
+    /// This coordinator has no listing.
+    fn visible(listing: StateResult, _: &Caller) -> StateResult {
+        listing
+    }
+
+    fn summary(&self) -> String {
+        format!("{} share partitions", self.count())
+    }
+
+    fn topics_deleted(_: &[String]) -> Option<StateRequest<'_>> {
+        Some(StateRequest::TopicsDeleted)
+    }
+}
+
+/// Advances the log start offset. Retention deletes the segments below it.
+pub(super) fn prune(shard: &Shard<ShareStates>, offset: Offset) {
+    let partition = &shard.partition;
+    let pruned = partition.change_log_start(|log| {
+        if shard.is_current() && offset > log.log_start_offset() {
+            log.set_log_start_offset(offset)?;
+        }
+        Ok(())
+    });
+    if let Err(error) = pruned {
+        tracing::warn!(%partition, %error, "redundant share state can't be deleted");
+        partition.note_error(&error);
+    }
+}

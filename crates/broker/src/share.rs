@@ -1,0 +1,23 @@
+//! Share sessions, and the share partitions of the partitions that this broker leads (KIP-932). A share partition is
+//! loaded by its first fetch, and unloaded once its group has no session on this broker.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `sessions` | the sessions and share partitions of each group |
+//! | `hosted` | one share partition: its lock, its leadership and its state writes |
+//! | `task` | a share partition's background work: loading, lock timeouts, repeated writes |
+//! | `read` | finds batches in the log and acquires their records |
+//! | `dead_letters` | writes undeliverable records to a group's dead-letter queue |
+//! | `context` | the components that these use, and the group configs |
+
+mod context;
+mod dead_letters;
+mod hosted;
+mod read;
+mod sessions;
+mod task;
+
+pub(crate) use context::{ShareContext, ShareGroupConfig};
+pub(crate) use hosted::{AcknowledgeResponse, HostedShare};
+pub(crate) use read::{AcquiredSlice, ReadOutcome, ShareRead};
+pub(crate) use sessions::{FINAL_EPOCH, INITIAL_EPOCH, SessionMember, SessionRequest, ShareSessions, TopicIdPartition};

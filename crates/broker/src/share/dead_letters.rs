@@ -1,0 +1,205 @@
+//! Writes the records that were rejected or have reached the delivery limit to the group's dead-letter queue
+//! (KIP-1191). As in Kafka, they are archived even if that fails, so that a broken queue does not stop the group.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_config::value::Value;
+use milena_config::{Overrides, TopicConfig};
+use milena_coordinator::share::{DeadLetter, ShareError, SharePartition};
+use milena_io::FileExt;
+use milena_metadata::ConfigResource;
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::CreateTopicsResponse;
+use milena_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use milena_records::{AnyBatch, BATCH_OVERHEAD, Batch, BatchBuilder, Decompressor};
+use milena_replica::partition::Isolation;
+use milena_replica::settings::MAX_DECOMPRESSED_BYTES;
+use tokio::time::{Instant, sleep};
+
+use super::{HostedShare, ShareContext};
+
+/// The topic config that allows a topic to be a dead-letter queue.
+const ENABLE_KEY: &str = "errors.deadletterqueue.group.enable";
+/// Limit on the records of one batch.
+const MAX_LETTERS: usize = 1_000;
+/// Limit on the size of a batch with several records.
+const MAX_BATCH_BYTES: usize = 1 << 20;
+/// Upper bound on a record's size without its key, value, topic name and group id.
+const RECORD_OVERHEAD: usize = 256;
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
+const CREATE_TOPICS_VERSION: i16 = 4;
+const CREATE_TIMEOUT_MS: i32 = 30_000;
+
+/// Writes and archives a share partition's dead letters, for ever.
+pub(super) async fn serve(share: &Arc<HostedShare>) {
+    loop {
+        let letters: Vec<_> =
+            share.lock().engine.iter().flatten().flat_map(SharePartition::dead_letters).take(MAX_LETTERS).collect();
+        if letters.is_empty() {
+            share.dead_letters_due.notified().await;
+            continue;
+        }
+        let deadline = Instant::now() + RETRY_TIMEOUT;
+        let done = loop {
+            match write(share, &letters).await {
+                Ok(count) => break count,
+                Err(error) if error.code.is_retriable() && Instant::now() < deadline => sleep(RETRY_BACKOFF).await,
+                Err(error) => {
+                    let (group, partition, count, offset) =
+                        (&share.key.group, &share.partition, letters.len(), letters[0].offset);
+                    tracing::error!(?group, %partition, %offset, count, %error, "records are archived without reaching the dead-letter queue");
+                    break count;
+                }
+            }
+        };
+        let mut state = share.lock();
+        state.engine.iter_mut().flatten().for_each(|engine| engine.archive(&letters[..done]));
+        share.flush(state);
+    }
+}
+
+fn misconfigured(message: String) -> ShareError {
+    ShareError::new(ErrorCode::INVALID_CONFIG, message)
+}
+
+/// Writes one batch, and returns how many of the letters it had.
+async fn write(share: &Arc<HostedShare>, letters: &[DeadLetter]) -> Result<usize, ShareError> {
+    let (context, group) = (&share.context, share.context.group_values(&share.key.group));
+    let (broker, image) = (Arc::clone(&context.metadata.config()), Arc::clone(&context.metadata.image()));
+    let name = group("errors.deadletterqueue.topic.name").text().unwrap_or_default();
+    let prefix = broker.str("errors.deadletterqueue.topic.name.prefix").unwrap_or_default();
+    if !name.starts_with(prefix) || name.starts_with("__") {
+        return Err(misconfigured(format!("the topic name {name:?} must begin with {prefix:?}, and not with \"__\"")));
+    }
+    let Some(topic) = image.topics().get(&name) else {
+        create_topic(context, &name).await?;
+        return Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.into());
+    };
+    let overrides = image.configs().get(&ConfigResource::topic(&name));
+    let config = TopicConfig::new(&broker, overrides.map_or(&Overrides::new(), |overrides| &**overrides));
+    if *config.value(ENABLE_KEY) != Value::Boolean(true) {
+        return Err(misconfigured(format!("the topic {name:?} needs {ENABLE_KEY}=true")));
+    }
+    let index = share.key.partition % topic.partitions.len().max(1) as i32;
+    let leader = topic.partition(index).and_then(|it| it.leader).ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
+    let batch = LetterBatch {
+        share: Arc::clone(share),
+        letters: letters.to_vec(),
+        builder: BatchBuilder::new(),
+        max_bytes: config.value("max.message.bytes").integer().map_or(MAX_BATCH_BYTES, |bytes| bytes as usize),
+    };
+    let copies = group("errors.deadletterqueue.copy.record.enable") == Value::Boolean(true);
+    // The pool ends with the broker. The error is retriable, so the letters stay for the next leader.
+    let builder = context.readers.call(move || batch.fill(copies)).await.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+    let (count, batch) = (builder.count() as usize, builder.build().map_err(|_| ErrorCode::MESSAGE_TOO_LARGE)?);
+    match context.coordinators.produce(leader, &name, index, batch.into()).await {
+        ErrorCode::NONE => Ok(count),
+        code => Err(code.into()),
+    }
+}
+
+async fn create_topic(context: &ShareContext, name: &str) -> Result<(), ShareError> {
+    const KEY: &str = "errors.deadletterqueue.auto.create.topics.enable";
+    if *context.metadata.config().value(KEY) != Value::Boolean(true) {
+        return Err(misconfigured(format!("the topic {name:?} does not exist; create it, or set {KEY}=true")));
+    }
+    let configs = [(ENABLE_KEY, "true"), ("message.timestamp.type", "CreateTime")];
+    let configs =
+        configs.map(|(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) }).into();
+    let topic =
+        CreatableTopic { name: name.into(), num_partitions: -1, replication_factor: -1, configs, ..Default::default() };
+    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: CREATE_TIMEOUT_MS, validate_only: false };
+    let response = context.channel.call(CREATE_TOPICS_VERSION, request).await?;
+    let code = response.decode().ok().and_then(|it: CreateTopicsResponse<'_>| Some(it.topics.first()?.error_code));
+    match code.map_or(ErrorCode::UNKNOWN_SERVER_ERROR, ErrorCode) {
+        ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS => Ok(()),
+        code => Err(code.into()),
+    }
+}
+
+/// A batch for the dead-letter queue, with one record for each of the first letters.
+struct LetterBatch {
+    share: Arc<HostedShare>,
+    letters: Vec<DeadLetter>,
+    builder: BatchBuilder,
+    /// The queue's `max.message.bytes`.
+    max_bytes: usize,
+}
+
+impl LetterBatch {
+    fn next_letter(&self) -> Option<DeadLetter> {
+        self.letters.get(self.builder.count() as usize).copied()
+    }
+
+    /// Adds the letters that fit. A letter whose record can't be read gets only its headers. May block on the disk.
+    fn fill(mut self, copies: bool) -> BatchBuilder {
+        while let Some(letter) = self.next_letter() {
+            if copies && let Err(error) = self.copy_batch(letter) {
+                tracing::warn!(partition = %self.share.partition, offset = %letter.offset, %error, "a dead letter can't be copied");
+            }
+            if self.next_letter() == Some(letter) {
+                self.push(letter, None, None);
+            }
+        }
+        self.builder
+    }
+
+    /// Adds the letters whose records are in the same batch of the log as `first`.
+    fn copy_batch(&mut self, first: DeadLetter) -> Result<(), Box<dyn Error>> {
+        let Some(found) = self.share.partition.read(first.offset, 1, true, Isolation::Uncommitted)? else {
+            return Ok(());
+        };
+        let (mut bytes, mut decompressor) = (vec![0; found.slice.len], Decompressor::new(MAX_DECOMPRESSED_BYTES));
+        found.slice.file.read_exact_at(&mut bytes, found.slice.position)?;
+        let stored = AnyBatch::first(&bytes)?;
+        stored.verify_crc()?;
+        if let AnyBatch::Legacy(message) = stored {
+            bytes = message.to_batch(&mut decompressor)?;
+        }
+        let batch = Batch::parse(&bytes)?;
+        for record in batch.records(&mut decompressor)?.filter(|_| !batch.is_control()) {
+            let record = record?;
+            while let Some(letter) = self.next_letter().filter(|letter| letter.offset.0 <= record.offset(&batch)) {
+                let exists = letter.offset.0 == record.offset(&batch);
+                self.push(letter, record.key.filter(|_| exists), record.value.filter(|_| exists));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the next letter, or ends the batch if it is full. A key and value that exceed the topic's limit are left out.
+    fn push(&mut self, letter: DeadLetter, key: Option<&[u8]>, value: Option<&[u8]>) {
+        let HostedShare { key: share, partition, context, .. } = &*self.share;
+        let payload = key.unwrap_or_default().len() + value.unwrap_or_default().len();
+        let size = RECORD_OVERHEAD + partition.topic.name.len() + share.group.len() + payload;
+        if !self.builder.is_empty() && self.builder.uncompressed_size() + size > self.max_bytes.min(MAX_BATCH_BYTES) {
+            return self.letters.clear();
+        }
+        let [index, offset, count] =
+            [share.partition.into(), letter.offset.0, letter.delivery_count.into()].map(|n: i64| n.to_string());
+        // Applications match on these values, so they are Kafka's.
+        let cause = if letter.is_rejected {
+            "Offset rejected by client."
+        } else {
+            "Offset delivery count exceeded the threshold."
+        };
+        let headers: [(&str, &str); 6] = [
+            ("__dlq.errors.topic", &partition.topic.name),
+            ("__dlq.errors.partition", &index),
+            ("__dlq.errors.offset", &offset),
+            ("__dlq.errors.group", &share.group),
+            ("__dlq.errors.delivery.count", &count),
+            ("__dlq.errors.message", cause),
+        ];
+        let (key, value) = if BATCH_OVERHEAD + size <= self.max_bytes { (key, value) } else { (None, None) };
+        self.builder.push_named(
+            context.env.now_ms(),
+            key,
+            value,
+            &headers.map(|(name, text)| (name, Some(text.as_bytes()))),
+        );
+    }
+}

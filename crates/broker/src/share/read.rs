@@ -1,0 +1,194 @@
+//! Finds batches in the log and acquires their records. Only batch headers are read, without the share partition's lock.
+//! The records go from the file to the socket.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use milena_api::Session;
+use milena_coordinator::share::{AcquireLimits, LogBatch};
+use milena_io::FileExt;
+use milena_log::{LogError, Slice};
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::share_fetch_response::AcquiredRecords;
+use milena_records::layout::{LAST_OFFSET_DELTA_AT, LENGTH_AT, MAGIC_AT, PRODUCER_ID_AT};
+use milena_records::{BATCH_OVERHEAD, LOG_OVERHEAD, MAGIC};
+use milena_replica::partition::FetchedSlice;
+use milena_types::Offset;
+
+use super::{HostedShare, SessionMember, ShareGroupConfig};
+
+/// After a batch below this size, reading ahead costs less than a system call for each header.
+const SMALL_BATCH_BYTES: usize = 2 << 10;
+const READ_AHEAD_BYTES: usize = 16 << 10;
+
+/// The parameters of a ShareFetch, with the remainder of its limits.
+pub(crate) struct ShareRead {
+    pub member: Arc<SessionMember>,
+    pub config: ShareGroupConfig,
+    pub limits: AcquireLimits,
+    pub max_bytes: usize,
+    /// Until the response has records, a batch may exceed `max_bytes`.
+    pub has_records: bool,
+    /// The client, if quotas apply.
+    pub metered: Option<Arc<Session>>,
+    /// The throttle time for the response.
+    pub throttle_ms: i32,
+}
+
+/// Acquired records, and the batches that contain them.
+pub(crate) struct AcquiredSlice {
+    pub slice: Slice,
+    pub ranges: Vec<AcquiredRecords>,
+}
+
+/// The result of reading one share partition.
+pub(crate) enum ReadOutcome {
+    Nothing,
+    /// The records are not recent, so the read must be repeated where it may block.
+    NeedsDisk,
+    /// Only aborted or removed records were found. Others may follow.
+    Skipped,
+    /// The records would exceed the quota.
+    Throttled,
+    Acquired(AcquiredSlice),
+}
+
+impl HostedShare {
+    /// The offsets to read; `None` if there is nothing to acquire.
+    fn offsets_to_read(&self, read: &ShareRead) -> Result<Option<Range<Offset>>, ErrorCode> {
+        let mut state = self.lock();
+        let Some(engine) = state.engine.as_mut().map_err(|code| *code)? else { return Ok(None) };
+        let log_start = self.partition.log_start_offset();
+        engine.rules = read.config.rules;
+        if engine.next_offset().is_some_and(|next| next < log_start) {
+            engine.skip_to(log_start);
+        }
+        let readable_to = self.partition.readable_to(read.config.isolation);
+        Ok(engine
+            .offsets_to_read(read.limits.max_records)
+            .filter(|it| it.start < readable_to && !read.member.is_closed()))
+    }
+
+    /// The bytes that count towards `min_bytes`. Old records and errors satisfy any minimum.
+    pub(crate) fn available_bytes(&self, read: &ShareRead) -> usize {
+        match self.offsets_to_read(read) {
+            Ok(None) => 0,
+            Ok(Some(offsets)) if self.partition.is_recent(offsets.start) => {
+                let found = self.partition.read(offsets.start, read.max_bytes, true, read.config.isolation);
+                found.map_or(read.max_bytes, |found| found.map_or(0, |found| found.slice.len))
+            }
+            _ => read.max_bytes,
+        }
+    }
+
+    /// Acquires records, and deducts them from the limits of `read`.
+    ///
+    /// # Errors
+    /// The partition's error code for the response.
+    pub(crate) fn acquire(self: &Arc<Self>, read: &mut ShareRead, may_block: bool) -> Result<ReadOutcome, ErrorCode> {
+        while let Some(offsets) = self.offsets_to_read(read)? {
+            if !may_block && !self.partition.is_recent(offsets.start) {
+                return Ok(ReadOutcome::NeedsDisk);
+            }
+            let found =
+                match self.partition.read(offsets.start, read.max_bytes, !read.has_records, read.config.isolation) {
+                    Ok(Some(found)) => found,
+                    Ok(None) => break,
+                    // The log start offset has just moved.
+                    Err(LogError::OffsetOutOfRange { .. }) => return Ok(ReadOutcome::Skipped),
+                    Err(error) => return Err(self.read_error(&error, matches!(error, LogError::Corrupt { .. }))),
+                };
+            let batches = self.scan(&found, &offsets)?;
+            let (now_ms, mut state) = (self.context.ticks_ms(), self.lock());
+            let ranges = match &mut state.engine {
+                Ok(Some(engine)) if engine.next_offset() == Some(offsets.start) && !read.member.is_closed() => {
+                    // Before the acquisition, because withholding acquired records would use up their deliveries.
+                    let bytes = batches.last().map_or(0, |batch| batch.bytes.end);
+                    read.throttle_ms =
+                        read.metered.as_ref().map_or(0, |client| client.throttle.try_charge_fetch(bytes));
+                    if read.throttle_ms > 0 {
+                        return Ok(ReadOutcome::Throttled);
+                    }
+                    engine.acquire(&read.member.id, read.limits, &batches, now_ms)
+                }
+                // Another request came first.
+                _ => continue,
+            };
+            self.watch_lock(&state, now_ms, &read.config.rules);
+            self.flush(state);
+            let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else { return Ok(ReadOutcome::Skipped) };
+            // A range that ends in a gap gets the next batch too, because clients ignore ranges without batches.
+            let batch_at = |offset| &batches[batches.partition_point(|batch| batch.offsets.end.0 <= offset)].bytes;
+            let bytes = batch_at(first.first_offset).start..batch_at(last.last_offset).end;
+            read.limits.max_records -= ranges.iter().map(|it| it.last_offset - it.first_offset + 1).sum::<i64>();
+            (read.max_bytes, read.has_records) = (read.max_bytes.saturating_sub(bytes.len()), true);
+            let slice = Slice { position: found.slice.position + bytes.start as u64, len: bytes.len(), ..found.slice };
+            return Ok(ReadOutcome::Acquired(AcquiredSlice { slice, ranges }));
+        }
+        Ok(ReadOutcome::Nothing)
+    }
+
+    fn scan(&self, found: &FetchedSlice, offsets: &Range<Offset>) -> Result<Vec<LogBatch>, ErrorCode> {
+        match scan_headers(found, offsets, self.partition.high_watermark()) {
+            // A follower may have truncated the file.
+            _ if !self.partition.is_leader() => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            Ok(batches) if batches.is_empty() => {
+                Err(self.read_error(&format!("the batch at offset {} has an invalid header", offsets.start), true))
+            }
+            Ok(batches) => Ok(batches),
+            Err(error) => {
+                let code = self.read_error(&error, false);
+                self.partition.read_failed(found.slice.segment, error);
+                Err(code)
+            }
+        }
+    }
+
+    fn read_error(&self, error: &dyn std::fmt::Display, is_corrupt: bool) -> ErrorCode {
+        tracing::error!(partition = %self.partition, %error, "a read failed");
+        if is_corrupt { ErrorCode::CORRUPT_MESSAGE } else { self.partition.failure_error() }
+    }
+}
+
+/// Lists the batches of a slice that cover as many offsets as `wanted`, up to the first incomplete or invalid one.
+fn scan_headers(found: &FetchedSlice, wanted: &Range<Offset>, high_watermark: Offset) -> io::Result<Vec<LogBatch>> {
+    let (slice, mut batches) = (&found.slice, Vec::<LogBatch>::new());
+    let (mut buffer, mut buffer_at) = (Vec::new(), 0);
+    let (mut position, mut next, mut until) = (0, wanted.start, wanted.end);
+    while position < slice.len && next < until {
+        if (position + BATCH_OVERHEAD).min(slice.len) > buffer_at + buffer.len() {
+            let is_small = batches.last().is_some_and(|batch| batch.bytes.len() < SMALL_BATCH_BYTES);
+            buffer.resize((slice.len - position).min(if is_small { READ_AHEAD_BYTES } else { BATCH_OVERHEAD }), 0);
+            slice.file.read_exact_at(&mut buffer, slice.position + position as u64)?;
+            buffer_at = position;
+        }
+        let Some((offsets, size, producer_id)) = parse_header(&buffer[position - buffer_at..], next) else { break };
+        if position + size > slice.len || offsets.is_empty() || offsets.end > high_watermark {
+            break;
+        }
+        if batches.is_empty() {
+            // A leading gap does not count.
+            until = until.saturating_add(offsets.start - next);
+        }
+        let mut aborted = found.aborted.iter().filter(|txn| Some(txn.producer_id) == producer_id);
+        let is_aborted = aborted.any(|txn| (txn.first_offset..txn.last_offset).contains(&offsets.start));
+        next = offsets.end;
+        batches.push(LogBatch { offsets, bytes: position..position + size, is_aborted });
+        position += size;
+    }
+    Ok(batches)
+}
+
+/// A batch's offsets from `next` on, its size and its producer id.
+fn parse_header(header: &[u8], next: Offset) -> Option<(Range<Offset>, usize, Option<i64>)> {
+    let int = |at: usize| Some(i32::from_be_bytes(*header.get(at..)?.first_chunk()?));
+    let long = |at: usize| Some(i64::from_be_bytes(*header.get(at..)?.first_chunk()?));
+    let (offset, size) = (Offset(long(0)?), LOG_OVERHEAD + usize::try_from(int(LENGTH_AT)?).ok()?);
+    if header.get(MAGIC_AT)?.cast_signed() < MAGIC {
+        // A message of format 0 or 1 states only its last offset.
+        return Some((next..offset.saturating_add(1), size, None));
+    }
+    let end = offset.saturating_add(i64::from(int(LAST_OFFSET_DELTA_AT)?) + 1);
+    Some((offset.max(next)..end, size, long(PRODUCER_ID_AT)))
+}

@@ -1,0 +1,243 @@
+//! The sessions and share partitions of each group. One lock guards the maps. It is taken before a share partition's
+//! lock, and is never held for a read or a write.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use milena_acl::{Authorized, kind};
+use milena_coordinator::share::ShareKey;
+use milena_protocol::{ErrorCode, Uuid};
+use milena_replica::partition::Partition;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::{HostedShare, ShareContext, task};
+
+/// The epoch that opens a session.
+pub(crate) const INITIAL_EPOCH: i32 = 0;
+/// The epoch that closes a session.
+pub(crate) const FINAL_EPOCH: i32 = -1;
+/// Limit on the partitions of all sessions together, because clients can name any.
+const MAX_SESSION_PARTITIONS: usize = 1_000_000;
+
+/// A topic id and a partition index.
+pub(crate) type TopicIdPartition = (Uuid, i32);
+
+/// The part of a request that concerns its session.
+pub(crate) struct SessionRequest<'r> {
+    pub group: Authorized<'r, kind::Group>,
+    pub member: &'r str,
+    pub epoch: i32,
+    pub connection: u64,
+}
+
+/// A member for the duration of one session.
+pub(crate) struct SessionMember {
+    pub(super) group: Arc<str>,
+    pub(super) id: Arc<str>,
+    connection: u64,
+    is_closed: AtomicBool,
+    /// The next fetch begins after this partition, so that none starves.
+    pub last_served: Mutex<TopicIdPartition>,
+    /// Notified when a share partition of the group may have become acquirable or has failed.
+    pub group_changed: Arc<Notify>,
+}
+
+impl SessionMember {
+    /// Whether the session was closed or replaced. Its fetches then acquire nothing.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
+    }
+
+    fn connection_key(&self) -> ConnectionKey {
+        (self.connection, Some((Arc::clone(&self.group), Arc::clone(&self.id))))
+    }
+}
+
+/// A connection with a group and a member. `None` is the lower bound for lookups.
+type ConnectionKey = (u64, Option<(Arc<str>, Arc<str>)>);
+
+struct ShareSession {
+    member: Arc<SessionMember>,
+    next_epoch: i32,
+    partitions: BTreeSet<TopicIdPartition>,
+}
+
+#[derive(Default)]
+struct GroupSessions {
+    sessions: BTreeMap<Arc<str>, ShareSession>,
+    shares: BTreeMap<TopicIdPartition, Arc<HostedShare>>,
+    changed: Arc<Notify>,
+}
+
+#[derive(Default)]
+struct SessionCache {
+    groups: BTreeMap<Arc<str>, GroupSessions>,
+    by_connection: BTreeMap<ConnectionKey, Arc<SessionMember>>,
+    /// The number of partitions in all sessions.
+    partitions: usize,
+}
+
+impl SessionCache {
+    fn session(&mut self, request: &SessionRequest<'_>) -> Option<&mut ShareSession> {
+        self.groups.get_mut(request.group.name())?.sessions.get_mut(request.member)
+    }
+
+    /// Opens a session. If it replaces one, the member keeps its records.
+    fn open(&mut self, request: &SessionRequest<'_>) {
+        self.remove(request.group.name(), request.member);
+        let entry = self.groups.entry(request.group.name().into());
+        let (group_id, group) = (Arc::clone(entry.key()), entry.or_default());
+        let member = Arc::new(SessionMember {
+            group: group_id,
+            id: request.member.into(),
+            connection: request.connection,
+            is_closed: AtomicBool::new(false),
+            last_served: Mutex::new((Uuid::ZERO, -1)),
+            group_changed: Arc::clone(&group.changed),
+        });
+        self.by_connection.insert(member.connection_key(), Arc::clone(&member));
+        let session = ShareSession { member, next_epoch: INITIAL_EPOCH, partitions: BTreeSet::new() };
+        group.sessions.insert(Arc::clone(&session.member.id), session);
+    }
+
+    fn remove(&mut self, group: &str, member: &str) {
+        if let Some(session) = self.groups.get_mut(group).and_then(|group| group.sessions.remove(member)) {
+            self.by_connection.remove(&session.member.connection_key());
+            self.partitions -= session.partitions.len();
+            session.member.is_closed.store(true, Ordering::Release);
+            session.member.group_changed.notify_waiters();
+        }
+    }
+
+    /// Removes those of a group's share partitions `ids` that are closed or unused, and the group if nothing is left.
+    fn evict(&mut self, group_id: &str, ids: &[TopicIdPartition]) {
+        let Some(GroupSessions { sessions, shares, .. }) = self.groups.get_mut(group_id) else { return };
+        for id in ids {
+            if shares.get(id).is_some_and(|share| share.try_unload(sessions.is_empty())) {
+                shares.remove(id);
+            }
+        }
+        if sessions.is_empty() && shares.is_empty() {
+            self.groups.remove(group_id);
+        }
+    }
+}
+
+/// This broker's share sessions and share partitions.
+pub(crate) struct ShareSessions {
+    pub context: Arc<ShareContext>,
+    cache: Mutex<SessionCache>,
+}
+
+impl milena_api::Guarded for ShareSessions {}
+
+impl ShareSessions {
+    pub(crate) fn new(context: ShareContext) -> Arc<Self> {
+        Arc::new(Self { context: Arc::new(context), cache: Mutex::default() })
+    }
+
+    /// Opens or continues a session, and returns its member. After the final epoch the caller [closes](Self::close) it.
+    ///
+    /// # Errors
+    /// SHARE_SESSION_NOT_FOUND, INVALID_SHARE_SESSION_EPOCH or SHARE_SESSION_LIMIT_REACHED. Nothing changes then.
+    pub(crate) fn update(
+        &self,
+        request: &SessionRequest<'_>,
+        added: &[TopicIdPartition],
+        forgotten: &[TopicIdPartition],
+    ) -> Result<Arc<SessionMember>, ErrorCode> {
+        let mut cache = self.cache.lock();
+        let (sessions, free) = (cache.by_connection.len() as i64, MAX_SESSION_PARTITIONS - cache.partitions);
+        let is_over_limit = match (cache.session(request), request.epoch) {
+            (None, INITIAL_EPOCH) => {
+                added.len() > free
+                    || Some(sessions) >= self.context.metadata.config().integer("group.share.max.share.sessions")
+            }
+            (None, _) => return Err(ErrorCode::SHARE_SESSION_NOT_FOUND),
+            (Some(session), FINAL_EPOCH) => return Ok(Arc::clone(&session.member)),
+            (Some(session), epoch) if epoch == INITIAL_EPOCH || epoch == session.next_epoch => {
+                added.iter().filter(|id| !session.partitions.contains(id)).count() > free
+            }
+            (Some(_), _) => return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH),
+        };
+        if is_over_limit {
+            return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
+        }
+        if request.epoch == INITIAL_EPOCH {
+            cache.open(request);
+        }
+        let session = cache.session(request).expect("the session was found or opened");
+        let before = session.partitions.len();
+        session.partitions.extend(added);
+        for id in forgotten.iter().filter(|_| request.epoch != INITIAL_EPOCH) {
+            session.partitions.remove(id);
+        }
+        session.next_epoch = request.epoch.checked_add(1).unwrap_or(1);
+        let (member, after) = (Arc::clone(&session.member), session.partitions.len());
+        cache.partitions = cache.partitions - before + after;
+        Ok(member)
+    }
+
+    /// The partitions of a member's session, in the order in which to serve them.
+    pub(crate) fn partitions(&self, member: &SessionMember) -> Vec<TopicIdPartition> {
+        let (last_served, cache) = (*member.last_served.lock(), self.cache.lock());
+        let session = cache.groups.get(&member.group).and_then(|group| group.sessions.get(&member.id));
+        let mut ids = session.map_or_else(Vec::new, |session| session.partitions.iter().copied().collect());
+        let served = ids.partition_point(|id| *id <= last_served);
+        ids.rotate_left(served);
+        ids
+    }
+
+    /// The share partition of a member's group, if it is in memory.
+    pub(crate) fn get(&self, member: &SessionMember, partition: &Partition) -> Option<Arc<HostedShare>> {
+        self.cache.lock().groups.get(&member.group)?.shares.get(&(partition.topic.id, partition.index)).cloned()
+    }
+
+    /// The share partition of a member's group. Starts loading it if necessary.
+    ///
+    /// # Errors
+    /// NOT_LEADER_OR_FOLLOWER if the group's last session has just ended.
+    pub(crate) fn get_or_load(
+        self: &Arc<Self>,
+        member: &SessionMember,
+        partition: &Arc<Partition>,
+    ) -> Result<Arc<HostedShare>, ErrorCode> {
+        let (id, mut cache) = ((partition.topic.id, partition.index), self.cache.lock());
+        let group = cache.groups.get_mut(&member.group).filter(|group| !group.sessions.is_empty());
+        let group = group.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        if let Some(share) = group.shares.get(&id).filter(|share| !share.is_closed()) {
+            return Ok(Arc::clone(share));
+        }
+        let key = ShareKey { group: Arc::clone(&member.group), topic: id.0, partition: id.1 };
+        let share = HostedShare::new(key, partition, &self.context, &group.changed);
+        group.shares.insert(id, Arc::clone(&share));
+        let (sessions, served) = (Arc::clone(self), Arc::clone(&share));
+        self.context.coordinators.persister().spawn_with(Box::new(move || {
+            Box::pin(async move { task::run(&served, &|| sessions.cache.lock().evict(&served.key.group, &[id])).await })
+        }));
+        Ok(share)
+    }
+
+    /// Ends a session and releases the member's records.
+    pub(crate) fn close(&self, member: &SessionMember) {
+        let mut cache = self.cache.lock();
+        if member.is_closed() {
+            return;
+        }
+        cache.remove(&member.group, &member.id);
+        let shares = &cache.groups[&member.group].shares;
+        // Under the lock, so that the member's next session does not lose records that it has just acquired.
+        shares.values().for_each(|share| share.release_member(&member.id));
+        let ids: Vec<_> = shares.keys().copied().collect();
+        cache.evict(&member.group, &ids);
+    }
+
+    /// Closes the sessions that a connection has opened.
+    pub(crate) fn disconnected(&self, connection: u64) {
+        let keys = (connection, None)..(connection + 1, None);
+        let members: Vec<_> = self.cache.lock().by_connection.range(keys).map(|(_, it)| Arc::clone(it)).collect();
+        members.iter().for_each(|member| self.close(member));
+    }
+}

@@ -1,0 +1,93 @@
+//! A share partition's background work, on the `coordinator` thread.
+
+use std::sync::Arc;
+
+use milena_config::validator::offset_reset_duration_ms;
+use milena_coordinator::share::{ShareError, SharePartition, ShareState, StateOperation};
+use milena_protocol::ErrorCode;
+use milena_records::Decompressor;
+use milena_replica::millis::millis;
+use milena_replica::settings::MAX_DECOMPRESSED_BYTES;
+use milena_types::Offset;
+
+use super::{HostedShare, dead_letters};
+use crate::coordinators::Persister;
+
+/// The longest sleep. Without requests, the end of the leadership is noticed after this time.
+const MAX_SLEEP_MS: i64 = 10_000;
+const LOAD_BACKOFF_MS: i64 = 100;
+
+/// Runs until the share partition is closed. `evict` removes it from its group if it is closed or unused.
+pub(super) async fn run(share: &Arc<HostedShare>, evict: &dyn Fn()) {
+    let serve = async {
+        loop {
+            match load(share).await {
+                Ok(engine) => break share.activate(engine),
+                Err(error) if !Persister::is_retriable(error.code) => return share.fail(&error),
+                Err(error) => {
+                    let (group, partition) = (&share.key.group, &share.partition);
+                    tracing::warn!(?group, %partition, %error, "a share partition can't be loaded; it will be retried");
+                    tokio::time::sleep(millis(LOAD_BACKOFF_MS)).await;
+                }
+            }
+        }
+        dead_letters::serve(share).await;
+    };
+    let maintain = async {
+        while let Some(sleep_ms) = expire_and_flush(share) {
+            evict();
+            _ = tokio::time::timeout(millis(sleep_ms), share.work_due.notified()).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = maintain => {}
+        () = serve => {}
+    }
+    evict();
+}
+
+/// Returns how long to sleep, in ms; `None` once the share partition is closed.
+fn expire_and_flush(share: &Arc<HostedShare>) -> Option<i64> {
+    let (now_ms, rules) = (share.context.ticks_ms(), share.context.group_config(&share.key.group).rules);
+    let mut state = share.lock();
+    let next_ms = state.engine.as_mut().ok()?.as_mut().and_then(|engine| {
+        engine.rules = rules;
+        engine.expire_locks(now_ms)
+    });
+    let sleep_ms = next_ms.map_or(MAX_SLEEP_MS, |next_ms| MAX_SLEEP_MS.min(next_ms - now_ms));
+    state.wake_at_ms = now_ms + sleep_ms;
+    share.flush(state);
+    Some(sleep_ms)
+}
+
+async fn load(share: &HostedShare) -> Result<SharePartition, ShareError> {
+    let call = |operation| share.context.coordinators.persister().call(share.key.clone(), operation).get();
+    let leader_epoch = share.leader_epoch.0;
+    let mut state = ShareState { leader_epoch, ..call(StateOperation::Read { leader_epoch }).await? };
+    if state.start_offset < 0 {
+        (state.start_offset, state.delivery_complete_count) = (initial_offset(share).await?.0, 0);
+        // Otherwise the next load would choose a later offset, and skip the records in between.
+        call(StateOperation::Write(state.clone())).await?;
+    }
+    Ok(SharePartition::new(state, share.context.group_config(&share.key.group).rules))
+}
+
+/// Applies `share.auto.offset.reset`.
+async fn initial_offset(HostedShare { key, partition, context, .. }: &HostedShare) -> Result<Offset, ShareError> {
+    let strategy = context.group_values(&key.group)("share.auto.offset.reset").text().unwrap_or_default();
+    let latest = partition.high_watermark();
+    let Some(age_ms) = offset_reset_duration_ms(&strategy) else {
+        return Ok(if strategy == "earliest" { partition.log_start_offset() } else { latest });
+    };
+    let (partition, timestamp) = (Arc::clone(partition), context.env.now_ms().saturating_sub(age_ms).max(0));
+    let found = context.readers.call(move || {
+        let mut decompressor = Decompressor::new(MAX_DECOMPRESSED_BYTES);
+        let search = |view: &milena_log::LogView| view.offset_for_timestamp(timestamp, &mut decompressor);
+        let found = partition.read_optimistically(|log| log.view_since(Some(timestamp)), search).0;
+        found.inspect_err(|error| partition.note_error(error))
+    });
+    let found = found.await.ok_or(ErrorCode::BROKER_NOT_AVAILABLE)?;
+    let found = found.map_err(|error| ShareError::new(ErrorCode::KAFKA_STORAGE_ERROR, error.to_string()))?;
+    Ok(found.map_or(latest, |found| found.offset.min(latest)))
+}

@@ -1,0 +1,266 @@
+//! A share partition on its leader. The in-flight records are kept as spans of offsets with the same state, so the cost
+//! of a request depends on its ranges and not on its records.
+//!
+//! Acquisitions are not persisted. Every other change is, with one write in flight at a time. A changed span is neither
+//! delivered again nor passed by the start offset until it is written. A failed write is repeated and never rolled back.
+
+mod acknowledge;
+mod acquire;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use milena_types::Offset;
+
+pub use acknowledge::Acknowledgement;
+pub use acquire::{AcquireLimits, LogBatch};
+
+use super::batches::{append, merge};
+use super::{ShareState, StateBatch};
+
+/// The group configs that govern delivery.
+#[derive(Debug, Clone, Copy)]
+pub struct DeliveryRules {
+    /// `share.delivery.count.limit`.
+    pub delivery_limit: i16,
+    /// `share.partition.max.record.locks`.
+    pub max_in_flight: i64,
+    /// `share.record.lock.duration.ms`.
+    pub lock_duration_ms: i32,
+    /// `share.renew.acknowledge.enable`.
+    pub may_renew: bool,
+    /// Whether the group has a dead-letter queue (KIP-1191).
+    pub has_dead_letter_queue: bool,
+}
+
+impl DeliveryRules {
+    fn undeliverable(&self, is_rejected: bool) -> RecordState {
+        if self.has_dead_letter_queue { RecordState::Archiving { is_rejected } } else { RecordState::Archived }
+    }
+}
+
+/// A record that waits for the dead-letter queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DeadLetter {
+    /// The record's offset.
+    pub offset: Offset,
+    /// How often it was delivered.
+    pub delivery_count: i16,
+    /// Whether a consumer rejected it. Otherwise it has reached the delivery limit.
+    pub is_rejected: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum RecordState {
+    Available,
+    Acquired { member: Arc<str>, deadline_ms: i64 },
+    Acknowledged,
+    Archiving { is_rejected: bool },
+    Archived,
+}
+
+impl RecordState {
+    fn to_wire(&self) -> i8 {
+        match self {
+            Self::Available | Self::Acquired { .. } => 0,
+            Self::Acknowledged => 2,
+            Self::Archiving { .. } => 3,
+            Self::Archived => 4,
+        }
+    }
+
+    fn from_wire(batch: &StateBatch, rules: &DeliveryRules) -> Self {
+        match batch.delivery_state {
+            2 => Self::Acknowledged,
+            3 => Self::Archiving { is_rejected: batch.delivery_count < rules.delivery_limit },
+            4 => Self::Archived,
+            _ => Self::Available,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Durability {
+    Written,
+    Changed,
+    Writing,
+}
+
+/// Consecutive offsets with the same state.
+#[derive(Debug, Clone)]
+struct Span {
+    end: Offset,
+    state: RecordState,
+    delivery_count: i16,
+    durability: Durability,
+    /// The offsets that were first acquired together. They are redelivered together, too.
+    acquisition: Range<Offset>,
+}
+
+impl Span {
+    fn is_acquirable(&self) -> bool {
+        self.state == RecordState::Available && self.durability == Durability::Written
+    }
+
+    fn is_complete(&self) -> bool {
+        matches!(self.state, RecordState::Acknowledged | RecordState::Archived)
+    }
+
+    fn change(&mut self, state: RecordState) {
+        (self.state, self.durability) = (state, Durability::Changed);
+    }
+
+    fn release(&mut self, rules: &DeliveryRules) {
+        let is_exhausted = self.delivery_count >= rules.delivery_limit;
+        self.change(if is_exhausted { rules.undeliverable(false) } else { RecordState::Available });
+    }
+}
+
+/// One group's delivery state of one partition. Times are in ms of a monotonic clock.
+#[derive(Debug)]
+pub struct SharePartition {
+    /// The group's current rules.
+    pub rules: DeliveryRules,
+    state_epoch: i32,
+    leader_epoch: i32,
+    /// By first offset. They cover the offsets from the start offset to `end` without gaps.
+    spans: BTreeMap<Offset, Span>,
+    /// The first offset that has never been in flight.
+    end: Offset,
+    needs_write: bool,
+    is_writing: bool,
+}
+
+impl SharePartition {
+    /// Resumes from a persistent state, which must have a start offset.
+    pub fn new(state: ShareState, rules: DeliveryRules) -> Self {
+        let ShareState { state_epoch, leader_epoch, start_offset, batches, .. } = state;
+        assert!(start_offset >= 0, "a share partition can't start at offset {start_offset}");
+        let (spans, end) = (BTreeMap::new(), Offset(start_offset));
+        let mut partition =
+            Self { rules, state_epoch, leader_epoch, spans, end, needs_write: false, is_writing: false };
+        for batch in merge(batches, start_offset) {
+            partition.extend(Offset(batch.first_offset), RecordState::Available, 0);
+            let end = Offset(batch.last_offset).saturating_add(1);
+            partition.extend(end, RecordState::from_wire(&batch, &rules), batch.delivery_count.max(0));
+        }
+        partition.advance_start();
+        partition
+    }
+
+    /// The share-partition start offset: delivery of the records below it is complete.
+    pub fn start_offset(&self) -> Offset {
+        self.spans.keys().next().copied().unwrap_or(self.end)
+    }
+
+    /// Forgets the records below the log start offset. Their acknowledgements still succeed.
+    pub fn skip_to(&mut self, log_start: Offset) {
+        self.split_at(log_start);
+        self.spans = self.spans.split_off(&log_start);
+        self.end = self.end.max(log_start);
+        self.advance_start();
+    }
+
+    /// Whether the persistent state is all there is, so that the partition can be unloaded.
+    pub fn is_idle(&self) -> bool {
+        !self.needs_write && !self.is_writing && self.spans.values().all(|it| it.is_acquirable() || it.is_complete())
+    }
+
+    /// Whether there are changes that no write has taken yet.
+    pub fn needs_write(&self) -> bool {
+        self.needs_write
+    }
+
+    /// Takes all changes, unless a write is in flight. Report the outcome with [`written`](Self::written).
+    pub fn take_write(&mut self) -> Option<ShareState> {
+        if self.is_writing || !self.needs_write {
+            return None;
+        }
+        (self.is_writing, self.needs_write) = (true, false);
+        let (mut batches, mut complete) = (Vec::new(), 0);
+        for (first, span) in &mut self.spans {
+            complete += if span.is_complete() { span.end - *first } else { 0 };
+            if span.durability == Durability::Changed {
+                span.durability = Durability::Writing;
+                let (delivery_state, delivery_count) = (span.state.to_wire(), span.delivery_count);
+                let (first_offset, last_offset) = (first.0, span.end.0 - 1);
+                append(&mut batches, StateBatch { first_offset, last_offset, delivery_state, delivery_count });
+            }
+        }
+        Some(ShareState {
+            state_epoch: self.state_epoch,
+            leader_epoch: self.leader_epoch,
+            start_offset: self.start_offset().0,
+            delivery_complete_count: i32::try_from(complete).unwrap_or(i32::MAX),
+            batches,
+        })
+    }
+
+    /// Completes the write in flight. The changes of a failed one become part of the next.
+    pub fn written(&mut self, succeeded: bool) {
+        assert!(std::mem::take(&mut self.is_writing), "no write is in flight");
+        self.needs_write |= !succeeded;
+        for span in self.spans.values_mut().filter(|span| span.durability == Durability::Writing) {
+            span.durability = if succeeded { Durability::Written } else { Durability::Changed };
+        }
+        self.advance_start();
+    }
+
+    /// The records to write to the dead-letter queue, in order.
+    pub fn dead_letters(&self) -> impl Iterator<Item = DeadLetter> {
+        let archiving = self.spans.iter().filter_map(|(first, span)| match (&span.state, span.durability) {
+            (&RecordState::Archiving { is_rejected }, Durability::Written) => {
+                Some((first.0..span.end.0, span.delivery_count, is_rejected))
+            }
+            _ => None,
+        });
+        archiving.flat_map(|(offsets, delivery_count, is_rejected)| {
+            offsets.map(move |offset| DeadLetter { offset: Offset(offset), delivery_count, is_rejected })
+        })
+    }
+
+    /// Archives [dead letters](Self::dead_letters) that have been dealt with.
+    pub fn archive(&mut self, letters: &[DeadLetter]) {
+        for run in letters.chunk_by(|a, b| a.offset + 1 == b.offset) {
+            self.spans_in(run[0].offset..run[0].offset + run.len() as i64)
+                .for_each(|it| it.change(RecordState::Archived));
+            self.needs_write = true;
+        }
+    }
+
+    /// Adds a span up to `end`, if that is beyond the in-flight records.
+    fn extend(&mut self, end: Offset, state: RecordState, delivery_count: i16) {
+        if end > self.end {
+            let span = Span { end, state, delivery_count, durability: Durability::Written, acquisition: self.end..end };
+            self.spans.insert(std::mem::replace(&mut self.end, end), span);
+        }
+    }
+
+    fn split_at(&mut self, offset: Offset) {
+        if let Some((_, span)) = self.spans.range_mut(..offset).next_back().filter(|(_, span)| span.end > offset) {
+            let rest = span.clone();
+            span.end = offset;
+            self.spans.insert(offset, rest);
+        }
+    }
+
+    /// The spans of exactly these offsets, as far as they are in flight.
+    fn spans_in(&mut self, offsets: Range<Offset>) -> impl Iterator<Item = &mut Span> {
+        self.split_at(offsets.start);
+        self.split_at(offsets.end);
+        self.spans.range_mut(offsets).map(|(_, span)| span)
+    }
+
+    fn advance_start(&mut self) {
+        while let Some(first) = self.spans.first_entry()
+            && first.get().is_complete()
+            && first.get().durability == Durability::Written
+        {
+            first.remove();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,150 @@
+//! The ways in which an acquisition ends: an acknowledgement, a lock timeout, or the end of the member's session.
+
+use std::ops::Range;
+
+use milena_protocol::ErrorCode;
+use milena_types::Offset;
+
+use super::{RecordState, SharePartition};
+use crate::share::ShareError;
+
+/// The offset has no record for the application.
+pub(super) const GAP: i8 = 0;
+pub(super) const ACCEPT: i8 = 1;
+pub(super) const RELEASE: i8 = 2;
+pub(super) const REJECT: i8 = 3;
+/// Restarts the acquisition lock (KIP-1222).
+pub(super) const RENEW: i8 = 4;
+
+/// An acknowledgement batch, as on the wire.
+#[derive(Debug, Clone, Copy)]
+pub struct Acknowledgement<'r> {
+    /// The first offset.
+    pub first_offset: i64,
+    /// The last offset, inclusive.
+    pub last_offset: i64,
+    /// One acknowledge type for all offsets, or one for each.
+    pub types: &'r [i8],
+}
+
+impl Acknowledgement<'_> {
+    /// Checks the form of a partition's batches. `is_renewal` is the request's `IsRenewAck`.
+    ///
+    /// # Errors
+    /// INVALID_REQUEST.
+    pub fn validate(batches: &[Self], is_renewal: bool) -> Result<(), ShareError> {
+        let (mut previous, known) = (-1, GAP..=if is_renewal { RENEW } else { REJECT });
+        let invalid = |message| Err(ShareError::new(ErrorCode::INVALID_REQUEST, message));
+        for &Self { first_offset, last_offset, types } in batches {
+            if !(previous..=last_offset).contains(&first_offset) {
+                return invalid("the acknowledged offsets are not in ascending order");
+            }
+            if types.len() != 1 && last_offset.saturating_sub(first_offset) != types.len() as i64 - 1 {
+                return invalid("an acknowledgement batch needs one type, or one for each offset");
+            }
+            if !types.iter().all(|kind| known.contains(kind)) {
+                return invalid("an acknowledge type is unknown, or RENEW lacks IsRenewAck");
+            }
+            previous = last_offset;
+        }
+        Ok(())
+    }
+
+    /// The runs of offsets with the same type, from `start` on.
+    fn runs(&self, start: Offset) -> impl Iterator<Item = (Range<Offset>, i8)> {
+        let mut next = Offset(self.first_offset);
+        self.types.chunk_by(i8::eq).filter_map(move |run| {
+            let end = if self.types.len() == 1 { Offset(self.last_offset) + 1 } else { next + run.len() as i64 };
+            let first = std::mem::replace(&mut next, end).max(start);
+            (first < end).then_some((first..end, run[0]))
+        })
+    }
+}
+
+impl SharePartition {
+    /// Applies [valid](Acknowledgement::validate) acknowledgements, all or none. Those below the start offset are
+    /// ignored. Returns whether the response has to wait for the next write.
+    ///
+    /// # Errors
+    /// INVALID_RECORD_STATE if the member does not hold a record, INVALID_REQUEST beyond the in-flight records.
+    pub fn acknowledge(
+        &mut self,
+        member: &str,
+        batches: &[Acknowledgement<'_>],
+        now_ms: i64,
+    ) -> Result<bool, ShareError> {
+        let (start, rules, mut has_changed) = (self.start_offset(), self.rules, false);
+        let batches = &batches[batches.partition_point(|batch| batch.last_offset < start.0)..];
+        self.check_holder(member, batches)?;
+        for (offsets, kind) in batches.iter().flat_map(|batch| batch.runs(start)) {
+            has_changed |= kind != RENEW;
+            for span in self.spans_in(offsets) {
+                match (kind, &mut span.state) {
+                    (GAP, _) => span.change(RecordState::Archived),
+                    (ACCEPT, _) => span.change(RecordState::Acknowledged),
+                    (RELEASE, _) => span.release(&rules),
+                    (REJECT, _) => span.change(rules.undeliverable(true)),
+                    (RENEW, RecordState::Acquired { deadline_ms, .. }) => {
+                        *deadline_ms = now_ms + i64::from(rules.lock_duration_ms);
+                    }
+                    (_, state) => unreachable!("acknowledge type {kind} for a record that is {state:?}"),
+                }
+            }
+        }
+        self.needs_write |= has_changed;
+        Ok(has_changed)
+    }
+
+    fn check_holder(&self, holder: &str, batches: &[Acknowledgement<'_>]) -> Result<(), ShareError> {
+        let invalid = |message| Err(ShareError::new(ErrorCode::INVALID_RECORD_STATE, message));
+        let is_held = |state: &_| matches!(state, RecordState::Acquired { member, .. } if **member == *holder);
+        let mut previous = None;
+        for batch in batches {
+            let (first, last) = (Offset(batch.first_offset), Offset(batch.last_offset));
+            if self.spans.is_empty() {
+                return invalid("no record of the partition is acquired");
+            }
+            if last >= self.end {
+                return Err(ShareError::new(ErrorCode::INVALID_REQUEST, "an offset is beyond the acquired records"));
+            }
+            let mut spans = self.spans.range(..=last).rev().take_while(|(_, span)| span.end > first);
+            if previous.replace(last) == Some(first) || !spans.all(|(_, span)| is_held(&span.state)) {
+                return invalid(
+                    "the member does not hold a record: its lock has expired, or it is acknowledged already",
+                );
+            }
+            if !self.rules.may_renew && batch.types.contains(&RENEW) {
+                return invalid("share.renew.acknowledge.enable is false for this group");
+            }
+        }
+        Ok(())
+    }
+
+    /// Releases all records of a member.
+    pub fn release_member(&mut self, member: &str) {
+        self.release_if(&mut |holder, _| holder == member);
+    }
+
+    /// Releases the records whose locks have expired, and returns when the next lock expires.
+    pub fn expire_locks(&mut self, now_ms: i64) -> Option<i64> {
+        let mut next = None;
+        self.release_if(&mut |_, deadline_ms| {
+            if deadline_ms > now_ms {
+                next = Some(deadline_ms.min(next.unwrap_or(i64::MAX)));
+            }
+            deadline_ms <= now_ms
+        });
+        next
+    }
+
+    fn release_if(&mut self, condition: &mut dyn FnMut(&str, i64) -> bool) {
+        for span in self.spans.values_mut() {
+            if let RecordState::Acquired { member, deadline_ms } = &span.state
+                && condition(member, *deadline_ms)
+            {
+                span.release(&self.rules);
+                self.needs_write = true;
+            }
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Chooses the records of a ShareFetch from the offsets of the log's batches.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use milena_protocol::messages::share_fetch_response::AcquiredRecords;
+use milena_types::Offset;
+
+use super::{RecordState, SharePartition, Span};
+
+/// Limit on the offsets by which completing a batch exceeds the limits of a fetch and of the in-flight records.
+const MAX_OVERSHOOT: i64 = 10_000;
+
+/// A record batch in the log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogBatch {
+    /// Its offsets.
+    pub offsets: Range<Offset>,
+    /// Its position in the bytes that were read.
+    pub bytes: Range<usize>,
+    /// It belongs to an aborted transaction, and the group reads committed records only.
+    pub is_aborted: bool,
+}
+
+/// The limits of a ShareFetch.
+#[derive(Debug, Clone, Copy)]
+pub struct AcquireLimits {
+    /// How many records to acquire. At least 1.
+    pub max_records: i64,
+    /// The preferred size of a range of acquired records.
+    pub batch_size: i64,
+    /// The acquire mode `record_limit` (KIP-1206). Otherwise the last batch is completed.
+    pub is_strict: bool,
+}
+
+/// An acquisition in progress.
+struct Acquirer<'a> {
+    lock: RecordState,
+    limits: AcquireLimits,
+    batches: &'a [LogBatch],
+    /// How many more records are wanted.
+    budget: i64,
+    /// How many more records a throttled redelivery may take.
+    throttle: Option<i64>,
+    /// The [`Span::acquisition`] of the last records that were taken.
+    previous: Option<Range<Offset>>,
+    acquired: Vec<AcquiredRecords>,
+}
+
+impl<'a> Acquirer<'a> {
+    /// The batches that end after `offset`.
+    fn batches_from(&self, offset: Offset) -> &'a [LogBatch] {
+        &self.batches[self.batches.partition_point(|batch| batch.offsets.end <= offset)..]
+    }
+
+    /// The end of the batch in which the budget runs out.
+    fn rounded_end(&self, first: Offset) -> Offset {
+        let end = first + self.budget;
+        let batch = self.batches_from(end).first().filter(|batch| batch.offsets.start < end);
+        batch.map_or(end, |batch| batch.offsets.end.min(end + MAX_OVERSHOOT))
+    }
+
+    /// How far to acquire an available span from `first` on; `None` ends the acquisition.
+    ///
+    /// As in Kafka, records that have used half of their deliveries come in ever smaller portions, and alone in their
+    /// last one. So a record that crashes its consumers does not take its neighbours with it.
+    fn choose_end(&mut self, first: Offset, span: &Span, delivery_limit: i16) -> Option<Offset> {
+        let (count, continues) = (span.delivery_count, self.previous.as_ref() == Some(&span.acquisition));
+        if self.budget <= 0 && (self.limits.is_strict || !continues || count == 0) {
+            return None;
+        }
+        let threshold = (delivery_limit - delivery_limit / 2).max(2);
+        let is_last = delivery_limit > 2 && count >= delivery_limit - 1;
+        match self.throttle {
+            Some(left) if left == 0 || is_last || !continues => return None,
+            None if count >= threshold && self.previous.is_some() => return None,
+            None if count >= threshold => {
+                let portion = (span.acquisition.end - span.acquisition.start) >> (count - threshold + 1).min(63);
+                self.throttle = Some(if is_last { 1 } else { portion.max(1) });
+            }
+            _ => {}
+        }
+        let end = if self.limits.is_strict {
+            first + self.budget
+        } else if count == 0 {
+            let mut starts = self.batches_from(first).iter().map(|batch| batch.offsets.start);
+            let next_range = starts.find(|start| *start - first >= self.limits.batch_size.max(1));
+            self.rounded_end(first).min(next_range.unwrap_or(Offset::MAX))
+        } else {
+            span.end
+        };
+        Some(end.min(span.end).min(first.saturating_add(self.throttle.unwrap_or(i64::MAX))))
+    }
+
+    /// Locks a span, which begins at `first`.
+    fn take(&mut self, first: Offset, span: &mut Span) {
+        (span.state, span.delivery_count) = (self.lock.clone(), span.delivery_count.saturating_add(1));
+        let (last_offset, delivery_count) = (span.end.0 - 1, span.delivery_count);
+        let continues = self.previous.replace(span.acquisition.clone()).as_ref() == Some(&span.acquisition);
+        match self.acquired.last_mut() {
+            Some(last) if continues && last.last_offset + 1 == first.0 && last.delivery_count == delivery_count => {
+                last.last_offset = last_offset;
+            }
+            _ => self.acquired.push(AcquiredRecords { first_offset: first.0, last_offset, delivery_count }),
+        }
+    }
+}
+
+impl SharePartition {
+    /// How many more offsets may be in flight.
+    fn capacity(&self) -> i64 {
+        self.rules.max_in_flight - (self.end - self.start_offset())
+    }
+
+    fn next_acquirable(&self, from: Offset) -> Option<Offset> {
+        self.spans.range(from..).find(|(_, span)| span.is_acquirable()).map(|(first, _)| *first)
+    }
+
+    /// The first offset that can be acquired; `None` at the limit of in-flight records.
+    pub fn next_offset(&self) -> Option<Offset> {
+        self.next_acquirable(Offset::ZERO).or_else(|| (self.capacity() > 0).then_some(self.end))
+    }
+
+    /// The offsets whose batches [`acquire`](Self::acquire) needs, from the [next offset](Self::next_offset) on.
+    pub fn offsets_to_read(&self, max_records: i64) -> Option<Range<Offset>> {
+        let (from, mut left) = (self.next_offset()?, max_records);
+        for (first, span) in self.spans.range(from..).filter(|(_, span)| span.is_acquirable()) {
+            if span.end - *first >= left {
+                return Some(from..if span.delivery_count == 0 { *first + left } else { span.acquisition.end });
+            }
+            left -= span.end - *first;
+        }
+        Some(from..self.end.saturating_add(left.min(self.capacity()).max(0)))
+    }
+
+    /// Acquires records for a member. `batches` are consecutive, and begin with the log's first batch that ends after
+    /// the [next offset](Self::next_offset). Aborted records, and offsets before the first batch, are archived.
+    pub fn acquire(
+        &mut self,
+        member: &Arc<str>,
+        limits: AcquireLimits,
+        batches: &[LogBatch],
+        now_ms: i64,
+    ) -> Vec<AcquiredRecords> {
+        let (Some(from), Some(head), Some(tail)) = (self.next_offset(), batches.first(), batches.last()) else {
+            return Vec::new();
+        };
+        let (capacity, read_end) = (self.capacity(), tail.offsets.end);
+        let budget = if capacity > 0 { limits.max_records.min(capacity) } else { limits.max_records };
+        let deadline_ms = now_ms + i64::from(self.rules.lock_duration_ms);
+        let lock = RecordState::Acquired { member: Arc::clone(member), deadline_ms };
+        let mut acquirer =
+            Acquirer { lock, limits, batches, budget, throttle: None, previous: None, acquired: Vec::new() };
+        if from < head.offsets.start {
+            self.archive_gap(from..head.offsets.start);
+        }
+        let mut first = from;
+        loop {
+            first = self.next_acquirable(first).unwrap_or(self.end);
+            if first >= read_end {
+                break;
+            }
+            if first == self.end && capacity > 0 && acquirer.budget > 0 && acquirer.throttle.is_none() {
+                self.extend(acquirer.rounded_end(first).min(read_end), RecordState::Available, 0);
+            }
+            let chosen =
+                self.spans.get(&first).and_then(|it| acquirer.choose_end(first, it, self.rules.delivery_limit));
+            let Some(end) = chosen else { break };
+            first = self.deliver(first..end.min(read_end), &mut acquirer);
+        }
+        acquirer.acquired
+    }
+
+    /// Archives the available offsets that compaction has removed.
+    fn archive_gap(&mut self, gap: Range<Offset>) {
+        if self.spans.is_empty() {
+            return self.end = gap.end;
+        }
+        self.extend(gap.end, RecordState::Available, 0);
+        self.spans_in(gap).filter(|span| span.is_acquirable()).for_each(|span| span.change(RecordState::Archived));
+        self.needs_write = true;
+    }
+
+    /// Locks or archives the beginning of one span, up to the next boundary of aborted records. Returns where it ended.
+    fn deliver(&mut self, Range { start: first, end }: Range<Offset>, acquirer: &mut Acquirer<'_>) -> Offset {
+        let batches = acquirer.batches_from(first);
+        let is_aborted = batches[0].is_aborted;
+        let boundary = batches.iter().find(|batch| batch.is_aborted != is_aborted || batch.offsets.start >= end);
+        let end = boundary.map_or(end, |batch| batch.offsets.start.min(end));
+        acquirer.budget -= end - first;
+        acquirer.throttle = acquirer.throttle.map(|left| left - (end - first));
+        self.needs_write |= is_aborted;
+        for span in self.spans_in(first..end) {
+            if span.delivery_count == 0 && !acquirer.limits.is_strict {
+                span.acquisition = first..end;
+            }
+            if is_aborted { span.change(RecordState::Archived) } else { acquirer.take(first, span) }
+        }
+        end
+    }
+}

@@ -1,0 +1,312 @@
+//! The share coordinator. A share partition's state is its last snapshot plus the updates after it. The topic is not
+//! compacted: the log is deleted up to the oldest snapshot in use, and idle partitions get new snapshots so that this
+//! offset advances.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+
+use milena_protocol::messages::{
+    ShareSnapshotKey, ShareSnapshotValue, ShareUpdateKey, ShareUpdateValue, share_update_value,
+};
+use milena_protocol::{DecodeError, ErrorCode, Uuid};
+use milena_types::Offset;
+
+use super::batches::merge;
+use super::{ShareError, ShareKey, ShareState, StateBatch, StateOperation, StateResult};
+use crate::convert_state_batches;
+use crate::engine::{Cx, Engine, Replayed, Ticket};
+use crate::records::{Records, decode, versioned};
+
+const SNAPSHOT: i16 = 0;
+const UPDATE: i16 = 1;
+const VALUE_VERSION: i16 = 0;
+
+/// The share coordinator's settings.
+pub struct StateSettings {
+    /// `share.coordinator.snapshot.update.records.per.snapshot`.
+    pub updates_per_snapshot: i64,
+    /// `share.coordinator.cold.partition.snapshot.interval.ms`.
+    pub cold_snapshot_interval_ms: i64,
+    /// `share.coordinator.state.topic.prune.interval.ms`.
+    pub prune_interval_ms: i64,
+    /// Whether a partition exists, by topic id and index.
+    pub exists: Box<dyn Fn(Uuid, i32) -> bool>,
+}
+
+/// A request to the share coordinator.
+pub enum StateRequest<'r> {
+    /// An operation on one share partition.
+    Apply(&'r ShareKey, &'r StateOperation),
+    /// Topics have been deleted.
+    TopicsDeleted,
+}
+
+/// A periodic task.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StateTimer {
+    /// Writes snapshots of idle share partitions.
+    ColdSnapshots,
+    /// Deletes redundant records.
+    Prune,
+}
+
+/// What follows a commit.
+pub enum AfterCommit {
+    /// The response to a request.
+    Reply(Ticket, ShareState),
+    /// Deleting the records below an offset.
+    Prune(Offset),
+    /// Nothing.
+    Nothing,
+}
+
+/// The share partitions of one partition of `__share_group_state`.
+#[derive(Default)]
+pub struct ShareStates {
+    all: BTreeMap<ShareKey, StoredState>,
+    /// The offset after the last record.
+    end_offset: Offset,
+}
+
+#[derive(Default)]
+struct StoredState {
+    /// The last snapshot, with the later updates applied.
+    value: ShareSnapshotValue,
+    snapshot_offset: Offset,
+    updates: i64,
+    /// Unlike the epoch in `value`, an initialization does not reset it.
+    max_leader_epoch: i32,
+}
+
+impl StoredState {
+    fn summary(&self) -> ShareState {
+        let ShareSnapshotValue { state_epoch, leader_epoch, start_offset, delivery_complete_count, .. } = self.value;
+        ShareState { state_epoch, leader_epoch, start_offset, delivery_complete_count, batches: Vec::new() }
+    }
+
+    fn next_snapshot(&self, write_timestamp: i64) -> ShareSnapshotValue {
+        let snapshot_epoch = self.value.snapshot_epoch.wrapping_add(1);
+        ShareSnapshotValue { snapshot_epoch, write_timestamp, ..self.value.clone() }
+    }
+
+    /// Adds the record of a change: an update, or a snapshot if there are enough updates.
+    fn record(&self, key: &ShareKey, change: ShareState, records: &mut Records, cx: &Cx<'_, '_, ShareStates>) {
+        let start_offset = change.start_offset.max(self.value.start_offset);
+        let update = ShareUpdateValue {
+            snapshot_epoch: self.value.snapshot_epoch,
+            leader_epoch: change.leader_epoch,
+            start_offset,
+            delivery_complete_count: match change.start_offset.cmp(&self.value.start_offset) {
+                Ordering::Less => self.value.delivery_complete_count,
+                Ordering::Equal => self.value.delivery_complete_count.max(change.delivery_complete_count),
+                Ordering::Greater => change.delivery_complete_count,
+            },
+            state_batches: convert_state_batches!(merge(change.batches, start_offset) => share_update_value::StateBatch),
+        };
+        if self.updates < cx.settings().updates_per_snapshot {
+            let ShareSnapshotKey { group_id, topic_id, partition } = snapshot_key(key);
+            return records.put(&ShareUpdateKey { group_id, topic_id, partition }, &update, VALUE_VERSION);
+        }
+        let now_ms = cx.now().wall_ms;
+        let mut snapshot = ShareSnapshotValue { create_timestamp: now_ms, ..self.next_snapshot(now_ms) };
+        apply_update(&mut snapshot, &update);
+        records.put(&snapshot_key(key), &snapshot, VALUE_VERSION);
+    }
+}
+
+fn apply_update(value: &mut ShareSnapshotValue, update: &ShareUpdateValue) {
+    if update.start_offset != -1 {
+        value.start_offset = update.start_offset;
+    }
+    if update.leader_epoch != -1 {
+        value.leader_epoch = update.leader_epoch;
+    }
+    value.delivery_complete_count = update.delivery_complete_count;
+    value.state_batches.extend(convert_state_batches!(update.state_batches => StateBatch));
+    value.state_batches = merge(std::mem::take(&mut value.state_batches), value.start_offset);
+}
+
+fn snapshot_key(key: &ShareKey) -> ShareSnapshotKey<'_> {
+    ShareSnapshotKey { group_id: (*key.group).into(), topic_id: key.topic, partition: key.partition }
+}
+
+impl ShareStates {
+    /// The number of share partitions.
+    pub fn count(&self) -> usize {
+        self.all.len()
+    }
+
+    /// Validates an operation in Kafka's order, and returns the current state.
+    fn check(
+        &self,
+        key: &ShareKey,
+        operation: &StateOperation,
+        settings: &StateSettings,
+    ) -> Result<Option<&StoredState>, ShareError> {
+        let (leader_epoch, state_epoch) = match operation {
+            StateOperation::Initialize { state_epoch, .. } => (None, Some(*state_epoch)),
+            StateOperation::Read { leader_epoch } => (Some(*leader_epoch), None),
+            StateOperation::Write(change) => (Some(change.leader_epoch), Some(change.state_epoch)),
+            StateOperation::Delete | StateOperation::Summary => (None, None),
+        };
+        let is_below = |epoch: Option<i32>, min| epoch.is_some_and(|epoch| epoch < min);
+        let invalid = |message| Err(ShareError::new(ErrorCode::INVALID_REQUEST, message));
+        if key.partition < 0 || is_below(leader_epoch, 0) || is_below(state_epoch, 0) {
+            return invalid("the partition and the epochs must not be negative");
+        }
+        match self.all.get(key) {
+            None if leader_epoch.is_some() => invalid("the share partition is not initialized"),
+            Some(it) if is_below(leader_epoch, it.max_leader_epoch) => Err(ErrorCode::FENCED_LEADER_EPOCH.into()),
+            Some(it) if is_below(state_epoch, it.value.state_epoch) => Err(ErrorCode::FENCED_STATE_EPOCH.into()),
+            _ if !(settings.exists)(key.topic, key.partition) => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.into()),
+            stored => Ok(stored),
+        }
+    }
+
+    /// Adds an operation's record, and returns its result.
+    fn apply(
+        &self,
+        key: &ShareKey,
+        operation: &StateOperation,
+        records: &mut Records,
+        cx: &Cx<'_, '_, Self>,
+    ) -> StateResult {
+        match (operation, self.check(key, operation, cx.settings())?) {
+            (&StateOperation::Initialize { state_epoch, start_offset }, stored) => {
+                let snapshot = ShareSnapshotValue {
+                    snapshot_epoch: stored.map_or(0, |stored| stored.value.snapshot_epoch.wrapping_add(1)),
+                    state_epoch,
+                    start_offset,
+                    delivery_complete_count: if start_offset == -1 { -1 } else { 0 },
+                    create_timestamp: cx.now().wall_ms,
+                    write_timestamp: cx.now().wall_ms,
+                    ..Default::default()
+                };
+                records.put(&snapshot_key(key), &snapshot, VALUE_VERSION);
+            }
+            (_, None) => {}
+            (&StateOperation::Read { leader_epoch }, Some(stored)) => {
+                let summary = ShareState { leader_epoch, ..stored.summary() };
+                if leader_epoch != stored.value.leader_epoch {
+                    stored.record(key, summary.clone(), records, cx);
+                }
+                return Ok(ShareState { batches: stored.value.state_batches.clone(), ..summary });
+            }
+            (StateOperation::Write(change), Some(stored)) => {
+                stored.record(
+                    key,
+                    ShareState { leader_epoch: stored.value.leader_epoch, ..change.clone() },
+                    records,
+                    cx,
+                );
+            }
+            (StateOperation::Delete, Some(_)) => records.remove(&snapshot_key(key)),
+            (StateOperation::Summary, Some(stored)) => return Ok(stored.summary()),
+        }
+        Ok(ShareState::default())
+    }
+
+    fn remove_deleted_topics(&self, cx: &mut Cx<'_, '_, Self>) {
+        let mut records = cx.records().splittable();
+        let deleted = self.all.keys().filter(|key| !(cx.settings().exists)(key.topic, key.partition));
+        deleted.for_each(|key| records.remove(&snapshot_key(key)));
+        cx.write(records, AfterCommit::Nothing);
+    }
+
+    /// Rewrites the old snapshots, unless all snapshots are such copies already: then little has been written since.
+    fn snapshot_cold_partitions(&self, cx: &mut Cx<'_, '_, Self>) {
+        if self.all.values().all(|stored| stored.value.create_timestamp != stored.value.write_timestamp) {
+            return;
+        }
+        let (mut records, now_ms) = (cx.records().splittable(), cx.now().wall_ms);
+        for (key, stored) in &self.all {
+            if now_ms.saturating_sub(stored.value.write_timestamp) >= cx.settings().cold_snapshot_interval_ms {
+                records.put(&snapshot_key(key), &stored.next_snapshot(now_ms), VALUE_VERSION);
+            }
+        }
+        cx.write(records, AfterCommit::Nothing);
+    }
+
+    fn schedule(cx: &mut Cx<'_, '_, Self>) {
+        cx.set_timer_if_absent(StateTimer::ColdSnapshots, cx.settings().cold_snapshot_interval_ms);
+        cx.set_timer_if_absent(StateTimer::Prune, cx.settings().prune_interval_ms);
+    }
+}
+
+impl Engine for ShareStates {
+    type Settings = StateSettings;
+    type Request<'r> = StateRequest<'r>;
+    type Reply = StateResult;
+    type Timer = StateTimer;
+    type After = AfterCommit;
+    /// The records below this offset may be deleted.
+    type Effect = Offset;
+
+    fn replay(&mut self, record: &Replayed<'_>) -> Result<(), DecodeError> {
+        self.end_offset = record.offset + 1;
+        if !matches!(record.kind, SNAPSHOT | UPDATE) {
+            return Ok(());
+        }
+        // Both keys have the same fields.
+        let ShareSnapshotKey { group_id, topic_id, partition } = decode(record.key, 0)?;
+        let key = ShareKey { group: group_id.into(), topic: topic_id, partition };
+        let Some((version, value)) = versioned(record.value)? else {
+            self.all.remove(&key);
+            return Ok(());
+        };
+        // A pruned log may begin with updates, which a later snapshot or tombstone replaces.
+        let stored = self.all.entry(key).or_default();
+        if record.kind == SNAPSHOT {
+            (stored.value, stored.snapshot_offset, stored.updates) = (decode(value, version)?, record.offset, 0);
+        } else {
+            apply_update(&mut stored.value, &decode(value, version)?);
+            stored.updates += 1;
+        }
+        stored.max_leader_epoch = stored.max_leader_epoch.max(stored.value.leader_epoch);
+        Ok(())
+    }
+
+    fn replay_end_of_transaction(&mut self, _: i64, _: bool) {}
+
+    fn loaded(&mut self, cx: &mut Cx<'_, '_, Self>) {
+        self.remove_deleted_topics(cx);
+        Self::schedule(cx);
+    }
+
+    fn handle(&mut self, ticket: Ticket, request: StateRequest<'_>, cx: &mut Cx<'_, '_, Self>) {
+        let StateRequest::Apply(key, operation) = request else {
+            self.remove_deleted_topics(cx);
+            return cx.reply(ticket, Ok(ShareState::default()));
+        };
+        let mut records = cx.records();
+        match self.apply(key, operation, &mut records, cx) {
+            Ok(state) if !records.is_empty() => cx.write(records, AfterCommit::Reply(ticket, state)),
+            result => cx.reply_when_committed(ticket, result),
+        }
+    }
+
+    fn fire(&mut self, timer: StateTimer, cx: &mut Cx<'_, '_, Self>) {
+        match timer {
+            StateTimer::ColdSnapshots => self.snapshot_cold_partitions(cx),
+            StateTimer::Prune => {
+                // An earlier write of the tombstones may have failed.
+                self.remove_deleted_topics(cx);
+                let oldest = self.all.values().map(|stored| stored.snapshot_offset).min();
+                // The empty write waits until the snapshots that replace the older records are committed.
+                cx.write(cx.records(), AfterCommit::Prune(oldest.unwrap_or(self.end_offset)));
+            }
+        }
+        Self::schedule(cx);
+    }
+
+    fn settle(&mut self, after: AfterCommit, outcome: Result<(), ErrorCode>, cx: &mut Cx<'_, '_, Self>) {
+        match after {
+            AfterCommit::Reply(ticket, state) => cx.reply(ticket, outcome.map(|()| state).map_err(Into::into)),
+            AfterCommit::Prune(offset) if outcome.is_ok() => cx.effect(offset),
+            AfterCommit::Prune(_) | AfterCommit::Nothing => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,81 @@
+use super::*;
+use crate::test_log::{Harness, TestLog};
+
+fn call(harness: &mut Harness<ShareStates>, partition: i32, operation: &StateOperation) -> Option<StateResult> {
+    let key = ShareKey { group: "g".into(), topic: Uuid::ZERO, partition };
+    let ticket = harness.send(StateRequest::Apply(&key, operation));
+    harness.reply(ticket)
+}
+
+/// A coordinator with the initialized partitions 0 and 1.
+fn coordinator() -> Harness<ShareStates> {
+    let settings = StateSettings {
+        updates_per_snapshot: 2,
+        cold_snapshot_interval_ms: 1_000,
+        prune_interval_ms: 600,
+        exists: Box::new(|_, _| true),
+    };
+    let mut harness = Harness::load(TestLog::new(), settings);
+    for partition in 0..2 {
+        call(&mut harness, partition, &StateOperation::Initialize { state_epoch: 0, start_offset: 0 })
+            .unwrap()
+            .unwrap();
+    }
+    harness
+}
+
+fn accept(offset: i64) -> StateOperation {
+    let batch = StateBatch { first_offset: offset, last_offset: offset, delivery_state: 2, delivery_count: 1 };
+    StateOperation::Write(ShareState { start_offset: 0, batches: vec![batch], ..Default::default() })
+}
+
+fn read_all(harness: &mut Harness<ShareStates>) -> [StateResult; 2] {
+    [0, 1].map(|partition| call(harness, partition, &StateOperation::Read { leader_epoch: 0 }).unwrap())
+}
+
+#[test]
+fn the_pruned_log_has_the_whole_state_and_an_idle_one_stops_growing() {
+    let mut harness = coordinator();
+    for offset in [1, 3, 5, 7] {
+        call(&mut harness, 0, &accept(offset)).unwrap().unwrap();
+    }
+    let before = read_all(&mut harness);
+    assert_eq!(before[0].as_ref().unwrap().batches.len(), 4);
+    harness.advance(1_200);
+    // Partition 1 holds the log back until its cold snapshot.
+    assert_eq!(harness.effects, [Offset(1), Offset(6)]);
+    harness.log.batches.drain(..6);
+    let mut harness = harness.restart();
+    harness.advance(10_000);
+    assert_eq!((read_all(&mut harness), harness.log.end_offset()), (before, Offset(8)));
+}
+
+#[test]
+fn responses_and_pruning_wait_for_the_commit() {
+    let mut harness = coordinator();
+    harness.log.commits = false;
+    assert_eq!(call(&mut harness, 0, &StateOperation::Delete), None);
+    assert_eq!(call(&mut harness, 0, &StateOperation::Summary), None);
+    harness.advance(600);
+    assert_eq!(harness.effects, []);
+    harness.log.commits = true;
+    harness.drive();
+    assert_eq!((harness.replies.len(), harness.effects), (2, vec![Offset(1)]));
+}
+
+#[test]
+fn a_read_fences_earlier_leaders_also_after_a_restart() {
+    let mut harness = coordinator();
+    call(&mut harness, 0, &StateOperation::Read { leader_epoch: 1 }).unwrap().unwrap();
+    assert_eq!(call(&mut harness.restart(), 0, &accept(0)), Some(Err(ErrorCode::FENCED_LEADER_EPOCH.into())));
+}
+
+#[test]
+fn the_state_of_a_deleted_topic_is_removed_at_once_or_at_the_next_load() {
+    let mut harness = coordinator();
+    harness.settings.exists = Box::new(|_, partition| partition == 0);
+    harness.call(StateRequest::TopicsDeleted).unwrap();
+    assert_eq!(harness.runtime.engine().count(), 1);
+    harness.settings.exists = Box::new(|_, _| false);
+    assert_eq!(harness.restart().runtime.engine().count(), 0);
+}
