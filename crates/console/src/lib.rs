@@ -1,1 +1,20 @@
-//! The web console.
+//! The web console: server-rendered pages that act on a cluster through the Kafka API, as the logged-in user.
+//!
+//! Nothing runs in the background. An open page polls its own URL, and each poll adds a sample to the session's charts.
+
+mod chart;
+mod cluster;
+mod context;
+mod error;
+mod figures;
+mod guard;
+mod history;
+mod options;
+mod pages;
+mod params;
+mod records;
+mod router;
+mod session;
+
+pub use options::{Latency, LocalNode, Options, Segment, Traffic};
+pub use router::Console;

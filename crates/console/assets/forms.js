@@ -1,0 +1,83 @@
+// Dialogs, search as you type, and forms that keep their input after an error.
+import { refresh } from "./live.js";
+import { attempt, describe, find, load } from "./page.js";
+
+const TYPING_PAUSE_MS = 150;
+
+/** @type {WeakSet<HTMLFormElement>} */
+const submitting = new WeakSet();
+let searchTimer = 0;
+
+/**
+ * The fields that are not empty.
+ * @param {HTMLFormElement} form
+ * @param {HTMLElement | null} [submitter]
+ */
+function fields(form, submitter) {
+  const pairs = [...new FormData(form, submitter)].map(([name, value]) => [name, String(value)]);
+  return new URLSearchParams(pairs.filter(([, value]) => value));
+}
+
+/**
+ * @param {HTMLFormElement} form
+ * @param {string} message
+ */
+function showError(form, message) {
+  // The next update of the page would remove an error from a row.
+  if (form.dataset.confirm) return alert(message);
+  form.querySelector(".alert")?.remove();
+  const error = Object.assign(document.createElement("p"), { className: "alert", role: "alert", textContent: message });
+  form.insertBefore(error, form.querySelector(":scope > .actions, :scope > table"));
+}
+
+/** @param {SubmitEvent} event */
+async function submit(event) {
+  const form = event.target;
+  if (!(form instanceof HTMLFormElement)) return;
+  event.preventDefault();
+  const body = fields(form, event.submitter);
+  if (form.method === "get") return location.assign(`?${body}`);
+  if (submitting.has(form) || (form.dataset.confirm && !confirm(form.dataset.confirm))) return;
+  submitting.add(form);
+  form.ariaBusy = "true";
+  try {
+    location.assign((await load(form.action, { method: "POST", body })).url);
+    addEventListener("pagehide", () => release(form), { once: true });
+  } catch (error) {
+    release(form);
+    showError(form, describe(error));
+  }
+}
+
+/** @param {HTMLFormElement} form */
+function release(form) {
+  submitting.delete(form);
+  form.ariaBusy = null;
+}
+
+/** @param {Event} event */
+function search({ target }) {
+  const form = target instanceof Element && target.closest("form[data-instant]");
+  if (!(form instanceof HTMLFormElement)) return;
+  clearTimeout(searchTimer);
+  searchTimer = setTimeout(() => {
+    history.replaceState(null, "", `?${fields(form)}`);
+    attempt(refresh);
+  }, TYPING_PAUSE_MS);
+}
+
+/** @param {MouseEvent} event */
+function click({ target }) {
+  if (!(target instanceof Element)) return;
+  const dialog = target.closest("[data-open]")?.getAttribute("data-open");
+  if (dialog) find(`#${dialog}`, HTMLDialogElement).showModal();
+  if (target.closest("[data-close]")) target.closest("dialog")?.close();
+  if (target.closest("[data-back]")) history.back();
+  if (!target.closest("a") && !getSelection()?.toString()) target.closest("#records tr")?.querySelector("a")?.click();
+}
+
+export function watchForms() {
+  document.addEventListener("submit", submit);
+  document.addEventListener("input", search);
+  document.addEventListener("click", click);
+}

@@ -1,0 +1,179 @@
+//! A request as a page sees it, and the responses that a page can give.
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Instant;
+
+use askama::filters::HtmlSafe;
+use askama::{DynTemplate, Template};
+use milena_client::{Admin, Client, Topic};
+use milena_http::header::{self, HeaderValue};
+use milena_http::{Body, Response, StatusCode};
+
+use crate::cluster::ClusterView;
+use crate::error::{PageError, Result};
+use crate::figures::Figure;
+use crate::history::{Points, Sample};
+use crate::options::Options;
+use crate::params::{Params, url};
+use crate::session::Session;
+
+pub(crate) const PAGE_ROWS: usize = 50;
+
+/// The navigation: path, name and shortcut key.
+const SECTIONS: [(&str, &str, char); 9] = [
+    ("/", "Overview", 'o'),
+    ("/topics", "Topics", 't'),
+    ("/groups", "Groups", 'c'),
+    ("/transactions", "Transactions", 'x'),
+    ("/reassignments", "Reassignments", 'r'),
+    ("/doctor", "Doctor", 'd'),
+    ("/users", "Users", 'u'),
+    ("/acls", "ACLs", 'a'),
+    ("/quotas", "Quotas", 'q'),
+];
+
+/// The values of `done`, which confirms a change after a redirect. A link cannot inject other text.
+const CONFIRMATIONS: [&str; 6] = ["Aborted", "Created", "Deleted", "Saved", "Produced", "Offsets reset"];
+
+pub(crate) struct Context {
+    pub(crate) options: Arc<Options>,
+    pub(crate) session: Arc<Session>,
+    pub(crate) path: String,
+    /// The name of the navigation entry that the page belongs to.
+    pub(crate) section: &'static str,
+    /// The query string, or the form of a POST.
+    pub(crate) params: Params,
+}
+
+#[derive(Template)]
+#[template(path = "layout.html")]
+struct Layout<'a> {
+    cx: &'a Context,
+    title: &'a str,
+    /// The output of another template.
+    content: String,
+    is_live: bool,
+    done: Option<&'a str>,
+}
+
+#[derive(Template)]
+#[template(path = "error.html")]
+struct ErrorPage<'a> {
+    title: &'a str,
+    error: &'a PageError,
+}
+
+/// The links to the other pages of a list.
+#[derive(Template)]
+#[template(path = "parts/pager.html")]
+pub(crate) struct Pager {
+    first: usize,
+    last: usize,
+    pub(crate) total: usize,
+    previous: Option<String>,
+    next: Option<String>,
+}
+
+impl HtmlSafe for Pager {}
+
+impl Context {
+    pub(crate) fn cluster(&self) -> &ClusterView {
+        &self.session.cluster
+    }
+
+    pub(crate) fn admin(&self) -> &Admin {
+        &self.cluster().admin
+    }
+
+    pub(crate) fn client(&self) -> &Client {
+        self.admin().client()
+    }
+
+    pub(crate) fn can_write(&self) -> bool {
+        !self.options.read_only
+    }
+
+    /// The topic that the request names.
+    pub(crate) async fn topic(&self) -> Result<Arc<Topic>> {
+        Ok(self.client().topic(self.params.required("topic")?, false).await?)
+    }
+
+    /// Adds a sample, if there is one, to a series of the session and returns the series.
+    pub(crate) fn record(&self, key: &[&str], sample: Option<Sample>) -> Points {
+        let record = |sample| self.session.history.lock().record(key.join("\0"), sample, Instant::now());
+        sample.map(record).unwrap_or_default()
+    }
+
+    /// Tests texts against the search box, ignoring case.
+    pub(crate) fn search(&self) -> impl Fn(&str) -> bool {
+        let wanted = self.params.text("q").trim().to_lowercase();
+        move |text| wanted.is_empty() || text.to_lowercase().contains(&wanted)
+    }
+
+    /// The first page of this URL, with one field replaced.
+    pub(crate) fn link(&self, name: &str, value: impl Display) -> String {
+        self.link_to(&self.path, name, &value.to_string())
+    }
+
+    pub(crate) fn link_to(&self, path: &str, name: &str, value: &str) -> String {
+        let kept = self.params.pairs().filter(|(key, _)| ![name, "page", "at", "after", "done"].contains(key));
+        url(path, &kept.chain([(name, value)]).collect::<Vec<_>>())
+    }
+
+    /// The rows of the requested page.
+    pub(crate) fn paginate<'r, T>(&self, rows: &'r [T]) -> (&'r [T], Pager) {
+        let pager = self.pager(rows.len());
+        (&rows[pager.first - 1..pager.last], pager)
+    }
+
+    fn pager(&self, total: usize) -> Pager {
+        let pages = total.div_ceil(PAGE_ROWS).max(1);
+        let page = self.params.text("page").parse().unwrap_or(1).clamp(1, pages);
+        let link = |page| (1..=pages).contains(&page).then(|| self.link("page", page));
+        let (first, last) = ((page - 1) * PAGE_ROWS + 1, total.min(page * PAGE_ROWS));
+        Pager { first, last, total, previous: link(page - 1), next: link(page + 1) }
+    }
+
+    pub(crate) fn page(&self, title: &str, content: &dyn DynTemplate) -> Result<Response> {
+        self.render(StatusCode::OK, title, content, false)
+    }
+
+    /// A page that the browser keeps up to date.
+    pub(crate) fn live_page(&self, title: &str, content: &dyn DynTemplate) -> Result<Response> {
+        self.render(StatusCode::OK, title, content, true)
+    }
+
+    pub(crate) fn error_page(&self, error: &PageError) -> Result<Response> {
+        let title = match error.status {
+            StatusCode::NOT_FOUND => "Not found",
+            StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED => "Not allowed",
+            StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT => "The cluster is unavailable",
+            _ => "The request failed",
+        };
+        self.render(error.status, title, &ErrorPage { title, error }, false)
+    }
+
+    fn render(&self, status: StatusCode, title: &str, content: &dyn DynTemplate, is_live: bool) -> Result<Response> {
+        let done = self.params.get("done").filter(|done| CONFIRMATIONS.contains(done));
+        html(status, &Layout { cx: self, title, content: content.dyn_render()?, is_live, done })
+    }
+}
+
+pub(crate) fn html(status: StatusCode, document: &dyn DynTemplate) -> Result<Response> {
+    Ok(milena_http::response(status, "text/html; charset=utf-8", document.dyn_render()?))
+}
+
+pub(crate) fn redirect(path: &str, fields: &[(&str, &str)]) -> Result<Response> {
+    with_header(milena_http::text(StatusCode::SEE_OTHER, ""), header::LOCATION, &url(path, fields))
+}
+
+pub(crate) fn download(name: &str, content_type: &'static str, body: Body) -> Result<Response> {
+    let response = milena_http::response(StatusCode::OK, content_type, body);
+    with_header(response, header::CONTENT_DISPOSITION, &format!("attachment; filename={name:?}"))
+}
+
+pub(crate) fn with_header(mut response: Response, name: header::HeaderName, value: &str) -> Result<Response> {
+    response.headers_mut().insert(name, HeaderValue::from_str(value).map_err(PageError::internal)?);
+    Ok(response)
+}

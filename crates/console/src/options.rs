@@ -1,0 +1,79 @@
+//! The console's settings, and the data that it takes from the node that serves it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_client::ClientBuilder;
+use milena_schema::{Codec, Registry};
+
+/// The settings of a console.
+pub struct Options {
+    /// The connection to the cluster. Every visitor gets the credentials that it holds.
+    pub client: ClientBuilder,
+    /// The listener's SASL mechanisms. If there are any, every visitor logs in with PLAIN or SCRAM.
+    pub login: Vec<String>,
+    /// Rejects every change to the cluster.
+    pub read_only: bool,
+    /// The names that the `Host` header may have, besides `localhost` and IP addresses.
+    pub hosts: Vec<String>,
+    /// Decodes keys and values in the Confluent wire format.
+    pub registry: Option<Registry>,
+    /// Schemas of values by topic, which take precedence over the registry.
+    pub schemas: BTreeMap<String, Codec>,
+    /// The node that serves the console, if it is a broker of the cluster.
+    pub node: Option<Arc<dyn LocalNode>>,
+}
+
+impl Options {
+    /// A console without login or schemas that can change the cluster.
+    pub fn new(client: ClientBuilder) -> Self {
+        let (login, hosts, schemas) = Default::default();
+        Self { client, login, read_only: false, hosts, registry: None, schemas, node: None }
+    }
+}
+
+/// Data that the Kafka API lacks. The console checks the visitor's ACLs before it shows any.
+pub trait LocalNode: Send + Sync {
+    /// The node id.
+    fn id(&self) -> i32;
+    /// The totals since the node started.
+    fn traffic(&self) -> Traffic;
+    /// The segments of the node's replica, oldest first, or `None` if it has no replica. May block.
+    fn segments(&self, topic: &str, partition: i32) -> Option<Vec<Segment>>;
+}
+
+/// A broker's client traffic.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Traffic {
+    /// Records produced.
+    pub records_in: u64,
+    /// Bytes produced.
+    pub bytes_in: u64,
+    /// Bytes fetched.
+    pub bytes_out: u64,
+    /// Produce requests.
+    pub produce: Latency,
+    /// Fetch requests.
+    pub fetch: Latency,
+}
+
+/// The requests of one API.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Latency {
+    /// The number of requests.
+    pub requests: u64,
+    /// The sum of their durations.
+    pub total: Duration,
+}
+
+/// A segment of a replica.
+#[derive(Debug, Clone, Copy)]
+pub struct Segment {
+    /// The offset in its file name.
+    pub base_offset: i64,
+    /// The size of its `.log` file.
+    pub bytes: u64,
+    /// Its largest timestamp, in milliseconds since the epoch.
+    pub max_timestamp: Option<i64>,
+}

@@ -1,0 +1,65 @@
+//! ACLs.
+
+use askama::Template;
+use milena_client::admin::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType};
+use milena_http::Response;
+use milena_protocol::ErrorCode;
+
+use crate::context::{Context, Pager, redirect};
+use crate::error::{PageError, Result, single};
+use crate::params::Params;
+
+#[derive(Template)]
+#[template(path = "acls.html")]
+struct AclsPage<'a> {
+    cx: &'a Context,
+    has_authorizer: bool,
+    rows: &'a [Acl],
+    pager: Pager,
+}
+
+fn operations() -> impl Iterator<Item = AclOperation> {
+    (AclOperation::READ.0..=AclOperation::TWO_PHASE_COMMIT.0).map(AclOperation).chain([AclOperation::ALL])
+}
+
+fn resource_types() -> impl Iterator<Item = AclResourceType> {
+    (AclResourceType::TOPIC.0..=AclResourceType::USER.0).map(AclResourceType)
+}
+
+pub(crate) async fn list(cx: &Context) -> Result<Response> {
+    let (has_authorizer, mut acls) = match cx.admin().describe_acls(&AclFilter::default()).await {
+        Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => (false, Vec::new()),
+        acls => (true, acls?),
+    };
+    let matches = cx.search();
+    acls.retain(|acl| matches(&acl.principal) || matches(&acl.resource_name));
+    let (rows, pager) = cx.paginate(&acls);
+    cx.live_page("ACLs", &AclsPage { cx, has_authorizer, rows, pager })
+}
+
+fn parse(form: &Params) -> Result<Acl> {
+    let resource_type = form.parsed("resource", AclResourceType::from_name)?;
+    let is_cluster = resource_type == AclResourceType::CLUSTER && !form.has("name");
+    Ok(Acl {
+        resource_type,
+        resource_name: if is_cluster { "kafka-cluster" } else { form.required("name")? }.to_owned(),
+        pattern_type: form.parsed("pattern", AclPatternType::from_name)?,
+        principal: form.required("principal")?.to_owned(),
+        host: form.text("host").to_owned(),
+        operation: form.parsed("operation", AclOperation::from_name)?,
+        permission: form.parsed("permission", AclPermission::from_name)?,
+    })
+}
+
+pub(crate) async fn create(cx: &Context) -> Result<Response> {
+    cx.params.required("host")?;
+    single(cx.admin().create_acls(vec![parse(&cx.params)?]).await?)?;
+    redirect("/acls", &[("done", "Created")])
+}
+
+pub(crate) async fn delete(cx: &Context) -> Result<Response> {
+    if single(cx.admin().delete_acls(vec![parse(&cx.params)?.into()]).await?)?.is_empty() {
+        return Err(PageError::not_found("The ACL does not exist."));
+    }
+    redirect("/acls", &[("done", "Deleted")])
+}

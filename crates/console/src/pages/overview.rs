@@ -1,0 +1,146 @@
+//! The overview of the cluster, and the findings of `milena doctor`.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use askama::Template;
+use milena_client::admin::{AclOperation, BrokerDescription, OffsetSpec, QuorumDescription};
+use milena_client::{Partition, Target};
+use milena_http::Response;
+use milena_inspect::cluster_state::with_fenced;
+use milena_inspect::doctor::{Finding, Level};
+use milena_protocol::messages::DescribeClusterRequest;
+
+use super::topics::{TopicRow, topic_rows};
+use crate::chart::Chart;
+use crate::cluster::{optional, topic_sum, total_lag};
+use crate::context::Context;
+use crate::error::Result;
+use crate::figures::{Figure, Unit};
+use crate::history::Sample;
+use crate::options::{Latency, LocalNode};
+
+const TOP_TOPICS: usize = 5;
+
+#[derive(Template)]
+#[template(path = "overview.html")]
+struct OverviewPage<'a> {
+    cx: &'a Context,
+    id: String,
+    brokers: Vec<BrokerRow>,
+    quorum: Result<QuorumDescription>,
+    topics: usize,
+    partitions: usize,
+    offline: usize,
+    under_replicated: usize,
+    groups: Option<i64>,
+    lag: Option<i64>,
+    bytes: Option<i64>,
+    charts: Vec<Chart>,
+    has_traffic: bool,
+    rows: Vec<TopicRow>,
+}
+
+struct BrokerRow {
+    broker: BrokerDescription,
+    leaders: usize,
+    replicas: usize,
+}
+
+pub(crate) async fn show(cx: &Context) -> Result<Response> {
+    let (view, topics) = (cx.cluster(), cx.cluster().topics().await?);
+    let started = Instant::now();
+    let cluster = with_fenced(cx.admin()).await?;
+    let round_trip = started.elapsed().as_secs_f64() * 1000.0;
+    let mut public: Vec<_> = topics.iter().filter(|topic| !topic.is_internal).cloned().collect();
+    let ends = view.offsets(&public, OffsetSpec::Latest).await;
+    let records = Sample::Counter { total: ends.values().map(|end| *end as f64).sum(), parts: ends.len() };
+    let records = [("produced", cx.record(&["records"], Some(records)))];
+    let mut charts = vec![Chart::new("Records per second", "cluster", Unit::Count, &records)];
+    let (quorum, sizes, groups, node) =
+        tokio::join!(optional(cx.admin().describe_quorum()), view.sizes(), view.groups(), visible_node(cx));
+    let bytes = sizes.values().copied().reduce(i64::saturating_add);
+    charts.extend(node.map_or_else(|| api_charts(cx, bytes, round_trip), |node| node_charts(cx, node)));
+    public.sort_by_cached_key(|topic| Reverse(topic_sum(&ends, topic)));
+    let partitions: Vec<&Partition> = topics.iter().flat_map(|topic| &topic.partitions).collect();
+    let page = OverviewPage {
+        cx,
+        id: cluster.id,
+        brokers: broker_rows(cluster.brokers, &partitions),
+        quorum,
+        topics: public.len(),
+        partitions: partitions.len(),
+        offline: partitions.iter().filter(|it| it.leader.is_none()).count(),
+        under_replicated: partitions.iter().filter(|it| it.isr.len() < it.replicas.len()).count(),
+        groups: groups.as_ref().ok().and_then(|groups| groups.len().figure()),
+        lag: groups.unwrap_or_default().iter().filter_map(|it| total_lag(&it.partitions)).reduce(i64::saturating_add),
+        bytes,
+        charts,
+        has_traffic: node.is_some(),
+        rows: topic_rows(cx, &public[..public.len().min(TOP_TOPICS)]).await,
+    };
+    cx.live_page("Overview", &page)
+}
+
+fn broker_rows(brokers: Vec<BrokerDescription>, partitions: &[&Partition]) -> Vec<BrokerRow> {
+    let mut counts = BTreeMap::<i32, (usize, usize)>::new();
+    for partition in partitions {
+        for id in &partition.replicas {
+            let (leaders, replicas) = counts.entry(*id).or_default();
+            *leaders += usize::from(partition.leader == Some(*id));
+            *replicas += 1;
+        }
+    }
+    let row = |broker: BrokerDescription| {
+        let (leaders, replicas) = counts.get(&broker.id).copied().unwrap_or_default();
+        BrokerRow { broker, leaders, replicas }
+    };
+    brokers.into_iter().map(row).collect()
+}
+
+/// The local node, if the user has Describe on the cluster.
+async fn visible_node(cx: &Context) -> Option<&dyn LocalNode> {
+    let node = cx.options.node.as_deref()?;
+    let request = DescribeClusterRequest { include_cluster_authorized_operations: true, ..Default::default() };
+    let operations =
+        cx.client().call(Target::Any, &request).read(|response| Ok(response.cluster_authorized_operations));
+    (optional(operations).await.ok()? & (1 << AclOperation::DESCRIBE.0) != 0).then_some(node)
+}
+
+fn node_charts(cx: &Context, node: &dyn LocalNode) -> [Chart; 2] {
+    let (traffic, scope) = (node.traffic(), format!("broker {}", node.id()));
+    let series = |name: &'static str, sample| (name, cx.record(&["node", name], Some(sample)));
+    let rate = |name, total: u64| series(name, Sample::Counter { total: total as f64, parts: 1 });
+    let mean =
+        |name, it: Latency| series(name, Sample::Mean { sum: it.total.as_secs_f64() * 1000.0, count: it.requests });
+    let bytes = [rate("in", traffic.bytes_in), rate("out", traffic.bytes_out)];
+    let latency = [mean("produce", traffic.produce), mean("fetch", traffic.fetch)];
+    [
+        Chart::new("Bytes per second", &scope, Unit::Bytes, &bytes),
+        Chart::new("Mean latency", &scope, Unit::Milliseconds, &latency),
+    ]
+}
+
+fn api_charts(cx: &Context, bytes: Option<i64>, round_trip: f64) -> [Chart; 2] {
+    let series = |name: &'static str, value: Option<f64>| [(name, cx.record(&[name], value.map(Sample::Gauge)))];
+    [
+        Chart::new("Log size", "cluster", Unit::Bytes, &series("stored", bytes.map(|bytes| bytes as f64))),
+        Chart::new("Latency", "from the console", Unit::Milliseconds, &series("round trip", Some(round_trip))),
+    ]
+}
+
+#[derive(Template)]
+#[template(path = "doctor.html")]
+struct DoctorPage<'a> {
+    /// The most severe first.
+    problems: Vec<&'a Finding>,
+    passed: Vec<&'a Finding>,
+}
+
+pub(crate) async fn doctor(cx: &Context) -> Result<Response> {
+    let findings = cx.cluster().findings().await?;
+    let of = |level| findings.all.iter().filter(move |finding| finding.level == level);
+    let problems = [Level::Error, Level::Warning, Level::Note].into_iter().flat_map(of).collect();
+    cx.page("Doctor", &DoctorPage { problems, passed: of(Level::Ok).collect() })
+}

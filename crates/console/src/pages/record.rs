@@ -1,0 +1,173 @@
+//! One record, and the header of its batch field by field.
+
+use std::ops::ControlFlow;
+
+use askama::Template;
+use milena_client::Topic;
+use milena_http::Response;
+use milena_records::{Batch, EndTransaction, layout};
+
+use super::partition::named_partition;
+use crate::context::{Context, download};
+use crate::error::{PageError, Result};
+use crate::figures::Figure;
+use crate::records::fetch::{Fetched, MAX_FETCH_BYTES, StoredRecord, Visibility, blocking, fetch};
+use crate::records::payload::{Detail, Format, Payload, hex};
+use crate::records::query::{RecordPart, RecordQuery};
+
+const MAX_HEADERS: usize = 100;
+
+#[derive(Template)]
+#[template(path = "record.html")]
+struct RecordPage<'a> {
+    cx: &'a Context,
+    topic: &'a Topic,
+    partition: i32,
+    record: RecordDetails,
+}
+
+struct RecordDetails {
+    offset: i64,
+    timestamp: i64,
+    visibility: Visibility,
+    parts: [(&'static str, Payload); 2],
+    headers: Vec<(Payload, Payload)>,
+    header_count: usize,
+    /// Empty in message formats 0 and 1.
+    fields: Vec<HeaderField>,
+}
+
+struct HeaderField {
+    name: &'static str,
+    at: usize,
+    length: usize,
+    hex: String,
+    value: String,
+    meaning: String,
+}
+
+impl HeaderField {
+    /// The broker's two fields lie outside the checksum, so that it can set them without computing a new one.
+    fn class(&self) -> &'static str {
+        match self.at {
+            0 | layout::LEADER_EPOCH_AT => "by-broker",
+            layout::ATTRIBUTES_AT.. => "in-crc",
+            _ => "framing",
+        }
+    }
+}
+
+pub(crate) async fn show(cx: &Context) -> Result<Response> {
+    let (topic, query) = (cx.topic().await?, RecordQuery::new(&cx.options, &cx.params)?);
+    let (at, offset) = (named_partition(cx, &topic)?, cx.params.required_number("offset")?);
+    let fetched = fetch(cx.client(), &at, offset, MAX_FETCH_BYTES).await?;
+    if let Some(part) = [RecordPart::Key, RecordPart::Value].into_iter().find(|it| cx.params.is("raw", it.name())) {
+        let read = move || first(fetched, offset, |it| (it.offset, part.of(&it.record).unwrap_or_default().to_vec()));
+        let (offset, bytes) = blocking(read).await?;
+        return download(&format!("{at}-{offset}.{}", part.name()), "application/octet-stream", bytes.into());
+    }
+    let record = blocking(move || first(fetched, offset, |stored| details(&query, stored))).await?;
+    cx.page(&format!("{at} at {}", record.offset), &RecordPage { cx, topic: &topic, partition: at.partition, record })
+}
+
+/// Reads the first record from `offset` on. Compaction may have removed the one at the offset itself.
+fn first<T>(fetched: Fetched, offset: i64, read: impl Fn(&StoredRecord<'_>) -> T) -> Result<T> {
+    let mut found = None;
+    fetched.visit(offset..i64::MAX, &mut |stored| {
+        found = Some(read(stored));
+        ControlFlow::Break(())
+    })?;
+    found.ok_or_else(|| PageError::not_found(format!("The partition has no record at offset {offset}.")))
+}
+
+fn details(query: &RecordQuery, stored: &StoredRecord<'_>) -> RecordDetails {
+    let record = &stored.record;
+    let payload = |part: RecordPart| match stored.visibility {
+        Visibility::Control => Payload::new(part.of(record), Format::Hex, Detail::Full),
+        _ => query.payload(record, part, Detail::Full),
+    };
+    let headers = record.headers.iter().take(MAX_HEADERS).map(|it| {
+        (Payload::new(Some(it.key), Format::Text, Detail::Preview), Payload::new(it.value, query.format, Detail::Full))
+    });
+    RecordDetails {
+        offset: stored.offset,
+        timestamp: stored.timestamp,
+        visibility: stored.visibility,
+        parts: [RecordPart::Value, RecordPart::Key].map(|part| (part.name(), payload(part))),
+        headers: headers.collect(),
+        header_count: record.headers.len(),
+        fields: stored.batch.as_ref().map(header_fields).unwrap_or_default(),
+    }
+}
+
+fn header_fields(batch: &Batch<'_>) -> Vec<HeaderField> {
+    let crc = if batch.verify_crc().is_ok() { "valid" } else { "INVALID" };
+    let producer =
+        |meaning: &str| if batch.has_producer_id() { meaning } else { "not an idempotent producer" }.to_owned();
+    let base = if batch.delete_horizon().is_some() { "the delete horizon" } else { "the base of the records' deltas" };
+    let fields = [
+        ("baseOffset", 0, "offset of the first record".to_owned()),
+        (
+            "batchLength",
+            layout::LENGTH_AT,
+            format!("bytes after this field; the batch has {}", batch.size().human_size()),
+        ),
+        ("partitionLeaderEpoch", layout::LEADER_EPOCH_AT, "epoch of the leader that appended the batch".to_owned()),
+        ("magic", layout::MAGIC_AT, "version of the message format".to_owned()),
+        ("crc", layout::CRC_AT, format!("CRC-32C of all bytes after this field: {crc}")),
+        ("attributes", layout::ATTRIBUTES_AT, attributes(batch)),
+        (
+            "lastOffsetDelta",
+            layout::LAST_OFFSET_DELTA_AT,
+            format!("the last offset is {}", batch.last_offset().grouped()),
+        ),
+        ("baseTimestamp", layout::BASE_TIMESTAMP_AT, format!("{} UTC, {base}", batch.base_timestamp().time())),
+        ("maxTimestamp", layout::MAX_TIMESTAMP_AT, format!("{} UTC", batch.max_timestamp().time())),
+        ("producerId", layout::PRODUCER_ID_AT, producer("identifies the idempotent producer")),
+        ("producerEpoch", layout::PRODUCER_EPOCH_AT, producer("fences older instances of the producer")),
+        ("baseSequence", layout::BASE_SEQUENCE_AT, producer("lets the broker drop a retried batch")),
+        ("recordsCount", layout::COUNT_AT, format!("the records follow, in {}", batch.body().len().human_size())),
+    ];
+    let ends: Vec<_> = fields.iter().skip(1).map(|(_, at, _)| *at).chain([layout::BATCH_OVERHEAD]).collect();
+    let fields = fields.into_iter().zip(ends).map(|((name, at, meaning), end)| {
+        let bytes = &batch.bytes()[at..end];
+        // All fields are big-endian, and all but the checksum are signed.
+        let sign = -i64::from(bytes[0] >= 0x80 && at != layout::CRC_AT);
+        let value = bytes.iter().fold(sign, |value, byte| (value << 8) | i64::from(*byte));
+        HeaderField { name, at, length: bytes.len(), hex: hex(bytes), value: value.to_string(), meaning }
+    });
+    fields.collect()
+}
+
+fn attributes(batch: &Batch<'_>) -> String {
+    let codec = batch.compression().map_or("unknown", |codec| codec.name());
+    let marker = EndTransaction::of(batch).map(|it| if it.committed { ", commit marker" } else { ", abort marker" });
+    let flags = [
+        batch.is_transactional().then_some(", transactional"),
+        batch.is_control().then_some(", control"),
+        marker,
+        batch.delete_horizon().map(|_| ", delete horizon"),
+    ];
+    format!("compression {codec}, {:?}{}", batch.timestamp_type(), flags.into_iter().flatten().collect::<String>())
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_records::{BatchBuilder, ControlType};
+
+    use super::*;
+
+    #[test]
+    fn the_fields_cover_the_header_and_have_its_values() {
+        let mut builder =
+            BatchBuilder::new().base_offset(300).leader_epoch(4).producer(7, 2, -1).transactional(true).control(true);
+        builder.push_control(1000, ControlType::Commit, &[0; 6]);
+        let bytes = builder.build().unwrap();
+        let batch = Batch::parse(&bytes).unwrap();
+        let fields = header_fields(&batch);
+        let joined = |text: fn(&HeaderField) -> &str| fields.iter().map(text).collect::<Vec<_>>().join(" ");
+        assert_eq!(joined(|field| &field.hex), hex(&bytes[..61]));
+        assert_eq!(joined(|field| &field.value), format!("300 66 4 2 {} 48 0 1000 1000 7 2 -1 1", batch.crc()));
+        assert_eq!(fields[5].meaning, "compression none, CreateTime, transactional, control, commit marker");
+    }
+}

@@ -1,0 +1,169 @@
+//! The list of topics, a topic's partitions, and creating and deleting topics.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use askama::Template;
+use milena_client::admin::{NewTopic, OffsetSpec};
+use milena_client::{Partition, Topic, TopicPartition};
+use milena_http::Response;
+use milena_inspect::units;
+
+use crate::chart::Line;
+use crate::cluster::{GroupOffsets, optional, topic_sum, total_lag};
+use crate::context::{Context, Pager, redirect};
+use crate::error::{PageError, Result, single};
+use crate::figures::Figure;
+use crate::history::Sample;
+
+const METADATA_RETRY: Duration = Duration::from_millis(50);
+
+#[derive(Template)]
+#[template(path = "topics.html")]
+struct TopicsPage<'a> {
+    cx: &'a Context,
+    rows: Vec<TopicRow>,
+    pager: Pager,
+}
+
+pub(super) struct TopicRow {
+    pub(super) topic: Arc<Topic>,
+    /// The number of offsets, which includes transaction markers and the gaps of compaction.
+    pub(super) records: Option<i64>,
+    pub(super) bytes: Option<i64>,
+    pub(super) rate: Line,
+    /// Ids and lags.
+    pub(super) groups: Vec<(String, Option<i64>)>,
+}
+
+impl TopicRow {
+    pub(super) fn replicas(&self) -> usize {
+        self.topic.partitions.first().map_or(0, |partition| partition.replicas.len())
+    }
+
+    pub(super) fn problem(&self) -> Option<&'static str> {
+        if self.topic.partitions.iter().any(|it| it.leader.is_none()) {
+            return Some("offline");
+        }
+        self.topic.partitions.iter().any(|it| it.isr.len() < it.replicas.len()).then_some("under-replicated")
+    }
+}
+
+pub(crate) async fn list(cx: &Context) -> Result<Response> {
+    let (all, sizes, groups) = tokio::join!(cx.cluster().topics(), cx.cluster().sizes(), cx.cluster().groups());
+    let (matches, internal, groups) = (cx.search(), cx.params.has("internal"), groups.unwrap_or_default());
+    let mut topics: Vec<_> =
+        all?.iter().filter(|it| (internal || !it.is_internal) && matches(&it.name)).cloned().collect();
+    if let Some(column) = cx.params.get("sort") {
+        let consumers = consumers(&groups);
+        topics.sort_by_cached_key(|topic| {
+            Reverse(match column {
+                "size" => topic_sum(&sizes, topic),
+                "lag" => consumers.get(&*topic.name).and_then(|groups| groups.iter().filter_map(|(_, lag)| *lag).max()),
+                _ => topic.partitions.len().figure(),
+            })
+        });
+    }
+    let (topics, pager) = cx.paginate(&topics);
+    cx.live_page("Topics", &TopicsPage { cx, rows: topic_rows(cx, topics).await, pager })
+}
+
+/// The ids and lags of the groups that consume each topic.
+fn consumers(groups: &[GroupOffsets]) -> BTreeMap<&str, Vec<(String, Option<i64>)>> {
+    let mut topics = BTreeMap::<&str, Vec<_>>::new();
+    for group in groups {
+        for partitions in group.partitions.chunk_by(|one, other| one.partition.topic == other.partition.topic) {
+            let consumer = (group.listing.id.clone(), total_lag(partitions));
+            topics.entry(&partitions[0].partition.topic).or_default().push(consumer);
+        }
+    }
+    topics
+}
+
+pub(super) async fn topic_rows(cx: &Context, topics: &[Arc<Topic>]) -> Vec<TopicRow> {
+    let view = cx.cluster();
+    let (sizes, groups) = (view.sizes().await, view.groups().await.unwrap_or_default());
+    let (starts, ends) =
+        tokio::join!(view.offsets(topics, OffsetSpec::Earliest), view.offsets(topics, OffsetSpec::Latest));
+    let mut consumers = consumers(&groups);
+    let row = |topic: &Arc<Topic>| {
+        let end = topic_sum(&ends, topic);
+        let sample = end.map(|end| Sample::Counter { total: end as f64, parts: 1 });
+        TopicRow {
+            topic: Arc::clone(topic),
+            records: end.zip(topic_sum(&starts, topic)).map(|(end, start)| end - start),
+            bytes: topic_sum(&sizes, topic),
+            rate: Line::spark(&cx.record(&["topic", &topic.name], sample)),
+            groups: consumers.remove(&*topic.name).unwrap_or_default(),
+        }
+    };
+    topics.iter().map(row).collect()
+}
+
+#[derive(Template)]
+#[template(path = "partitions.html")]
+struct PartitionsPage<'a> {
+    cx: &'a Context,
+    topic: &'a Topic,
+    summary: TopicRow,
+    rows: Vec<PartitionRow<'a>>,
+    pager: Pager,
+}
+
+struct PartitionRow<'a> {
+    partition: &'a Partition,
+    start: Option<i64>,
+    end: Option<i64>,
+    bytes: Option<i64>,
+}
+
+pub(crate) async fn partitions(cx: &Context) -> Result<Response> {
+    let (view, topics) = (cx.cluster(), [cx.topic().await?]);
+    let (mut summary, starts, ends) = tokio::join!(
+        topic_rows(cx, &topics),
+        view.offsets(&topics, OffsetSpec::Earliest),
+        view.offsets(&topics, OffsetSpec::Latest)
+    );
+    let (sizes, [topic]) = (view.sizes().await, &topics);
+    let (partitions, pager) = cx.paginate(&topic.partitions);
+    let rows = partitions.iter().map(|partition| {
+        let key = TopicPartition::new(Arc::clone(&topic.name), partition.index);
+        let [start, end, bytes] = [&starts, &ends, &sizes].map(|figures| figures.get(&key).copied());
+        PartitionRow { partition, start, end, bytes }
+    });
+    cx.live_page(&topic.name, &PartitionsPage { cx, topic, summary: summary.remove(0), rows: rows.collect(), pager })
+}
+
+pub(crate) async fn create(cx: &Context) -> Result<Response> {
+    let name = cx.params.required("topic")?.trim();
+    let (partitions, replication_factor) = (cx.params.number("partitions")?, cx.params.number("replicas")?);
+    let mut topic = NewTopic { partitions, replication_factor, ..NewTopic::named(name) };
+    for (key, value) in cx.params.assignments("configs")? {
+        topic.configs.push((key.to_owned(), units::config_value(key, value.trim()).map_err(PageError::invalid)?));
+    }
+    single(cx.admin().create_topics(vec![topic], false).await?)?;
+    // Brokers learn of the topic after the controller has responded.
+    let visible = async {
+        loop {
+            match cx.client().topic(name, false).await {
+                Err(error) if error.is_retriable() => tokio::time::sleep(METADATA_RETRY).await,
+                found => return found,
+            }
+        }
+    };
+    match optional(visible).await {
+        Ok(_) => redirect("/partitions", &[("topic", name), ("done", "Created")]),
+        Err(_) => redirect("/topics", &[("done", "Created")]),
+    }
+}
+
+pub(crate) async fn delete(cx: &Context) -> Result<Response> {
+    let name = cx.params.required("topic")?;
+    if !cx.params.is("confirm", name) {
+        return Err(PageError::invalid(format!("Type `{name}` to confirm the deletion.")));
+    }
+    single(cx.admin().delete_topics(&[name.to_owned()]).await?)?;
+    redirect("/topics", &[("done", "Deleted")])
+}

@@ -1,0 +1,36 @@
+//! SCRAM users.
+
+use askama::Template;
+use milena_client::admin::{ScramCredentialInfo, ScramMechanism};
+use milena_http::Response;
+
+use crate::context::{Context, Pager, redirect};
+use crate::error::Result;
+
+#[derive(Template)]
+#[template(path = "users.html")]
+struct UsersPage<'a> {
+    cx: &'a Context,
+    rows: &'a [ScramCredentialInfo],
+    pager: Pager,
+}
+
+pub(crate) async fn list(cx: &Context) -> Result<Response> {
+    let (mut users, matches) = (cx.admin().list_scram_credentials().await?, cx.search());
+    users.retain(|credential| matches(&credential.user));
+    let (rows, pager) = cx.paginate(&users);
+    cx.live_page("Users", &UsersPage { cx, rows, pager })
+}
+
+pub(crate) async fn set(cx: &Context) -> Result<Response> {
+    let (user, password) = (cx.params.required("user")?, cx.params.required("password")?);
+    let mechanism = cx.params.parsed("mechanism", ScramMechanism::from_name)?;
+    cx.admin().set_scram_credential(user, mechanism, password, *ScramMechanism::ITERATIONS.start()).await?;
+    redirect("/users", &[("done", "Saved")])
+}
+
+pub(crate) async fn delete(cx: &Context) -> Result<Response> {
+    let mechanism = cx.params.parsed("mechanism", ScramMechanism::from_name)?;
+    cx.admin().delete_scram_credential(cx.params.required("user")?, mechanism).await?;
+    redirect("/users", &[("done", "Deleted")])
+}

@@ -1,0 +1,7 @@
+//! Reads, filters and formats records.
+
+pub(crate) mod export;
+pub(crate) mod fetch;
+pub(crate) mod payload;
+pub(crate) mod query;
+pub(crate) mod scan;

@@ -1,0 +1,149 @@
+//! Maps a request to its page. The Host, login, CSRF and read-only checks are here, so that no page can miss one.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures_util::future::LocalBoxFuture;
+use milena_http::{Method, Request, Response, StatusCode};
+
+use crate::context::{Context, redirect};
+use crate::error::{PageError, Result};
+use crate::guard;
+use crate::options::Options;
+use crate::pages::{
+    acls, configs, groups, login, messages, overview, partition, produce, quotas, reassignments, record, reset, topics,
+    transactions, users,
+};
+use crate::params::Params;
+use crate::session::Sessions;
+
+struct Route {
+    method: Method,
+    path: &'static str,
+    section: &'static str,
+    page: fn(&Context) -> LocalBoxFuture<'_, Result<Response>>,
+}
+
+macro_rules! routes {
+    ($($section:literal: $($method:ident $path:literal => $page:path),+;)+) => {
+        &[$($(Route { method: Method::$method, path: $path, section: $section, page: |cx| Box::pin($page(cx)) },)+)+]
+    };
+}
+
+/// Only a POST may change the cluster.
+static ROUTES: &[Route] = routes! {
+    "Overview": GET "/" => overview::show;
+    "Doctor": GET "/doctor" => overview::doctor;
+    "Topics":
+        GET "/topics" => topics::list, POST "/topics" => topics::create, POST "/topics/delete" => topics::delete,
+        GET "/partitions" => topics::partitions, GET "/partition" => partition::show,
+        GET "/configs" => configs::list, POST "/configs" => configs::alter,
+        GET "/messages" => messages::list, GET "/export" => messages::export, GET "/record" => record::show,
+        GET "/produce" => produce::form, POST "/produce" => produce::send;
+    "Groups":
+        GET "/groups" => groups::list, GET "/group" => groups::show, POST "/groups/delete" => groups::delete,
+        GET "/reset" => reset::preview, POST "/reset" => reset::apply;
+    "Transactions": GET "/transactions" => transactions::list, POST "/transactions/abort" => transactions::abort;
+    "Reassignments": GET "/reassignments" => reassignments::list;
+    "Users": GET "/users" => users::list, POST "/users" => users::set, POST "/users/delete" => users::delete;
+    "ACLs": GET "/acls" => acls::list, POST "/acls" => acls::create, POST "/acls/delete" => acls::delete;
+    "Quotas": GET "/quotas" => quotas::list, POST "/quotas" => quotas::set, POST "/quotas/delete" => quotas::delete;
+};
+
+macro_rules! assets {
+    ($($name:literal: $content_type:literal,)+) => {
+        &[$((concat!("/assets/", $name), $content_type, include_str!(concat!("../assets/", $name))),)+]
+    };
+}
+
+/// Path, content type and content.
+static ASSETS: &[(&str, &str, &str)] = assets! {
+    "console.css": "text/css; charset=utf-8",
+    "logo.svg": "image/svg+xml",
+    "theme.js": "text/javascript",
+    "console.js": "text/javascript",
+    "page.js": "text/javascript",
+    "forms.js": "text/javascript",
+    "keys.js": "text/javascript",
+    "live.js": "text/javascript",
+    "messages.js": "text/javascript",
+};
+
+/// A web console for one cluster. Clones share their sessions.
+#[derive(Clone)]
+pub struct Console {
+    options: Arc<Options>,
+    sessions: Arc<Sessions>,
+}
+
+impl Console {
+    /// Creates a console. It connects to the cluster at the first request.
+    pub fn new(options: Options) -> Self {
+        Self { options: Arc::new(options), sessions: Arc::new(Sessions::new()) }
+    }
+
+    /// Responds to a request. Must run in a `LocalSet`, as the handlers of a [`milena_http::Server`] do.
+    pub fn handle(&self, request: Request) -> milena_http::ResponseFuture {
+        let console = self.clone();
+        Box::pin(async move {
+            let result = console.dispatch(&request).await;
+            let mut response = result.unwrap_or_else(|error| milena_http::text(error.status, error.to_string()));
+            guard::add_headers(&mut response);
+            response
+        })
+    }
+
+    async fn dispatch(&self, request: &Request) -> Result<Response> {
+        guard::check_host(request, &self.options.hosts)?;
+        let (uri, path) = (request.uri(), request.uri().path());
+        let (method, params) = match *request.method() {
+            Method::GET | Method::HEAD => (Method::GET, Params::parse(uri.query().unwrap_or_default().as_bytes())?),
+            Method::POST => (Method::POST, Params::parse(request.body())?),
+            _ => return Err(PageError::new(StatusCode::METHOD_NOT_ALLOWED, "Use GET or POST.")),
+        };
+        if let Some((_, content_type, content)) = ASSETS.iter().find(|(asset, ..)| *asset == path) {
+            return Ok(milena_http::response(StatusCode::OK, content_type, *content));
+        }
+        let session = if self.options.login.is_empty() {
+            self.sessions.shared(&self.options)?
+        } else if path == "/login" {
+            return Box::pin(login::handle(&self.options, &self.sessions, request, &params)).await;
+        } else if let Some(session) = self.sessions.find(login::session_id(request), Instant::now()) {
+            session
+        } else {
+            let next = uri.path_and_query().filter(|_| method == Method::GET);
+            return redirect("/login", &[("next", next.map_or("", |next| next.as_str()))]);
+        };
+        let route = ROUTES.iter().find(|route| route.method == method && route.path == path);
+        let section = route.map_or("", |route| route.section);
+        let cx = Context { options: Arc::clone(&self.options), session, path: path.to_owned(), section, params };
+        match self.run(&cx, request, route).await {
+            // The credentials have been changed or deleted.
+            Err(error) if error.status == StatusCode::UNAUTHORIZED && cx.session.user.is_some() => self.log_out(&cx),
+            Err(error) => cx.error_page(&error),
+            response => response,
+        }
+    }
+
+    async fn run(&self, cx: &Context, request: &Request, route: Option<&Route>) -> Result<Response> {
+        let page = route.map(|route| route.page).ok_or_else(|| PageError::not_found("There is no such page."));
+        if request.method() != Method::POST {
+            return page?(cx).await;
+        }
+        guard::check_form(request, &cx.session.csrf, cx.params.text("csrf"))?;
+        if cx.path == "/logout" && cx.session.user.is_some() {
+            return self.log_out(cx);
+        }
+        if self.options.read_only {
+            return Err(PageError::forbidden("This console is read-only."));
+        }
+        let response = page?(cx).await;
+        cx.cluster().invalidate();
+        response
+    }
+
+    fn log_out(&self, cx: &Context) -> Result<Response> {
+        self.sessions.remove(&cx.session);
+        redirect("/login", &[])
+    }
+}

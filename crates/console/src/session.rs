@@ -1,0 +1,162 @@
+//! Sessions. Each has its own Kafka client, caches and charts, so that no data passes from one user to another.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use milena_client::admin::ScramMechanism;
+use milena_client::{ClientBuilder, Target};
+use milena_http::StatusCode;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use crate::cluster::ClusterView;
+use crate::error::{PageError, Result};
+use crate::guard::Token;
+use crate::history::History;
+use crate::options::Options;
+
+/// At either limit, a login ends the least recently used session.
+const MAX_SESSIONS: usize = 64;
+const MAX_SESSIONS_PER_USER: usize = 8;
+const MAX_IDLE: Duration = Duration::from_secs(3600);
+const MAX_LIFETIME: Duration = Duration::from_secs(12 * 3600);
+const MAX_CONCURRENT_LOGINS: usize = 2;
+/// Of a user name and password together.
+const MAX_CREDENTIAL_BYTES: usize = 4096;
+const METADATA_MAX_AGE: Duration = Duration::from_secs(5);
+
+pub(crate) struct Session {
+    pub(crate) id: Token,
+    pub(crate) csrf: Token,
+    /// `None` in the session that all visitors of a console without login share.
+    pub(crate) user: Option<String>,
+    pub(crate) cluster: ClusterView,
+    pub(crate) history: Mutex<History>,
+    created: Instant,
+}
+
+impl Session {
+    fn new(client: ClientBuilder, user: Option<&str>) -> Result<Arc<Self>> {
+        let client = client.metadata_max_age(METADATA_MAX_AGE).build()?;
+        Ok(Arc::new(Self {
+            id: Token::random(),
+            csrf: Token::random(),
+            user: user.map(str::to_owned),
+            cluster: ClusterView::new(client.admin()),
+            history: Mutex::default(),
+            created: Instant::now(),
+        }))
+    }
+}
+
+pub(crate) struct Sessions {
+    /// With the time of their last use, least recent first.
+    open: Mutex<Vec<(Arc<Session>, Instant)>>,
+    logins: Semaphore,
+    /// The CSRF token of the login form.
+    pub(crate) login_token: Token,
+}
+
+impl Sessions {
+    pub(crate) fn new() -> Self {
+        Self { open: Mutex::default(), logins: Semaphore::new(MAX_CONCURRENT_LOGINS), login_token: Token::random() }
+    }
+
+    /// The only session of a console without login.
+    pub(crate) fn shared(&self, options: &Options) -> Result<Arc<Session>> {
+        let mut open = self.open.lock();
+        if open.is_empty() {
+            open.push((Session::new(options.client.clone(), None)?, Instant::now()));
+        }
+        Ok(Arc::clone(&open[0].0))
+    }
+
+    pub(crate) fn find(&self, id: &str, now: Instant) -> Option<Arc<Session>> {
+        let mut open = self.open.lock();
+        open.retain(|(session, used)| now - *used < MAX_IDLE && now - session.created < MAX_LIFETIME);
+        let index = open.iter().position(|(session, _)| session.id.matches(id))?;
+        let (session, _) = open.remove(index);
+        open.push((Arc::clone(&session), now));
+        Some(session)
+    }
+
+    /// Starts a session if the cluster accepts the credentials with one of the mechanisms.
+    pub(crate) async fn log_in(&self, options: &Options, user: &str, password: &str) -> Result<Arc<Session>> {
+        if user.len() + password.len() > MAX_CREDENTIAL_BYTES {
+            return Err(PageError::invalid("The user name or the password is too long."));
+        }
+        let _permit = self.logins.acquire().await;
+        for mechanism in password_mechanisms(options) {
+            let mut client = options.client.clone();
+            client.property("sasl.mechanism", mechanism)?;
+            client.property("sasl.jaas.config", &jaas_config(mechanism, user, password))?;
+            let session = Session::new(client, Some(user))?;
+            match session.cluster.admin.client().connection(Target::Any).await.map_err(PageError::from) {
+                Ok(_) => return Ok(self.insert(session)),
+                Err(error) if error.status == StatusCode::UNAUTHORIZED => {
+                    tracing::info!(?user, mechanism, %error, "console login failed");
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Err(PageError::new(StatusCode::UNAUTHORIZED, "Authentication failed. Check the user name and the password."))
+    }
+
+    fn insert(&self, session: Arc<Session>) -> Arc<Session> {
+        let mut open = self.open.lock();
+        let own: Vec<_> = (0..open.len()).filter(|index| open[*index].0.user == session.user).collect();
+        if own.len() >= MAX_SESSIONS_PER_USER {
+            open.remove(own[0]);
+        } else if open.len() >= MAX_SESSIONS {
+            open.remove(0);
+        }
+        open.push((Arc::clone(&session), Instant::now()));
+        session
+    }
+
+    pub(crate) fn remove(&self, session: &Arc<Session>) {
+        self.open.lock().retain(|(open, _)| !Arc::ptr_eq(open, session));
+    }
+}
+
+/// The configured mechanisms that take a password. SCRAM is first, because it does not send the password.
+pub(crate) fn password_mechanisms(options: &Options) -> Vec<&'static str> {
+    let known = [ScramMechanism::Sha512.name(), ScramMechanism::Sha256.name(), "PLAIN"];
+    known.into_iter().filter(|name| options.login.iter().any(|it| it.eq_ignore_ascii_case(name))).collect()
+}
+
+fn jaas_config(mechanism: &str, user: &str, password: &str) -> String {
+    let module = if mechanism == "PLAIN" { "plain.PlainLoginModule" } else { "scram.ScramLoginModule" };
+    let [user, password] =
+        [user, password].map(|text| text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"));
+    format!(r#"org.apache.kafka.common.security.{module} required username="{user}" password="{password}";"#)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn open(sessions: &Sessions, user: &str) -> Arc<Session> {
+        sessions.insert(Session::new(ClientBuilder::default().bootstrap_servers("unused"), Some(user)).unwrap())
+    }
+
+    #[test]
+    fn sessions_are_bounded_and_one_user_cannot_evict_another() {
+        let sessions = Sessions::new();
+        let alice = open(&sessions, "alice");
+        (0..100).for_each(|_| drop(open(&sessions, "bob")));
+        assert!(sessions.find(alice.id.as_str(), Instant::now()).is_some());
+        (0..100).for_each(|user| drop(open(&sessions, &user.to_string())));
+        assert_eq!(sessions.open.lock().len(), MAX_SESSIONS);
+    }
+
+    #[test]
+    fn a_session_expires_when_idle_and_at_its_lifetime() {
+        let sessions = Sessions::new();
+        let (idle, busy) = (open(&sessions, "alice"), open(&sessions, "bob"));
+        let is_open = |session: &Session, age| sessions.find(session.id.as_str(), busy.created + age).is_some();
+        assert!((1..24).all(|step| is_open(&busy, MAX_IDLE / 2 * step)));
+        assert!(!is_open(&idle, MAX_IDLE * 2));
+        assert!(!is_open(&busy, MAX_LIFETIME));
+    }
+}
