@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use milena_security::sasl::ScramCredential;
+use milena_security::sasl::{ScramAccount, ScramCredential};
 use milena_security::{ListenerSpec, Protocol, SecuredListener};
 
 const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/security/tests/data/unprotected.p12");
@@ -13,7 +13,8 @@ fn listener(tls: bool, settings: &[(&str, &str)]) -> Option<SecuredListener> {
     let spec = ListenerSpec { name: "L".into(), protocol: Protocol { tls, sasl: !tls }, accepts: true, target: None };
     let credential =
         || ScramCredential { salt: vec![1], stored_key: vec![2; 32], server_key: vec![3; 32], iterations: 4096 };
-    SecuredListener::new(spec, &settings.iter().copied().collect(), Arc::new(move |_, _| Some(credential()))).ok()
+    let account = move || Some(ScramAccount::User(credential()));
+    SecuredListener::new(spec, &settings.iter().copied().collect(), Arc::new(move |_, _| account())).ok()
 }
 
 fn sasl(mechanism: &str, options: &str) -> Option<SecuredListener> {
@@ -34,7 +35,7 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     std::fs::remove_file(path).unwrap();
     listener(true, &[("ssl.keystore.location", STORE), ("ssl.principal.mapping.rules", &format!("RULE:{text}"))]);
     sasl("PLAIN", &text);
-    for mechanism in ["PLAIN", "SCRAM-SHA-256"] {
+    for mechanism in ["PLAIN", "SCRAM-SHA-256", "OAUTHBEARER"] {
         let server = Arc::clone(sasl(mechanism, "user_a=b;").unwrap().sasl().unwrap());
         let mut exchange = server.begin(mechanism).unwrap();
         let _ = data.split(|byte| *byte == b'\n').try_for_each(|message| server.step(&mut exchange, message).map(drop));

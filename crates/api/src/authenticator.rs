@@ -10,6 +10,7 @@ use milena_protocol::messages::{
     SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use milena_protocol::{ApiKey, ErrorCode};
+use milena_runtime::ThreadPool;
 use milena_security::sasl::{Mechanism, SaslError, SaslServer, ServerExchange, Step};
 use tokio::time::Instant;
 
@@ -78,13 +79,18 @@ impl Authenticator {
         &mut self,
         frames: &mut Frames<'_>,
         session: &mut Arc<Session>,
+        workers: &ThreadPool,
         replies: &mut Replies<'_>,
     ) -> Result<(), RequestError> {
         let Some(bytes) = frames.take() else { return Ok(()) };
         let state = std::mem::replace(&mut self.state, State::Failed);
         if let State::Exchange { exchange, is_bare: true } = state {
             match self.step(exchange, true, bytes, session) {
-                Ok((token, _)) => replies.ready(|out| out.bytes.extend(token)),
+                Ok((token, _)) => {
+                    let mut out = Outgoing::new();
+                    out.bytes.extend(token);
+                    self.proceed(out, workers, replies);
+                }
                 Err(error) => self.fail(Reply::close(error.to_string()), replies),
             }
             return Ok(());
@@ -99,7 +105,7 @@ impl Authenticator {
             }
             (State::Authenticated { .. }, _) => Err(RequestError::SessionExpired),
             (State::Exchange { exchange, .. }, ApiKey::SASL_AUTHENTICATE) => {
-                self.authenticate(exchange, &call, session, replies)
+                self.authenticate(exchange, &call, session, workers, replies)
             }
             (State::Exchange { .. }, key) => {
                 let response = Reply::frame(frame(|out| illegal_state(&call, out))?);
@@ -137,6 +143,7 @@ impl Authenticator {
         exchange: Box<ServerExchange>,
         call: &Call<'_>,
         session: &mut Arc<Session>,
+        workers: &ThreadPool,
         replies: &mut Replies<'_>,
     ) -> Result<(), RequestError> {
         let request = call.request::<SaslAuthenticateRequest<'_>>()?;
@@ -144,16 +151,18 @@ impl Authenticator {
         match self.step(exchange, false, &request.auth_bytes, session) {
             Ok((token, lifetime_ms)) => {
                 (response.auth_bytes, response.session_lifetime_ms) = (token.into(), lifetime_ms);
-                replies.try_ready(|out| call.respond(out, &response))
+                self.proceed(frame(|out| call.respond(out, &response))?, workers, replies);
             }
+            // As in Kafka, the connection closes without a response.
+            Err(error @ SaslError::Unmapped(_)) => self.fail(Reply::close(error.to_string()), replies),
             Err(error) => {
                 response.error_code = ErrorCode::SASL_AUTHENTICATION_FAILED.0;
                 response.error_message = Some(error.to_string().into());
                 let response = Reply::frame(frame(|out| call.respond(out, &response))?);
                 self.fail(response.then_close(error.to_string()), replies);
-                Ok(())
             }
         }
+        Ok(())
     }
 
     /// Returns the server's token, and the session's lifetime in ms or 0.
@@ -170,7 +179,7 @@ impl Authenticator {
                 Ok((token, 0))
             }
             Step::Done { token, user, lifetime } => {
-                match (&session.principal, Principal::user(user)) {
+                match (&session.principal, Principal { is_token: exchange.uses_token(), ..Principal::user(user) }) {
                     (None, principal) => *session = session.authenticated(principal),
                     (Some(before), principal) if *before == principal => {}
                     (Some(_), _) => return Err(SaslError::ChangedPrincipal),
@@ -180,6 +189,19 @@ impl Authenticator {
                 Ok((token, lifetime.map_or(0, |lifetime| lifetime.as_millis() as i64)))
             }
         }
+    }
+
+    /// Sends the reply to a valid message. The keys of a delegation token are derived first, off the reactor.
+    fn proceed(&self, out: Outgoing, workers: &ThreadPool, replies: &mut Replies<'_>) {
+        let work = if let State::Exchange { exchange, .. } = &self.state { exchange.preparation() } else { None };
+        let workers = workers.clone();
+        let prepared = async move {
+            if let Some(work) = work {
+                workers.call(work).await;
+            }
+            Reply::frame(out)
+        };
+        replies.later(prepared, Pipelining::Hold);
     }
 
     /// Delays the last reply, which slows down the guessing of passwords.

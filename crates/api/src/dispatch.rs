@@ -286,7 +286,7 @@ impl Service for Dispatch {
         let served = if let Some(sasl) = sasl
             && !sasl.passes(frames)
         {
-            sasl.serve(frames, session, replies)
+            sasl.serve(frames, session, &self.workers, replies)
         } else if self.policies.quotas.is_any_set() {
             self.serve_next::<true>(frames, session, replies)
         } else {

@@ -23,6 +23,7 @@ pub use error::RequestError;
 pub use handler::{FromServices, Handler, HandlerFuture, defer, frame, later, run_on};
 pub use header::{Header, write_response};
 pub use milena_acl::Operation;
+pub use milena_security::sasl::TokenSecret;
 pub use policies::Policies;
 pub use registry::{Api, ApiSpec, ListenerKind, Route};
 pub use request::{Call, OwnedRequest};

@@ -63,11 +63,13 @@ pub struct Principal {
     pub kind: Cow<'static, str>,
     /// The name within that type.
     pub name: Cow<'static, str>,
+    /// Whether the client has logged in with a delegation token.
+    pub is_token: bool,
 }
 
 impl Principal {
     /// The principal of a client with neither SASL nor a certificate.
-    pub const ANONYMOUS: Self = Self { kind: Cow::Borrowed("User"), name: Cow::Borrowed("ANONYMOUS") };
+    pub const ANONYMOUS: Self = Self { kind: Cow::Borrowed("User"), name: Cow::Borrowed("ANONYMOUS"), is_token: false };
 
     /// The principal `User:{name}`.
     pub fn user(name: String) -> Self {

@@ -207,7 +207,7 @@ fn encode_principal(principal: &Principal) -> Result<Vec<u8>, ErrorCode> {
     let data = DefaultPrincipalData {
         r#type: principal.kind.as_ref().into(),
         name: principal.name.as_ref().into(),
-        token_authenticated: false,
+        token_authenticated: principal.is_token,
     };
     let mut writer = Writer::new();
     framing::encode_prefixed(&mut writer, 0, &data).map_err(invalid)?;

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use arc_swap::Guard;
-use milena_acl::{Caller, Operation};
+use milena_acl::{Caller, Operation, ResourceType};
 use milena_api::Guarded;
 use milena_config::BrokerConfig;
-use milena_metadata::{Cluster, ConfigMap, ConfigResource, Image, Topic};
+use milena_metadata::{Cluster, ConfigMap, ConfigResource, DelegationToken, Image, Topic};
 use milena_protocol::{EncodeError, ErrorCode, Uuid};
 use milena_replica::replicas::{HostedTopic, Replicas, Topics};
 use milena_types::{BrokerId, LeaderEpoch};
@@ -164,6 +164,15 @@ impl<'c> GuardedImage<'c> {
     /// The topics that the client may describe, by name, starting at `from`.
     pub(crate) fn visible_topics<'i>(&'i self, from: &'i str) -> impl Iterator<Item = &'i Arc<Topic>> {
         self.image.topics().iter_from(from).filter(|topic| self.caller.may_describe_topic(&topic.name))
+    }
+
+    /// The delegation tokens that name the client's `principal`, or that an ACL lets it describe.
+    pub(crate) fn visible_tokens(&self, principal: String) -> impl Iterator<Item = (&str, &Arc<DelegationToken>)> {
+        self.image.delegation_tokens().iter().filter(move |(id, token)| {
+            token.principals().any(|named| named == principal)
+                || self.caller.may(Operation::Describe, ResourceType::DelegationToken, id)
+                || self.caller.may(Operation::DescribeTokens, ResourceType::User, &token.owner)
+        })
     }
 
     /// A coordinator's topic. Finding a coordinator needs rights on the key only.

@@ -16,9 +16,10 @@ pub(crate) use services::{Checkpoints, Readers, Services};
 pub mod shared {
     pub use super::admin::acls::describe_acls;
     pub use super::admin::alter_configs::{check_controller_configs, merge_config_results};
+    pub use super::admin::delegation_tokens::{describe_tokens, reject_token_change};
     pub use super::admin::describe_configs::describe_configs;
     pub use super::admin::describe_user_scram_credentials::describe_user_scram_credentials;
-    pub use super::admin::security::{controller_security_routes, forwarded_security_routes};
+    pub use super::admin::security::controller_security_routes;
 }
 
 /// The registry, in the order of the API keys.
@@ -58,10 +59,10 @@ pub(crate) fn routes() -> Vec<Route<Services>> {
         admin::describe_log_dirs::API.route(),
         admin::security::SASL_AUTHENTICATE.route(),
         admin::forwarded::CREATE_PARTITIONS.route(),
-        admin::security::CREATE_DELEGATION_TOKEN.route(),
-        admin::security::RENEW_DELEGATION_TOKEN.route(),
-        admin::security::EXPIRE_DELEGATION_TOKEN.route(),
-        admin::security::DESCRIBE_DELEGATION_TOKEN.route(),
+        admin::delegation_tokens::CREATE.route(),
+        admin::delegation_tokens::RENEW.route(),
+        admin::delegation_tokens::EXPIRE.route(),
+        admin::delegation_tokens::DESCRIBE.route(),
         group::delete_groups::API.route(),
         admin::forwarded::ELECT_LEADERS.route(),
         admin::alter_configs::INCREMENTAL_API.route(),

@@ -89,8 +89,9 @@ impl Default for ClientConfig {
 /// | `ssl.keystore.location`, `.password`, `.type`, `.key`, `.certificate.chain`, `ssl.key.password` | | the client's certificate and key |
 /// | `ssl.endpoint.identification.algorithm` | `https` | empty disables the verification of host names |
 /// | `ssl.enabled.protocols`, `ssl.protocol`, `ssl.cipher.suites` | TLS 1.2 and 1.3 | restrict the versions and suites |
-/// | `sasl.mechanism` | | `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER` |
-/// | `sasl.jaas.config` | | Kafka's login module with the options `username` and `password` |
+/// | `sasl.mechanism` | `GSSAPI` | also `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER` |
+/// | `sasl.jaas.config` | | Kafka's login module with the options `username` and `password`, or `Krb5LoginModule` with a keytab or ticket cache |
+/// | `sasl.kerberos.service.name` | | the first component of the brokers' Kerberos principals |
 /// | `sasl.oauthbearer.token.endpoint.url`, `.client.credentials.client.id`, `.client.credentials.client.secret`, `.scope` | | a `file:` with the token, or a provider for the client credentials grant |
 #[derive(Debug, Clone, Default)]
 pub struct ClientBuilder {

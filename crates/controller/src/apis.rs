@@ -13,6 +13,7 @@ use crate::configs::alter;
 use crate::limits::check_response_size;
 use crate::partitions::{alter_partition, directories, elect_leaders, reassignments};
 use crate::request::{Request, RequestError};
+use crate::security::tokens::Tokens;
 use crate::security::{acls, client_quotas, scram};
 use crate::topics::{create, create_partitions, delete};
 use crate::view::{Records, View};
@@ -24,6 +25,7 @@ pub(crate) struct Context<'a> {
     pub(crate) sessions: &'a mut BrokerSessions,
     pub(crate) rng: &'a mut dyn Rng,
     pub(crate) now: Duration,
+    pub(crate) wall_ms: i64,
 }
 
 /// The records of a request, and the encoded response to send once they are committed.
@@ -43,7 +45,8 @@ pub(crate) fn is_atomic(key: ApiKey) -> bool {
 }
 
 pub(crate) fn handle(context: Context<'_>, request: &Request) -> Result<Decision, RequestError> {
-    let Context { view, cluster_id, sessions, rng, now } = context;
+    let Context { view, cluster_id, sessions, rng, now, wall_ms } = context;
+    let tokens = Tokens { view, sender: request.sender.principal(), now_ms: wall_ms };
     let version = request.version;
     match request.key {
         ApiKey::CREATE_TOPICS => encode(request, create::create_topics(view, &request.decode()?, rng)),
@@ -77,6 +80,9 @@ pub(crate) fn handle(context: Context<'_>, request: &Request) -> Result<Decision
         ApiKey::ALTER_USER_SCRAM_CREDENTIALS => {
             encode_or_reject(request, scram::alter_user_scram_credentials(view, &request.decode()?))
         }
+        ApiKey::CREATE_DELEGATION_TOKEN => encode(request, tokens.create(&request.decode()?, version, rng)),
+        ApiKey::RENEW_DELEGATION_TOKEN => encode_or_reject(request, tokens.renew(&request.decode()?)),
+        ApiKey::EXPIRE_DELEGATION_TOKEN => encode_or_reject(request, tokens.expire(&request.decode()?)),
         ApiKey::UPDATE_FEATURES => encode(request, features::update_features(view, &request.decode()?, version)),
         ApiKey::UNREGISTER_BROKER => encode(request, unregister_broker::unregister_broker(view, &request.decode()?)),
         ApiKey::UNREGISTER_CONTROLLER => {

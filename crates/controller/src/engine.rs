@@ -23,6 +23,7 @@ use crate::configs::with_overrides;
 use crate::mutations::MutationBuckets;
 use crate::partitions::periodic_elections::PeriodicElections;
 use crate::request::{Request, RequestError};
+use crate::security::tokens;
 use crate::view::{Records, View};
 
 /// A `kraft.version` upgrade takes two offsets: the KRaftVersion and Voters control records.
@@ -100,6 +101,10 @@ pub struct Engine {
     committed: Committed,
     active: Option<Active>,
     mutations: MutationBuckets,
+    /// Milliseconds since 1970.
+    wall_ms: i64,
+    /// When to look for expired delegation tokens.
+    token_check_at: Duration,
 }
 
 /// The state that only the leader has.
@@ -140,13 +145,21 @@ impl Engine {
             committed: Committed::default(),
             active: None,
             mutations: MutationBuckets::default(),
+            wall_ms: 0,
+            token_check_at: Duration::ZERO,
         }
+    }
+
+    /// Sets the wall clock for the next steps, in milliseconds since 1970. Delegation tokens expire by it.
+    pub fn set_wall_clock(&mut self, wall_ms: i64) {
+        self.wall_ms = wall_ms;
     }
 
     /// When to step with [`Event::Tick`], on the monotonic clock.
     pub fn next_deadline(&self) -> Option<Duration> {
         let Active { pending, sessions, .. } = self.active.as_ref()?;
-        sessions.next_expiry().into_iter().chain(pending.elections.next_deadline()).min()
+        let token_check = (!pending.image.delegation_tokens().is_empty()).then_some(self.token_check_at);
+        sessions.next_expiry().into_iter().chain(pending.elections.next_deadline()).chain(token_check).min()
     }
 
     /// Handles an event at the monotonic time `now`.
@@ -207,7 +220,8 @@ impl Engine {
         };
         let quota = self.mutations.quota(&request, &pending.image, &pending.config, now);
         let view = View { caller: &request.sender.caller, quota: quota.as_ref(), ..pending.view() };
-        let context = Context { view, cluster_id: &self.cluster_id, sessions, rng: &mut *self.rng, now };
+        let context =
+            Context { view, cluster_id: &self.cluster_id, sessions, rng: &mut *self.rng, now, wall_ms: self.wall_ms };
         let (records, response) = match catch_unwind(AssertUnwindSafe(|| apis::handle(context, &request))) {
             Ok(Ok(decision)) => decision,
             Ok(Err(error)) => return effects.push(Effect::Respond(id, Err(error))),
@@ -252,6 +266,15 @@ impl Engine {
                     tracing::info!(broker = broker.id.0, "fencing a broker whose session has timed out");
                 }
                 heartbeat::fence(view, broker)
+            }
+            None if self.token_check_at <= now && !image.delegation_tokens().is_empty() => {
+                let removals = tokens::remove_expired(view, self.wall_ms);
+                if removals.is_empty() {
+                    let interval =
+                        config.integer("delegation.token.expiry.check.interval.ms").map_or(0, i64::unsigned_abs);
+                    self.token_check_at = now + Duration::from_millis(interval);
+                }
+                removals
             }
             None => elections.run_due(view, now),
         };

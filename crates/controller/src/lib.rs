@@ -12,7 +12,7 @@
 //! | `topics` | topic creation and deletion, replica placement |
 //! | `mutations` | the quota on created and deleted partitions |
 //! | `configs` | dynamic configs |
-//! | `security` | ACLs, client quotas, SCRAM credentials |
+//! | `security` | ACLs, client quotas, SCRAM credentials, delegation tokens |
 //! | `view`, `limits`, `error`, `duplicates` | what all handlers share |
 
 mod apis;

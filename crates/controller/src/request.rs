@@ -1,5 +1,6 @@
 //! An encoded request to the controller.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use milena_acl::Caller;
@@ -24,6 +25,8 @@ pub struct Request {
 pub struct Sender {
     /// Its rights.
     pub caller: Caller,
+    /// The type of its principal.
+    pub principal_type: Cow<'static, str>,
     /// Its user name and client id, if quotas apply to it.
     pub client: Option<(String, String)>,
     /// The name of the listener that it has connected to.
@@ -32,7 +35,13 @@ pub struct Sender {
 
 impl Sender {
     /// The node itself.
-    pub const NODE: Self = Self { caller: Caller::UNRESTRICTED, client: None, listener: None };
+    pub const NODE: Self =
+        Self { caller: Caller::UNRESTRICTED, principal_type: Cow::Borrowed("User"), client: None, listener: None };
+
+    /// The type and the name of its principal.
+    pub(crate) fn principal(&self) -> (&str, &str) {
+        (&self.principal_type, self.client.as_ref().map_or("", |(user, _)| user))
+    }
 }
 
 impl Request {

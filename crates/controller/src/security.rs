@@ -3,3 +3,4 @@
 pub(crate) mod acls;
 pub(crate) mod client_quotas;
 pub(crate) mod scram;
+pub(crate) mod tokens;

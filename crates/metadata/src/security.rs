@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use milena_protocol::MetadataRecord;
+use milena_protocol::messages::{CreateDelegationTokenResponse, DelegationTokenRecord};
 use rpds::RedBlackTreeMapSync;
 
 /// The values that a server stores for a SCRAM password.
@@ -60,6 +62,47 @@ pub struct DelegationToken {
     pub expiration_timestamp: i64,
 }
 
+impl DelegationToken {
+    /// The last millisecond in which it is valid.
+    pub fn expires_at(&self) -> i64 {
+        self.expiration_timestamp.min(self.max_timestamp)
+    }
+
+    /// The owner, the requester and the renewers.
+    pub fn principals(&self) -> impl Iterator<Item = &str> {
+        [&self.owner, &self.requester].into_iter().chain(&self.renewers).map(String::as_str)
+    }
+
+    /// The record that creates or replaces the token `id`.
+    pub fn into_record(self, id: &str) -> MetadataRecord<'static> {
+        MetadataRecord::DelegationToken(DelegationTokenRecord {
+            owner: self.owner.into(),
+            requester: self.requester.into(),
+            renewers: self.renewers.into_iter().map(Into::into).collect(),
+            issue_timestamp: self.issue_timestamp,
+            max_timestamp: self.max_timestamp,
+            expiration_timestamp: self.expiration_timestamp,
+            token_id: id.to_owned().into(),
+        })
+    }
+
+    /// A response with only the principals, each given as type and name. Before version 3 it has no requester.
+    pub fn empty_response<'a>(
+        version: i16,
+        owner: (&'a str, &'a str),
+        requester: (&'a str, &'a str),
+    ) -> CreateDelegationTokenResponse<'a> {
+        let requester = if version < 3 { ("", "") } else { requester };
+        CreateDelegationTokenResponse {
+            principal_type: owner.0.into(),
+            principal_name: owner.1.into(),
+            token_requester_principal_type: requester.0.into(),
+            token_requester_principal_name: requester.1.into(),
+            ..Default::default()
+        }
+    }
+}
+
 /// All delegation tokens by token id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DelegationTokens {
@@ -67,6 +110,11 @@ pub struct DelegationTokens {
 }
 
 impl DelegationTokens {
+    /// Whether there is no token.
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
     /// Looks up a token by id.
     pub fn get(&self, id: &str) -> Option<&Arc<DelegationToken>> {
         self.entries.get(id)

@@ -1,9 +1,9 @@
 //! Converts an image to records, in Kafka's snapshot order. The quorum adds the surrounding control records.
 
 use milena_protocol::messages::{
-    AccessControlEntryRecord, ClientQuotaRecord, ConfigRecord, DelegationTokenRecord, FeatureLevelRecord,
-    PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord, RegisterControllerRecord, TopicRecord,
-    UserScramCredentialRecord, client_quota_record, register_broker_record, register_controller_record,
+    AccessControlEntryRecord, ClientQuotaRecord, ConfigRecord, FeatureLevelRecord, PartitionRecord, ProducerIdsRecord,
+    RegisterBrokerRecord, RegisterControllerRecord, TopicRecord, UserScramCredentialRecord, client_quota_record,
+    register_broker_record, register_controller_record,
 };
 use milena_protocol::{MetadataRecord, Uuid};
 use milena_types::BrokerId;
@@ -124,17 +124,7 @@ impl Image {
                 iterations: credential.iterations,
             })
         });
-        let tokens = self.delegation_tokens().iter().map(|(id, token)| {
-            MetadataRecord::DelegationToken(DelegationTokenRecord {
-                owner: Cow::Borrowed(&*token.owner),
-                requester: Cow::Borrowed(&*token.requester),
-                renewers: token.renewers.iter().map(|r| Cow::Borrowed(&**r)).collect(),
-                issue_timestamp: token.issue_timestamp,
-                max_timestamp: token.max_timestamp,
-                expiration_timestamp: token.expiration_timestamp,
-                token_id: Cow::Borrowed(id),
-            })
-        });
+        let tokens = self.delegation_tokens().iter().map(|(id, token)| token.as_ref().clone().into_record(id));
         acls.chain(scram).chain(tokens).map(|record| VersionedRecord::new(record, 0))
     }
 }

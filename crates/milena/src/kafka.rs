@@ -15,6 +15,7 @@ mod console_consumer;
 mod console_producer;
 mod consumer_groups;
 mod consumer_perf;
+mod delegation_tokens;
 mod delete_records;
 mod e2e_latency;
 mod features;
@@ -70,6 +71,7 @@ pub const TOOLS: &[Tool] = &[
     Tool { name: "kafka-console-producer", run: console_producer::run },
     Tool { name: "kafka-consumer-groups", run: consumer_groups::run },
     Tool { name: "kafka-consumer-perf-test", run: consumer_perf::run },
+    Tool { name: "kafka-delegation-tokens", run: delegation_tokens::run },
     Tool { name: "kafka-delete-records", run: delete_records::run },
     Tool { name: "kafka-dump-log", run: aliases::dump_log },
     Tool { name: "kafka-e2e-latency", run: e2e_latency::run },

@@ -13,7 +13,7 @@ use milena_api::{
     OwnedRequest, Policies, Principal, RequestError, Route, Session, frame,
 };
 use milena_broker::shared::{
-    controller_security_routes, describe_acls, describe_user_scram_credentials, forwarded_security_routes,
+    controller_security_routes, describe_acls, describe_tokens, describe_user_scram_credentials, reject_token_change,
 };
 use milena_broker::{ControllerTransport, TransportFuture};
 use milena_config::BrokerConfig;
@@ -41,6 +41,9 @@ const APIS: &[(ApiKey, i16, i16, Access)] = &[
     (ApiKey::DELETE_ACLS, 1, 3, ALTER),
     (ApiKey::ALTER_CONFIGS, 0, 2, Access::PerResource),
     (ApiKey::CREATE_PARTITIONS, 0, 3, Access::PerResource),
+    (ApiKey::CREATE_DELEGATION_TOKEN, 1, 3, Access::PerResource),
+    (ApiKey::RENEW_DELEGATION_TOKEN, 1, 2, Access::PerResource),
+    (ApiKey::EXPIRE_DELEGATION_TOKEN, 1, 2, Access::PerResource),
     (ApiKey::ELECT_LEADERS, 0, 2, ALTER),
     (ApiKey::INCREMENTAL_ALTER_CONFIGS, 0, 1, Access::PerResource),
     (ApiKey::ALTER_PARTITION_REASSIGNMENTS, 0, 1, ALTER),
@@ -86,6 +89,13 @@ const DESCRIBE_ACLS: Api<ControllerApis> = Api::new(
     Handler::Now(|call, apis, out| describe_acls(call, &apis.controller.committed().image, &apis.config, out)),
 );
 
+const DESCRIBE_DELEGATION_TOKEN: Api<ControllerApis> = Api::per_resource(
+    ApiKey::DESCRIBE_DELEGATION_TOKEN,
+    1..=3,
+    ListenerKind::Controller,
+    Handler::Now(|call, apis, out| describe_tokens(call, apis.controller.committed().image, &apis.config, out)),
+);
+
 /// The state of the handlers.
 #[derive(Clone)]
 pub(crate) struct ControllerApis {
@@ -129,6 +139,7 @@ fn routes() -> Vec<Route<ControllerApis>> {
         describe_cluster::API.route(),
         configs::DESCRIBE.route(),
         DESCRIBE_ACLS.route(),
+        DESCRIBE_DELEGATION_TOKEN.route(),
         DESCRIBE_USER_SCRAM_CREDENTIALS.route(),
     ];
     direct.chain(local).chain(controller_security_routes()).collect()
@@ -173,12 +184,15 @@ struct Forwardable(Arc<Dispatch>, Arc<Policies>);
 impl FromServices<ControllerApis> for Forwardable {
     fn from_services(apis: &ControllerApis) -> Self {
         let routes = submitted().filter(|route| api_info(route.spec.key).is_some_and(|api| api.forwardable));
-        Self(Arc::new(apis.dispatch(routes.chain(forwarded_security_routes()).collect())), Arc::clone(&apis.policies))
+        Self(Arc::new(apis.dispatch(routes.collect())), Arc::clone(&apis.policies))
     }
 }
 
 fn submit(mut request: OwnedRequest, controller: ControllerHandle) -> HandlerFuture {
     Box::pin(async move {
+        if let Some(rejection) = reject_token_change(&request.call())? {
+            return Ok(rejection);
+        }
         let header = request.call().header.detached();
         let sender = HeartbeatConnections::identify(&request.call());
         let body =
@@ -192,7 +206,13 @@ fn submit(mut request: OwnedRequest, controller: ControllerHandle) -> HandlerFut
 
 fn sender_of(Call { header, session, .. }: &Call<'_>) -> Sender {
     let client = (session.user().to_owned(), header.client_id.as_deref().unwrap_or_default().to_owned());
-    Sender { caller: session.caller.clone(), client: Some(client), listener: Some(Arc::clone(&session.peer.listener)) }
+    let principal_type = session.principal.as_ref().map(|principal| principal.kind.clone()).unwrap_or_default();
+    Sender {
+        caller: session.caller.clone(),
+        principal_type,
+        client: Some(client),
+        listener: Some(Arc::clone(&session.peer.listener)),
+    }
 }
 
 fn envelope(request: OwnedRequest, Forwardable(forwardable, policies): Forwardable) -> HandlerFuture {
@@ -240,7 +260,8 @@ fn is_from_standby(key: ApiKey, version: i16, frame: &[u8]) -> Result<bool, Deco
         IncrementalAlterConfigsResponse AlterPartitionReassignmentsResponse ListPartitionReassignmentsResponse
         AlterClientQuotasResponse AlterUserScramCredentialsResponse DescribeQuorumResponse UpdateFeaturesResponse
         UnregisterBrokerResponse AllocateProducerIdsResponse AddRaftVoterResponse RemoveRaftVoterResponse
-        UnregisterControllerResponse CreateAclsResponse DeleteAclsResponse
+        UnregisterControllerResponse CreateAclsResponse DeleteAclsResponse CreateDelegationTokenResponse
+        RenewDelegationTokenResponse ExpireDelegationTokenResponse
     }
     Ok(found)
 }
@@ -253,8 +274,11 @@ fn client_session(
 ) -> Result<Arc<Session>, DecodeError> {
     let decode = |bytes| framing::decode_prefixed::<DefaultPrincipalData<'_>>(&mut Reader::new(bytes));
     let principal = envelope.request_principal.as_deref().map(decode).transpose()?;
-    let principal = principal
-        .map(|(data, _)| Principal { kind: data.r#type.into_owned().into(), name: data.name.into_owned().into() });
+    let principal = principal.map(|(data, _)| Principal {
+        kind: data.r#type.into_owned().into(),
+        name: data.name.into_owned().into(),
+        is_token: data.token_authenticated,
+    });
     let address = &*envelope.client_host_address;
     let ip =
         <[u8; 4]>::try_from(address).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(address).map(IpAddr::from));

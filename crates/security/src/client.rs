@@ -29,9 +29,13 @@ impl fmt::Debug for ClientSecurity {
 impl ClientSecurity {
     /// Whether [`new`](Self::new) reads the setting.
     pub fn reads(key: &str) -> bool {
-        const OTHER_KEYS: [&str; 16] = [
+        const OTHER_KEYS: [&str; 20] = [
             "sasl.client.callback.handler.class",
             "sasl.jaas.config",
+            "sasl.kerberos.min.time.before.relogin",
+            "sasl.kerberos.service.name",
+            "sasl.kerberos.ticket.renew.jitter",
+            "sasl.kerberos.ticket.renew.window.factor",
             "sasl.login.callback.handler.class",
             "sasl.login.class",
             "sasl.mechanism",

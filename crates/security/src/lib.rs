@@ -1,5 +1,5 @@
 //! TLS and SASL from Kafka's settings, for the server and the client. The crate reads stores and JAAS files, and builds
-//! rustls configurations and SASL state machines. It logs nothing, and connects only to an OAuth provider.
+//! rustls configurations and SASL state machines. It logs nothing, and connects only to an OAuth provider or a KDC.
 
 mod asn1;
 mod certificate;
@@ -8,6 +8,8 @@ mod listener;
 mod node;
 mod properties;
 pub mod sasl;
+#[cfg(test)]
+mod seeded;
 mod store;
 mod tls;
 

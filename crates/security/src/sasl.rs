@@ -1,7 +1,9 @@
-//! The SASL mechanisms PLAIN (RFC 4616), SCRAM (RFC 5802) and OAUTHBEARER (RFC 7628), for both sides.
+//! The SASL mechanisms PLAIN (RFC 4616), SCRAM (RFC 5802), OAUTHBEARER (RFC 7628) and GSSAPI (RFC 4752), for both sides.
 
 mod client;
+mod delegation;
 mod jaas;
+mod kerberos;
 mod oauth;
 mod scram;
 mod server;
@@ -9,9 +11,9 @@ mod server;
 use std::fmt;
 
 pub use client::{ClientExchange, Login};
-pub use oauth::TokenError;
+pub use delegation::{TokenSecret, token_password};
 pub use scram::{ScramCredential, ScramMechanism};
-pub use server::{SaslServer, ScramLookup, ServerExchange, Step};
+pub use server::{SaslServer, ScramAccount, ScramLookup, ScramName, ServerExchange, Step};
 
 use crate::properties::{Properties, SecurityError};
 
@@ -24,6 +26,8 @@ pub enum Mechanism {
     Scram(ScramMechanism),
     /// OAUTHBEARER.
     OAuthBearer,
+    /// GSSAPI, which is Kerberos.
+    Gssapi,
 }
 
 impl Mechanism {
@@ -33,22 +37,33 @@ impl Mechanism {
             Self::Plain => "PLAIN",
             Self::Scram(scram) => scram.name(),
             Self::OAuthBearer => "OAUTHBEARER",
+            Self::Gssapi => "GSSAPI",
         }
     }
 
-    /// Parses `name` from the setting `key`. Kafka's default for each such setting is GSSAPI.
-    fn parse(properties: &Properties, key: &str, name: Option<&str>) -> Result<Self, SecurityError> {
-        let scram = || ScramMechanism::from_name(name?).map(Self::Scram);
-        [Self::Plain, Self::OAuthBearer].into_iter().find(|it| Some(it.name()) == name).or_else(scram).ok_or_else(
-            || {
-                let name = name.map_or("the default, GSSAPI,".to_owned(), |name| format!("{name:?}"));
-                properties.error(
-                    key,
-                    format!("{name} is not supported; use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"),
-                )
-            },
-        )
+    /// Parses `name` from the setting `key`.
+    fn parse(properties: &Properties, key: &str, name: &str) -> Result<Self, SecurityError> {
+        const KNOWN: &str = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or GSSAPI";
+        let mut all =
+            [Self::Plain, Self::OAuthBearer, Self::Gssapi].into_iter().chain(ScramMechanism::ALL.map(Self::Scram));
+        all.find(|it| it.name() == name)
+            .ok_or_else(|| properties.error(key, format!("{name:?} is not supported; use {KNOWN}")))
     }
+}
+
+/// The error for a setting of mechanisms that is unset. That is more often an omission than a choice of Kerberos.
+fn unusable_default(properties: &Properties, key: &str, cause: &SecurityError) -> SecurityError {
+    properties.error(key, format!("the default, GSSAPI, cannot be used: {cause}"))
+}
+
+/// A client can obtain no OAuth token or Kerberos ticket.
+#[derive(Debug, thiserror::Error)]
+#[error("{origin}: {source}")]
+pub struct TokenError {
+    /// Whether the identity provider or the KDC is only unavailable.
+    pub is_retriable: bool,
+    origin: &'static str,
+    source: std::io::Error,
 }
 
 impl fmt::Display for Mechanism {
@@ -78,6 +93,15 @@ pub enum SaslError {
     /// This part of a JWT is missing or invalid.
     #[error("Authentication failed: invalid_token ({0})")]
     Token(&'static str),
+    /// A Kerberos token is rejected for this reason.
+    #[error("Authentication failed during authentication due to invalid credentials with SASL mechanism GSSAPI: {0}")]
+    Kerberos(&'static str),
+    /// This Kerberos principal is authentic, but has no user name.
+    #[error("sasl.kerberos.principal.to.local.rules gives no user for {0}")]
+    Unmapped(String),
+    /// The client rejects the server's Kerberos token.
+    #[error("the server has not proved that it has the Kerberos service's key")]
+    ServiceKey,
     /// Re-authentication gives another user.
     #[error("Cannot change principals during re-authentication")]
     ChangedPrincipal,

@@ -1,6 +1,6 @@
 //! rustls configurations from Kafka's `ssl.*` settings.
 
-mod mapping;
+pub(crate) mod mapping;
 mod verify;
 
 use std::sync::Arc;

@@ -4,6 +4,7 @@ pub(super) mod acls;
 pub(super) mod alter_configs;
 pub(super) mod alter_replica_log_dirs;
 pub(super) mod api_versions;
+pub(super) mod delegation_tokens;
 pub(super) mod describe_client_quotas;
 pub(super) mod describe_cluster;
 pub(super) mod describe_configs;

@@ -340,6 +340,7 @@ impl Driver {
 
     fn step(&mut self, event: Event) -> Result<(), QuorumError> {
         let (mut effects, mut result) = (Vec::new(), Ok(()));
+        self.engine.set_wall_clock(self.env.now_ms());
         self.engine.step(self.env.monotonic(), event, &mut effects);
         for effect in effects {
             match effect {

@@ -1,4 +1,4 @@
-//! Keeps the listeners' credentials, stores and OAuth keys current. Nodes of every role have the metadata log, and a
+//! Keeps the listeners' credentials, stores and SASL keys current. Nodes of every role have the metadata log, and a
 //! change is applied before the broker sees it or its request gets a response.
 
 use std::io;
@@ -11,7 +11,7 @@ use milena_metadata::{ConfigResource, Image, Update};
 use milena_quorum::MetadataLog;
 use milena_runtime::{Env, Task};
 use milena_security::Properties;
-use milena_security::sasl::ScramCredential;
+use milena_security::sasl::{ScramAccount, ScramCredential, ScramName, TokenSecret};
 
 use crate::controller::ControllerTaskError;
 
@@ -47,6 +47,7 @@ impl SecurityUpdater {
         if let Some(settings) = updater.store_settings(&image) {
             env.security().restore(&settings).map_err(ControllerTaskError::Stores)?;
         }
+        log_warnings(env);
         Ok(updater)
     }
 
@@ -55,8 +56,9 @@ impl SecurityUpdater {
         let watcher = self.env.spawn("security", |shutdown| async move {
             while shutdown.sleep(WATCH_INTERVAL).await {
                 watched.reload_stores(None);
+                log_warnings(&watched);
                 for error in watched.security().refresh_keys() {
-                    tracing::warn!("keeping the previous keys for OAUTHBEARER: {error}");
+                    tracing::warn!("keeping the previous keys for SASL: {error}");
                 }
             }
         });
@@ -96,11 +98,34 @@ impl SecurityUpdater {
     }
 
     fn set_credentials(&self, image: &Image) {
-        let credentials = image.scram().clone();
-        self.env.security().set_credentials(Box::new(move |mechanism, user| {
-            let milena_metadata::ScramCredential { salt, stored_key, server_key, iterations } =
-                credentials.get(mechanism.id(), user)?.as_ref().clone();
-            Some(ScramCredential { salt, stored_key, server_key, iterations })
+        let (credentials, tokens) = (image.scram().clone(), image.delegation_tokens().clone());
+        let secret = TokenSecret::new(self.config.str(TokenSecret::SETTING));
+        self.env.security().set_credentials(Box::new(move |mechanism, name| match name {
+            ScramName::User(user) => {
+                let milena_metadata::ScramCredential { salt, stored_key, server_key, iterations } =
+                    credentials.get(mechanism.id(), user)?.as_ref().clone();
+                Some(ScramAccount::User(ScramCredential { salt, stored_key, server_key, iterations }))
+            }
+            ScramName::Token(id) => {
+                let token = tokens.get(id)?;
+                let expiry = Duration::from_millis(token.expires_at().try_into().ok()?);
+                Some(ScramAccount::Token {
+                    owner: token.owner.strip_prefix("User:")?.to_owned(),
+                    hmac: secret.as_ref()?.hmac(id),
+                    remaining: expiry.checked_sub(std::time::UNIX_EPOCH.elapsed().ok()?)?,
+                })
+            }
         }));
+    }
+}
+
+/// Logs the warnings of the listeners that were loaded since the last call.
+fn log_warnings(env: &Env) {
+    for spec in env.security().specs() {
+        if let Some(warning) =
+            env.security().listener(&spec.name).ok().flatten().and_then(|it| it.sasl()?.take_warning())
+        {
+            tracing::warn!("listener {}: {warning}", spec.name);
+        }
     }
 }

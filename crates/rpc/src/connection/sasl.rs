@@ -68,9 +68,10 @@ impl SaslSession {
 
     async fn begin(&self, address: &Arc<str>) -> Result<(ClientExchange, Vec<u8>), RpcError> {
         let login = Arc::clone(&self.login);
+        let host = address.rsplit_once(':').map_or(&**address, |(host, _)| host).to_owned();
         let begun = match login.mechanism {
-            Mechanism::OAuthBearer => tokio::task::spawn_blocking(move || login.begin()).await,
-            Mechanism::Plain | Mechanism::Scram(_) => Ok(login.begin()),
+            Mechanism::OAuthBearer | Mechanism::Gssapi => tokio::task::spawn_blocking(move || login.begin(&host)).await,
+            Mechanism::Plain | Mechanism::Scram(_) => Ok(login.begin(&host)),
         };
         begun.map_err(|error| RpcError::connect(address, error.into()))?.map_err(|error| match error.is_retriable {
             true => RpcError::connect(address, io::Error::other(error)),

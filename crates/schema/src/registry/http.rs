@@ -90,7 +90,9 @@ impl Http {
                     let message = format!("{url}: {status}: {detail:.200}");
                     match status.as_u16() {
                         401 => {
-                            return Err(SchemaError::Rejected(format!("{url}: {status}; check {USER_INFO} or {TOKEN}")));
+                            return Err(SchemaError::Rejected(format!(
+                                "{url}: {status}; check {USER_INFO} or {TOKEN}"
+                            )));
                         }
                         404 => return Err(SchemaError::NotFound(message)),
                         400..429 => return Err(SchemaError::Rejected(message)),

@@ -8,9 +8,10 @@ use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 
-use super::oauth::{SEPARATOR, TokenError, TokenSource};
+use super::kerberos::{Initiated, Initiator, KerberosError};
+use super::oauth::{SEPARATOR, TokenSource, UnsecuredLogin};
 use super::scram::{ScramMechanism, attributes, escape};
-use super::{Mechanism, SaslError, jaas};
+use super::{Mechanism, SaslError, TokenError, jaas, unusable_default};
 use crate::properties::{Properties, SecurityError};
 
 /// A client's mechanism and credentials.
@@ -23,6 +24,8 @@ pub struct Login {
 enum Secret {
     Password(Arc<Account>),
     Token(Box<TokenSource>),
+    Unsecured(Box<UnsecuredLogin>),
+    Kerberos(Arc<Initiator>),
 }
 
 struct Account {
@@ -53,36 +56,54 @@ enum Expected {
         nonce: String,
     },
     Verifier(String),
+    Kerberos(Initiated),
 }
 
 impl Login {
     /// The login with the mechanism in the setting `key`: a client's, or that of a node at its peers' `listener`.
     pub(crate) fn new(properties: &Properties, key: &str, listener: Option<&str>) -> Result<Self, SecurityError> {
-        let mechanism = Mechanism::parse(properties, key, properties.get(key))?;
-        let scoped = properties.scoped(mechanism.name());
-        scoped.check_class("sasl.client.callback.handler.class", &["authenticator.SaslClientCallbackHandler"])?;
-        let jaas::Context { source, modules } = jaas::load(&scoped, listener, mechanism)?;
-        if mechanism == Mechanism::OAuthBearer {
-            return Ok(Self {
-                mechanism,
-                secret: Secret::Token(TokenSource::new(&scoped, &modules[0].options)?.into()),
-            });
+        match properties.get(key) {
+            Some(name) => Self::load(properties, Mechanism::parse(properties, key, name)?, listener),
+            None => Self::load(properties, Mechanism::Gssapi, listener)
+                .map_err(|cause| unusable_default(properties, key, &cause)),
         }
-        let account = modules.into_iter().find_map(|jaas::Module { mut options, .. }| {
-            let is_delegation_token = options.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
-            let (user, password) = (options.remove("username")?, options.remove("password")?);
-            Some(Account { user, password, is_delegation_token, last_hashed: Mutex::default() })
-        });
-        let account = account.ok_or_else(|| scoped.error(source, "a login needs the options username and password"))?;
-        Ok(Self { mechanism, secret: Secret::Password(account.into()) })
     }
 
-    /// Begins an exchange, and returns the first message. With OAUTHBEARER it blocks.
+    fn load(properties: &Properties, mechanism: Mechanism, listener: Option<&str>) -> Result<Self, SecurityError> {
+        let scoped = properties.scoped(mechanism.name());
+        let handlers = ["authenticator.SaslClientCallbackHandler", "kerberos.KerberosClientCallbackHandler"];
+        scoped.check_class("sasl.client.callback.handler.class", &handlers)?;
+        let jaas::Context { source, modules } = jaas::load(&scoped, listener, mechanism)?;
+        let options = &modules[0].options;
+        let secret = match mechanism {
+            Mechanism::Gssapi => Secret::Kerberos(Initiator::new(&scoped, source, &options.iter().collect())?),
+            Mechanism::OAuthBearer if UnsecuredLogin::is_selected(&scoped, options) => {
+                Secret::Unsecured(UnsecuredLogin::new(&scoped, options)?.into())
+            }
+            Mechanism::OAuthBearer => Secret::Token(TokenSource::new(&scoped, options)?.into()),
+            Mechanism::Plain | Mechanism::Scram(_) => {
+                let missing = || scoped.error(source, "a login needs the options username and password");
+                Secret::Password(modules.into_iter().find_map(Account::new).ok_or_else(missing)?.into())
+            }
+        };
+        Ok(Self { mechanism, secret })
+    }
+
+    /// Begins an exchange with `host`, and returns the first message. With OAUTHBEARER and GSSAPI it blocks.
     ///
     /// # Errors
-    /// When OAUTHBEARER gets no token.
-    pub fn begin(&self) -> Result<(ClientExchange, Vec<u8>), TokenError> {
+    /// When OAUTHBEARER gets no token, or GSSAPI no ticket.
+    pub fn begin(&self, host: &str) -> Result<(ClientExchange, Vec<u8>), TokenError> {
         let (message, expected) = match (&self.secret, self.mechanism) {
+            (Secret::Kerberos(initiator), _) => {
+                let (exchange, token) = initiator.begin(host).map_err(|error| TokenError {
+                    is_retriable: matches!(error, KerberosError::Unavailable(_)),
+                    origin: "Kerberos",
+                    source: std::io::Error::other(error),
+                })?;
+                return Ok((ClientExchange(Expected::Kerberos(exchange)), token));
+            }
+            (Secret::Unsecured(login), _) => (login.message(), Expected::TokenStatus),
             (Secret::Token(source), _) => (source.message()?, Expected::TokenStatus),
             (Secret::Password(account), Mechanism::Scram(scram)) => {
                 let (account, nonce) = (Arc::clone(account), ScramMechanism::random_text());
@@ -100,7 +121,14 @@ impl ClientExchange {
     /// # Errors
     /// When the server's token is invalid.
     pub fn step(&mut self, token: &[u8]) -> Result<Option<Vec<u8>>, SaslError> {
-        match &self.0 {
+        match &mut self.0 {
+            Expected::Kerberos(exchange) => {
+                let (message, is_last) = exchange.step(token).ok_or(SaslError::ServiceKey)?;
+                if is_last {
+                    self.0 = Expected::Anything;
+                }
+                Ok(Some(message))
+            }
             Expected::Anything => Ok(None),
             Expected::TokenStatus => Ok((!token.is_empty()).then(|| SEPARATOR.into())),
             Expected::Challenge { account, scram, nonce } => {
@@ -117,6 +145,12 @@ impl ClientExchange {
 }
 
 impl Account {
+    fn new(jaas::Module { mut options, .. }: jaas::Module) -> Option<Self> {
+        let is_delegation_token = options.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        let (user, password) = (options.remove("username")?, options.remove("password")?);
+        Some(Self { user, password, is_delegation_token, last_hashed: Mutex::default() })
+    }
+
     fn salted_password(&self, scram: ScramMechanism, salt: Vec<u8>, iterations: NonZeroU32) -> Vec<u8> {
         let mut last = self.last_hashed.lock();
         last.take_if(|last| last.salt != salt || last.iterations != iterations);

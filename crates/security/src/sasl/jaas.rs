@@ -5,6 +5,7 @@ mod syntax;
 use std::collections::BTreeMap;
 
 use super::Mechanism;
+use super::oauth::{LOGIN_HANDLER, UNSECURED_LOGIN};
 use crate::properties::{Properties, SecurityError, kafka_class, read_file};
 
 const SETTING: &str = "sasl.jaas.config";
@@ -12,6 +13,7 @@ const FILE: &str = "java.security.auth.login.config";
 const PLAIN: &str = "plain.PlainLoginModule";
 const SCRAM: &str = "scram.ScramLoginModule";
 const OAUTH: &str = "oauthbearer.OAuthBearerLoginModule";
+const KERBEROS: &str = "com.sun.security.auth.module.Krb5LoginModule";
 
 /// A login module with its options.
 pub(super) struct Module {
@@ -33,6 +35,7 @@ impl Module {
             Mechanism::Plain => PLAIN,
             Mechanism::Scram(_) => SCRAM,
             Mechanism::OAuthBearer => OAUTH,
+            Mechanism::Gssapi => return self.class == KERBEROS,
         };
         kafka_class(&self.class) == Some(class)
     }
@@ -44,8 +47,8 @@ pub(super) fn load(
     listener: Option<&str>,
     mechanism: Mechanism,
 ) -> Result<Context, SecurityError> {
-    properties.check_class("sasl.login.class", &["authenticator.DefaultLogin"])?;
-    properties.check_class("sasl.login.callback.handler.class", &["oauthbearer.OAuthBearerLoginCallbackHandler"])?;
+    properties.check_class("sasl.login.class", &["authenticator.DefaultLogin", "kerberos.KerberosLogin"])?;
+    properties.check_class(LOGIN_HANDLER, &["oauthbearer.OAuthBearerLoginCallbackHandler", UNSECURED_LOGIN])?;
     let (key, sections) = match listener.map(str::to_lowercase) {
         Some(listener) => (
             format!("listener.name.{listener}.{}.{SETTING}", mechanism.name().to_lowercase()),
@@ -53,7 +56,7 @@ pub(super) fn load(
         ),
         None => (SETTING.to_owned(), vec!["KafkaClient".to_owned()]),
     };
-    let options = std::env::var("KAFKA_OPTS").unwrap_or_default();
+    let options = java_options();
     let mut context = match (properties.get(&key), system_property(&options, FILE)) {
         (Some(text), _) => {
             let module = syntax::parse_setting(text).map_err(|error| properties.error(&key, error))?;
@@ -66,9 +69,13 @@ pub(super) fn load(
         (None, None) => return Err(properties.error(&key, format!("it is not set, and KAFKA_OPTS has no -D{FILE}"))),
     };
     context.modules.sort_by_key(|module| !module.is_for(mechanism));
-    match context.modules.iter().find(|module| !matches!(kafka_class(&module.class), Some(PLAIN | SCRAM | OAUTH))) {
+    let is_known = |class: &str| class == KERBEROS || matches!(kafka_class(class), Some(PLAIN | SCRAM | OAUTH));
+    match context.modules.iter().find(|module| !is_known(&module.class)) {
         Some(Module { class, .. }) => {
             Err(properties.error(context.source, format!("the login module {class:?} is not supported")))
+        }
+        None if mechanism == Mechanism::Gssapi && !context.modules[0].is_for(mechanism) => {
+            Err(properties.error(context.source, format!("GSSAPI needs {KERBEROS}")))
         }
         None => Ok(context),
     }
@@ -89,8 +96,12 @@ fn read_section(path: &str, sections: &[String], options: &str) -> Result<Contex
     Ok(Context { source: FILE, modules })
 }
 
+pub(super) fn java_options() -> String {
+    std::env::var("KAFKA_OPTS").unwrap_or_default()
+}
+
 /// The value of `-Dname=value` among a JVM's options.
-fn system_property<'a>(options: &'a str, name: &str) -> Option<&'a str> {
+pub(super) fn system_property<'a>(options: &'a str, name: &str) -> Option<&'a str> {
     options.split_whitespace().rev().find_map(|option| option.strip_prefix("-D")?.strip_prefix(name)?.strip_prefix('='))
 }
 
@@ -104,4 +115,19 @@ fn expand(mut value: &str, options: &str) -> Option<String> {
         value = after;
     }
     Some(expanded + value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::seeded::{assert_mixed, mutate, rounds};
+
+    #[test]
+    fn damaged_files_cause_no_panic() {
+        let file = "A { b.C required d='é${e}' /* f */; g optional; }; // h\n'i' { };";
+        assert_mixed(rounds(3000).map(|mut rng| {
+            let text = String::from_utf8_lossy(&mutate(&mut rng, file.as_bytes())).into_owned();
+            syntax::parse_file(&text).ok().and(expand(&text, "-De=x")).is_some()
+        }));
+    }
 }

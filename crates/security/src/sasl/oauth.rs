@@ -1,14 +1,21 @@
-//! OAUTHBEARER (RFC 7628) with signed JWTs (KIP-768).
+//! OAUTHBEARER (RFC 7628) with signed JWTs (KIP-768), or with unsigned ones.
 
 mod endpoint;
 mod keys;
 mod source;
+mod unsecured;
 mod validator;
 
-pub use source::TokenError;
+use std::collections::BTreeMap;
+
 pub(super) use source::TokenSource;
+pub(super) use unsecured::{UNSECURED_LOGIN, UnsecuredLogin, UnsecuredValidator};
 pub(super) use validator::Validator;
 
+use crate::properties::{Properties, SecurityError};
+
+pub(super) const HANDLER: &str = "sasl.server.callback.handler.class";
+pub(super) const LOGIN_HANDLER: &str = "sasl.login.callback.handler.class";
 /// Ends each part of a client's message. On its own, it acknowledges the server's error.
 pub(super) const SEPARATOR: &str = "\x01";
 
@@ -20,6 +27,24 @@ pub(super) fn parse_message(message: &str) -> Option<(&str, &str)> {
     let (_, auth) = pairs.collect::<Option<Vec<_>>>()?.into_iter().find(|(key, _)| *key == "auth")?;
     let (_, token) = auth.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("Bearer"))?;
     Some((if acts_as.is_empty() { "" } else { acts_as.strip_prefix("a=")? }, token.trim_start()))
+}
+
+fn client_message(token: &str, extensions: &str) -> String {
+    format!("n,,{SEPARATOR}auth=Bearer {token}{SEPARATOR}{extensions}{SEPARATOR}")
+}
+
+/// Encodes the JAAS options with this prefix as SASL extensions (KIP-342).
+fn extensions(
+    properties: &Properties,
+    options: &BTreeMap<String, String>,
+    prefix: &str,
+) -> Result<String, SecurityError> {
+    let pairs = options.iter().filter_map(|(key, value)| Some((key.strip_prefix(prefix)?, value)));
+    let encoded = pairs.map(|(key, value)| match key != "auth" && is_valid_pair(key, value) {
+        true => Ok(format!("{key}={value}{SEPARATOR}")),
+        false => Err(properties.error("sasl.jaas.config", format!("the extension {key:?} is invalid"))),
+    });
+    encoded.collect()
 }
 
 fn is_valid_pair(key: &str, value: &str) -> bool {

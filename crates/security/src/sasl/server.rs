@@ -1,23 +1,50 @@
-//! The server's side of SASL. No step blocks or derives a key, so all run on a reactor.
+//! The server's side of SASL. No step blocks or hashes a password, so all run on a reactor.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use subtle::ConstantTimeEq;
 
-use super::oauth::{self, Validator};
+use super::delegation::{self, KeyCache, LazyKeys};
+use super::kerberos::{Accepted, Acceptor};
+use super::oauth::{self, UnsecuredValidator, Validator};
 use super::scram::{ScramCredential, ScramMechanism, attributes, unescape};
-use super::{Mechanism, SaslError, jaas};
+use super::{Mechanism, SaslError, jaas, unusable_default};
 use crate::properties::{Properties, SecurityError};
 
 /// Limit on a SCRAM message, part of which is kept until the next one arrives.
 const MAX_SCRAM_BYTES: usize = 4096;
 
-/// Finds a user's SCRAM credential.
-pub type ScramLookup = dyn Fn(ScramMechanism, &str) -> Option<ScramCredential> + Send + Sync;
+/// Finds the account that a SCRAM client names.
+pub type ScramLookup = dyn Fn(ScramMechanism, ScramName<'_>) -> Option<ScramAccount> + Send + Sync;
+
+/// The name in a SCRAM client's first message.
+#[derive(Clone, Copy)]
+pub enum ScramName<'a> {
+    /// A user.
+    User(&'a str),
+    /// The id of a delegation token.
+    Token(&'a str),
+}
+
+/// The secret that a SCRAM client must prove.
+pub enum ScramAccount {
+    /// A user's password.
+    User(ScramCredential),
+    /// A delegation token.
+    Token {
+        /// The user that it logs in as.
+        owner: String,
+        /// Its secret.
+        hmac: Vec<u8>,
+        /// The time until it expires.
+        remaining: Duration,
+    },
+}
 
 /// The SASL settings of one listener.
 pub struct SaslServer {
@@ -30,23 +57,43 @@ pub struct SaslServer {
     /// Hashes of the PLAIN passwords, so that the time of a comparison does not show their length.
     passwords: BTreeMap<String, Vec<u8>>,
     credentials: Arc<ScramLookup>,
+    token_keys: KeyCache,
     validator: Option<Validator>,
+    unsecured: Option<UnsecuredValidator>,
+    has_warned: AtomicBool,
+    acceptor: Option<Acceptor>,
 }
 
 /// An authentication in progress.
 pub struct ServerExchange {
     /// The mechanism that the client has chosen.
     pub mechanism: Mechanism,
+    /// When the delegation token expires, if the client uses one.
+    token_expiry: Option<Instant>,
     lifetime: Option<Duration>,
     challenge: Option<Challenge>,
     /// The error that an OAUTHBEARER client has yet to acknowledge.
     rejection: Option<SaslError>,
+    kerberos: Option<Accepted>,
+}
+
+impl ServerExchange {
+    /// Whether the client logs in with a delegation token.
+    pub fn uses_token(&self) -> bool {
+        self.token_expiry.is_some()
+    }
+
+    /// Work for another thread that must end before the next step, which would otherwise do it itself.
+    pub fn preparation(&self) -> Option<impl FnOnce() + Send + use<>> {
+        let keys = Arc::clone(&self.challenge.as_ref().filter(|_| self.uses_token())?.keys);
+        Some(move || _ = LazyLock::force(&*keys))
+    }
 }
 
 /// The state between the two messages of a SCRAM client.
 struct Challenge {
     user: String,
-    credential: ScramCredential,
+    keys: LazyKeys,
     /// The header of the first message, in base64.
     binding: String,
     client_nonce: String,
@@ -77,36 +124,69 @@ impl SaslServer {
         credentials: Arc<ScramLookup>,
     ) -> Result<Self, SecurityError> {
         const ENABLED: &str = "sasl.enabled.mechanisms";
-        let (names, mut mechanisms, mut passwords) = (properties.list(ENABLED), Vec::new(), BTreeMap::new());
-        Mechanism::parse(properties, ENABLED, names.first().copied())?;
-        let mut validator = None;
-        for name in names {
-            let (mechanism, scoped) = (Mechanism::parse(properties, ENABLED, Some(name))?, properties.scoped(name));
-            let modules = jaas::load(&scoped, Some(listener), mechanism)?.modules;
-            if mechanism == Mechanism::OAuthBearer {
-                validator = Some(Validator::new(&scoped, &modules[0].options.iter().collect())?);
-            } else {
-                let handlers =
-                    ["plain.internals.PlainServerCallbackHandler", "scram.internals.ScramServerCallbackHandler"];
-                scoped.check_class("sasl.server.callback.handler.class", &handlers)?;
-            }
-            let plain = modules.iter().filter(|module| mechanism == Mechanism::Plain && module.is_for(mechanism));
-            for (option, password) in plain.flat_map(|module| &module.options) {
-                if let Some(user) = option.strip_prefix("user_") {
-                    passwords.entry(user.to_owned()).or_insert_with(|| hash(password));
-                }
-            }
-            let lifetime = u64::try_from(scoped.number("connections.max.reauth.ms", 0_i64)?).ok();
-            mechanisms.push((mechanism, lifetime.filter(|ms| *ms > 0).map(Duration::from_millis)));
-        }
-        Ok(Self {
+        let mut server = Self {
             max_frame_bytes: properties.number("sasl.server.max.receive.size", 512 << 10)?,
             failure_delay: Duration::from_millis(properties.number("connection.failed.authentication.delay.ms", 100)?),
-            mechanisms,
-            passwords,
+            mechanisms: Vec::new(),
+            passwords: BTreeMap::new(),
             credentials,
-            validator,
-        })
+            token_keys: KeyCache::default(),
+            validator: None,
+            unsecured: None,
+            has_warned: AtomicBool::new(false),
+            acceptor: None,
+        };
+        for name in properties.list(ENABLED) {
+            server.enable(Mechanism::parse(properties, ENABLED, name)?, properties, listener)?;
+        }
+        if server.mechanisms.is_empty() {
+            let enabled = server.enable(Mechanism::Gssapi, properties, listener);
+            enabled.map_err(|cause| unusable_default(properties, ENABLED, &cause))?;
+        }
+        Ok(server)
+    }
+
+    fn enable(&mut self, mechanism: Mechanism, properties: &Properties, listener: &str) -> Result<(), SecurityError> {
+        const HANDLERS: [&str; 3] = [
+            "authenticator.SaslServerCallbackHandler",
+            "plain.internals.PlainServerCallbackHandler",
+            "scram.internals.ScramServerCallbackHandler",
+        ];
+        let scoped = properties.scoped(mechanism.name());
+        let jaas::Context { source, modules } = jaas::load(&scoped, Some(listener), mechanism)?;
+        let options: Properties = modules[0].options.iter().collect();
+        if mechanism != Mechanism::OAuthBearer {
+            scoped.check_class(oauth::HANDLER, &HANDLERS)?;
+        }
+        match mechanism {
+            Mechanism::OAuthBearer if UnsecuredValidator::is_selected(&scoped) => {
+                self.unsecured = Some(UnsecuredValidator::new(options)?)
+            }
+            Mechanism::OAuthBearer => self.validator = Some(Validator::new(&scoped, &options)?),
+            Mechanism::Gssapi => self.acceptor = Some(Acceptor::new(&scoped, source, &options)?),
+            Mechanism::Plain => {
+                for (option, password) in modules.iter().filter(|it| it.is_for(mechanism)).flat_map(|it| &it.options) {
+                    if let Some(user) = option.strip_prefix("user_") {
+                        self.passwords.entry(user.to_owned()).or_insert_with(|| hash(password));
+                    }
+                }
+            }
+            Mechanism::Scram(_) => {}
+        }
+        let lifetime = u64::try_from(scoped.number("connections.max.reauth.ms", 0_i64)?).ok();
+        self.mechanisms.push((mechanism, lifetime.filter(|ms| *ms > 0).map(Duration::from_millis)));
+        Ok(())
+    }
+
+    /// Whether OAUTHBEARER takes tokens without a signature, so that a client can be any user.
+    pub fn accepts_unsigned_tokens(&self) -> bool {
+        self.unsecured.is_some()
+    }
+
+    /// A warning about the settings for the log. It is returned once.
+    pub fn take_warning(&self) -> Option<&'static str> {
+        let is_due = self.accepts_unsigned_tokens() && !self.has_warned.swap(true, Ordering::Relaxed);
+        is_due.then_some("OAUTHBEARER accepts unsigned tokens, so any client can log in as any user")
     }
 
     /// The enabled mechanisms.
@@ -117,7 +197,14 @@ impl SaslServer {
     /// Begins an exchange, if the mechanism of this name is enabled.
     pub fn begin(&self, name: &str) -> Option<ServerExchange> {
         let &(mechanism, lifetime) = self.mechanisms.iter().find(|(mechanism, _)| mechanism.name() == name)?;
-        Some(ServerExchange { mechanism, lifetime, challenge: None, rejection: None })
+        Some(ServerExchange {
+            mechanism,
+            lifetime,
+            challenge: None,
+            rejection: None,
+            token_expiry: None,
+            kerberos: None,
+        })
     }
 
     /// Evaluates the client's next message.
@@ -126,31 +213,37 @@ impl SaslServer {
     /// [`SaslError`], which ends the exchange.
     pub fn step(&self, exchange: &mut ServerExchange, message: &[u8]) -> Result<Step, SaslError> {
         let invalid = SaslError::Credentials(exchange.mechanism);
-        let Ok(message) = str::from_utf8(message) else { return Err(invalid) };
+        let text = || str::from_utf8(message).map_err(|_| invalid.clone());
         let (token, user) = match (exchange.mechanism, exchange.challenge.take()) {
-            (Mechanism::Plain, _) => (String::new(), self.check_plain(message)?.to_owned()),
-            (Mechanism::OAuthBearer, _) => return self.check_token(exchange, message),
+            (Mechanism::Plain, _) => (Vec::new(), Some(self.check_plain(text()?)?.to_owned())),
+            (Mechanism::OAuthBearer, _) => return self.check_token(exchange, text()?),
+            (Mechanism::Gssapi, _) => self.acceptor.as_ref().ok_or(invalid)?.step(&mut exchange.kerberos, message)?,
             (Mechanism::Scram(_), _) if message.len() > MAX_SCRAM_BYTES => return Err(invalid),
-            (Mechanism::Scram(scram), Some(sent)) => (sent.verify(scram, message).ok_or(invalid)?, sent.user),
-            (Mechanism::Scram(scram), None) => {
-                let (challenge, token) = self.challenge(scram, message)?;
-                exchange.challenge = Some(challenge);
-                return Ok(Step::Continue(token.into()));
+            (Mechanism::Scram(scram), Some(sent)) => {
+                (sent.verify(scram, text()?).ok_or(invalid)?.into(), Some(sent.user))
             }
+            (Mechanism::Scram(scram), None) => (self.challenge(exchange, scram, text()?)?.into(), None),
         };
-        Ok(Step::Done { token: token.into(), user, lifetime: exchange.lifetime })
+        let Some(user) = user else { return Ok(Step::Continue(token)) };
+        let remaining = exchange.token_expiry.map(|at| at.saturating_duration_since(Instant::now()));
+        Ok(Step::Done { token, user, lifetime: exchange.lifetime.into_iter().chain(remaining).min() })
     }
 
-    /// Fetches the keys for OAUTHBEARER if that is due. It blocks.
+    /// Reads the keytab, and fetches the keys for OAUTHBEARER if that is due. It blocks.
     pub(crate) fn refresh_keys(&self) -> Result<(), SecurityError> {
+        self.acceptor.as_ref().map_or(Ok(()), Acceptor::refresh)?;
         self.validator.as_ref().map_or(Ok(()), Validator::refresh)
     }
 
     fn check_token(&self, exchange: &mut ServerExchange, message: &str) -> Result<Step, SaslError> {
         exchange.rejection.clone().map_or(Ok(()), Err)?;
-        let parsed = self.validator.as_ref().zip(oauth::parse_message(message));
-        let (validator, (acts_as, token)) = parsed.ok_or(SaslError::Credentials(exchange.mechanism))?;
-        match validator.validate(token) {
+        let invalid = || SaslError::Credentials(Mechanism::OAuthBearer);
+        let (acts_as, token) = oauth::parse_message(message).ok_or_else(invalid)?;
+        let validated = match &self.validator {
+            Some(validator) => validator.validate(token),
+            None => self.unsecured.as_ref().ok_or_else(invalid)?.validate(token),
+        };
+        match validated {
             Ok((user, _)) if !acts_as.is_empty() && unescape(acts_as).as_ref() != Some(&user) => {
                 Err(SaslError::AuthorizationId)
             }
@@ -160,7 +253,8 @@ impl SaslServer {
             }
             Err(part) => {
                 exchange.rejection = Some(SaslError::Token(part));
-                Ok(Step::Continue(br#"{"status":"invalid_token"}"#.into()))
+                let status = if part == "scope" { "insufficient_scope" } else { "invalid_token" };
+                Ok(Step::Continue(format!(r#"{{"status":"{status}"}}"#).into()))
             }
         }
     }
@@ -181,21 +275,44 @@ impl SaslServer {
         }
     }
 
-    fn challenge(&self, scram: ScramMechanism, message: &str) -> Result<(Challenge, String), SaslError> {
+    fn challenge(
+        &self,
+        exchange: &mut ServerExchange,
+        scram: ScramMechanism,
+        message: &str,
+    ) -> Result<String, SaslError> {
         let invalid = || SaslError::Credentials(Mechanism::Scram(scram));
         let (acts_as, bare) = message.strip_prefix("n,").and_then(|rest| rest.split_once(',')).ok_or_else(invalid)?;
         let [name, client_nonce] = attributes(bare, ["n=", "r="]).ok_or_else(invalid)?;
         // With this extension, the name is that of a delegation token.
         let is_token = bare.split(',').any(|part| part.eq_ignore_ascii_case("tokenauth=true"));
-        let user = unescape(name).filter(|_| !is_token).ok_or_else(invalid)?;
-        let credential = (self.credentials)(scram, &user).ok_or_else(invalid)?;
+        let id = unescape(name).ok_or_else(invalid)?;
+        let account = (self.credentials)(scram, if is_token { ScramName::Token(&id) } else { ScramName::User(&id) });
+        let (user, keys, salt, iterations) = match account.ok_or_else(invalid)? {
+            ScramAccount::User(ScramCredential { salt, stored_key, server_key, iterations }) => {
+                (id, delegation::lazy(|| (stored_key, server_key)), salt, iterations)
+            }
+            ScramAccount::Token { owner, hmac, remaining } => {
+                exchange.token_expiry = Some(Instant::now().checked_add(remaining).ok_or_else(invalid)?);
+                // With the same salt on all brokers, a client hashes the password once.
+                let salt = id.into_bytes();
+                (
+                    owner,
+                    self.token_keys.get(scram, &hmac, salt.clone()),
+                    salt,
+                    delegation::ITERATIONS.get().cast_signed(),
+                )
+            }
+        };
         if !acts_as.is_empty() && acts_as.strip_prefix("a=") != Some(name) {
             return Err(SaslError::AuthorizationId);
         }
         let nonce = format!("{client_nonce}{}", ScramMechanism::random_text());
-        let token = format!("r={nonce},s={},i={}", STANDARD.encode(&credential.salt), credential.iterations);
+        let token = format!("r={nonce},s={},i={iterations}", STANDARD.encode(salt));
         let (binding, transcript) = (STANDARD.encode(format!("n,{acts_as},")), format!("{bare},{token}"));
-        Ok((Challenge { user, credential, binding, client_nonce: client_nonce.to_owned(), nonce, transcript }, token))
+        exchange.challenge =
+            Some(Challenge { user, keys, binding, client_nonce: client_nonce.to_owned(), nonce, transcript });
+        Ok(token)
     }
 }
 
@@ -208,10 +325,10 @@ impl Challenge {
         let is_fresh = nonce.strip_suffix(&self.nonce).is_some_and(|it| it.is_empty() || it == self.client_nonce);
         // Kafka does not check the binding, and some clients always send that of `n,,`.
         let is_bound = binding == self.binding || binding == "biws";
-        let (transcript, stored_key) = (format!("{},{signed}", self.transcript), &self.credential.stored_key);
+        let (transcript, (stored_key, server_key)) = (format!("{},{signed}", self.transcript), &**self.keys);
         let client_key = scram.mask(&STANDARD.decode(proof).ok()?, stored_key, &transcript)?;
         let is_proved = bool::from(scram.hash(&client_key).ct_eq(stored_key));
-        (is_fresh && is_bound && is_proved).then(|| scram.verifier(&self.credential.server_key, &transcript))
+        (is_fresh && is_bound && is_proved).then(|| scram.verifier(server_key, &transcript))
     }
 }
 

@@ -29,11 +29,7 @@ impl MappingRules {
                 continue;
             }
             let compile = |text: &str| Regex::new(text).map_err(|error| RuleError::Pattern(rule[1].to_owned(), error));
-            let case = match &rule[3] {
-                "L" => str::to_lowercase,
-                "U" => str::to_uppercase,
-                _ => str::to_owned,
-            };
+            let case = letter_case(&rule[3]);
             let (pattern, whole) = (compile(&rule[1])?, compile(&format!(r"\A(?:{})\z", &rule[1]))?);
             rules.push(Rule::Replace { whole, pattern, replacement: rule[2].to_owned(), case });
         }
@@ -51,8 +47,17 @@ impl MappingRules {
     }
 }
 
+/// The conversion that a rule's last letter asks for.
+pub(crate) fn letter_case(flag: &str) -> fn(&str) -> String {
+    match flag {
+        "L" => str::to_lowercase,
+        "U" => str::to_uppercase,
+        _ => str::to_owned,
+    }
+}
+
 /// Expands `$1`, `${name}` and `\x` as Java does. As in Kafka, a reference to a group that does not exist is text.
-fn expand(replacement: &str, groups: &Captures<'_>) -> String {
+pub(crate) fn expand(replacement: &str, groups: &Captures<'_>) -> String {
     let (mut result, mut chars) = (String::new(), replacement.chars());
     while let Some(c) = chars.next() {
         let rest = chars.as_str();

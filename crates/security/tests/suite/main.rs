@@ -4,7 +4,10 @@ mod mutations;
 mod oauth;
 mod reload;
 mod sasl;
+#[path = "../../src/seeded.rs"]
+mod seeded;
 mod tls;
+mod unsecured;
 
 use milena_security::{ListenerSpec, NodeSecurity, Properties, Protocol, Target};
 

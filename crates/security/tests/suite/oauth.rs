@@ -16,8 +16,8 @@ use rustls::pki_types::pem::PemObject;
 use rustls::{ServerConnection, StreamOwned};
 use serde_json::{Value, json};
 
-use crate::mutations::{mutate, rounds};
 use crate::sasl::run;
+use crate::seeded::{mutate, rounds};
 use crate::{DATA, assert_invalid, identity, node, properties};
 
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
@@ -219,11 +219,11 @@ fn a_client_gets_its_token_from_a_file_or_with_its_credentials() {
 
     for (status, is_retriable) in [(200, false), (401, false), (503, true)] {
         provider.respond(status, json!({}));
-        assert_eq!(granted.begin().err().unwrap().is_retriable, is_retriable);
+        assert_eq!(granted.begin("").err().unwrap().is_retriable, is_retriable);
     }
     provider.respond(200, json!({"access_token": token(&json!({})), "expires_in": 3000}));
     assert_eq!(run(&server, &granted, |it| it).unwrap().0, "alice");
-    assert!(granted.begin().unwrap().1.ends_with(b"\x01pool=p\x01\x01"));
+    assert!(granted.begin("").unwrap().1.ends_with(b"\x01pool=p\x01\x01"));
     let [.., last]: [String; 4] = provider.requests().try_into().unwrap();
     assert!(
         last.contains("Basic aWQ6c2VjcmV0") && last.ends_with("grant_type=client_credentials&scope=a%26b"),
@@ -240,7 +240,7 @@ fn an_invalid_setting_is_named_with_the_cause() {
         ("~expected.audience=,", "expected.audience: it is needed"),
         ("~expected.issuer=", "expected.issuer: it is needed"),
         ("~jwt.validator.class=my.Validator", "my.Validator"),
-        ("sasl.server.callback.handler.class=", "unsigned tokens are not supported"),
+        ("sasl.server.callback.handler.class=", "the default ignores the keys"),
     ] {
         assert_invalid("SASL_PLAINTEXT", &settings(&url, more), expected);
     }

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use milena_security::sasl::{Login, SaslError, SaslServer, ScramCredential, ScramMechanism, Step};
+use milena_security::sasl::{
+    Login, SaslError, SaslServer, ScramAccount, ScramCredential, ScramMechanism, ScramName, Step,
+};
 use milena_security::{ClientSecurity, Protocol, Target};
 use ring::hmac;
 
@@ -29,13 +31,21 @@ fn salted(scram: ScramMechanism) -> Vec<u8> {
 pub(crate) fn server(more: &str) -> Arc<SaslServer> {
     let node = node("SASL_PLAINTEXT", None, &properties(&format!("{}|{more}", settings())));
     let passwords = ScramMechanism::ALL.map(salted);
-    node.set_credentials(Box::new(move |scram, user| {
+    node.set_credentials(Box::new(move |scram, name| {
+        let user = match name {
+            ScramName::User(user) => user,
+            ScramName::Token(id) => {
+                let remaining = Duration::from_secs(1000);
+                return (id == "id").then(|| ScramAccount::Token {
+                    owner: "bob".into(),
+                    hmac: b"pw!".into(),
+                    remaining,
+                });
+            }
+        };
         let (stored_key, server_key) = scram.server_keys(&passwords[scram.id() as usize - 1]);
-        [USER, "bob"].contains(&user).then(|| ScramCredential {
-            salt: b"salt".into(),
-            stored_key,
-            server_key,
-            iterations: 4096,
+        [USER, "bob"].contains(&user).then(|| {
+            ScramAccount::User(ScramCredential { salt: b"salt".into(), stored_key, server_key, iterations: 4096 })
         })
     }));
     Arc::clone(node.listener("L").unwrap().unwrap().sasl().unwrap())
@@ -54,7 +64,7 @@ pub(crate) fn run(
     mut tamper: impl FnMut(Vec<u8>) -> Vec<u8>,
 ) -> Result<(String, Option<Duration>), SaslError> {
     let (mut exchange, (mut client, mut message)) =
-        (server.begin(login.mechanism.name()).unwrap(), login.begin().unwrap());
+        (server.begin(login.mechanism.name()).unwrap(), login.begin("").unwrap());
     loop {
         match server.step(&mut exchange, &tamper(message))? {
             Step::Continue(token) => message = client.step(&tamper(token))?.unwrap(),
@@ -77,6 +87,17 @@ fn only_the_right_password_of_a_known_user_logs_in() {
         assert!(attempt("bob", "pw tokenauth=true").is_err());
     }
     assert!(server.begin("plain").is_none());
+}
+
+#[test]
+fn a_delegation_token_logs_in_as_its_owner_until_it_expires() {
+    let server = server("");
+    for mechanism in &MECHANISMS[1..] {
+        let attempt = |password| run(&server, &login(mechanism, "id", password), |message| message);
+        let (user, lifetime) = attempt("cHch tokenauth=true").unwrap();
+        assert_eq!((&*user, lifetime.unwrap().as_secs().div_ceil(1000)), ("bob", 1));
+        assert!(attempt("cHch").is_err() && attempt("cHci tokenauth=true").is_err());
+    }
 }
 
 #[test]
@@ -127,9 +148,9 @@ fn scram_checks_the_header_and_the_nonce_of_a_valid_proof() {
 #[test]
 fn an_invalid_setting_is_named_with_the_cause() {
     const JAAS: &str = "listener.name.l.plain.sasl.jaas.config";
-    assert_invalid("SASL_PLAINTEXT", "", "sasl.enabled.mechanisms: the default, GSSAPI, is not supported");
+    assert_invalid("SASL_PLAINTEXT", "", "sasl.enabled.mechanisms: the default, GSSAPI, cannot be used");
     for (setting, expected) in [
-        ("sasl.enabled.mechanisms=PLAIN,GSSAPI", "\"GSSAPI\" is not supported"),
+        ("sasl.enabled.mechanisms=PLAIN,NTLM", "\"NTLM\" is not supported"),
         (&format!("{JAAS}=|sasl.jaas.config={MODULE};"), &format!("{JAAS}: it is not set")),
         (&format!("{JAAS}={MODULE} user_a=my-secret"), &format!("{JAAS}: expected an option or ;")),
         (&format!("{JAAS}=my.Module required;"), &format!("{JAAS}: the login module \"my.Module\"")),

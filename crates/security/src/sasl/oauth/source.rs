@@ -10,19 +10,11 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::endpoint::{Endpoint, body};
-use super::{SEPARATOR, is_valid_pair};
+use super::{client_message, extensions};
 use crate::properties::{Properties, SecurityError};
+use crate::sasl::TokenError;
 
 const URL: &str = "sasl.oauthbearer.token.endpoint.url";
-
-/// No token can be obtained.
-#[derive(Debug, thiserror::Error)]
-#[error("{URL}: {source}")]
-pub struct TokenError {
-    /// Whether the identity provider is only unavailable.
-    pub is_retriable: bool,
-    source: io::Error,
-}
 
 pub(in crate::sasl) struct TokenSource {
     endpoint: Endpoint,
@@ -55,15 +47,10 @@ impl TokenSource {
         };
         let id = needed("sasl.oauthbearer.client.credentials.client.id", "clientId")?;
         let secret = needed("sasl.oauthbearer.client.credentials.client.secret", "clientSecret")?;
-        let extensions = options.iter().filter_map(|(key, value)| Some((key.strip_prefix("extension_")?, value)));
-        let extensions = extensions.map(|(key, value)| match key != "auth" && is_valid_pair(key, value) {
-            true => Ok(format!("{key}={value}{SEPARATOR}")),
-            false => Err(properties.error("sasl.jaas.config", format!("the extension {key:?} is invalid"))),
-        });
         Ok(Self {
             authorization: format!("Basic {}", STANDARD.encode(format!("{id}:{secret}"))),
             scope: setting("sasl.oauthbearer.scope", "scope").map(str::to_owned),
-            extensions: extensions.collect::<Result<_, _>>()?,
+            extensions: extensions(properties, options, "extension_")?,
             cached: Mutex::default(),
             endpoint,
         })
@@ -73,9 +60,9 @@ impl TokenSource {
     pub(in crate::sasl) fn message(&self) -> Result<String, TokenError> {
         let token = self.token().map_err(|source| {
             let is_retriable = matches!(self.endpoint, Endpoint::Http(..)) && source.kind() == io::ErrorKind::Other;
-            TokenError { is_retriable, source }
+            TokenError { is_retriable, origin: URL, source }
         })?;
-        Ok(format!("n,,{SEPARATOR}auth=Bearer {}{SEPARATOR}{}{SEPARATOR}", token.trim(), self.extensions))
+        Ok(client_message(token.trim(), &self.extensions))
     }
 
     fn token(&self) -> io::Result<String> {

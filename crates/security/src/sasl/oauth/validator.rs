@@ -8,11 +8,12 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
 use serde_json::Value;
 
+use super::HANDLER;
 use super::endpoint::Endpoint;
 use super::keys::{self, Key};
 use crate::properties::{Properties, SecurityError};
 
-const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
+pub(super) const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 /// The header is parsed before anything is verified.
 const MAX_HEADER_BYTES: usize = 16 << 10;
 
@@ -38,14 +39,12 @@ struct Cache {
 impl Validator {
     /// Fetches the keys.
     pub(in crate::sasl) fn new(properties: &Properties, options: &Properties) -> Result<Self, SecurityError> {
-        const HANDLER: &str = "sasl.server.callback.handler.class";
         const VALIDATING: &str = "oauthbearer.OAuthBearerValidatorCallbackHandler";
         properties.check_class(HANDLER, &[VALIDATING])?;
         let validators = ["oauthbearer.DefaultJwtValidator", "oauthbearer.BrokerJwtValidator"];
         properties.check_class("sasl.oauthbearer.jwt.validator.class", &validators)?;
         if properties.get(HANDLER).is_none() {
-            let reason =
-                format!("unsigned tokens are not supported; use org.apache.kafka.common.security.{VALIDATING}");
+            let reason = format!("the default ignores the keys; use org.apache.kafka.common.security.{VALIDATING}");
             return Err(properties.error(HANDLER, reason));
         }
         let expected = |claim: &str| {

@@ -1,0 +1,182 @@
+//! The AS and TGS exchanges with a KDC (RFC 4120, sections 3.1 and 3.3). They block.
+
+use std::io::{self, Read, Write};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs, UdpSocket};
+use std::time::Duration;
+
+use super::config::Config;
+use super::crypto::{Key, TYPES, Usage, random_number};
+use super::der::{self, Fields, Tag};
+use super::files::KeytabEntry;
+use super::ticket::Ticket;
+use super::{KRBTGT, KerberosError, MICROS_PER_SECOND, Name, now_micros};
+
+const PORT: u16 = 88;
+const TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_REPLY_BYTES: u32 = 128 << 10;
+/// Limit on the realms between a client and a service.
+const MAX_REFERRALS: usize = 8;
+
+/// Options of a request.
+const CANONICALIZE: u32 = 1 << 16;
+const RENEW: u32 = 1 << 1;
+const RENEWABLE: u32 = 1 << 23;
+
+/// Types of pre-authentication data.
+const PA_TGS_REQ: i64 = 1;
+const PA_ENC_TIMESTAMP: i64 = 2;
+const PA_ETYPE_INFO2: i64 = 19;
+
+/// Error codes.
+const PREAUTH_REQUIRED: i64 = 25;
+const SERVICE_UNAVAILABLE: i64 = 29;
+
+/// Gets a ticket-granting ticket (TGT) with the keys of `client`, of which the newest come first.
+pub(super) fn log_in(config: &Config, client: &Name, keytab: &[KeytabEntry]) -> Result<Ticket, KerberosError> {
+    let (server, nonce) = (Name::service(KRBTGT, &client.realm, &client.realm), random_number());
+    let key_of = |id| keytab.iter().map(|entry| &entry.key).find(|key| key.kind.id == id);
+    let types: Vec<_> = TYPES.iter().map(|kind| kind.id).filter(|id| key_of(*id).is_some()).collect();
+    let body = body(0, Some(client), &server, nonce, &types);
+    let mut reply = send(config, &server.realm, &request(Tag::AsReq, None, &body))?;
+    if let Some(key) = preauthentication_types(&reply).into_iter().flatten().find_map(key_of) {
+        let now = now_micros();
+        let time = der::fields(&[(0, der::time(now / MICROS_PER_SECOND)), (1, der::integer(now % MICROS_PER_SECOND))]);
+        let proof = (PA_ENC_TIMESTAMP, der::encrypted(key, Usage::Timestamp, &time));
+        reply = send(config, &server.realm, &request(Tag::AsReq, Some(proof), &body))?;
+    }
+    let ticket = keytab.iter().find_map(|entry| parse_reply(&reply, Tag::AsRep, &entry.key, Usage::AsReply, nonce));
+    ticket.ok_or_else(|| rejection(&reply, &server))
+}
+
+/// Extends a renewable TGT.
+pub(super) fn renew(config: &Config, tgt: &Ticket) -> Result<Ticket, KerberosError> {
+    grant(config, tgt, RENEW | RENEWABLE, &tgt.server)
+}
+
+/// Gets a ticket for a service, through other realms if `domain_realm` or a referral (RFC 6806) leads there.
+pub(super) fn service_ticket(
+    config: &Config,
+    tgt: &Ticket,
+    service: &str,
+    host: &str,
+) -> Result<Ticket, KerberosError> {
+    let (mut ticket, mut destination) = (tgt.clone(), config.realm_of(host));
+    for _ in 0..MAX_REFERRALS {
+        let Some(realm) = ticket.server.granting_realm() else { return Ok(ticket) };
+        destination.take_if(|destination| *destination == realm);
+        let (first, second) = destination.map_or((service, host), |destination| (KRBTGT, destination));
+        ticket = grant(config, &ticket, CANONICALIZE, &Name::service(first, second, realm))?;
+    }
+    Err(KerberosError::Reply)
+}
+
+fn grant(config: &Config, tgt: &Ticket, options: u32, server: &Name) -> Result<Ticket, KerberosError> {
+    let (key, nonce) = (&tgt.session_key, random_number());
+    let body = body(options, None, server, nonce, &TYPES.each_ref().map(|kind| kind.id));
+    let checksum = der::typed(key.kind.checksum_id, &key.checksum(Usage::TgsChecksum, &body));
+    let (proof, _) = tgt.request(0, checksum, Usage::TgsAuthenticator, now_micros());
+    let reply = send(config, &server.realm, &request(Tag::TgsReq, Some((PA_TGS_REQ, proof)), &body))?;
+    parse_reply(&reply, Tag::TgsRep, key, Usage::TgsReply, nonce).ok_or_else(|| rejection(&reply, server))
+}
+
+fn body(options: u32, client: Option<&Name>, server: &Name, nonce: u32, types: &[i64]) -> Vec<u8> {
+    der::fields(&[
+        (0, der::flags(options)),
+        (1, client.map(der::name).unwrap_or_default()),
+        (2, der::text(&server.realm)),
+        (3, der::name(server)),
+        // This end time asks for the longest lifetime that the KDC allows.
+        (5, der::time(0)),
+        (7, der::integer(nonce.into())),
+        (8, der::list(types.iter().copied().map(der::integer))),
+    ])
+}
+
+fn request(tag: Tag, proof: Option<(i64, Vec<u8>)>, body: &[u8]) -> Vec<u8> {
+    let proof = proof.map(|(kind, data)| der::list([der::fields(&[(1, der::integer(kind)), (2, der::octets(&data))])]));
+    let (version, kind) = (der::integer(der::VERSION), der::integer(tag as i64));
+    der::message(tag, &[(1, version), (2, kind), (3, proof.unwrap_or_default()), (4, body.to_vec())])
+}
+
+pub(super) fn parse_reply(reply: &[u8], tag: Tag, key: &Key, usage: Usage, nonce: u32) -> Option<Ticket> {
+    let reply = Fields::parse(tag, reply)?;
+    let part = reply.decrypt(6, key, usage)?;
+    // MIT's KDC uses the second tag in both exchanges.
+    let part = Fields::parse(Tag::EncAsRepPart, &part).or_else(|| Fields::parse(Tag::EncTgsRepPart, &part));
+    let part = part.filter(|part| part.integer(2) == Some(nonce.into()))?;
+    Some(Ticket {
+        client: reply.name(3)?,
+        server: part.name(9)?,
+        session_key: part.key(0)?,
+        start: part.time(6).or(part.time(5))?,
+        end: part.time(7)?,
+        renew_until: part.time(8).unwrap_or(0),
+        encoded: reply.get(5)?.0.to_vec(),
+    })
+}
+
+/// The encryption types that the KDC accepts, if the reply asks for pre-authentication.
+pub(super) fn preauthentication_types(reply: &[u8]) -> Option<Vec<i64>> {
+    let methods = Fields::parse(Tag::Error, reply).filter(|it| it.integer(6) == Some(PREAUTH_REQUIRED))?.octets(12)?;
+    let info = Fields::parse_list(&methods)?.iter().find(|it| it.integer(1) == Some(PA_ETYPE_INFO2))?.octets(2)?;
+    Fields::parse_list(&info)?.iter().map(|entry| entry.integer(0)).collect()
+}
+
+fn error_code(reply: &[u8]) -> Option<i64> {
+    Fields::parse(Tag::Error, reply)?.integer(6)
+}
+
+fn rejection(reply: &[u8], server: &Name) -> KerberosError {
+    let Some(code) = error_code(reply) else { return KerberosError::Reply };
+    let reason = match code {
+        6 => "the client is unknown",
+        7 => "the service is unknown",
+        14 => "there is no common AES encryption type",
+        1 | 18 | 23 => "the client's account is locked or has expired",
+        24 | 31 => "the key is wrong or out of date",
+        32 => "the ticket-granting ticket has expired",
+        37 => "the clock skew is too great",
+        _ => "see the KDC's log",
+    };
+    KerberosError::Rejected { server: server.to_string(), reason, code }
+}
+
+/// Tries the realm's KDCs in order, first with TCP and then with UDP.
+fn send(config: &Config, realm: &str, request: &[u8]) -> Result<Vec<u8>, KerberosError> {
+    let mut error = KerberosError::UnknownRealm(realm.to_owned());
+    for transport in [over_tcp, over_udp] {
+        for kdc in config.kdcs(realm) {
+            let name = kdc.trim_start_matches("tcp/").trim_start_matches("udp/");
+            let addresses = name.to_socket_addrs().or_else(|_| (name.trim_matches(['[', ']']), PORT).to_socket_addrs());
+            let unavailable = |reason: &str| KerberosError::Unavailable(format!("{kdc:?}: {reason}"));
+            error = unavailable("the name has no address");
+            for address in addresses.into_iter().flatten() {
+                error = match transport(address, request) {
+                    Ok(reply) if error_code(&reply) == Some(SERVICE_UNAVAILABLE) => unavailable("it is out of service"),
+                    Ok(reply) => return Ok(reply),
+                    Err(cause) => unavailable(&cause.to_string()),
+                };
+            }
+        }
+    }
+    Err(error)
+}
+
+fn over_tcp(address: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
+    let (mut stream, mut length) = (TcpStream::connect_timeout(&address, TIMEOUT)?, [0; 4]);
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
+    stream.write_all(&[&(request.len() as u32).to_be_bytes(), request].concat())?;
+    stream.read_exact(&mut length)?;
+    let mut reply = vec![0; u32::from_be_bytes(length).min(MAX_REPLY_BYTES) as usize];
+    stream.read_exact(&mut reply).map(|()| reply)
+}
+
+fn over_udp(address: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
+    let any: IpAddr = if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let (socket, mut reply) = (UdpSocket::bind((any, 0))?, vec![0; u16::MAX.into()]);
+    socket.set_read_timeout(Some(TIMEOUT))?;
+    socket.connect(address)?;
+    socket.send(request)?;
+    socket.recv(&mut reply).map(|length| reply[..length].to_vec())
+}
