@@ -1,6 +1,7 @@
 //! Automatic topic creation. The client does not wait for the creation: it retries.
 
 mod internal;
+mod streams;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat;
@@ -20,6 +21,7 @@ use tokio::time::Instant;
 use crate::controller_channel::{ControllerChannel, Response};
 use crate::metadata_cache::MetadataCache;
 use crate::publisher::PublisherHandle;
+use streams::StreamsTopics;
 
 /// The controller's limit on the records of one request. A topic takes one, and one for each partition.
 const MAX_RECORDS: usize = 10_000;
@@ -37,6 +39,7 @@ const CREATE_TIMEOUT_MS: i32 = 30_000;
 #[derive(Default)]
 pub(crate) struct AutoTopics {
     names: Mutex<BTreeMap<String, Option<Arc<Requester>>>>,
+    streams: Mutex<StreamsTopics>,
     added: Notify,
 }
 
@@ -46,6 +49,15 @@ impl Guarded for AutoTopics {}
 struct Requester {
     session: Arc<Session>,
     client_id: Option<String>,
+}
+
+impl Requester {
+    fn of(call: &Call<'_>) -> Arc<Self> {
+        Arc::new(Self {
+            session: Arc::clone(call.session),
+            client_id: call.header.client_id.as_deref().map(str::to_owned),
+        })
+    }
 }
 
 impl AutoTopics {
@@ -62,9 +74,7 @@ impl AutoTopics {
         config: &BrokerConfig,
     ) {
         self.queue(topics.into_iter().map(|topic| topic.name()), || {
-            let (session, client_id) = (Arc::clone(call.session), call.header.client_id.as_deref().map(str::to_owned));
-            (config.has_authorizer() || call.header.throttle_ms.is_some())
-                .then(|| Arc::new(Requester { session, client_id }))
+            (config.has_authorizer() || call.header.throttle_ms.is_some()).then(|| Requester::of(call))
         });
     }
 
@@ -91,14 +101,15 @@ impl AutoTopics {
                 by_client.entry(connection).or_insert((requester, BTreeSet::new())).1.insert(name);
             }
             let config = Arc::clone(&metadata.config());
-            for (requester, topics) in
-                by_client.values().flat_map(|(by, names)| repeat(by).zip(requests(names, &config)))
-            {
+            let by_name = by_client.values().flat_map(|(by, names)| repeat(by.clone()).zip(requests(names, &config)));
+            let for_streams = self.streams.lock().take_requests(&config);
+            for (requester, topics) in by_name.chain(for_streams) {
                 // After a failure the client asks again.
                 let Ok(response) = send(topics, requester.as_deref(), channel).await else { continue };
                 let topics = response.decode().map_or_else(|_| Vec::new(), |it: CreateTopicsResponse<'_>| it.topics);
                 for topic in topics {
                     let (code, message) = (ErrorCode(topic.error_code), topic.error_message.unwrap_or_default());
+                    self.streams.lock().record(&topic.name, code, &message);
                     if let Some(line) = errors.line(&topic.name, code, &message, Instant::now()) {
                         tracing::warn!("{line}");
                     }
@@ -132,17 +143,24 @@ fn requests<'n>(names: &'n BTreeSet<String>, config: &BrokerConfig) -> Vec<Vec<C
         names.iter().filter_map(|name| internal::topic(name, config)).map(|it| vec![it]).collect();
     let fitting = (MAX_RECORDS / (1 + usize::try_from(config.num_partitions()).unwrap_or(0))).max(1);
     let others = names.iter().filter(|name| !milena_metadata::is_internal(name)).take(fitting);
-    // The controller's defaults apply, unless this broker has its own.
-    let own = |key| config.integer(key).filter(|_| config.effective().contains_key(key)).unwrap_or(-1);
     let with_defaults = |name: &'n String| CreatableTopic {
         name: name.as_str().into(),
-        num_partitions: i32::try_from(own("num.partitions")).unwrap_or(i32::MAX),
-        replication_factor: i16::try_from(own("default.replication.factor")).unwrap_or(i16::MAX),
+        num_partitions: i32::try_from(own_default(config, "num.partitions")).unwrap_or(i32::MAX),
+        replication_factor: default_replication_factor(config),
         ..Default::default()
     };
     requests.push(others.map(with_defaults).collect());
     requests.retain(|topics| !topics.is_empty());
     requests
+}
+
+/// The controller's default applies (-1), unless this broker has its own.
+fn own_default(config: &BrokerConfig, key: &str) -> i64 {
+    config.integer(key).filter(|_| config.effective().contains_key(key)).unwrap_or(-1)
+}
+
+fn default_replication_factor(config: &BrokerConfig) -> i16 {
+    i16::try_from(own_default(config, "default.replication.factor")).unwrap_or(i16::MAX)
 }
 
 /// When each creation error was logged, by topic name and error code.

@@ -16,10 +16,12 @@
 //! | `share_states` | the share coordinator's settings and effects |
 //! | `persister` | takes share state to its coordinator, here or on another broker |
 //! | `produce` | the broker's own Produce requests |
+//! | `end_offsets` | high watermarks for the lag of share groups |
 //! | `sender` | a queue and a connection for each other broker |
 
 mod alarm;
 mod coordinator;
+mod end_offsets;
 mod groups;
 mod load;
 mod markers;
@@ -49,6 +51,7 @@ use milena_runtime::{Env, Shutdown, Task};
 use milena_types::Offset;
 
 pub(crate) use coordinator::Coordinator;
+pub(crate) use groups::GroupProtocol;
 pub(crate) use markers::MarkerWriter;
 pub(crate) use persister::Persister;
 pub(crate) use response::CoordinatorResponse;
@@ -59,6 +62,7 @@ use crate::metadata_cache::MetadataCache;
 use crate::producer_ids::ProducerIds;
 use alarm::Alarm;
 use coordinator::CoordinatorEngine;
+use end_offsets::EndOffsets;
 use produce::PendingProduce;
 use sender::BrokerQueues;
 use transactions::PendingAborts;
@@ -120,6 +124,7 @@ pub(crate) struct Coordinators {
     verifications: BrokerQueues<RemoteVerification>,
     aborts: Arc<PendingAborts>,
     persister: Arc<Persister>,
+    end_offsets: EndOffsets,
     produces: BrokerQueues<PendingProduce>,
     producer_ids: ProducerIds,
 }
@@ -137,7 +142,8 @@ impl Coordinators {
     ) -> Arc<Self> {
         let shared = Shared::new(metadata, env.clone());
         let (persister, produces) = (Persister::new(Arc::clone(&shared), auto_topics), BrokerQueues::new());
-        let groups = Arc::new(Coordinator::new(Arc::clone(&shared), Arc::new(|_, never| match never {})));
+        let groups = Arc::new(Coordinator::new(Arc::clone(&shared), groups::perform(Arc::clone(&persister))));
+        let end_offsets = EndOffsets { replicas: Arc::clone(&replicas), queues: BrokerQueues::new() };
         let markers = Arc::new(MarkerWriter::new(Arc::clone(&shared), replicas, Arc::clone(&groups)));
         let (aborts, verifications) = (Arc::<PendingAborts>::default(), BrokerQueues::new());
         let perform = transactions::perform(Arc::clone(&markers), Arc::clone(&aborts));
@@ -150,6 +156,7 @@ impl Coordinators {
             verifications,
             aborts,
             persister,
+            end_offsets,
             produces,
             producer_ids,
         })
@@ -186,11 +193,6 @@ impl Coordinators {
     /// The group coordinator, which also stores committed offsets.
     pub(crate) fn groups(&self) -> &Coordinator<Groups> {
         &self.groups
-    }
-
-    /// Whether the consumer group protocol is enabled.
-    pub(crate) fn is_consumer_protocol_enabled(&self) -> bool {
-        groups::is_consumer_protocol_enabled(&self.shared.metadata)
     }
 
     /// The way to the share coordinators.
@@ -248,12 +250,13 @@ impl Coordinators {
             () = self.verifications.used() => {}
             () = self.persister.queues.used() => {}
             () = self.produces.used() => {}
+            () = self.end_offsets.queues.used() => {}
         }
         let mut has_failed = false;
         loop {
             let coordinators = Arc::clone(self);
             let started = self.shared.env.spawn_networked("txn-sender", |shutdown| async move {
-                let Self { shared, markers, verifications, persister, produces, .. } = &*coordinators;
+                let Self { shared, markers, verifications, persister, produces, end_offsets, .. } = &*coordinators;
                 let all = async {
                     tokio::join!(
                         biased;
@@ -261,6 +264,7 @@ impl Coordinators {
                         verifications.serve(shared),
                         persister.queues.serve(shared),
                         produces.serve(shared),
+                        end_offsets.queues.serve(shared),
                     )
                 };
                 shutdown.unless_requested(all).await;

@@ -84,6 +84,8 @@ pub(crate) fn routes() -> Vec<Route<Services>> {
         group::consumer_group_describe::API.route(),
         admin::list_config_resources::API.route(),
         admin::describe_topic_partitions::API.route(),
+        group::share_group_heartbeat::API.route(),
+        group::share_group_describe::API.route(),
         share::share_fetch::API.route(),
         share::share_acknowledge::API.route(),
         admin::forwarded::ADD_RAFT_VOTER.route(),
@@ -93,6 +95,12 @@ pub(crate) fn routes() -> Vec<Route<Services>> {
         share::share_group_state::WRITE.route(),
         share::share_group_state::DELETE.route(),
         share::share_group_state::READ_SUMMARY.route(),
+        group::streams_group_heartbeat::API.route(),
+        group::streams_group_describe::API.route(),
+        group::describe_share_group_offsets::API.route(),
+        group::alter_share_group_offsets::API.route(),
+        group::delete_share_group_offsets::API.route(),
+        group::streams_group_topology_description_update::API.route(),
         admin::forwarded::UNREGISTER_CONTROLLER.route(),
     ]
 }

@@ -24,6 +24,9 @@ pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.Stan
 /// The only value of `replica.selector.class` that changes anything.
 pub const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
+/// The only value of `group.streams.topology.description.plugin.class` that changes anything.
+pub const IN_MEMORY_DESCRIPTIONS: &str = "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin";
+
 /// Keys that take effect with a listener's prefix.
 const PER_LISTENER: [&str; 2] = ["max.connection.creation.rate", "max.connections"];
 
@@ -43,6 +46,9 @@ impl Settings {
             Some(_) => is_known(name) && !config.as_ref().is_some_and(|config| is_listener_limit(config, name)),
             None if AUTHORIZER_KEYS.contains(name) => !config.as_ref().is_some_and(BrokerConfig::has_authorizer),
             None if *name == "replica.selector.class" => ![RACK_AWARE_SELECTOR, ""].contains(&setting.value.trim()),
+            None if *name == "group.streams.topology.description.plugin.class" => {
+                ![IN_MEMORY_DESCRIPTIONS, ""].contains(&setting.value.trim())
+            }
             // Without a file, `log.dirs` has a built-in value.
             None if *name == "log.dir" => !self.has_file() || self.get("log.dirs").is_some(),
             None => is_without_effect(name, setting),

@@ -161,6 +161,11 @@ impl<E: Engine> Cx<'_, '_, E> {
         }
     }
 
+    /// Whether a timer is set.
+    pub fn has_timer(&self, timer: &E::Timer) -> bool {
+        self.timers.contains(timer)
+    }
+
     /// Cancels a timer.
     pub fn cancel_timer(&mut self, timer: &E::Timer) {
         self.outbox.ended_timers.extend(self.timers.cancel(timer).map(|at| (timer.clone(), at)));

@@ -8,12 +8,16 @@
 //! | `classic` | classic groups (client-side assignment) |
 //! | `consumer` | consumer groups (server-side assignment) |
 //! | `join`, `sync`, `leave`, `timeouts` | requests and timeouts of classic group members |
-//! | `other` | share groups and Streams groups that Apache Kafka has stored |
+//! | `share`, `streams` | share groups; Streams groups |
+//! | `membership`, `record`, `balance` | the rules, records and load counts that group types with server-side assignment share |
+//! | `map` | the groups by id |
+//! | `metadata` | the groups' view of the cluster metadata |
 //! | `events` | log lines |
 //! | `admin` | ListGroups, DescribeGroups, DeleteGroups, OffsetDelete |
 
 mod admin;
 mod api;
+mod balance;
 pub mod classic;
 mod commit;
 pub mod consumer;
@@ -22,23 +26,29 @@ mod expire;
 mod fetch;
 mod join;
 mod leave;
+mod map;
+mod membership;
+mod metadata;
 mod offsets;
-mod other;
+mod record;
+mod share;
+mod streams;
 mod sync;
 mod timeouts;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use milena_protocol::messages::{
     GroupMetadataKey, GroupMetadataValue, LegacyOffsetCommitKey, OffsetCommitKey, OffsetCommitValue,
 };
-use milena_protocol::{DecodeError, ErrorCode};
+use milena_protocol::{DecodeError, ErrorCode, Uuid};
 
 use crate::engine::{Cx, Engine, Now, Replayed, Ticket};
 use crate::records::{decode, versioned};
 
-pub use api::{ConsumerHeartbeat, DeletedTopics, GroupSettings, Join, ListFilter, Migration, Reply, Request};
+pub use api::{
+    ConsumerHeartbeat, DeletedTopics, GroupError, GroupSettings, Join, ListFilter, Migration, Reply, Request,
+};
 pub use classic::State;
 use classic::{ClassicGroup, Identity};
 use commit::Origin;
@@ -46,8 +56,15 @@ use consumer::ConsumerGroup;
 use events::Timeout;
 pub use fetch::{FetchedGroup, FetchedOffset};
 pub use join::check_join;
+use map::{Group, GroupMap, GroupType};
+pub use membership::Partitions;
+use membership::Protocol;
+pub use metadata::{Metadata, TopicInfo};
 use offsets::{CommittedOffset, Offsets};
-use other::OtherGroup;
+use share::ShareGroup;
+pub use share::{PartitionChange, ShareHeartbeat, StateChange};
+use streams::StreamsGroup;
+pub use streams::{DescriptionUpdate, StreamsHeartbeat, StreamsReply};
 
 pub(crate) type GroupCx<'c, 'i> = Cx<'c, 'i, Groups>;
 
@@ -59,12 +76,7 @@ const OFFSET_COMMITS: [i16; 2] = [0, 1];
 /// All groups of one partition.
 #[derive(Debug, Default)]
 pub struct Groups {
-    /// Classic groups, including simple groups, which only store offsets.
-    groups: BTreeMap<Arc<str>, ClassicGroup>,
-    /// Consumer groups.
-    consumers: BTreeMap<Arc<str>, ConsumerGroup>,
-    /// Share groups and Streams groups. No id is in two of the three maps.
-    others: BTreeMap<Arc<str>, OtherGroup>,
+    groups: GroupMap,
     offsets: Offsets,
     replayed_commits: u64,
 }
@@ -83,14 +95,14 @@ pub enum Timer {
     Join(Arc<str>),
     /// Deadline for a classic group's members to send SyncGroup.
     Sync(Arc<str>),
-    /// Session timeout of a consumer group member.
-    ConsumerSession {
+    /// Session timeout of a member of a consumer, share or Streams group.
+    MemberSession {
         /// The group id.
         group: Arc<str>,
         /// The member id.
         member: Arc<str>,
     },
-    /// Deadline for a member to revoke its partitions.
+    /// Deadline for a member to revoke its partitions or tasks.
     Revocation {
         /// The group id.
         group: Arc<str>,
@@ -111,8 +123,17 @@ pub enum Timer {
         /// The member id.
         member: Arc<str>,
     },
-    /// The members of a share group or a Streams group expire.
-    OtherSessions(Arc<str>),
+    /// Set while a share group's state of a topic is being changed.
+    ShareState {
+        /// The group id.
+        group: Arc<str>,
+        /// The topic id.
+        topic: Uuid,
+    },
+    /// Set while a Streams group waits for further members before its first assignment.
+    InitialDelay(Arc<str>),
+    /// Set while a Streams group waits for the topology description that it has asked for.
+    TopologyDescription(Arc<str>),
     /// Periodic scan for expired offsets.
     Expiry,
 }
@@ -124,8 +145,10 @@ pub enum After {
     Nothing,
     /// Offsets were committed.
     Commit(Ticket, commit::Response),
-    /// Offsets or groups were deleted.
-    Deleted(Ticket, Reply),
+    /// A reply waits for the write.
+    Reply(Ticket, Reply),
+    /// A change of share state was recorded and can be performed. The boxed continuation runs afterwards.
+    ShareState(StateChange, Box<After>),
     /// A ConsumerGroupHeartbeat was processed.
     PendingHeartbeat(consumer::PendingHeartbeat),
     /// A classic-protocol member joined a consumer group.
@@ -160,7 +183,7 @@ impl Groups {
 
     /// Number of groups.
     pub fn len(&self) -> usize {
-        self.groups.len() + self.consumers.len() + self.others.len()
+        self.groups.iter().len()
     }
 
     /// Whether there are no groups.
@@ -172,17 +195,68 @@ impl Groups {
         self.groups.get_mut(id)
     }
 
+    fn try_handle(&mut self, ticket: Ticket, request: Request<'_>, cx: &mut GroupCx<'_, '_>) -> Result<(), GroupError> {
+        match request {
+            Request::Join(join) => self.join(ticket, &join, cx),
+            Request::Sync(request) => self.sync(ticket, &request, cx),
+            Request::Heartbeat(request) => self.heartbeat(ticket, &request, cx),
+            Request::Leave(request) => self.leave(ticket, &request, cx),
+            Request::ConsumerHeartbeat(heartbeat) => self.consumer_heartbeat(ticket, &heartbeat, cx),
+            Request::DescribeConsumers(id) => {
+                let described = self.groups.require::<ConsumerGroup>(id)?.describe(id, &*cx.settings().metadata);
+                cx.reply_when_committed(ticket, Reply::DescribeConsumers(described));
+            }
+            Request::ShareHeartbeat(heartbeat) => self.share_heartbeat(ticket, &heartbeat, cx)?,
+            Request::DescribeShare(id) => {
+                let described = self.groups.require::<ShareGroup>(id)?.describe(id, &*cx.settings().metadata);
+                cx.reply_when_committed(ticket, Reply::DescribeShare(described));
+            }
+            Request::SharePartitions(id) => {
+                let partitions = self.groups.get(id).map(ShareGroup::initialized).cloned().unwrap_or_default();
+                cx.reply_when_committed(ticket, Reply::SharePartitions(partitions));
+            }
+            Request::AlterShareOffsets(id, partitions) => self.alter_share_offsets(ticket, id, partitions, cx)?,
+            Request::DeleteShareOffsets(id, topics) => {
+                self.groups.require::<ShareGroup>(id)?.require_empty()?.delete_state(ticket, id, Some(&topics), cx);
+            }
+            Request::ShareStateChanged(change) => {
+                self.share_state_changed(change, cx);
+                cx.reply(ticket, Reply::Done);
+            }
+            Request::StreamsHeartbeat(heartbeat) => self.streams_heartbeat(ticket, &heartbeat, cx)?,
+            Request::DescribeStreams { id, with_description } => {
+                let described = self.groups.require::<StreamsGroup>(id)?.describe(id, with_description);
+                cx.reply_when_committed(ticket, Reply::DescribeStreams(Box::new(described)));
+            }
+            Request::UpdateDescription(update) => {
+                self.update_description(&update, cx)?;
+                cx.reply(ticket, Reply::Done);
+            }
+            Request::Commit { request, version } => self.commit(ticket, &request, Origin::Client { version }, cx),
+            Request::CommitInTransaction { request, version, producer } => {
+                self.commit(ticket, &request, Origin::Transaction { producer, version }, cx);
+            }
+            Request::Fetch { group, require_stable, max_bytes } => {
+                self.fetch(ticket, &group, require_stable, max_bytes, cx);
+            }
+            Request::DeleteOffsets(request) => self.delete_offsets(ticket, &request, cx),
+            Request::List(filter) => self.list(ticket, &filter, cx),
+            Request::Describe(id) => self.describe(ticket, id, cx),
+            Request::Delete(id) => self.delete(ticket, id, cx),
+            Request::TopicsDeleted(topics) => self.topics_deleted(ticket, topics, cx),
+        }
+        Ok(())
+    }
+
     fn replay_group(&mut self, record: &Replayed<'_>) -> Result<(), DecodeError> {
         let key: GroupMetadataKey<'_> = decode(record.key, 0)?;
         let Some((version, value)) = versioned(record.value)? else {
-            self.groups.remove(&*key.group);
+            self.groups.remove::<ClassicGroup>(&key.group);
             return Ok(());
         };
         let value: GroupMetadataValue<'_> = decode(value, version)?;
         let id: Arc<str> = key.group.into();
-        self.consumers.remove(&id);
-        self.others.remove(&id);
-        self.groups.insert(Arc::clone(&id), ClassicGroup::from_record(id, &value));
+        self.groups.insert(Arc::clone(&id), ClassicGroup::from_record(id, &value).into_group());
         Ok(())
     }
 
@@ -200,10 +274,10 @@ impl Groups {
             return Ok(());
         };
         let value: OffsetCommitValue<'_> = decode(value, version)?;
-        if self.is_group_empty(&group).is_none() {
+        if self.groups.any(&group).is_none() {
             // A simple group, which only stores offsets, has no group record.
             let id: Arc<str> = Arc::from(&*group);
-            self.groups.insert(Arc::clone(&id), ClassicGroup::simple(id));
+            self.groups.insert(Arc::clone(&id), ClassicGroup::simple(id).into_group());
         }
         let committed = CommittedOffset::from_record(&value, record.offset);
         match record.producer_id {
@@ -220,14 +294,16 @@ impl Engine for Groups {
     type Reply = Reply;
     type Timer = Timer;
     type After = After;
-    type Effect = std::convert::Infallible;
+    type Effect = StateChange;
 
     fn replay(&mut self, record: &Replayed<'_>) -> Result<(), DecodeError> {
         match record.kind {
             GROUP_METADATA => self.replay_group(record),
             kind if OFFSET_COMMITS.contains(&kind) => self.replay_commit(record),
-            _ if self.replay_consumers(record)? => Ok(()),
-            _ => self.replay_other(record),
+            kind if ConsumerGroup::RECORDS.contains(kind) => self.replay_as::<ConsumerGroup>(record),
+            kind if ShareGroup::RECORDS.contains(kind) => self.replay_as::<ShareGroup>(record),
+            kind if StreamsGroup::RECORDS.contains(kind) => self.replay_as::<StreamsGroup>(record),
+            _ => Ok(()),
         }
     }
 
@@ -236,39 +312,21 @@ impl Engine for Groups {
     }
 
     fn loaded(&mut self, cx: &mut GroupCx<'_, '_>) {
-        for group in self.groups.values_mut() {
-            group.loaded(cx);
-        }
-        for (id, group) in &self.consumers {
-            group.loaded(id, cx);
-        }
-        for (id, group) in &self.others {
-            group.loaded(id, cx);
+        for (id, group) in self.groups.iter_mut() {
+            match group {
+                Group::Classic(group) => group.loaded(cx),
+                Group::Consumer(group) => group.loaded(id, cx),
+                Group::Share(group) => group.loaded(id, cx),
+                Group::Streams(group) => group.loaded(id, cx),
+            }
         }
         self.remove_orphans(cx);
         self.schedule_expiry(cx);
     }
 
     fn handle(&mut self, ticket: Ticket, request: Request<'_>, cx: &mut GroupCx<'_, '_>) {
-        match request {
-            Request::Join(join) => self.join(ticket, &join, cx),
-            Request::Sync(request) => self.sync(ticket, &request, cx),
-            Request::Heartbeat(request) => self.heartbeat(ticket, &request, cx),
-            Request::Leave(request) => self.leave(ticket, &request, cx),
-            Request::ConsumerHeartbeat(heartbeat) => self.consumer_heartbeat(ticket, &heartbeat, cx),
-            Request::DescribeConsumers(id) => self.describe_consumers(ticket, id, cx),
-            Request::Commit { request, version } => self.commit(ticket, &request, Origin::Client { version }, cx),
-            Request::CommitInTransaction { request, version, producer } => {
-                self.commit(ticket, &request, Origin::Transaction { producer, version }, cx);
-            }
-            Request::Fetch { group, require_stable, max_bytes } => {
-                self.fetch(ticket, &group, require_stable, max_bytes, cx);
-            }
-            Request::DeleteOffsets(request) => self.delete_offsets(ticket, &request, cx),
-            Request::List(filter) => self.list(ticket, &filter, cx),
-            Request::Describe(id) => self.describe(ticket, id, cx),
-            Request::Delete(id) => self.delete(ticket, id, cx),
-            Request::TopicsDeleted(topics) => self.topics_deleted(ticket, topics, cx),
+        if let Err(error) = self.try_handle(ticket, request, cx) {
+            cx.reply_when_committed(ticket, Reply::Rejected(error));
         }
     }
 
@@ -277,11 +335,12 @@ impl Engine for Groups {
             Timer::Session { group, member } => self.session_timeout(&group, &member, cx),
             Timer::Join(group) => self.join_timeout(&group, cx),
             Timer::Sync(group) => self.sync_timeout(&group, cx),
-            Timer::ConsumerSession { group, member } => self.consumer_session_timeout(&group, &member, cx),
-            Timer::Revocation { group, member } => self.revocation_timeout(&group, &member, cx),
-            Timer::ClassicJoin { group, member } => self.classic_timeout(&group, &member, Timeout::Join, cx),
-            Timer::ClassicSync { group, member } => self.classic_timeout(&group, &member, Timeout::Sync, cx),
-            Timer::OtherSessions(group) => self.expire_other_sessions(&group),
+            Timer::MemberSession { group, member } => self.member_timeout(&group, &member, Timeout::Session, cx),
+            Timer::Revocation { group, member } => self.member_timeout(&group, &member, Timeout::Revocation, cx),
+            Timer::ClassicJoin { group, member } => self.member_timeout(&group, &member, Timeout::Join, cx),
+            Timer::ClassicSync { group, member } => self.member_timeout(&group, &member, Timeout::Sync, cx),
+            // The next heartbeat acts on the end of these waits.
+            Timer::ShareState { .. } | Timer::InitialDelay(_) | Timer::TopologyDescription(_) => {}
             Timer::Expiry => self.expire(cx),
         }
     }
@@ -292,7 +351,11 @@ impl Engine for Groups {
             (After::Commit(ticket, response), outcome) => {
                 cx.reply(ticket, Reply::Commit(response.or_failed(outcome)));
             }
-            (After::Deleted(ticket, reply), outcome) => cx.reply(ticket, reply.or_failed(outcome)),
+            (After::ShareState(change, after), outcome) => {
+                change.recorded(outcome, cx);
+                self.settle(*after, outcome, cx);
+            }
+            (After::Reply(ticket, reply), outcome) => cx.reply(ticket, reply.or_failed(outcome)),
             (After::PendingHeartbeat(pending), outcome) => self.complete_heartbeat(pending, outcome, cx),
             (After::Joined(joined), outcome) => self.classic_joined(joined, outcome, cx),
             (After::Downgraded(downgraded, after), outcome) => {

@@ -84,22 +84,32 @@ impl Records {
     }
 
     /// Adds a record.
-    pub fn put<'k, 'v>(&mut self, key: &impl Message<'k>, value: &impl Message<'v>, version: i16) {
-        self.add(key, |writer| {
+    pub fn put<'k, 'v, K: Message<'k>>(&mut self, key: &K, value: &impl Message<'v>, version: i16) {
+        self.put_as(K::API_KEY.expect("a record's key has a type"), key, value, version);
+    }
+
+    /// Adds a tombstone.
+    pub fn remove<'k, K: Message<'k>>(&mut self, key: &K) {
+        self.remove_as(K::API_KEY.expect("a record's key has a type"), key);
+    }
+
+    /// Adds a record of the type `kind`, whose schemas are the same as those of `key` and `value`.
+    pub(crate) fn put_as<'k, 'v>(&mut self, kind: i16, key: &impl Message<'k>, value: &impl Message<'v>, version: i16) {
+        self.add(kind, key, &|writer| {
             writer.i16(version);
             value.encode(writer, version)
         });
     }
 
-    /// Adds a tombstone.
-    pub fn remove<'k>(&mut self, key: &impl Message<'k>) {
-        self.add(key, |_| Ok(()));
+    /// Adds a tombstone of the type `kind`.
+    pub(crate) fn remove_as<'k>(&mut self, kind: i16, key: &impl Message<'k>) {
+        self.add(kind, key, &|_| Ok(()));
     }
 
-    fn add<'k, K: Message<'k>>(&mut self, key: &K, value: impl FnOnce(&mut Writer) -> Result<(), EncodeError>) {
+    fn add<'k>(&mut self, kind: i16, key: &impl Message<'k>, value: &dyn Fn(&mut Writer) -> Result<(), EncodeError>) {
         let (key_bytes, value_bytes) = std::mem::take(&mut self.scratch);
         let (mut key_writer, mut value_writer) = (Writer::over(key_bytes), Writer::over(value_bytes));
-        key_writer.i16(K::API_KEY.expect("a record's key has a type"));
+        key_writer.i16(kind);
         let encoded = key.encode(&mut key_writer, KEY_VERSION).and_then(|()| value(&mut value_writer));
         let (mut key_bytes, mut value_bytes) = (key_writer.into_bytes(), value_writer.into_bytes());
         match encoded {

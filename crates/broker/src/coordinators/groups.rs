@@ -5,17 +5,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use milena_acl::{Caller, Operation, ResourceType, kind};
+use milena_config::effect::IN_MEMORY_DESCRIPTIONS;
+use milena_config::value::Value;
 use milena_config::{BrokerConfig, Overrides, group};
-use milena_coordinator::group::consumer::{Metadata, TopicInfo};
-use milena_coordinator::group::{GroupSettings, Groups, Migration, Reply, Request};
+use milena_coordinator::group::{GroupSettings, Groups, Metadata, Migration, Reply, Request, TopicInfo};
+use milena_coordinator::share::ShareKey;
 use milena_metadata::{ConfigResource, Image, Partition, Topic};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_records::Compression;
 use milena_types::BrokerId;
 
-use super::coordinator::{CommitTimeout, CoordinatorEngine};
-use super::{Shared, last_offset};
-use crate::metadata_cache::MetadataCache;
+use super::coordinator::{CommitTimeout, CoordinatorEngine, Perform};
+use super::{Coordinators, Persister, Shared, last_offset};
 use crate::metadata_cache::Published;
 
 impl CoordinatorEngine for Groups {
@@ -83,11 +84,52 @@ impl CoordinatorEngine for Groups {
     }
 }
 
-/// Whether the consumer group protocol is enabled, by both `group.version` and `group.coordinator.rebalance.protocols`.
-pub(super) fn is_consumer_protocol_enabled(metadata: &MetadataCache) -> bool {
-    let (config, image) = (metadata.config(), metadata.image());
-    let known = image.features().iter().any(|(name, level)| name == "group.version" && level >= 1);
-    known && config.list("group.coordinator.rebalance.protocols").iter().any(|name| name == "consumer")
+/// A group protocol that can be disabled.
+#[derive(Clone, Copy)]
+pub(crate) enum GroupProtocol {
+    Consumer,
+    Share,
+    Streams,
+}
+
+impl Coordinators {
+    /// Whether a protocol is enabled by its feature level, and by `group.coordinator.rebalance.protocols` if that applies.
+    pub(crate) fn is_enabled(&self, protocol: GroupProtocol) -> bool {
+        let (feature, name) = match protocol {
+            GroupProtocol::Consumer => ("group.version", "consumer"),
+            GroupProtocol::Share => return self.share_version() >= 1,
+            GroupProtocol::Streams => ("streams.version", "streams"),
+        };
+        let metadata = &self.shared.metadata;
+        metadata.image().features().level(feature) >= 1
+            && metadata
+                .config()
+                .list("group.coordinator.rebalance.protocols")
+                .iter()
+                .any(|it| it.eq_ignore_ascii_case(name))
+    }
+}
+
+/// Performs the changes of share state, and returns their results to the engine that asked for them.
+pub(super) fn perform(persister: Arc<Persister>) -> Perform<Groups> {
+    Arc::new(move |shard, mut change| {
+        let calls = change.partitions.iter().map(|it| {
+            let key = ShareKey { group: Arc::clone(&change.group), topic: it.topic, partition: it.partition };
+            match change.state_epoch {
+                Some(epoch) => persister.initialize(key, epoch, it.start_offset),
+                None => persister.delete(key),
+            }
+        });
+        let (responses, shard): (Vec<_>, _) = (calls.collect(), shard.weak());
+        persister.spawn(async move {
+            for (partition, response) in change.partitions.iter_mut().zip(responses) {
+                partition.error = response.get().await.map_or_else(|error| error.code, |_| ErrorCode::NONE);
+            }
+            if let Some(shard) = shard.upgrade() {
+                shard.request(Request::ShareStateChanged(change));
+            }
+        });
+    })
 }
 
 /// The directions in which non-empty groups may migrate between protocols.
@@ -142,9 +184,27 @@ impl Metadata for Cluster {
     }
 
     fn group_config(&self, id: &str, name: &str) -> i64 {
+        self.group_value(id, name).integer().unwrap_or(0)
+    }
+
+    fn group_config_text(&self, id: &str, name: &str) -> String {
+        self.group_value(id, name).text().unwrap_or_default()
+    }
+
+    fn broker_config(&self, name: &str) -> i64 {
+        self.config.integer(name).unwrap_or(0)
+    }
+
+    fn stores_topology_descriptions(&self) -> bool {
+        self.config.str("group.streams.topology.description.plugin.class") == Some(IN_MEMORY_DESCRIPTIONS)
+    }
+}
+
+impl Cluster {
+    fn group_value(&self, id: &str, name: &str) -> Value {
         static NONE: Overrides = Overrides::new();
         let overrides = self.image.configs().get(&ConfigResource::group(id));
-        group::value(&self.config, overrides.map_or(&NONE, |overrides| &**overrides), name).integer().unwrap_or(0)
+        group::value(&self.config, overrides.map_or(&NONE, |overrides| &**overrides), name)
     }
 }
 

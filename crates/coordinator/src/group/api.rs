@@ -4,8 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_acl::Caller;
-use milena_protocol::ErrorCode;
-use milena_protocol::messages::consumer_group_describe_response;
 use milena_protocol::messages::delete_groups_response::DeletableGroupResult;
 use milena_protocol::messages::describe_groups_response::DescribedGroup;
 use milena_protocol::messages::list_groups_response::ListedGroup;
@@ -14,12 +12,52 @@ use milena_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use milena_protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, HeartbeatRequest, HeartbeatResponse,
     JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, OffsetCommitRequest,
-    OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupRequest, SyncGroupResponse,
+    OffsetDeleteRequest, OffsetDeleteResponse, ShareGroupHeartbeatResponse, SyncGroupRequest, SyncGroupResponse,
+    consumer_group_describe_response, share_group_describe_response, streams_group_describe_response,
 };
+use milena_protocol::{ErrorCode, Str, Uuid};
 
-use super::consumer::Metadata;
 use super::fetch::FetchedGroup;
+use super::{
+    DescriptionUpdate, Metadata, PartitionChange, Partitions, ShareHeartbeat, StateChange, StreamsHeartbeat,
+    StreamsReply,
+};
 use crate::transaction::Producer;
+
+/// Maximum length of an error message, bytes.
+const MAX_MESSAGE_BYTES: usize = 4096;
+
+/// Why a request was rejected.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupError {
+    /// The error code.
+    pub code: ErrorCode,
+    /// The error message.
+    pub message: Option<Str<'static>>,
+}
+
+impl GroupError {
+    /// An error with a message.
+    pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
+        Self { code, message: Some(clipped(message.into())) }
+    }
+
+    pub(super) fn invalid(message: impl Into<String>) -> Self {
+        Self::new(ErrorCode::INVALID_REQUEST, message)
+    }
+}
+
+impl From<ErrorCode> for GroupError {
+    fn from(code: ErrorCode) -> Self {
+        Self { code, message: None }
+    }
+}
+
+/// Truncates a message to fit its field. Messages can quote request strings of the maximum length.
+pub(super) fn clipped(mut message: String) -> Str<'static> {
+    message.truncate(message.floor_char_boundary(MAX_MESSAGE_BYTES));
+    message.into()
+}
 
 /// Allowed directions of online protocol migration (`group.consumer.migration.policy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -112,6 +150,29 @@ pub enum Request<'r> {
     ConsumerHeartbeat(ConsumerHeartbeat<'r>),
     /// ConsumerGroupDescribe of one group.
     DescribeConsumers(&'r str),
+    /// ShareGroupHeartbeat, after [`ShareHeartbeat::check`].
+    ShareHeartbeat(ShareHeartbeat<'r>),
+    /// ShareGroupDescribe of one group.
+    DescribeShare(&'r str),
+    /// Lists the partitions for which a share group has state.
+    SharePartitions(&'r str),
+    /// AlterShareGroupOffsets, with the group id and partitions that exist.
+    AlterShareOffsets(&'r str, Vec<PartitionChange>),
+    /// DeleteShareGroupOffsets, with the group id and the topic ids.
+    DeleteShareOffsets(&'r str, BTreeSet<Uuid>),
+    /// The result of an effect.
+    ShareStateChanged(StateChange),
+    /// StreamsGroupHeartbeat, after [`StreamsHeartbeat::check`].
+    StreamsHeartbeat(StreamsHeartbeat<'r>),
+    /// StreamsGroupDescribe of one group.
+    DescribeStreams {
+        /// The group id.
+        id: &'r str,
+        /// Whether to include the topology description.
+        with_description: bool,
+    },
+    /// StreamsGroupTopologyDescriptionUpdate, after [`DescriptionUpdate::check`].
+    UpdateDescription(DescriptionUpdate<'r>),
     /// OffsetCommit. All topics exist and have both name and id filled in.
     Commit {
         /// The request.
@@ -165,6 +226,18 @@ pub enum Reply {
     ConsumerHeartbeat(ConsumerGroupHeartbeatResponse<'static>),
     /// To [`Request::DescribeConsumers`].
     DescribeConsumers(consumer_group_describe_response::DescribedGroup<'static>),
+    /// To [`Request::ShareHeartbeat`].
+    ShareHeartbeat(ShareGroupHeartbeatResponse<'static>),
+    /// To [`Request::DescribeShare`].
+    DescribeShare(share_group_describe_response::DescribedGroup<'static>),
+    /// To [`Request::SharePartitions`].
+    SharePartitions(Partitions),
+    /// To [`Request::AlterShareOffsets`] and [`Request::DeleteShareOffsets`], which omits topics without state.
+    ShareState(Vec<PartitionChange>),
+    /// To [`Request::StreamsHeartbeat`].
+    StreamsHeartbeat(Box<StreamsReply>),
+    /// To [`Request::DescribeStreams`].
+    DescribeStreams(Box<streams_group_describe_response::DescribedGroup<'static>>),
     /// To [`Request::Commit`] and [`Request::CommitInTransaction`], with names and ids of the topics.
     Commit(Vec<OffsetCommitResponseTopic<'static>>),
     /// To [`Request::Fetch`].
@@ -177,11 +250,17 @@ pub enum Reply {
     Describe(DescribedGroup<'static>),
     /// To [`Request::Delete`].
     Delete(DeletableGroupResult<'static>),
-    /// To [`Request::TopicsDeleted`].
-    TopicsDeleted,
+    /// To a request without a result.
+    Done,
+    /// To a failed request about a share or Streams group, and to a failed [`Request::DescribeConsumers`].
+    Rejected(GroupError),
 }
 
 impl Reply {
+    pub(super) fn deleted(id: &str, error: ErrorCode) -> Self {
+        Self::Delete(DeletableGroupResult { group_id: id.to_owned().into(), error_code: error.0, ..Default::default() })
+    }
+
     /// Returns this reply, or an error reply if the write failed.
     pub(super) fn or_failed(self, outcome: Result<(), ErrorCode>) -> Self {
         let Err(error) = outcome else { return self };
@@ -192,7 +271,7 @@ impl Reply {
             Self::Delete(deleted) if deleted.error_code == 0 => {
                 Self::Delete(DeletableGroupResult { error_code: error.0, ..deleted })
             }
-            other => other,
+            _ => Self::Rejected(error.into()),
         }
     }
 }

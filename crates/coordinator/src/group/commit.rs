@@ -6,14 +6,14 @@ use milena_protocol::messages::{OffsetCommitKey, OffsetCommitRequest, OffsetComm
 use milena_protocol::{ErrorCode, Str, Uuid};
 
 use super::api::Reply;
-use super::consumer::Member;
+use super::map::Group;
 use super::{After, GroupCx, Groups, State, identity};
 use crate::engine::Ticket;
 use crate::transaction::Producer;
 
 /// First OffsetCommit version that returns GROUP_ID_NOT_FOUND for an unknown group.
 const FIRST_GROUP_ID_NOT_FOUND_VERSION: i16 = 9;
-/// First TxnOffsetCommit version that does so.
+/// First TxnOffsetCommit version that does so, and that has STALE_MEMBER_EPOCH.
 const FIRST_GROUP_ID_NOT_FOUND_TXN_VERSION: i16 = 6;
 /// Version of the offset record. An explicit expiry timestamp needs the older version below.
 const OFFSET_COMMIT_VERSION: i16 = 4;
@@ -61,20 +61,13 @@ impl Groups {
         origin: Origin,
         cx: &mut GroupCx<'_, '_>,
     ) {
-        let stale_member = match self.may_commit(request, origin) {
-            Ok(stale_member) => stale_member,
-            Err(error) => {
-                let topics = request.topics.iter().map(|topic| {
-                    let all = topic.partitions.iter().map(|partition| partition_response(partition, error)).collect();
-                    topic_response(&topic.name, topic.topic_id, all)
-                });
-                return cx.reply(ticket, Reply::Commit(topics.collect()));
-            }
-        };
-        let epoch = request.generation_id_or_member_epoch;
-        let is_stale = |topic: Uuid, partition: i32| {
-            stale_member.as_ref().is_some_and(|member| !member.may_commit_in(epoch, topic, partition))
-        };
+        if let Err(error) = self.may_commit(request, origin) {
+            let topics = request.topics.iter().map(|topic| {
+                let all = topic.partitions.iter().map(|partition| partition_response(partition, error)).collect();
+                topic_response(&topic.name, topic.topic_id, all)
+            });
+            return cx.reply(ticket, Reply::Commit(topics.collect()));
+        }
         if let Origin::Client { .. } = origin
             && let Some(group) = self.group(&request.group_id)
             && matches!(group.state(), State::Stable | State::PreparingRebalance)
@@ -97,10 +90,6 @@ impl Groups {
                 let metadata = partition.committed_metadata.as_deref().unwrap_or("");
                 if is_longer(metadata, longest) {
                     partitions.push(partition_response(partition, ErrorCode::OFFSET_METADATA_TOO_LARGE));
-                    continue;
-                }
-                if is_stale(topic.topic_id, partition.partition_index) {
-                    partitions.push(partition_response(partition, ErrorCode::STALE_MEMBER_EPOCH));
                     continue;
                 }
                 partitions.push(partition_response(partition, ErrorCode::NONE));
@@ -126,40 +115,32 @@ impl Groups {
         cx.write(records, After::Commit(ticket, Response(response)));
     }
 
-    /// Checks that the sender may commit. Returns the member if it belongs to a consumer group and sent an old epoch.
-    /// Such a member may commit only for partitions that it has owned since that epoch.
-    fn may_commit(&self, request: &OffsetCommitRequest<'_>, origin: Origin) -> Result<Option<Member>, ErrorCode> {
+    /// Checks that the sender may commit.
+    fn may_commit(&self, request: &OffsetCommitRequest<'_>, origin: Origin) -> Result<(), ErrorCode> {
         let epoch = request.generation_id_or_member_epoch;
         let sender = identity(&request.member_id, request.group_instance_id.as_deref());
         // Older clients send no member identity in a transactional commit.
         let is_unnamed = epoch < 0 && sender.member.is_empty() && sender.instance.is_none();
-        let version = match origin {
-            Origin::Client { version } => version,
-            Origin::Transaction { .. } => i16::MAX,
+        let (version, has_group_errors, in_transaction) = match origin {
+            Origin::Client { version } => (version, version >= FIRST_GROUP_ID_NOT_FOUND_VERSION, false),
+            Origin::Transaction { version, .. } => (i16::MAX, version >= FIRST_GROUP_ID_NOT_FOUND_TXN_VERSION, true),
         };
-        if let Some(group) = self.consumers.get(&*request.group_id) {
-            return match origin {
-                Origin::Transaction { .. } if is_unnamed => Ok(None),
-                _ => group.may_commit(&request.member_id, epoch, version),
-            };
-        }
-        if let Some(group) = self.others.get(&*request.group_id) {
-            let in_transaction = matches!(origin, Origin::Transaction { .. });
-            return group.may_commit(epoch, in_transaction && is_unnamed).map(|()| None);
-        }
-        match (self.groups.get(&*request.group_id), origin) {
-            (Some(_), Origin::Transaction { .. }) if is_unnamed => Ok(None),
-            (Some(group), Origin::Transaction { .. }) => group.may_commit_in_transaction(sender, epoch).map(|()| None),
-            (Some(group), Origin::Client { .. }) => group.may_commit(sender, epoch).map(|()| None),
-            // The first commit creates the group.
-            (None, _) if epoch < 0 => Ok(None),
-            (None, Origin::Client { .. }) if version >= FIRST_GROUP_ID_NOT_FOUND_VERSION => {
-                Err(ErrorCode::GROUP_ID_NOT_FOUND)
+        let checked = match self.groups.any(&request.group_id) {
+            Some(Group::Share(_)) => return Err(ErrorCode::GROUP_ID_NOT_FOUND),
+            Some(_) if in_transaction && is_unnamed => Ok(()),
+            Some(Group::Classic(group)) if in_transaction => group.may_commit_in_transaction(sender, epoch),
+            Some(Group::Classic(group)) => group.may_commit(sender, epoch),
+            // An admin client, or a consumer with manual assignment. The first commit creates the group.
+            group if epoch < 0 && group.is_none_or(Group::is_empty) => Ok(()),
+            Some(Group::Consumer(group)) => group.may_commit(request, version),
+            Some(Group::Streams(group)) => group.may_commit(request, version),
+            None => Err(ErrorCode::GROUP_ID_NOT_FOUND),
+        };
+        match checked {
+            Err(ErrorCode::GROUP_ID_NOT_FOUND | ErrorCode::STALE_MEMBER_EPOCH) if !has_group_errors => {
+                Err(ErrorCode::ILLEGAL_GENERATION)
             }
-            (None, Origin::Transaction { version, .. }) if version >= FIRST_GROUP_ID_NOT_FOUND_TXN_VERSION => {
-                Err(ErrorCode::GROUP_ID_NOT_FOUND)
-            }
-            (None, _) => Err(ErrorCode::ILLEGAL_GENERATION),
+            checked => checked,
         }
     }
 }

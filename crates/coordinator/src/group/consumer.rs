@@ -2,7 +2,6 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `metadata` | the groups' view of the cluster metadata |
 //! | `assign` | the assignors |
 //! | `member` | a member, and its reconciliation to the target assignment |
 //! | `record` | writing and replaying the group's records |
@@ -20,7 +19,6 @@ mod embedded;
 mod heartbeat;
 mod leave;
 mod member;
-mod metadata;
 mod migrate;
 mod record;
 mod regex;
@@ -29,23 +27,18 @@ mod step;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milena_protocol::messages::OffsetCommitRequest;
 use milena_protocol::{ErrorCode, Uuid};
 
-use super::{GroupCx, Timer};
+use super::membership::{Epochs, MemberState, Protocol, check_commit_epoch};
+use super::{GroupCx, Metadata, Timer, metadata};
 use assign::{Assignee, Assignees, Assignments};
 pub use classic::Joined;
-pub(super) use describe::CONSUMER;
 pub use heartbeat::PendingHeartbeat;
-pub(super) use member::Member;
-use member::MemberState;
-pub use metadata::{Metadata, TopicInfo};
+use member::Member;
 pub use migrate::Downgraded;
-pub(super) use record::GroupWriter;
 
-/// Initial group epoch and assignment epoch, before any subscription.
-const FIRST_EPOCH: i32 = 1;
-/// First version of OffsetCommit that supports member epochs.
-const FIRST_MEMBER_EPOCH_VERSION: i16 = 9;
+type GroupWriter<'w> = super::record::GroupWriter<'w, ConsumerGroup>;
 
 /// The topics that a regular expression resolved to.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -60,14 +53,7 @@ pub(super) struct Resolved {
 /// A consumer group.
 #[derive(Debug, Default)]
 pub(super) struct ConsumerGroup {
-    /// The group epoch. It is bumped when the inputs of the assignment change.
-    epoch: i32,
-    /// Hash of the subscribed topics' metadata.
-    metadata_hash: i64,
-    /// The group epoch for which the target assignment was computed.
-    target_epoch: i32,
-    /// When the target assignment was computed, ms since 1970, or 0 if never.
-    target_timestamp: i64,
+    epochs: Epochs,
     targets: Assignments,
     members: BTreeMap<Arc<str>, Member>,
     /// Member ids of static members, by instance id.
@@ -81,10 +67,6 @@ pub(super) struct ConsumerGroup {
 }
 
 impl ConsumerGroup {
-    pub(super) fn new() -> Self {
-        Self { epoch: FIRST_EPOCH, target_epoch: FIRST_EPOCH, ..Self::default() }
-    }
-
     /// Whether the group has no members.
     pub(super) fn is_empty(&self) -> bool {
         self.members.is_empty()
@@ -94,12 +76,8 @@ impl ConsumerGroup {
     pub(super) fn state(&self) -> &'static str {
         if self.members.is_empty() {
             "Empty"
-        } else if self.epoch > self.target_epoch {
-            "Assigning"
-        } else if self.members.values().all(|member| member.is_reconciled_to(self.target_epoch)) {
-            "Stable"
         } else {
-            "Reconciling"
+            self.epochs.state(self.members.values().map(|member| (member.state, member.epoch)))
         }
     }
 
@@ -172,14 +150,6 @@ impl ConsumerGroup {
         votes.into_iter().max_by_key(|(_, votes)| *votes).map(|(name, _)| name)
     }
 
-    /// Whether the target assignment is older than `epoch` and the assignment interval has passed.
-    fn is_assignment_due(&self, id: &str, epoch: i32, metadata: &dyn Metadata, now_ms: i64) -> bool {
-        let interval_ms = metadata.group_config(id, "consumer.assignment.interval.ms");
-        let interval_elapsed =
-            || self.target_timestamp == 0 || interval_ms == 0 || now_ms >= self.target_timestamp + interval_ms;
-        epoch > self.target_epoch && interval_elapsed()
-    }
-
     /// Computes the target assignment, with `changed` as a member in place of `gone`.
     fn assign(&self, changed: &Member, gone: &[Arc<str>], metadata: &dyn Metadata) -> Assignments {
         let mut all = Assignees::default();
@@ -198,38 +168,35 @@ impl ConsumerGroup {
         assign::assign(Self::assignor(members).unwrap_or(&default), &all)
     }
 
-    /// Checks that offsets may be committed. Returns the member if it sent an old epoch.
+    /// Checks a member's commit.
     ///
     /// # Errors
     /// UNKNOWN_MEMBER_ID, ILLEGAL_GENERATION, UNSUPPORTED_VERSION or STALE_MEMBER_EPOCH.
-    pub(super) fn may_commit(&self, member: &str, epoch: i32, version: i16) -> Result<Option<Member>, ErrorCode> {
-        if epoch < 0 && self.members.is_empty() {
-            // An admin client, or a consumer with manual assignment.
-            return Ok(None);
-        }
-        let member = self.members.get(member).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
+    pub(super) fn may_commit(&self, request: &OffsetCommitRequest<'_>, version: i16) -> Result<(), ErrorCode> {
+        let member = self.members.get(&*request.member_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
+        let epoch = request.generation_id_or_member_epoch;
         if member.classic.is_some() {
-            return if member.epoch == epoch { Ok(None) } else { Err(ErrorCode::ILLEGAL_GENERATION) };
+            return if member.epoch == epoch { Ok(()) } else { Err(ErrorCode::ILLEGAL_GENERATION) };
         }
-        if version < FIRST_MEMBER_EPOCH_VERSION {
-            return Err(ErrorCode::UNSUPPORTED_VERSION);
-        }
-        match epoch.cmp(&member.epoch) {
-            std::cmp::Ordering::Greater => Err(ErrorCode::STALE_MEMBER_EPOCH),
-            std::cmp::Ordering::Equal => Ok(None),
-            std::cmp::Ordering::Less => Ok(Some(member.clone())),
-        }
+        let has_owned = |topic, partition| {
+            let since =
+                [&member.assigned, &member.revoking].into_iter().find_map(|owned| owned.get(&topic)?.get(&partition));
+            since.is_some_and(|since| *since <= epoch)
+        };
+        check_commit_epoch(epoch, member.epoch, version, || {
+            request
+                .topics
+                .iter()
+                .all(|topic| topic.partitions.iter().all(|it| has_owned(topic.topic_id, it.partition_index)))
+        })
     }
 
     /// Checks that a member may fetch offsets.
     ///
     /// # Errors
     /// UNKNOWN_MEMBER_ID, ILLEGAL_GENERATION or STALE_MEMBER_EPOCH.
-    pub(super) fn may_fetch(&self, member: Option<&str>, epoch: i32) -> Result<(), ErrorCode> {
-        if member.is_none() && epoch < 0 {
-            return Ok(());
-        }
-        let known = self.members.get(member.unwrap_or_default()).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
+    pub(super) fn may_fetch(&self, member: &str, epoch: i32) -> Result<(), ErrorCode> {
+        let known = self.members.get(member).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
         match known.classic {
             _ if known.epoch == epoch => Ok(()),
             Some(_) => Err(ErrorCode::ILLEGAL_GENERATION),
@@ -240,33 +207,13 @@ impl ConsumerGroup {
     /// Starts the members' session and revocation timers after loading.
     pub(super) fn loaded(&self, id: &Arc<str>, cx: &mut GroupCx<'_, '_>) {
         for member in self.members.values() {
-            start_session(id, &member.id, cx);
-            if member.state == MemberState::UnrevokedPartitions && member.classic.is_none() {
+            Self::start_session(id, &member.id, cx);
+            if member.state == MemberState::Unrevoked && member.classic.is_none() {
                 let timer = Timer::Revocation { group: Arc::clone(id), member: Arc::clone(&member.id) };
                 cx.set_timer(timer, member.rebalance_timeout_ms.into());
             }
         }
     }
-}
-
-impl Member {
-    /// Whether the member may commit a partition's offset with an old epoch. It may if it has owned the partition
-    /// continuously since that epoch.
-    pub(super) fn may_commit_in(&self, epoch: i32, topic: Uuid, partition: i32) -> bool {
-        let since = self.assigned.get(&topic).and_then(|partitions| partitions.get(&partition));
-        since.is_some_and(|since| *since <= epoch)
-    }
-}
-
-/// Starts or restarts a member's session timer with the group's configured timeout.
-fn start_session(group: &Arc<str>, member: &Arc<str>, cx: &mut GroupCx<'_, '_>) {
-    let timeout_ms = cx.settings().metadata.group_config(group, "consumer.session.timeout.ms");
-    start_session_of(group, member, timeout_ms, cx);
-}
-
-/// Starts or restarts a member's session timer with the given timeout.
-fn start_session_of(group: &Arc<str>, member: &Arc<str>, timeout_ms: i64, cx: &mut GroupCx<'_, '_>) {
-    cx.set_timer(Timer::ConsumerSession { group: Arc::clone(group), member: Arc::clone(member) }, timeout_ms);
 }
 
 /// Returns the member id, generating one if `id` is empty.

@@ -2,10 +2,12 @@
 
 use std::fmt::{self, Arguments, Display};
 
-use milena_protocol::Str;
+use milena_protocol::{ErrorCode, Str};
+
+use super::map::GroupType;
 
 /// The deadline that a member missed.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Timeout {
     Session,
     Join,
@@ -33,8 +35,8 @@ pub(super) fn classic_rebalance_completed(group: &str, generation: i32, members:
     tracing::info!(group, protocol = %"classic", generation, members, "rebalance completed");
 }
 
-pub(super) fn consumer_rebalance_started(group: &str, epoch: i32, reason: Arguments<'_>) {
-    tracing::info!(group, protocol = %"consumer", epoch, %reason, "rebalance started");
+pub(super) fn rebalance_started<G: GroupType>(group: &str, epoch: i32, reason: Arguments<'_>) {
+    tracing::info!(group, protocol = %G::NAME, epoch, %reason, "rebalance started");
 }
 
 pub(super) fn target_assignment_computed(group: &str, epoch: i32, members: usize) {
@@ -61,4 +63,8 @@ pub(super) fn offsets_expired(group: &str, partitions: usize) {
 
 pub(super) fn group_deleted(group: &str, reason: &str) {
     tracing::info!(group, %reason, "group deleted");
+}
+
+pub(super) fn share_state_failed(group: &str, error: ErrorCode) {
+    tracing::warn!(group, error = %error.name(), "the share coordinator did not change the group's state");
 }

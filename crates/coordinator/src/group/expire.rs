@@ -6,9 +6,12 @@ use milena_protocol::messages::{GroupMetadataKey, OffsetCommitKey};
 
 use super::api::{DeletedTopics, Reply};
 use super::classic::ClassicGroup;
-use super::consumer::{ConsumerGroup, GroupWriter};
-use super::other::OtherGroup;
-use super::{After, GroupCx, Groups, Timer, events};
+use super::consumer::ConsumerGroup;
+use super::map::{Group, GroupType};
+use super::record::GroupWriter;
+use super::share::ShareGroup;
+use super::streams::StreamsGroup;
+use super::{After, GroupCx, Groups, Metadata, Timer, events};
 use crate::engine::Ticket;
 use crate::records::Records;
 
@@ -22,9 +25,10 @@ impl Groups {
         self.remove_orphans(cx);
         let (now_ms, retention_ms) = (cx.now().wall_ms, cx.settings().offsets_retention_ms);
         let mut records = cx.records().splittable();
-        for id in self.groups.keys().chain(self.consumers.keys()) {
-            if self.expire_group(id, now_ms, retention_ms, &mut records) && self.is_group_empty(id) == Some(true) {
-                self.remove_group(id, &mut records);
+        // A share group has its progress in the share coordinator, and never expires.
+        for (id, group) in self.groups.iter().filter(|(_, group)| !matches!(group, Group::Share(_))) {
+            if self.expire_group(id, group, now_ms, retention_ms, &mut records) && group.is_empty() {
+                group.remove(id, &mut records);
                 events::group_deleted(id, "it has no members and no offsets");
             }
         }
@@ -35,14 +39,14 @@ impl Groups {
     }
 
     /// Adds tombstones for a group's expired offsets. Returns true if no offset remains.
-    fn expire_group(&self, id: &str, now_ms: i64, retention_ms: i64, records: &mut Records) -> bool {
+    fn expire_group(&self, id: &str, group: &Group, now_ms: i64, retention_ms: i64, records: &mut Records) -> bool {
         let Some(topics) = self.offsets.of_group(id) else { return !self.offsets.has_open_transaction(id) };
-        // A consumer group's offsets expire relative to their commit time, unless it subscribes to their topic.
-        let kept_since = self.groups.get(id).map_or(Some(None), ClassicGroup::offsets_kept_since);
+        // In the other types, offsets expire relative to their commit time, unless the group subscribes to their topic.
+        let kept_since = ClassicGroup::of(group).map_or(Some(None), ClassicGroup::offsets_kept_since);
         let Some(kept_since) = kept_since else { return false };
         let (mut all, mut count) = (true, 0);
         for (topic, partitions) in topics {
-            let subscribed = self.is_subscribed(id, topic);
+            let subscribed = group.is_subscribed_to(topic);
             for (partition, committed) in partitions {
                 let since = kept_since.unwrap_or(committed.commit_timestamp);
                 let expired = !subscribed
@@ -61,27 +65,11 @@ impl Groups {
         all && !self.offsets.has_open_transaction(id)
     }
 
-    /// Whether a group has no members; `None` when it does not exist.
-    pub(super) fn is_group_empty(&self, id: &str) -> Option<bool> {
-        let classic = self.groups.get(id).map(ClassicGroup::is_empty);
-        let consumer = || self.consumers.get(id).map(ConsumerGroup::is_empty);
-        classic.or_else(consumer).or_else(|| self.others.get(id).map(OtherGroup::is_empty))
-    }
-
-    /// Whether a group subscribes to a topic.
-    pub(super) fn is_subscribed(&self, id: &str, topic: &str) -> bool {
-        self.groups.get(id).is_some_and(|group| group.is_subscribed_to(topic))
-            || self.consumers.get(id).is_some_and(|group| group.is_subscribed_to(topic))
-            // The topology of a Streams group is not read, so its members may read any topic.
-            || self.others.get(id).is_some_and(|group| !group.is_empty())
-    }
-
-    /// Adds the tombstones of a group without members.
-    pub(super) fn remove_group(&self, id: &str, records: &mut Records) {
-        match (self.consumers.get(id), self.others.get(id)) {
-            (Some(group), _) => GroupWriter { group: id, records }.remove_group(group, std::iter::empty()),
-            (None, Some(group)) => group.remove_streams_group(id, records),
-            (None, None) => records.remove(&group_key(id)),
+    fn remove_deleted_share_topics(&self, metadata: &dyn Metadata, records: &mut Records) {
+        for (id, group) in self.groups.iter() {
+            if let Group::Share(group) = group {
+                group.remove_deleted_topics(id, metadata, records);
+            }
         }
     }
 
@@ -89,6 +77,7 @@ impl Groups {
     pub(super) fn remove_orphans(&self, cx: &mut GroupCx<'_, '_>) {
         let mut records = cx.records().splittable();
         let metadata = &*cx.settings().metadata;
+        self.remove_deleted_share_topics(metadata, &mut records);
         for group in self.offsets.groups() {
             for (topic, partitions) in self.offsets.of_group(group).into_iter().flatten() {
                 for (partition, committed) in partitions {
@@ -110,7 +99,22 @@ impl Groups {
         for (group, topic, partition) in self.offsets.keys_of_topics(&deleted) {
             records.remove(&offset_key(group, topic, partition));
         }
-        cx.write(records, After::Deleted(ticket, Reply::TopicsDeleted));
+        self.remove_deleted_share_topics(&*cx.settings().metadata, &mut records);
+        cx.write(records, After::Reply(ticket, Reply::Done));
+    }
+}
+
+impl Group {
+    /// Adds the tombstones of a group without members.
+    pub(super) fn remove(&self, id: &str, records: &mut Records) {
+        match self {
+            Self::Classic(_) => records.remove(&group_key(id)),
+            Self::Consumer(group) => {
+                GroupWriter::<ConsumerGroup>::new(id, records).remove_group(group, std::iter::empty())
+            }
+            Self::Share(_) => GroupWriter::<ShareGroup>::new(id, records).remove_group(),
+            Self::Streams(_) => GroupWriter::<StreamsGroup>::new(id, records).remove_group(),
+        }
     }
 }
 

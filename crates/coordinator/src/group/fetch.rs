@@ -4,9 +4,9 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 
 use super::api::Reply;
-use super::consumer::Metadata;
+use super::map::Group;
 use super::offsets::CommittedOffset;
-use super::{GroupCx, Groups};
+use super::{GroupCx, Groups, Metadata};
 use crate::engine::Ticket;
 
 /// One group's committed offsets, with topics in request order.
@@ -71,9 +71,12 @@ impl Groups {
     ) {
         let id = &*group.group_id;
         let (member, epoch) = (group.member_id.as_deref(), group.member_epoch);
-        let checked = self.consumers.get(id).map(|known| known.may_fetch(member, epoch));
-        let checked = checked.or_else(|| self.others.get(id).map(|known| known.may_fetch(member, epoch)));
-        if let Some(Err(error)) = checked {
+        let checked = match self.groups.any(id).filter(|_| member.is_some() || epoch >= 0) {
+            Some(Group::Consumer(group)) => group.may_fetch(member.unwrap_or_default(), epoch),
+            Some(Group::Streams(group)) => group.may_fetch(member.unwrap_or_default(), epoch),
+            _ => Ok(()),
+        };
+        if let Err(error) = checked {
             return cx.reply(ticket, Reply::Fetch(FetchedGroup { error, topics: Vec::new() }));
         }
         match self.fetched(group, require_stable, max_bytes, &*cx.settings().metadata) {

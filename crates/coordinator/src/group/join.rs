@@ -8,9 +8,8 @@ use milena_protocol::messages::JoinGroupRequest;
 
 use super::api::{GroupSettings, Join, Reply};
 use super::classic::{ClassicGroup, Member, Protocols, State, join_error, sync_error};
-use super::consumer::ConsumerGroup;
 use super::events::ClientReason;
-use super::other::OtherGroup;
+use super::map::{Group, GroupType};
 use super::{After, GroupCx, Groups, Timer, identity, stamp};
 use crate::engine::Ticket;
 
@@ -24,8 +23,7 @@ const MAX_NAME_BYTES: usize = i16::MAX as usize - "-00000000-0000-0000-0000-0000
 #[derive(Debug)]
 pub struct Created {
     id: Arc<str>,
-    consumer: Option<ConsumerGroup>,
-    other: Option<OtherGroup>,
+    replaced: Option<Group>,
 }
 
 /// A static member's previous state, kept to roll back the replacement if the write fails.
@@ -59,15 +57,16 @@ pub fn check_join(request: &JoinGroupRequest<'_>, client_id: &str, settings: &Gr
 impl Groups {
     pub(super) fn join(&mut self, ticket: Ticket, join: &Join<'_>, cx: &mut GroupCx<'_, '_>) {
         let member = &*join.request.member_id;
-        if let Some(group) = self.groups.get_mut(&*join.request.group_id) {
+        if let Some(group) = self.group(&join.request.group_id) {
             group.handle_join(ticket, join, cx);
             return;
         }
-        if self.consumers.get(&*join.request.group_id).is_some_and(|group| !group.is_empty()) {
-            return self.handle_classic_join(ticket, join, cx);
-        }
-        if self.others.get(&*join.request.group_id).is_some_and(|group| !group.yields_to_classic()) {
-            return cx.reply(ticket, Reply::Join(join_error("", ErrorCode::INCONSISTENT_GROUP_PROTOCOL)));
+        match self.groups.any(&join.request.group_id) {
+            Some(Group::Consumer(group)) if !group.is_empty() => return self.handle_classic_join(ticket, join, cx),
+            Some(group) if !group.is_empty() || matches!(group, Group::Share(_)) => {
+                return cx.reply(ticket, Reply::Join(join_error("", ErrorCode::INCONSISTENT_GROUP_PROTOCOL)));
+            }
+            _ => {}
         }
         if !member.is_empty() {
             return cx.reply(ticket, Reply::Join(join_error(member, ErrorCode::UNKNOWN_MEMBER_ID)));
@@ -75,23 +74,23 @@ impl Groups {
         let id: Arc<str> = Arc::from(&*join.request.group_id);
         let mut group = ClassicGroup::new(Arc::clone(&id), stamp(cx.now()));
         let mut records = cx.records();
-        if self.is_group_empty(&id) == Some(true) {
-            self.remove_group(&id, &mut records);
+        if let Some(empty) = self.groups.any(&id) {
+            empty.remove(&id, &mut records);
         }
-        let (consumer, other) = (self.consumers.remove(&id), self.others.remove(&id));
         // The record describes the new, empty group, before any member has joined.
         group.put(|_| &[], &mut records);
         group.handle_join(ticket, join, cx);
-        self.groups.insert(Arc::clone(&id), group);
-        cx.write_state(records, After::Created(Box::new(Created { id, consumer, other })));
+        let replaced = self.groups.insert(Arc::clone(&id), group.into_group());
+        cx.write_state(records, After::Created(Box::new(Created { id, replaced })));
     }
 
     /// Rolls back the creation of a group whose record could not be written.
     pub(super) fn not_created(&mut self, created: Created, error: ErrorCode, cx: &mut GroupCx<'_, '_>) {
-        let Created { id, consumer, other } = created;
-        self.consumers.extend(consumer.map(|group| (Arc::clone(&id), group)));
-        self.others.extend(other.map(|group| (Arc::clone(&id), group)));
-        let Some(mut group) = self.groups.remove(&id) else { return };
+        let Created { id, replaced } = created;
+        let Some(Group::Classic(mut group)) = self.groups.remove::<ClassicGroup>(&id) else { return };
+        if let Some(replaced) = replaced {
+            self.groups.insert(id, replaced);
+        }
         for member in group.member_ids() {
             group.respond_to_join(&member, join_error("", error), cx);
             group.end_session(&member, cx);

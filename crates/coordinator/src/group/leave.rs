@@ -9,6 +9,7 @@ use milena_protocol::messages::{HeartbeatRequest, HeartbeatResponse, LeaveGroupR
 
 use super::api::Reply;
 use super::classic::{ClassicGroup, State, join_error, sync_error};
+use super::consumer::ConsumerGroup;
 use super::events::{self, ClientReason};
 use super::{After, GroupCx, Groups, identity};
 use crate::engine::Ticket;
@@ -33,7 +34,7 @@ impl Response {
 
 impl Groups {
     pub(super) fn heartbeat(&mut self, ticket: Ticket, request: &HeartbeatRequest<'_>, cx: &mut GroupCx<'_, '_>) {
-        let outcome = match self.groups.get(&*request.group_id) {
+        let outcome = match self.groups.get::<ClassicGroup>(&request.group_id) {
             Some(group) => group.handle_heartbeat(request, cx),
             None => self.handle_classic_heartbeat(request, cx),
         };
@@ -42,7 +43,7 @@ impl Groups {
     }
 
     pub(super) fn leave(&mut self, ticket: Ticket, request: &LeaveGroupRequest<'_>, cx: &mut GroupCx<'_, '_>) {
-        if self.consumers.contains_key(&*request.group_id) {
+        if self.groups.get::<ConsumerGroup>(&request.group_id).is_some() {
             return self.handle_classic_leave(ticket, request, cx);
         }
         let Some(group) = self.group(&request.group_id) else {

@@ -6,7 +6,7 @@ use milena_protocol::Uuid;
 use milena_protocol::messages::OffsetCommitValue;
 use milena_types::Offset;
 
-use super::consumer::Metadata;
+use super::Metadata;
 
 /// A committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]

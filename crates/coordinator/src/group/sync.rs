@@ -8,6 +8,7 @@ use milena_protocol::messages::SyncGroupRequest;
 
 use super::api::Reply;
 use super::classic::{ClassicGroup, State, sync_error};
+use super::map::Group;
 use super::{After, GroupCx, Groups, identity};
 use crate::engine::Ticket;
 
@@ -21,11 +22,12 @@ pub struct Assigned {
 
 impl Groups {
     pub(super) fn sync(&mut self, ticket: Ticket, request: &SyncGroupRequest<'_>, cx: &mut GroupCx<'_, '_>) {
-        if self.consumers.contains_key(&*request.group_id) {
-            return self.handle_classic_sync(ticket, request, cx);
-        }
-        if self.others.contains_key(&*request.group_id) {
-            return cx.reply(ticket, Reply::Sync(sync_error(ErrorCode::INCONSISTENT_GROUP_PROTOCOL)));
+        match self.groups.any(&request.group_id) {
+            Some(Group::Consumer(_)) => return self.handle_classic_sync(ticket, request, cx),
+            Some(Group::Share(_) | Group::Streams(_)) => {
+                return cx.reply(ticket, Reply::Sync(sync_error(ErrorCode::INCONSISTENT_GROUP_PROTOCOL)));
+            }
+            Some(Group::Classic(_)) | None => {}
         }
         let checked = match self.group(&request.group_id) {
             Some(group) if !group.is_empty() => group.check_sync(request).map(|()| group),

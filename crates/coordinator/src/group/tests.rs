@@ -4,11 +4,13 @@ mod classic;
 mod consumers;
 mod embedded;
 mod migration;
+mod names;
 mod offsets;
-mod others;
 mod rebalances;
 mod rejected;
+mod share;
 mod simulation;
+mod streams;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,9 +24,8 @@ use milena_protocol::messages::{
 };
 use milena_protocol::{ErrorCode, Uuid};
 
-use super::consumer::{Metadata, TopicInfo};
 use super::fetch::FetchedOffset;
-use super::{GroupSettings, Groups, Join, Migration, Reply, Request};
+use super::{GroupSettings, Groups, Join, Metadata, Migration, Reply, Request, TopicInfo};
 use crate::engine::Ticket;
 use crate::test_log::{Harness, TestLog};
 
@@ -71,11 +72,25 @@ impl Metadata for Cluster {
         ["uniform", "range"].map(str::to_owned).to_vec()
     }
 
+    fn broker_config(&self, name: &str) -> i64 {
+        if name.ends_with("max.size") { 6 } else { 30_000 }
+    }
+
+    fn stores_topology_descriptions(&self) -> bool {
+        true
+    }
+
+    fn group_config_text(&self, group: &str, name: &str) -> String {
+        if name.ends_with("tags") { String::new() } else { self.group_config(group, name).to_string() }
+    }
+
     fn group_config(&self, _: &str, name: &str) -> i64 {
-        match name {
-            "consumer.session.timeout.ms" | "share.session.timeout.ms" | "streams.session.timeout.ms" => 45_000,
-            "consumer.heartbeat.interval.ms" => 5_000,
-            "consumer.assignment.interval.ms" => 1_000,
+        match name.split_once('.').unwrap().1 {
+            "session.timeout.ms" => 45_000,
+            "heartbeat.interval.ms" | "task.offset.interval.ms" | "acceptable.recovery.lag" => 5_000,
+            "assignment.interval.ms" => 1_000,
+            "initial.rebalance.delay.ms" => 3_000,
+            "num.standby.replicas" => 1,
             other => panic!("{other}"),
         }
     }

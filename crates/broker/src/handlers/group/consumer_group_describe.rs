@@ -2,19 +2,14 @@
 
 use std::sync::Arc;
 
-use milena_acl::{Caller, Operation, ResourceType};
-use milena_coordinator::group::{Reply as GroupReply, Request};
-use milena_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
-use milena_protocol::messages::consumer_group_describe_response::{
-    Assignment, ConsumerGroupDescribeResponse, DescribedGroup, Member, TopicPartitions,
-};
-use milena_protocol::{ApiKey, ErrorCode, Str};
+use milena_api::{Api, Handler, HandlerFuture, ListenerKind, OwnedRequest, frame};
+use milena_coordinator::group::{GroupError, Reply, Request};
+use milena_protocol::messages::consumer_group_describe_response::{Assignment, DescribedGroup};
+use milena_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
+use milena_protocol::{ApiKey, Str};
 
-use crate::coordinators::Coordinators;
-use milena_api::ListenerKind;
-use milena_api::frame;
-use milena_api::{Api, Handler, HandlerFuture};
-use milena_api::{OwnedRequest, ResponseBudget, YieldBudget};
+use super::common::{Described, array_bytes, describe, rejection, text_bytes};
+use crate::coordinators::{Coordinators, GroupProtocol};
 
 /// Describes groups that use the consumer protocol.
 pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
@@ -23,65 +18,41 @@ pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
 fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
-        let requested: ConsumerGroupDescribeRequest<'_> = call.request()?;
-        let mut groups = Vec::with_capacity(requested.group_ids.len());
-        let (mut budget, mut yields) = (ResponseBudget::default(), YieldBudget::default());
-        for id in &requested.group_ids {
-            yields.tick().await;
-            let mut group = describe(id, &call.session.caller, &coordinators).await;
-            if group.error_code == 0 {
-                group.authorized_operations =
-                    call.session.caller.operations(ResourceType::Group, id, requested.include_authorized_operations);
-            }
-            budget.take(bytes_of(&group))?;
-            groups.push(group);
-        }
+        let request: ConsumerGroupDescribeRequest<'_> = call.request()?;
+        let (caller, ids, with_operations) =
+            (&call.session.caller, &request.group_ids, request.include_authorized_operations);
+        let groups = describe(&coordinators, caller, ids, with_operations, |id| Request::DescribeConsumers(id)).await?;
         frame(|out| call.respond(out, &ConsumerGroupDescribeResponse { groups, ..Default::default() }))
     })
 }
 
-/// Memory used by a group's description, in bytes.
-fn bytes_of(group: &DescribedGroup<'_>) -> usize {
-    let topic = |topic: &TopicPartitions<'_>| {
-        size_of::<TopicPartitions<'_>>() + topic.topic_name.len() + size_of_val(&*topic.partitions)
-    };
-    let assignment = |assigned: &Assignment<'_>| assigned.topic_partitions.iter().map(topic).sum::<usize>();
-    let member = |member: &Member<'_>| {
-        let names: usize = member.subscribed_topic_names.iter().map(|name| size_of_val(name) + name.len()).sum();
-        let regex = member.subscribed_topic_regex.as_ref().map_or(0, |regex| regex.len());
-        let texts = member.member_id.len() + member.client_id.len() + member.client_host.len() + regex;
-        let assigned = assignment(&member.assignment) + assignment(&member.target_assignment);
-        size_of::<Member<'_>>() + texts + names + assigned
-    };
-    size_of::<DescribedGroup<'_>>() + group.members.iter().map(member).sum::<usize>()
-}
+impl Described for DescribedGroup<'static> {
+    const PROTOCOL: GroupProtocol = GroupProtocol::Consumer;
 
-fn has_denied_topic(group: &DescribedGroup<'_>, caller: &Caller) -> bool {
-    let assignments = group.members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
-    assignments.flat_map(|it| &it.topic_partitions).any(|it| caller.topic(Operation::Describe, &it.topic_name).is_err())
-}
+    fn from_reply(reply: Reply, authorized_operations: i32) -> Result<Self, GroupError> {
+        let Reply::DescribeConsumers(group) = reply else { return Err(rejection(reply)) };
+        Ok(Self { authorized_operations, ..group })
+    }
 
-async fn describe<'r>(id: &'r Str<'r>, caller: &Caller, coordinators: &Arc<Coordinators>) -> DescribedGroup<'r> {
-    let response = if !coordinators.is_consumer_protocol_enabled() {
-        Err(ErrorCode::UNSUPPORTED_VERSION)
-    } else {
-        match caller.group(Operation::Describe, id) {
-            Err(error) => Err(error),
-            Ok(_) if id.is_empty() => Err(ErrorCode::INVALID_GROUP_ID),
-            Ok(group) => coordinators.groups().request(&group, Request::DescribeConsumers(id)).get().await,
-        }
-    };
-    match response {
-        Ok(GroupReply::DescribeConsumers(group)) if has_denied_topic(&group, caller) => DescribedGroup {
-            group_id: group.group_id,
-            error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED.0,
-            error_message: Some("The group is assigned topics that the client may not describe.".into()),
-            ..Default::default()
-        },
-        Ok(GroupReply::DescribeConsumers(group)) => group,
-        other => {
-            let error = other.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR);
-            DescribedGroup { group_id: id.as_ref().into(), error_code: error.0, ..Default::default() }
-        }
+    fn from_error(group_id: Str<'static>, error: GroupError) -> Self {
+        Self { group_id, error_code: error.code.0, error_message: error.message, ..Default::default() }
+    }
+
+    fn topics(&self) -> impl Iterator<Item = &Str<'static>> {
+        let assignments = self.members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
+        assignments.flat_map(|it| &it.topic_partitions).map(|topic| &topic.topic_name)
+    }
+
+    fn bytes(&self) -> usize {
+        let assignment = |it: &Assignment<'_>| {
+            array_bytes(&it.topic_partitions, |it| it.topic_name.len() + size_of_val(&*it.partitions))
+        };
+        array_bytes(&self.members, |it| {
+            text_bytes([&it.member_id, &it.client_id, &it.client_host])
+                + text_bytes([&it.instance_id, &it.rack_id, &it.subscribed_topic_regex].into_iter().flatten())
+                + text_bytes(&it.subscribed_topic_names)
+                + assignment(&it.assignment)
+                + assignment(&it.target_assignment)
+        })
     }
 }

@@ -8,8 +8,8 @@ use milena_net::{Outgoing, Replies};
 use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use milena_protocol::{ApiKey, ErrorCode};
 
-use crate::coordinators::CoordinatorResponse;
-use crate::coordinators::Coordinators;
+use super::common::{authorize, client_host};
+use crate::coordinators::{CoordinatorResponse, Coordinators, GroupProtocol};
 use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
@@ -23,23 +23,19 @@ const FIRST_OWN_ID_VERSION: i16 = 1;
 
 fn serve(call: &Call<'_>, coordinators: &Arc<Coordinators>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let request: ConsumerGroupHeartbeatRequest<'_> = call.request()?;
-    if !coordinators.is_consumer_protocol_enabled() {
-        return CoordinatorResponse::Now(Err(ErrorCode::UNSUPPORTED_VERSION)).send(call, replies, write);
-    }
     let (id, caller) = (request.group_id.clone(), &call.session.caller);
     let mut topics = request.subscribed_topic_names.iter().flatten();
-    let authorized = caller.group(Operation::Read, &id).and_then(|group| {
+    let authorized = authorize(coordinators, GroupProtocol::Consumer, caller, Operation::Read, &id).and_then(|group| {
         topics.try_for_each(|name| caller.topic(Operation::Describe, name).map(drop)).map(|()| group)
     });
     let group = match authorized {
         Ok(group) => group,
         Err(error) => return CoordinatorResponse::Now(Err(error)).send(call, replies, write),
     };
-    let client_host = format!("/{}", milena_net::address::java_text(call.session.peer.remote.ip()));
     let heartbeat = ConsumerHeartbeat {
         request,
         client_id: call.header.client_id.as_deref().unwrap_or_default(),
-        client_host: &client_host,
+        client_host: &client_host(call),
         requires_member_id: call.header.version >= FIRST_OWN_ID_VERSION,
         caller,
     };

@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use milena_protocol::Uuid;
 
-/// Partitions by topic.
-pub(in crate::group) type Partitions = BTreeMap<Uuid, BTreeSet<i32>>;
+use crate::group::membership::Partitions;
 
 /// A member as assignors see it.
 #[derive(Debug, Clone, Default)]

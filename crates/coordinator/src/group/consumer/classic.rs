@@ -11,13 +11,14 @@ use milena_protocol::messages::{
 };
 
 use super::embedded::{self, Subscription};
-use super::member::{ClassicSide, Member, MemberState};
+use super::member::{ClassicSide, Member};
 use super::migrate::write;
 use super::step::Step;
-use super::{ConsumerGroup, GroupWriter, member_id, start_session_of};
+use super::{ConsumerGroup, GroupWriter, member_id};
 use crate::engine::Ticket;
 use crate::group::api::{Join, Reply};
 use crate::group::classic::{CONSUMER, Identity, Protocols, join_error, sync_error};
+use crate::group::membership::{MemberState, start_session_of};
 use crate::group::{After, GroupCx, Groups, Timer, events, identity, leave};
 
 /// A JoinGroup response that waits for its records to commit.
@@ -48,7 +49,8 @@ impl Groups {
     ) -> Result<(), (Arc<str>, ErrorCode)> {
         let request = &join.request;
         let rejected = |error| (Arc::from(""), error);
-        let (id, group) = self.consumers.get_key_value(&*request.group_id).expect("the caller has checked");
+        let (id, group) =
+            self.groups.get_key_value::<ConsumerGroup>(&request.group_id).expect("the caller has checked");
         let member_id = member_id(&request.member_id, cx);
         let protocols = Protocols::of(&request.protocols);
         group.check_classic_join(&member_id, &request.protocol_type, &protocols, cx).map_err(rejected)?;
@@ -58,19 +60,19 @@ impl Groups {
         }
         let metadata = Arc::clone(&cx.settings().metadata);
         let mut records = cx.records();
-        let writing = GroupWriter { group: id, records: &mut records };
+        let writing = GroupWriter::new(id, &mut records);
         let mut step = Step::new(group, &*metadata, writing);
         let before = step.classic_member(&member_id, request.group_instance_id.as_deref(), is_new).map_err(rejected)?;
         let (_, first) = protocols.iter().next().unwrap_or_default();
         let subscription = Subscription::read(first).ok_or_else(|| rejected(ErrorCode::INCONSISTENT_GROUP_PROTOCOL))?;
         let updated_member = updated_member(&before, join, &subscription, protocols);
-        let changed = step.subscribe(&before, &updated_member).map_err(|(error, _)| rejected(error))?;
+        let changed = step.subscribe(&before, &updated_member).map_err(|error| rejected(error.code))?;
         let owned = subscription.owned(&*metadata);
         let replaced = request.group_instance_id.as_deref().and_then(|instance| group.static_member(instance));
         let downgrades = replaced.is_some_and(|replaced| group.may_downgrade_replacing(replaced, cx.settings()));
         let (after, downgraded) = if downgrades {
             // The member's generation becomes that of the classic group.
-            let after = Member { epoch: group.epoch, ..updated_member };
+            let after = Member { epoch: group.epochs.group, ..updated_member };
             let downgraded = group.downgrade_replacing(id, &after, changed, &mut step.writing, cx);
             (after, Some(downgraded))
         } else {
@@ -99,7 +101,7 @@ impl Groups {
         if let Err(error) = outcome {
             return cx.reply(ticket, Reply::Join(join_error("", error)));
         }
-        if self.consumers.contains_key(&group) {
+        if self.groups.get::<ConsumerGroup>(&group).is_some() {
             cx.cancel_timer(&Timer::ClassicJoin { group: Arc::clone(&group), member: Arc::clone(&member) });
             start_session_of(&group, &member, joined.session_timeout_ms.into(), cx);
             cx.set_timer(Timer::ClassicSync { group, member }, joined.rebalance_timeout_ms.into());
@@ -128,14 +130,15 @@ impl Groups {
         cx: &mut GroupCx<'_, '_>,
     ) -> Result<SyncGroupResponse<'static>, ErrorCode> {
         let sender = identity(&request.member_id, request.group_instance_id.as_deref());
-        let (id, group) = self.consumers.get_key_value(&*request.group_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
+        let (id, group) =
+            self.groups.get_key_value::<ConsumerGroup>(&request.group_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
         let (member, classic) = group.classic_member(sender, request.generation_id)?;
         let (name, subscription) = classic.protocols.iter().next().unwrap_or_default();
         let differs = |requested: Option<&str>, known: &str| requested.is_some_and(|requested| requested != known);
         if differs(request.protocol_type.as_deref(), CONSUMER) || differs(request.protocol_name.as_deref(), name) {
             return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
         }
-        if group.target_epoch > member.epoch && member.state != MemberState::UnrevokedPartitions {
+        if group.epochs.target > member.epoch && member.state != MemberState::Unrevoked {
             expect_join(id, member, cx);
             return Err(ErrorCode::REBALANCE_IN_PROGRESS);
         }
@@ -158,7 +161,8 @@ impl Groups {
         cx: &mut GroupCx<'_, '_>,
     ) -> Result<(), ErrorCode> {
         let sender = identity(&request.member_id, request.group_instance_id.as_deref());
-        let (id, group) = self.consumers.get_key_value(&*request.group_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
+        let (id, group) =
+            self.groups.get_key_value::<ConsumerGroup>(&request.group_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
         let (member, classic) = group.classic_member(sender, request.generation_id)?;
         start_session_of(id, &member.id, classic.session_timeout_ms.into(), cx);
         if !group.has_next_step(member) && !group.waits_for_assignment(id, cx) {
@@ -175,7 +179,7 @@ impl Groups {
         request: &LeaveGroupRequest<'_>,
         cx: &mut GroupCx<'_, '_>,
     ) {
-        let Some((id, group)) = self.consumers.get_key_value(&*request.group_id) else { return };
+        let Some((id, group)) = self.groups.get_key_value::<ConsumerGroup>(&request.group_id) else { return };
         let mut gone: Vec<Arc<str>> = Vec::new();
         let mut left = Vec::with_capacity(request.members.len());
         for member in &request.members {
@@ -278,17 +282,21 @@ impl ConsumerGroup {
     /// Whether rejoining would advance the member's reconciliation.
     fn has_next_step(&self, member: &Member) -> bool {
         match member.state {
-            _ if member.epoch < self.target_epoch => true,
-            MemberState::UnrevokedPartitions => true,
-            MemberState::UnreleasedPartitions => !self.waits_for_others(member),
+            _ if member.epoch < self.epochs.target => true,
+            MemberState::Unrevoked => true,
+            MemberState::Unreleased => !self.waits_for_others(member),
             MemberState::Stable | MemberState::Unknown => false,
         }
     }
 
     /// Whether a new assignment is due and no ConsumerGroupHeartbeat can trigger it, because all members are classic.
     fn waits_for_assignment(&self, id: &str, cx: &GroupCx<'_, '_>) -> bool {
-        self.is_assignment_due(id, self.epoch, &*cx.settings().metadata, cx.now().wall_ms)
-            && self.members.values().all(|member| member.classic.is_some())
+        self.epochs.is_assignment_due::<ConsumerGroup>(
+            id,
+            self.epochs.group,
+            &*cx.settings().metadata,
+            cx.now().wall_ms,
+        ) && self.members.values().all(|member| member.classic.is_some())
     }
 
     /// Whether other members still own partitions of this member's target assignment.

@@ -1,59 +1,26 @@
-//! ConsumerGroupDescribe, and a consumer group's entry in ListGroups.
+//! ConsumerGroupDescribe.
 
 use std::collections::BTreeMap;
 
+use milena_protocol::Uuid;
 use milena_protocol::messages::consumer_group_describe_response::{
     Assignment, DescribedGroup, Member as Described, TopicPartitions,
 };
-use milena_protocol::messages::list_groups_response::ListedGroup;
-use milena_protocol::{ErrorCode, Uuid};
 
-use super::heartbeat::clipped;
 use super::member::Member;
 use super::{ConsumerGroup, Metadata};
-use crate::engine::Ticket;
-use crate::group::api::Reply;
-use crate::group::{GroupCx, Groups};
 
-/// Type of consumer groups, and protocol type of their members.
-pub(in crate::group) const CONSUMER: &str = "consumer";
 /// Member types: classic protocol and consumer protocol.
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
-impl Groups {
-    pub(in crate::group) fn describe_consumers(&self, ticket: Ticket, id: &str, cx: &mut GroupCx<'_, '_>) {
-        let problem = if self.others.contains_key(id) { "is not a consumer group" } else { "not found" };
-        let described = match self.consumers.get(id) {
-            Some(group) => group.describe(id, &*cx.settings().metadata),
-            None => DescribedGroup {
-                error_code: ErrorCode::GROUP_ID_NOT_FOUND.0,
-                error_message: Some(clipped(format!("Group {id} {problem}.")).into()),
-                group_id: id.to_owned().into(),
-                ..Default::default()
-            },
-        };
-        cx.reply_when_committed(ticket, Reply::DescribeConsumers(described));
-    }
-}
-
 impl ConsumerGroup {
-    /// The group's ListGroups entry.
-    pub(in crate::group) fn listed(&self, id: &str) -> ListedGroup<'static> {
-        ListedGroup {
-            group_id: id.to_owned().into(),
-            protocol_type: CONSUMER.into(),
-            group_state: self.state().into(),
-            group_type: CONSUMER.into(),
-        }
-    }
-
-    fn describe(&self, id: &str, metadata: &dyn Metadata) -> DescribedGroup<'static> {
+    pub(in crate::group) fn describe(&self, id: &str, metadata: &dyn Metadata) -> DescribedGroup<'static> {
         DescribedGroup {
             group_id: id.to_owned().into(),
             group_state: self.state().into(),
-            group_epoch: self.epoch,
-            assignment_epoch: self.target_epoch,
+            group_epoch: self.epochs.group,
+            assignment_epoch: self.epochs.target,
             assignor_name: Self::assignor(self.members.values())
                 .map_or_else(|| metadata.assignors().into_iter().next().unwrap_or_default(), str::to_owned)
                 .into(),

@@ -8,8 +8,8 @@ use milena_protocol::messages::consumer_protocol_assignment::{ConsumerProtocolAs
 use milena_protocol::messages::{ConsumerProtocolSubscription, consumer_protocol_subscription};
 use milena_protocol::{Message, Reader, Uuid, Writer};
 
-use super::assign::Partitions;
 use super::metadata::Metadata;
+use crate::group::Partitions;
 
 /// Highest known version of both messages. Newer versions are parsed and answered as this one.
 const HIGHEST_VERSION: i16 = 3;

@@ -12,30 +12,20 @@ use milena_protocol::messages::consumer_group_heartbeat_response::{
 };
 use milena_protocol::{ErrorCode, Str};
 
-use super::member::{Member, MemberState, Owned};
+use super::member::{Member, Owned};
 use super::migrate::{Downgraded, write};
 use super::step::Step;
-use super::{ConsumerGroup, GroupWriter, member_id, start_session};
+use super::{ConsumerGroup, GroupWriter, member_id};
 use crate::engine::Ticket;
 use crate::group::api::{ConsumerHeartbeat, Reply};
+use crate::group::classic::ClassicGroup;
 use crate::group::expire::group_key;
-use crate::group::{After, GroupCx, Groups, State, Timer};
+use crate::group::map::Group;
+use crate::group::membership::{
+    JOIN, LEAVE, LEAVE_TEMPORARILY, MemberState, Protocol, check_ids, check_instance, fenced_epoch,
+};
+use crate::group::{After, GroupCx, GroupError, Groups, State, Timer};
 use crate::records::Records;
-
-/// Epoch of a member that joins.
-pub(super) const JOIN: i32 = 0;
-/// Epoch of a member that leaves.
-pub(super) const LEAVE: i32 = -1;
-/// Epoch of a static member that leaves temporarily.
-pub(super) const LEAVE_TEMPORARILY: i32 = -2;
-/// Maximum length of an error message, bytes.
-const MAX_MESSAGE_BYTES: usize = 4096;
-
-/// Maximum length of a client id, bytes. An id that is not valid UTF-8 grows when it is decoded.
-const MAX_CLIENT_ID_BYTES: usize = i16::MAX as usize;
-
-/// The error code and message of a rejected heartbeat.
-pub(super) type HeartbeatError = (ErrorCode, String);
 
 /// A heartbeat response that waits for its records to commit.
 #[derive(Debug)]
@@ -56,18 +46,12 @@ impl Groups {
         let request = &heartbeat.request;
         let mut records = cx.records();
         let outcome = check(heartbeat, cx).and_then(|()| match request.member_epoch {
-            _ if self.others.contains_key(&*request.group_id) => {
-                Err((ErrorCode::GROUP_ID_NOT_FOUND, format!("Group {} is not a consumer group.", request.group_id)))
-            }
             LEAVE | LEAVE_TEMPORARILY => self.handle_consumer_leave(request, &mut records, cx),
             _ => self.handle_consumer_heartbeat(heartbeat, &mut records, cx),
         });
         let Outcome { response, resolve, downgraded } = match outcome {
             Ok(outcome) => outcome,
-            Err((error, message)) => {
-                let response = rejected(error, message);
-                return cx.reply(ticket, Reply::ConsumerHeartbeat(response));
-            }
+            Err(error) => return cx.reply(ticket, Reply::ConsumerHeartbeat(rejected(error))),
         };
         let resolve = resolve.map(|group| (group, heartbeat.caller.clone()));
         // The response depends on earlier writes, so it waits for their commit even if `records` is empty.
@@ -88,7 +72,7 @@ impl Groups {
                     self.resolve(&group, &caller, cx);
                 }
             }
-            Err(error) => cx.reply(pending.ticket, Reply::ConsumerHeartbeat(rejected(error, String::new()))),
+            Err(error) => cx.reply(pending.ticket, Reply::ConsumerHeartbeat(rejected(error.into()))),
         }
     }
 
@@ -100,18 +84,17 @@ impl Groups {
         joins: bool,
         records: &mut Records,
         cx: &mut GroupCx<'_, '_>,
-    ) -> Result<ConsumerGroup, HeartbeatError> {
-        if self.consumers.contains_key(id) {
-            return Ok(ConsumerGroup::new());
+    ) -> Result<ConsumerGroup, GroupError> {
+        if !joins || !matches!(self.groups.any(id), None | Some(Group::Classic(_))) {
+            return self.groups.require::<ConsumerGroup>(id).map(|_| ConsumerGroup::default());
         }
-        match self.groups.get_mut(id) {
-            _ if !joins => Err((ErrorCode::GROUP_ID_NOT_FOUND, format!("Consumer group {id} not found."))),
+        match self.group(id) {
             Some(classic) if !classic.is_empty() => ConsumerGroup::upgraded(classic, records, cx),
             Some(classic) if classic.is_recorded() => {
                 records.remove(&group_key(id));
-                Ok(ConsumerGroup::new())
+                Ok(ConsumerGroup::default())
             }
-            _ => Ok(ConsumerGroup::new()),
+            _ => Ok(ConsumerGroup::default()),
         }
     }
 
@@ -120,16 +103,16 @@ impl Groups {
         heartbeat: &ConsumerHeartbeat<'_>,
         records: &mut Records,
         cx: &mut GroupCx<'_, '_>,
-    ) -> Result<Outcome, HeartbeatError> {
+    ) -> Result<Outcome, GroupError> {
         let request = &heartbeat.request;
         let id: Arc<str> = Arc::from(&*request.group_id);
-        let in_rebalance = self.groups.get(&id).is_some_and(|classic| classic.state() != State::Stable);
+        let in_rebalance = self.groups.get::<ClassicGroup>(&id).is_some_and(|classic| classic.state() != State::Stable);
         let new = self.joined_group(&id, request.member_epoch == JOIN, records, cx)?;
         let member_id = member_id(&request.member_id, cx);
         let metadata = Arc::clone(&cx.settings().metadata);
         let now_ms = cx.now().wall_ms;
-        let group = self.consumers.get(&id).unwrap_or(&new);
-        let writing = GroupWriter { group: &id, records };
+        let group = self.groups.get::<ConsumerGroup>(&id).unwrap_or(&new);
+        let writing = GroupWriter::new(&id, records);
         let mut step = Step::new(group, &*metadata, writing);
         // If the classic group was rebalancing, its last assignment is incomplete and must be recomputed.
         step.is_upgraded = in_rebalance && !new.is_empty();
@@ -137,14 +120,14 @@ impl Groups {
         let updated_member = updated_member(&before, heartbeat);
         let changed = step.subscribe(&before, &updated_member)?;
         let after = step.reconcile(&updated_member, changed, now_ms, request.topic_partitions.as_deref());
-        let bumped = step.epoch != group.epoch;
+        let bumped = step.epoch != group.epochs.group;
         let resolve = step.is_lookup_due(&after, now_ms).then(|| Arc::clone(&id));
-        if let Some(group) = self.consumers.get_mut(&id).filter(|_| !bumped) {
+        if let Some(group) = self.groups.get_mut::<ConsumerGroup>(&id).filter(|_| !bumped) {
             group.compared_version = Some(metadata.version());
         }
-        start_session(&id, &member_id, cx);
+        ConsumerGroup::start_session(&id, &member_id, cx);
         let timer = Timer::Revocation { group: Arc::clone(&id), member: member_id };
-        if after.state != MemberState::UnrevokedPartitions {
+        if after.state != MemberState::Unrevoked {
             cx.cancel_timer(&timer);
         } else if after != updated_member {
             cx.set_timer(timer, after.rebalance_timeout_ms.into());
@@ -152,8 +135,7 @@ impl Groups {
         let response = ConsumerGroupHeartbeatResponse {
             member_id: Some(after.id.to_string().into()),
             member_epoch: after.epoch,
-            heartbeat_interval_ms: i32::try_from(metadata.group_config(&id, "consumer.heartbeat.interval.ms"))
-                .unwrap_or(i32::MAX),
+            heartbeat_interval_ms: ConsumerGroup::heartbeat_interval_ms(&id, &*metadata),
             assignment: (is_full_request(request) || after.assigned != before.assigned)
                 .then(|| assignment(&after.assigned)),
             ..Default::default()
@@ -202,25 +184,16 @@ fn is_full_request(request: &ConsumerGroupHeartbeatRequest<'_>) -> bool {
 }
 
 /// Validates the request's fields, in the same order as Kafka.
-fn check(heartbeat: &ConsumerHeartbeat<'_>, cx: &GroupCx<'_, '_>) -> Result<(), HeartbeatError> {
+fn check(heartbeat: &ConsumerHeartbeat<'_>, cx: &GroupCx<'_, '_>) -> Result<(), GroupError> {
     let request = &heartbeat.request;
-    let invalid = |message: &str| Err((ErrorCode::INVALID_REQUEST, message.to_owned()));
-    let is_blank = |text: &Option<Str<'_>>| text.as_deref().is_some_and(|text| text.trim().is_empty());
-    if heartbeat.client_id.len() > MAX_CLIENT_ID_BYTES {
-        return invalid("ClientId is too long to be stored.");
-    }
-    if heartbeat.requires_member_id && request.member_id.trim().is_empty() {
-        return invalid("MemberId can't be empty.");
-    }
-    if request.group_id.trim().is_empty() {
-        return invalid("GroupId can't be empty.");
-    }
-    if is_blank(&request.instance_id) {
-        return invalid("InstanceId can't be empty.");
-    }
-    if is_blank(&request.rack_id) {
-        return invalid("RackId can't be empty.");
-    }
+    let invalid = |message: &str| Err(GroupError::invalid(message));
+    let ids = [
+        ("MemberId", heartbeat.requires_member_id.then_some(&request.member_id)),
+        ("GroupId", Some(&request.group_id)),
+        ("InstanceId", request.instance_id.as_ref()),
+        ("RackId", request.rack_id.as_ref()),
+    ];
+    check_ids(heartbeat.client_id, &ids)?;
     match request.member_epoch {
         JOIN if request.rebalance_timeout_ms == -1 => {
             return invalid("RebalanceTimeoutMs must be provided in first request.");
@@ -241,7 +214,7 @@ fn check(heartbeat: &ConsumerHeartbeat<'_>, cx: &GroupCx<'_, '_>) -> Result<(), 
         Some(name) if !cx.settings().metadata.assignors().iter().any(|known| known == name) => {
             let known = cx.settings().metadata.assignors().join(", ");
             let message = format!("ServerAssignor {name} is not supported. Supported assignors: {known}.");
-            Err((ErrorCode::UNSUPPORTED_ASSIGNOR, message))
+            Err(GroupError::new(ErrorCode::UNSUPPORTED_ASSIGNOR, message))
         }
         _ => Ok(()),
     }
@@ -249,7 +222,7 @@ fn check(heartbeat: &ConsumerHeartbeat<'_>, cx: &GroupCx<'_, '_>) -> Result<(), 
 
 /// Checks the member epoch. The previous epoch is accepted if the member owns only partitions assigned to it, because
 /// the last response may have been lost.
-pub(super) fn check_epoch(member: &Member, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<(), HeartbeatError> {
+pub(super) fn check_epoch(member: &Member, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<(), GroupError> {
     let owned = request.topic_partitions.as_deref();
     let received = request.member_epoch;
     let lost = received < member.epoch && received == member.previous_epoch && member.has_all(owned);
@@ -257,12 +230,7 @@ pub(super) fn check_epoch(member: &Member, request: &ConsumerGroupHeartbeatReque
     if received == JOIN || (knows && (received == member.epoch || lost)) {
         return Ok(());
     }
-    let message = format!(
-        "The consumer group member has another member epoch ({received}) than the one known by the group coordinator \
-         ({}). The member must abandon all its partitions and rejoin.",
-        member.epoch
-    );
-    Err((ErrorCode::FENCED_MEMBER_EPOCH, message))
+    Err(fenced_epoch(received, member.epoch))
 }
 
 /// Returns the static member `named` if its member id is `id`.
@@ -270,19 +238,8 @@ pub(super) fn is_static_member<'m>(
     named: Option<&'m Member>,
     id: &str,
     instance: &str,
-) -> Result<&'m Member, HeartbeatError> {
-    match named {
-        None => Err((ErrorCode::UNKNOWN_MEMBER_ID, format!("Instance id {instance} is unknown."))),
-        Some(member) if *member.id != *id => {
-            let message = format!("Static member {id} with instance id {instance} was fenced by member {}.", member.id);
-            Err((ErrorCode::FENCED_INSTANCE_ID, message))
-        }
-        Some(member) => Ok(member),
-    }
-}
-
-pub(super) fn unknown_member(id: &str, writing: &GroupWriter<'_>) -> HeartbeatError {
-    (ErrorCode::UNKNOWN_MEMBER_ID, format!("Member {id} is not a member of group {}.", writing.group))
+) -> Result<&'m Member, GroupError> {
+    check_instance(named.map(|member| (&member.id, member)), id, instance)
 }
 
 fn assignment(assigned: &Owned) -> Assignment<'static> {
@@ -293,14 +250,7 @@ fn assignment(assigned: &Owned) -> Assignment<'static> {
     Assignment { topic_partitions: assigned.iter().map(topic).collect() }
 }
 
-/// Truncates an error message to fit its field. Messages can quote request strings of the maximum length.
-pub(super) fn clipped(mut message: String) -> String {
-    message.truncate(message.floor_char_boundary(MAX_MESSAGE_BYTES));
-    message
-}
-
 /// A heartbeat error response.
-fn rejected(error: ErrorCode, message: String) -> ConsumerGroupHeartbeatResponse<'static> {
-    let error_message = Some(message).filter(|message| !message.is_empty()).map(clipped).map(Into::into);
-    ConsumerGroupHeartbeatResponse { error_code: error.0, error_message, ..Default::default() }
+fn rejected(error: GroupError) -> ConsumerGroupHeartbeatResponse<'static> {
+    ConsumerGroupHeartbeatResponse { error_code: error.code.0, error_message: error.message, ..Default::default() }
 }

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use milena_protocol::ErrorCode;
 use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
-use super::heartbeat::{HeartbeatError, LEAVE_TEMPORARILY, Outcome, is_static_member};
-use super::member::{Member, MemberState, Owned};
+use super::heartbeat::{Outcome, is_static_member};
+use super::member::{Member, Owned};
 use super::migrate::{Downgraded, write};
 use super::{ConsumerGroup, GroupWriter};
 use crate::group::events::{self, Timeout};
-use crate::group::{After, GroupCx, Groups, Timer};
+use crate::group::membership::{LEAVE_TEMPORARILY, MemberState, cancel_timers, unknown_member};
+use crate::group::{After, GroupCx, GroupError, Groups};
 use crate::records::Records;
 
 impl Groups {
@@ -21,20 +21,16 @@ impl Groups {
         request: &ConsumerGroupHeartbeatRequest<'_>,
         records: &mut Records,
         cx: &mut GroupCx<'_, '_>,
-    ) -> Result<Outcome, HeartbeatError> {
-        let (id, member_id) = (&*request.group_id, &*request.member_id);
-        let not_found = || (ErrorCode::GROUP_ID_NOT_FOUND, format!("Group {id} not found."));
-        let (id, group) = self.consumers.get_key_value(id).ok_or_else(not_found)?;
+    ) -> Result<Outcome, GroupError> {
+        let (id, member_id) = (&Arc::<str>::from(&*request.group_id), &*request.member_id);
+        let group = self.groups.require::<ConsumerGroup>(id)?;
         let member = match request.instance_id.as_deref() {
             Some(instance) => is_static_member(group.static_member(instance), member_id, instance)?,
-            None => {
-                let unknown = || format!("Member {member_id} is not a member of group {id}.");
-                group.members.get(member_id).ok_or_else(|| (ErrorCode::UNKNOWN_MEMBER_ID, unknown()))?
-            }
+            None => group.members.get(member_id).ok_or_else(|| unknown_member(id, member_id))?,
         };
         let downgraded = if request.member_epoch == LEAVE_TEMPORARILY {
             let left = Member { epoch: LEAVE_TEMPORARILY, revoking: Owned::new(), ..member.clone() };
-            GroupWriter { group: id, records }.current(&left);
+            GroupWriter::new(id, records).current(&left);
             None
         } else {
             events::member_left(id, &member.id);
@@ -47,42 +43,29 @@ impl Groups {
         };
         Ok(Outcome { response, resolve: None, downgraded })
     }
-
-    /// Removes a member whose session has expired.
-    pub(in crate::group) fn consumer_session_timeout(&self, id: &str, member: &str, cx: &mut GroupCx<'_, '_>) {
-        self.drop_late(id, member, Timeout::Session, |_| true, cx);
-    }
-
-    /// Removes a member that did not revoke its partitions in time.
-    pub(in crate::group) fn revocation_timeout(&self, id: &str, member: &str, cx: &mut GroupCx<'_, '_>) {
-        let is_late = |member: &Member| member.state == MemberState::UnrevokedPartitions && member.classic.is_none();
-        self.drop_late(id, member, Timeout::Revocation, is_late, cx);
-    }
-
-    /// Removes a classic-protocol member that did not send JoinGroup or SyncGroup in time.
-    pub(in crate::group) fn classic_timeout(&self, id: &str, member: &str, timeout: Timeout, cx: &mut GroupCx<'_, '_>) {
-        self.drop_late(id, member, timeout, |member| member.classic.is_some(), cx);
-    }
-
-    fn drop_late(
-        &self,
-        id: &str,
-        member: &str,
-        timeout: Timeout,
-        is_late: impl Fn(&Member) -> bool,
-        cx: &mut GroupCx<'_, '_>,
-    ) {
-        let Some((id, group)) = self.consumers.get_key_value(id) else { return };
-        if let Some(member) = group.members.get(member).filter(|member| is_late(member)) {
-            events::member_expired(id, &member.id, timeout);
-            let mut records = cx.records();
-            let downgraded = group.drop_members(id, &[Arc::clone(&member.id)], "expired", &mut records, cx);
-            write(records, downgraded, After::Nothing, cx);
-        }
-    }
 }
 
 impl ConsumerGroup {
+    pub(in crate::group) fn member_timeout(
+        &self,
+        id: &Arc<str>,
+        member: &Arc<str>,
+        timeout: Timeout,
+        cx: &mut GroupCx<'_, '_>,
+    ) {
+        let is_late = |member: &Member| match timeout {
+            Timeout::Session => true,
+            Timeout::Revocation => member.state == MemberState::Unrevoked && member.classic.is_none(),
+            Timeout::Join | Timeout::Sync => member.classic.is_some(),
+        };
+        if self.members.get(member).is_some_and(is_late) {
+            events::member_expired(id, member, timeout);
+            let mut records = cx.records();
+            let downgraded = self.drop_members(id, &[Arc::clone(member)], "expired", &mut records, cx);
+            write(records, downgraded, After::Nothing, cx);
+        }
+    }
+
     /// Writes the removal of the members in `gone`, which must not be empty. Downgrades the group if only
     /// classic-protocol members remain. `reason` is the verb for the log message.
     pub(super) fn drop_members(
@@ -93,7 +76,7 @@ impl ConsumerGroup {
         records: &mut Records,
         cx: &mut GroupCx<'_, '_>,
     ) -> Option<Downgraded> {
-        let mut writing = GroupWriter { group: id, records };
+        let mut writing = GroupWriter::new(id, records);
         if self.may_downgrade_without(gone, cx.settings()) {
             return Some(self.downgrade_without(id, gone, &mut writing, cx));
         }
@@ -106,20 +89,15 @@ impl ConsumerGroup {
             writing.remove_regex(regex);
         }
         let hash = self.hash_of(self.members_with(None, gone), &*cx.settings().metadata);
-        writing.epoch(self.epoch + 1, hash);
-        events::consumer_rebalance_started(id, self.epoch + 1, format_args!("member {} {reason}", gone[0]));
+        writing.epoch(self.epochs.group + 1, hash);
+        events::rebalance_started::<ConsumerGroup>(
+            id,
+            self.epochs.group + 1,
+            format_args!("member {} {reason}", gone[0]),
+        );
         if self.members.len() == gone.len() {
-            writing.target_epoch(self.epoch + 1, 0);
+            writing.target_epoch(self.epochs.group + 1, 0);
         }
         None
     }
-}
-
-/// Cancels all timers of a member.
-pub(super) fn cancel_timers(group: &Arc<str>, member: &Arc<str>, cx: &mut GroupCx<'_, '_>) {
-    let (group, member) = (|| Arc::clone(group), || Arc::clone(member));
-    cx.cancel_timer(&Timer::ConsumerSession { group: group(), member: member() });
-    cx.cancel_timer(&Timer::Revocation { group: group(), member: member() });
-    cx.cancel_timer(&Timer::ClassicJoin { group: group(), member: member() });
-    cx.cancel_timer(&Timer::ClassicSync { group: group(), member: member() });
 }

@@ -6,47 +6,11 @@ use std::sync::Arc;
 use milena_protocol::Uuid;
 use milena_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 
-use super::assign::Partitions;
 use crate::group::classic::Protocols;
+use crate::group::membership::{MemberState, Partitions};
 
 /// Partitions, each with the member epoch in which it was assigned.
 pub(in crate::group) type Owned = BTreeMap<Uuid, BTreeMap<i32, i32>>;
-
-/// A member's reconciliation state.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum MemberState {
-    /// The member owns its target assignment as of its epoch.
-    #[default]
-    Stable,
-    /// The member must revoke partitions first.
-    UnrevokedPartitions,
-    /// The member waits for partitions that other members have not released.
-    UnreleasedPartitions,
-    /// Written by a release that knows more states.
-    Unknown,
-}
-
-impl MemberState {
-    /// Decodes the state from a record.
-    pub(super) fn of(number: i8) -> Self {
-        match number {
-            0 => Self::Stable,
-            1 => Self::UnrevokedPartitions,
-            2 => Self::UnreleasedPartitions,
-            _ => Self::Unknown,
-        }
-    }
-
-    /// Encodes the state for a record.
-    pub(super) fn number(self) -> i8 {
-        match self {
-            Self::Stable => 0,
-            Self::UnrevokedPartitions => 1,
-            Self::UnreleasedPartitions => 2,
-            Self::Unknown => 127,
-        }
-    }
-}
 
 /// Additional state of a classic-protocol member.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -101,11 +65,6 @@ impl Member {
         Self { id, rebalance_timeout_ms: -1, ..Self::default() }
     }
 
-    /// Whether the member is fully reconciled to the assignment of `epoch`.
-    pub(super) fn is_reconciled_to(&self, epoch: i32) -> bool {
-        self.state == MemberState::Stable && self.epoch == epoch
-    }
-
     /// Whether every partition in `owned` is assigned to the member. False if `owned` is `None`.
     pub(super) fn has_all(&self, owned: Option<&[TopicPartitions<'_>]>) -> bool {
         owned.is_some_and(|owned| {
@@ -121,10 +80,8 @@ impl Member {
     pub(super) fn reconciled(&self, to: &Target<'_>) -> Self {
         match self.state {
             MemberState::Stable if self.epoch == to.epoch => self.revoke_unsubscribed(to),
-            MemberState::UnrevokedPartitions if still_owns(&self.revoking, to.owned) => self.revoke_unsubscribed(to),
-            MemberState::Stable | MemberState::UnreleasedPartitions | MemberState::UnrevokedPartitions => {
-                self.step(self.epoch, to)
-            }
+            MemberState::Unrevoked if still_owns(&self.revoking, to.owned) => self.revoke_unsubscribed(to),
+            MemberState::Stable | MemberState::Unreleased | MemberState::Unrevoked => self.step(self.epoch, to),
             MemberState::Unknown => self.step(to.epoch, to),
         }
     }
@@ -141,7 +98,7 @@ impl Member {
             next.revoking.entry(*topic).or_default().extend(partitions);
         }
         if still_owns(&next.revoking, to.owned) {
-            next.state = MemberState::UnrevokedPartitions;
+            next.state = MemberState::Unrevoked;
         } else {
             next.revoking = Owned::new();
         }
@@ -161,7 +118,7 @@ impl Member {
         }
         let mut next = self.clone();
         if !revoking.is_empty() && still_owns(&revoking, to.owned) {
-            (next.state, next.assigned, next.revoking) = (MemberState::UnrevokedPartitions, kept, revoking);
+            (next.state, next.assigned, next.revoking) = (MemberState::Unrevoked, kept, revoking);
             next.enter(own_epoch);
             return next;
         }
@@ -177,7 +134,7 @@ impl Member {
                 }
             }
         }
-        next.state = if waits { MemberState::UnreleasedPartitions } else { MemberState::Stable };
+        next.state = if waits { MemberState::Unreleased } else { MemberState::Stable };
         (next.assigned, next.revoking) = (kept, Owned::new());
         next.enter(to.epoch);
         next

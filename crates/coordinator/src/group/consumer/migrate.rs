@@ -9,16 +9,14 @@ use std::sync::Arc;
 
 use milena_protocol::ErrorCode;
 
-use super::assign::Partitions;
 use super::embedded::{Assigned, Subscription, assignment, read_assignment};
-use super::heartbeat::HeartbeatError;
-use super::leave::cancel_timers;
 use super::member::{ClassicSide, Member, Owned};
-use super::{ConsumerGroup, GroupWriter, Metadata, start_session_of};
+use super::{ConsumerGroup, GroupWriter, Metadata};
 use crate::group::api::GroupSettings;
 use crate::group::classic::{self, CONSUMER, ClassicGroup, Protocols, State};
 use crate::group::expire::group_key;
-use crate::group::{After, GroupCx, Groups, timeouts};
+use crate::group::membership::{Epochs, Partitions, cancel_timers, start_session_of};
+use crate::group::{After, GroupCx, GroupError, Groups, timeouts};
 use crate::records::Records;
 
 /// A downgrade to a classic group that waits for its records to commit.
@@ -47,7 +45,7 @@ impl Groups {
     pub(in crate::group) fn downgraded(&mut self, downgraded: Downgraded, cx: &mut GroupCx<'_, '_>) {
         let Downgraded { group: id, generation, before, protocols, rebalances } = downgraded;
         // The group may have been upgraded again, in which case the members' timers must keep running.
-        let Some(group) = self.groups.get_mut(&id).filter(|group| group.generation() == generation) else { return };
+        let Some(group) = self.group(&id).filter(|group| group.generation() == generation) else { return };
         before.iter().for_each(|member| cancel_timers(&id, member, cx));
         for (member, protocols) in protocols {
             if group.member(&member).is_some_and(|member| member.join.is_none()) {
@@ -69,18 +67,21 @@ impl ConsumerGroup {
         classic: &mut ClassicGroup,
         records: &mut Records,
         cx: &mut GroupCx<'_, '_>,
-    ) -> Result<Self, HeartbeatError> {
+    ) -> Result<Self, GroupError> {
         let id = Arc::clone(classic.id());
         let group = Self::of_classic(classic, cx.settings()).map_err(|reason| {
-            (ErrorCode::GROUP_ID_NOT_FOUND, format!("Classic group {id} can not become a consumer group: {reason}."))
+            GroupError::new(
+                ErrorCode::GROUP_ID_NOT_FOUND,
+                format!("Classic group {id} can not become a consumer group: {reason}."),
+            )
         })?;
         classic.reject_waiting(ErrorCode::REBALANCE_IN_PROGRESS, cx);
         records.remove(&group_key(&id));
-        let mut writing = GroupWriter { group: &id, records };
+        let mut writing = GroupWriter::new(&id, records);
         group.members.values().for_each(|member| writing.member(member));
-        writing.epoch(group.epoch, group.metadata_hash);
+        writing.epoch(group.epochs.group, group.epochs.metadata_hash);
         group.targets.iter().for_each(|(member, target)| writing.target(member, target));
-        writing.target_epoch(group.target_epoch, group.target_timestamp);
+        writing.target_epoch(group.epochs.target, group.epochs.target_timestamp);
         group.members.values().for_each(|member| writing.current(member));
         for (id_of_member, side) in group.members.iter().filter_map(|(id, member)| Some((id, member.classic.as_ref()?)))
         {
@@ -100,7 +101,7 @@ impl ConsumerGroup {
             return Err("it has too many members");
         }
         let epoch = classic.generation();
-        let mut group = Self { epoch, target_epoch: epoch, ..Self::default() };
+        let mut group = Self { epochs: Epochs { group: epoch, target: epoch, ..Epochs::default() }, ..Self::default() };
         let mut waiting = Vec::new();
         for member in classic.members() {
             let (upgraded, subscription) = of_classic_member(member, classic, &*settings.metadata)?;
@@ -119,14 +120,14 @@ impl ConsumerGroup {
             let target = member.assigned.iter().map(|(topic, own)| (*topic, own.keys().copied().collect()));
             group.targets.insert(Arc::clone(&member.id), target.collect());
         }
-        group.metadata_hash = group.hash_of(group.members.values(), &*settings.metadata);
+        group.epochs.metadata_hash = group.hash_of(group.members.values(), &*settings.metadata);
         Ok(group)
     }
 
     /// Adds the partitions that members report as owned, unless they already have an owner. During a rebalance the last
     /// assignment may have been cleared while members still own its partitions.
     fn add_owned(&mut self, members: &[(Arc<str>, Subscription)], metadata: &dyn Metadata) {
-        let epoch = self.epoch;
+        let epoch = self.epochs.group;
         for (id, subscription) in members {
             for topic in subscription.owned(metadata) {
                 for partition in topic.partitions.iter().copied() {
@@ -192,7 +193,7 @@ impl ConsumerGroup {
             let target = self.targets.get(&member.id).cloned().unwrap_or_default();
             member.revoking.is_empty() && owned_by(member) == target
         };
-        let is_settled = self.epoch == self.target_epoch && self.members.values().all(has_target);
+        let is_settled = self.epochs.group == self.epochs.target && self.members.values().all(has_target);
         self.downgrade(id, members().collect(), subscription_changed || !is_settled, writing, cx)
     }
 
@@ -208,7 +209,7 @@ impl ConsumerGroup {
     ) -> Downgraded {
         let metadata = &*cx.settings().metadata;
         let classic = members.iter().map(|member| to_classic_member(member)).collect();
-        let mut group = ClassicGroup::stable(Arc::clone(id), self.epoch, classic, cx.now());
+        let mut group = ClassicGroup::stable(Arc::clone(id), self.epochs.group, classic, cx.now());
         for member in members {
             let subscription = group.subscription(&member.id).unwrap_or_default();
             let owned = owned_by(member).into_iter().map(|(topic, all)| (topic, all.into_iter().collect()));
@@ -221,7 +222,7 @@ impl ConsumerGroup {
         let protocols = group.members().map(|member| (Arc::clone(&member.id), member.protocols.clone()));
         Downgraded {
             group: Arc::clone(id),
-            generation: self.epoch,
+            generation: self.epochs.group,
             before: self.members.keys().cloned().collect(),
             protocols: protocols.collect(),
             rebalances,

@@ -49,11 +49,11 @@ pub(super) fn is_due(
 impl Groups {
     /// Resolves all expressions of a group, and bumps the group epoch if the matching topics changed.
     pub(super) fn resolve(&mut self, id: &Arc<str>, caller: &Caller, cx: &mut GroupCx<'_, '_>) {
-        let Some(group) = self.consumers.get(id) else { return };
+        let Some(group) = self.groups.get::<ConsumerGroup>(id) else { return };
         let metadata = Arc::clone(&cx.settings().metadata);
         let names = metadata.names();
         let mut records = cx.records();
-        let mut writing = GroupWriter { group: id, records: &mut records };
+        let mut writing = GroupWriter::new(id, &mut records);
         let mut resolved = ConsumerGroup::default();
         let mut differ = false;
         let expressions: BTreeSet<_> = group.members.values().map(|member| &member.regex).collect();
@@ -74,10 +74,10 @@ impl Groups {
             writing.remove_regex(gone);
         }
         let hash = resolved.hash_of(group.members.values(), &*metadata);
-        if differ || hash != group.metadata_hash {
-            writing.epoch(group.epoch + 1, hash);
+        if differ || hash != group.epochs.metadata_hash {
+            writing.epoch(group.epochs.group + 1, hash);
             let reason = format_args!("the topics that match its regular expressions changed");
-            events::consumer_rebalance_started(id, group.epoch + 1, reason);
+            events::rebalance_started::<ConsumerGroup>(id, group.epochs.group + 1, reason);
         }
         if !records.is_empty() {
             cx.write(records, After::Nothing);

@@ -9,11 +9,11 @@ use milena_protocol::messages::consumer_group_heartbeat_request::{
 };
 use milena_protocol::{ErrorCode, Uuid};
 
-use super::assign::Partitions;
-use super::heartbeat::{HeartbeatError, JOIN, LEAVE_TEMPORARILY, check_epoch, is_static_member, unknown_member};
+use super::heartbeat::{check_epoch, is_static_member};
 use super::member::{Member, Target};
 use super::{ConsumerGroup, GroupWriter, Metadata, regex};
-use crate::group::events;
+use crate::group::membership::{JOIN, LEAVE_TEMPORARILY, Partitions, check_size, unknown_member, unreleased_instance};
+use crate::group::{GroupError, events};
 
 /// The state of one request's processing.
 pub(super) struct Step<'s> {
@@ -30,7 +30,7 @@ pub(super) struct Step<'s> {
 
 impl<'s> Step<'s> {
     pub(super) fn new(group: &'s ConsumerGroup, metadata: &'s dyn Metadata, writing: GroupWriter<'s>) -> Self {
-        Self { group, metadata, epoch: group.epoch, is_upgraded: false, gone: None, writing }
+        Self { group, metadata, epoch: group.epochs.group, is_upgraded: false, gone: None, writing }
     }
 
     /// Validates a heartbeat's member and returns its state before the request.
@@ -39,17 +39,16 @@ impl<'s> Step<'s> {
         id: &Arc<str>,
         request: &ConsumerGroupHeartbeatRequest<'_>,
         max_size: usize,
-    ) -> Result<Member, HeartbeatError> {
+    ) -> Result<Member, GroupError> {
         let known = self.group.members.get(id);
-        if known.is_none() && self.group.members.len() >= max_size {
-            let full = format!("The consumer group has reached its maximum capacity of {max_size} members.");
-            return Err((ErrorCode::GROUP_MAX_SIZE_REACHED, full));
+        if known.is_none() {
+            check_size::<ConsumerGroup>(self.group.members.len(), max_size)?;
         }
         let Some(instance) = request.instance_id.as_deref() else {
             let member = match known {
                 Some(known) => known.clone(),
                 None if request.member_epoch == JOIN => Member::new(Arc::clone(id)),
-                None => return Err(unknown_member(id, &self.writing)),
+                None => return Err(unknown_member(self.writing.group, id)),
             };
             check_epoch(&member, request)?;
             return Ok(member);
@@ -62,12 +61,7 @@ impl<'s> Step<'s> {
         }
         let Some(old) = named else { return Ok(known.cloned().unwrap_or_else(|| Member::new(Arc::clone(id)))) };
         if old.epoch != LEAVE_TEMPORARILY && old.classic.is_none() {
-            let held = format!(
-                "Static member {id} with instance id {instance} cannot join the group because the instance id is owned \
-                 by {} member.",
-                old.id
-            );
-            return Err((ErrorCode::UNRELEASED_INSTANCE_ID, held));
+            return Err(unreleased_instance(instance, &old.id));
         }
         Ok(self.replace(old, id))
     }
@@ -85,7 +79,7 @@ impl<'s> Step<'s> {
         match self.group.static_member(instance) {
             Some(old) if is_new => Ok(self.replace(old, id)),
             None if is_new => Ok(known()),
-            named => is_static_member(named, id, instance).cloned().map_err(|(error, _)| error),
+            named => is_static_member(named, id, instance).cloned().map_err(|error| error.code),
         }
     }
 
@@ -102,7 +96,7 @@ impl<'s> Step<'s> {
 
     /// Writes the member's metadata if it changed. Bumps the group epoch if the subscription, the assignor or the topic
     /// metadata changed. Returns whether the member's subscription changed.
-    pub(super) fn subscribe(&mut self, before: &Member, after: &Member) -> Result<bool, HeartbeatError> {
+    pub(super) fn subscribe(&mut self, before: &Member, after: &Member) -> Result<bool, GroupError> {
         let is_new = !self.group.members.contains_key(&before.id) && self.gone.is_none();
         if is_new || before != after {
             self.writing.member(after);
@@ -110,7 +104,8 @@ impl<'s> Step<'s> {
         let gone = self.gone.as_slice();
         let expression_changed = before.regex != after.regex;
         if expression_changed && !after.regex.is_empty() {
-            regex::check(&after.regex).map_err(|message| (ErrorCode::INVALID_REGULAR_EXPRESSION, message))?;
+            regex::check(&after.regex)
+                .map_err(|message| GroupError::new(ErrorCode::INVALID_REGULAR_EXPRESSION, message))?;
         }
         let is_used = |regex: &str| self.group.members_with(Some(after), gone).any(|member| member.regex == regex);
         if expression_changed && !before.regex.is_empty() && !is_used(&before.regex) {
@@ -137,11 +132,11 @@ impl<'s> Step<'s> {
         };
         if bumps || self.group.compared_version != Some(self.metadata.version()) {
             let hash = self.group.hash_of(self.group.members_with(Some(after), gone), self.metadata);
-            bumps |= hash != self.group.metadata_hash;
+            bumps |= hash != self.group.epochs.metadata_hash;
             if bumps {
-                self.epoch = self.group.epoch + 1;
+                self.epoch = self.group.epochs.group + 1;
                 self.writing.epoch(self.epoch, hash);
-                events::consumer_rebalance_started(self.writing.group, self.epoch, reason);
+                events::rebalance_started::<ConsumerGroup>(self.writing.group, self.epoch, reason);
             }
         }
         Ok(names_changed || expression_changed)
@@ -177,9 +172,9 @@ impl<'s> Step<'s> {
     /// Returns the assignment epoch and the member's target assignment, recomputing them if due.
     fn target(&mut self, member: &Member, now_ms: i64) -> (i32, Partitions) {
         let group = self.group;
-        if !group.is_assignment_due(self.writing.group, self.epoch, self.metadata, now_ms) {
+        if !group.epochs.is_assignment_due::<ConsumerGroup>(self.writing.group, self.epoch, self.metadata, now_ms) {
             let id = self.gone.as_ref().unwrap_or(&member.id);
-            return (group.target_epoch, group.targets.get(id).cloned().unwrap_or_default());
+            return (group.epochs.target, group.targets.get(id).cloned().unwrap_or_default());
         }
         let mut targets = group.assign(member, self.gone.as_slice(), self.metadata);
         for (id, target) in &targets {

@@ -383,7 +383,10 @@ fn offsets_are_committed_and_fetched_in_the_member_epoch() {
     // The member has owned partition 0 since epoch 2, and partition 2 since epoch 3.
     let mut request = commit_request("m", 2, "t", &[(0, 8, ""), (2, 8, "")]);
     request.topics[0].topic_id = Uuid::from_bytes([1; 16]);
-    assert_eq!(commit(&mut harness, request, 10), [ErrorCode::NONE, ErrorCode::STALE_MEMBER_EPOCH]);
+    assert_eq!(commit(&mut harness, request.clone(), 10), [ErrorCode::STALE_MEMBER_EPOCH; 2]);
+    assert_eq!(fetch(&mut harness, 0), 7);
+    request.topics[0].partitions.pop();
+    assert_eq!(commit(&mut harness, request, 10), [ErrorCode::NONE]);
     assert_eq!(fetch(&mut harness, 0), 8);
     let mut fetched = |member_epoch| {
         let group = OffsetFetchRequestGroup {

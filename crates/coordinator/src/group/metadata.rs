@@ -35,6 +35,22 @@ pub trait Metadata: Debug + Send + Sync {
 
     /// The value of a numeric group config.
     fn group_config(&self, group: &str, name: &str) -> i64;
+
+    /// The value of a group config as text. A list is joined with commas.
+    fn group_config_text(&self, group: &str, name: &str) -> String;
+
+    /// The value of a numeric broker config.
+    fn broker_config(&self, name: &str) -> i64;
+
+    /// The value of a broker config that limits a count.
+    fn limit(&self, name: &str) -> usize {
+        usize::try_from(self.broker_config(name)).unwrap_or(0)
+    }
+
+    /// Whether Streams groups collect topology descriptions.
+    fn stores_topology_descriptions(&self) -> bool {
+        false
+    }
 }
 
 /// A topic as groups see it.
@@ -116,6 +132,12 @@ mod tests {
         }
         fn assignors(&self) -> Vec<String> {
             Vec::new()
+        }
+        fn group_config_text(&self, _: &str, _: &str) -> String {
+            String::new()
+        }
+        fn broker_config(&self, _: &str) -> i64 {
+            0
         }
         fn group_config(&self, _: &str, _: &str) -> i64 {
             0

@@ -4,41 +4,29 @@
 use std::collections::BTreeSet;
 
 use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, OffsetDeleteRequest};
-use milena_records::{Batch, BatchBuilder, BatchMut};
 
 use super::*;
 use crate::group::{ConsumerHeartbeat, ListFilter};
 use crate::transaction::Producer;
 
-/// Record types of the group `g` with the member `m`; a negative one is a tombstone.
-const SHARE: &[i16] = &[10, 11, 13, 12, 14, 15];
-const EMPTY_SHARE: &[i16] = &[10, 11, 13, 12, 14, 15, -14, -13, -10, 11, 12];
-const STREAMS: &[i16] = &[19, 23, 17, 22];
-const EMPTY_STREAMS: &[i16] = &[19, 23, 17, 22, -22, -21, -19, 17, 20];
+type Setup = fn(&mut Group);
 
-/// Appends records as Kafka would have, and loads the log.
-fn load(mut log: TestLog, record_types: &[i16]) -> Group {
-    let mut builder = BatchBuilder::new();
-    for record_type in record_types {
-        let member: &[u8] = if [10, 13, 14, 19, 21, 22].contains(&record_type.abs()) { b"\0\x01m" } else { b"" };
-        let key = [&record_type.abs().to_be_bytes()[..], b"\0\x01g", member].concat();
-        builder.push(0, Some(&key), (*record_type > 0).then_some(&[0, 0][..]), &[]);
-    }
-    let mut batch = builder.build().unwrap();
-    BatchMut::parse(&mut batch).unwrap().set_base_offset(log.end_offset().0);
-    log.batches.push(batch);
-    Harness::load(log, settings())
+const SHARE: Setup = |harness| drop(share::heartbeat(harness, "m", 0).unwrap());
+const EMPTY_SHARE: Setup = |harness| drop([0, -1].map(|epoch| share::heartbeat(harness, "m", epoch).unwrap()));
+const STREAMS: Setup = |harness| drop(streams::heartbeat(harness, "m", 0).unwrap());
+const EMPTY_STREAMS: Setup = |harness| drop([0, -1].map(|epoch| streams::heartbeat(harness, "m", epoch).unwrap()));
+
+/// A coordinator that has loaded the group, and the number of its batches.
+fn stored(setup: Setup) -> (Group, usize) {
+    let mut harness = harness();
+    setup(&mut harness);
+    let batches = harness.log.batches.len();
+    (harness.restart(), batches)
 }
 
-fn stored(record_types: &[i16]) -> Group {
-    load(TestLog::new(), record_types)
-}
-
-/// The record types that were written after the first batch.
-fn written(harness: &Group) -> Vec<i16> {
-    let batches = harness.log.batches[1..].iter().map(|batch| Batch::parse(batch).unwrap());
-    let records = batches.flat_map(|batch| batch.plain_records().unwrap().map(Result::unwrap).collect::<Vec<_>>());
-    records.map(|record| i16::from(record.key.unwrap()[1]) * if record.value.is_some() { 1 } else { -1 }).collect()
+/// The record types from a batch on; a negative one is a tombstone.
+fn written(harness: &Group, from: usize) -> Vec<i16> {
+    consumers::kinds(harness)[from..].concat()
 }
 
 fn types(harness: &mut Group) -> Vec<String> {
@@ -55,6 +43,8 @@ fn request(harness: &mut Group, api: &str) -> i16 {
             harness.advance(3_000);
             return joined(harness, ticket).unwrap().error_code;
         }
+        "ShareGroupHeartbeat" => return share::heartbeat(harness, "x", 0).map_or_else(|error| error.0, |_| 0),
+        "StreamsGroupHeartbeat" => return streams::heartbeat(harness, "x", 0).map_or_else(|error| error.0, |_| 0),
         "SyncGroup" => Request::Sync(SyncGroupRequest { group_id: "g".into(), ..Default::default() }),
         "ConsumerGroupHeartbeat" => {
             let request = ConsumerGroupHeartbeatRequest {
@@ -85,7 +75,9 @@ fn request(harness: &mut Group, api: &str) -> i16 {
         "DeleteGroups" => Request::Delete("g"),
         other => panic!("{other}"),
     };
-    match harness.call(request) {
+    let ticket = harness.send(request);
+    share::perform(harness, ErrorCode::NONE);
+    match harness.reply(ticket).unwrap() {
         Reply::Sync(response) => response.error_code,
         Reply::ConsumerHeartbeat(response) => response.error_code,
         Reply::Commit(topics) => topics[0].partitions[0].error_code,
@@ -105,56 +97,70 @@ fn requests_for_a_held_name_get_kafkas_errors_and_write_nothing() {
         ("OffsetCommit of a member", [69, 69, 25, 25]),
         ("TxnOffsetCommit", [69, 69, 0, 0]),
         ("OffsetDelete", [69, 69, 0, 0]),
-        // Kafka deletes an empty share group, together with its state in `__share_group_state`.
-        ("DeleteGroups", [68, 69, 68, 0]),
+        ("DeleteGroups", [68, 0, 68, 0]),
+        ("ShareGroupHeartbeat", [0, 0, 69, 69]),
+        ("StreamsGroupHeartbeat", [69, 69, 0, 0]),
     ] {
-        for (group, error) in [SHARE, EMPTY_SHARE, STREAMS, EMPTY_STREAMS].into_iter().zip(errors) {
-            let mut harness = stored(group);
-            assert_eq!(request(&mut harness, api), error, "{api} {group:?}");
-            assert!(error == 0 || written(&harness).is_empty(), "{api} {group:?}");
+        for (at, setup) in [SHARE, EMPTY_SHARE, STREAMS, EMPTY_STREAMS].into_iter().enumerate() {
+            let (mut harness, batches) = stored(setup);
+            assert_eq!(request(&mut harness, api), errors[at], "{api} {at}");
+            assert!(errors[at] == 0 || written(&harness, batches).is_empty(), "{api} {at}");
         }
     }
 }
 
 #[test]
-fn tombstones_free_the_name() {
-    for deleted in [[EMPTY_SHARE, &[15, 15, -12, -15, -11]].concat(), [EMPTY_STREAMS, &[-20, -17, -23]].concat()] {
-        assert_eq!(request(&mut stored(&deleted), "ConsumerGroupHeartbeat"), 0);
-    }
-}
-
-#[test]
 fn an_empty_streams_group_becomes_a_classic_group_with_its_offsets() {
-    let mut harness = stored(EMPTY_STREAMS);
+    let (mut harness, batches) = stored(EMPTY_STREAMS);
     assert_eq!(request(&mut harness, "OffsetCommit"), 0);
     harness.log.failure = Some(ErrorCode::KAFKA_STORAGE_ERROR);
     assert_ne!(request(&mut harness, "JoinGroup"), 0);
     assert_eq!(types(&mut harness), ["streams Empty"]);
     harness.log.failure = None;
     assert_eq!(request(&mut harness, "JoinGroup"), 0);
-    assert_eq!(written(&harness), [1, -20, -17, -23, 2]);
+    assert_eq!(written(&harness, batches), [1, -20, -17, -23, 2]);
     let mut harness = harness.restart();
     assert_eq!((types(&mut harness), fetch(&mut harness, 0)), (vec!["classic Empty".to_owned()], 5));
 }
 
 #[test]
-fn members_expire_and_their_records_are_deleted_with_the_group() {
-    let mut harness = stored(STREAMS);
-    harness.advance(44_999);
-    assert_eq!(types(&mut harness), ["streams Stable"]);
-    harness.advance(1);
-    assert_eq!(request(&mut harness, "DeleteGroups"), 0);
-    assert_eq!(written(&harness), [-22, -21, -19, -20, -17, -23]);
-    assert!(types(&mut harness).is_empty());
+fn members_expire_after_a_load_and_tombstones_free_the_name() {
+    for (setup, records) in [
+        (SHARE, vec![10, 11, 13, 12, 14, -14, -13, -10, 11, 12, -12, -15, -11]),
+        (STREAMS, vec![19, 23, 17, 22, -22, -21, -19, 17, 20, -20, -17, -23]),
+    ] {
+        let (mut harness, _) = stored(setup);
+        harness.advance(44_999);
+        assert_eq!(request(&mut harness, "DeleteGroups"), 68);
+        harness.advance(1);
+        assert_eq!(request(&mut harness, "DeleteGroups"), 0);
+        assert_eq!(written(&harness, 0), records);
+        assert_eq!(request(&mut harness.restart(), "ConsumerGroupHeartbeat"), 0);
+    }
 }
 
 #[test]
-fn the_offsets_of_a_streams_group_do_not_expire() {
-    // After compaction the offsets can precede all records of their group.
-    let mut harness = harness();
-    assert_eq!(request(&mut harness, "OffsetCommit"), 0);
-    let mut harness = load(harness.log, EMPTY_STREAMS);
+fn a_streams_group_expires_with_its_offsets_and_a_share_group_never() {
+    let (mut harness, _) = stored(|harness| assert_eq!(request(harness, "OffsetCommit"), 0));
+    for _ in 0..100 {
+        STREAMS(&mut harness);
+        harness.advance(40_000);
+    }
+    assert_eq!((types(&mut harness), fetch(&mut harness, 0)), (vec!["streams NotReady".to_owned()], 5));
+    harness.advance(settings().offsets_retention_ms);
+    assert_eq!((types(&mut harness).len(), fetch(&mut harness, 0)), (0, -1));
+    SHARE(&mut harness);
     harness.advance(3 * settings().offsets_retention_ms);
-    assert_eq!((types(&mut harness), fetch(&mut harness, 0)), (vec!["streams Empty".to_owned()], 5));
-    assert_eq!(harness.log.batches.len(), 2);
+    assert_eq!(types(&mut harness), ["share Empty"]);
+}
+
+#[test]
+fn a_full_group_admits_only_its_members() {
+    let joins: [fn(&mut Group, &str) -> Option<ErrorCode>; 2] =
+        [|harness, id| share::heartbeat(harness, id, 0).err(), |harness, id| streams::heartbeat(harness, id, 0).err()];
+    for join in joins {
+        let mut harness = harness();
+        assert_eq!(["a", "b", "c", "d", "e", "f", "a"].map(|id| join(&mut harness, id)), [None; 7]);
+        assert_eq!(join(&mut harness, "g"), Some(ErrorCode::GROUP_MAX_SIZE_REACHED));
+    }
 }

@@ -1,0 +1,52 @@
+//! ShareGroupDescribe. v1 is the first stable version.
+
+use std::sync::Arc;
+
+use milena_api::{Api, Handler, HandlerFuture, ListenerKind, OwnedRequest, frame};
+use milena_coordinator::group::{GroupError, Reply, Request};
+use milena_protocol::messages::share_group_describe_response::DescribedGroup;
+use milena_protocol::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
+use milena_protocol::{ApiKey, Str};
+
+use super::common::{Described, array_bytes, describe, rejection, text_bytes};
+use crate::coordinators::{Coordinators, GroupProtocol};
+
+/// Describes share groups.
+pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
+    Api::per_resource(ApiKey::SHARE_GROUP_DESCRIBE, 1..=1, ListenerKind::Broker, Handler::Later(handle));
+
+fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFuture {
+    Box::pin(async move {
+        let call = request.call();
+        let request: ShareGroupDescribeRequest<'_> = call.request()?;
+        let (caller, ids, with_operations) =
+            (&call.session.caller, &request.group_ids, request.include_authorized_operations);
+        let groups = describe(&coordinators, caller, ids, with_operations, |id| Request::DescribeShare(id)).await?;
+        frame(|out| call.respond(out, &ShareGroupDescribeResponse { groups, ..Default::default() }))
+    })
+}
+
+impl Described for DescribedGroup<'static> {
+    const PROTOCOL: GroupProtocol = GroupProtocol::Share;
+
+    fn from_reply(reply: Reply, authorized_operations: i32) -> Result<Self, GroupError> {
+        let Reply::DescribeShare(group) = reply else { return Err(rejection(reply)) };
+        Ok(Self { authorized_operations, ..group })
+    }
+
+    fn from_error(group_id: Str<'static>, error: GroupError) -> Self {
+        Self { group_id, error_code: error.code.0, error_message: error.message, ..Default::default() }
+    }
+
+    fn topics(&self) -> impl Iterator<Item = &Str<'static>> {
+        self.members.iter().flat_map(|member| &member.assignment.topic_partitions).map(|topic| &topic.topic_name)
+    }
+
+    fn bytes(&self) -> usize {
+        array_bytes(&self.members, |it| {
+            text_bytes([&it.member_id, &it.client_id, &it.client_host])
+                + text_bytes(it.subscribed_topic_names.iter().chain(&it.rack_id))
+                + array_bytes(&it.assignment.topic_partitions, |it| it.topic_name.len() + size_of_val(&*it.partitions))
+        })
+    }
+}

@@ -1,0 +1,97 @@
+//! A share group (KIP-932). Several members can have the same partition, so an assignment applies without revocation.
+//! A partition is assigned once the share coordinator has initialized its state.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `heartbeat` | ShareGroupHeartbeat and session timeouts |
+//! | `assign` | the assignor |
+//! | `state` | initializing, resetting and deleting the state of share partitions |
+//! | `record` | writing and replaying the group's records |
+
+mod assign;
+mod heartbeat;
+mod record;
+mod state;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use milena_protocol::messages::share_group_describe_response::{
+    self as response, Assignment, DescribedGroup, TopicPartitions,
+};
+
+use super::membership::{Epochs, Partitions, Protocol, owned_str};
+use super::record::listed;
+use super::{GroupCx, Metadata};
+pub use heartbeat::ShareHeartbeat;
+use state::StatePartitions;
+pub use state::{PartitionChange, StateChange};
+
+type GroupWriter<'w> = super::record::GroupWriter<'w, ShareGroup>;
+
+#[derive(Debug, Default)]
+pub(super) struct ShareGroup {
+    epochs: Epochs,
+    members: BTreeMap<Arc<str>, Member>,
+    targets: BTreeMap<Arc<str>, Partitions>,
+    partitions: StatePartitions,
+    /// The metadata version in which all subscribed partitions were found initialized and assigned. A record clears it.
+    settled_version: Option<i64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+struct Member {
+    rack: Option<String>,
+    client_id: String,
+    client_host: String,
+    /// Subscribed topic names, whether the topics exist or not.
+    names: BTreeSet<String>,
+    epoch: i32,
+    previous_epoch: i32,
+    assigned: Partitions,
+}
+
+impl ShareGroup {
+    pub(super) fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    pub(super) fn state(&self) -> &'static str {
+        if self.is_empty() { "Empty" } else { "Stable" }
+    }
+
+    /// The partitions whose state is initialized.
+    pub(super) fn initialized(&self) -> &Partitions {
+        &self.partitions.initialized
+    }
+
+    pub(super) fn loaded(&self, id: &Arc<str>, cx: &mut GroupCx<'_, '_>) {
+        self.members.keys().for_each(|member| Self::start_session(id, member, cx));
+    }
+
+    pub(super) fn describe(&self, id: &str, metadata: &dyn Metadata) -> DescribedGroup<'static> {
+        let members = self.members.iter().map(|(id, member)| {
+            let topics = member.assigned.iter().filter_map(|(id, all)| {
+                Some(TopicPartitions { topic_id: *id, topic_name: metadata.name(*id)?.into(), partitions: listed(all) })
+            });
+            response::Member {
+                member_id: owned_str(id),
+                rack_id: member.rack.as_ref().map(owned_str),
+                member_epoch: member.epoch,
+                client_id: owned_str(&member.client_id),
+                client_host: owned_str(&member.client_host),
+                subscribed_topic_names: member.names.iter().map(owned_str).collect(),
+                assignment: Assignment { topic_partitions: topics.collect() },
+            }
+        });
+        DescribedGroup {
+            group_id: owned_str(id),
+            group_state: self.state().into(),
+            group_epoch: self.epochs.group,
+            assignment_epoch: self.epochs.target,
+            assignor_name: assign::NAME.into(),
+            members: members.collect(),
+            ..Default::default()
+        }
+    }
+}

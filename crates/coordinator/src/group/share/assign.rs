@@ -1,0 +1,92 @@
+//! The `simple` assignor. Topics with the same subscribers are balanced together. Each of their partitions gets the same
+//! number of members: the lowest that leaves no member idle. Members keep their partitions where the balance allows it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use milena_protocol::Uuid;
+
+use crate::group::balance::Loads;
+use crate::group::membership::Partitions;
+
+pub(super) const NAME: &str = "simple";
+
+/// A member as the assignor sees it.
+pub(super) struct Assignee<'m> {
+    pub(super) topics: BTreeSet<Uuid>,
+    pub(super) previous: Option<&'m Partitions>,
+}
+
+/// Returns the target assignments in the order of `members`.
+pub(super) fn assign(members: &[Assignee<'_>], partitions: &Partitions) -> Vec<Partitions> {
+    // For each set of subscribers, its partitions with the subscribers that have them.
+    let mut pools = BTreeMap::<Vec<usize>, BTreeMap<(Uuid, i32), BTreeSet<usize>>>::new();
+    for (topic, partitions) in partitions {
+        let subscribers = (0..members.len()).filter(|at| members[*at].topics.contains(topic)).collect();
+        pools
+            .entry(subscribers)
+            .or_default()
+            .extend(partitions.iter().map(|index| ((*topic, *index), BTreeSet::new())));
+    }
+    let mut targets = vec![Partitions::new(); members.len()];
+    for (subscribers, mut pool) in pools {
+        let sharing = subscribers.len().div_ceil(pool.len().max(1));
+        let mut loads = Loads::new(subscribers.len(), pool.len() * sharing);
+        for (subscriber, member) in subscribers.iter().enumerate() {
+            let previous = members[*member].previous.into_iter().flatten();
+            for key in previous.flat_map(|(topic, all)| all.iter().map(|index| (*topic, *index))) {
+                if let Some(holders) = pool.get_mut(&key)
+                    && holders.len() < sharing
+                    && loads.has_capacity(subscriber)
+                {
+                    holders.insert(subscriber);
+                    loads.add(subscriber);
+                }
+            }
+        }
+        for ((topic, index), holders) in pool {
+            let added: Vec<_> =
+                loads.ascending().filter(|it| !holders.contains(it)).take(sharing - holders.len()).collect();
+            added.iter().for_each(|subscriber| loads.add(*subscriber));
+            for subscriber in holders.into_iter().chain(added) {
+                targets[subscribers[subscriber]].entry(topic).or_default().insert(index);
+            }
+        }
+    }
+    targets
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn assignments_are_complete_even_and_stable() {
+        let (mut rng, mut targets) = (fastrand::Rng::with_seed(1), Vec::<Partitions>::new());
+        for _ in 0..500 {
+            let (members, count) = (rng.usize(1..12), rng.i32(1..12));
+            let partitions = Partitions::from([(Uuid::ONE, (0..count).collect())]);
+            let next = |previous: &[Partitions]| {
+                let assignee = |at: usize| Assignee { topics: [Uuid::ONE].into(), previous: previous.get(at) };
+                assign(&(0..members).map(assignee).collect::<Vec<_>>(), &partitions)
+            };
+            targets = next(&targets);
+            let loads = targets.iter().map(|target| target[&Uuid::ONE].len());
+            assert!(loads.clone().max().unwrap() - loads.min().unwrap() <= 1, "{targets:?}");
+            for index in 0..count {
+                let holders = targets.iter().filter(|target| target[&Uuid::ONE].contains(&index)).count();
+                assert_eq!(holders, members.div_ceil(count as usize));
+            }
+            assert_eq!(next(&targets), targets);
+            rng.shuffle(&mut targets);
+        }
+    }
+
+    #[test]
+    fn members_get_only_their_topics() {
+        let (a, b) = (Uuid::ZERO, Uuid::ONE);
+        let members =
+            [vec![a], vec![a, b], vec![]].map(|it| Assignee { topics: it.into_iter().collect(), previous: None });
+        let targets = assign(&members, &[(a, [0, 1].into()), (b, [0].into())].into());
+        assert_eq!(targets, [[(a, [0].into())].into(), [(a, [1].into()), (b, [0].into())].into(), Partitions::new()]);
+    }
+}

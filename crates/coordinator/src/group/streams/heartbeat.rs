@@ -1,0 +1,252 @@
+//! StreamsGroupHeartbeat. Changes are computed on a copy of the member, and apply when their records are replayed.
+
+use std::sync::Arc;
+
+use milena_protocol::messages::StreamsGroupMetadataValue;
+use milena_protocol::messages::streams_group_metadata_value::LastAssignmentConfig;
+
+use super::assign::{Assignee, assign};
+use super::member::{Member, MemberMetadata, Target, Task, Tasks};
+use super::request::task_offsets;
+use super::{GroupWriter, Layout, StreamsGroup, StreamsHeartbeat, Topology, update_revocation_timer};
+use crate::engine::Ticket;
+use crate::group::expire::group_key;
+use crate::group::map::Group;
+use crate::group::membership::{JOIN, LEAVE_TEMPORARILY, Protocol, check_size, unreleased_instance};
+use crate::group::{After, GroupCx, GroupError, Groups, Metadata, Reply, Timer, events};
+
+const STANDBY_REPLICAS: &str = "streams.num.standby.replicas";
+pub(super) const RACK_AWARE_TAGS: &str = "streams.rack.aware.assignment.tags";
+
+/// The state of one heartbeat's processing.
+pub(super) struct Step<'s> {
+    pub(super) group: &'s mut StreamsGroup,
+    pub(super) id: Arc<str>,
+    pub(super) member_id: Arc<str>,
+    /// The id under which the group knows the member. A static member rejoins with another one.
+    known_id: Arc<str>,
+    pub(super) heartbeat: &'s StreamsHeartbeat<'s>,
+    pub(super) metadata: &'s dyn Metadata,
+    pub(super) topology: Arc<Topology>,
+    pub(super) layout: Arc<Layout>,
+    /// The group config that delays the next target assignment.
+    pub(super) delayed_by: Option<&'static str>,
+    writer: GroupWriter<'s>,
+}
+
+impl Groups {
+    pub(in crate::group) fn streams_heartbeat(
+        &mut self,
+        ticket: Ticket,
+        heartbeat: &StreamsHeartbeat<'_>,
+        cx: &mut GroupCx<'_, '_>,
+    ) -> Result<(), GroupError> {
+        let (request, mut records) = (heartbeat.request, cx.records());
+        let (id, joins) = (&*request.group_id, request.member_epoch == JOIN);
+        match self.groups.any(id) {
+            None if joins => {}
+            // An application that moves from the classic protocol keeps its offsets.
+            Some(Group::Classic(classic)) if joins && classic.is_empty() => records.remove(&group_key(id)),
+            _ => self.groups.require::<StreamsGroup>(id).map(drop)?,
+        }
+        let mut new = StreamsGroup::default();
+        let group = self.groups.get_mut(id).unwrap_or(&mut new);
+        if request.member_epoch < JOIN {
+            return group.leave(ticket, request, cx);
+        }
+        let metadata = Arc::clone(&cx.settings().metadata);
+        let (metadata, mut writer) = (&*metadata, GroupWriter::new(id, &mut records));
+        let (known_id, before) = group.admit(heartbeat, metadata, &mut writer)?;
+        let topology = group.agree_on_topology(heartbeat)?;
+        let layout = match &group.layout {
+            Some(layout) if layout.version == metadata.version() => Arc::clone(layout),
+            _ => Arc::clone(group.layout.insert(Arc::new(Layout::new(&topology, metadata)?))),
+        };
+        heartbeat.check_tasks(&layout)?;
+        let (id, member_id) = (Arc::from(id), Arc::from(&*request.member_id));
+        let mut step =
+            Step { group, id, member_id, known_id, heartbeat, metadata, topology, layout, delayed_by: None, writer };
+        step.store_reports()?;
+        let mut member = before.clone();
+        heartbeat.update(&mut member.metadata);
+        let epoch = step.update_epoch(&before.metadata, &member.metadata);
+        step.reconcile(&mut member, epoch, cx);
+        StreamsGroup::start_session(&step.id, &step.member_id, cx);
+        let reply = step.reply(&before, &member, cx);
+        cx.write(records, After::Reply(ticket, Reply::StreamsHeartbeat(Box::new(reply))));
+        Ok(())
+    }
+}
+
+impl StreamsGroup {
+    /// Validates the sender, and returns its id and its state before the request.
+    fn admit(
+        &self,
+        heartbeat: &StreamsHeartbeat<'_>,
+        metadata: &dyn Metadata,
+        writer: &mut GroupWriter<'_>,
+    ) -> Result<(Arc<str>, Member), GroupError> {
+        let request = heartbeat.request;
+        let (id, instance) = (&*request.member_id, request.instance_id.as_deref());
+        if request.member_epoch != JOIN {
+            let member = self.member(&request.group_id, id, instance)?;
+            return heartbeat.check_epoch(member).map(|()| (id.into(), member.clone()));
+        }
+        let known = self.members.get(id);
+        let Some((old_id, old)) = instance.and_then(|instance| self.static_member(instance)) else {
+            if known.is_none() {
+                check_size::<Self>(self.members.len(), metadata.limit("group.streams.max.size"))?;
+            }
+            return Ok((id.into(), known.cloned().unwrap_or_default()));
+        };
+        if old.epoch != LEAVE_TEMPORARILY {
+            return Err(unreleased_instance(instance.unwrap_or_default(), old_id));
+        }
+        if known.is_some() && **old_id != *id {
+            return Err(GroupError::invalid(format!("Member id {id} belongs to another member.")));
+        }
+        let member = Member { epoch: JOIN, previous_epoch: JOIN, ..old.clone() };
+        writer.remove_member(old_id);
+        writer.member(id, &member.metadata);
+        writer.target_tasks(id, self.targets.get(old_id).unwrap_or(&Tasks::new()));
+        writer.current(id, &member);
+        Ok((Arc::clone(old_id), member))
+    }
+
+    /// Returns the group's topology. The first member sets it, and later ones must send the same or an older epoch.
+    fn agree_on_topology(&self, heartbeat: &StreamsHeartbeat<'_>) -> Result<Arc<Topology>, GroupError> {
+        match (&self.topology, heartbeat.request.topology.as_ref().map(Topology::from_request)) {
+            (Some(own), Some(sent))
+                if sent.epoch() > own.epoch() || (sent.epoch() == own.epoch() && sent.by_id() != own.by_id()) =>
+            {
+                Err(GroupError::invalid(
+                    "The group has another topology. Delete the group, or use a new application.id.",
+                ))
+            }
+            (Some(own), _) => Ok(Arc::clone(own)),
+            (None, sent) => sent.map(Arc::new).ok_or_else(|| GroupError::invalid("The group has no topology.")),
+        }
+    }
+}
+
+impl Step<'_> {
+    /// All members but the sender.
+    pub(super) fn others(&self) -> impl Iterator<Item = (&Arc<str>, &Member)> {
+        self.group.members.iter().filter(|(id, _)| **id != self.known_id)
+    }
+
+    /// Stores the parts of the request that are kept only in memory.
+    fn store_reports(&mut self) -> Result<(), GroupError> {
+        let request = self.heartbeat.request;
+        let restored = request.task_offsets.as_deref().map(task_offsets).transpose()?;
+        let end = request.task_end_offsets.as_deref().map(task_offsets).transpose()?;
+        let offsets = self.group.offsets.entry(Arc::clone(&self.member_id)).or_default();
+        for (stored, reported) in [(&mut offsets.restored, restored), (&mut offsets.end, end)] {
+            if let Some(reported) = reported {
+                *stored = reported;
+            }
+        }
+        if request.shutdown_application {
+            self.group.shutdown_requester.get_or_insert_with(|| Arc::clone(&self.member_id));
+        }
+        Ok(())
+    }
+
+    /// Records the inputs of the assignment, and returns the group epoch, which is bumped if they have changed.
+    fn update_epoch(&mut self, before: &MemberMetadata, after: &MemberMetadata) -> i32 {
+        let (id, is_new) = (&self.member_id, !self.group.members.contains_key(&self.known_id));
+        if is_new || before != after {
+            self.writer.member(id, after);
+        }
+        if self.group.topology.is_none() {
+            self.writer.topology(&self.topology);
+        }
+        let configs = [STANDBY_REPLICAS, RACK_AWARE_TAGS].into_iter().map(|name| LastAssignmentConfig {
+            key: name.trim_start_matches("streams.").into(),
+            value: self.metadata.group_config_text(&self.id, name).into(),
+        });
+        let mut inputs = StreamsGroupMetadataValue {
+            epoch: self.group.epochs.group,
+            metadata_hash: self.layout.metadata_hash,
+            validated_topology_epoch: if self.layout.problem.is_none() { self.topology.epoch() } else { -1 },
+            last_assignment_configs: Some(configs.filter(|config| !config.value.is_empty()).collect()),
+            ..self.group.recorded
+        };
+        // A static member can restart on another host without a rebalance.
+        let [old, new] = [before, after].map(|it| (it.topology_epoch, &it.rack, &it.tags, &it.process));
+        let has_changed = if self.heartbeat.request.instance_id.is_some() { old != new } else { before != after };
+        let reason = if is_new {
+            format_args!("member {id} joined")
+        } else if has_changed {
+            format_args!("member {id} changed its metadata")
+        } else if inputs != self.group.recorded {
+            format_args!("its topics or its configs changed")
+        } else {
+            return inputs.epoch;
+        };
+        inputs.epoch += 1;
+        self.writer.epoch(&inputs);
+        events::rebalance_started::<StreamsGroup>(&self.id, inputs.epoch, reason);
+        inputs.epoch
+    }
+
+    /// Moves the member one step towards its target assignment, which is recomputed first if that is due.
+    fn reconcile(&mut self, member: &mut Member, group_epoch: i32, cx: &mut GroupCx<'_, '_>) {
+        self.delayed_by = self.delay(group_epoch, cx);
+        let (epoch, tasks) = if group_epoch > self.group.epochs.target && self.delayed_by.is_none() {
+            (group_epoch, self.assign(member, group_epoch, cx.now().wall_ms))
+        } else {
+            (self.group.epochs.target, self.group.targets.get(&self.known_id).cloned().unwrap_or_default())
+        };
+        let before = member.clone();
+        let is_free =
+            |task: &Task, role| !self.others().any(|(_, other)| other.blocks(task, role, &before.metadata.process));
+        member.reconcile(&Target {
+            epoch,
+            tasks: &tasks,
+            is_free: &is_free,
+            owns_any: &|tasks| self.heartbeat.owns_any(tasks),
+        });
+        if *member != before {
+            self.writer.current(&self.member_id, member);
+            update_revocation_timer(&self.id, &self.member_id, member, cx);
+        }
+    }
+
+    /// The group config that delays the assignment for `epoch`, if any. The first member starts the initial delay.
+    fn delay(&self, epoch: i32, cx: &mut GroupCx<'_, '_>) -> Option<&'static str> {
+        const INITIAL_DELAY: &str = "streams.initial.rebalance.delay.ms";
+        let (timer, epochs) = (Timer::InitialDelay(Arc::clone(&self.id)), &self.group.epochs);
+        if self.group.is_empty() {
+            match self.metadata.group_config(&self.id, INITIAL_DELAY) {
+                0 => cx.cancel_timer(&timer),
+                delay_ms => cx.set_timer_if_absent(timer.clone(), delay_ms),
+            }
+        }
+        if cx.has_timer(&timer) {
+            return Some(INITIAL_DELAY);
+        }
+        let is_due = epochs.is_assignment_due::<StreamsGroup>(&self.id, epoch, self.metadata, cx.now().wall_ms);
+        (epoch > epochs.target && !is_due).then_some(StreamsGroup::ASSIGNMENT_INTERVAL)
+    }
+
+    /// Writes a new target assignment, and returns the sender's part.
+    fn assign(&mut self, sender: &Member, epoch: i32, now_ms: i64) -> Tasks {
+        let group = &*self.group;
+        let members = group.members.iter().filter(|(id, _)| **id != self.known_id).chain([(&self.member_id, sender)]);
+        let members = members.map(|(id, member)| Assignee {
+            id,
+            process: &member.metadata.process,
+            assigned: &member.assigned,
+            offsets: group.offsets.get(id).map(|offsets| &offsets.restored),
+        });
+        let standbys = usize::try_from(self.metadata.group_config(&self.id, STANDBY_REPLICAS)).unwrap_or(0);
+        let mut targets = assign(members.collect(), self.layout.tasks(standbys));
+        for (id, target) in targets.iter().filter(|(id, target)| group.targets.get(**id) != Some(target)) {
+            self.writer.target_tasks(id, target);
+        }
+        self.writer.target_epoch(epoch, now_ms);
+        events::target_assignment_computed(&self.id, epoch, targets.len());
+        targets.remove(&*self.member_id).unwrap_or_default()
+    }
+}

@@ -1,0 +1,156 @@
+//! The StreamsGroupHeartbeat request. A null field is unchanged since the member's last heartbeat.
+
+use std::collections::BTreeMap;
+
+use milena_protocol::Str;
+use milena_protocol::messages::StreamsGroupHeartbeatRequest;
+use milena_protocol::messages::streams_group_heartbeat_request::{TaskIds, TaskOffset};
+
+use super::member::{Member, MemberMetadata, ROLES, Role, Task, Tasks, tasks_of};
+use super::{Layout, MAX_TASKS, topology};
+use crate::group::GroupError;
+use crate::group::membership::{JOIN, LEAVE_TEMPORARILY, MemberState, check_ids, fenced_epoch};
+
+/// A StreamsGroupHeartbeat request with its context.
+#[derive(Debug)]
+pub struct StreamsHeartbeat<'r> {
+    /// The request.
+    pub request: &'r StreamsGroupHeartbeatRequest<'r>,
+    /// The request version.
+    pub version: i16,
+    /// The client id from the request header.
+    pub client_id: &'r str,
+    /// The client's address in Kafka's format, with a leading slash.
+    pub client_host: &'r str,
+}
+
+impl StreamsHeartbeat<'_> {
+    /// All topics that the request's topology names.
+    pub fn topics(&self) -> impl Iterator<Item = &str> {
+        self.request.topology.iter().flat_map(topology::topic_names)
+    }
+
+    /// Validates the request's fields. Any broker does this, before it looks for the coordinator.
+    ///
+    /// # Errors
+    /// INVALID_REQUEST or STREAMS_INVALID_TOPOLOGY.
+    pub fn check(&self) -> Result<(), GroupError> {
+        let request = self.request;
+        let ids = [
+            ("MemberId", Some(&request.member_id)),
+            ("GroupId", Some(&request.group_id)),
+            ("InstanceId", request.instance_id.as_ref()),
+            ("RackId", request.rack_id.as_ref()),
+        ];
+        check_ids(self.client_id, &ids)?;
+        let lists = self.task_lists();
+        Err(GroupError::invalid(match request.member_epoch {
+            ..LEAVE_TEMPORARILY => "MemberEpoch is invalid.",
+            LEAVE_TEMPORARILY if request.instance_id.is_none() => "Only a static member can leave temporarily.",
+            JOIN if request.rebalance_timeout_ms == -1 => "A joining member must send RebalanceTimeoutMs.",
+            JOIN if !lists.iter().all(|list| list.is_some_and(<[_]>::is_empty)) => {
+                "A joining member must send empty task lists."
+            }
+            epoch if (epoch == JOIN) != request.topology.is_some() => {
+                "A member must send Topology when it joins, and only then."
+            }
+            _ if lists.iter().any(|list| list.is_some() != self.reports_tasks()) => {
+                "The three task lists must be sent together."
+            }
+            _ => return request.topology.as_ref().map_or(Ok(()), topology::check),
+        }))
+    }
+
+    fn task_lists(&self) -> [Option<&[TaskIds<'_>]>; 3] {
+        [&self.request.active_tasks, &self.request.standby_tasks, &self.request.warmup_tasks].map(Option::as_deref)
+    }
+
+    fn reports_tasks(&self) -> bool {
+        self.request.active_tasks.is_some()
+    }
+
+    fn owned_tasks(&self) -> impl Iterator<Item = (Task, Role)> {
+        self.task_lists().into_iter().zip(ROLES).flat_map(|(list, role)| {
+            list.into_iter()
+                .flatten()
+                .flat_map(|it| tasks_of(&it.subtopology_id, &it.partitions))
+                .map(move |task| (task, role))
+        })
+    }
+
+    /// Whether the member still has one of `tasks`. True if it does not report its tasks.
+    pub(super) fn owns_any(&self, tasks: &Tasks) -> bool {
+        !self.reports_tasks() || self.owned_tasks().any(|(task, role)| tasks.get(&task) == Some(&role))
+    }
+
+    fn owns_only(&self, tasks: &Tasks) -> bool {
+        self.reports_tasks() && self.owned_tasks().all(|(task, role)| tasks.get(&task) == Some(&role))
+    }
+
+    pub(super) fn reports_other_than(&self, tasks: &Tasks) -> bool {
+        self.reports_tasks() && !(self.owns_only(tasks) && self.owned_tasks().count() == tasks.len())
+    }
+
+    /// The previous epoch is accepted if the member has only assigned tasks, because the last response may have been lost.
+    pub(super) fn check_epoch(&self, member: &Member) -> Result<(), GroupError> {
+        let received = self.request.member_epoch;
+        let is_lost =
+            || received < member.epoch && received == member.previous_epoch && self.owns_only(&member.assigned);
+        let is_known = member.state != MemberState::Unknown || self.owns_only(&Tasks::new());
+        if is_known && (received == member.epoch || is_lost()) {
+            Ok(())
+        } else {
+            Err(fenced_epoch(received, member.epoch))
+        }
+    }
+
+    /// Checks that the member's tasks exist, once the topology has tasks.
+    pub(super) fn check_tasks(&self, layout: &Layout) -> Result<(), GroupError> {
+        for TaskIds { subtopology_id: id, partitions } in self.task_lists().into_iter().flatten().flatten() {
+            let exist = layout
+                .subtopologies
+                .get(&**id)
+                .is_some_and(|tasks| partitions.iter().all(|it| (0..tasks.count).contains(it)));
+            if !exist && layout.problem.is_none() {
+                return Err(GroupError::invalid(format!("The member reports unknown tasks of subtopology {id}.")));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn update(&self, member: &mut MemberMetadata) {
+        let request = self.request;
+        let text = |text: &Option<Str<'_>>| text.as_deref().map(str::to_owned);
+        member.instance = text(&request.instance_id).or(member.instance.take());
+        member.rack = text(&request.rack_id).or(member.rack.take());
+        self.client_id.clone_into(&mut member.client_id);
+        self.client_host.clone_into(&mut member.client_host);
+        if request.rebalance_timeout_ms != -1 {
+            member.rebalance_timeout_ms = request.rebalance_timeout_ms;
+        }
+        if let Some(topology) = &request.topology {
+            member.topology_epoch = topology.epoch;
+        }
+        if let Some(process) = text(&request.process_id) {
+            member.process = process;
+        }
+        if request.member_epoch == JOIN || request.user_endpoint.is_some() {
+            member.endpoint = request.user_endpoint.as_ref().map(|it| (it.host.to_string(), it.port));
+        }
+        if let Some(tags) = &request.client_tags {
+            member.tags = tags.iter().map(|tag| (tag.key.to_string(), tag.value.to_string())).collect();
+        }
+    }
+}
+
+/// Converts reported offsets. Fails with INVALID_REQUEST.
+pub(super) fn task_offsets(reported: &[TaskOffset<'_>]) -> Result<BTreeMap<Task, i64>, GroupError> {
+    // They are not written to the log, so the batch size does not limit them.
+    const MAX_ID_BYTES: usize = 1 << 20;
+    if reported.len() > MAX_TASKS || reported.iter().map(|it| it.subtopology_id.len()).sum::<usize>() > MAX_ID_BYTES {
+        return Err(GroupError::invalid("The member reports too many task offsets."));
+    }
+    let task = |it: &TaskOffset<'_>| Task { subtopology: (*it.subtopology_id).into(), partition: it.partition };
+    let offsets: BTreeMap<_, _> = reported.iter().map(|it| (task(it), it.offset)).collect();
+    if offsets.len() == reported.len() { Ok(offsets) } else { Err(GroupError::invalid("A task has two offsets.")) }
+}

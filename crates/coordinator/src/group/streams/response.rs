@@ -1,0 +1,153 @@
+//! The StreamsGroupHeartbeat response: tasks, statuses, and the endpoints for interactive queries.
+
+use std::collections::BTreeSet;
+
+use milena_protocol::messages::StreamsGroupHeartbeatResponse;
+use milena_protocol::messages::create_topics_request::CreatableTopic;
+use milena_protocol::messages::streams_group_heartbeat_response::{
+    Endpoint, EndpointToPartitions, Status, TaskIds, TopicPartition,
+};
+
+use super::StreamsGroup;
+use super::heartbeat::{RACK_AWARE_TAGS, Step};
+use super::member::{Member, by_role};
+use super::topology::inputs;
+use crate::group::GroupCx;
+use crate::group::api::clipped;
+use crate::group::membership::{JOIN, Protocol, owned_str};
+
+/// First version with topology descriptions and the status for missing client tags.
+const FIRST_DESCRIPTION_VERSION: i16 = 1;
+/// The number of items that a status lists.
+const MAX_LISTED: usize = 3;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum StatusCode {
+    StaleTopology = 0,
+    MissingSourceTopics = 1,
+    IncorrectlyPartitionedTopics = 2,
+    MissingInternalTopics = 3,
+    ShutdownApplication = 4,
+    AssignmentDelayed = 5,
+    MissingClientTags = 6,
+}
+
+impl StatusCode {
+    pub(super) fn with(self, detail: String) -> Status<'static> {
+        Status { status_code: self as i8, status_detail: clipped(detail) }
+    }
+}
+
+/// Lists the first items and counts the others.
+pub(super) fn summary(items: impl IntoIterator<Item: ToString>) -> String {
+    let mut items = items.into_iter().fuse();
+    let listed = items.by_ref().take(MAX_LISTED).map(|item| item.to_string()).collect::<Vec<_>>().join(", ");
+    match items.count() {
+        0 => listed,
+        more => format!("{listed} and {more} more"),
+    }
+}
+
+/// The result of a StreamsGroupHeartbeat.
+#[derive(Debug, PartialEq)]
+pub struct StreamsReply {
+    /// The response.
+    pub response: StreamsGroupHeartbeatResponse<'static>,
+    /// The internal topics that the broker should create in the member's name.
+    pub missing_topics: Vec<CreatableTopic<'static>>,
+}
+
+impl StreamsReply {
+    /// Adds the reasons why topics were not created to the status that reports them as missing.
+    pub fn add_creation_errors(&mut self, errors: &[String]) {
+        let code = StatusCode::MissingInternalTopics;
+        let status = self.response.status.iter_mut().flatten().find(|status| status.status_code == code as i8);
+        if let Some(status) = status.filter(|_| !errors.is_empty()) {
+            *status = code.with(format!("{} Could not create {}.", status.status_detail, summary(errors)));
+        }
+    }
+}
+
+impl Step<'_> {
+    pub(super) fn reply(self, before: &Member, member: &Member, cx: &mut GroupCx<'_, '_>) -> StreamsReply {
+        let (request, has_new_tasks) = (self.heartbeat.request, member.assigned != before.assigned);
+        let stored_epoch = self.group.endpoint_epoch;
+        if member.metadata.endpoint != before.metadata.endpoint || (has_new_tasks && member.metadata.endpoint.is_some())
+        {
+            self.group.endpoint_epoch = stored_epoch.wrapping_add(1);
+        }
+        let config = |name| self.metadata.group_config(&self.id, name);
+        let may_describe = self.heartbeat.version >= FIRST_DESCRIPTION_VERSION
+            && member.metadata.topology_epoch == self.topology.epoch();
+        let mut response = StreamsGroupHeartbeatResponse {
+            member_id: owned_str(&self.member_id),
+            member_epoch: member.epoch,
+            heartbeat_interval_ms: StreamsGroup::heartbeat_interval_ms(&self.id, self.metadata),
+            task_offset_interval_ms: i32::try_from(config("streams.task.offset.interval.ms")).unwrap_or(i32::MAX),
+            acceptable_recovery_lag: config("streams.acceptable.recovery.lag"),
+            status: Some(self.statuses(member)),
+            topology_description_required: may_describe && self.group.description.request(&self.id, cx),
+            // A new group is created from its records, which do not have this epoch.
+            endpoint_information_epoch: if self.group.topology.is_some() {
+                self.group.endpoint_epoch
+            } else {
+                stored_epoch
+            },
+            partitions_by_user_endpoint: (request.endpoint_information_epoch != self.group.endpoint_epoch)
+                .then(|| self.endpoints(member)),
+            ..Default::default()
+        };
+        // A member that reports other tasks may have missed a response. Without a repetition they would stay unprocessed.
+        if has_new_tasks || request.member_epoch == JOIN || self.heartbeat.reports_other_than(&member.assigned) {
+            let tasks =
+                by_role(&member.assigned, |id, all| TaskIds { subtopology_id: owned_str(id), partitions: all.into() });
+            [response.active_tasks, response.standby_tasks, response.warmup_tasks] = tasks.map(Some);
+        }
+        StreamsReply { response, missing_topics: self.layout.missing_topics.clone() }
+    }
+
+    fn statuses(&self, member: &Member) -> Vec<Status<'static>> {
+        let (own, current) = (member.metadata.topology_epoch, self.topology.epoch());
+        let tags = self.metadata.group_config_text(&self.id, RACK_AWARE_TAGS);
+        let missing_tags = summary(tags.split_terminator(',').filter(|tag| !member.metadata.tags.contains_key(*tag)));
+        let lacks_tags = !missing_tags.is_empty() && self.heartbeat.version >= FIRST_DESCRIPTION_VERSION;
+        let shutdown = self.group.shutdown_requester.as_ref();
+        let statuses = [
+            (own < current)
+                .then(|| StatusCode::StaleTopology.with(format!("The topology epoch is {current}, not {own}."))),
+            self.delayed_by
+                .map(|config| StatusCode::AssignmentDelayed.with(format!("The assignment waits for {config}."))),
+            self.layout.problem.clone(),
+            shutdown
+                .map(|id| StatusCode::ShutdownApplication.with(format!("Member {id} asked all members to shut down."))),
+            lacks_tags.then(|| StatusCode::MissingClientTags.with(format!("Set client.tag.NAME for: {missing_tags}."))),
+        ];
+        statuses.into_iter().flatten().collect()
+    }
+
+    /// The input partitions of each member that has an endpoint.
+    fn endpoints(&self, sender: &Member) -> Vec<EndpointToPartitions<'static>> {
+        let subtopologies = self.topology.by_id();
+        let partitions_of = |id: &str, tasks: Vec<i32>| {
+            let topics: BTreeSet<_> = subtopologies.get(id).into_iter().flat_map(|it| inputs(it)).collect();
+            let topics = topics.into_iter().map(|topic| {
+                let count = self.layout.partitions.get(topic).copied().unwrap_or(0);
+                TopicPartition {
+                    topic: owned_str(topic),
+                    partitions: tasks.iter().copied().filter(|it| *it < count).collect(),
+                }
+            });
+            topics.filter(|topic| !topic.partitions.is_empty()).collect::<Vec<_>>()
+        };
+        let endpoint = |member: &Member| {
+            let (host, port) = member.metadata.endpoint.as_ref()?;
+            let [active, standby, warmup] = by_role(&member.assigned, partitions_of);
+            Some(EndpointToPartitions {
+                user_endpoint: Endpoint { host: owned_str(host), port: *port },
+                active_partitions: active.into_iter().flatten().collect(),
+                standby_partitions: standby.into_iter().chain(warmup).flatten().collect(),
+            })
+        };
+        self.others().map(|(_, member)| member).chain([sender]).filter_map(endpoint).collect()
+    }
+}
