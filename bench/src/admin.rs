@@ -1,8 +1,7 @@
 //! Blocking connections for what happens before and after a run: versions, topics, producer ids.
 
 use std::collections::btree_map::{BTreeMap, Entry};
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -10,6 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::messages::{self, Coordinated, Resource, TOPIC_ID_VERSION, Topic, api};
 use crate::metadata::Metadata;
 use crate::producer::Identity;
+use crate::stream::Stream;
 use crate::wire::Reader;
 
 /// How long a server may take over one administrative step: Apache Kafka may need over a minute for 9,900 partitions.
@@ -28,14 +28,14 @@ pub(crate) struct Versions {
 /// Blocking connections to a server, or to the brokers of a cluster.
 pub(crate) struct Admin {
     bootstrap: SocketAddr,
-    streams: BTreeMap<SocketAddr, TcpStream>,
+    streams: BTreeMap<SocketAddr, Stream>,
     correlation: i32,
 }
 
 impl Admin {
     /// Connects to a server.
     pub(crate) fn connect(addr: SocketAddr) -> Result<Self> {
-        Ok(Self { bootstrap: addr, streams: BTreeMap::from([(addr, connect(addr)?)]), correlation: 0 })
+        Ok(Self { bootstrap: addr, streams: BTreeMap::from([(addr, Stream::connect(addr)?)]), correlation: 0 })
     }
 
     /// Sends one frame to the first server and waits for its reply.
@@ -47,16 +47,11 @@ impl Admin {
     pub(crate) fn call_at(&mut self, addr: SocketAddr, mut frame: Vec<u8>) -> Result<Vec<u8>> {
         let stream = match self.streams.entry(addr) {
             Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => entry.insert(connect(addr)?),
+            Entry::Vacant(entry) => entry.insert(Stream::connect(addr)?),
         };
         self.correlation += 1;
         messages::set_correlation(&mut frame, self.correlation);
-        stream.write_all(&frame)?;
-        let mut len = [0; 4];
-        stream.read_exact(&mut len)?;
-        let mut reply = vec![0; u32::from_be_bytes(len) as usize];
-        stream.read_exact(&mut reply)?;
-        Ok(reply)
+        stream.exchange(&frame)
     }
 
     /// Opens the reply to the last call.
@@ -203,15 +198,6 @@ impl Admin {
         }
         Ok(ends)
     }
-}
-
-fn connect(addr: SocketAddr) -> Result<TcpStream> {
-    let stream = TcpStream::connect(addr).with_context(|| format!("connecting to {addr}"))?;
-    // While no server listens at a port of the ephemeral range, a connection may reach itself.
-    ensure!(stream.local_addr()? != addr, "no server listens at {addr}");
-    stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
-    Ok(stream)
 }
 
 /// Repeats an attempt until it succeeds, a connection fails or [`WAIT_TIMEOUT`] has passed.

@@ -15,6 +15,12 @@ pub(crate) struct Cli {
     /// The subcommand.
     #[command(subcommand)]
     pub command: Command,
+    /// Connect with TLS 1.3, and trust the certificate authority in this PEM file.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub tls: Option<PathBuf>,
+    /// Log in with SCRAM-SHA-512.
+    #[arg(long, global = true, value_name = "USER=PASSWORD", value_parser = setting)]
+    pub scram: Option<(String, String)>,
 }
 
 /// The commands.

@@ -5,6 +5,8 @@ use std::net::{SocketAddr, TcpStream};
 
 use anyhow::{Context, Result, bail};
 
+use crate::stream::Stream;
+
 /// Smallest receive buffer, and the longest read, in bytes.
 const RECV_BYTES: usize = 256 << 10;
 /// The same of a frugal connection, in bytes: it is made anew for each reply.
@@ -14,7 +16,7 @@ const DIRECT_BYTES: usize = 16 << 10;
 
 /// A connection of the load tool.
 pub(crate) struct Conn {
-    stream: TcpStream,
+    stream: Stream,
     out: Vec<u8>,
     out_sent: usize,
     inbox: Vec<u8>,
@@ -27,9 +29,8 @@ pub(crate) struct Conn {
 impl Conn {
     /// Connects to a server.
     pub(crate) fn connect(addr: SocketAddr) -> Result<Self> {
-        let stream = TcpStream::connect(addr).with_context(|| format!("connecting to {addr}"))?;
-        stream.set_nodelay(true)?;
-        stream.set_nonblocking(true)?;
+        let stream = Stream::connect(addr)?;
+        stream.socket().set_nonblocking(true)?;
         Ok(Self { stream, out: Vec::new(), out_sent: 0, inbox: Vec::new(), start: 0, end: 0, small_buffers: false })
     }
 
@@ -40,17 +41,17 @@ impl Conn {
 
     /// Another connection to the same server.
     pub(crate) fn again(&self) -> Result<Self> {
-        Ok(Self::connect(self.stream.peer_addr()?)?.small_buffers(self.small_buffers))
+        Ok(Self::connect(self.stream().peer_addr()?)?.small_buffers(self.small_buffers))
     }
 
     /// The socket.
     pub(crate) fn stream(&self) -> &TcpStream {
-        &self.stream
+        self.stream.socket()
     }
 
-    /// Bytes queued and not yet taken by the socket.
+    /// Bytes queued and not yet taken by the socket. Encrypted ones count as one.
     pub(crate) fn unsent(&self) -> usize {
-        self.out.len() - self.out_sent
+        self.out.len() - self.out_sent + usize::from(self.stream.has_output())
     }
 
     /// Queues a frame; a large one starts on its way at once.
@@ -65,7 +66,7 @@ impl Conn {
 
     /// Gives the socket what it takes of the queue; `true` when nothing is left.
     pub(crate) fn flush(&mut self) -> Result<bool> {
-        while self.unsent() > 0 {
+        while self.out_sent < self.out.len() {
             match write_some(&mut self.stream, &self.out[self.out_sent..])? {
                 0 => return Ok(false),
                 sent => self.out_sent += sent,
@@ -73,11 +74,22 @@ impl Conn {
         }
         self.out.clear();
         self.out_sent = 0;
-        Ok(true)
+        match self.stream.flush() {
+            Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => Ok(false),
+            result => result.map(|()| true).context("sending"),
+        }
     }
 
     /// Reads once and hands each whole reply, without its length prefix, to `handle`.
     pub(crate) fn receive(&mut self, mut handle: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
+        self.receive_some(&mut handle)?;
+        while self.stream.has_input() {
+            self.receive_some(&mut handle)?;
+        }
+        Ok(())
+    }
+
+    fn receive_some(&mut self, handle: &mut impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
         self.grow_buffer();
         // Megabytes in one read would count in the latency of all other connections.
         let until = self.inbox.len().min(self.end + RECV_BYTES);
@@ -125,7 +137,7 @@ impl Conn {
 }
 
 /// Writes what the socket takes now; 0 when it's full.
-fn write_some(stream: &mut TcpStream, bytes: &[u8]) -> Result<usize> {
+fn write_some(stream: &mut Stream, bytes: &[u8]) -> Result<usize> {
     match stream.write(bytes) {
         Ok(len) => Ok(len),
         Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => Ok(0),

@@ -19,12 +19,14 @@ pub(crate) mod api {
     pub(crate) const METADATA: i16 = 3;
     pub(crate) const OFFSET_COMMIT: i16 = 8;
     pub(crate) const FIND_COORDINATOR: i16 = 10;
+    pub(crate) const SASL_HANDSHAKE: i16 = 17;
     pub(crate) const API_VERSIONS: i16 = 18;
     pub(crate) const CREATE_TOPICS: i16 = 19;
     pub(crate) const DELETE_TOPICS: i16 = 20;
     pub(crate) const INIT_PRODUCER_ID: i16 = 22;
     pub(crate) const END_TXN: i16 = 26;
     pub(crate) const DESCRIBE_LOG_DIRS: i16 = 35;
+    pub(crate) const SASL_AUTHENTICATE: i16 = 36;
     pub(crate) const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
     pub(crate) const ALTER_PARTITION_REASSIGNMENTS: i16 = 45;
 }

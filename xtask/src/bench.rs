@@ -4,6 +4,7 @@
 
 mod clients;
 mod cluster;
+mod secure;
 
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
@@ -37,9 +38,12 @@ pub(crate) struct Args {
     /// Compares three Milena nodes with three Apache Kafka nodes, at replication factor 3
     #[arg(long, conflicts_with_all = ["clients", "server_cpu", "client_cpu", "compare"])]
     cluster: bool,
+    /// Compares secured servers, in the cells with TLS, SCRAM, ACLs and a quota
+    #[arg(long, conflicts_with_all = ["clients", "cluster"])]
+    secure: bool,
     #[command(flatten)]
     cluster_args: cluster::ClusterArgs,
-    /// Comma-separated cells of bench/cells.toml, of `--clients` or of `--cluster`; all by default
+    /// Comma-separated cells of bench/cells.toml, `--clients`, `--cluster` or `--secure`; all by default
     #[arg(long)]
     cells: Option<String>,
     /// The binary of Milena, instead of building it
@@ -53,7 +57,7 @@ pub(crate) struct Args {
     rounds: u32,
     /// Comma-separated servers to compare; ratios are relative to the last one. `optimized` is the output of `cargo
     /// xtask optimize`. A `+` after a name makes that server run checkpoints, retention and compaction continuously
-    #[arg(long, default_value = "floor,milena,kafka")]
+    #[arg(long, default_value = "floor,milena,kafka", default_value_if("secure", "true", "milena,kafka"))]
     servers: String,
     /// Scale factor for the size of the topics that cells read, recover, copy or leave idle, for a quick run
     #[arg(long, default_value_t = 1.0)]
@@ -123,48 +127,60 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     if args.cluster {
         return cluster::run(args);
     }
-    let repository = cache::repository();
+    if args.secure {
+        return secure::run(args);
+    }
     let kbench = kbench(args)?;
     let temp = tempfile::Builder::new().prefix("milena-bench-").tempdir()?;
     let root = args.dir.clone().unwrap_or_else(|| temp.path().to_owned());
     let mut running = Vec::new();
     for name in args.servers.split(',') {
         let dir = root.join(name);
-        // Delete a topic's files right after its run, as the baseline server does, and not during a later run.
-        let options = |kind| {
-            let options = Options::new(kind).dir(&dir).cpu(args.server_cpu).production(1024, JVM);
-            let options = options.set("log.segment.delete.delay.ms", "100");
-            let busy = BUSY.iter().filter(|_| name.ends_with('+'));
-            busy.fold(options, |options, (key, value)| options.set(key, value))
+        let server = match name.trim_end_matches('+') {
+            "floor" => floor(&kbench, &dir, args.server_cpu)?,
+            _ => Running::Server(Box::new(server_options(args, name, &dir)?.start()?)),
         };
-        running.push((
-            name,
-            match name.trim_end_matches('+') {
-                "kafka" => {
-                    let kind = Kind::Kafka(oracle::ensure_jars()?);
-                    Running::Server(Box::new(options(kind).start()?))
-                }
-                "milena" => Running::Server(Box::new(options(milena(args)?).start()?)),
-                "optimized" => Running::Server(Box::new(options(Kind::Milena(optimize::built()?)).start()?)),
-                "floor" => floor(&kbench, &dir, args.server_cpu)?,
-                other => bail!("no server named {other}: floor, milena, optimized and kafka exist"),
-            },
-        ));
+        running.push((name, server));
     }
-    let mut compare = Command::new("python3");
-    compare.arg(repository.join("bench/compare.py")).arg("run").arg("--kbench").arg(&kbench);
+    let mut compare = compare_command(args, &kbench)?;
     for (name, server) in &running {
         compare.arg("--server").arg(server.argument(name));
     }
-    compare.args(["--rounds", &args.rounds.to_string(), "--server-cpu", &args.server_cpu.to_string()]);
-    compare.args(["--client-cpu", &args.client_cpu.to_string(), "--out"]).arg(&args.out);
-    compare.args(["--fill-scale", &args.fill_scale.to_string()]).args(&args.compare);
     if let Some(cells) = &args.cells {
         compare.args(["--only", cells]);
     }
+    run_comparison(&mut compare)
+}
+
+/// The options of a server in `--servers`, other than the floor.
+fn server_options(args: &Args, name: &str, dir: &Path) -> Result<Options> {
+    let kind = match name.trim_end_matches('+') {
+        "kafka" => Kind::Kafka(oracle::ensure_jars()?),
+        "milena" => milena(args)?,
+        "optimized" => Kind::Milena(optimize::built()?),
+        other => bail!("no server named {other}: milena, optimized, kafka and, without --secure, floor exist"),
+    };
+    let options = Options::new(kind).dir(dir).cpu(args.server_cpu).production(1024, JVM);
+    // Delete a topic's files right after its run, as the baseline server does, and not during a later run.
+    let options = options.set("log.segment.delete.delay.ms", "100");
+    let busy = BUSY.iter().filter(|_| name.ends_with('+'));
+    Ok(busy.fold(options, |options, (key, value)| options.set(key, value)))
+}
+
+/// `compare.py run`, without its servers and cells.
+fn compare_command(args: &Args, kbench: &Path) -> Result<Command> {
+    let mut compare = Command::new("python3");
+    compare.arg(cache::repository().join("bench/compare.py")).arg("run").arg("--kbench").arg(kbench);
+    compare.args(["--rounds", &args.rounds.to_string(), "--server-cpu", &args.server_cpu.to_string()]);
+    compare.args(["--client-cpu", &args.client_cpu.to_string(), "--out"]).arg(std::path::absolute(&args.out)?);
+    compare.args(["--fill-scale", &args.fill_scale.to_string()]).args(&args.compare);
     if !args.no_warm {
         compare.arg("--warm");
     }
+    Ok(compare)
+}
+
+fn run_comparison(compare: &mut Command) -> Result<()> {
     if !compare.status().context("python3 cannot be run")?.success() {
         bail!("bench/compare.py failed");
     }

@@ -10,6 +10,7 @@ mod quorum;
 mod requests;
 mod runs;
 pub(crate) mod scenarios;
+pub(crate) mod secured;
 mod workload;
 
 use std::path::PathBuf;

@@ -326,6 +326,17 @@ pub(crate) fn python_with(package: &str) -> Result<String> {
     Ok(python.display().to_string())
 }
 
+/// Lints and type-checks a program, with an interpreter that has ruff and mypy.
+pub(crate) fn lint_python(python: &str, program: &Path) -> Result<()> {
+    let mypy_cache = cache::dir().join("mypy").display().to_string();
+    let checks: [&[&str]; 3] = [
+        &["ruff", "check", "--no-cache", "--line-length=120", "--select=E,F,W,B,I"],
+        &["ruff", "format", "--no-cache", "--line-length=120", "--diff"],
+        &["mypy", "--strict", "--cache-dir", &mypy_cache],
+    ];
+    checks.into_iter().try_for_each(|args| tools::run(Command::new(python).arg("-m").args(args).arg(program)))
+}
+
 fn go(dir: PathBuf) -> Result<(Vec<String>, PathBuf)> {
     tools::need("go", "golang-go")?;
     let program = cache::dir().join("go").join("compat");
@@ -333,14 +344,20 @@ fn go(dir: PathBuf) -> Result<(Vec<String>, PathBuf)> {
     Ok((vec![program.display().to_string()], dir))
 }
 
-/// npm writes next to its package file, so the sources are copied into the cache first.
 fn node(dir: &Path) -> Result<(Vec<String>, PathBuf)> {
+    let copy = npm_install(dir, &["compat.js"])?;
+    Ok((vec!["node".to_owned(), copy.join("compat.js").display().to_string()], copy))
+}
+
+/// Installs the packages of a folder. npm writes next to its package file, so that and the sources are copied into the
+/// cache first. Returns the copy.
+pub(crate) fn npm_install(dir: &Path, sources: &[&str]) -> Result<PathBuf> {
     tools::need("node", "nodejs")?;
     tools::need("npm", "npm")?;
-    let copy = cache::dir().join("node");
+    let copy = cache::dir().join(dir.file_name().context("the folder has a name")?);
     std::fs::create_dir_all(&copy)?;
-    for file in ["package.json", "package-lock.json", ".npmrc", "compat.js"] {
-        std::fs::copy(dir.join(file), copy.join(file)).with_context(|| file.to_owned())?;
+    for file in ["package.json", "package-lock.json", ".npmrc"].iter().chain(sources) {
+        std::fs::copy(dir.join(file), copy.join(file)).with_context(|| (*file).to_owned())?;
     }
     let lock = std::fs::read(copy.join("package-lock.json"))?;
     let stamp = copy.join("installed-lock.json");
@@ -348,5 +365,5 @@ fn node(dir: &Path) -> Result<(Vec<String>, PathBuf)> {
         tools::run(Command::new("npm").args(["ci", "--silent"]).current_dir(&copy))?;
         std::fs::write(&stamp, &lock)?;
     }
-    Ok((vec!["node".to_owned(), copy.join("compat.js").display().to_string()], copy))
+    Ok(copy)
 }

@@ -12,6 +12,7 @@ mod optimize;
 mod oracle;
 mod rounds;
 mod scaling;
+mod security;
 mod target;
 mod test;
 mod tools;
@@ -55,6 +56,8 @@ enum Command {
     Requests(differential::RequestArgs),
     /// Measures Milena's CPU time per request with one reactor and with several
     Scaling(scaling::Args),
+    /// Tests TLS, SASL, ACLs and quotas: recorded cases, real clients, or a cluster with Apache Kafka
+    Security(security::Args),
     /// Runs every kind of test: format, lints, unit tests, comparisons with Apache Kafka, real clients
     Test(test::Args),
 }
@@ -83,6 +86,7 @@ fn run() -> Result<()> {
         Command::Record(args) => differential::record(&args),
         Command::Requests(args) => differential::requests(&args),
         Command::Scaling(args) => scaling::run(&args),
+        Command::Security(args) => security::run(&args),
         Command::Test(args) => test::run(&args),
     }
 }

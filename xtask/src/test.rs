@@ -6,6 +6,7 @@ mod install;
 mod instructions;
 mod rust;
 mod scheduler;
+mod security;
 mod servers;
 mod syscalls;
 mod turns;
@@ -32,8 +33,7 @@ pub(crate) struct Args {
     /// Skip these comma-separated steps
     #[arg(long, value_delimiter = ',')]
     without: Vec<String>,
-    /// The binary of Milena for the steps syscalls, cases, requests, hostile, compat, files and cluster, instead of the
-    /// debug build
+    /// The binary of Milena for the black-box steps, instead of the debug build
     #[arg(long)]
     binary: Option<PathBuf>,
 }
@@ -122,6 +122,8 @@ const STEPS: &[Step] = &[
     Step::new("files", servers::files).after(BUILD),
     Step::new("cases", servers::cases).after(BUILD),
     Step::new("compat", servers::compat).after(BUILD),
+    Step::new("security", security::single_node).after(BUILD),
+    Step::new("tls-cluster", security::cluster).after(BUILD),
     Step::new("portable", rust::portable).after(BUILD),
     Step::new("requests", servers::requests).after(BUILD),
     Step::new("client", servers::client).after(BUILD),

@@ -39,7 +39,14 @@ impl RawClient {
     /// # Errors
     /// When the connection cannot be established.
     pub fn connect(addr: SocketAddr) -> Result<Self> {
-        let stream = TcpStream::connect_timeout(&addr, Duration::from_secs(5)).with_context(|| format!("{addr}"))?;
+        Self::over(TcpStream::connect_timeout(&addr, Duration::from_secs(5)).with_context(|| format!("{addr}"))?)
+    }
+
+    /// Uses a connected stream.
+    ///
+    /// # Errors
+    /// When the connection is gone.
+    pub fn over(stream: TcpStream) -> Result<Self> {
         stream.set_nodelay(true)?;
         Ok(Self { stream, correlation: 0, timeout: Duration::from_secs(20) })
     }

@@ -12,3 +12,5 @@ pub mod requests;
 pub mod runner;
 mod spec;
 mod steps;
+
+pub use normalise::error_name;

@@ -69,6 +69,17 @@ impl Server {
         self.addr
     }
 
+    /// The address of a listener.
+    ///
+    /// # Errors
+    /// When the configuration file has no such listener.
+    pub fn listener(&self, name: &str) -> Result<SocketAddr> {
+        let config = std::fs::read_to_string(self.config())?;
+        let listeners = config.lines().rev().find_map(|line| line.strip_prefix("listeners=")).unwrap_or_default();
+        let addr = listeners.split(',').find_map(|listener| listener.strip_prefix(name)?.strip_prefix("://"));
+        Ok(addr.with_context(|| format!("no listener {name} in {listeners}"))?.parse()?)
+    }
+
     /// The folder with the configuration, the log directory `data` and the captured output.
     #[must_use]
     pub fn dir(&self) -> &Path {
@@ -321,6 +332,9 @@ impl Server {
         for (key, value) in &self.options.overrides {
             settings.retain(|(k, _)| k != key);
             settings.push((key.clone(), value.clone()));
+        }
+        for (_, value) in settings.iter_mut().filter(|(key, _)| key == "listeners" || key == "advertised.listeners") {
+            value.push_str(&self.options.listeners);
         }
         let text: String = settings.iter().map(|(k, v)| format!("{k}={v}\n")).collect();
         std::fs::write(self.config(), text)?;

@@ -16,7 +16,7 @@ use super::checker;
 use super::history::{Entry, Event, RecordId};
 use super::logs;
 use super::requests::Replica;
-use crate::compat::python_with;
+use crate::compat::{lint_python, python_with};
 use crate::tools;
 
 /// The topics of the coordinators.
@@ -49,14 +49,7 @@ impl Programs {
         javac.args(["-J-XX:TieredStopAtLevel=1", "-Xlint:all", "-Werror", "-cp"]);
         javac.arg(self.libs.join(format!("kafka-clients-{}.jar", oracle::VERSION)));
         tools::run(javac.arg("-d").arg(self.classes.path()).arg(source("Workload.java")))?;
-        let mypy_cache = cache::dir().join("mypy").display().to_string();
-        let checks: [&[&str]; 3] = [
-            &["ruff", "check", "--no-cache", "--line-length=120", "--select=E,F,W,B,I"],
-            &["ruff", "format", "--no-cache", "--line-length=120", "--diff"],
-            &["mypy", "--strict", "--cache-dir", &mypy_cache],
-        ];
-        let check = |args| tools::run(Command::new(&self.python).arg("-m").args(args).arg(source("workload.py")));
-        checks.into_iter().try_for_each(check)
+        lint_python(&self.python, &source("workload.py"))
     }
 
     fn commands(&self) -> [Command; 2] {

@@ -23,7 +23,7 @@ const QUICK_TRANSCRIPTS: &str = "Produce,Fetch";
 const QUICK_CLIENT_TESTS: [&str; 2] = ["cluster::", "consumer::"];
 
 /// The directory of Kafka's jars. The step is skipped if they are unavailable.
-fn kafka_libs() -> Result<PathBuf> {
+pub(super) fn kafka_libs() -> Result<PathBuf> {
     let libs = tools::need("java", "openjdk-17-jdk-headless")
         .and_then(|()| tools::need("mvn", "maven"))
         .and_then(|()| oracle::ensure_jars());

@@ -25,7 +25,7 @@ pub struct Case {
     pub outcome: Value,
     /// The case's JSON line. A data-driven case has topics and steps here. For other cases the id determines the
     /// requests.
-    pub(super) data: Value,
+    pub data: Value,
 }
 
 impl Case {

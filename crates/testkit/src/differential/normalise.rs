@@ -48,7 +48,13 @@ fn number<T: PartialEq + Clone>(list: &mut Vec<T>, value: &T) -> usize {
 
 /// `NAME(code)`.
 pub(super) fn error(code: i64) -> String {
-    format!("{}({code})", ERROR_NAMES.get(&code).unwrap_or(&"?"))
+    format!("{}({code})", error_name(code))
+}
+
+/// Kafka's name of an error code.
+#[must_use]
+pub fn error_name(code: i64) -> &'static str {
+    ERROR_NAMES.get(&code).unwrap_or(&"?")
 }
 
 impl Names {

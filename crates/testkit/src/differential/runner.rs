@@ -41,6 +41,13 @@ pub struct CaseResult {
 }
 
 impl CaseResult {
+    /// Compares Milena's outcome of a case with the recorded one and the known differences.
+    #[must_use]
+    pub fn new(case: cases::Case, outcome: Result<Value>, started: Instant) -> Self {
+        let status = classify(&case.id, outcome.map(Some), &case.outcome, differences::of(&case.id));
+        Self { case, status, millis: started.elapsed().as_millis() }
+    }
+
     /// Whether this verdict fails the run.
     #[must_use]
     pub fn is_bad(&self) -> bool {
@@ -95,7 +102,10 @@ pub fn run(
 }
 
 /// Checks that there are ids, and that each prefix selects one.
-pub(super) fn ensure_selected<'a>(prefixes: &[String], ids: impl Iterator<Item = &'a String> + Clone) -> Result<()> {
+///
+/// # Errors
+/// When that is not so.
+pub fn ensure_selected<'a>(prefixes: &[String], ids: impl Iterator<Item = &'a String> + Clone) -> Result<()> {
     for prefix in prefixes {
         ensure!(ids.clone().any(|id| id.starts_with(prefix)), "no id starts with {prefix}");
     }

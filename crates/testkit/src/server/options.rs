@@ -14,6 +14,8 @@ pub struct Options {
     pub(super) kind: Kind,
     pub(super) overrides: Vec<(String, String)>,
     pub(super) format_args: Vec<String>,
+    /// Further listeners, as `,NAME://ADDRESS` each.
+    pub(super) listeners: String,
     host: Ipv4Addr,
     pub(super) cluster_id: String,
     pub(super) dir: Option<PathBuf>,
@@ -32,6 +34,7 @@ impl Options {
             kind,
             overrides: Vec::new(),
             format_args: Vec::new(),
+            listeners: String::new(),
             host: Ipv4Addr::LOCALHOST,
             cluster_id: CLUSTER_ID.to_owned(),
             dir: None,
@@ -63,7 +66,8 @@ impl Options {
     }
 
     /// Adds an option to the command that formats the directories.
-    pub(crate) fn format_option(mut self, name: &str, value: &str) -> Self {
+    #[must_use]
+    pub fn format_option(mut self, name: &str, value: &str) -> Self {
         self.format_args.extend([name, value].map(str::to_owned));
         self
     }
@@ -72,6 +76,19 @@ impl Options {
     #[must_use]
     pub fn host(mut self, host: Ipv4Addr) -> Self {
         self.host = host;
+        self
+    }
+
+    /// Adds an advertised listener on a free port.
+    #[must_use]
+    pub fn listener(self, name: &str) -> Self {
+        self.listener_on(name, ports::free())
+    }
+
+    /// Adds an advertised listener on this port.
+    #[must_use]
+    pub fn listener_on(mut self, name: &str, port: u16) -> Self {
+        self.listeners += &format!(",{name}://{}:{port}", self.host);
         self
     }
 

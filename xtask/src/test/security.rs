@@ -1,0 +1,40 @@
+//! The steps that test TLS, SASL, ACLs and quotas on running servers.
+
+use anyhow::Result;
+use milena_testkit::differential::runner;
+
+use super::servers::kafka_libs;
+use super::{Level, Outcome, Settings, or_skip};
+use crate::cluster::{Implementations, secured};
+use crate::security::clients::{self, Client};
+use crate::security::{Suite, cases};
+
+/// The recorded security cases, and real clients over SASL_SSL and mutual TLS.
+pub(super) fn single_node(settings: &Settings) -> Result<Outcome> {
+    kafka_libs()?;
+    or_skip(Suite::install())?;
+    let suite = Suite::new(settings.milena()?)?;
+    let results = cases::run(&suite, &[])?;
+    println!("          security: {}", runner::summary(&results));
+    let failures: Vec<_> = results.iter().filter(|result| result.is_bad()).map(ToString::to_string).collect();
+    let mut outcome = Outcome { passed: results.len() - failures.len(), failures, skipped: Vec::new() };
+    for name in if settings.level == Level::Quick { &clients::NAMES[..2] } else { &clients::NAMES } {
+        match Client::install(name).map(|client| client.check(&suite)) {
+            Ok(Ok(runs)) => outcome.passed += runs,
+            Ok(Err(error)) => outcome.failures.push(format!("{error:#}")),
+            Err(error) => outcome.skipped.push(format!("{name}: {error:#}")),
+        }
+    }
+    Ok(outcome)
+}
+
+/// Secured clusters of Kafka and Milena nodes.
+pub(super) fn cluster(settings: &Settings) -> Result<Outcome> {
+    settings.milena()?;
+    kafka_libs()?;
+    or_skip(Suite::install())?;
+    let kinds = Implementations::new(settings.binary.clone(), false)?;
+    let variants = if settings.level == Level::Quick { &secured::VARIANTS[..1] } else { &secured::VARIANTS };
+    variants.iter().try_for_each(|variant| secured::run(&kinds, variant))?;
+    Ok(Outcome::passed(variants.len()))
+}
