@@ -123,7 +123,7 @@ const STEPS: &[Step] = &[
     Step::new("cases", servers::cases).after(BUILD),
     Step::new("compat", servers::compat).after(BUILD),
     Step::new("security", security::single_node).after(BUILD),
-    Step::new("tls-cluster", security::cluster).after(BUILD),
+    Step::new("tls-cluster", security::cluster).after(BUILD).from(Level::Full),
     Step::new("portable", rust::portable).after(BUILD),
     Step::new("requests", servers::requests).after(BUILD),
     Step::new("client", servers::client).after(BUILD),

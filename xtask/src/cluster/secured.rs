@@ -50,6 +50,7 @@ pub(crate) fn run(kinds: &Implementations, variant: &str) -> Result<()> {
 
 impl Scenario {
     fn run(&mut self, kinds: &Implementations) -> Result<()> {
+        self.admit_observer()?;
         self.cluster.create_topic(TOPIC, &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]], &[("min.insync.replicas", "3")])?;
         self.add_account(1, 2)?;
         // The handover then includes snapshots with an account.
@@ -72,7 +73,21 @@ impl Scenario {
         self.check().context("after the handover")
     }
 
-    /// A connection of a super user.
+    /// Lets the test use the plaintext listeners. Without ClusterAction, they are of no use to a node.
+    fn admit_observer(&self) -> Result<()> {
+        let node = json!({"mechanism": SCRAM_512, "user": "node", "password": "node-pw"});
+        let rules = [
+            "+All Topic *",
+            "+All TransactionalId *",
+            "+All Cluster kafka-cluster",
+            "-ClusterAction Cluster kafka-cluster",
+        ];
+        wait_for("the test's ACLs", || {
+            self.connect(1)?.logged_in(&node)?.grant("ANONYMOUS", &rules)?;
+            NODES.iter().try_for_each(|id| self.admin(*id)?.call_ok("DescribeClientQuotas", 1, &json!({})).map(drop))
+        })
+    }
+
     fn admin(&self, node: i32) -> Result<Connection> {
         Connection::open(self.cluster.node(node).addr())
     }
@@ -148,12 +163,13 @@ impl Scenario {
         };
         wait_for("a transaction", || {
             let producer = call("InitProducerId", 4, json!({"transactionalId": id, "transactionTimeoutMs": 600_000}))?;
-            let mut add = json!({
-                "transactionalId": id, "producerId": producer["producerId"], "producerEpoch": producer["producerEpoch"],
+            let (producer, epoch) = (&producer["producerId"], &producer["producerEpoch"]);
+            let add = json!({
+                "v3AndBelowTransactionalId": id, "v3AndBelowProducerId": producer, "v3AndBelowProducerEpoch": epoch,
+                "v3AndBelowTopics": [{"name": TOPIC, "partitions": [0, 1, 2]}],
             });
-            let mut end = add.clone();
-            (add["topics"], end["committed"]) = (json!([{"name": TOPIC, "partitions": [0, 1, 2]}]), json!(true));
-            call("AddPartitionsToTxn", 4, json!({"transactions": [add]}))?;
+            call("AddPartitionsToTxn", 3, add)?;
+            let end = json!({"transactionalId": id, "producerId": producer, "producerEpoch": epoch, "committed": true});
             call("EndTxn", 4, end)
         })?;
         wait_for("a transaction's markers", || {

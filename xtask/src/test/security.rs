@@ -34,7 +34,6 @@ pub(super) fn cluster(settings: &Settings) -> Result<Outcome> {
     kafka_libs()?;
     or_skip(Suite::install())?;
     let kinds = Implementations::new(settings.binary.clone(), false)?;
-    let variants = if settings.level == Level::Quick { &secured::VARIANTS[..1] } else { &secured::VARIANTS };
-    variants.iter().try_for_each(|variant| secured::run(&kinds, variant))?;
-    Ok(Outcome::passed(variants.len()))
+    secured::VARIANTS.iter().try_for_each(|variant| secured::run(&kinds, variant))?;
+    Ok(Outcome::passed(secured::VARIANTS.len()))
 }
