@@ -4,6 +4,7 @@
 
 mod install;
 mod instructions;
+mod kerberos;
 mod rust;
 mod scheduler;
 mod security;
@@ -129,6 +130,7 @@ const STEPS: &[Step] = &[
     Step::new("client", servers::client).after(BUILD),
     Step::new("transcripts", servers::transcripts).after(BUILD),
     Step::new("hostile", servers::hostile).after(BUILD),
+    Step::new("kerberos", kerberos::run).after(BUILD),
     Step::new("syscalls", syscalls::run).after(BUILD),
     Step::new("clippy", rust::clippy).after(BUILD),
     Step::new("instructions", instructions::release).after(&["release"]),

@@ -22,6 +22,14 @@ pub(crate) fn need_header(header: &str, package: &str) -> Result<()> {
     install_if_missing(header, package, |header| Path::new("/usr/include").join(header).is_file())
 }
 
+/// The same for a package that has neither, such as a plugin.
+///
+/// # Errors
+/// As [`need`].
+pub(crate) fn need_package(package: &str) -> Result<()> {
+    install_if_missing(package, package, |package| run(Command::new("dpkg").args(["--status", package])).is_ok())
+}
+
 fn install_if_missing(name: &str, package: &str, is_installed: impl Fn(&str) -> bool) -> Result<()> {
     // Steps run concurrently, and only one apt-get can run at a time.
     static APT: Mutex<()> = Mutex::new(());

@@ -136,3 +136,45 @@ fn removal(id: &str) -> MetadataRecord<'static> {
 fn text((kind, name): (&str, &str)) -> String {
     format!("{kind}:{name}")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{TestNode, config};
+
+    fn at(node: &TestNode, now_ms: i64) -> Tokens<'_> {
+        Tokens { view: node.view(), sender: ("User", "alice"), now_ms }
+    }
+
+    #[test]
+    fn a_token_lives_within_the_limits_and_is_then_removed() {
+        let settings = format!("{}=k\n{RENEWAL_PERIOD}=100\n{MAX_LIFETIME}=700", TokenSecret::SETTING);
+        let (mut node, mut rng) =
+            (TestNode { config: config(&settings), ..TestNode::new() }, milena_io::SimRng::new(1));
+        let mut create = |max_lifetime_ms, owner: &str| {
+            let request = CreateDelegationTokenRequest {
+                max_lifetime_ms,
+                owner_principal_name: Some(owner.into()),
+                ..Default::default()
+            };
+            let (records, it) = at(&node, 0).create(&request, 3, &mut rng);
+            ((it.expiry_timestamp_ms, it.max_timestamp_ms), records, it.hmac.into_owned())
+        };
+        assert_eq!([0, 50, i64::MAX].map(|ms| create(ms, "").0), [(100, 700), (50, 50), (100, 700)]);
+        assert!(create(0, &"x".repeat(MAX_PRINCIPAL_BYTES)).1.is_empty());
+        let (_, records, hmac) = create(-1, "");
+        node.commit(&records);
+        let renew = |now, renew_period_ms| {
+            let request = RenewDelegationTokenRequest { hmac: hmac.clone().into(), renew_period_ms };
+            at(&node, now).renew(&request).map(|(_, it)| it.expiry_timestamp_ms)
+        };
+        let expire = |now, expiry_time_period_ms| {
+            let request = ExpireDelegationTokenRequest { hmac: hmac.clone().into(), expiry_time_period_ms };
+            at(&node, now).expire(&request).map(|(_, it)| it.expiry_timestamp_ms)
+        };
+        assert_eq!([renew(10, -1), renew(10, 5), renew(100, i64::MAX)], [110, 15, 200].map(Ok));
+        assert_eq!([expire(10, 300), expire(10, i64::MAX), expire(101, -1)], [310, 700, 101].map(Ok));
+        assert_eq!([renew(101, 1), expire(101, 1)], [Err(ErrorCode::DELEGATION_TOKEN_EXPIRED); 2]);
+        assert_eq!([100, 101].map(|now| remove_expired(node.view(), now).len()), [0, 1]);
+    }
+}

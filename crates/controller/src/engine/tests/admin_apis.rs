@@ -133,7 +133,7 @@ fn malformed_and_unserved_requests_get_no_response() {
             other => panic!("{}: {other:?}", api.name),
         }
     }
-    assert_eq!((served, cluster.uncommitted.len()), (21, 0));
+    assert_eq!((served, cluster.uncommitted.len()), (24, 0));
 }
 
 #[test]
