@@ -11,6 +11,8 @@ use serde_json::{Value, json};
 const DATA: &[u8] = include_bytes!("../../data/oracle-cases.jsonl.gz");
 /// Further cases, recorded in the same way.
 const MORE: &str = include_str!("../../data/more-cases.jsonl");
+/// Data-driven cases of share partitions and the share coordinator.
+const SHARE: &str = include_str!("../../data/share-cases.jsonl");
 /// Data-driven cases of the write path, which list their own requests.
 const PRODUCE: &[u8] = include_bytes!("../../data/produce-cases.jsonl.gz");
 
@@ -50,7 +52,7 @@ impl fmt::Display for Case {
 /// # Errors
 /// When the data is corrupt.
 pub fn all() -> Result<Vec<Case>> {
-    let more = MORE.lines().map(|line| Ok(line.to_owned()));
+    let more = MORE.lines().chain(SHARE.lines()).map(|line| Ok(line.to_owned()));
     let unpacked = |packed| BufReader::new(GzDecoder::new(packed)).lines();
     unpacked(DATA).chain(more).chain(unpacked(PRODUCE)).map(|line| parse(&line?)).collect()
 }

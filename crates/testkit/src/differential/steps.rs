@@ -12,7 +12,11 @@
 //! | `{"producers": [TOPIC, PARTITION]}` | DescribeProducers |
 //! | `{"alter": [TOPIC, KEY, VALUE]}` | sets a configuration and waits until the broker follows it |
 //!
-//! The format of a BATCH is described in [`super::spec`].
+//! The format of a BATCH is described in [`super::spec`], and the steps for share groups in [`share`].
+
+mod share;
+
+use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, bail};
 use base64::Engine;
@@ -43,6 +47,8 @@ struct Steps<'c, 's> {
     sent: Vec<Vec<u8>>,
     /// The log append times in the responses.
     times: Vec<i64>,
+    /// The share consumers, by member id.
+    members: BTreeMap<String, share::Member>,
 }
 
 /// Runs a data-driven case.
@@ -65,7 +71,7 @@ pub(super) fn run(cx: &mut Context<'_>, case: &Value) -> Result<Value> {
         // Whether another case has used a coordinator already must not matter.
         cx.transactional(&cx.name(id))?;
     }
-    let mut steps = Steps { cx, sent: Vec::new(), times: Vec::new() };
+    let mut steps = Steps { cx, sent: Vec::new(), times: Vec::new(), members: BTreeMap::new() };
     all.iter().map(|step| steps.step(step).with_context(|| step.to_string())).collect()
 }
 
@@ -94,7 +100,7 @@ impl Steps<'_, '_> {
                 Ok(partition)
             }
             "alter" => self.alter(of),
-            _ => bail!("no such step"),
+            _ => self.share_step(kind, step),
         }
     }
 
