@@ -32,10 +32,11 @@ pub use self::cluster::Cluster;
 use crate::local_cluster;
 
 /// Overrides of the server defaults: few threads and partitions, no rebalance delay, and no periodic log tasks.
-const SETTINGS: [(&str, &str); 5] = [
+const SETTINGS: [(&str, &str); 6] = [
     ("num.network.threads", "1"),
     ("offsets.topic.num.partitions", "1"),
     ("transaction.state.log.num.partitions", "1"),
+    ("share.coordinator.state.topic.num.partitions", "1"),
     ("group.initial.rebalance.delay.ms", "0"),
     ("log.initial.task.delay.ms", "3600000"),
 ];

@@ -15,6 +15,7 @@ use milena_io::{Rng, SimDisk, SimRng};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
+use crate::capture::ShareCapture;
 use crate::quorum::QuorumMonitor;
 use crate::trace::Trace;
 pub(crate) use socket::Interface;
@@ -105,6 +106,7 @@ pub(crate) struct Network {
     rng: SimRng,
     trace: Trace,
     pub(crate) quorum: QuorumMonitor,
+    pub(crate) capture: ShareCapture,
 }
 
 fn wake(waker: &mut Option<Waker>) {
@@ -125,6 +127,7 @@ impl Network {
             rng: SimRng::new(seed),
             trace,
             quorum: QuorumMonitor::default(),
+            capture: ShareCapture::default(),
         }));
         tokio::spawn(deliver_packets(Arc::clone(&network)));
         network
@@ -246,6 +249,7 @@ impl Network {
 
     /// As on Linux, unread data turns the close into a reset.
     fn close(&mut self, id: SocketId) {
+        self.capture.on_close(id);
         let socket = &mut self.sockets[id];
         (socket.state, socket.reader, socket.writer) = (SocketState::Closed, None, None);
         let packet = if std::mem::take(&mut socket.received).is_empty() { Packet::Fin } else { Packet::Reset };

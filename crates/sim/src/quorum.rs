@@ -9,7 +9,6 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use bytes::BytesMut;
 use milena_config::BrokerConfig;
 use milena_io::SimDisk;
 use milena_protocol::ApiKey;
@@ -17,6 +16,8 @@ use milena_protocol::framing::{decode_request_header, decode_response_header};
 use milena_raft::{ElectionState, Fetch, OffsetAndEpoch, Reply, Request, Response, Vote, wire};
 use milena_records::batches;
 use milena_types::{BrokerId, LeaderEpoch, Offset};
+
+use crate::capture::FrameSplitter;
 
 /// The port of every controller listener.
 pub const CONTROLLER_PORT: u16 = 9093;
@@ -64,8 +65,7 @@ pub(crate) struct QuorumMonitor {
     epochs: BTreeMap<LeaderEpoch, Epoch>,
     /// By the end of each batch that was fetched: its checksum, and the end of the log before it.
     batches: BTreeMap<LogEnd, (u32, LogEnd)>,
-    /// The incomplete frame of each socket.
-    frames: BTreeMap<usize, BytesMut>,
+    frames: FrameSplitter,
     /// The requests without a response and their versions, by socket and correlation id.
     requests: BTreeMap<(usize, i32), (Request, i16)>,
 }
@@ -85,20 +85,12 @@ impl QuorumMonitor {
     /// Takes the bytes that `host` writes to a connection of a controller listener. Even sockets send requests, and the
     /// next one responds.
     pub(crate) fn on_write(&mut self, socket: usize, host: &str, bytes: &[u8]) {
-        let mut buffer = self.frames.remove(&socket).unwrap_or_default();
-        buffer.extend_from_slice(bytes);
-        while let Some(len) = buffer.first_chunk().map(|size| 4 + u32::from_be_bytes(*size) as usize)
-            && len <= buffer.len()
-        {
-            let frame = &buffer.split_to(len)[4..];
+        for frame in &self.frames.push(socket, bytes) {
             if socket.is_multiple_of(2) {
                 self.on_request(socket, host, frame);
             } else {
                 self.on_response(socket - 1, host, frame);
             }
-        }
-        if !buffer.is_empty() {
-            self.frames.insert(socket, buffer);
         }
     }
 

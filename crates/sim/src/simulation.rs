@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep};
 
+use crate::capture::CapturedConnection;
 use crate::clients::ClientFactory;
 use crate::clock::HostClock;
 use crate::machine::{Machine, NodeState, PORT};
@@ -140,6 +141,12 @@ impl Simulation {
     /// The state of the metadata quorum.
     pub fn quorum(&self) -> QuorumStatus {
         self.network.lock().quorum.status
+    }
+
+    /// Takes the ShareFetch and ShareAcknowledge requests so far.
+    pub fn take_share_traffic(&mut self) -> Vec<CapturedConnection> {
+        let all = std::mem::take(&mut self.network.lock().capture.connections);
+        all.into_values().filter(|connection| !connection.requests.is_empty()).collect()
     }
 
     /// From now on, committing metadata that fewer controllers have fsynced fails the run.

@@ -3,6 +3,7 @@
 mod acls;
 mod matrix;
 mod quotas;
+mod share_partitions;
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -120,7 +121,7 @@ fn acl_count(client: &mut RawClient) -> usize {
     response["resources"].as_array().unwrap().iter().map(|it| it["acls"].as_array().unwrap().len()).sum()
 }
 
-fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
+pub fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while !condition() {
         assert!(Instant::now() < deadline, "timed out: {what}");

@@ -63,3 +63,8 @@ fn responses_to_sequences_of_produce_requests_match_kafka() {
 fn minimal_requests_of_every_version_and_log_directories_match_kafka() {
     agree(&["adv.", "admin."]);
 }
+
+#[test]
+fn share_partitions_and_their_coordinator_match_kafka() {
+    agree(&["share.", "coord.share"]);
+}

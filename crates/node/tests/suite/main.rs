@@ -23,6 +23,7 @@ mod producers;
 mod record_rules;
 mod restart;
 mod scale;
+mod share_partitions;
 mod start;
 mod topics;
 mod transactions;

@@ -158,7 +158,7 @@ impl SimStream for Stream {
 
     fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let mut network = self.network.lock();
-        let Network { hosts, sockets, trace, quorum, .. } = &mut *network;
+        let Network { hosts, sockets, trace, quorum, capture, .. } = &mut *network;
         let (socket, peer) = (&sockets[self.id], &sockets[self.id ^ 1]);
         let (from, to) = (&hosts[socket.host], &hosts[peer.host]);
         // A node crashes in the middle of a disk operation, and runs on until it yields.
@@ -172,6 +172,8 @@ impl SimStream for Stream {
         trace.record_bytes(format_args!("{}:{} to {}:{}", from.name, socket.port, to.name, peer.port), bytes);
         if socket.port == CONTROLLER_PORT || peer.port == CONTROLLER_PORT {
             quorum.on_write(self.id, &from.name, bytes);
+        } else if from.disk.is_none() || to.disk.is_none() {
+            capture.on_write(self.id, &to.name, bytes);
         }
         sockets[self.id].unread += bytes.len();
         network.send(self.id, Packet::Data(bytes.to_vec()));

@@ -9,7 +9,9 @@ use std::fmt::Write;
 use milena_sim::{ClientHost, Crash, QuorumStatus, Simulation, run};
 use milena_testkit::seeds;
 
+use crate::history::{ORDERS, PAYMENTS};
 use crate::load::{Load, SETTINGS, pause};
+use crate::share::{self, ShareLoad};
 use crate::topology::{Node, Quorum, Topology};
 use crate::watcher::Watcher;
 use crate::workload;
@@ -48,6 +50,7 @@ struct Cluster<'a> {
     fsync: bool,
     watcher: Watcher,
     load: Load,
+    share_load: Option<ShareLoad>,
     /// The nodes whose clocks are wrong.
     skewed: Vec<Node>,
     /// The administrative operation that runs beside the faults.
@@ -73,15 +76,28 @@ impl<'a> Cluster<'a> {
             ("controller.quorum.fetch.max.bytes", sim.pick(&["1", "1048576"])),
         ];
         sim.record(format_args!("{protocol} groups, {varied:?}"));
-        let mut properties = PROPERTIES.to_owned();
+        let mut properties = PROPERTIES.to_owned() + share::PROPERTIES;
         SETTINGS.iter().chain(&varied).for_each(|(key, value)| writeln!(properties, "{key}={value}").unwrap());
         topology.start(sim, &properties);
         sim.block_on(async move |clients| operations::await_voters(&clients, topology).await);
         // At most one voter is removed at a time, which leaves the majority of an odd number the same.
         sim.require_majority(controllers / 2 + 1);
         sim.block_on(workload::create_topics);
+        // Two runs in five have a share group.
+        let shared = [ORDERS, PAYMENTS].get(seed as usize % 5).filter(|_| release == "4.4");
+        let share_load = shared.map(|topic| ShareLoad::start(sim, topic));
         let (watcher, load) = (Watcher::start(sim, topology.brokers), Load::start(sim, protocol));
-        Self { sim, topology, fsync, watcher, load, skewed: Vec::new(), operation: None, created: Default::default() }
+        Self {
+            sim,
+            topology,
+            fsync,
+            watcher,
+            load,
+            share_load,
+            skewed: Vec::new(),
+            operation: None,
+            created: Default::default(),
+        }
     }
 
     fn await_operation(&mut self) {
@@ -100,7 +116,7 @@ impl<'a> Cluster<'a> {
     /// Drains the load, and checks the history and the replicas after a last power loss.
     fn finish(mut self) {
         self.await_full_isr();
-        let Self { sim, topology, watcher, load, created, .. } = self;
+        let Self { sim, topology, watcher, load, share_load, created, .. } = self;
         let history = load.finish(sim);
         watcher.await_full_isr(sim);
         let broker = sim.pick(topology.brokers);
@@ -110,6 +126,9 @@ impl<'a> Cluster<'a> {
         let partitions = watcher.await_full_isr(sim);
         let logs = sim.block_on(workload::read_logs);
         history.borrow().check(&logs);
+        if let Some(share_load) = share_load {
+            share_load.finish(sim, &logs, &watcher);
+        }
         for topic in created.take() {
             assert!(partitions.keys().any(|(name, _)| *name == topic), "the created topic {topic} is lost");
         }

@@ -5,6 +5,7 @@ mod failover;
 mod history;
 mod load;
 mod scenario;
+mod share;
 mod topology;
 mod watcher;
 mod workload;

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -9,8 +10,9 @@ use milena_protocol::Uuid;
 use milena_protocol::messages::MetadataRequest;
 use milena_rpc::Peer;
 use milena_sim::{ClientFactory, PORT, Simulation};
+use tokio::time::Instant;
 
-use crate::topology::Node;
+use crate::topology::{self, Node};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,6 +38,8 @@ struct Observations {
     views: BTreeMap<Node, (BTreeSet<i32>, Partitions)>,
     /// The leader of every leader epoch that was seen, by topic id, partition and epoch.
     leaders: BTreeMap<(Uuid, i32, i32), i32>,
+    /// Every response: the broker, the time from the request to the response, and the partitions.
+    history: Vec<(Node, Range<Instant>, Partitions)>,
 }
 
 pub(crate) struct Watcher {
@@ -72,6 +76,25 @@ impl Watcher {
         panic!("the ISRs do not become full: {:?}", self.observations.borrow().views);
     }
 
+    /// The first and last leader epoch in which `broker` may have led a partition during `time`, by its own metadata.
+    pub(crate) fn led_epochs(&self, broker: &str, partition: &PartitionId, time: &Range<Instant>) -> (i32, i32) {
+        let (mut first, mut last, mut foreign) = (0, i32::MAX, BTreeSet::new());
+        for (observer, observed, partitions) in &self.observations.borrow().history {
+            let Some(&PartitionState { leader, leader_epoch, .. }) = partitions.get(partition) else { continue };
+            if leader >= 0 && leader != topology::id(broker) {
+                foreign.insert(leader_epoch);
+            }
+            if *observer == broker && observed.end < time.start {
+                first = first.max(leader_epoch);
+            } else if *observer == broker && observed.start > time.end {
+                last = last.min(leader_epoch);
+            }
+        }
+        let mut led = (first..=last).filter(|epoch| !foreign.contains(epoch));
+        let first = led.next().unwrap_or_else(|| panic!("{broker} has served {partition:?} without leading it"));
+        (first, led.next_back().unwrap_or(first))
+    }
+
     /// Whether the last response of any broker lacks this one.
     pub(crate) fn has_seen_fenced(&self, broker: i32) -> bool {
         self.observations.borrow().views.values().any(|(unfenced, _)| !unfenced.contains(&broker))
@@ -82,6 +105,7 @@ async fn watch(clients: &ClientFactory, broker: Node, observations: &RefCell<Obs
     let mut peer = Peer::new(clients.connector(), "watcher".to_owned(), REQUEST_TIMEOUT);
     let request = MetadataRequest { topics: None, ..Default::default() };
     loop {
+        let sent = Instant::now();
         if let Ok(response) = peer.call(broker, PORT, &request, 12).await {
             let (mut observations, mut view) = (observations.borrow_mut(), BTreeMap::new());
             let response = response.decode().unwrap();
@@ -98,6 +122,7 @@ async fn watch(clients: &ClientFactory, broker: Node, observations: &RefCell<Obs
                     view.insert(id, PartitionState { leader, leader_epoch, replicas, isr });
                 }
             }
+            observations.history.push((broker, sent..Instant::now(), view.clone()));
             observations.views.insert(broker, (response.brokers.iter().map(|broker| broker.node_id).collect(), view));
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -16,8 +16,8 @@ use crate::history::{INVOICES, Logs, ORDERS, Outcome, PAYMENTS, RecordId, Shared
 
 pub(crate) const TOPICS: [&str; 3] = [ORDERS, PAYMENTS, INVOICES];
 pub(crate) const PARTITIONS: i32 = 2;
-const POLL_TIMEOUT: Duration = Duration::from_millis(500);
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const POLL_TIMEOUT: Duration = Duration::from_millis(500);
+pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Large enough for a fetch to send the record as a file range, in several writes.
 const LARGE_VALUE_BYTES: usize = 70_000;
 
@@ -257,7 +257,7 @@ pub(crate) async fn read_logs(clients: ClientFactory) -> Logs {
 }
 
 /// Adds records that a consumer has read. An offset may be read again, but never with another record.
-fn add_records(logs: &mut Logs, records: &ConsumerRecords) {
+pub(crate) fn add_records(logs: &mut Logs, records: &ConsumerRecords) {
     let partition = records.topic_partition();
     assert!(
         records.iter().map(|record| record.offset).is_sorted_by(|a, b| a < b),

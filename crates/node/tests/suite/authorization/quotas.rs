@@ -26,7 +26,7 @@ fn start() -> (Node, Secured, String) {
 }
 
 /// A value of 0 removes the quota.
-fn set(server: &Secured, entity: &str, key: &str, value: f64) {
+pub(super) fn set(server: &Secured, entity: &str, key: &str, value: f64) {
     let parts = entity
         .split(',')
         .map(|part| json!({"entityType": part.split('=').next(), "entityName": part.split('=').nth(1)}));

@@ -60,6 +60,7 @@ impl Fixture {
         let node = Node::start_with(&[
             "offsets.topic.num.partitions=1",
             "transaction.state.log.num.partitions=1",
+            "share.coordinator.state.topic.num.partitions=1",
             "group.initial.rebalance.delay.ms=0",
         ]);
         let mut client = node.client();
@@ -151,6 +152,7 @@ impl Fixture {
                 let resource = json!({"resourceType": 16, "resourceName": "$name", "configs": configs});
                 self.call("IncrementalAlterConfigs", 1, &json!({"resources": [resource]}));
             }
+            "share-state" | "share-session" => self.set_up_share_partition(step == "share-session"),
             "quota" => {
                 let entity = json!([{"entityType": "user", "entityName": "$name"}]);
                 let entry = json!({"entity": entity, "ops": [{"key": "request_percentage", "value": 0.5}]});
@@ -161,6 +163,22 @@ impl Fixture {
                 self.call("AlterUserScramCredentials", 0, &json!({"upsertions": [user]}));
             }
             other => panic!("unknown step {other}"),
+        }
+    }
+
+    /// Gives the group `$name` a state in which offset 0 of `t` is available, and optionally acquires it.
+    fn set_up_share_partition(&mut self, acquires: bool) {
+        self.call("FindCoordinator", 6, &json!({"keyType": 2, "coordinatorKeys": [format!("g:{CLUSTER_ID}:0")]}));
+        let request =
+            |partition| json!({"groupId": "$name", "topics": [{"topicId": "$topicId", "partitions": [partition]}]});
+        self.call("InitializeShareGroupState", 0, &request(json!({})));
+        self.call("WriteShareGroupState", 0, &request(json!({"stateBatches": [{"deliveryCount": 1}]})));
+        if acquires {
+            let fetch = json!({
+                "groupId": "$name", "memberId": "m", "maxWaitMs": 60_000, "minBytes": 1, "maxRecords": 1,
+                "topics": [{"topicId": "$topicId", "partitions": [{}]}],
+            });
+            self.call("ShareFetch", 1, &fetch);
         }
     }
 

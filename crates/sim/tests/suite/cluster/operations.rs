@@ -17,7 +17,7 @@ use super::{Cluster, LOG_DIRS};
 use crate::topology::{CONTROLLER_LISTENER, Node, Topology, id};
 use crate::workload::{PARTITIONS, TOPICS, client, pause};
 
-const INTERNAL_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
+const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) type CreatedTopics = Rc<RefCell<Vec<String>>>;

@@ -61,7 +61,8 @@ impl Steps<'_, '_> {
             "transaction" => self.transaction(step),
             "queue" => {
                 let name = self.queue_name();
-                let topic = json!({"name": name, "numPartitions": 1, "replicationFactor": 1, "configs": configs(&step[kind])});
+                let topic =
+                    json!({"name": name, "numPartitions": 1, "replicationFactor": 1, "configs": configs(&step[kind])});
                 self.cx.call("CreateTopics", 7, json!({"topics": [topic], "timeoutMs": 30000}))?;
                 self.configure_group(&json!({"errors.deadletterqueue.topic.name": name}))
             }
@@ -88,7 +89,11 @@ impl Steps<'_, '_> {
             match result["errorCode"].as_i64() {
                 // This creates the coordinator's topic.
                 Some(14..=16) => {
-                    self.cx.call("FindCoordinator", 6, json!({"keyType": 2, "coordinatorKeys": [format!("{group}:{id}:0")]}))?;
+                    self.cx.call(
+                        "FindCoordinator",
+                        6,
+                        json!({"keyType": 2, "coordinatorKeys": [format!("{group}:{id}:0")]}),
+                    )?;
                 }
                 // Kafka's coordinator learns of a new topic after its broker.
                 Some(3) if id != NO_TOPIC && step["of"][1] == 0 => {}
@@ -108,18 +113,22 @@ impl Steps<'_, '_> {
     }
 
     fn in_session(&mut self, api: &str, member: &str, step: &Value) -> Result<Value> {
-        let batch = |ack: &Value| json!({"firstOffset": ack[0], "lastOffset": ack[1], "acknowledgeTypes": items(ack)[2..]});
+        let batch =
+            |ack: &Value| json!({"firstOffset": ack[0], "lastOffset": ack[1], "acknowledgeTypes": items(ack)[2..]});
         let partition = |of: &Value| json!({"partitionIndex": of[1], "acknowledgementBatches": Value::from_iter(items(of)[2..].iter().map(batch))});
-        let topics = items(&step["of"]).chunk_by(|a, b| a[0] == b[0]).map(|of| {
-            json!({"topicId": self.topic_id(&of[0][0]), "partitions": Value::from_iter(of.iter().map(partition))})
-        });
+        let topics = items(&step["of"]).chunk_by(|a, b| a[0] == b[0]).map(
+            |of| json!({"topicId": self.topic_id(&of[0][0]), "partitions": Value::from_iter(of.iter().map(partition))}),
+        );
         let mut body = json!({"groupId": self.cx.name("g"), "memberId": member, "topics": Value::from_iter(topics)});
         if api == "ShareFetch" {
-            let forgotten = items(&step["forget"]).iter().map(|of| json!({"topicId": self.topic_id(&of[0]), "partitions": [of[1]]}));
+            let forgotten = items(&step["forget"])
+                .iter()
+                .map(|of| json!({"topicId": self.topic_id(&of[0]), "partitions": [of[1]]}));
             body = merged(body, &json!({"maxWaitMs": 100, "minBytes": 1, "maxRecords": 500, "batchSize": 500}));
             body["forgottenTopicsData"] = forgotten.collect();
         }
-        let (mut client, mut epoch) = self.members.remove(member).map_or_else(|| self.cx.connect().map(|it| (it, 0)), Ok)?;
+        let (mut client, mut epoch) =
+            self.members.remove(member).map_or_else(|| self.cx.connect().map(|it| (it, 0)), Ok)?;
         body["shareSessionEpoch"] = epoch.into();
         let body = merged(body, &step["with"]);
         let response = client.call(api, step["v"].as_i64().unwrap_or(2) as i16, &body)?;
@@ -137,10 +146,18 @@ impl Steps<'_, '_> {
         let producer_id = producer["producerId"].as_i64().context("no producer id")?;
         let plain = Batch::of(step["transaction"].as_u64().context("no count")? as usize, self.cx.t0());
         let batch = Batch { producer_id, producer_epoch: 0, base_sequence: 0, attributes: 0x10, ..plain };
-        self.cx.call("Produce", 12, merged(produce_body(&topic, 0, -1, &batch.build()), &json!({"transactionalId": id})))?;
+        self.cx.call(
+            "Produce",
+            12,
+            merged(produce_body(&topic, 0, -1, &batch.build()), &json!({"transactionalId": id})),
+        )?;
         let end = self.cx.end(&topic, 0)?;
         if step["commit"].is_boolean() {
-            self.cx.call("EndTxn", 5, json!({"transactionalId": id, "producerId": producer_id, "committed": step["commit"]}))?;
+            self.cx.call(
+                "EndTxn",
+                5,
+                json!({"transactionalId": id, "producerId": producer_id, "committed": step["commit"]}),
+            )?;
             ensure!(tries().any(|()| self.cx.end(&topic, 0).is_ok_and(|now| now > end)), "no marker");
         }
         Ok(end.into())
@@ -176,7 +193,10 @@ fn brief(response: &Value) -> Value {
                 ("batches", items(&data["records"]).into()),
             ];
             for (key, value) in fields.into_iter().filter(|(_, value)| *value != error(0) && *value != json!([])) {
-                outcome.insert(format!("{}/{} {key}", topic["topicId"].as_str().unwrap_or_default(), data["partitionIndex"]), value);
+                outcome.insert(
+                    format!("{}/{} {key}", topic["topicId"].as_str().unwrap_or_default(), data["partitionIndex"]),
+                    value,
+                );
             }
         }
     }

@@ -1,0 +1,245 @@
+//! Share partitions with settings, restarts and concurrency that the recorded cases lack.
+
+use std::sync::Mutex;
+
+use milena_testkit::batch::Batch;
+use milena_testkit::client::RawClient;
+use serde_json::{Value, json};
+
+use crate::authorization::wait_for;
+use crate::common::Node;
+use crate::common::requests::{create_topic, delete_topic, fetch, produce};
+
+const ACCEPT: i64 = 1;
+const RELEASE: i64 = 2;
+const REJECT: i64 = 3;
+
+/// A member of the group `g` with a session for partition 0 of one topic.
+pub struct ShareMember {
+    pub client: RawClient,
+    /// The next ShareFetch request.
+    pub request: Value,
+}
+
+impl ShareMember {
+    pub fn new(client: RawClient, id: &str, topic_id: &str) -> Self {
+        let request = json!({
+            "groupId": "g", "memberId": id, "shareSessionEpoch": 0, "maxWaitMs": 600_000, "minBytes": 1,
+            "maxRecords": 100, "batchSize": 100, "topics": [{"topicId": topic_id, "partitions": [{}]}],
+        });
+        Self { client, request }
+    }
+
+    fn next_request(&mut self) -> Value {
+        let request = self.request.clone();
+        self.request["shareSessionEpoch"] = (request["shareSessionEpoch"].as_i64().unwrap() + 1).into();
+        request
+    }
+
+    pub fn fetch(&mut self) -> Value {
+        let request = self.next_request();
+        self.client.call("ShareFetch", 2, &request).unwrap()
+    }
+
+    /// Returns the partition's error code.
+    pub fn acknowledge(&mut self, first: i64, last: i64, kind: i64) -> Value {
+        let batch = json!({"firstOffset": first, "lastOffset": last, "acknowledgeTypes": [kind]});
+        let mut request = self.next_request();
+        request["topics"][0]["partitions"][0]["acknowledgementBatches"] = json!([batch]);
+        request
+            .as_object_mut()
+            .unwrap()
+            .retain(|key, _| ["groupId", "memberId", "shareSessionEpoch", "topics"].contains(&&**key));
+        self.client.call("ShareAcknowledge", 2, &request).unwrap()["responses"][0]["partitions"][0]["errorCode"].take()
+    }
+}
+
+/// The first offset, last offset and delivery count of each acquired range.
+pub fn acquired(response: &Value) -> Vec<[i64; 3]> {
+    let ranges = response["responses"][0]["partitions"][0]["acquiredRecords"].as_array();
+    let range = |range: &Value| ["firstOffset", "lastOffset", "deliveryCount"].map(|key| range[key].as_i64().unwrap());
+    ranges.unwrap_or_else(|| panic!("{response}")).iter().map(range).collect()
+}
+
+fn call_coordinator(client: &mut RawClient, api: &str, topic_id: &str, partition: &Value) -> Value {
+    let request = json!({"groupId": "g", "topics": [{"topicId": topic_id, "partitions": [partition]}]});
+    client.call(api, 0, &request).unwrap()["results"][0]["partitions"][0].take()
+}
+
+pub fn initialize(client: &mut RawClient, topic_id: &str, start_offset: i64) {
+    wait_for("the share coordinator", || {
+        client
+            .call("FindCoordinator", 6, &json!({"keyType": 2, "coordinatorKeys": [format!("g:{topic_id}:0")]}))
+            .unwrap();
+        call_coordinator(client, "InitializeShareGroupState", topic_id, &json!({"startOffset": start_offset}))["errorCode"]
+            == 0
+    });
+}
+
+/// A node with the topic `t`, for which `g` is initialized at offset 0.
+struct Queue {
+    node: Node,
+    topic_id: String,
+}
+
+impl Queue {
+    fn start(settings: &[&str]) -> Self {
+        let node = Node::start_with(&[&["share.coordinator.state.topic.num.partitions=1"], settings].concat());
+        let topic_id = create_topic(&mut node.client(), "t", 1, &[("retention.ms", "-1")]);
+        initialize(&mut node.client(), &topic_id, 0);
+        Self { node, topic_id }
+    }
+
+    fn member(&self, id: &str) -> ShareMember {
+        ShareMember::new(self.node.client(), id, &self.topic_id)
+    }
+
+    fn produce(&self, records: usize, timestamp: i64) {
+        assert_eq!(produce(&mut self.node.client(), "t", 0, &Batch::of(records, timestamp).build())["errorCode"], 0);
+    }
+
+    fn restart(&mut self) {
+        self.node.stop();
+        self.node.start_again();
+    }
+
+    /// ListOffsets for partition 0.
+    fn offset(&self, topic: &str, timestamp: i64) -> i64 {
+        let request = json!({"replicaId": -1, "topics": [{"name": topic, "partitions": [{"timestamp": timestamp}]}]});
+        self.node.client().call("ListOffsets", 7, &request).unwrap()["topics"][0]["partitions"][0]["offset"]
+            .as_i64()
+            .unwrap()
+    }
+}
+
+#[test]
+fn a_waiting_fetch_gets_new_records_and_those_whose_lock_expires() {
+    let queue =
+        Queue::start(&["group.share.min.record.lock.duration.ms=1000", "group.share.record.lock.duration.ms=1000"]);
+    let [mut first, mut second] = ["a", "b"].map(|id| queue.member(id));
+    let request = first.next_request();
+    let waiting = first.client.send("ShareFetch", 2, &request).unwrap();
+    queue.produce(3, 0);
+    assert_eq!(acquired(&first.client.receive("ShareFetch", 2, waiting).unwrap()), [[0, 2, 1]]);
+    assert_eq!(acquired(&second.fetch()), [[0, 2, 2]]);
+    assert_eq!(first.acknowledge(0, 2, ACCEPT), 121);
+}
+
+#[test]
+fn the_state_survives_pruning_and_a_restart_and_ends_with_its_topic() {
+    let mut queue = Queue::start(&[
+        "share.coordinator.snapshot.update.records.per.snapshot=1",
+        "share.coordinator.state.topic.prune.interval.ms=20",
+    ]);
+    queue.produce(4, 0);
+    let mut member = queue.member("a");
+    member.fetch();
+    for (offset, kind) in (0..).zip([ACCEPT, RELEASE, REJECT, RELEASE]) {
+        assert_eq!(member.acknowledge(offset, offset, kind), 0);
+    }
+    wait_for("pruning", || queue.offset("__share_group_state", -2) == 4);
+    queue.restart();
+    let mut member = queue.member("b");
+    assert_eq!(acquired(&member.fetch()), [[1, 1, 2], [3, 3, 2]]);
+    let request = member.next_request();
+    let waiting = member.client.send("ShareFetch", 2, &request).unwrap();
+    delete_topic(&mut queue.node.client(), "t");
+    let response = member.client.receive("ShareFetch", 2, waiting).unwrap();
+    assert!(matches!(response["responses"][0]["partitions"][0]["errorCode"].as_i64(), Some(3 | 100)), "{response}");
+    wait_for("an empty log", || queue.offset("__share_group_state", -2) == queue.offset("__share_group_state", -1));
+}
+
+#[test]
+fn the_latest_offset_is_chosen_once() {
+    let mut queue = Queue::start(&[]);
+    queue.produce(3, 0);
+    initialize(&mut queue.node.client(), &queue.topic_id, -1);
+    let mut member = queue.member("a");
+    member.request["maxWaitMs"] = 0.into();
+    assert!(acquired(&member.fetch()).is_empty());
+    wait_for("a start offset", || {
+        call_coordinator(&mut member.client, "ReadShareGroupStateSummary", &queue.topic_id, &json!({}))["startOffset"]
+            == 3
+    });
+    queue.produce(2, 0);
+    queue.restart();
+    assert_eq!(acquired(&queue.member("a").fetch()), [[3, 4, 1]]);
+}
+
+#[test]
+fn released_records_that_compaction_has_removed_are_skipped() {
+    let queue = Queue::start(&[
+        "log.cleanup.policy=compact",
+        "log.roll.ms=1",
+        "log.cleaner.backoff.ms=10",
+        "log.cleaner.min.cleanable.ratio=0",
+        "group.share.partition.max.record.locks=100",
+    ]);
+    queue.produce(100, 0);
+    let mut member = queue.member("a");
+    member.fetch();
+    assert_eq!(member.acknowledge(0, 99, RELEASE), 0);
+    (1..=3).for_each(|batch| queue.produce(100, batch * 1000));
+    wait_for("compaction", || queue.offset("t", 0) >= 200);
+    let ranges = acquired(&member.fetch());
+    assert!(ranges == [[200, 299, 1]] || ranges == [[300, 399, 1]], "{ranges:?}");
+}
+
+#[test]
+fn concurrent_members_get_each_record_once() {
+    let queue = Queue::start(&["num.network.threads=3", "group.share.partition.max.record.locks=300"]);
+    // Small and large batches, whose headers are read in different ways.
+    let sizes = (0..600).map(|at| if at % 150 == 149 { 400 } else { 1 });
+    sizes.clone().for_each(|records| queue.produce(records, 0));
+    let (total, offsets) = (sizes.sum::<usize>(), &Mutex::new(Vec::new()));
+    std::thread::scope(|scope| {
+        for (mut member, mode) in ["a", "b", "c", "d"].map(|id| queue.member(id)).into_iter().zip([0, 1, 1, 1]) {
+            member.request["maxWaitMs"] = 20.into();
+            member.request["shareAcquireMode"] = mode.into();
+            scope.spawn(move || {
+                wait_for("all records", || {
+                    for [first, last, _] in acquired(&member.fetch()) {
+                        assert_eq!(member.acknowledge(first, last, ACCEPT), 0);
+                        offsets.lock().unwrap().extend(first..=last);
+                    }
+                    offsets.lock().unwrap().len() >= total
+                });
+            });
+        }
+    });
+    offsets.lock().unwrap().sort_unstable();
+    assert_eq!(*offsets.lock().unwrap(), Vec::from_iter(0..total as i64));
+}
+
+#[test]
+fn a_missing_dead_letter_topic_is_created_and_batches_fit_its_limit() {
+    let queue = Queue::start(&["errors.deadletterqueue.auto.create.topics.enable=true", "message.max.bytes=1000"]);
+    let configs = json!([
+        {"name": "errors.deadletterqueue.topic.name", "value": "dlq.g"},
+        {"name": "errors.deadletterqueue.copy.record.enable", "value": "true"},
+    ]);
+    let (mut member, resource) =
+        (queue.member("a"), json!({"resourceType": 32, "resourceName": "g", "configs": configs}));
+    member.client.call("IncrementalAlterConfigs", 1, &json!({"resources": [resource]})).unwrap();
+    queue.produce(20, 0);
+    member.fetch();
+    assert_eq!(member.acknowledge(0, 19, REJECT), 0);
+    wait_for("the dead letters", || fetch(&mut member.client, "dlq.g", 0, 0)["highWatermark"] == 20);
+}
+
+#[test]
+fn sessions_are_limited_and_need_the_feature() {
+    let queue = Queue::start(&["group.share.max.share.sessions=1"]);
+    let open = |id, mode: i8| {
+        let request = json!({"groupId": "g", "memberId": id, "shareAcquireMode": mode});
+        let mut client = queue.node.client();
+        (client.call("ShareFetch", 2, &request).unwrap()["errorCode"].take(), client)
+    };
+    let (error, connection) = open("a", 0);
+    assert_eq!([error, open("b", 0).0, open("a", 2).0], [0, 133, 42]);
+    drop(connection);
+    wait_for("a free session", || open("b", 0).0 == 0);
+    let update = json!({"feature": "share.version", "maxVersionLevel": 0, "upgradeType": 2});
+    queue.node.client().call("UpdateFeatures", 1, &json!({"featureUpdates": [update]})).unwrap();
+    assert_eq!(open("b", 0).0, 35);
+}
