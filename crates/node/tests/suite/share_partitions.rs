@@ -229,7 +229,7 @@ fn a_missing_dead_letter_topic_is_created_and_batches_fit_its_limit() {
 
 #[test]
 fn sessions_are_limited_and_need_the_feature() {
-    let queue = Queue::start(&["group.share.max.share.sessions=1"]);
+    let queue = Queue::start(&["group.share.max.share.sessions=1", "group.share.max.size=1"]);
     let open = |id, mode: i8| {
         let request = json!({"groupId": "g", "memberId": id, "shareAcquireMode": mode});
         let mut client = queue.node.client();

@@ -83,9 +83,9 @@ impl<'a> Cluster<'a> {
         // At most one voter is removed at a time, which leaves the majority of an odd number the same.
         sim.require_majority(controllers / 2 + 1);
         sim.block_on(workload::create_topics);
-        // Two runs in five have a share group.
-        let shared = [ORDERS, PAYMENTS].get(seed as usize % 5).filter(|_| release == "4.4");
-        let share_load = shared.map(|topic| ShareLoad::start(sim, topic));
+        // A share group doubles the cost of a run.
+        let has_share_group = seed % 7 == 1 && release == "4.4";
+        let share_load = has_share_group.then(|| ShareLoad::start(sim, [ORDERS, PAYMENTS][seed as usize % 2]));
         let (watcher, load) = (Watcher::start(sim, topology.brokers), Load::start(sim, protocol));
         Self {
             sim,

@@ -134,7 +134,7 @@ async fn consume(clients: &ClientFactory, topic: &str, mode: AcquireMode, histor
         }
         // Otherwise the next fetch carries the acknowledgements.
         if rng.below(2) == 0 {
-            consumer.commit().await;
+            let _ = consumer.commit().await;
         }
     }
     let _ = consumer.close(CLOSE_TIMEOUT).await;

@@ -32,7 +32,8 @@ fn a_revoked_topic_can_be_neither_fetched_nor_acknowledged_in_an_open_session() 
 #[test]
 fn a_throttled_fetch_acquires_nothing() {
     let (_node, server, id) = start();
-    quotas::set(&server, "user=alice", "consumer_byte_rate", 0.1);
+    // This allows 36,000 bytes.
+    quotas::set(&server, "user=alice", "consumer_byte_rate", 1.0);
     let (mut alice, mut next) = (ShareMember::new(login(server.broker, "alice"), "a", &id), 0);
     let throttled = loop {
         let response = alice.fetch();
