@@ -38,6 +38,7 @@ fn a_throttled_fetch_acquires_nothing() {
     let throttled = loop {
         let response = alice.fetch();
         let Some([_, last, _]) = acquired(&response).pop() else { break response };
+        assert_eq!(alice.acknowledge(next, last, 1), 0);
         next = last + 1;
     };
     assert!(next > 0 && throttled["throttleTimeMs"] != 0, "{throttled}");
