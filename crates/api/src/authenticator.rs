@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use milena_net::{Frames, Outgoing, Pipelining, Replies, Reply};
+use milena_net::{ConnectionEvent, Frames, Outgoing, Pipelining, Replies, Reply};
 use milena_protocol::messages::metadata_response::MetadataResponseTopic;
 use milena_protocol::messages::{
     ApiVersionsResponse, MetadataRequest, MetadataResponse, SaslAuthenticateRequest, SaslAuthenticateResponse,
@@ -50,6 +50,17 @@ enum State {
 impl Authenticator {
     pub(crate) fn new(server: Arc<SaslServer>) -> Self {
         Self { server, state: State::New { version_requests: 0 } }
+    }
+
+    /// The event to count, if the last frame has ended an exchange.
+    pub(crate) fn outcome(&self, had_principal: bool) -> Option<ConnectionEvent> {
+        match (&self.state, had_principal) {
+            (State::Authenticated { .. }, false) => Some(ConnectionEvent::Authenticated),
+            (State::Authenticated { .. }, true) => Some(ConnectionEvent::Reauthenticated),
+            (State::Failed, false) => Some(ConnectionEvent::AuthenticationFailed),
+            (State::Failed, true) => Some(ConnectionEvent::ReauthenticationFailed),
+            _ => None,
+        }
     }
 
     /// The frame limit until the first authentication.

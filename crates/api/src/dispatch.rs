@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_metadata::error_response;
-use milena_net::{BoundServer, Frames, NetError, Outgoing, Peer, Replies, Server, Service};
+use milena_net::{
+    BoundServer, ConnectionEvent, Connections, Frames, NetError, Outgoing, Peer, Replies, ReplyErrors, Server, Service,
+};
 use milena_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
 use milena_protocol::{ApiKey, ErrorCode, reused};
 use milena_runtime::{Fatal, FatalErrors, ThreadPool};
@@ -15,6 +17,7 @@ use crate::authenticator::Authenticator;
 use crate::error::RequestError;
 use crate::handler::{Handler, frame};
 use crate::header::{Header, key_and_version, write_response};
+use crate::metrics::ReactorMetrics;
 use crate::policies::Policies;
 use crate::registry::{ApiSpec, ListenerKind, Route, Serve};
 use crate::request::{Call, OwnedRequest};
@@ -50,6 +53,8 @@ pub struct Dispatch {
     policies: Arc<Policies>,
     on_disconnect: Box<dyn Fn(&Peer) + Send + Sync>,
     security: Arc<NodeSecurity>,
+    /// `None` without a listener.
+    connections: Option<Arc<Connections>>,
     /// For large requests.
     workers: ThreadPool,
     fatal: FatalErrors,
@@ -85,7 +90,16 @@ impl Dispatch {
             let earlier = apis[index].replace(BoundApi { spec, is_batched, handler: bind(services) });
             assert!(earlier.is_none(), "{key} is registered twice");
         }
-        Self { apis, listener, policies, security: Arc::default(), on_disconnect: Box::new(|_| {}), workers, fatal }
+        Self {
+            apis,
+            listener,
+            policies,
+            security: Arc::default(),
+            connections: None,
+            on_disconnect: Box::new(|_| {}),
+            workers,
+            fatal,
+        }
     }
 
     /// Calls `hook` whenever a connection has ended.
@@ -102,7 +116,8 @@ impl Dispatch {
     #[inline(never)]
     pub fn listen(self, bound: BoundServer) -> Result<Server, NetError> {
         let security = Arc::clone(bound.security());
-        bound.start(Arc::new(Self { security, ..self }))
+        let connections = Some(bound.limits());
+        bound.start(Arc::new(Self { security, connections, ..self }))
     }
 
     /// Serves a request that has no connection of its own: one from this process, or from an Envelope. Only
@@ -163,6 +178,7 @@ impl Dispatch {
         &self,
         frames: &mut Frames<'_>,
         session: &Arc<Session>,
+        metrics: &ReactorMetrics,
         replies: &mut Replies<'_>,
     ) -> Result<(), RequestError> {
         if HAS_QUOTAS && let Some(deadline) = session.throttle.muted_until() {
@@ -188,12 +204,16 @@ impl Dispatch {
             {
                 taken.extend(frames.take().inspect(|frame| throttle_ms = charge(frame)));
             }
+            let metrics = metrics.of(api.spec.key, session);
+            let started = metrics.begin();
             let mut serve = || api.handler.serve_batch(&mut taken, session, throttle_ms, replies);
             if HAS_QUOTAS {
                 session.throttle.timed(serve)?
             } else {
                 serve()?
             }
+            let version = key_and_version(taken[0]).map_or(0, |(_, version)| version);
+            metrics.end(version, taken.len() as u64, started, replies);
             // At once, so that the next records do not wait in the receive memory.
             if throttle_ms > 0
                 && let Some(deadline) = session.throttle.muted_until()
@@ -213,6 +233,7 @@ impl Dispatch {
             self.charge(&header, frame, session);
         }
         let call = Call { header, body: &frame[body_at..], session, claim: None };
+        let started = metrics.of(call.header.key, session).begin();
         match admitted.expect("a header has a key and a version") {
             Ok(api) if call.header.throttle_ms.is_some() => {
                 session.throttle.timed(|| api.handler.serve(&call, &self.workers, replies))
@@ -222,9 +243,18 @@ impl Dispatch {
                 session.throttle.timed(|| (Handler::Now(deny), ()).serve(&call, &self.workers, replies))
             }
             Err(error) => match self.find(call.header.key).filter(|api| api.spec.key == ApiKey::API_VERSIONS) {
-                Some(api) => replies.try_ready(|out| unsupported_api_versions(&call, &api.spec, out)),
+                Some(api) => return replies.try_ready(|out| unsupported_api_versions(&call, &api.spec, out)),
                 None => Err(error),
             },
+        }?;
+        metrics.of(call.header.key, session).end(call.header.version, 1, started, replies);
+        Ok(())
+    }
+
+    #[cold]
+    fn count(&self, peer: &Peer, event: Option<ConnectionEvent>) {
+        if let Some((connections, event)) = self.connections.as_ref().zip(event) {
+            connections.count(&peer.listener, event);
         }
     }
 }
@@ -236,6 +266,7 @@ fn deny(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError
     if let Some(logged) = &call.header.logged {
         logged.responded(|visit| visit(code.0));
     }
+    out.note_error(key.0, code.0);
     call.relay(out, &body)
 }
 
@@ -253,6 +284,7 @@ pub struct Client {
     session: Arc<Session>,
     /// `None` on a listener without SASL.
     sasl: Option<Box<Authenticator>>,
+    metrics: Arc<ReactorMetrics>,
 }
 
 impl Service for Dispatch {
@@ -275,26 +307,40 @@ impl Service for Dispatch {
             Some(user) if sasl.is_none() => session.authenticated(Principal::user(user)),
             _ => Arc::new(session),
         };
-        Client { session, sasl }
+        self.count(peer, (listener.is_some() && sasl.is_none()).then_some(ConnectionEvent::Authenticated));
+        Client { session, sasl, metrics: self.policies.requests.reactor(self.listener, peer.reactor) }
     }
 
-    fn unauthenticated_frame_limit(&self, Client { session, sasl }: &Client) -> Option<usize> {
+    fn unauthenticated_frame_limit(&self, Client { session, sasl, .. }: &Client) -> Option<usize> {
         sasl.as_ref().filter(|_| session.principal.is_none()).map(|sasl| sasl.max_frame_bytes())
     }
 
-    fn serve(&self, Client { session, sasl }: &mut Client, frames: &mut Frames<'_>, replies: &mut Replies<'_>) {
+    fn serve(
+        &self,
+        Client { session, sasl, metrics }: &mut Client,
+        frames: &mut Frames<'_>,
+        replies: &mut Replies<'_>,
+    ) {
         let served = if let Some(sasl) = sasl
             && !sasl.passes(frames)
         {
-            sasl.serve(frames, session, &self.workers, replies)
+            let had_principal = session.principal.is_some();
+            let served = sasl.serve(frames, session, &self.workers, replies);
+            self.count(&session.peer, sasl.outcome(had_principal));
+            served
         } else if self.policies.quotas.is_any_set() {
-            self.serve_next::<true>(frames, session, replies)
+            self.serve_next::<true>(frames, session, metrics, replies)
         } else {
-            self.serve_next::<false>(frames, session, replies)
+            self.serve_next::<false>(frames, session, metrics, replies)
         };
         if let Err(error) = served {
+            self.policies.requests.rejected.add(1);
             replies.close(error.to_string());
         }
+    }
+
+    fn count_errors(&self, errors: &ReplyErrors) {
+        self.policies.requests.errors.lock().merge(errors);
     }
 
     fn may_use_reserve(&self, head: &[u8]) -> bool {

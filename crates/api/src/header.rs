@@ -93,10 +93,23 @@ pub fn write_response<'r, M: Message<'r>>(
     let mut writer = Writer { buf: std::mem::take(&mut out.bytes), gaps: std::mem::take(&mut *gaps) };
     let written = write(header, &mut writer, response);
     (out.bytes, *gaps) = (writer.buf, writer.gaps);
-    if let (Some(logged), Ok(())) = (&header.logged, &written) {
-        logged.responded(|visit| response.for_each_error_code(visit));
+    if written.is_ok() {
+        note_errors(header, out, response);
     }
     written.map(|()| gaps)
+}
+
+/// Passes the error codes of the response in `out` to the metrics and the request log.
+#[inline]
+pub fn note_errors<'r, M: Message<'r>>(header: &Header<'_>, out: &mut Outgoing, response: &M) {
+    response.for_each_error_code(&mut |code| {
+        if code != 0 {
+            out.note_error(header.key.0, code);
+        }
+    });
+    if let Some(logged) = &header.logged {
+        logged.responded(|visit| response.for_each_error_code(visit));
+    }
 }
 
 fn write<'r, M: Message<'r>>(header: &Header<'_>, writer: &mut Writer, response: &M) -> Result<(), RequestError> {

@@ -6,8 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use milena_acl::Authorizer;
 use milena_config::BrokerConfig;
 use milena_metadata::Image;
+use milena_metrics::{Collector, Exposition};
 use milena_net::Peer;
 
+use crate::metrics::RequestMetrics;
 use crate::quotas::Quotas;
 use crate::session::{Principal, Session};
 
@@ -18,6 +20,15 @@ pub struct Policies {
     has_warned: AtomicBool,
     early_listeners: Vec<String>,
     pub(crate) quotas: Quotas,
+    /// The requests of all listeners.
+    pub requests: RequestMetrics,
+}
+
+impl Collector for Policies {
+    fn collect(&self, out: &mut Exposition) {
+        self.requests.collect(out);
+        self.quotas.collect(out);
+    }
 }
 
 impl Policies {
@@ -35,6 +46,7 @@ impl Policies {
                 .list(if config.text(EARLY).is_some() { EARLY } else { "controller.listener.names" })
                 .to_vec(),
             quotas: Quotas::new(config),
+            requests: RequestMetrics::default(),
         })
     }
 

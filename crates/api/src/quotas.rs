@@ -1,5 +1,7 @@
 //! A node's client quotas, and the usage that is measured against them.
 
+mod usage;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,6 +13,8 @@ use milena_config::BrokerConfig;
 use milena_metadata::{ClientQuotas, Quota};
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use usage::Usage;
 
 /// Limit on the accounts in use, because clients choose their ids. Further clients share one account per limit.
 const MAX_ACCOUNTS: usize = 100_000;
@@ -42,6 +46,8 @@ type Samples = VecDeque<(Instant, f64)>;
 #[derive(Default)]
 struct Accounts {
     samples: BTreeMap<u64, Arc<Mutex<Samples>>>,
+    /// The accounts that the metrics report.
+    usage: BTreeMap<u64, Arc<Usage>>,
     swept_at: Option<Instant>,
 }
 
@@ -72,15 +78,16 @@ impl Quotas {
 
     /// The meter of a quota. Its usage outlives connections and changes of the limit.
     pub(crate) fn meter(&self, Quota { limit, account }: Quota, now: Instant) -> Meter {
-        let (windows, Accounts { samples, swept_at }) = (self.windows, &mut *self.accounts.lock());
+        let (windows, Accounts { samples, usage, swept_at }) = (self.windows, &mut *self.accounts.lock());
         if swept_at.is_none_or(|at| windows.has_expired(at, now)) {
             *swept_at = Some(now);
             let is_recent = |samples: &Samples| samples.back().is_some_and(|last| !windows.has_expired(last.0, now));
             samples.retain(|_, samples| Arc::strong_count(samples) > 1 || is_recent(&samples.lock()));
+            usage.retain(|account, _| samples.contains_key(account));
         }
         let fits = samples.len() < MAX_ACCOUNTS || samples.contains_key(&account);
         let samples = samples.entry(if fits { account } else { limit.to_bits() }).or_default();
-        Meter { limit, windows, samples: Arc::clone(samples) }
+        Meter { limit, windows, samples: Arc::clone(samples), usage: None }
     }
 
     /// Counts a new connection, or returns its throttle time if its address has exceeded its rate.
@@ -97,6 +104,15 @@ impl Windows {
         now - start >= self.size * self.count
     }
 
+    /// Drops expired samples. Returns the usage, and the seconds to average it over.
+    fn measure(self, samples: &mut Samples, now: Instant) -> (f64, f64) {
+        while samples.front().is_some_and(|oldest| self.has_expired(oldest.0, now)) {
+            samples.pop_front();
+        }
+        let span = samples.front().map_or(0.0, |oldest| (now - oldest.0).as_secs_f64()).max(self.min_span());
+        (samples.iter().fold(0.0, |sum, (_, used)| sum + used), span)
+    }
+
     /// The least time that usage is averaged over, in seconds.
     fn min_span(self) -> f64 {
         (self.size * (self.count - 1).max(1)).as_secs_f64()
@@ -110,6 +126,7 @@ pub(crate) struct Meter {
     limit: f64,
     windows: Windows,
     samples: Arc<Mutex<Samples>>,
+    usage: Option<Arc<Usage>>,
 }
 
 impl Meter {
@@ -149,12 +166,12 @@ impl Meter {
     }
 
     fn throttle_ms(&self, samples: &mut Samples, additional: f64, now: Instant) -> i32 {
-        while samples.front().is_some_and(|oldest| self.windows.has_expired(oldest.0, now)) {
-            samples.pop_front();
+        let (used, span) = self.windows.measure(samples, now);
+        let throttle_ms = (((used + additional) / self.limit - span) * 1e3).round().max(0.0) as i32;
+        if let Some(usage) = self.usage.as_ref().filter(|_| throttle_ms > 0) {
+            usage.count_throttle(throttle_ms);
         }
-        let used = samples.iter().map(|(_, used)| used).sum::<f64>() + additional;
-        let span = samples.front().map_or(0.0, |oldest| (now - oldest.0).as_secs_f64()).max(self.windows.min_span());
-        ((used / self.limit - span) * 1e3).round().max(0.0) as i32
+        throttle_ms
     }
 }
 

@@ -1,7 +1,8 @@
 //! Per-connection state.
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 
 use milena_acl::{Authorizer, Caller, Identity};
 use milena_net::Peer;
@@ -19,6 +20,10 @@ pub struct Session {
     pub caller: Caller,
     /// The connection's quotas.
     pub throttle: Throttle,
+    /// Whether the last Fetch request came from a replica. Only the metrics use it.
+    pub is_replica: AtomicBool,
+    /// The client's software name and version, from ApiVersions.
+    pub software: OnceLock<[Box<str>; 2]>,
     authorizer: Option<Arc<Authorizer>>,
 }
 
@@ -41,7 +46,8 @@ impl Session {
             let principal = principal.as_ref().map(|it| format!("{}:{}", it.kind, it.name)).unwrap_or_default();
             authorizer.caller(Identity { principal, host: peer.remote.ip().to_canonical() })
         });
-        Self { peer, principal, caller, throttle: Throttle::default(), authorizer }
+        let (throttle, is_replica, software) = Default::default();
+        Self { peer, principal, caller, throttle, is_replica, software, authorizer }
     }
 
     /// The principal's name, which quotas go by.
@@ -52,7 +58,8 @@ impl Session {
     /// The session of the same connection after authentication.
     pub(crate) fn authenticated(&self, principal: Principal) -> Arc<Self> {
         tracing::debug!(peer = %self.peer.remote, listener = %self.peer.listener, user = &*principal.name, "authenticated");
-        Arc::new(Self::new(self.peer.clone(), Some(principal), self.authorizer.clone()))
+        let session = Self::new(self.peer.clone(), Some(principal), self.authorizer.clone());
+        Arc::new(Self { software: self.software.clone(), ..session })
     }
 }
 

@@ -37,8 +37,13 @@ impl Throttle {
         let (mut meters, table, now) = (self.0.lock(), quotas.table.load(), Instant::now());
         meters.take_if(|meters| !Arc::ptr_eq(&meters.table, &table) || meters.client_id != client_id);
         let meters = meters.get_or_insert_with(|| {
-            let meter = |key| Some(quotas.meter(table.clients.resolve(key, user, client_id)?, now));
-            let [produce, fetch, time] = ["producer_byte_rate", "consumer_byte_rate", "request_percentage"].map(meter);
+            let meter = |(key, resource)| {
+                let (quota, owner) = table.clients.resolve_with_owner(key, user, client_id)?;
+                Some(quotas.reported_meter(quota, resource, owner, now))
+            };
+            let [produce, fetch, time] =
+                [("producer_byte_rate", "Produce"), ("consumer_byte_rate", "Fetch"), ("request_percentage", "Request")]
+                    .map(meter);
             let (table, client_id) = (Arc::clone(&table), client_id.to_owned());
             Box::new(Meters { table, client_id, produce, fetch, time, is_exempt: false, muted_until: now })
         });

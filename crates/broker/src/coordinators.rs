@@ -27,6 +27,7 @@ mod load;
 mod markers;
 mod persister;
 mod produce;
+mod metrics;
 mod response;
 mod sender;
 mod shard;

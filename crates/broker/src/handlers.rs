@@ -82,6 +82,8 @@ pub(crate) fn routes() -> Vec<Route<Services>> {
         transaction::list_transactions::API.route(),
         group::consumer_group_heartbeat::API.route(),
         group::consumer_group_describe::API.route(),
+        admin::telemetry::GET_SUBSCRIPTIONS.route(),
+        admin::telemetry::PUSH.route(),
         admin::list_config_resources::API.route(),
         admin::describe_topic_partitions::API.route(),
         group::share_group_heartbeat::API.route(),

@@ -177,10 +177,14 @@ fn complete(
     (partition, before, proposal): &Submitted,
     result: &alter_partition_response::PartitionData<'_>,
 ) -> (bool, Result<(), ErrorCode>) {
+    let metrics = partition.metrics();
+    metrics.isr_failures.add(u64::from(result.error_code != 0));
     match ErrorCode(result.error_code) {
         ErrorCode::NONE if result.leader_epoch == proposal.leader_epoch.0 => {
             let isr = BrokerId::list_from_wire(&result.isr).to_vec();
             tracing::info!(%partition, from = ?before, to = ?isr, "the ISR has changed");
+            metrics.isr_shrinks.add(u64::from(isr.len() < before.len()));
+            metrics.isr_expands.add(u64::from(isr.len() > before.len()));
             let partition_epoch = PartitionEpoch(result.partition_epoch);
             partition.complete_isr_proposal(proposal, &AlterPartitionOutcome::Accepted { partition_epoch, isr });
             (true, Ok(()))

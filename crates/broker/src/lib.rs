@@ -14,15 +14,18 @@ mod lifecycle;
 mod listeners;
 pub mod log_levels;
 mod metadata_cache;
+mod monitor;
 mod producer_ids;
 mod publisher;
 mod purgatory;
 mod server;
 mod settings;
 mod share;
+mod telemetry;
 
 pub use controller_channel::{ControllerTransport, TransportFuture};
 pub use handlers::{api_versions_response, apis, check_api_versions, shared};
 pub use listeners::endpoint;
+pub use monitor::BrokerMonitor;
 pub use server::{Broker, BrokerError, BrokerSetup, StoppedBroker};
 pub use settings::net_config;

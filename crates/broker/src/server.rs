@@ -36,9 +36,11 @@ use crate::isr_changes::IsrChanges;
 use crate::lifecycle::{LifecycleDriver, LifecycleHandle, Registration, explain};
 use crate::listeners::Listeners;
 use crate::metadata_cache::{MetadataCache, NodeIdentity, Published};
+use crate::monitor::{BrokerMonitor, BrokerState};
 use crate::producer_ids::ProducerIds;
 use crate::publisher::{Publisher, PublisherHandle, PublisherQueue, RecoveredLeaders};
 use crate::share::{ShareContext, ShareSessions};
+use crate::telemetry::Telemetry;
 
 /// How long shutdown waits for in-flight requests.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -122,6 +124,7 @@ struct Components {
     workers: ThreadPool,
     fetchers: Arc<Fetchers>,
     cleaner: Option<LogCleaner>,
+    monitor: Arc<BrokerMonitor>,
     /// Whether the logs may have been opened.
     has_logs: bool,
     /// The tasks that write to logs.
@@ -194,6 +197,7 @@ impl Broker {
             workers: env.pool("worker", bound.reactors()),
             fetchers: Arc::new(fetchers),
             cleaner: None,
+            monitor: BrokerMonitor::new(&metadata, &storage, &replicas),
             has_logs: false,
             log_tasks: Vec::new(),
             cluster_tasks: vec![task],
@@ -234,10 +238,12 @@ impl Broker {
     /// When the controller can't record the shutdown. The next start then runs recovery.
     pub async fn stop(self) -> Result<StoppedBroker, BrokerError> {
         let Self { server, mut components, .. } = self;
+        components.monitor.set_state(BrokerState::PendingControlledShutdown);
         if components.has_active_peer() {
             // The outcome stays, and is checked below.
             _ = components.hand_over().await;
         }
+        components.monitor.set_state(BrokerState::ShuttingDown);
         server.shutdown(STOP_TIMEOUT).await;
         components.stop_log_work().await;
         let shut_down = components.hand_over().await;
@@ -279,6 +285,7 @@ impl Components {
         let caught_up = recovery::catch_up(&self.lifecycle, &self.metadata, &mut updates).await;
         caught_up.map_err(|error| BrokerError::Controller { step: "register", error })?;
         self.has_logs = true;
+        self.monitor.set_state(BrokerState::Recovery);
         let opened = recovery::open_logs(&self.metadata, &self.storage, &self.replicas)?;
         self.env.fatal().check()?;
         let (config, storage, replicas) = (Arc::clone(&self.metadata.config()), &self.storage, &self.replicas);
@@ -328,6 +335,7 @@ impl Components {
             guarded_replicas: GuardedReplicas::new(Arc::clone(replicas)),
             guarded_metadata: GuardedMetadata::new(Arc::clone(&self.metadata)),
             readers: Readers(self.readers.clone()),
+            telemetry: Telemetry::new(&self.env, Arc::clone(&self.metadata)),
             workers: self.workers.clone(),
             env: self.env.clone(),
         };
@@ -335,7 +343,11 @@ impl Components {
         let dispatch =
             Dispatch::new(ListenerKind::Broker, routes, &services, policies, unstable, self.workers.clone(), fatal);
         let dispatch = dispatch.on_disconnect(move |peer| services.share_sessions.disconnected(peer.id));
-        Ok((dispatch.listen(bound)?, opened))
+        self.env.metrics().register(Arc::clone(&self.coordinators));
+        bound.report_load();
+        let server = dispatch.listen(bound)?;
+        self.monitor.set_state(BrokerState::Running);
+        Ok((server, opened))
     }
 
     fn share_sessions(&self) -> Arc<ShareSessions> {

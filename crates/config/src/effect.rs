@@ -40,7 +40,7 @@ impl Settings {
         let config = LazyCell::new(|| BrokerConfig::load(self).ok());
         let has_no_effect = |(name, setting): &(&str, &Setting)| match listener_base(name) {
             base if is_security(base.unwrap_or(name)) && definition_of(name).is_some_and(|d| d.effective) => {
-                !config.as_ref().is_some_and(|config| secures_listener(config, name))
+                !config.as_ref().is_some_and(|config| secures_listener(config, name) || secures_https(config, name))
                     && (base.is_some() || !is_default(name, setting))
             }
             Some(_) => is_known(name) && !config.as_ref().is_some_and(|config| is_listener_limit(config, name)),
@@ -76,6 +76,13 @@ fn secures_listener(config: &BrokerConfig, name: &str) -> bool {
             name == base && name != "sasl.jaas.config" && !(name == "ssl.client.auth" && protocol.has_sasl());
         has_layer && (is_for_all || name.starts_with(&format!("listener.name.{}.", listener.to_lowercase())))
     })
+}
+
+/// Whether a TLS key applies to the console or the metrics.
+fn secures_https(config: &BrokerConfig, name: &str) -> bool {
+    let is_https = |key| config.str(key).is_some_and(|address| address.starts_with("https://"));
+    name.trim_start_matches("listener.name.https.").starts_with("ssl.")
+        && (is_https("milena.console.listener") || is_https("milena.metrics.listener"))
 }
 
 /// Whether `name` is a connection limit of a listener that the node opens. Kafka, too, requires the prefix in lower case.

@@ -10,7 +10,7 @@ const MAX_BYTES: usize = 64 << 10;
 ///
 /// # Errors
 /// The compiler's message, if the expression is invalid or too large.
-pub fn whole_match(expression: &str) -> Result<impl Fn(&str) -> bool, String> {
+pub fn whole_match(expression: &str) -> Result<impl Fn(&str) -> bool + use<>, String> {
     // Compile it alone first, to reject patterns such as `a)(b` that are valid only inside the wrapping group.
     let compiled = compile(expression).and_then(|_| compile(&format!(r"\A(?:{expression})\z")));
     compiled.map(|regex| move |name: &str| regex.is_match(name)).map_err(|error| error.to_string())

@@ -33,6 +33,7 @@ mod offsets;
 mod record;
 mod share;
 mod streams;
+mod summary;
 mod sync;
 mod timeouts;
 
@@ -65,6 +66,7 @@ use share::ShareGroup;
 pub use share::{PartitionChange, ShareHeartbeat, StateChange};
 use streams::StreamsGroup;
 pub use streams::{DescriptionUpdate, StreamsHeartbeat, StreamsReply};
+pub use summary::GroupSummary;
 
 pub(crate) type GroupCx<'c, 'i> = Cx<'c, 'i, Groups>;
 

@@ -118,6 +118,12 @@ impl Configs {
         self.resources.iter()
     }
 
+    /// The configs of each resource of one type.
+    pub fn of_kind(&self, kind: ConfigResourceType) -> impl Iterator<Item = &Arc<ConfigMap>> {
+        let from = self.resources.range(ConfigResource { kind, name: String::new() }..);
+        from.take_while(move |(resource, _)| resource.kind == kind).map(|(_, configs)| configs)
+    }
+
     pub(crate) fn set(&mut self, resource: &ConfigResource, name: &str, value: Option<&str>) {
         let mut map = self.resources.get(resource).cloned().unwrap_or_default();
         let entries = Arc::make_mut(&mut map);

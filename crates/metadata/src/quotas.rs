@@ -58,13 +58,24 @@ impl ClientQuotas {
     /// The quota `key` of the most specific entity that has it. The user ranks before the client id, and for each a name
     /// ranks before the default, and the default before an entity without that part.
     pub fn resolve(&self, key: &str, user: &str, client_id: &str) -> Option<Quota> {
+        self.resolve_with_owner(key, user, client_id).map(|(quota, _)| quota)
+    }
+
+    /// Also returns the user and the client id that own the quota. Each is `None` if all share it.
+    pub fn resolve_with_owner<'n>(
+        &self,
+        key: &str,
+        user: &'n str,
+        client_id: &'n str,
+    ) -> Option<(Quota, [Option<&'n str>; 2])> {
         let parts = |kind, name| [Some((kind, Some(name))), Some((kind, None)), None];
         let mut entities =
             parts("user", user).into_iter().flat_map(|user| parts("client-id", client_id).map(|id| [user, id]));
         entities.find_map(|parts| {
             let entity = parts.into_iter().flatten().map(|(kind, name)| (String::from(kind), name.map(String::from)));
             let limit = *self.get(&entity.collect())?.get(key)?;
-            Some(Quota::new(limit, (key, parts[0].and(Some(user)), parts[1].and(Some(client_id)))))
+            let owner = [parts[0].and(Some(user)), parts[1].and(Some(client_id))];
+            Some((Quota::new(limit, (key, owner)), owner))
         })
     }
 

@@ -11,6 +11,7 @@ use milena_security::ServerTls;
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::accept::Accepted;
+use crate::metrics::ConnectionEvent;
 use crate::stream::{Stream, TlsStream};
 
 /// Limit on a reactor's handshakes. The oldest makes way, so that silent peers cannot keep others out.
@@ -39,11 +40,13 @@ impl Handshakes {
             oldest.abort();
         }
         let (peer, id) = (accepted.peer.clone(), accepted.peer.id);
+        let connections = accepted.permit.connections();
         let handshake = tokio::time::timeout(self.timeout, run(accepted, tls, threads));
         let task = self.tasks.spawn_local(async move {
             let result = handshake.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
             let log = |error: &io::Error| match error.kind() {
                 io::ErrorKind::InvalidData | io::ErrorKind::TimedOut => {
+                    connections.count(&peer.listener, ConnectionEvent::AuthenticationFailed);
                     tracing::info!(peer = %peer.remote, listener = %peer.listener, "TLS handshake failed: {error}");
                 }
                 // Health checks connect and leave.

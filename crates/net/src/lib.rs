@@ -22,6 +22,8 @@ mod limits;
 /// Listening sockets.
 mod listener;
 mod listener_set;
+/// The metrics of listeners, reactors and replies.
+mod metrics;
 /// The output buffer of bytes and file ranges.
 mod outgoing;
 /// The pool of free buffers.
@@ -60,6 +62,7 @@ pub use error::NetError;
 pub use frames::Frames;
 pub use limits::{Claim, Connections};
 pub use listener_set::ListenerSet;
+pub use metrics::{ConnectionEvent, ReplyErrors, ReplyTimer};
 pub use milena_io::FileOwner;
 pub use outgoing::{FileRange, Outgoing};
 pub use replies::Replies;

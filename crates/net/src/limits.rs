@@ -7,10 +7,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
+use milena_metrics::{Collector, Exposition};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::ConnectionLimits;
+use crate::metrics::{ConnectionEvent, EVENTS, collect_listener};
 
 /// A creation rate allows a burst of this window's worth of connections. Kafka measures the rate over the same window.
 const RATE_WINDOW: Duration = Duration::from_secs(10);
@@ -38,6 +40,7 @@ struct Counts {
 #[derive(Debug, Default)]
 struct ListenerCounts {
     open: usize,
+    events: [u64; EVENTS.len()],
     rate: Rate,
 }
 
@@ -66,6 +69,10 @@ impl Counts {
         if self.is_protected(listener) { own } else { own.max(self.rate.record(self.limits.max_rate, now)) }
     }
 
+    fn count(&mut self, listener: &Arc<str>, event: ConnectionEvent) {
+        self.per_listener.entry(Arc::clone(listener)).or_default().events[event as usize] += 1;
+    }
+
     fn is_protected(&self, listener: &str) -> bool {
         self.protected.as_deref() == Some(listener)
     }
@@ -84,6 +91,7 @@ impl Counts {
         }
         *self.per_ip.entry(ip).or_default() += 1;
         self.per_listener.entry(Arc::clone(listener)).or_default().open += 1;
+        self.count(listener, ConnectionEvent::Created);
         self.total += 1;
         Ok(())
     }
@@ -102,6 +110,12 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+impl Collector for Connections {
+    fn collect(&self, out: &mut Exposition) {
+        lock(&self.counts).per_listener.iter().for_each(|(name, it)| collect_listener(name, it.open, &it.events, out));
+    }
+}
+
 impl Connections {
     pub(crate) fn new(limits: ConnectionLimits, protected: Option<Arc<str>>) -> Self {
         let counts = Counts {
@@ -113,6 +127,11 @@ impl Connections {
             per_listener: HashMap::new(),
         };
         Self { counts: Mutex::new(counts), released: Notify::new() }
+    }
+
+    /// Counts an event for the metrics.
+    pub fn count(&self, listener: &Arc<str>, event: ConnectionEvent) {
+        lock(&self.counts).count(listener, event);
     }
 
     /// Replaces the limits. Existing connections stay open.
@@ -156,10 +175,17 @@ impl Connections {
     }
 }
 
+impl Permit {
+    pub(crate) fn connections(&self) -> Arc<Connections> {
+        Arc::clone(&self.connections)
+    }
+}
+
 impl Drop for Permit {
     fn drop(&mut self) {
         let mut counts = lock(&self.connections.counts);
         counts.total -= 1;
+        counts.count(&self.listener, ConnectionEvent::Closed);
         if let Some(listener) = counts.per_listener.get_mut(&self.listener) {
             listener.open -= 1;
         }
@@ -188,6 +214,10 @@ pub(crate) struct ReceiveMemory {
 impl ReceiveMemory {
     pub(crate) fn new(limit: u64) -> Self {
         Self { limit, claimed: AtomicU64::new(0), waiting: Mutex::default() }
+    }
+
+    pub(crate) fn claimed(&self) -> u64 {
+        self.claimed.load(Ordering::Relaxed)
     }
 
     pub(crate) fn limit(&self) -> u64 {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use milena_io::{File, FileOwner};
 
 use crate::frames::PREFIX_BYTES;
+use crate::metrics::ReplyErrors;
 use crate::spare;
 
 /// A range of a file.
@@ -82,6 +83,7 @@ pub struct Outgoing {
     sent: usize,
     /// Number of ranges already sent.
     ranges_sent: usize,
+    pub(crate) errors: Option<Box<ReplyErrors>>,
 }
 
 impl Default for Outgoing {
@@ -99,7 +101,13 @@ impl Outgoing {
 
     /// Nothing to send; allocates nothing.
     pub(crate) const fn empty() -> Self {
-        Self { bytes: Vec::new(), ranges: Vec::new(), file_bytes: 0, sent: 0, ranges_sent: 0 }
+        Self { bytes: Vec::new(), ranges: Vec::new(), file_bytes: 0, sent: 0, ranges_sent: 0, errors: None }
+    }
+
+    /// Notes an error in a reply, for [`Service::count_errors`](crate::Service::count_errors).
+    #[cold]
+    pub fn note_error(&mut self, request_type: i16, code: i16) {
+        *self.errors.get_or_insert_default().0.entry((request_type, code)).or_default() += 1;
     }
 
     /// Sends a range of a file after all bytes so far and before those appended later.
@@ -177,6 +185,9 @@ impl Outgoing {
         if self.is_empty() && self.bytes.capacity() < other.bytes.len() {
             *self = other;
             return;
+        }
+        if let Some(errors) = other.errors {
+            self.errors.get_or_insert_default().merge(&errors);
         }
         let shift = self.bytes.len();
         self.bytes.extend_from_slice(&other.bytes);

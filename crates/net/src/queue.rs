@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use crate::later::{self, RecyclableFuture};
+use crate::metrics::ReplyTimer;
 use crate::outgoing::{Outgoing, TooLong};
 use crate::reply::{Content, Pipelining, Reply};
 
@@ -31,6 +32,7 @@ struct Slot {
     /// No further frame is served until this reply is built.
     holds: bool,
     after: Outgoing,
+    timer: Option<ReplyTimer>,
 }
 
 enum SlotState {
@@ -114,7 +116,15 @@ impl ReplyQueue {
         let holds = pipelining == Pipelining::Hold;
         self.held += usize::from(holds);
         self.fresh += 1;
-        self.slots.push_back(Slot { state: SlotState::Fresh(reply), holds, after: Outgoing::empty() });
+        self.slots.push_back(Slot { state: SlotState::Fresh(reply), holds, after: Outgoing::empty(), timer: None });
+    }
+
+    /// Stops `timer` when the last queued reply is ready to send. An immediate reply behind a timed one is ready now.
+    pub(crate) fn time(&mut self, timer: ReplyTimer) {
+        match self.slots.back_mut() {
+            Some(slot) if slot.timer.is_none() => slot.timer = Some(timer),
+            _ => timer.stop(),
+        }
     }
 
     /// Closes the connection after the queued replies are sent.
@@ -202,11 +212,14 @@ impl ReplyQueue {
             slot.state.resolve(reply);
         }
         while let Some(Slot { state: SlotState::Done(_), .. }) = self.slots.front()
-            && let Some(Slot { state: SlotState::Done(reply), after, holds }) = self.slots.pop_front()
+            && let Some(Slot { state: SlotState::Done(reply), after, holds, timer }) = self.slots.pop_front()
         {
             self.held -= usize::from(holds);
             self.behind -= reply.len() + after.len();
             self.send(reply, after);
+            if let Some(timer) = timer {
+                timer.stop();
+            }
         }
         if self.slots.is_empty() && self.slots.capacity() > MAX_IDLE_SLOTS {
             self.slots = VecDeque::new();

@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use crate::accept::{self, Accepted};
 use crate::connection::Connection;
 use crate::handshake::{Established, Handshakes};
+use crate::limits::lock;
 use crate::listener::Listener;
 use crate::listener_set::{ListenerSet, Removal};
 use crate::state::{ReactorState, ServerState};
@@ -54,6 +55,7 @@ impl<S: Service> ReactorSetup<S> {
             let _running = running;
             match runtime() {
                 Ok(runtime) => {
+                    lock(&self.shared.load).add(runtime.handle());
                     let _ = built.send(Ok(()));
                     runtime.block_on(self.run(stopped));
                 }

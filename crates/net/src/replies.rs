@@ -7,7 +7,7 @@ use crate::frames::Gate;
 use crate::limits::{Claim, ReceiveMemory};
 use crate::outgoing::TooLong;
 use crate::queue::{ReplyLimits, ReplyQueue};
-use crate::{Outgoing, Pipelining, Reply, later};
+use crate::{Outgoing, Pipelining, Reply, ReplyTimer, later};
 
 /// Collects the replies to the frames of one [`Service::serve`](crate::Service::serve) call, in frame order.
 pub struct Replies<'a> {
@@ -90,6 +90,11 @@ impl<'a> Replies<'a> {
         };
         self.queue.push(later::future(unmuted), Pipelining::Hold);
         self.gate.shut();
+    }
+
+    /// Stops `timer` when the latest reply is ready to send.
+    pub fn time(&mut self, timer: ReplyTimer) {
+        self.queue.time(timer);
     }
 
     /// Sends no reply for the frame, as for a Produce with acks=0.

@@ -64,6 +64,11 @@ impl BoundServer {
         &self.shared.security
     }
 
+    /// Reports the memory and the reactors in the node's metrics. Only one server of a node can do so.
+    pub fn report_load(&self) {
+        self.env.metrics().register(Arc::clone(&self.shared));
+    }
+
     /// Number of reactors to start.
     pub fn reactors(&self) -> usize {
         self.shared.config.reactors.unwrap_or_else(|| self.env.cores()).max(1)

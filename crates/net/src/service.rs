@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{Frames, Replies};
+use crate::{Frames, Replies, ReplyErrors};
 
 /// The two ends of a connection.
 #[derive(Debug, Clone)]
@@ -50,6 +50,9 @@ pub trait Service: Send + Sync + 'static {
     fn may_use_reserve(&self, _head: &[u8]) -> bool {
         false
     }
+
+    /// Replies with these [errors](crate::Outgoing::note_error) are about to be sent.
+    fn count_errors(&self, _errors: &ReplyErrors) {}
 
     /// The connection has ended; outstanding replies were dropped.
     fn disconnect(&self, session: Self::Session);

@@ -3,19 +3,21 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex};
 use std::task::Waker;
 use std::time::Duration;
 
+use milena_metrics::{Collector, Exposition};
 use milena_runtime::{Env, ThreadPool};
 use milena_security::NodeSecurity;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::NetConfig;
-use crate::limits::{Connections, ReceiveMemory};
 use crate::listener_set::Removal;
+use crate::limits::{Connections, ReceiveMemory, lock};
+use crate::metrics::ReactorLoad;
 use crate::pool::{BufferPool, READ_BUFFER_BYTES};
 use crate::reserve::RESERVE_DIVISOR;
 use crate::unauthenticated::UnauthenticatedMemory;
@@ -31,6 +33,7 @@ pub(crate) struct ServerState {
     pub(crate) memory: Arc<ReceiveMemory>,
     /// For frames that are read while `memory` is exhausted.
     pub(crate) reserve: Arc<ReceiveMemory>,
+    pub(crate) load: Mutex<ReactorLoad>,
     pub(crate) next_connection_id: AtomicU64,
     pub(crate) security: Arc<NodeSecurity>,
     pub(crate) handshake_threads: ThreadPool,
@@ -46,13 +49,24 @@ impl ServerState {
         let handshake_threads = env.pool("handshake", env.cores() / 2);
         Self {
             config,
-            connections,
+            connections: env.metrics().register(connections),
+            load: Mutex::default(),
             memory,
             reserve,
             security,
             handshake_threads,
             next_connection_id: AtomicU64::new(0),
         }
+    }
+}
+
+impl Collector for ServerState {
+    fn collect(&self, out: &mut Exposition) {
+        let used = self.memory.claimed();
+        out.gauge("kafka_network_socketserver_memorypoolused", "Bytes that requests in progress hold.").value(used);
+        out.gauge("kafka_network_socketserver_memorypoolavailable", "Bytes until reading requests pauses.")
+            .value(self.memory.limit().saturating_sub(used));
+        lock(&self.load).collect(out);
     }
 }
 

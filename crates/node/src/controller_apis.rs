@@ -25,7 +25,7 @@ use milena_runtime::{Env, ThreadPool};
 use milena_types::BrokerId;
 
 use crate::controller::{ControllerError, ControllerHandle, HeartbeatConnections, top_level_error};
-use crate::quorum::{LeaderHandle, Quorum};
+use crate::quorum::{LeaderHandle, Quorum, note_top_level_error};
 pub(crate) use listener::ControllerListener;
 
 const ALTER: Access = Access::Cluster(Operation::Alter);
@@ -200,7 +200,10 @@ fn submit(mut request: OwnedRequest, controller: ControllerHandle) -> HandlerFut
         if let Some(sender) = sender.filter(|_| top_level_error(&body) == ErrorCode::NONE) {
             controller.connections().on_accepted(sender);
         }
-        frame(|out| request.call().relay(out, &body))
+        frame(|out| {
+            note_top_level_error(header.key, &body, out);
+            request.call().relay(out, &body)
+        })
     })
 }
 

@@ -2,6 +2,7 @@
 //! leads, and publishes committed metadata. All requests that are queued when a round starts share one fsync.
 
 mod leader;
+mod metrics;
 mod network;
 mod options;
 mod probes;
@@ -27,6 +28,7 @@ use tokio::task::JoinSet;
 
 use crate::controller::{ControllerHandle, ControllerTaskError, Driver, RequestQueues};
 pub(crate) use leader::{Leader, LeaderHandle};
+pub(crate) use metrics::{QuorumMetrics, note_top_level_error};
 use network::{Network, Outcome};
 pub(crate) use options::metadata_options;
 use probes::Probes;
@@ -69,7 +71,8 @@ impl Quorum {
         let is_alone = log.is_only_voter() && !is_listening;
         let name = if config.is_controller() { "controller" } else { "raft" };
         let security = SecurityUpdater::start(env, &config, &log)?;
-        let policies = Policies::new(&config);
+        let policies = env.metrics().register(Policies::new(&config));
+        let metrics = QuorumMetrics::new(env, config.is_controller());
         let network = Network::new(env, &config, &cluster_id);
         let listener = config.inter_broker_listener_name().to_owned();
         let driver = Driver::start(env.clone(), log, config, cluster_id, incarnation_id, is_listening)?;
@@ -79,6 +82,7 @@ impl Quorum {
         publisher.start(driver.log());
         let leader = LeaderHandle::default();
         leader.update(driver.log());
+        metrics.update(driver.log(), &[]);
         let is_killed = Arc::<AtomicBool>::default();
         let is_probing = is_listening && driver.log().options().raft.fast_failover;
         let replica = Replica {
@@ -90,6 +94,7 @@ impl Quorum {
             is_killed: Arc::clone(&is_killed),
             driver,
             queues,
+            metrics,
             network,
             publisher,
             security,
@@ -142,6 +147,7 @@ struct Replica {
     /// At most one request about this controller's membership, and one to a prospective voter.
     calls: JoinSet<(ApiKey, Result<Vec<u8>, RpcError>)>,
     probes: Probes,
+    metrics: Arc<QuorumMetrics>,
     snapshots: Snapshots,
     is_killed: Arc<AtomicBool>,
     leader: LeaderHandle,
@@ -205,6 +211,7 @@ impl Replica {
         }
         self.leader.update(self.driver.log());
         self.security.follow(self.driver.log(), &output.updates);
+        self.metrics.update(self.driver.log(), &output.updates);
         publish_policies(&self.policies, self.driver.log());
         self.publisher.publish(self.driver.log(), output.updates).await;
         for (responder, response) in output.responses {

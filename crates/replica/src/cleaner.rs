@@ -2,6 +2,7 @@
 //! itself is in the log crate.
 
 mod manager;
+mod metrics;
 mod throttler;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +23,7 @@ use crate::retention;
 use crate::settings::LiveConfig;
 use crate::storage::Storage;
 use manager::{CleanerManager, LogToClean};
+use metrics::CleanerMetrics;
 use throttler::Throttler;
 
 /// How often an idle or throttled thread rereads the settings.
@@ -39,6 +41,7 @@ struct Shared {
     replicas: Arc<Replicas>,
     config: LiveConfig,
     manager: CleanerManager,
+    metrics: Mutex<CleanerMetrics>,
     throttler: Mutex<Throttler>,
     threads: Mutex<Threads>,
     stop: Condvar,
@@ -64,6 +67,7 @@ impl LogCleaner {
             replicas,
             config,
             manager: CleanerManager::default(),
+            metrics: Mutex::default(),
             throttler: Mutex::default(),
             threads: Mutex::default(),
             stop: Condvar::new(),
@@ -71,6 +75,7 @@ impl LogCleaner {
         if shared.config.load().log_cleaner_enable() {
             shared.start_missing()?;
         }
+        shared.storage.env().metrics().register(Arc::clone(&shared));
         Ok(Self(shared))
     }
 
@@ -150,12 +155,15 @@ impl Shared {
     /// Cleans the dirtiest log. Returns false if no log was due or the cleaning failed.
     fn clean_dirtiest(self: &Arc<Self>, number: usize) -> bool {
         let now_ms = self.storage.env().now_ms();
-        let Some(chosen) = self.manager.choose(&self.replicas, now_ms) else { return false };
+        let chosen = self.manager.choose(&self.replicas, now_ms);
+        self.metrics.lock().on_search(self.storage.env().monotonic(), chosen.as_ref());
+        let Some(chosen) = chosen else { return false };
         let partition = Arc::clone(&chosen.partition);
         let cleaned = catch_unwind(AssertUnwindSafe(|| self.clean(number, &chosen, now_ms)));
         let outcome = match cleaned {
             Ok(Ok(cleaned)) => {
                 log_cleaning(&partition, number, &chosen, &cleaned);
+                self.metrics.lock().on_cleaned(&cleaned);
                 true
             }
             Ok(Err(CleanError::Aborted)) => {

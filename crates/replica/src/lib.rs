@@ -5,6 +5,7 @@ pub mod cleaner;
 pub mod directory;
 pub mod fetcher;
 pub mod maintenance;
+pub mod metrics;
 pub mod millis;
 pub mod mover;
 pub mod partition;

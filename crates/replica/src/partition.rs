@@ -10,6 +10,7 @@ mod leader;
 mod offsets;
 mod read;
 mod role;
+mod traffic;
 mod waiters;
 
 use std::fmt;
@@ -27,6 +28,7 @@ use milena_types::{AtomicOffset, BrokerId, LeaderEpoch, Offset};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::directory::Directory;
+use crate::metrics::TopicTraffic;
 use crate::settings::PartitionSettings;
 use flush::Flushes;
 pub use flusher::Flusher;
@@ -110,6 +112,8 @@ pub struct Partition {
     /// When the disk last rejected an append, in ms since 1970, and why. Valid while `failing` is set.
     last_failure: Mutex<Option<(i64, String)>>,
     waiters: Waiters,
+    traffic: Arc<TopicTraffic>,
+    follower_lag: AtomicI64,
     flushes: Flushes,
     flusher: Arc<Flusher>,
     listeners: Mutex<Vec<Arc<dyn CommitListener>>>,
@@ -130,6 +134,8 @@ impl Partition {
         static OPENED: AtomicUsize = AtomicUsize::new(1);
         let high_watermark = high_watermark.max(log.log_start_offset()).min(log.log_end_offset());
         Self {
+            traffic: flusher.metrics.topic(&topic.name),
+            follower_lag: AtomicI64::new(0),
             topic,
             index,
             sequence: OPENED.fetch_add(1, Ordering::Relaxed),
@@ -177,6 +183,7 @@ impl Partition {
         now_ms: i64,
     ) -> Result<(Appended, CommitTicket), AppendError> {
         self.append_with(None, |log, leader_epoch| log.append(batches, guards, leader_epoch, now_ms))
+            .inspect(|(appended, _)| self.count_appended(batches, appended))
     }
 
     /// The LogAppendTime, in ms, for batches appended while the guard is held. The guard keeps the log's timestamps in
@@ -199,6 +206,7 @@ impl Partition {
     ) -> Result<(Appended, CommitTicket), AppendError> {
         self.check_min_isr().map_err(|_| AppendError::NotEnoughReplicas)?;
         self.append_with(Some(leader_epoch), |log, epoch| log.append_as_coordinator(batch, guard, epoch, now_ms))
+            .inspect(|(appended, _)| self.count_appended(&[batch], appended))
     }
 
     /// Starts verifying a transaction with its coordinator, which must precede its first batch. Pass the guard with

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_io::{Clock, Disk, RealClock, RealDisk, RealRng, Rng, SimRng};
+use milena_metrics::Registry;
 use milena_rpc::{Connector, SecuredConnector, TcpConnector};
 use milena_security::{NodeSecurity, Properties, Target};
 use parking_lot::Mutex;
@@ -22,6 +23,7 @@ pub struct Env {
     connector: Option<Arc<dyn Connector>>,
     disk: Arc<dyn Disk>,
     fatal: FatalErrors,
+    metrics: Registry,
     network: Option<Arc<dyn Network>>,
     rng: EnvRng,
     security: Arc<NodeSecurity>,
@@ -37,8 +39,18 @@ impl Env {
 
     /// Real threads and random numbers, with the given clock and disk.
     pub fn threaded(clock: Arc<dyn Clock>, disk: Arc<dyn Disk>) -> Self {
-        let (fatal, security) = Default::default();
-        Self { clock, connector: None, disk, fatal, network: None, rng: EnvRng(None), security, simulated: false }
+        let (fatal, metrics, security) = Default::default();
+        Self {
+            clock,
+            connector: None,
+            disk,
+            fatal,
+            metrics,
+            network: None,
+            rng: EnvRng(None),
+            security,
+            simulated: false,
+        }
     }
 
     /// Runs every task and job as a local task of the calling thread's tokio runtime, with seeded random numbers.
@@ -108,6 +120,17 @@ impl Env {
                 Err(error) => tracing::warn!(%listener, "keeping the previous TLS stores: {error}"),
             }
         }
+    }
+
+    /// Has the node's components register with `metrics`.
+    #[must_use]
+    pub fn with_metrics(self, metrics: Registry) -> Self {
+        Self { metrics, ..self }
+    }
+
+    /// The components that have metrics.
+    pub fn metrics(&self) -> &Registry {
+        &self.metrics
     }
 
     /// The clock.

@@ -153,6 +153,20 @@ impl<E: CoordinatorEngine> Coordinator<E> {
         shards.by_partition.get(partition_for(key, shards.partitions) as usize).cloned().flatten()
     }
 
+    /// Shows each active engine to `read`, under its lock. Returns the number of engines in each state. For metrics: it
+    /// checks no ACLs, and includes uncommitted changes.
+    pub(super) fn inspect(&self, read: &mut dyn FnMut(&E)) -> [(&'static str, usize); 3] {
+        let (mut active, mut failed, mut loading) = (0, 0, 0);
+        for shard in self.shards.load().by_partition.iter().flatten() {
+            match shard.inspect(read) {
+                true => active += 1,
+                false if shard.has_ended() => failed += 1,
+                false => loading += 1,
+            }
+        }
+        [("active", active), ("failed", failed), ("loading", loading)]
+    }
+
     /// The engine on a partition.
     pub(super) fn shard_at(&self, partition: i32) -> Option<Arc<Shard<E>>> {
         self.shards.load().by_partition.get(usize::try_from(partition).ok()?).cloned().flatten()

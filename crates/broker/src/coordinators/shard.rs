@@ -190,6 +190,13 @@ impl<E: CoordinatorEngine> Shard<E> {
         E::load_buffer_bytes(&self.shared.metadata.config())
     }
 
+    /// Shows the engine to `read` if it is active, and returns whether it is.
+    pub(super) fn inspect(&self, read: &mut dyn FnMut(&E)) -> bool {
+        let State::Active(active) = &*self.state.lock() else { return false };
+        read(active.runtime.engine());
+        true
+    }
+
     /// Whether the engine has been stopped.
     pub(super) fn has_ended(&self) -> bool {
         matches!(&*self.state.lock(), State::Ended)

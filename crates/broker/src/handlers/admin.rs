@@ -15,3 +15,4 @@ pub(super) mod forwarded;
 pub(super) mod list_config_resources;
 pub(super) mod metadata;
 pub(super) mod security;
+pub(super) mod telemetry;

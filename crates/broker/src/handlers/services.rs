@@ -16,6 +16,7 @@ use crate::isr_changes::IsrChanges;
 use crate::metadata_cache::MetadataCache;
 use crate::publisher::PublisherHandle;
 use crate::share::ShareSessions;
+use crate::telemetry::Telemetry;
 
 /// Threads for disk reads that must not block a reactor.
 #[derive(Clone)]
@@ -59,6 +60,7 @@ services! {
     guarded_replicas: GuardedReplicas,
     guarded_metadata: GuardedMetadata,
     readers: Readers,
+    telemetry: Arc<Telemetry>,
     env: Env,
     apis: Arc<[ApiSpec]>,
 }

@@ -67,6 +67,10 @@ pub(super) struct ConsumerGroup {
 }
 
 impl ConsumerGroup {
+    pub(super) fn len(&self) -> usize {
+        self.members.len()
+    }
+
     /// Whether the group has no members.
     pub(super) fn is_empty(&self) -> bool {
         self.members.is_empty()

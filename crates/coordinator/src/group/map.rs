@@ -54,6 +54,11 @@ macro_rules! group_types {
                 match self { $(Self::$variant(_) => $name,)* }
             }
 
+            /// The number of members.
+            pub(super) fn len(&self) -> usize {
+                match self { $(Self::$variant(group) => group.len(),)* }
+            }
+
             /// Whether the group has no members.
             pub(super) fn is_empty(&self) -> bool {
                 match self { $(Self::$variant(group) => group.is_empty(),)* }

@@ -52,6 +52,10 @@ struct Member {
 }
 
 impl ShareGroup {
+    pub(super) fn len(&self) -> usize {
+        self.members.len()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.members.is_empty()
     }

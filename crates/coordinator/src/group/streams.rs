@@ -63,6 +63,10 @@ pub(super) struct StreamsGroup {
 }
 
 impl StreamsGroup {
+    pub(super) fn len(&self) -> usize {
+        self.members.len()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.members.is_empty()
     }

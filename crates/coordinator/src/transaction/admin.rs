@@ -10,6 +10,11 @@ use super::{TransactionCx, Transactions};
 use crate::engine::Ticket;
 
 impl Transactions {
+    /// The name of each transactional id's state.
+    pub fn states(&self) -> impl Iterator<Item = &'static str> {
+        self.all.values().map(|known| known.state.name())
+    }
+
     pub(super) fn list(&self, ticket: Ticket, filter: &ListFilter<'_>, cx: &mut TransactionCx<'_, '_>) {
         let now_ms = cx.now().wall_ms;
         let matches = |id: &str, known: &Transaction| {

@@ -134,6 +134,12 @@ pub fn read_optimistically<T>(
 }
 
 impl LogView {
+    /// The base offset, the size and the largest timestamp of each segment. May read time indexes.
+    pub fn describe_segments(&self) -> Vec<(Offset, u64, Option<i64>)> {
+        let newest = |segment: &Segment| segment.newest(&self.files).ok().map(|it| it.timestamp).filter(|ms| *ms >= 0);
+        self.segments.iter().map(|segment| (segment.base_offset, segment.size, newest(segment))).collect()
+    }
+
     /// As [`Log::aborted_transactions`], for a slice read from this view.
     ///
     /// # Errors

@@ -60,9 +60,11 @@ fn every_advertised_version_gets_a_response() {
 
 #[test]
 fn the_advertised_apis_match_the_registry() {
-    let node = Node::start();
+    let node = Node::start_with(&["milena.metrics.listener=localhost:0"]);
     let registered = milena_broker::apis().into_iter().map(|api| (api.key.0, api.advertised_min, *api.versions.end()));
-    assert_eq!(advertised(&mut node.client()), registered.collect::<Vec<_>>());
+    assert_eq!(advertised(&mut node.client()), registered.clone().collect::<Vec<_>>());
+    let without_telemetry = registered.filter(|api| !name_of(api.0).contains("Telemetry"));
+    assert_eq!(advertised(&mut Node::start().client()), without_telemetry.collect::<Vec<_>>());
 }
 
 #[test]

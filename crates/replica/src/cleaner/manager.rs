@@ -70,6 +70,17 @@ impl CleanerManager {
         self.0.lock().taken.insert(id(partition))
     }
 
+    /// The hosted partitions that are marked uncleanable.
+    pub(super) fn uncleanable(&self, replicas: &Replicas) -> Vec<Arc<Partition>> {
+        let topics = replicas.topics();
+        self.0
+            .lock()
+            .uncleanable
+            .iter()
+            .filter_map(|(id, index)| topics.by_id(*id)?.partition(*index).cloned())
+            .collect()
+    }
+
     /// Releases a reserved log.
     pub(super) fn release(&self, partition: &Partition) {
         self.0.lock().taken.remove(&id(partition));

@@ -189,7 +189,7 @@ impl Partition {
         let begin = if with_active_segment { Log::begin_flush } else { Log::begin_flush_of_finished };
         let begun = begin(&mut self.log.lock())?;
         if let Some(flush) = &begun {
-            flush.sync()?;
+            self.flusher.timed(|| flush.sync())?;
         }
         let mut log = self.log.lock();
         if begun.is_some_and(|flush| !log.flushed(flush)) {

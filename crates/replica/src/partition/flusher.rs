@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
 use super::Partition;
+use crate::metrics::ReplicaMetrics;
 use crate::millis::millis;
 
 /// Threads that reserve space and create files. They mostly wait for the disk.
@@ -23,6 +24,8 @@ pub struct Flusher {
     /// Apart from the flushes, which can take seconds.
     preparers: ThreadPool,
     env: Env,
+    /// Here, because all partitions share the flusher.
+    pub(super) metrics: Arc<ReplicaMetrics>,
     /// Partitions with unflushed records that are subject to `flush.ms`.
     watched: Mutex<Vec<Arc<Partition>>>,
     /// Partitions whose flush could not open a file, by topic id and index.
@@ -38,6 +41,7 @@ impl Flusher {
             roll_threads,
             preparers: env.pool("preparer", PREPARER_THREADS),
             env: env.clone(),
+            metrics: env.metrics().register(Arc::default()),
             watched: Mutex::default(),
             retries: Mutex::default(),
         }
@@ -46,6 +50,13 @@ impl Flusher {
     /// The wall clock, ms since 1970.
     pub(crate) fn now_ms(&self) -> i64 {
         self.env.now_ms()
+    }
+
+    /// Runs an fsync, and records its duration.
+    pub(super) fn timed<T>(&self, fsync: impl FnOnce() -> T) -> T {
+        let (started, result) = (self.env.monotonic(), fsync());
+        self.metrics.flushes.record(self.env.monotonic() - started, 1);
+        result
     }
 
     /// Flushes up to this many partitions at once.

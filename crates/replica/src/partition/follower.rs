@@ -4,6 +4,7 @@
 //! still follows in that leader epoch and its log still ends there.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use milena_log::{Checkpoint, EpochEnd, FetchedBatches, Log, LogError};
 use milena_types::{LeaderEpoch, Offset};
@@ -11,6 +12,7 @@ use parking_lot::MutexGuard;
 use tokio::sync::Notify;
 
 use super::{CommitListener, Partition};
+use crate::metrics::Traffic;
 
 /// What a follower tells the leader about its log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,6 +118,8 @@ impl Partition {
             self.fail_if_poisoned(&log);
             return Err(error.into());
         }
+        self.traffic.local()[Traffic::ReplicationBytesIn as usize].add(fetched.batches.bytes().len() as u64);
+        self.follower_lag.store(fetched.high_watermark.saturating_since(log.log_end_offset()), Ordering::Relaxed);
         // A new leader's high watermark may lag behind the one that its predecessor has sent.
         let high_watermark = fetched.high_watermark.min(log.log_end_offset()).max(self.high_watermark());
         log.set_log_start_offset(fetched.log_start.min(high_watermark))?;

@@ -14,6 +14,7 @@ use milena_protocol::{ApiKey, ErrorCode, Message, Writer};
 
 use crate::forwarder::Forwarder;
 use crate::metadata_cache::MetadataCache;
+use crate::telemetry::is_exported;
 use milena_api::{Access, ListenerKind};
 use milena_api::{Api, ApiSpec, Handler};
 use milena_api::{Call, RequestError};
@@ -28,6 +29,8 @@ pub(in crate::handlers) const API: Api<State> =
 
 /// First version with the client's software name and version.
 const FIRST_SOFTWARE_VERSION: i16 = 3;
+/// A connection keeps this much of each, for matching telemetry subscriptions.
+const MAX_SOFTWARE_BYTES: usize = 128;
 /// First version whose clients accept a feature with minimum level 0.
 const FIRST_LEVEL_0_VERSION: i16 = 4;
 
@@ -37,10 +40,20 @@ fn handle(call: &Call<'_>, (metadata, forwarder, apis): &State, out: &mut Outgoi
     if let Err(error) = check_api_versions(&request, version, &metadata.node.cluster_id, metadata.node.id) {
         return call.respond(out, &ApiVersionsResponse { error_code: error.0, ..Default::default() });
     }
+    if version >= FIRST_SOFTWARE_VERSION {
+        let words = [&request.client_software_name, &request.client_software_version];
+        call.session.software.get_or_init(|| words.map(|ascii| ascii[..ascii.len().min(MAX_SOFTWARE_BYTES)].into()));
+    }
     let image = metadata.image();
     let body = image.encoded_api_versions(version, || {
         let unstable = metadata.config().unstable_api_versions_enable();
-        let api_keys = advertised(apis, unstable, forwarder.channel.api_versions().as_deref());
+        let mut api_keys = advertised(apis, unstable, forwarder.channel.api_versions().as_deref());
+        // As in Kafka, clients are offered telemetry only if it has a receiver.
+        if !is_exported(&metadata.config()) {
+            api_keys.retain(|api| {
+                !matches!(ApiKey(api.api_key), ApiKey::GET_TELEMETRY_SUBSCRIPTIONS | ApiKey::PUSH_TELEMETRY)
+            });
+        }
         let mut writer = Writer::new();
         api_versions_response(version, &image, image.kraft_version, api_keys).encode(&mut writer, version)?;
         Ok(writer.into_bytes().into())

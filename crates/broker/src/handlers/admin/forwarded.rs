@@ -85,14 +85,18 @@ fn forward(
     })
 }
 
-/// Frames the controller's response body, and passes its error codes to the request log if that is enabled.
+/// Frames the controller's response body, and passes its error codes to the metrics and the request log.
 pub(super) fn relay<'r, M: Message<'r>>(call: &Call<'_>, body: &'r [u8]) -> Result<Outgoing, RequestError> {
-    let header = &call.header;
-    if let Some(logged) = &header.logged {
-        let response = M::decode(&mut Reader::new(body), header.version)?;
-        logged.responded(|visit| response.for_each_error_code(visit));
-    }
-    frame(|out| call.relay(out, body))
+    /// Decoding a larger response only to count its errors would stall the reactor.
+    const MAX_COUNTED_BYTES: usize = 256 << 10;
+    frame(|out| {
+        if (body.len() <= MAX_COUNTED_BYTES || call.header.logged.is_some())
+            && let Ok(response) = M::decode(&mut Reader::new(body), call.header.version)
+        {
+            milena_api::note_errors(&call.header, out, &response);
+        }
+        call.relay(out, body)
+    })
 }
 
 #[cfg(test)]

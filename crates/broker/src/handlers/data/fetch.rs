@@ -17,10 +17,12 @@ mod wait;
 
 use std::ops::ControlFlow::{Break, Continue};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use milena_api::{Api, Call, FromServices, Guarded, Handler, ListenerKind, OwnedRequest, RequestError, later};
 use milena_io::{Clock, Rng};
+use milena_metrics::{Collector, Exposition};
 use milena_net::{Outgoing, Replies, Reply};
 use milena_protocol::ApiKey;
 use milena_replication::ReplicationQuota;
@@ -55,11 +57,23 @@ pub(in crate::handlers) struct FetchState {
 
 impl Guarded for FetchState {}
 
+impl Collector for FetchState {
+    fn collect(&self, out: &mut Exposition) {
+        let (sessions, partitions) = self.sessions.counts();
+        out.gauge("kafka_server_fetchsessioncache_numincrementalfetchsessions", "Fetch sessions.").value(sessions);
+        out.gauge(
+            "kafka_server_fetchsessioncache_numincrementalfetchpartitionscached",
+            "Partitions in fetch sessions.",
+        )
+        .value(partitions);
+    }
+}
+
 impl FromServices<Services> for Arc<FetchState> {
     fn from_services(services: &Services) -> Self {
         let slots =
             usize::try_from(services.metadata.config().max_incremental_fetch_session_cache_slots()).unwrap_or(0);
-        Self::new(FetchState {
+        services.env.metrics().register(Self::new(FetchState {
             replicas: services.guarded_replicas.clone(),
             metadata: Arc::clone(&services.metadata),
             sessions: FetchSessions::new(slots, SESSION_EVICTION, services.env.rng().next_u64()),
@@ -68,7 +82,7 @@ impl FromServices<Services> for Arc<FetchState> {
             clock: Arc::clone(services.env.clock()),
             readers: services.readers.0.clone(),
             workers: services.workers.clone(),
-        })
+        }))
     }
 }
 
@@ -98,6 +112,7 @@ fn serve(call: &Call<'_>, state: &Arc<FetchState>, replies: &mut Replies<'_>) ->
 /// Decodes a request, and records a follower's progress.
 fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, RequestError> {
     let fetch = context::open(call, state)?;
+    call.session.is_replica.store(fetch.follower.is_some(), Ordering::Relaxed);
     follower::record_progress(&fetch, state);
     Ok(fetch)
 }

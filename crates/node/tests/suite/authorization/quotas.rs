@@ -141,6 +141,9 @@ fn the_request_quota_changes_only_the_throttle_time_in_every_api_and_version() {
         for version in api.versions {
             let [mut expected, throttled] =
                 ["bob", "alice"].map(|user| login(server.broker, user).call(name, version, body).unwrap());
+            for random in ["clientInstanceId", "subscriptionId"] {
+                expected.get_mut(random).into_iter().for_each(|id| *id = throttled[random].clone());
+            }
             expected.get_mut("throttleTimeMs").into_iter().for_each(|time| *time = 3_600_000.into());
             assert_eq!(throttled.to_string(), expected.to_string().replace("bob", "alice"), "{name} v{version}");
         }

@@ -92,6 +92,11 @@ pub(super) fn respond(
     let large = large.filter_map(|read| read.slice.as_ref().zip(read.partition.as_ref()));
     put(fetch, out, &response, large)?;
     response.recycle();
+    for read in &*read.partitions {
+        if let Some(partition) = &read.partition {
+            partition.count_fetched(read.len(), fetch.follower.is_some());
+        }
+    }
     if fetch.follower.is_some() {
         follower::note_response(partitions.slots(), &read.partitions, state);
     }

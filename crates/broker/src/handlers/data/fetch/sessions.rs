@@ -348,6 +348,12 @@ impl FetchSessions {
         Self { max_sessions, eviction, sessions: Mutex::default(), ids: Mutex::new(SimRng::new(seed)) }
     }
 
+    /// The number of sessions, and of their partitions.
+    pub(crate) fn counts(&self) -> (usize, usize) {
+        let sessions = self.sessions.lock();
+        (sessions.len(), sessions.values().map(|session| session.size).sum())
+    }
+
     /// Creates a session over `partitions`, whose count is `size`. Returns its id, or 0 when the cache is full. A
     /// follower's session may evict any consumer's.
     pub(crate) fn begin(

@@ -1,0 +1,178 @@
+//! The metrics of groups and transactions. Each broker reports the groups that it coordinates. For their lag, it requests
+//! the high watermarks that it does not have from the leaders.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use milena_metrics::{Collector, Exposition, Labels};
+use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use milena_replica::replicas::Replicas;
+use milena_rpc::Peer;
+use milena_types::BrokerId;
+
+use super::Coordinators;
+
+/// Limit on the label bytes of the reported groups and offsets, because clients choose how many there are.
+const MAX_LABEL_BYTES: usize = 16 << 20;
+/// The size of a partition's label, for that limit.
+const PARTITION_LABEL_BYTES: usize = 16;
+/// How long a scrape waits for the leaders. It is well below Prometheus's default timeout of 10 s.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timestamp in ListOffsets that stands for the high watermark.
+const LATEST: i64 = -1;
+
+/// The states that are reported even if no group has them.
+const STATES: [(&str, &[&str]); 4] = [
+    ("classic", &["Empty", "PreparingRebalance", "CompletingRebalance", "Stable", "Dead"]),
+    ("consumer", &["Empty", "Assigning", "Reconciling", "Stable", "Dead"]),
+    ("share", &["Empty", "Stable", "Dead"]),
+    ("streams", &["Empty", "NotReady", "Assigning", "Reconciling", "Stable", "Dead"]),
+];
+
+impl Collector for Coordinators {
+    fn collect(&self, out: &mut Exposition) {
+        self.collect_groups(out);
+        let mut states = BTreeMap::from([("Ongoing", 0)]);
+        let shards =
+            self.transactions.inspect(&mut |all| all.states().for_each(|it| *states.entry(it).or_default() += 1));
+        by_state(out, "milena_transaction_coordinator_partitions", "Led partitions of the transaction log.", shards);
+        by_state(out, "milena_transactional_ids", "Transactional ids that this broker coordinates.", states);
+    }
+}
+
+fn by_state(out: &mut Exposition, name: &str, help: &str, counts: impl IntoIterator<Item = (&'static str, usize)>) {
+    let mut family = out.gauge(name, help);
+    counts.into_iter().for_each(|(state, count)| family.sample(&Labels::new("state", state), count));
+}
+
+/// The committed offsets of one group in one topic.
+struct Committed {
+    labels: Labels,
+    topic: String,
+    offsets: Vec<(i32, i64)>,
+}
+
+/// High watermarks by topic and partition.
+type Ends<'t> = BTreeMap<&'t str, BTreeMap<i32, i64>>;
+
+impl Coordinators {
+    fn collect_groups(&self, out: &mut Exposition) {
+        const PREFIX: &str = "kafka_server_group_coordinator_metrics";
+        const LEGACY: &str = "kafka_coordinator_group_groupmetadatamanager";
+        let zeros = STATES.map(|(protocol, states)| (protocol, states.iter().map(|state| (*state, 0)).collect()));
+        let (mut counts, mut offsets) = (BTreeMap::<_, BTreeMap<_, usize>>::from(zeros), 0);
+        let shards = self.groups.inspect(&mut |groups| {
+            offsets += groups.committed_keys();
+            groups.summaries().for_each(|it| *counts.entry(it.protocol).or_default().entry(it.state).or_default() += 1);
+        });
+        by_state(out, &format!("{PREFIX}_num_partitions"), "Led partitions of the offsets topic.", shards);
+        for name in [format!("{PREFIX}_offset_count"), format!("{LEGACY}_numoffsets")] {
+            out.gauge(&name, "Committed offsets.").value(offsets);
+        }
+        out.gauge(&format!("{LEGACY}_numgroups"), "Classic groups.").value(counts["classic"].values().sum::<usize>());
+        for (state, count) in &counts["classic"] {
+            out.gauge(&format!("{LEGACY}_numgroups{}", state.to_lowercase()), "Classic groups in this state.")
+                .value(count);
+        }
+        for (protocol, states) in counts {
+            out.gauge(&format!("{PREFIX}_group_count"), "Groups.")
+                .sample(&Labels::new("protocol", protocol), states.values().sum::<usize>());
+            by_state(out, &format!("{PREFIX}_{protocol}_group_count"), "Groups of this type.", states);
+        }
+    }
+
+    /// Writes the members, offsets and lag of each group, under kafka_exporter's names.
+    pub(crate) async fn collect_lag(&self, replicas: &Replicas, out: &mut Exposition) {
+        let committed = self.collect_members(out);
+        let ends = self.high_watermarks(replicas, &committed).await;
+        for Committed { labels, topic, offsets } in &committed {
+            let (ends, mut offset_sum, mut lag_sum) = (ends.get(topic.as_str()), 0_i64, None::<i64>);
+            for &(index, offset) in offsets.iter().filter(|(_, offset)| *offset >= 0) {
+                let labels = labels.with("partition", index);
+                out.gauge("kafka_consumergroup_current_offset", "Committed offset.").sample(&labels, offset);
+                offset_sum = offset_sum.saturating_add(offset);
+                let Some(end) = ends.and_then(|ends| ends.get(&index)) else { continue };
+                let lag = end.saturating_sub(offset).max(0);
+                out.gauge("kafka_consumergroup_lag", "High watermark minus committed offset.").sample(&labels, lag);
+                lag_sum = Some(lag.saturating_add(lag_sum.unwrap_or(0)));
+            }
+            out.gauge("kafka_consumergroup_current_offset_sum", "Sum of the committed offsets.")
+                .sample(labels, offset_sum);
+            if let Some(lag) = lag_sum {
+                out.gauge("kafka_consumergroup_lag_sum", "Lag in the partitions of a topic.").sample(labels, lag);
+            }
+        }
+    }
+
+    /// Writes the number of members of each group, and returns the groups' offsets.
+    fn collect_members(&self, out: &mut Exposition) -> Vec<Committed> {
+        let (mut committed, mut budget, mut omitted) = (Vec::new(), MAX_LABEL_BYTES, 0);
+        let mut members = out.gauge("kafka_consumergroup_members", "Members of a group.");
+        self.groups.inspect(&mut |groups| {
+            for group in groups.summaries() {
+                let own = Labels::new("consumergroup", group.id);
+                let topics: Vec<_> = groups.committed_offsets(group.id).collect();
+                let sizes =
+                    topics.iter().map(|(topic, it)| it.len() * (own.size() + topic.len() + PARTITION_LABEL_BYTES));
+                let Some(left) = budget.checked_sub(own.size() + sizes.sum::<usize>()) else {
+                    omitted += 1;
+                    continue;
+                };
+                budget = left;
+                members.sample(&own, group.members);
+                for (topic, offsets) in topics {
+                    committed.push(Committed { labels: own.with("topic", topic), topic: topic.to_owned(), offsets });
+                }
+            }
+        });
+        out.gauge("milena_consumergroups_omitted", "Groups that exceed the size limit of a scrape.").value(omitted);
+        committed
+    }
+
+    /// Leaves out the partitions whose leader does not respond.
+    async fn high_watermarks<'c>(&self, replicas: &Replicas, committed: &'c [Committed]) -> Ends<'c> {
+        let (image, hosted) = (self.shared.metadata.image().clone(), replicas.topics().clone());
+        let (mut ends, mut remote) = (Ends::new(), BTreeMap::<BrokerId, Ends<'_>>::new());
+        for Committed { topic, offsets, .. } in committed {
+            let (known, hosted, ends) =
+                (image.topics().get(topic), hosted.by_name(topic), ends.entry(topic).or_default());
+            for &(index, _) in offsets {
+                if let Some(partition) = hosted.and_then(|topic| topic.leader(index).ok()) {
+                    ends.insert(index, partition.high_watermark().0);
+                } else if let Some(leader) = known.and_then(|topic| topic.partition(index)?.leader) {
+                    remote.entry(leader).or_default().entry(topic).or_default().insert(index, LATEST);
+                }
+            }
+        }
+        let responses = join_all(remote.iter().map(|(leader, wanted)| self.list_offsets(*leader, wanted))).await;
+        for (topic, offsets) in responses.into_iter().flatten().flatten() {
+            ends.entry(topic).or_default().extend(offsets);
+        }
+        ends
+    }
+
+    /// `wanted` has a timestamp for each partition.
+    async fn list_offsets<'t>(&self, leader: BrokerId, wanted: &Ends<'t>) -> Option<Ends<'t>> {
+        let partition =
+            |(&partition_index, &timestamp)| ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
+        let topics = wanted.iter().map(|(name, it)| ListOffsetsTopic {
+            name: (*name).into(),
+            partitions: it.iter().map(partition).collect(),
+        });
+        let request = ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
+        let (metadata, connector) = (&self.shared.metadata, self.shared.env.broker_connector(Default::default()));
+        let endpoint = metadata.inter_broker_endpoint(leader)?;
+        let mut peer = Peer::new(connector, format!("broker-{}-metrics", metadata.node.id), LEADER_TIMEOUT);
+        let response =
+            tokio::time::timeout(LEADER_TIMEOUT, peer.call(&endpoint.host, endpoint.port, &request, 7)).await.ok()?;
+        let response =
+            response.inspect_err(|error| tracing::debug!(%leader, %error, "no offsets for the lag metrics")).ok()?;
+        let topics = response.decode().ok()?.topics.into_iter().filter_map(|topic| {
+            let found =
+                topic.partitions.iter().filter(|it| it.error_code == 0).map(|it| (it.partition_index, it.offset));
+            Some((*wanted.get_key_value(&*topic.name)?.0, found.collect()))
+        });
+        Some(topics.collect())
+    }
+}

@@ -1,0 +1,116 @@
+//! A broker's state and readiness, and the gauges of its log directories and partitions.
+
+mod partitions;
+
+use std::sync::Arc;
+
+use milena_metadata::PartitionSet;
+use milena_metrics::{Collector, Exposition, Labels};
+use milena_replica::partition::Partition;
+use milena_replica::replicas::Replicas;
+use milena_replica::storage::Storage;
+use milena_types::Offset;
+use parking_lot::Mutex;
+
+use crate::coordinators::Coordinators;
+use crate::metadata_cache::MetadataCache;
+
+/// The values are those of Kafka's BrokerState.
+#[derive(Clone, Copy)]
+pub(crate) enum BrokerState {
+    Starting = 1,
+    Recovery = 2,
+    Running = 3,
+    PendingControlledShutdown = 6,
+    ShuttingDown = 7,
+}
+
+/// A read-only view of a broker. It checks no ACLs.
+pub struct BrokerMonitor {
+    metadata: Arc<MetadataCache>,
+    storage: Arc<Storage>,
+    replicas: Arc<Replicas>,
+    state: Mutex<BrokerState>,
+}
+
+impl BrokerMonitor {
+    pub(crate) fn new(metadata: &Arc<MetadataCache>, storage: &Arc<Storage>, replicas: &Arc<Replicas>) -> Arc<Self> {
+        storage.env().metrics().register(Arc::new(Self {
+            metadata: Arc::clone(metadata),
+            storage: Arc::clone(storage),
+            replicas: Arc::clone(replicas),
+            state: Mutex::new(BrokerState::Starting),
+        }))
+    }
+
+    pub(crate) fn set_state(&self, state: BrokerState) {
+        *self.state.lock() = state;
+    }
+
+    /// Why clients cannot use the broker. With `in_sync`, it must also be in the ISR of its partitions, except for those
+    /// that have no leader or are still being reassigned to it.
+    pub fn unready_reason(&self, in_sync: bool) -> Option<&'static str> {
+        let (image, id, state) = (self.metadata.image(), self.metadata.node.id, *self.state.lock());
+        let is_behind = || {
+            let mut own = image.topics().partitions_in(PartitionSet::OnBroker(id));
+            own.any(|(_, _, it)| it.leader.is_some() && !it.isr.contains(&id) && !it.adding_replicas.contains(&id))
+        };
+        match state {
+            BrokerState::Starting => Some("registering with the controller"),
+            BrokerState::Recovery => Some("opening the logs"),
+            BrokerState::Running if !image.cluster().is_active(id) => Some("fenced by the controller"),
+            BrokerState::Running => (in_sync && is_behind()).then_some("replicas are not in sync"),
+            BrokerState::PendingControlledShutdown | BrokerState::ShuttingDown => Some("shutting down"),
+        }
+    }
+
+    /// This broker's replica of a partition.
+    pub fn replica(&self, topic: &str, index: i32) -> Option<Arc<Partition>> {
+        self.replicas.topics().by_name(topic)?.partition(index).cloned()
+    }
+
+    /// Writes the lag of the groups that this broker coordinates. It needs a runtime with sockets.
+    pub async fn collect_lag(&self, out: &mut Exposition) {
+        if let Some(coordinators) = self.storage.env().metrics().find::<Coordinators>() {
+            Box::pin(coordinators.collect_lag(&self.replicas, out)).await;
+        }
+    }
+
+    fn collect_directories(&self, out: &mut Exposition) {
+        let all = self.storage.directories();
+        out.gauge("kafka_log_logmanager_offlinelogdirectorycount", "Failed log directories.")
+            .value(all.len() - self.storage.online().count());
+        out.gauge("kafka_log_logmanager_cordonedlogdirectorycount", "Log directories that take no new replicas.")
+            .value(all.iter().filter(|it| it.is_cordoned()).count());
+        for directory in all {
+            let labels = Labels::new("logDirectory", directory.absolute_path().display());
+            let mut gauge = |name, help, value: u64| out.gauge(name, help).sample(&labels, value);
+            gauge("kafka_log_logmanager_logdirectoryoffline", "1 if it has failed.", directory.is_offline().into());
+            if !directory.is_offline()
+                && let Ok(space) = rustix::fs::statvfs(directory.path())
+            {
+                let [size, usable] =
+                    [space.f_blocks, space.f_bavail].map(|blocks| blocks.saturating_mul(space.f_frsize));
+                gauge("milena_log_directory_size_bytes", "Size of the file system.", size);
+                gauge("milena_log_directory_usable_bytes", "Free space of the file system.", usable);
+            }
+        }
+    }
+}
+
+impl Collector for BrokerMonitor {
+    fn collect(&self, out: &mut Exposition) {
+        let (image, state) = (self.metadata.image().clone(), *self.state.lock());
+        out.gauge("kafka_server_kafkaserver_brokerstate", "1 starting, 2 recovery, 3 running, 6 and 7 stopping.")
+            .value(state as u8);
+        out.gauge("kafka_brokers", "Unfenced brokers.")
+            .value(image.cluster().brokers().filter(|it| !it.fenced).count());
+        out.gauge("kafka_server_broker_metadata_metrics_last_applied_record_offset", "The broker's metadata offset.")
+            .value(Offset::to_wire(image.provenance().last_contained_offset));
+        self.collect_directories(out);
+        // Until then, every replica would count as offline.
+        if !matches!(state, BrokerState::Starting | BrokerState::Recovery) {
+            partitions::collect(&image, &self.replicas.topics(), self.metadata.node.id, out);
+        }
+    }
+}

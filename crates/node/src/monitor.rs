@@ -1,0 +1,89 @@
+//! The handle through which a program observes a node.
+
+use milena_api::Policies;
+use milena_broker::BrokerMonitor;
+use milena_config::BrokerConfig;
+use milena_metrics::{Distribution, Exposition, Registry};
+use milena_replica::metrics::{ReplicaMetrics, Traffic};
+use milena_runtime::Env;
+use milena_types::{BrokerId, Offset};
+
+use crate::quorum::QuorumMetrics;
+
+/// The metrics and the readiness of one node. It exists before the node, so it also works during log recovery.
+#[derive(Clone)]
+pub struct Monitor {
+    registry: Registry,
+    id: BrokerId,
+    is_broker: bool,
+}
+
+/// The traffic of a broker since its start.
+pub struct Totals {
+    /// Records appended as a leader.
+    pub records_in: u64,
+    /// Their size.
+    pub bytes_in: u64,
+    /// Record bytes sent to consumers.
+    pub bytes_out: u64,
+    /// The durations of Produce requests.
+    pub produce: Distribution,
+    /// The durations of consumers' Fetch requests, without waiting for records.
+    pub fetch: Distribution,
+}
+
+impl Monitor {
+    /// A monitor for a node that will start with `config` and an [attached](Self::attach) environment.
+    pub fn new(config: &BrokerConfig) -> Self {
+        Self { registry: Registry::default(), id: config.node_id(), is_broker: config.is_broker() }
+    }
+
+    /// Has the node that starts with `env` report to this monitor.
+    pub fn attach(&self, env: Env) -> Env {
+        env.with_metrics(self.registry.clone())
+    }
+
+    /// `node.id`.
+    pub fn node_id(&self) -> BrokerId {
+        self.id
+    }
+
+    /// Why the node is not ready, if it is not. With `in_sync`, a broker's replicas must have caught up too. A running
+    /// broker stays ready without a quorum, because it still serves its partitions.
+    pub fn unready_reason(&self, in_sync: bool) -> Option<&'static str> {
+        match (self.registry.find::<BrokerMonitor>(), self.registry.find::<QuorumMetrics>()) {
+            (Some(broker), _) => broker.unready_reason(in_sync),
+            (None, Some(quorum)) if !quorum.has_joined() => Some("waiting for the controller quorum"),
+            (None, Some(_)) if !self.is_broker => None,
+            (None, _) => Some("starting or stopping"),
+        }
+    }
+
+    /// Writes all metrics. It blocks on the node's locks, and needs a runtime with sockets for the lag of groups.
+    pub async fn collect(&self, out: &mut Exposition) {
+        out.gauge("milena_ready", "1 while /readyz succeeds.").value(u8::from(self.unready_reason(false).is_none()));
+        self.registry.collect(out);
+        if let Some(broker) = self.registry.find::<BrokerMonitor>() {
+            broker.collect_lag(out).await;
+        }
+    }
+
+    /// A few totals, which cost much less than [`collect`](Self::collect).
+    pub fn totals(&self) -> Totals {
+        let traffic = self.registry.find::<ReplicaMetrics>().map(|it| it.traffic()).unwrap_or_default();
+        let mut requests = self.registry.find::<Policies>().map(|it| it.requests.totals()).unwrap_or_default();
+        Totals {
+            records_in: traffic[Traffic::MessagesIn as usize],
+            bytes_in: traffic[Traffic::BytesIn as usize],
+            bytes_out: traffic[Traffic::BytesOut as usize],
+            produce: requests.remove("Produce").unwrap_or_default().total_time,
+            fetch: requests.remove("FetchConsumer").unwrap_or_default().local_time,
+        }
+    }
+
+    /// The base offset, the size and the largest timestamp of each segment of a local replica. May read the disk.
+    pub fn segments(&self, topic: &str, partition: i32) -> Option<Vec<(Offset, u64, Option<i64>)>> {
+        let replica = self.registry.find::<BrokerMonitor>()?.replica(topic, partition)?;
+        Some(replica.read_optimistically(|log| log.view_of_all(), |view| view.describe_segments()).0)
+    }
+}

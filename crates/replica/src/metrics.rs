@@ -1,0 +1,134 @@
+//! The counters of a broker's replicas: traffic by topic, fsyncs and ISR changes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use milena_metrics::{Collector, Counter, Distribution, Exposition, Histogram, Labels, Striped, Window};
+use parking_lot::Mutex;
+
+/// A count of a topic's traffic.
+#[derive(Debug, Clone, Copy)]
+pub enum Traffic {
+    /// Records appended as the leader.
+    MessagesIn,
+    /// Their stored size.
+    BytesIn,
+    /// Their batches.
+    BatchesIn,
+    /// Bytes sent to consumers.
+    BytesOut,
+    /// Partitions with records in Fetch responses.
+    Fetches,
+    /// Bytes appended as a follower.
+    ReplicationBytesIn,
+    /// Bytes sent to followers.
+    ReplicationBytesOut,
+}
+
+/// In the order of [`Traffic`], with whether Kafka reports it for each topic.
+const TRAFFIC: [(&str, &str, bool); 7] = [
+    ("messagesin", "Records appended as the leader.", true),
+    ("bytesin", "Bytes appended as the leader.", true),
+    ("totalproducerequests", "Batches appended as the leader.", true),
+    ("bytesout", "Record bytes sent to consumers.", true),
+    ("totalfetchrequests", "Partitions with records in fetch responses.", true),
+    ("replicationbytesin", "Bytes appended as a follower.", false),
+    ("replicationbytesout", "Record bytes sent to followers.", false),
+];
+
+/// The partitions of a topic share these counters, so the counts outlast a reassignment.
+pub(crate) type TopicTraffic = Striped<[Counter; TRAFFIC.len()]>;
+/// Indexed by [`Traffic`].
+pub type TrafficCounts = [u64; TRAFFIC.len()];
+
+/// The counters of all replicas.
+#[derive(Default)]
+pub struct ReplicaMetrics {
+    topics: Mutex<Topics>,
+    pub(crate) flushes: Histogram,
+    flush_window: Mutex<Window<Distribution>>,
+    /// Accepted proposals to shrink an ISR.
+    pub isr_shrinks: Counter,
+    /// Accepted proposals to expand an ISR.
+    pub isr_expands: Counter,
+    /// Rejected proposals.
+    pub isr_failures: Counter,
+}
+
+#[derive(Default)]
+struct Topics {
+    by_name: BTreeMap<Box<str>, Arc<TopicTraffic>>,
+    /// The traffic of the topics that are no longer hosted.
+    removed: TrafficCounts,
+    /// The number of topics at which to prune, on a node that is never scraped.
+    prune_at: usize,
+}
+
+fn plus(mut sums: TrafficCounts, traffic: &TopicTraffic) -> TrafficCounts {
+    traffic.iter().for_each(|counts| sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count.get()));
+    sums
+}
+
+impl Topics {
+    fn prune(&mut self) {
+        let unused = self.by_name.extract_if(.., |_, traffic| Arc::get_mut(traffic).is_some());
+        self.removed = unused.fold(self.removed, |sums, (_, traffic)| plus(sums, &traffic));
+        self.prune_at = 2 * self.by_name.len();
+    }
+}
+
+impl ReplicaMetrics {
+    pub(crate) fn topic(&self, name: &str) -> Arc<TopicTraffic> {
+        let mut topics = self.topics.lock();
+        if topics.by_name.len() > topics.prune_at {
+            topics.prune();
+        }
+        Arc::clone(topics.by_name.entry(name.into()).or_default())
+    }
+
+    /// The traffic of all topics since the start.
+    pub fn traffic(&self) -> TrafficCounts {
+        let topics = self.topics.lock();
+        topics.by_name.values().fold(topics.removed, |sums, traffic| plus(sums, traffic))
+    }
+
+    fn traffic_by_topic(&self) -> Vec<(Labels, TrafficCounts)> {
+        let mut topics = self.topics.lock();
+        topics.prune();
+        topics.by_name.iter().map(|(name, it)| (Labels::new("topic", name), plus(Default::default(), it))).collect()
+    }
+}
+
+impl Collector for ReplicaMetrics {
+    fn collect(&self, out: &mut Exposition) {
+        let (topics, totals) = (self.traffic_by_topic(), self.traffic());
+        for (index, (name, help, is_by_topic)) in TRAFFIC.into_iter().enumerate() {
+            let name = format!("kafka_server_brokertopicmetrics_{name}_total");
+            let mut family = out.counter(&name, help);
+            family.value(totals[index]);
+            topics.iter().filter(|_| is_by_topic).for_each(|(labels, counts)| family.sample(labels, counts[index]));
+        }
+        for (name, help, counter) in [
+            ("isrshrinks", "Times that an ISR shrank at this leader's request.", &self.isr_shrinks),
+            ("isrexpands", "Times that an ISR grew.", &self.isr_expands),
+            ("failedisrupdates", "ISR changes that the controller rejected.", &self.isr_failures),
+        ] {
+            out.counter(&format!("kafka_server_replicamanager_{name}_total"), help).value(counter.get());
+        }
+        let (name, mut flushes) = ("kafka_log_logflushstats_logflushrateandtimems", Distribution::default());
+        flushes.include(&self.flushes);
+        out.summary(name, "Time to fsync a log.", &Labels::default(), &flushes, &mut self.flush_window.lock());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn removed_topics_free_their_counters_and_stay_in_the_total() {
+        let metrics = ReplicaMetrics::default();
+        (0..100).for_each(|number| metrics.topic(&number.to_string()).local()[0].add(1));
+        assert_eq!((metrics.topics.lock().by_name.len(), metrics.traffic()[0]), (1, 100));
+    }
+}

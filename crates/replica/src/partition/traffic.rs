@@ -1,0 +1,40 @@
+//! A partition's part in the metrics.
+
+use std::sync::atomic::Ordering;
+
+use milena_log::Appended;
+
+use super::Partition;
+use crate::metrics::{ReplicaMetrics, Traffic};
+
+impl Partition {
+    /// The counters of all replicas of this broker.
+    pub fn metrics(&self) -> &ReplicaMetrics {
+        &self.flusher.metrics
+    }
+
+    /// Counts those of `batches` that the leader has written.
+    #[inline]
+    pub(super) fn count_appended(&self, batches: &[&mut [u8]], appended: &Appended) {
+        let received: usize = batches.iter().map(|batch| batch.len()).sum();
+        let rejected: usize = appended.rejected.iter().map(|(index, _)| batches[*index].len()).sum();
+        let counters = self.traffic.local();
+        counters[Traffic::MessagesIn as usize].add((appended.last_offset.0 + 1 - appended.first_offset.0) as u64);
+        counters[Traffic::BytesIn as usize].add((received - rejected) as u64);
+        counters[Traffic::BatchesIn as usize].add((batches.len() - appended.rejected.len()) as u64);
+    }
+
+    /// Counts the records in a response to a consumer or a follower.
+    #[inline]
+    pub fn count_fetched(&self, bytes: usize, is_follower: bool) {
+        let counters = self.traffic.local();
+        let sent = if is_follower { Traffic::ReplicationBytesOut } else { Traffic::BytesOut };
+        counters[sent as usize].add(bytes as u64);
+        counters[Traffic::Fetches as usize].add(1);
+    }
+
+    /// The committed records that a follower lacked after its last fetch.
+    pub fn follower_lag(&self) -> i64 {
+        if self.is_leader() { 0 } else { self.follower_lag.load(Ordering::Relaxed).max(0) }
+    }
+}
