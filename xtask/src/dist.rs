@@ -11,7 +11,7 @@ use crate::cargo::{cargo_at, host, target_dir};
 use crate::tools;
 
 /// The files and directories of the repository that go into the archive, beside the binary.
-const CONTENTS: [&str; 5] = ["LICENSE", "README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "docs"];
+const CONTENTS: [&str; 6] = ["LICENSE", "README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "deploy", "docs"];
 
 /// A release archive.
 pub(crate) struct Archive {

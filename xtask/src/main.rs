@@ -12,6 +12,7 @@ mod optimize;
 mod oracle;
 mod rounds;
 mod scaling;
+mod scrape;
 mod security;
 mod target;
 mod test;
@@ -58,6 +59,8 @@ enum Command {
     Scaling(scaling::Args),
     /// Tests TLS, SASL, ACLs and quotas: recorded cases, real clients, or a cluster with Apache Kafka
     Security(security::Args),
+    /// Measures Milena's CPU time for a scrape of /metrics with 10,000 partitions
+    Scrape(scrape::Args),
     /// Runs every kind of test: format, lints, unit tests, comparisons with Apache Kafka, real clients
     Test(test::Args),
 }
@@ -87,6 +90,7 @@ fn run() -> Result<()> {
         Command::Requests(args) => differential::requests(&args),
         Command::Scaling(args) => scaling::run(&args),
         Command::Security(args) => security::run(&args),
+        Command::Scrape(args) => scrape::run(&args),
         Command::Test(args) => test::run(&args),
     }
 }

@@ -5,6 +5,7 @@
 mod install;
 mod instructions;
 mod kerberos;
+mod monitoring;
 mod rust;
 mod scheduler;
 mod security;
@@ -131,6 +132,7 @@ const STEPS: &[Step] = &[
     Step::new("transcripts", servers::transcripts).after(BUILD),
     Step::new("hostile", servers::hostile).after(BUILD),
     Step::new("kerberos", kerberos::run).after(BUILD),
+    Step::new("monitoring", monitoring::run).after(BUILD),
     Step::new("syscalls", syscalls::run).after(BUILD),
     Step::new("clippy", rust::clippy).after(BUILD),
     Step::new("instructions", instructions::release).after(&["release"]),

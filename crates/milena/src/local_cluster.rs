@@ -14,7 +14,7 @@ use milena_config::settings::Origin;
 use milena_config::{BrokerConfig, Settings};
 use milena_format::{FormatOptions, QuorumMode};
 use milena_io::{Clock, Disk, RealClock, RealDisk, RealRng, Rng};
-use milena_node::{Node, check_supported};
+use milena_node::{Monitor, Node, check_supported};
 use milena_protocol::Uuid;
 use milena_protocol::messages::UserScramCredentialRecord;
 use milena_runtime::Env;
@@ -55,6 +55,7 @@ pub struct Layout<'a> {
 pub(crate) struct Member {
     pub(crate) config: BrokerConfig,
     pub(crate) node: Option<Node>,
+    monitor: Monitor,
 }
 
 /// The nodes of a cluster.
@@ -93,7 +94,7 @@ impl LocalCluster {
             set_defaults(&mut settings, "--nodes", own.into_iter().chain(replication_defaults(layout.nodes)));
             let config = BrokerConfig::load(&settings).map_err(|mut errors| errors.swap_remove(0).error)?;
             check_supported(&config)?;
-            members.push(Member { config, node: None });
+            members.push(Member { monitor: Monitor::new(&config), config, node: None });
         }
         layout.create_dir().with_context(|| format!("creating {}", layout.dir.display()))?;
         let cluster_id = members.iter().find_map(|member| stored_cluster_id(&member.config));
@@ -114,6 +115,11 @@ impl LocalCluster {
         &self.addresses
     }
 
+    /// The configuration and the monitor of each node.
+    pub fn monitors(&self) -> Vec<(&BrokerConfig, &Monitor)> {
+        self.members.iter().map(|member| (&member.config, &member.monitor)).collect()
+    }
+
     /// Starts all stopped nodes together, because each waits for a majority. Returns false if `interrupt` came first.
     ///
     /// # Errors
@@ -123,7 +129,7 @@ impl LocalCluster {
         let stopped = self.members.iter_mut().filter(|member| member.node.is_none());
         let starts = join_all(stopped.map(async |member| {
             let abort = async { _ = aborted.wait().await };
-            match Node::start_unless(member.config.clone(), Env::real(), false, abort).await {
+            match Node::start_unless(member.config.clone(), member.monitor.attach(Env::real()), false, abort).await {
                 Ok(node) => member.node = Some(node),
                 Err(error) => {
                     _ = aborted.set(Err(Error::new(error).context(format!("node {}", member.config.node_id()))))

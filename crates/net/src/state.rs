@@ -15,8 +15,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::NetConfig;
-use crate::listener_set::Removal;
 use crate::limits::{Connections, ReceiveMemory, lock};
+use crate::listener_set::Removal;
 use crate::metrics::ReactorLoad;
 use crate::pool::{BufferPool, READ_BUFFER_BYTES};
 use crate::reserve::RESERVE_DIVISOR;

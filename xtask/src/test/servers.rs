@@ -85,6 +85,7 @@ pub(super) fn transcripts(settings: &Settings) -> Result<Outcome> {
     let tests = [
         "apache_kafka_has_the_same_transcripts",
         "apache_kafka_has_the_same_permission_matrix",
+        "apache_kafka_has_the_same_telemetry_protocol",
         "kafka_reads_our_batches_in_every_codec_and_level",
     ];
     count_tests(command.env("MILENA_KAFKA_LIBS", &libs), &tests)

@@ -33,6 +33,13 @@ const STATES: [(&str, &[&str]); 4] = [
 impl Collector for Coordinators {
     fn collect(&self, out: &mut Exposition) {
         self.collect_groups(out);
+        let shards = self.persister.local.inspect(&mut |_| {});
+        by_state(
+            out,
+            "kafka_server_share_coordinator_metrics_num_partitions",
+            "Led partitions of the share state.",
+            shards,
+        );
         let mut states = BTreeMap::from([("Ongoing", 0)]);
         let shards =
             self.transactions.inspect(&mut |all| all.states().for_each(|it| *states.entry(it).or_default() += 1));

@@ -17,7 +17,12 @@ pub struct GroupSummary<'g> {
 impl Groups {
     /// All groups.
     pub fn summaries(&self) -> impl Iterator<Item = GroupSummary<'_>> {
-self.groups.iter().map(|(id, it)| GroupSummary { id, protocol: it.type_name(), state: it.state(), members: it.len() })
+        self.groups.iter().map(|(id, it)| GroupSummary {
+            id,
+            protocol: it.type_name(),
+            state: it.state(),
+            members: it.len(),
+        })
     }
 
     /// A group's committed offsets: each topic with its partitions and their offsets.

@@ -1,12 +1,16 @@
 //! `milena start`.
 
+mod console;
+mod http;
 mod local;
 mod logging;
 mod member;
+mod process;
+mod routes;
 mod secure;
+mod systemd;
 
 use std::fmt;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
@@ -15,13 +19,14 @@ use anyhow::{Context, Result, bail};
 use milena::local_cluster::{node_count, stored_cluster_id};
 use milena_broker::BrokerError;
 use milena_config::BrokerConfig;
-use milena_node::{Node, NodeError, check_supported};
+use milena_node::{Monitor, Node, NodeError, check_supported};
 use milena_runtime::Env;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::failure::usage;
 use crate::settings;
 use crate::signal::{Signal, Signals};
+use http::{DefaultListeners, HttpServers};
 
 const INTERRUPTED: &str = "milena: stopped before it was ready";
 const STOPPED: &str = "milena: stopped in order; the next start has nothing to recover";
@@ -68,14 +73,16 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         secure::prepare(&mut sources)?;
     }
     let may_format = sources.config.is_none();
-    let config = configure(arguments, sources)?;
+    let (config, defaults) = configure(arguments, sources)?;
+    let monitor = Monitor::new(&config);
+    let mut http = HttpServers::start(&[(&config, &monitor)], &defaults)?;
     let join = |at| member::prepare_to_join(&config, at).with_context(|| format!("--join {at}"));
     let joined = arguments.join.as_deref().map(join).transpose()?;
     let mut signals = listen_for_signals()?;
     let data_dirs = config.log_dirs().join(", ");
     let node = signals.block_on(async |signal| {
         let interrupt = async { report_signal(signal.await) };
-        Node::start_unless(config.clone(), Env::real(), may_format, interrupt).await
+        Node::start_unless(config.clone(), monitor.attach(Env::real()), may_format, interrupt).await
     });
     let node = match node {
         Err(NodeError::Broker(BrokerError::Interrupted)) => {
@@ -94,7 +101,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     {
         print_line(format_args!("milena: created the new cluster {id}; a node of an existing one needs --join"));
     }
-    report_start(&node, &data_dirs, started);
+    report_start(&node, &mut http, &data_dirs, started);
     // A failed broker skips the clean shutdown, so that the next start runs recovery.
     report_signal(signals.wait_unless(node.failed())?);
     node.stop_blocking()?;
@@ -103,11 +110,12 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
 }
 
 /// Loads and checks the configuration of one node.
-fn configure(arguments: &Arguments, sources: settings::Arguments) -> Result<BrokerConfig> {
-    let settings = match arguments.node_id {
+fn configure(arguments: &Arguments, sources: settings::Arguments) -> Result<(BrokerConfig, DefaultListeners)> {
+    let mut settings = match arguments.node_id {
         Some(id) => member::settings(id, arguments.join.as_deref(), sources)?,
         None => sources.settings()?,
     };
+    let defaults = DefaultListeners::apply(arguments.secure || !settings.has_file(), &mut settings);
     let config = settings::validate(&settings)?;
     check_supported(&config)?;
     settings.without_effect().into_iter().for_each(|warning| settings::warn(&warning.message));
@@ -120,7 +128,7 @@ fn configure(arguments: &Arguments, sources: settings::Arguments) -> Result<Brok
     if let Some(count) = node_count(Path::new(dir)) {
         bail!("{dir} holds a local cluster: use --nodes {count}, or another --data-dir");
     }
-    Ok(config)
+    Ok((config, defaults))
 }
 
 /// Parses `--listen` for the modes that derive other addresses from it.
@@ -136,6 +144,7 @@ fn listen_for_signals() -> Result<Signals> {
 }
 
 fn report_signal(signal: Signal) {
+    systemd::notify("STOPPING=1");
     print_line(format_args!("milena: {} received, stopping", signal.name()));
 }
 
@@ -155,7 +164,7 @@ fn raise_open_files_limit() {
 }
 
 /// Logs the recovery summary, the listeners and readiness.
-fn report_start(node: &Node, data_dirs: &str, started: Instant) {
+fn report_start(node: &Node, http: &mut HttpServers, data_dirs: &str, started: Instant) {
     let report = node.report();
     if let Some(line) = report.formatted.last() {
         print_line(format_args!("milena: {line}"));
@@ -171,6 +180,8 @@ fn report_start(node: &Node, data_dirs: &str, started: Instant) {
     for (name, address) in node.addresses() {
         print_line(format_args!("milena: {name} listens on {address}"));
     }
+    http.announce(&node.addresses().collect::<Vec<_>>());
+    systemd::notify("READY=1");
     print_line(format_args!("milena: ready after {} ms, data in {data_dirs}", started.elapsed().as_millis()));
     // Tools and test containers wait for these Kafka log lines.
     let id = node.node_id();
@@ -182,5 +193,5 @@ fn report_start(node: &Node, data_dirs: &str, started: Instant) {
 
 /// Writes a line to standard output. A closed pipe or a full disk does not stop the broker.
 fn print_line(line: fmt::Arguments<'_>) {
-    let _ = logging::LogLine.write_all(format!("{line}\n").as_bytes());
+    let _ = logging::print(&line.to_string());
 }

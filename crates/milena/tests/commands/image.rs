@@ -2,6 +2,8 @@
 //! test containers and compose files starts a broker. Also checks the broker's output, which is all that a container
 //! shows.
 
+mod kubernetes;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader};

@@ -10,11 +10,13 @@ mod joining;
 mod kafka_storage;
 mod local_cluster;
 mod membership;
+mod monitoring;
 mod nodes;
 mod operations;
 mod released_data;
 mod security;
 mod signals;
+mod telemetry;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Output, Stdio};

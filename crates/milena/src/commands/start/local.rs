@@ -8,7 +8,8 @@ use std::time::Instant;
 use anyhow::Result;
 use milena::local_cluster::{Layout, LocalCluster, set_defaults};
 
-use super::{INTERRUPTED, STOPPED, host_and_port, listen_for_signals, print_line, report_signal};
+use super::http::{DefaultListeners, HttpServers};
+use super::{INTERRUPTED, STOPPED, host_and_port, listen_for_signals, print_line, report_signal, systemd};
 use crate::settings;
 
 /// Not the directory of a single node, so that both can be tried from one place.
@@ -23,8 +24,10 @@ pub(super) fn run(nodes: u16, mut sources: settings::Arguments, started: Instant
     shared.warnings().into_iter().chain(shared.without_effect()).for_each(|it| settings::warn(&it.message));
     // After a restart of all nodes, the first one back leads most partitions until this check.
     set_defaults(&mut shared, "--nodes", [("leader.imbalance.check.interval.seconds", "10".to_owned())]);
+    let defaults = DefaultListeners::apply(!shared.has_file(), &mut shared);
     let mut signals = listen_for_signals()?;
     let mut cluster = LocalCluster::prepare(&Layout { nodes, dir, host, port }, &shared, &BTreeMap::new())?;
+    let mut http = HttpServers::start(&cluster.monitors(), &defaults)?;
     let ready = signals.block_on(async |signal| cluster.start(async { report_signal(signal.await) }).await);
     if !matches!(ready, Ok(true)) {
         signals.block_on(async |_| cluster.kill().await);
@@ -36,6 +39,8 @@ pub(super) fn run(nodes: u16, mut sources: settings::Arguments, started: Instant
     for (id, address) in (1..).zip(addresses) {
         print_line(format_args!("milena: node {id} listens on {address}"));
     }
+    http.announce(&[]);
+    systemd::notify("READY=1");
     print_line(format_args!("milena: ready after {} ms, data in {}", started.elapsed().as_millis(), dir.display()));
     print_line(format_args!("milena: bootstrap servers: {}", addresses.join(",")));
     print_line(format_args!("milena: try `milena cluster health -b {}`", addresses[0]));

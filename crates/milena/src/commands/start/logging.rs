@@ -1,15 +1,30 @@
-//! The broker's log on standard output: its filter, and the escaping of its lines.
+//! The broker's log on standard output: its filter, its format, and the escaping of its lines.
 
+mod json;
+
+use std::fmt;
 use std::io::{self, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use milena_broker::log_levels::{self, LogLevels};
 use milena_config::logger;
-use tracing_subscriber::EnvFilter;
+use tracing::{Event, Level};
 use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
+use tracing_subscriber::fmt::{FmtContext, FormatEvent};
+use tracing_subscriber::{EnvFilter, Registry};
+
+/// Whether `MILENA_LOG_FORMAT` is `json`.
+static IS_JSON: AtomicBool = AtomicBool::new(false);
 
 /// Installs the subscriber, with the levels of `MILENA_LOG`. They can be changed while the broker runs.
 pub(super) fn init(directives: Option<&str>) -> Result<()> {
+    match &*std::env::var("MILENA_LOG_FORMAT").unwrap_or_default().to_lowercase() {
+        "" | "text" => {}
+        "json" => IS_JSON.store(true, Ordering::Relaxed),
+        other => bail!("MILENA_LOG_FORMAT={other}: expected text or json"),
+    }
     let (levels, filter) = filter(directives)?;
     for name in unknown_names(directives.unwrap_or_default()) {
         let levels = "error, warn, info, debug and trace";
@@ -17,7 +32,7 @@ pub(super) fn init(directives: Option<&str>) -> Result<()> {
             "MILENA_LOG: `{name}` is not a level, logger or module; the levels are {levels}"
         ));
     }
-    let builder = tracing_subscriber::fmt().with_target(false).log_internal_errors(false).with_writer(|| LogLine);
+    let builder = tracing_subscriber::fmt().log_internal_errors(false).event_format(Format).with_writer(|| LogLine);
     let builder = builder.with_env_filter(filter).with_filter_reloading();
     let handle = builder.reload_handle();
     builder.init();
@@ -45,9 +60,36 @@ fn filter(directives: Option<&str>) -> Result<(LogLevels, EnvFilter)> {
     Ok((levels, filter))
 }
 
+/// Writes a line that no level filters.
+pub(super) fn print(message: &str) -> io::Result<()> {
+    let line = match IS_JSON.load(Ordering::Relaxed) {
+        true => json::Line::new(Level::INFO, "milena", message).finish(),
+        false => format!("{message}\n"),
+    };
+    LogLine.write_all(line.as_bytes())
+}
+
+struct Format;
+
+impl FormatEvent<Registry, DefaultFields> for Format {
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, Registry, DefaultFields>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
+        if !IS_JSON.load(Ordering::Relaxed) {
+            return tracing_subscriber::fmt::format().with_target(false).format_event(context, writer, event);
+        }
+        let mut line = json::Line::new(*event.metadata().level(), event.metadata().target(), "");
+        event.record(&mut line);
+        writer.write_str(&line.finish())
+    }
+}
+
 /// Writes each buffer as one line of standard output; the subscriber passes a whole event at once. Text from clients
 /// therefore cannot forge a line or control the terminal, whichever message contains it.
-pub(super) struct LogLine;
+struct LogLine;
 
 impl Write for LogLine {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -61,12 +103,15 @@ impl Write for LogLine {
 }
 
 /// The line with a newline at its end only. Control characters, line separators and controls of the text direction are
-/// written as in a Rust string.
+/// written as in a Rust string, or in a JSON string.
 fn escaped(line: &str) -> String {
     let mut out = String::with_capacity(line.len() + 1);
     for c in line.strip_suffix('\n').unwrap_or(line).chars() {
         if c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
-            out.extend(c.escape_default());
+            match IS_JSON.load(Ordering::Relaxed) {
+                true => out += &format!("\\u{:04x}", u32::from(c)),
+                false => out.extend(c.escape_default()),
+            }
         } else {
             out.push(c);
         }

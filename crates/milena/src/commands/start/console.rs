@@ -1,0 +1,126 @@
+//! The console of a node. It is a client of one of the node's listeners, and never gets the node's credentials.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+
+use anyhow::{Context, Result};
+use milena_client::Client;
+use milena_config::BrokerConfig;
+use milena_config::broker::Listener;
+use milena_config::value::parse_list;
+use milena_console::{Console, Latency, LocalNode, Options, Segment, Traffic};
+use milena_http::Handler;
+use milena_metadata::Endpoint;
+use milena_node::{Monitor, Totals};
+use milena_schema::Registry;
+
+use crate::connect::properties_in;
+use crate::settings::warn;
+
+const CLIENT_CONFIG: &str = "milena.console.client.config";
+const PASSWORD_MECHANISMS: &str = "SCRAM-SHA-512,SCRAM-SHA-256,PLAIN";
+/// The settings that the console shares with its listener.
+const TRUST_KEYS: [&str; 5] = [
+    "ssl.truststore.type",
+    "ssl.truststore.location",
+    "ssl.truststore.password",
+    "ssl.truststore.certificates",
+    "ssl.endpoint.identification.algorithm",
+];
+
+/// A console whose node is not ready yet.
+pub(super) struct PendingConsole {
+    options: Options,
+    /// `None` if the client settings name the servers.
+    endpoint: Option<Endpoint>,
+    slot: Arc<OnceLock<Handler>>,
+}
+
+impl PendingConsole {
+    /// `host` is that of the console's own address.
+    pub(super) fn new(config: &BrokerConfig, monitor: &Monitor, host: &str) -> Result<Self> {
+        let file = config.str(CLIENT_CONFIG).filter(|path| !path.is_empty()).map(Path::new);
+        let mut properties = BTreeMap::from_iter(file.map(properties_in).transpose()?.unwrap_or_default());
+        let (mut endpoint, mut mechanisms) = (None, properties.get("sasl.mechanism").cloned());
+        if !properties.contains_key("bootstrap.servers") {
+            let listener = client_listener(config)
+                .with_context(|| format!("a node without a broker needs bootstrap.servers in {CLIENT_CONFIG}"))?;
+            let value = |key| config.for_listener(&listener.name, key).text();
+            properties.entry("security.protocol".into()).or_insert_with(|| listener.protocol.name().into());
+            if listener.protocol.has_tls() && !TRUST_KEYS.iter().any(|key| properties.contains_key(*key)) {
+                properties.extend(TRUST_KEYS.into_iter().filter_map(|key| Some((key.to_owned(), value(key)?))));
+            }
+            mechanisms = mechanisms.or(value("sasl.enabled.mechanisms"));
+            endpoint = Some(milena_broker::endpoint(listener));
+        }
+        let pairs = || properties.iter().map(|(key, value)| (&**key, &**value));
+        let mut options = Options::new(Client::builder().client_id("milena-console").properties(pairs())?);
+        let has_sasl = properties.get("security.protocol").is_some_and(|it| it.to_uppercase().starts_with("SASL_"));
+        if has_sasl && !properties.contains_key("sasl.jaas.config") {
+            options.login = parse_list(mechanisms.as_deref().unwrap_or(PASSWORD_MECHANISMS));
+        }
+        options.read_only = config.text("milena.console.read.only").as_deref() == Some("true");
+        options.hosts = config.list("milena.console.allowed.hosts").to_vec();
+        let own = config.advertised_listeners().iter().map(|listener| milena_broker::endpoint(listener).host);
+        options.hosts.extend(own.chain([host.to_owned()]).filter(|host| !host.is_empty()));
+        options.registry = Registry::from_properties(pairs())?;
+        options.node = config.is_broker().then(|| Arc::new(Local(monitor.clone())) as Arc<dyn LocalNode>);
+        Ok(Self { options, endpoint, slot: Arc::default() })
+    }
+
+    /// Where [`mount`](Self::mount) puts the console.
+    pub(super) fn slot(&self) -> Arc<OnceLock<Handler>> {
+        Arc::clone(&self.slot)
+    }
+
+    /// Call if other machines can reach the console.
+    pub(super) fn warn_of_exposure(&self, is_tls: bool) {
+        if self.options.login.is_empty() {
+            warn("the console has no login: everyone who reaches it has its access to the cluster");
+        } else if !is_tls {
+            warn("passwords reach the console unencrypted: use https:// in milena.console.listener, or an HTTPS proxy");
+        }
+    }
+
+    pub(super) fn mount(self, bound: &[(&str, SocketAddr)]) {
+        let Self { mut options, endpoint, slot } = self;
+        if let Some(Endpoint { name, host, port, .. }) = endpoint {
+            let port = bound.iter().find(|it| port == 0 && it.0 == name).map_or(port, |it| it.1.port());
+            let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+            options.client = options.client.bootstrap_servers(&address);
+        }
+        let console = Console::new(options);
+        slot.get_or_init(|| Arc::new(move |request| console.handle(request)));
+    }
+}
+
+/// The best secured listener, so that the console does not open a trusted internal one to its visitors.
+fn client_listener(config: &BrokerConfig) -> Option<&Listener> {
+    let listeners = config.advertised_listeners().iter().filter(|it| !config.is_controller_listener(&it.name));
+    listeners.min_by_key(|it| (!it.protocol.has_sasl(), !it.protocol.has_tls()))
+}
+
+struct Local(Monitor);
+
+impl LocalNode for Local {
+    fn id(&self) -> i32 {
+        self.0.node_id().0
+    }
+
+    fn traffic(&self) -> Traffic {
+        let Totals { records_in, bytes_in, bytes_out, produce, fetch } = self.0.totals();
+        let [produce, fetch] = [produce, fetch].map(|it| Latency { requests: it.count(), total: it.total() });
+        Traffic { records_in, bytes_in, bytes_out, produce, fetch }
+    }
+
+    fn segments(&self, topic: &str, partition: i32) -> Option<Vec<Segment>> {
+        let segments = self.0.segments(topic, partition)?.into_iter();
+        Some(
+            segments
+                .map(|(base, bytes, max_timestamp)| Segment { base_offset: base.0, bytes, max_timestamp })
+                .collect(),
+        )
+    }
+}

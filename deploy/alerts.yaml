@@ -1,0 +1,97 @@
+# Prometheus alert rules. They assume one scrape job for each cluster, and the first assumes that its name is milena.
+groups:
+  - name: milena
+    rules:
+      - alert: MilenaNodeDown
+        expr: up{job="milena"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} does not respond to scrapes.'
+      - alert: MilenaNodeNotReady
+        expr: milena_ready == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} is not ready. Its /readyz gives the reason.'
+      - alert: MilenaNoActiveController
+        expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount) != 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.job }} has {{ $value }} active controllers. Check that a majority of the voters runs.'
+      - alert: MilenaFrequentControllerElections
+        expr: max by (job) (changes(kafka_server_raft_metrics_current_epoch[15m])) > 5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The quorum of {{ $labels.job }} keeps electing leaders. Check the voters'' disks and network.'
+      - alert: MilenaOfflinePartitions
+        expr: max by (job) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value }} partitions have no leader. Run milena doctor.'
+      - alert: MilenaUnderMinIsr
+        expr: kafka_server_replicamanager_underminisrpartitioncount > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value }} partitions on {{ $labels.instance }} reject writes with acks=all.'
+      - alert: MilenaUnderReplicated
+        expr: kafka_server_replicamanager_underreplicatedpartitions > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $value }} partitions on {{ $labels.instance }} lack an in-sync replica.'
+      - alert: MilenaUncleanLeaderElection
+        expr: increase(kafka_controller_controllerstats_uncleanleaderelections_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.job }} has elected a leader that may lack acknowledged records.'
+      - alert: MilenaLogDirectoryOffline
+        expr: kafka_log_logmanager_logdirectoryoffline > 0
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.logDirectory }} on {{ $labels.instance }} has failed.'
+      - alert: MilenaDiskAlmostFull
+        expr: milena_log_directory_usable_bytes / milena_log_directory_size_bytes < 0.1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.logDirectory }} on {{ $labels.instance }} has less than 10% free space.'
+      - alert: MilenaUncleanablePartitions
+        expr: kafka_log_logcleanermanager_uncleanable_partitions_count > 0
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot compact {{ $value }} partitions. Run milena log verify.'
+      - alert: MilenaProduceFailures
+        expr: rate(kafka_server_brokertopicmetrics_failedproducerequests_total[5m]) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} keeps rejecting records.'
+      - alert: MilenaSlowProduce
+        expr: histogram_quantile(0.99, rate(milena_request_duration_seconds_bucket{request="Produce"}[5m])) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'More than 1% of the Produce requests on {{ $labels.instance }} take over a second.'
+      - alert: MilenaReactorsSaturated
+        expr: avg without (reactor) (rate(milena_reactor_busy_seconds_total[5m])) > 0.9
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The reactors of {{ $labels.instance }} are more than 90% busy.'
+      - alert: MilenaAuthenticationFailures
+        expr: rate(kafka_server_socket_server_metrics_failed_authentication_total[5m]) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Clients fail to authenticate at {{ $labels.listener }} on {{ $labels.instance }}.'
+      - alert: MilenaConsumerLag
+        expr: max by (job, consumergroup, topic) (kafka_consumergroup_lag_sum) > 10000
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.consumergroup }} is {{ $value }} records behind in {{ $labels.topic }}.'

@@ -1,0 +1,114 @@
+# Three nodes, each a broker and a controller. Clients in the namespace use milena:9092.
+# It needs Kubernetes 1.28 or later. Set the image, the cluster id and the volume size first; see docs/deployment.md.
+apiVersion: v1
+kind: Service
+metadata:
+  name: milena
+  labels: {app.kubernetes.io/name: milena}
+spec:
+  clusterIP: None
+  # The nodes must find each other before any of them is ready.
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: milena}
+  ports:
+    - {name: kafka, port: 9092}
+    - {name: controller, port: 9093}
+    - {name: metrics, port: 9404}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: milena
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: milena}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: milena
+spec:
+  serviceName: milena
+  replicas: 3
+  # The first node alone has no majority, so it would never be ready. Updates still go one pod at a time.
+  podManagementPolicy: Parallel
+  minReadySeconds: 10
+  selector:
+    matchLabels: {app.kubernetes.io/name: milena}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: milena}
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "9404"}
+    spec:
+      terminationGracePeriodSeconds: 300
+      # A service named kafka would add KAFKA_* variables, which are settings.
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 1000
+        fsGroup: 1000
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: milena}
+      containers:
+        - name: milena
+          image: milena:0.1.0
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+          ports:
+            - {name: kafka, containerPort: 9092}
+            - {name: controller, containerPort: 9093}
+            - {name: metrics, containerPort: 9404}
+          env:
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: POD
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: KAFKA_NODE_ID
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
+            - {name: DOMAIN, value: "milena.$(NAMESPACE).svc"}
+            - {name: CLUSTER_ID, value: bWlsZW5hLWs4cy1kZW1vMQ}
+            - {name: KAFKA_PROCESS_ROLES, value: "broker,controller"}
+            - name: KAFKA_CONTROLLER_QUORUM_VOTERS
+              value: 0@milena-0.$(DOMAIN):9093,1@milena-1.$(DOMAIN):9093,2@milena-2.$(DOMAIN):9093
+            - {name: KAFKA_CONTROLLER_LISTENER_NAMES, value: CONTROLLER}
+            - {name: KAFKA_LISTENERS, value: "PLAINTEXT://:9092,CONTROLLER://:9093"}
+            - name: KAFKA_ADVERTISED_LISTENERS
+              value: PLAINTEXT://$(POD).$(DOMAIN):9092,CONTROLLER://$(POD).$(DOMAIN):9093
+            - {name: KAFKA_LOG_DIRS, value: /var/lib/kafka/data/logs}
+            - {name: KAFKA_DEFAULT_REPLICATION_FACTOR, value: "3"}
+            - {name: KAFKA_MIN_INSYNC_REPLICAS, value: "2"}
+            - {name: KAFKA_MILENA_METRICS_LISTENER, value: "http://:9404"}
+            # For `kubectl port-forward milena-0 9080`.
+            - {name: KAFKA_MILENA_CONSOLE_LISTENER, value: "localhost:9080"}
+            - {name: MILENA_LOG_FORMAT, value: json}
+          # It responds during log recovery, so no startup probe is needed.
+          livenessProbe:
+            httpGet: {path: /livez, port: metrics}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          # Updates and evictions wait until the last restarted node has caught up.
+          readinessProbe:
+            httpGet: {path: "/readyz?replicas=in-sync", port: metrics}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          # Most of the memory is for the page cache.
+          resources:
+            requests: {cpu: 500m, memory: 1Gi}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/kafka/data}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 50Gi}

@@ -1,0 +1,122 @@
+//! Prometheus scrapes a broker, and runs the queries of the dashboard and the alert rules in `deploy/`.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use milena_testkit::scrape::get;
+use milena_testkit::{cache, ports};
+use serde_json::{Value, json};
+
+use super::{Outcome, Settings, or_skip};
+use crate::{scrape, tools};
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+pub(super) fn run(settings: &Settings) -> Result<Outcome> {
+    or_skip(tools::need("prometheus", "prometheus").and_then(|()| tools::need("promtool", "promtool")))?;
+    let deploy = cache::repository().join("deploy");
+    let (mut server, address) = scrape::start(settings.milena()?)?;
+    let prometheus = Prometheus::start(server.dir(), &address, &deploy.join("alerts.yaml"))?;
+    for line in [
+        "topic create t",
+        "quota set --default-client-id producer_byte_rate=1e9",
+        "perf produce t -n 10001",
+        "consume t --from beginning -n 1",
+        // A label that needs escaping.
+        "group reset g\"\\\n --topic t --to-earliest --execute",
+    ] {
+        scrape::milena(&server, line)?;
+    }
+    ensure!(scrape::milena(&server, "topic create t").is_err(), "the dashboard needs an error");
+    lint(server.dir(), &get(&address, "/metrics")?.1)?;
+    let queries = queries(&deploy)?;
+    queries.iter().try_for_each(|query| prometheus.await_result(query))?;
+    prometheus.await_result(r#"ALERTS{alertname="MilenaConsumerLag"}"#)?;
+    // The others depend on the machine.
+    let alerts =
+        prometheus.query(r#"ALERTS{alertname!~".*(ConsumerLag|DiskAlmostFull|SlowProduce|Saturated|NodeDown)"}"#)?;
+    ensure!(alerts.is_empty(), "a healthy broker has alerts: {alerts:?}");
+    server.kill()?;
+    prometheus.await_result(r#"ALERTS{alertname="MilenaNodeDown"}"#)?;
+    Ok(Outcome::passed(queries.len() + 4))
+}
+
+/// The dashboard's queries, and those of the alerts without their thresholds.
+fn queries(deploy: &Path) -> Result<Vec<String>> {
+    let dashboard: Value = serde_json::from_slice(&fs::read(deploy.join("dashboard.json"))?)?;
+    let targets = dashboard["panels"].as_array().context("no panels")?.iter().filter_map(|it| it["targets"].as_array());
+    let panels: Vec<_> = targets.flatten().filter_map(|target| target["expr"].as_str()).collect();
+    let rules = fs::read_to_string(deploy.join("alerts.yaml"))?;
+    let alerts: Vec<_> =
+        rules.lines().filter_map(|line| line.trim().strip_prefix("expr: ")?.rsplitn(3, ' ').last()).collect();
+    ensure!(!panels.is_empty() && alerts.len() == rules.matches("- alert:").count(), "some queries were not found");
+    Ok(panels.iter().chain(&alerts).map(|it| it.replace("$job", "milena").replace("$__rate_interval", "5m")).collect())
+}
+
+/// Kafka's established names break promtool's naming rules, but nothing else may.
+fn lint(dir: &Path, metrics: &str) -> Result<()> {
+    let mut series = std::collections::BTreeSet::new();
+    let mut samples = metrics.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.rsplit_once(' '));
+    let repeated = samples.find(|(name, _)| !series.insert(*name));
+    ensure!(repeated.is_none(), "a series is repeated: {repeated:?}");
+    let file = dir.join("metrics.txt");
+    fs::write(&file, metrics)?;
+    let output = Command::new("promtool").args(["check", "metrics"]).stdin(File::open(file)?).output()?;
+    let findings = String::from_utf8(output.stderr)?;
+    let is_inherited =
+        |line: &str| line.starts_with("kafka_") || (line.starts_with("milena_log_") && line.contains("camelCase"));
+    ensure!(matches!(output.status.code(), Some(0 | 3)) && findings.lines().all(is_inherited), "promtool: {findings}");
+    Ok(())
+}
+
+/// A Prometheus server. Dropping it kills it.
+struct Prometheus {
+    child: Child,
+    address: String,
+}
+
+impl Prometheus {
+    fn start(dir: &Path, target: &str, rules: &Path) -> Result<Self> {
+        let config = json!({
+            "global": {"scrape_interval": "2s", "evaluation_interval": "1s"},
+            "rule_files": [rules],
+            "scrape_configs": [{"job_name": "milena", "static_configs": [{"targets": [target]}]}],
+        });
+        fs::write(dir.join("prometheus.yml"), config.to_string())?;
+        tools::run(Command::new("promtool").args(["check", "config", "prometheus.yml"]).current_dir(dir))?;
+        let address = format!("127.0.0.1:{}", ports::free());
+        let child = Command::new("prometheus")
+            .args(["--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", "--web.listen-address", &address])
+            .arg("--log.level=error")
+            .current_dir(dir)
+            .stdin(Stdio::null())
+            .spawn()?;
+        Ok(Self { child, address })
+    }
+
+    fn query(&self, query: &str) -> Result<Vec<Value>> {
+        let encoded: String = form_urlencoded::byte_serialize(query.as_bytes()).collect();
+        let (_, body) = get(&self.address, &format!("/api/v1/query?query={encoded}"))?;
+        serde_json::from_str::<Value>(&body)?["data"]["result"].as_array().cloned().context(body)
+    }
+
+    fn await_result(&self, query: &str) -> Result<()> {
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            match self.query(query) {
+                Ok(series) if !series.is_empty() => return Ok(()),
+                other => ensure!(Instant::now() < deadline, "{query} has no result: {other:?}"),
+            }
+            std::thread::sleep(Duration::from_millis(200));
+        }
+    }
+}
+
+impl Drop for Prometheus {
+    fn drop(&mut self) {
+        _ = (self.child.kill(), self.child.wait());
+    }
+}
