@@ -13,7 +13,7 @@ use crate::stream::Stream;
 use crate::wire::Reader;
 
 /// How long a server may take over one administrative step: Apache Kafka may need over a minute for 9,900 partitions.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The Produce and Fetch versions of a run.

@@ -4,7 +4,6 @@ use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use rustls::client::Resumption;
@@ -12,10 +11,9 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
+use crate::admin::WAIT_TIMEOUT;
 use crate::scram::Scram;
 
-/// The limit of a blocking read. Apache Kafka may need over a minute for 9,900 partitions.
-const READ_TIMEOUT: Duration = Duration::from_secs(300);
 /// The size of the buffers for encrypted bytes.
 const TLS_BUFFER_BYTES: usize = 256 << 10;
 
@@ -55,7 +53,7 @@ impl Stream {
         // While no server listens at a port of the ephemeral range, a connection may reach itself.
         ensure!(socket.local_addr()? != addr, "no server listens at {addr}");
         socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(READ_TIMEOUT))?;
+        socket.set_read_timeout(Some(WAIT_TIMEOUT))?;
         let mut stream = match TLS.get() {
             None => Self { socket: BufReader::with_capacity(0, socket), tls: None },
             Some(config) => {

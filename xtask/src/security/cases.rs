@@ -78,7 +78,8 @@ fn outcome(suite: &Suite, node: &mut Node, number: usize, case: &Case) -> Result
     let procedure = PROCEDURES.into_iter().flatten().find(|(name, _)| case.data["run"] == *name);
     let mut cx = Context::new(suite, node, number, &case.data)?;
     let outcome = procedure.context("no such procedure")?.1(&mut cx);
-    cx.remove_quotas()?;
+    let cleanup = cx.remove_quotas();
     ensure!(!cx.node.server.log().contains("panicked"), "the node panicked: {}", cx.node.server.log_tail(10));
-    cx.anonymize(&outcome?)
+    let outcome = cx.anonymize(&outcome?)?;
+    cleanup.map(|()| outcome)
 }
