@@ -11,8 +11,8 @@ mod source;
 pub use codec::Codec;
 pub use registry::{Decoded, Registry, Selector};
 
-/// Maximum nesting of a record, which bounds the stack.
-const MAX_DEPTH: usize = 64;
+/// Maximum nesting of a record. In a debug build, an Avro level takes 33 KiB of a thread's 2 MiB stack.
+const MAX_DEPTH: usize = 48;
 /// Maximum size of a record that is decoded. Its values take many times as much memory.
 const MAX_RECORD_BYTES: usize = 4 << 20;
 /// Maximum size of a decoded record. Nulls, defaults and field names take no bytes in the record.
