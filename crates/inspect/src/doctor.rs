@@ -4,7 +4,7 @@ mod cluster;
 mod quorum;
 mod writes;
 
-pub use cluster::check;
+pub use cluster::{check, connect_failure};
 pub use quorum::can_stop;
 
 /// The severity of a finding.

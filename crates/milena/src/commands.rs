@@ -12,9 +12,11 @@ pub mod log;
 pub mod offsets;
 pub mod perf;
 pub mod produce;
+pub mod profile;
 pub mod quota;
 pub mod start;
 pub mod storage;
+pub mod top;
 pub mod topic;
 pub mod txn;
 pub mod user;
@@ -27,6 +29,7 @@ use anyhow::{Result, anyhow};
 use milena_client::admin::TopicPartition;
 use milena_client::{Client, Error, Topic};
 use milena_config::providers::is_provider_setting;
+use milena_schema::Registry;
 use serde_json::json;
 
 use crate::connect::{Connection, Properties};
@@ -96,6 +99,18 @@ fn check_partition(topic: &Topic, partition: i32) -> Result<()> {
     }
 }
 
+/// Fails if the totals of these topics lack a partition, so that a script does not take them as complete.
+fn check_complete(mut incomplete: Vec<String>) -> Result<()> {
+    if incomplete.is_empty() {
+        return Ok(());
+    }
+    incomplete.sort();
+    incomplete.dedup();
+    let advice = crate::advertised::diagnosis().unwrap_or_else(|| "`milena offsets TOPIC` shows the cause.".to_owned());
+    let message = format!("some offsets are unavailable in {}", milena_inspect::abbreviate(incomplete));
+    Err(failure::Multiple(vec![message, format!("  {advice}")]).into())
+}
+
 /// Parses `topic:partition`.
 fn partition(text: &str) -> Result<TopicPartition> {
     let parsed = text.rsplit_once(':').and_then(|(topic, number)| Some((topic, number.parse().ok()?)));
@@ -120,7 +135,9 @@ fn check_known(
     mut set: impl FnMut(&str, &str) -> Result<bool, Error>,
 ) -> Result<()> {
     let mut client = Client::builder();
-    let is_checked = |key: &str| !is_provider_setting(key) && properties.iter().any(|(given, _)| given == key);
+    let is_checked = |key: &str| {
+        !is_provider_setting(key) && !Registry::reads(key) && properties.iter().any(|(given, _)| given == key)
+    };
     for (key, value) in connection.properties().filter(|(key, _)| is_checked(key)) {
         if !client.property(key, value)? && !set(key, value)? {
             return Err(usage!("--property {key}: not a config of {client_kind}"));

@@ -1,17 +1,26 @@
-//! Connects to a cluster using flags, the environment and a properties file.
+//! Connects to a cluster using flags, the environment, a profile and a properties file.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use milena_client::{Admin, Client, ClientBuilder, Error, Target};
 use milena_config::{properties, providers};
+use milena_inspect::units::config_value;
+use milena_schema::Registry;
 
 use crate::failure::usage;
 use crate::output::{Format, Output, print_error};
+use crate::{advertised, profiles, verbose};
 
 /// The environment variable for the bootstrap servers, used if the flag is absent.
 pub const SERVERS_VARIABLE: &str = "MILENA_BOOTSTRAP_SERVERS";
+/// The environment variable for the profile, used if the flag is absent.
+const PROFILE_VARIABLE: &str = "MILENA_PROFILE";
+/// The config for the bootstrap servers.
+pub const SERVERS_KEY: &str = "bootstrap.servers";
+const HEADING: &str = "Connection options";
 /// The default bootstrap server.
 const DEFAULT_SERVER: &str = "localhost:9092";
 /// Timeout for closing connections when a command exits.
@@ -22,14 +31,23 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 #[group(skip)]
 pub struct Arguments {
     /// Bootstrap servers [default: $MILENA_BOOTSTRAP_SERVERS, or localhost:9092]
-    #[arg(long, short = 'b', value_name = "HOST:PORT", global = true, alias = "bootstrap-servers")]
+    #[arg(long, short = 'b', value_name = "HOST:PORT", global = true, alias = "bootstrap-servers", help_heading = HEADING)]
     bootstrap_server: Option<String>,
+    /// Connection settings saved with `milena profile` [default: $MILENA_PROFILE]
+    #[arg(long, value_name = "NAME", global = true, help_heading = HEADING)]
+    profile: Option<String>,
     /// A properties file with Kafka client configs
-    #[arg(long, value_name = "FILE", global = true)]
+    #[arg(long, value_name = "FILE", global = true, help_heading = HEADING)]
     command_config: Option<PathBuf>,
     /// How long to wait for the cluster, in seconds
-    #[arg(long, value_name = "SECONDS", global = true, default_value_t = 15.0)]
+    #[arg(long, value_name = "SECONDS", global = true, default_value_t = 15.0, help_heading = HEADING)]
     timeout: f64,
+    /// A Confluent-compatible schema registry (schema.registry.url)
+    #[arg(long, value_name = "URL", global = true, help_heading = HEADING)]
+    schema_registry: Option<String>,
+    /// Logs connections, requests and retries to standard error
+    #[arg(long, short, global = true, help_heading = HEADING)]
+    verbose: bool,
     /// Output format
     #[arg(long, short, value_enum, global = true, default_value_t)]
     output: Format,
@@ -44,8 +62,9 @@ pub struct Connection {
     builder: ClientBuilder,
     /// All given configs, including producer and consumer configs.
     properties: Properties,
-    /// How many of the first properties come from `--command-config` of one of Milena's own commands.
-    from_file: usize,
+    /// For Milena's own commands, the keys that come from a file, and that file's name in warnings.
+    origins: BTreeMap<String, String>,
+    has_registry_flag: bool,
     /// Whether to keep retrying an unreachable cluster instead of failing at once.
     retries_connect: bool,
 }
@@ -69,7 +88,7 @@ impl Connection {
     pub fn from_properties(client_id: &str, mut properties: Properties) -> Result<Self> {
         providers::resolve_all(&mut properties)?;
         let builder = Client::builder().client_id(client_id).properties(pairs(&properties))?;
-        Ok(Self { builder, properties, from_file: 0, retries_connect: true })
+        Ok(Self { builder, properties, origins: BTreeMap::new(), has_registry_flag: false, retries_connect: true })
     }
 
     /// Sets the timeout of each call, overriding the configs.
@@ -89,16 +108,24 @@ impl Connection {
         self.properties().filter(|(key, _)| *key == name).last().map(|(_, value)| value.trim())
     }
 
-    /// Warns of the keys in `--command-config` that no client, producer or consumer has.
+    /// Whether `--schema-registry` was given.
+    pub fn has_registry_flag(&self) -> bool {
+        self.has_registry_flag
+    }
+
+    /// Warns of the keys in files that have no effect on any client.
     fn warn_of_unknown_keys(&self, client: &Client) {
-        for (key, value) in self.properties().take(self.from_file) {
+        for (key, value) in self.properties() {
+            let Some(origin) = self.origins.get(key) else { continue };
             let outcomes = [
                 Client::builder().property(key, value),
                 client.producer().property(key, value),
                 client.consumer().property(key, value),
+                client.share_consumer().property(key, value),
+                Ok(Registry::reads(key)),
             ];
             if outcomes.iter().all(|known| matches!(known, Ok(false))) && !providers::is_provider_setting(key) {
-                crate::settings::warn(&format!("{key} in --command-config has no effect"));
+                crate::settings::warn(&format!("{key} in {origin} has no effect"));
             }
         }
     }
@@ -138,21 +165,64 @@ impl Arguments {
     pub fn connection(&self, overrides: Properties) -> Result<Connection> {
         let builder = Client::builder().bootstrap_servers(DEFAULT_SERVER).client_id("milena");
         let mut builder = builder.default_api_timeout(self.timeout()?);
-        let mut properties = Properties::new();
-        if let Some(path) = &self.command_config {
-            properties = properties_in(path)?;
-            builder = builder.properties(pairs(&properties)).with_context(|| path.display().to_string())?;
+        let profile = self.profile()?;
+        let mut files = Vec::new();
+        if let Some(name) = &profile {
+            files.push((profiles::find(name)?, format!("profile {name}")));
         }
-        let from_file = properties.len();
-        // A flag may refer to a provider of the file.
-        properties.extend(overrides);
+        files.extend(self.command_config.clone().map(|path| (path, "--command-config".to_owned())));
+        let (mut properties, mut origins) = (Properties::new(), BTreeMap::new());
+        for (path, origin) in files {
+            let context = || path.display().to_string();
+            let read = without_units(properties_in(&path)?).with_context(context)?;
+            builder = builder.properties(pairs(&read)).with_context(context)?;
+            origins.extend(read.iter().map(|(key, _)| (key.clone(), origin.clone())));
+            properties.extend(read);
+        }
+        // A flag may refer to a provider of a file.
+        properties.extend(without_units(overrides)?);
+        properties.extend(self.schema_registry.clone().map(|url| ("schema.registry.url".to_owned(), url)));
         providers::resolve_all(&mut properties)?;
-        builder = builder.properties(pairs(&properties))?;
-        let variable = std::env::var(SERVERS_VARIABLE).ok().filter(|servers| !servers.is_empty());
-        if let Some(servers) = self.bootstrap_server.clone().or(variable) {
-            builder = builder.bootstrap_servers(&servers);
+        let servers = self.servers(profile.as_deref(), &properties)?;
+        if self.verbose {
+            let servers = servers.as_deref().unwrap_or(DEFAULT_SERVER);
+            verbose::enable(&format!("connecting to {servers}, profile: {}", profile.as_deref().unwrap_or("none")));
         }
-        Ok(Connection { builder, properties, from_file, retries_connect: false })
+        builder = builder.properties(pairs(&properties))?;
+        if let Some(servers) = &servers {
+            builder = builder.bootstrap_servers(servers);
+        }
+        Ok(Connection {
+            builder,
+            properties,
+            origins,
+            has_registry_flag: self.schema_registry.is_some(),
+            retries_connect: false,
+        })
+    }
+
+    /// As [`connection`](Self::connection), without logs and warnings.
+    pub fn quiet_connection(self) -> Result<Connection> {
+        Ok(Connection { origins: BTreeMap::new(), ..Self { verbose: false, ..self }.connection(Properties::new())? })
+    }
+
+    /// The default profile does not apply to a command that names a cluster, which must not get its credentials.
+    fn profile(&self) -> Result<Option<String>> {
+        let named = self.profile.clone().or_else(|| variable(PROFILE_VARIABLE));
+        let names_cluster =
+            self.bootstrap_server.is_some() || self.command_config.is_some() || variable(SERVERS_VARIABLE).is_some();
+        if named.is_some() || names_cluster { Ok(named) } else { profiles::current() }
+    }
+
+    fn servers(&self, profile: Option<&str>, properties: &Properties) -> Result<Option<String>> {
+        let configured = properties.iter().rfind(|(key, _)| key == SERVERS_KEY).map(|(_, value)| value.clone());
+        let (flag, variable) = (self.bootstrap_server.clone(), variable(SERVERS_VARIABLE));
+        match profile {
+            Some(name) => {
+                flag.or(configured).or(variable).map(Some).ok_or_else(|| usage!("profile {name} has no {SERVERS_KEY}"))
+            }
+            None => Ok(flag.or(variable).or(configured)),
+        }
     }
 
     /// Runs `work` with an admin client.
@@ -174,6 +244,21 @@ pub fn properties_in(path: &Path) -> Result<Properties> {
     let mut properties: Properties = read.into_iter().map(|property| (property.name, property.value)).collect();
     providers::resolve_all(&mut properties).with_context(context)?;
     Ok(properties)
+}
+
+/// Converts config values such as `7d` and `100MiB` to numbers.
+///
+/// # Errors
+/// A unit does not fit its config.
+pub fn without_units(mut properties: Properties) -> Result<Properties> {
+    for (key, value) in &mut properties {
+        *value = config_value(key, value).map_err(|error| usage!("{error}"))?;
+    }
+    Ok(properties)
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 fn pairs(properties: &Properties) -> impl Iterator<Item = (&str, &str)> {
@@ -213,6 +298,7 @@ pub fn run_client<T, E: From<Error>>(
         } else {
             // Fail fast: an interactive user can retry.
             client.connection(Target::Any).await?;
+            advertised::remember(&connection.builder);
         }
         let outcome = work(&client).await;
         client.close(CLOSE_TIMEOUT).await;

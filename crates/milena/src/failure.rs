@@ -16,11 +16,12 @@ use milena_inspect::cluster_state::UnknownNode;
 use milena_log::LogError;
 use milena_node::NodeError;
 use milena_protocol::ErrorCode;
+use milena_schema::SchemaError;
 
 use ErrorCode as E;
 
-use crate::holder;
 use crate::output::escape;
+use crate::{advertised, holder};
 
 /// An invalid command line.
 #[derive(Debug, thiserror::Error)]
@@ -69,6 +70,12 @@ pub fn code(error: &anyhow::Error) -> u8 {
     if has::<Usage>(error) {
         return 2;
     }
+    match error.downcast_ref() {
+        Some(SchemaError::Config(_)) => return 2,
+        Some(SchemaError::Unavailable(_)) => return 3,
+        Some(SchemaError::NotFound(_)) => return 4,
+        _ => {}
+    }
     let is_missing = has::<NotFound>(error) || has::<UnknownNode>(error) || is_file_not_found(error);
     client_error(error).map_or(if is_missing { 4 } else { 1 }, client_error_code)
 }
@@ -97,10 +104,21 @@ pub fn text(error: &anyhow::Error) -> String {
         None => line(&message(error)),
     };
     let client_advice = || client_error(error).and_then(advice).map(str::to_owned);
-    if let Some(advice) = client_advice().or_else(|| local_advice(error)) {
+    let diagnosis = client_error(error).filter(|error| is_unanswered(error)).and_then(|_| advertised::diagnosis());
+    if let Some(advice) = diagnosis.or_else(client_advice).or_else(|| local_advice(error)) {
         text += &format!("  {}\n", escape(&advice));
     }
     text
+}
+
+/// Whether the error comes from a broker that never responded.
+fn is_unanswered(error: &Error) -> bool {
+    match error {
+        Error::Partition { cause, .. }
+        | Error::Transaction { cause, .. }
+        | Error::Timeout { last: Some(cause), .. } => is_unanswered(cause),
+        other => matches!(other, Error::Connect { .. } | Error::Timeout { .. }),
+    }
 }
 
 /// A suggested fix for a startup error or a locked log directory.

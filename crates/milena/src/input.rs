@@ -8,6 +8,7 @@ pub mod text;
 use std::borrow::Cow;
 
 use milena_client::{Delivery, Error, Header, Producer, Record, Transaction};
+use milena_schema::Codec;
 use smallvec::SmallVec;
 
 /// A header: its key, and its value unless that is null.
@@ -58,6 +59,37 @@ impl InputRecord<'_> {
         let headers = self.headers.iter().map(|(key, value)| key.len() + length(value));
         length(&self.key) + length(&self.value) + headers.sum::<usize>()
     }
+}
+
+/// The schemas that keys and values are encoded with.
+#[derive(Default)]
+pub struct Encoders {
+    /// The schema of keys.
+    pub key: Option<Codec>,
+    /// The schema of values.
+    pub value: Option<Codec>,
+}
+
+impl Encoders {
+    /// Encodes the key and the value, where they have a schema. Nulls stay null.
+    pub fn apply<'l>(&self, mut record: InputRecord<'l>) -> Result<InputRecord<'l>, String> {
+        for (name, codec, field) in [("key", &self.key, &mut record.key), ("value", &self.value, &mut record.value)] {
+            if let (Some(codec), Some(text)) = (codec, field) {
+                *text = encode(name, codec, text)?.into();
+            }
+        }
+        Ok(record)
+    }
+}
+
+/// Encodes JSON text. `name` is for errors.
+pub fn encode(name: &str, codec: &Codec, json: &[u8]) -> Result<Vec<u8>, String> {
+    let value = serde_json::from_slice(json.strip_prefix(text::BOM).unwrap_or(json));
+    let value = value.map_err(|error| match error.line() {
+        ..=1 => format!("the {name} is not JSON: {}", json::describe(&error)),
+        _ => format!("the {name} is not JSON: {error}"),
+    })?;
+    codec.encode(&value).map_err(|error| format!("the {name} does not match its schema: {error}"))
 }
 
 /// The destination of records.

@@ -3,6 +3,8 @@
 #![allow(unreachable_pub)] // Nothing is exported; `pub` marks what a module offers to other modules.
 
 mod acl_resources;
+mod advertised;
+mod command_line;
 mod commands;
 mod connect;
 mod coordinator_records;
@@ -13,10 +15,14 @@ mod input;
 mod java_text;
 mod kafka;
 mod output;
+mod patterns;
 mod perf;
+mod profiles;
 mod record_writer;
+mod schemas;
 mod settings;
 mod signal;
+mod verbose;
 
 use std::process::ExitCode;
 
@@ -47,6 +53,8 @@ enum Command {
     Produce(commands::produce::Arguments),
     /// Lists, describes, resets and deletes groups.
     Group(commands::group::Arguments),
+    /// Shows throughput and lag live.
+    Top(commands::top::Arguments),
     /// Shows and changes configs.
     Config(commands::config::Arguments),
     /// Shows the start and end offsets of partitions.
@@ -71,6 +79,8 @@ enum Command {
     /// Prepares and inspects data directories.
     #[command(subcommand)]
     Storage(commands::storage::Command),
+    /// Saves connection settings under a name.
+    Profile(commands::profile::Arguments),
     /// Creates symlinks named after Kafka's tools.
     InstallAliases(commands::install_aliases::Arguments),
     /// Prints a shell completion script.
@@ -79,7 +89,9 @@ enum Command {
 
 fn main() -> ExitCode {
     let line: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    kafka::run_tool(&line).unwrap_or_else(|| run(Arguments::parse()))
+    kafka::run_tool(&line)
+        .or_else(|| commands::completion::respond(&line))
+        .unwrap_or_else(|| run(command_line::parse()))
 }
 
 /// Runs a command, prints its error if it fails, and returns the exit code.
@@ -90,6 +102,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Command::Consume(arguments) => commands::consume::run(&arguments),
         Command::Produce(arguments) => commands::produce::run(&arguments),
         Command::Group(arguments) => commands::group::run(&arguments),
+        Command::Top(arguments) => commands::top::run(&arguments),
         Command::Config(arguments) => commands::config::run(&arguments),
         Command::Offsets(arguments) => commands::offsets::run(&arguments),
         Command::Cluster(arguments) => commands::cluster::run(&arguments),
@@ -101,6 +114,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Command::Perf(arguments) => commands::perf::run(&arguments),
         Command::Log(command) => commands::log::run(&command),
         Command::Storage(command) => commands::storage::run(&command),
+        Command::Profile(arguments) => commands::profile::run(&arguments),
         Command::InstallAliases(arguments) => commands::install_aliases::run(&arguments),
         Command::Completion(arguments) => commands::completion::run(&arguments),
     };

@@ -43,19 +43,35 @@ pub struct Table {
     /// Number of leading columns in the text table. JSON and YAML have all columns.
     shown: usize,
     rows: Vec<Vec<Value>>,
+    byte_columns: &'static [&'static str],
 }
 
 impl Table {
     /// An empty table. A column's name is its key in JSON; its heading is the name in capitals.
     pub fn new(columns: impl Into<Vec<&'static str>>) -> Self {
         let columns = columns.into();
-        Self { shown: columns.len(), columns, rows: Vec::new() }
+        Self { shown: columns.len(), columns, rows: Vec::new(), byte_columns: &[] }
     }
 
     /// Adds columns that appear only in JSON and YAML.
     #[must_use]
     pub fn with_hidden_columns(mut self, columns: &[&'static str]) -> Self {
         self.columns.extend(columns);
+        self
+    }
+
+    /// Shows these columns with binary units in the text table.
+    #[must_use]
+    pub fn with_byte_columns(self, byte_columns: &'static [&'static str]) -> Self {
+        Self { byte_columns, ..self }
+    }
+
+    /// Sorts the rows by a numeric column, with nulls last.
+    #[must_use]
+    pub fn sorted_descending(mut self, column: &str) -> Self {
+        let index = self.columns.iter().position(|name| *name == column).expect("the caller has defined the column");
+        let key = |row: &[Value]| row[index].as_f64().unwrap_or(f64::MIN);
+        self.rows.sort_by(|one, other| key(other).total_cmp(&key(one)));
         self
     }
 
@@ -85,7 +101,11 @@ impl Table {
         let mut table = comfy_table::Table::new();
         table.load_style(comfy_table::presets::NOTHING);
         table.set_header(self.columns[..self.shown].iter().map(|name| name.replace('_', "-").to_uppercase()));
-        table.add_rows(self.rows.iter().map(|row| row[..self.shown].iter().map(plain)));
+        let cell = |(value, column): (&Value, &&'static str)| match value.as_u64() {
+            Some(bytes) if self.byte_columns.contains(column) => indicatif::HumanBytes(bytes).to_string(),
+            _ => plain(value),
+        };
+        table.add_rows(self.rows.iter().map(|row| row[..self.shown].iter().zip(&self.columns).map(cell)));
         for (index, column) in table.column_iter_mut().enumerate() {
             column.set_padding((0, 2));
             if self.rows.iter().all(|row| row[index].is_number() || row[index].is_null()) {
@@ -127,6 +147,11 @@ impl Output {
     /// Whether the format is the human-readable table.
     pub fn is_table(self) -> bool {
         self.format == Format::Table
+    }
+
+    /// Whether the output may be coloured.
+    pub fn has_colours(self) -> bool {
+        self.colours
     }
 
     /// Prints a table in the selected format.
@@ -171,8 +196,8 @@ pub fn print_data(text: &str) {
     if io::stdout().is_terminal() { print(text) } else { print_raw(text) }
 }
 
-/// A closed pipe is ignored; any other write error ends the process.
-fn print_raw(text: &str) {
+/// Text that is already escaped. A closed pipe is ignored; any other write error ends the process.
+pub fn print_raw(text: &str) {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {

@@ -1,17 +1,17 @@
 //! Prints consumed records to standard output. The consumer seeks back to unprinted records, so that they are not
 //! committed and the group's next consumer gets them.
 
-use std::io::{self, Write, stdout};
+use std::io::{Write, stdout};
 
 use milena_client::{Consumer, ConsumerRecord, ConsumerRecords, Error, SeekTo};
 
 /// The outcome of printing records.
 #[derive(Debug)]
 pub enum WriteOutcome {
-    /// This many records were printed.
-    Records(u64),
+    /// The records were printed.
+    Printed,
     /// Writing to standard output failed. No record counts as printed, although some may have been written.
-    Failed(io::Error),
+    Failed,
 }
 
 /// A reusable output buffer.
@@ -34,13 +34,12 @@ impl RecordWriter {
         mut write: impl FnMut(&ConsumerRecord<'_>, &mut Vec<u8>) -> Result<(), E>,
     ) -> Result<WriteOutcome, E> {
         self.text.clear();
-        let (mut count, mut next, mut failed) = (0, None, None);
-        for record in records.iter() {
+        let (mut next, mut failed) = (None, None);
+        for (count, record) in (0..).zip(records) {
             if count == limit {
                 next = Some(record.offset);
                 break;
             }
-            count += 1;
             if let Err(error) = write(&record, &mut self.text) {
                 (next, failed) = (Some(record.offset + 1), Some(error));
                 break;
@@ -56,8 +55,8 @@ impl RecordWriter {
         }
         match (failed, write_error) {
             (Some(error), _) => Err(error),
-            (None, Some(error)) => Ok(WriteOutcome::Failed(error)),
-            (None, None) => Ok(WriteOutcome::Records(count)),
+            (None, Some(_)) => Ok(WriteOutcome::Failed),
+            (None, None) => Ok(WriteOutcome::Printed),
         }
     }
 }

@@ -82,12 +82,13 @@ pub(super) fn transcripts(settings: &Settings) -> Result<Outcome> {
     if settings.level == Level::Quick {
         command.env("MILENA_APIS", QUICK_TRANSCRIPTS);
     }
-    let tests = [
+    let mut tests = vec![
         "apache_kafka_has_the_same_transcripts",
         "apache_kafka_has_the_same_permission_matrix",
         "apache_kafka_has_the_same_telemetry_protocol",
         "kafka_reads_our_batches_in_every_codec_and_level",
     ];
+    tests.extend((settings.level != Level::Quick).then_some("the_commands_manage_kafkas_share_and_streams_groups"));
     count_tests(command.env("MILENA_KAFKA_LIBS", &libs), &tests)
 }
 

@@ -74,21 +74,24 @@ pub async fn check(admin: &Admin, findings: &mut Findings) -> Result<(), Error> 
     Ok(())
 }
 
+/// Why an address accepts no TCP connection, if that is so.
+pub async fn connect_failure(host: &str, port: u16) -> Option<String> {
+    if let Err(error) = lookup_host((host, port)).await {
+        return Some(format!("cannot resolve the host name: {error}"));
+    }
+    match timeout(CONNECT_TIMEOUT, TcpStream::connect((host, port))).await {
+        Err(_) => Some(format!("no connection within {} s", CONNECT_TIMEOUT.as_secs())),
+        Ok(connected) => connected.err().map(|error| error.to_string()),
+    }
+}
+
 /// Resolves and connects to each broker's advertised address. Returns the ids of the reachable brokers.
 async fn addresses(brokers: &[BrokerDescription], findings: &mut Findings) -> Vec<i32> {
     let mut reachable = Vec::new();
     for broker in brokers {
         let location = format!("broker {} at {}:{}", broker.id, broker.host, broker.port);
         let port = u16::try_from(broker.port).unwrap_or(0);
-        let reason = match lookup_host((broker.host.as_str(), port)).await {
-            Err(error) => Some(format!("cannot resolve the host name: {error}")),
-            Ok(_) => match timeout(CONNECT_TIMEOUT, TcpStream::connect((broker.host.as_str(), port))).await {
-                Err(_) => Some(format!("no connection within {} s", CONNECT_TIMEOUT.as_secs())),
-                Ok(Err(error)) => Some(error.to_string()),
-                Ok(Ok(_)) => None,
-            },
-        };
-        match reason {
+        match connect_failure(&broker.host, port).await {
             None => {
                 findings.ok("advertised address", format!("{location} accepts connections"));
                 reachable.push(broker.id);

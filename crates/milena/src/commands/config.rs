@@ -37,7 +37,7 @@ enum Command {
     Set {
         #[command(flatten)]
         resource: Resource,
-        /// The new values.
+        /// The new values. Durations and sizes can have units, such as 7d and 100MiB.
         #[arg(required = true, value_name = "NAME=VALUE")]
         values: Vec<String>,
         /// Validates the change without applying it.
@@ -118,7 +118,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         }
         Command::Set { resource, values, dry_run } => {
             let set = |(name, value)| ConfigChange::Set(name, value);
-            let changes = super::assignments(values)?.into_iter().map(set).collect();
+            let changes = connect::without_units(super::assignments(values)?)?.into_iter().map(set).collect();
             alter(admin, output, resource, changes, *dry_run).await
         }
         Command::Unset { resource, names, dry_run } => {

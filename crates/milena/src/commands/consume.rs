@@ -2,38 +2,45 @@
 
 mod end_offsets;
 mod print;
+mod share;
+mod sink;
+mod stop;
 
-use std::io::ErrorKind;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use milena_client::admin::OffsetSpec;
 use milena_client::{Client, Consumer, Error, SeekTo, TopicPartition};
-use milena_inspect::time;
+use milena_inspect::time::Position;
 
-use crate::connect::{self, run_client};
+use crate::connect::{self, Connection, Properties, run_client};
 use crate::failure::usage;
 use crate::output::{Format, print_error};
-use crate::record_writer::{RecordWriter, WriteOutcome};
 use crate::signal::Signal;
+use crate::{patterns, schemas};
 pub use end_offsets::EndOffsets;
 use print::Printer;
+use sink::Sink;
+use stop::Stop;
 
 const EXAMPLES: &str = "\
 Examples:
   milena consume orders                             new records as they arrive
   milena consume orders --from beginning -e         all existing records
-  milena consume orders --from PT15M                from 15 minutes ago
+  milena consume orders --from 1h --until 15m       from an hour ago until 15 minutes ago
+  milena consume 'orders-*'                         all topics that match
   milena consume orders:0 --from 1000 -c 10         ten records from an offset
   milena consume orders -n 5 -e                     the last five offsets of each partition
   milena consume orders -g billing                  as a member of a consumer group
+  milena consume orders -g workers --share          as a member of a share group
+  milena consume orders --schema-registry URL       Avro, Protobuf and JSON Schema values as JSON
   milena consume orders -J | jq .value              JSON objects, which `milena produce --format json` reads
   milena consume orders -f '%t[%p]@%o %k = %s\\n'
 
 In the format, %t is the topic, %p the partition, %o the offset, %T the time in milliseconds, %k the key, %s the value, %h the
 headers, %K and %S the lengths of key and value (-1 for null), %R the value's length in 4 bytes, %% a percent sign; \\n, \\t, \\0
-and \\x1f are escape sequences.";
+and \\x1f are escape sequences. %{k:hex}, %{s:hex} and %{h:hex} print bytes in hex, and %{T:utc} and %{T:local} a readable time.";
 
 /// The config for a consumer's start position.
 const AUTO_OFFSET_RESET: &str = "auto.offset.reset";
@@ -48,22 +55,28 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Arguments {
     #[command(flatten)]
     at: connect::Arguments,
-    /// Topics, or topic:partition
+    /// Topics, patterns such as 'orders-*' or '^(orders|returns)', or topic:partition
     #[arg(required = true, value_name = "TOPIC[:PARTITION]")]
     topics: Vec<String>,
-    /// Start position: beginning, end, an offset, a time such as 2026-12-01T10:15:30Z, or a duration ago such as PT15M.
-    /// Defaults to auto.offset.reset if set, otherwise to end
+    /// Start position: earliest (beginning), latest (end), an offset, a date or time such as 2026-12-01T10:15:30Z, a
+    /// duration ago such as 15m, or @ and epoch milliseconds. Defaults to auto.offset.reset if set, otherwise to latest
     #[arg(long, value_name = "WHERE", conflicts_with = "last")]
     from: Option<String>,
+    /// Exits before this position, which has the forms of --from. A future position is waited for, except with -e
+    #[arg(long, value_name = "WHERE")]
+    until: Option<String>,
     /// Starts this many offsets before the end of each partition. There may be fewer records, because transaction
     /// markers use offsets and compaction leaves gaps
     #[arg(long, short = 'n', value_name = "COUNT")]
     last: Option<i64>,
-    /// Joins this consumer group, resumes from its committed offsets, and commits offsets; not with -e, -n or
+    /// Joins this consumer group, resumes from its committed offsets, and commits offsets; not with -n or
     /// topic:partition
-    #[arg(long, short, value_name = "GROUP", conflicts_with_all = ["exit", "last"])]
+    #[arg(long, short, value_name = "GROUP", conflicts_with = "last")]
     group: Option<String>,
-    /// Exits on reaching the end offsets seen at startup; not with -g (use -c there)
+    /// Joins -g as a share group, and accepts each record that is printed
+    #[arg(long, requires = "group", conflicts_with_all = ["exit", "until", "last"])]
+    share: bool,
+    /// Exits on reaching the end offsets seen at startup; in a group, those of its own partitions
     #[arg(long, short)]
     exit: bool,
     /// Exits after this many records
@@ -81,6 +94,8 @@ pub struct Arguments {
     /// A Kafka consumer config; can be repeated
     #[arg(long, short = 'X', value_name = "NAME=VALUE")]
     property: Vec<String>,
+    #[command(flatten)]
+    schemas: schemas::Arguments,
 }
 
 /// The start position.
@@ -92,46 +107,13 @@ enum StartPosition {
 
 /// Reads records.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
-    let mut properties = super::assignments(&arguments.property)?;
-    let reset = properties.iter().find(|(key, _)| key == AUTO_OFFSET_RESET).map(|(_, value)| value.clone());
-    if arguments.from.is_some() && reset.is_some() {
-        return Err(usage!("--from and {AUTO_OFFSET_RESET}: both set the start position; use only one"));
+    if let Some(group) = arguments.group.as_ref().filter(|_| arguments.share) {
+        return share::run(arguments, group);
     }
-    let reset = match reset {
-        None if arguments.from.is_none() => {
-            arguments.at.connection(properties.clone())?.property(AUTO_OFFSET_RESET).map(str::to_owned)
-        }
-        given => given,
-    };
-    let from = arguments.from(reset.as_deref())?;
-    if arguments.committed {
-        properties.push(("isolation.level".to_owned(), "read_committed".to_owned()));
-    }
-    if let Some(group) = &arguments.group {
-        let position = match from {
-            _ if reset.is_some() => None,
-            StartPosition::Seek(SeekTo::Beginning) => Some("earliest"),
-            StartPosition::Seek(SeekTo::End) => Some("latest"),
-            _ => {
-                return Err(usage!(
-                    "--group: --from must be beginning or end, and applies only without committed offsets; use \
-                     `milena group reset` for other positions"
-                ));
-            }
-        };
-        properties.extend(position.map(|position| (AUTO_OFFSET_RESET.to_owned(), position.to_owned())));
-        properties.push(("group.id".to_owned(), group.clone()));
-    }
-    let printer = match arguments.at.format() {
-        Format::Yaml => {
-            return Err(usage!(
-                "-o yaml: not supported; use -f for a format string, or -o json for one object per line"
-            ));
-        }
-        Format::Table if !arguments.json => Printer::new(&arguments.format)?,
-        _ => Printer::json(),
-    };
+    let (from, properties) = arguments.start()?;
+    let until = arguments.until.as_deref().map(str::parse).transpose().map_err(|reason| usage!("--until {reason}"))?;
     let connection = arguments.at.connection(properties.clone())?;
+    let mut sink = arguments.sink(&connection)?;
     run_client(&connection, async |client| {
         // Consuming must not recreate a deleted topic.
         let consumer = client.consumer().set("allow.auto.create.topics", "false")?;
@@ -139,32 +121,95 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         let mut known = client.consumer();
         super::check_known(&connection, &properties, "a consumer", |key, value| known.property(key, value))?;
         let mut consumer = consumer.build()?;
-        let mut ends = EndOffsets::default();
-        if let Some(group) = &arguments.group {
+        // `--from latest` needs no hint.
+        let at_end = arguments.from.is_none() && matches!(from, StartPosition::Seek(SeekTo::End));
+        let ends = if let Some(group) = &arguments.group {
             // The consumer retries the coordinator lookup forever, so detect a timeout here. It reports other errors
             // itself.
-            if let Err(error @ Error::Timeout { .. }) = client.admin().committed_offsets(group).await {
-                return Err(error).context(format!("the coordinator of group {group}"));
+            match client.admin().committed_offsets(group).await {
+                Err(error @ Error::Timeout { .. }) => {
+                    return Err(error).context(format!("the coordinator of group {group}"));
+                }
+                Ok(offsets) if at_end && offsets.is_empty() => {
+                    sink.start_at_end(&format!("`milena group reset {group} --to earliest --execute`"))
+                }
+                _ => {}
             }
-            consumer.subscribe(&arguments.topics)?;
+            join(client, &mut consumer, arguments).await?
         } else {
             let partitions = partitions(client, &arguments.topics).await?;
-            ends = EndOffsets::fetch(&mut consumer, &partitions).await?;
+            let ends = EndOffsets::fetch(&mut consumer, &partitions).await?;
             consumer.assign(partitions);
             seek_to_start(client, &mut consumer, &from, &ends).await?;
-        }
-        let mut consume_loop = ConsumeLoop { consumer, printer, ends, exit: arguments.exit, count: arguments.count };
+            if at_end {
+                sink.start_at_end("--from beginning");
+            }
+            ends
+        };
+        let stop = arguments.has_end().then(|| Stop::new(client.admin(), arguments, until, &ends)).transpose()?;
         let outcome = tokio::select! {
-            outcome = consume_loop.read() => outcome,
+            outcome = read(&mut consumer, &mut sink, stop) => outcome,
             _ = Signal::shutdown_requested() => Ok(()),
         };
-        let closed = consume_loop.consumer.close(CLOSE_TIMEOUT).await;
-        outcome?;
-        Ok(closed.map(|()| ExitCode::SUCCESS)?)
-    })
+        let closed = consumer.close(CLOSE_TIMEOUT).await;
+        outcome.and(closed.map_err(Into::into))
+    })?;
+    sink.finish()
 }
 
 impl Arguments {
+    fn has_end(&self) -> bool {
+        self.exit || self.until.is_some()
+    }
+
+    fn sink(&self, connection: &Connection) -> Result<Sink> {
+        let printer = match self.at.format() {
+            Format::Yaml => {
+                return Err(usage!(
+                    "-o yaml: not supported; use -f for a format string, or -o json for one object per line"
+                ));
+            }
+            Format::Table if !self.json => Printer::new(&self.format)?,
+            _ => Printer::json(),
+        };
+        Ok(Sink::new(printer, self.schemas.decoders(connection)?, self.count))
+    }
+
+    /// The start position, and the consumer configs that the flags set.
+    fn start(&self) -> Result<(StartPosition, Properties)> {
+        let mut properties = super::assignments(&self.property)?;
+        let reset = properties.iter().find(|(key, _)| key == AUTO_OFFSET_RESET).map(|(_, value)| value.clone());
+        if self.from.is_some() && reset.is_some() {
+            return Err(usage!("--from and {AUTO_OFFSET_RESET}: both set the start position; use only one"));
+        }
+        let reset = match reset {
+            None if self.from.is_none() => {
+                self.at.connection(properties.clone())?.property(AUTO_OFFSET_RESET).map(str::to_owned)
+            }
+            given => given,
+        };
+        let from = self.from(reset.as_deref())?;
+        if self.committed {
+            properties.push(("isolation.level".to_owned(), "read_committed".to_owned()));
+        }
+        if let Some(group) = &self.group {
+            let position = match from {
+                _ if reset.is_some() => None,
+                StartPosition::Seek(SeekTo::Beginning) => Some("earliest"),
+                StartPosition::Seek(SeekTo::End) => Some("latest"),
+                _ => {
+                    return Err(usage!(
+                        "--group: --from must be beginning or end, and applies only without committed offsets; use \
+                     `milena group reset` for other positions"
+                    ));
+                }
+            };
+            properties.extend(position.map(|position| (AUTO_OFFSET_RESET.to_owned(), position.to_owned())));
+            properties.push(("group.id".to_owned(), group.clone()));
+        }
+        Ok((from, properties))
+    }
+
     /// The start position if no offset is committed. `reset` is the value of `auto.offset.reset`.
     fn from(&self, reset: Option<&str>) -> Result<StartPosition> {
         if let Some(last) = self.last {
@@ -179,29 +224,35 @@ impl Arguments {
             Some(text) => text.strip_prefix("by_duration:").unwrap_or("end"),
             None => "end",
         };
-        Ok(StartPosition::Seek(match self.from.as_deref().unwrap_or_else(from_config) {
-            "beginning" => SeekTo::Beginning,
-            "end" => SeekTo::End,
-            text if text.starts_with('P') => {
-                SeekTo::Time(time::ago(text).map_err(|reason| usage!("--from: {reason}"))?)
-            }
-            text => match text.parse() {
-                Ok(offset) if offset >= 0 => SeekTo::Offset(offset),
-                _ => SeekTo::Time(time::datetime(text).map_err(|_| {
-                    usage!(
-                        "--from {text}: expected beginning, end, an offset, a time such as 2026-12-01T10:15:30Z, or a \
-                         duration such as PT15M"
-                    )
-                })?),
-            },
+        let position = self.from.as_deref().unwrap_or_else(from_config).parse();
+        Ok(StartPosition::Seek(match position.map_err(|reason| usage!("--from {reason}"))? {
+            Position::Earliest => SeekTo::Beginning,
+            Position::Latest => SeekTo::End,
+            Position::Offset(offset) => SeekTo::Offset(offset),
+            Position::Time(time) => SeekTo::Time(time),
         }))
     }
 }
 
-/// Expands topics and `topic:partition` arguments to partitions, without duplicates.
+/// Joins the group, and returns the end offsets if the range needs them.
+async fn join(client: &Client, consumer: &mut Consumer, arguments: &Arguments) -> Result<EndOffsets> {
+    if arguments.has_end() {
+        let topics = patterns::expand(&client.admin(), &arguments.topics).await?;
+        let ends = EndOffsets::fetch(consumer, &partitions(client, &topics).await?).await?;
+        consumer.subscribe(topics)?;
+        return Ok(ends);
+    }
+    match arguments.topics.iter().any(|text| patterns::is_pattern(text)) {
+        true => consumer.subscribe_pattern(patterns::regex(&arguments.topics)?.as_str())?,
+        false => consumer.subscribe(&arguments.topics)?,
+    }
+    Ok(EndOffsets::default())
+}
+
+/// Expands topics, patterns and `topic:partition` arguments to partitions, without duplicates.
 pub(super) async fn partitions(client: &Client, topics: &[String]) -> Result<Vec<TopicPartition>> {
     let mut partitions = Vec::new();
-    for text in topics {
+    for text in &patterns::expand(&client.admin(), topics).await? {
         let one = super::partition(text).ok();
         let name = one.as_ref().map_or(text.as_str(), |partition| &*partition.topic);
         let topic = super::find_topic(client, name, false).await.with_context(|| format!("topic {name}"))?;
@@ -259,38 +310,24 @@ async fn seek_to_start(
     Ok(())
 }
 
-/// The state of the consume loop.
-struct ConsumeLoop {
-    consumer: Consumer,
-    printer: Printer,
-    /// The end offsets for `--exit`.
-    ends: EndOffsets,
-    exit: bool,
-    count: Option<u64>,
-}
-
-impl ConsumeLoop {
-    /// Prints records until `--count` or `--exit` is satisfied, or standard output is closed.
-    async fn read(&mut self) -> Result<()> {
-        let mut writer = RecordWriter::default();
-        while self.count != Some(0) {
-            if self.exit && self.ends.reached(&mut self.consumer).await? {
-                break;
-            }
-            let Some(records) = self.consumer.poll(POLL_TIMEOUT).await? else { continue };
-            let limit = self.count.unwrap_or(u64::MAX);
-            let printer = &self.printer;
-            let printed = writer.print(&mut self.consumer, &records, limit, |record, text| {
-                printer.print(&records, record, text);
-                Ok::<_, Error>(())
-            });
-            match printed? {
-                WriteOutcome::Records(count) => self.count = self.count.map(|left| left.saturating_sub(count)),
-                // The reader closed the pipe.
-                WriteOutcome::Failed(error) if error.kind() == ErrorKind::BrokenPipe => break,
-                WriteOutcome::Failed(error) => return Err(error).context("standard output"),
-            }
+/// Prints records until the sink closes or the range ends.
+async fn read(consumer: &mut Consumer, sink: &mut Sink, mut stop: Option<Stop>) -> Result<()> {
+    while sink.is_open() {
+        if let Some(stop) = &mut stop
+            && stop.is_reached(consumer).await?
+        {
+            break;
         }
-        Ok(())
+        let Some(records) = consumer.poll(POLL_TIMEOUT).await? else {
+            sink.idle();
+            continue;
+        };
+        let limit = stop.as_mut().map_or(records.len(), |stop| stop.admit(&records));
+        if let Some(unprinted) = records.get(sink.write(&records, limit)) {
+            // The group must not commit these records.
+            consumer.seek(records.topic_partition(), SeekTo::Offset(unprinted.offset))?;
+            consumer.pause([records.topic_partition()])?;
+        }
     }
+    Ok(())
 }

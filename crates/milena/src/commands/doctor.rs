@@ -8,12 +8,13 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Result;
+use console::{Color, style};
 use milena_inspect::cluster_state::ClusterState;
 use milena_inspect::doctor::{self, Finding, Findings, Level};
 use serde_json::json;
 
 use crate::connect;
-use crate::output::{Output, Table};
+use crate::output::{Output, Table, escape, print_raw};
 
 /// Arguments of `milena doctor`.
 #[derive(clap::Args)]
@@ -53,7 +54,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
 
 fn report(findings: &Findings, output: Output) {
     if output.is_table() {
-        lines(findings).iter().for_each(|line| output.note(line));
+        print_raw(&(lines(findings, output.has_colours()).join("\n") + "\n"));
         return;
     }
     let mut table = Table::new(["level", "check", "finding", "advice"]);
@@ -64,12 +65,19 @@ fn report(findings: &Findings, output: Output) {
 }
 
 /// The text report: each finding with its advice below it, then the error and warning counts.
-fn lines(findings: &Findings) -> Vec<String> {
+fn lines(findings: &Findings, colours: bool) -> Vec<String> {
     let width = findings.all.iter().map(|finding| finding.check.len()).max().unwrap_or(0);
     let mut lines = Vec::new();
     for Finding { level, check, message, advice } in &findings.all {
-        lines.push(format!("{:<7}  {check:<width$}  {message}", level.name()));
-        lines.extend(advice.iter().map(|advice| format!("{:<7}  {:<width$}  {advice}", "", "")));
+        let colour = match level {
+            Level::Ok => Color::Green,
+            Level::Note => Color::Cyan,
+            Level::Warning => Color::Yellow,
+            Level::Error => Color::Red,
+        };
+        let level = style(level.name()).fg(colour).force_styling(colours);
+        lines.push(format!("{level:<7}  {check:<width$}  {}", escape(message)));
+        lines.extend(advice.as_deref().map(escape).map(|advice| format!("{:<7}  {:<width$}  {advice}", "", "")));
     }
     let counted = |level: Level, noun: &str| match findings.count(level) {
         1 => format!("1 {noun}"),
@@ -91,7 +99,8 @@ mod tests {
         findings.ok("cluster", "reachable");
         check_disk_space(&mut findings, "/data", 5 << 20, 100 << 20);
         check_disk_space(&mut findings, "/other", 1 << 20, 100 << 20);
-        let lines = lines(&findings);
+        assert!(lines(&findings, true)[3].starts_with("\x1b[31merror  \x1b[0m  disk space"));
+        let lines = lines(&findings, false);
         assert_eq!(lines[0], "ok       cluster     reachable");
         assert_eq!(lines[1], "warning  disk space  /data: 5 % of 100 MiB are left");
         assert!(lines[2].starts_with("                     Shorter retention"));

@@ -1,21 +1,22 @@
 //! `milena group`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use milena_client::Admin;
-use milena_client::admin::{CommittedOffset, GroupDescription, OffsetSpec, TopicPartition};
+use milena_client::admin::{GroupDescription, OffsetSpec, TopicPartition};
+use milena_inspect::groups::{self, PartitionLag, SHARE};
 use milena_inspect::reset::{self, ResetTarget};
-use milena_inspect::time;
+use milena_inspect::time::{self, Position};
 use milena_log::counted;
 use milena_protocol::ErrorCode;
 use serde_json::{Value, json};
 
 use super::ItemResults;
-use crate::connect;
 use crate::failure::usage;
 use crate::output::{Output, Table};
+use crate::{connect, patterns};
 
 /// Arguments of `milena group`.
 #[derive(clap::Args)]
@@ -34,7 +35,7 @@ enum Command {
         /// Only groups in this state, such as Stable or Empty; can be repeated.
         #[arg(long)]
         state: Vec<String>,
-        /// Only groups of this type: classic, consumer; can be repeated.
+        /// Only groups of this type: classic, consumer, share, streams; can be repeated.
         #[arg(long = "type", value_name = "TYPE")]
         kind: Vec<String>,
     },
@@ -46,6 +47,11 @@ enum Command {
         /// Shows members instead of offsets.
         #[arg(long)]
         members: bool,
+    },
+    /// Shows the lag of groups in each of their topics.
+    Lag {
+        /// Group ids; defaults to all groups.
+        groups: Vec<String>,
     },
     /// Previews an offset reset; --execute applies it.
     Reset(Reset),
@@ -60,7 +66,7 @@ enum Command {
     DeleteOffsets {
         /// Group id.
         group: String,
-        /// A topic, or topic:partition; can be repeated.
+        /// A topic, a pattern, or topic:partition; can be repeated.
         #[arg(long, required = true)]
         topic: Vec<String>,
     },
@@ -72,9 +78,12 @@ struct Reset {
     /// The groups, which must have no members.
     #[arg(required = true)]
     groups: Vec<String>,
-    /// A topic, or topic:partition; can be repeated. Defaults to all partitions with committed offsets.
+    /// A topic, a pattern, or topic:partition; can be repeated. Defaults to all partitions with committed offsets.
     #[arg(long)]
     topic: Vec<String>,
+    /// Resets to earliest, latest, an offset, a date or time, a duration ago such as 15m, or @ and epoch milliseconds.
+    #[arg(long, group = "goal", value_name = "WHERE")]
+    to: Option<Position>,
     /// Resets to the earliest offset.
     #[arg(long, group = "goal")]
     to_earliest: bool,
@@ -87,12 +96,15 @@ struct Reset {
     /// Resets to the first record at or after this time: 2026-12-01T10:15:30Z
     #[arg(long, group = "goal", value_name = "TIME")]
     to_datetime: Option<String>,
-    /// Resets to the first record no older than this duration: PT15M, P1D
+    /// Resets to the first record no older than this duration: 15m, P1D
     #[arg(long, group = "goal", value_name = "DURATION")]
     by_duration: Option<String>,
     /// Shifts by this many offsets, backwards if negative.
     #[arg(long, group = "goal", value_name = "RECORDS", allow_hyphen_values = true)]
     shift_by: Option<i64>,
+    /// Creates a group that does not exist as a share group.
+    #[arg(long)]
+    share: bool,
     /// Applies the reset.
     #[arg(long)]
     execute: bool,
@@ -104,6 +116,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     arguments.at.with_admin(async |admin| match &arguments.command {
         Command::List { state, kind } => list(admin, output, state, kind).await.context("listing groups"),
         Command::Describe { groups, members } => describe(admin, output, groups, *members).await,
+        Command::Lag { groups } => lag(admin, output, groups).await,
         Command::Reset(reset) => reset.run(admin, output).await,
         Command::Delete { groups } => {
             let mut results = ItemResults::new("deleted");
@@ -112,16 +125,53 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
             }
             Ok(results.end(output))
         }
-        Command::DeleteOffsets { group, topic } => {
-            let partitions = partitions(admin, topic).await?;
-            let mut results = ItemResults::new("deleted");
-            let context = || format!("deleting offsets of group {group}");
-            for (partition, deleted) in admin.delete_offsets(group, &partitions).await.with_context(context)? {
-                results.add(output, &format!("offset of {partition}"), deleted);
-            }
-            Ok(results.end(output))
-        }
+        Command::DeleteOffsets { group, topic } => delete_offsets(admin, output, group, topic).await,
     })
+}
+
+async fn delete_offsets(admin: &Admin, output: Output, group: &str, topics: &[String]) -> Result<ExitCode> {
+    let mut results = ItemResults::new("deleted");
+    let context = || format!("deleting offsets of group {group}");
+    if admin.describe_share_group(group).await.is_ok() {
+        let topics = patterns::expand(admin, topics).await?;
+        if let Some(text) = topics.iter().find(|text| text.contains(':')) {
+            return Err(usage!("`{text}`: the offsets of a share group are deleted for whole topics"));
+        }
+        for (topic, deleted) in admin.delete_share_offsets(group, &topics).await.with_context(context)? {
+            results.add(output, &format!("offsets of {topic}"), deleted);
+        }
+    } else {
+        let partitions = partitions(admin, topics).await?;
+        for (partition, deleted) in admin.delete_offsets(group, &partitions).await.with_context(context)? {
+            results.add(output, &format!("offset of {partition}"), deleted);
+        }
+    }
+    Ok(results.end(output))
+}
+
+async fn lag(admin: &Admin, output: Output, ids: &[String]) -> Result<ExitCode> {
+    let mut listed = admin.list_groups(&[], &[]).await.context("listing groups")?;
+    listed.retain(|group| ids.is_empty() || ids.contains(&group.id));
+    let (mut results, mut incomplete) = (ItemResults::new("listed"), Vec::new());
+    for id in ids.iter().filter(|id| listed.iter().all(|group| group.id != **id)) {
+        results.add(output, &format!("group {id}"), Err(ErrorCode::GROUP_ID_NOT_FOUND.into()));
+    }
+    let mut table = Table::new(["group", "type", "state", "topic", "lag", "max_lag"]);
+    for (group, lags) in listed.iter().zip(groups::lags(admin, &listed).await) {
+        let mut row = |lags: &[PartitionLag]| {
+            let (topic, max) = (lags.first().map(|it| &*it.partition.topic), lags.iter().filter_map(|it| it.lag).max());
+            let total = max.map(|_| groups::total_lag(lags));
+            incomplete.extend(lags.iter().find(|it| it.end.is_none()).map(|it| it.partition.topic.to_string()));
+            table.row([json!(group.id), json!(group.kind), json!(group.state), json!(topic), json!(total), json!(max)]);
+        };
+        match lags {
+            Err(error) => results.add(output, &format!("group {}", group.id), Err(error)),
+            Ok(lags) if lags.is_empty() => row(&[]),
+            Ok(lags) => lags.chunk_by(|one, other| one.partition.topic == other.partition.topic).for_each(row),
+        }
+    }
+    output.table(&table);
+    super::check_complete(incomplete).map(|()| results.code())
 }
 
 async fn list(admin: &Admin, output: Output, states: &[String], kinds: &[String]) -> Result<ExitCode> {
@@ -137,7 +187,7 @@ async fn list(admin: &Admin, output: Output, states: &[String], kinds: &[String]
 async fn partitions(admin: &Admin, topics: &[String]) -> Result<Vec<TopicPartition>> {
     let mut partitions = BTreeSet::new();
     let mut whole_topics = Vec::new();
-    for text in topics {
+    for text in &patterns::expand(admin, topics).await? {
         match super::partition(text) {
             Ok(partition) => drop(partitions.insert(partition)),
             Err(_) => whole_topics.push(text.clone()),
@@ -153,8 +203,8 @@ async fn partitions(admin: &Admin, topics: &[String]) -> Result<Vec<TopicPartiti
 async fn describe(admin: &Admin, output: Output, ids: &[String], members: bool) -> Result<ExitCode> {
     let mut results = ItemResults::new("described");
     let mut values = Vec::new();
-    for (id, group) in admin.describe_groups(ids).await? {
-        let group = match group {
+    for id in ids {
+        let group = match groups::describe(admin, id).await {
             Ok(group) => group,
             Err(error) => {
                 results.add(output, &format!("group {id}"), Err(error));
@@ -200,35 +250,10 @@ fn show(output: Output, group: &GroupDescription, table: &Table, members: bool) 
 
 /// The offsets and lag of each partition that is assigned in the group or has a committed offset.
 async fn offset_table(admin: &Admin, group: &GroupDescription) -> Result<Table> {
-    let context = || format!("group {}", group.id);
-    let committed: BTreeMap<TopicPartition, CommittedOffset> =
-        admin.committed_offsets(&group.id).await.with_context(context)?.into_iter().collect();
-    let clients: BTreeMap<&TopicPartition, &str> = group
-        .members
-        .iter()
-        .flat_map(|member| member.assignment.iter().map(|partition| (partition, member.client_id.as_str())))
-        .collect();
-    let partitions: BTreeSet<&TopicPartition> = committed.keys().chain(clients.keys().copied()).collect();
-    let requested = partitions.iter().map(|partition| ((*partition).clone(), OffsetSpec::Latest)).collect();
-    let ends: BTreeMap<TopicPartition, i64> = admin
-        .list_offsets(requested)
-        .await
-        .into_iter()
-        .filter_map(|(partition, listed)| Some((partition, listed.ok()?.offset?)))
-        .collect();
+    let lags = groups::partition_lags(admin, group).await.with_context(|| format!("group {}", group.id))?;
     let mut table = Table::new(["topic", "partition", "committed", "end", "lag", "client"]);
-    for partition in partitions {
-        let offset = committed.get(partition).map(|committed| committed.offset);
-        let end = ends.get(partition).copied();
-        let lag = offset.zip(end).map(|(offset, end)| end - offset);
-        table.row([
-            json!(&*partition.topic),
-            json!(partition.partition),
-            json!(offset),
-            json!(end),
-            json!(lag),
-            json!(clients.get(partition)),
-        ]);
+    for PartitionLag { partition: TopicPartition { topic, partition }, committed, end, lag, client } in lags {
+        table.row([json!(&*topic), json!(partition), json!(committed), json!(end), json!(lag), json!(client)]);
     }
     Ok(table)
 }
@@ -253,6 +278,9 @@ fn member_table(group: &GroupDescription) -> Table {
 
 impl Reset {
     fn target(&self) -> Result<ResetTarget> {
+        if let Some(position) = self.to {
+            return Ok(position.into());
+        }
         if self.to_earliest {
             return Ok(ResetTarget::Listed(OffsetSpec::Earliest));
         }
@@ -263,12 +291,10 @@ impl Reset {
             return Ok(ResetTarget::Shift(by));
         }
         if let Some(text) = &self.to_datetime {
-            return time::datetime(text)
-                .map(ResetTarget::Timestamp)
-                .map_err(|reason| usage!("--to-datetime: {reason}"));
+            return time::instant(text).map(ResetTarget::Timestamp).map_err(|reason| usage!("--to-datetime: {reason}"));
         }
         if let Some(text) = &self.by_duration {
-            return time::ago(text).map(ResetTarget::Timestamp).map_err(|reason| usage!("--by-duration: {reason}"));
+            return time::instant(text).map(ResetTarget::Timestamp).map_err(|reason| usage!("--by-duration: {reason}"));
         }
         Ok(ResetTarget::Listed(OffsetSpec::Latest))
     }
@@ -277,10 +303,9 @@ impl Reset {
         let target = self.target()?;
         let mut table = Table::new(["group", "topic", "partition", "committed", "new"]);
         let mut results = ItemResults::new("reset");
-        for (group, described) in admin.describe_groups(&self.groups).await? {
-            self.check(&group, described)?;
-            let committed: BTreeMap<TopicPartition, CommittedOffset> =
-                admin.committed_offsets(&group).await.with_context(|| format!("group {group}"))?.into_iter().collect();
+        for group in &self.groups {
+            let kind = self.check(group, groups::describe(admin, group).await)?;
+            let committed = groups::committed(admin, group, kind).await.with_context(|| format!("group {group}"))?;
             let partitions = match &self.topic[..] {
                 [] if committed.is_empty() => {
                     bail!("group {group} has no committed offsets; select topics with --topic")
@@ -288,16 +313,14 @@ impl Reset {
                 [] => committed.keys().cloned().collect(),
                 topics => partitions(admin, topics).await?,
             };
-            let plan = reset::plan(admin, &group, partitions, &target).await;
+            let plan = reset::plan_from(admin, &committed, partitions, &target).await;
             let offsets = plan.map_err(anyhow::Error::from).with_context(|| format!("group {group}"))?.offsets;
             for (partition, new) in &offsets {
-                let old = committed.get(partition).map(|committed| committed.offset);
+                let old = committed.get(partition);
                 table.row([json!(group), json!(&*partition.topic), json!(partition.partition), json!(old), json!(new)]);
             }
             if self.execute {
-                let offsets: Vec<_> =
-                    offsets.into_iter().map(|(partition, offset)| (partition, CommittedOffset::at(offset))).collect();
-                for (partition, changed) in admin.alter_offsets(&group, &offsets).await? {
+                for (partition, changed) in groups::alter_offsets(admin, group, kind, &offsets).await? {
                     if let Err(error) = changed {
                         results.add(output, &format!("group {group}, partition {partition}"), Err(error));
                     }
@@ -311,16 +334,21 @@ impl Reset {
         Ok(results.code())
     }
 
-    /// The group must have no members. It may be nonexistent if topics are given.
-    fn check(&self, group: &str, described: Result<GroupDescription, milena_client::Error>) -> Result<()> {
+    /// Returns the type of a group, which must have no members. It may be nonexistent if topics are given.
+    fn check(&self, group: &str, described: Result<GroupDescription, milena_client::Error>) -> Result<&'static str> {
         match described {
-            Ok(described) if ["Empty", "Dead"].contains(&described.state.as_str()) => Ok(()),
+            Ok(described) if self.share && described.kind != SHARE => {
+                bail!("--share: {group} is a {} group", described.kind)
+            }
+            Ok(described) if ["Empty", "Dead"].contains(&described.state.as_str()) => Ok(described.kind),
             Ok(described) => {
                 let members = described.members.len();
                 Err(anyhow::Error::from(milena_client::Error::from(ErrorCode::NON_EMPTY_GROUP))
                     .context(format!("group {group} is {} and has {members} members", described.state)))
             }
-            Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) && !self.topic.is_empty() => Ok(()),
+            Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) && !self.topic.is_empty() => {
+                Ok(if self.share { SHARE } else { "classic" })
+            }
             Err(error) => Err(anyhow::Error::from(error).context(format!("group {group}"))),
         }
     }

@@ -6,39 +6,40 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use milena_client::Admin;
 use milena_client::admin::{ListedOffset, OffsetSpec, Outcomes, TopicPartition};
-use milena_inspect::time;
+use milena_inspect::{offsets, time};
 use serde_json::json;
 
 use super::ItemResults;
-use crate::connect;
 use crate::failure::usage;
 use crate::output::{Output, Table};
+use crate::{connect, patterns};
 
 /// Arguments of `milena offsets`.
 #[derive(clap::Args)]
 pub struct Arguments {
     #[command(flatten)]
     at: connect::Arguments,
-    /// Topics, or topic:partition; defaults to all topics.
+    /// Topics, patterns, or topic:partition; defaults to all topics.
     #[arg(value_name = "TOPIC[:PARTITION]")]
     topics: Vec<String>,
-    /// Shows the first offset at or after this time (2026-12-01T10:15:30Z) or this long ago (PT15M) instead
+    /// Shows the first offset at or after this time (2026-12-01T10:15:30Z) or this long ago (15m) instead
     #[arg(long, value_name = "TIME")]
     time: Option<String>,
+    /// Shows one row for each topic, with its size on disk
+    #[arg(long, conflicts_with = "time")]
+    by_topic: bool,
 }
 
 /// Shows offsets.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let output = arguments.at.output();
-    let time = arguments.time.as_deref().map(|text| {
-        let ago = text.starts_with('P').then(|| time::ago(text));
-        ago.unwrap_or_else(|| time::datetime(text)).map_err(|reason| usage!("--time: {reason}"))
-    });
-    let time = time.transpose()?;
+    let time = arguments.time.as_deref().map(time::instant).transpose().map_err(|reason| usage!("--time: {reason}"))?;
     arguments.at.with_admin(async |admin| {
-        let partitions = partitions(admin, &arguments.topics).await?;
+        let topics = patterns::expand(admin, &arguments.topics).await?;
+        let partitions = partitions(admin, &topics).await?;
         match time {
             Some(time) => at_time(admin, output, partitions, time).await,
+            None if arguments.by_topic => by_topic(admin, output, &topics).await,
             None => bounds(admin, output, partitions).await,
         }
     })
@@ -105,6 +106,25 @@ async fn bounds(admin: &Admin, output: Output, partitions: Vec<TopicPartition>) 
     }
     output.table(&table);
     Ok(results.code())
+}
+
+async fn by_topic(admin: &Admin, output: Output, names: &[String]) -> Result<ExitCode> {
+    if let Some(name) = names.iter().find(|name| name.contains(':')) {
+        return Err(usage!("`{name}`: --by-topic needs whole topics"));
+    }
+    let mut topics = patterns::list(admin, &[], !names.is_empty()).await?;
+    topics.retain(|topic| names.is_empty() || names.contains(&topic.name));
+    let mut table = Table::new(["topic", "partitions", "offsets", "size", "replicated_size"])
+        .with_byte_columns(&["size", "replicated_size"]);
+    let mut incomplete = Vec::new();
+    for (topic, totals) in topics.iter().zip(offsets::topic_totals(admin, &topics).await) {
+        let offsets = totals.start.zip(totals.end).map(|(start, end)| end - start);
+        let (size, replicated) = totals.size.map(|size| (size.bytes, size.replicated_bytes)).unzip();
+        incomplete.extend(offsets.is_none().then(|| topic.name.clone()));
+        table.row([json!(topic.name), json!(topic.partitions), json!(offsets), json!(size), json!(replicated)]);
+    }
+    output.table(&table);
+    super::check_complete(incomplete).map(|()| ExitCode::SUCCESS)
 }
 
 async fn at_time(admin: &Admin, output: Output, partitions: Vec<TopicPartition>, time: i64) -> Result<ExitCode> {

@@ -13,7 +13,8 @@ use crate::connect::{self, run_client};
 use crate::failure::usage;
 use crate::input::lines::Layout;
 use crate::input::text::Mode;
-use crate::input::{Sink, max_request_size, unescape};
+use crate::input::{InputRecord, Sink, max_request_size, unescape};
+use crate::schemas;
 use crate::settings::warn;
 use job::{Defaults, Job, LineFormat};
 
@@ -25,6 +26,7 @@ Examples:
   milena produce orders --format json < records    {\"key\": …, \"value\": …, \"headers\": {…}, \"partition\": …, \"timestamp\": …}
   milena produce photos --file a.jpg --key a       a whole file as the value of one record
   milena produce orders -X transactional.id=x      all records in one transaction
+  milena produce orders --schema-registry URL      JSON lines, encoded with the latest schema of orders-value
 
 In separators, \\t, \\n, \\0 and \\x1f are escape sequences.";
 
@@ -72,6 +74,8 @@ pub struct Arguments {
     /// A Kafka producer config; can be repeated
     #[arg(long, short = 'X', value_name = "NAME=VALUE")]
     property: Vec<String>,
+    #[command(flatten)]
+    schemas: schemas::Arguments,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
@@ -99,6 +103,9 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let headers = super::assignments(&arguments.header)?;
     let properties = super::producer_properties(&arguments.property, &arguments.compression, &arguments.acks)?;
     let connection = arguments.at.connection(properties.clone())?;
+    let encoders = arguments.schemas.encoders(&connection, &arguments.topic)?;
+    let keyed = InputRecord { key: arguments.key.as_ref().map(|key| key.as_bytes().into()), ..InputRecord::default() };
+    let key = encoders.apply(keyed).map_err(|reason| usage!("--key: {reason}"))?.key;
     run_client(&connection, async |client| {
         let producer = client.producer().max_block(arguments.at.timeout()?).properties(connection.properties())?;
         let mut known = client.producer();
@@ -111,7 +118,8 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
             true => Sink::Transaction(producer.begin().await?),
             false => Sink::Producer(producer.clone()),
         };
-        let defaults = Defaults { key: arguments.key.as_deref(), headers: &headers, partition: arguments.partition };
+        let defaults =
+            Defaults { key: key.as_deref(), encoders: &encoders, headers: &headers, partition: arguments.partition };
         let job = Job::new(&topic, defaults, &producer, max_request_size(connection.properties()), sink)?;
         let outcome = arguments.read(&job).await;
         let result = job.close(arguments.at.output(), outcome).await;

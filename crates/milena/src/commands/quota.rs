@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use milena_client::Admin;
 use milena_client::admin::QuotaEntity;
+use milena_inspect::units::config_value;
 use serde_json::json;
 
 use super::ItemResults;
@@ -84,7 +85,9 @@ impl Entity {
 }
 
 fn quota(text: &str) -> Result<(String, f64), &'static str> {
-    let parsed = text.split_once('=').and_then(|(key, value)| Some((key.to_owned(), value.parse::<f64>().ok()?)));
+    let parsed = text
+        .split_once('=')
+        .and_then(|(key, value)| Some((key.to_owned(), config_value(key, value).ok()?.parse::<f64>().ok()?)));
     parsed.filter(|(_, value)| value.is_finite()).ok_or("expected key=number, such as producer_byte_rate=1048576")
 }
 

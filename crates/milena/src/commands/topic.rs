@@ -5,16 +5,16 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use milena_client::Admin;
 use milena_client::admin::{
-    ConfigEntry, ConfigResource, CreatedTopic, NewPartitions, NewTopic, TopicDescription, TopicPartition,
+    ConfigEntry, ConfigResource, CreatedTopic, NewPartitions, NewTopic, TopicDescription, TopicListing, TopicPartition,
 };
 use milena_log::counted;
 use milena_protocol::ErrorCode;
 use serde_json::{Map, Value, json};
 
 use super::ItemResults;
-use crate::connect;
 use crate::failure::usage;
 use crate::output::{Output, Table};
+use crate::{connect, patterns};
 
 /// Arguments of `milena topic`.
 #[derive(clap::Args)]
@@ -30,13 +30,15 @@ enum Command {
     /// Lists topics.
     #[command(visible_alias = "ls")]
     List {
+        /// Only these names or patterns, such as 'orders-*' or '^(orders|returns)'.
+        topics: Vec<String>,
         /// Includes internal topics.
         #[arg(long)]
         internal: bool,
     },
     /// Shows partitions, leaders, replicas and configurations.
     Describe {
-        /// Topic names; defaults to all topics.
+        /// Topic names or patterns; defaults to all topics.
         topics: Vec<String>,
     },
     /// Creates topics.
@@ -54,17 +56,7 @@ enum Command {
     },
     /// Deletes topics with all their records.
     #[command(visible_alias = "rm")]
-    Delete {
-        /// Topic names.
-        #[arg(required = true)]
-        topics: Vec<String>,
-        /// Ignores topics that do not exist.
-        #[arg(long)]
-        if_exists: bool,
-        /// Allows deleting internal topics, which loses all groups or transactions.
-        #[arg(long)]
-        internal: bool,
-    },
+    Delete(Delete),
     /// Deletes the records at the beginning of partitions.
     DeleteRecords {
         /// Deletes the records before the offset in topic:partition:offset; -1 deletes all.
@@ -84,7 +76,7 @@ struct Create {
     /// Replicas per partition; uses the cluster's default if omitted.
     #[arg(long, short)]
     replication_factor: Option<i16>,
-    /// A topic config; can be repeated.
+    /// A topic config, such as retention.ms=7d; can be repeated.
     #[arg(long, short, value_name = "NAME=VALUE")]
     config: Vec<String>,
     /// Ignores topics that already exist.
@@ -95,11 +87,30 @@ struct Create {
     dry_run: bool,
 }
 
+#[derive(clap::Args)]
+struct Delete {
+    /// Topic names or patterns.
+    #[arg(required = true)]
+    topics: Vec<String>,
+    /// Ignores topics that do not exist.
+    #[arg(long)]
+    if_exists: bool,
+    /// Allows deleting internal topics, which loses all groups or transactions.
+    #[arg(long)]
+    internal: bool,
+    /// Confirms a deletion by pattern, which otherwise only lists the topics.
+    #[arg(long)]
+    execute: bool,
+}
+
 /// Runs one of the topic commands.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let output = arguments.at.output();
     arguments.at.with_admin(async |admin| match &arguments.command {
-        Command::List { internal } => list(admin, output, *internal).await.context("listing topics"),
+        Command::List { topics, internal } => {
+            print_list(output, &patterns::list(admin, topics, *internal).await?);
+            Ok(ExitCode::SUCCESS)
+        }
         Command::Describe { topics } => describe(admin, output, topics).await.context("describing topics"),
         Command::Create(create) => create.run(admin, output).await.context("creating topics"),
         Command::Alter { topic, partitions, dry_run } => {
@@ -110,22 +121,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
             }
             Ok(results.end(output))
         }
-        Command::Delete { topics, if_exists, internal } => {
-            let listed = admin.list_topics().await.context("listing topics")?;
-            if !internal && let Some(found) = listed.iter().find(|topic| topic.internal && topics.contains(&topic.name))
-            {
-                bail!(
-                    "topic {}: stores the cluster's groups or transactions; pass --internal to delete it with them",
-                    found.name
-                );
-            }
-            let mut results = ItemResults::new("deleted");
-            for (name, deleted) in admin.delete_topics(topics).await.context("deleting topics")? {
-                let ignored = *if_exists && has_error_code(&deleted, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
-                results.add(output, &format!("topic {name}"), if ignored { Ok(()) } else { deleted });
-            }
-            Ok(results.end(output))
-        }
+        Command::Delete(delete) => delete.run(admin, output).await,
         Command::DeleteRecords { before } => delete_records(admin, output, before).await,
     })
 }
@@ -134,10 +130,7 @@ fn has_error_code<T>(outcome: &Result<T, milena_client::Error>, code: ErrorCode)
     outcome.as_ref().is_err_and(|error| error.code() == Some(code))
 }
 
-async fn list(admin: &Admin, output: Output, internal: bool) -> Result<ExitCode> {
-    let mut topics = admin.list_topics().await?;
-    topics.retain(|topic| internal || !topic.internal);
-    topics.sort_by(|one, other| one.name.cmp(&other.name));
+fn print_list(output: Output, topics: &[TopicListing]) {
     let mut table = Table::new(["topic", "partitions", "replication_factor"]).with_hidden_columns(&["id", "internal"]);
     for topic in topics {
         table.row([
@@ -149,11 +142,10 @@ async fn list(admin: &Admin, output: Output, internal: bool) -> Result<ExitCode>
         ]);
     }
     output.table(&table);
-    Ok(ExitCode::SUCCESS)
 }
 
 async fn describe(admin: &Admin, output: Output, names: &[String]) -> Result<ExitCode> {
-    let mut names = names.to_vec();
+    let mut names = patterns::expand(admin, names).await?;
     if names.is_empty() {
         let listed = admin.list_topics().await?;
         names = listed.into_iter().filter(|topic| !topic.internal).map(|topic| topic.name).collect();
@@ -230,7 +222,7 @@ fn value(topic: &TopicDescription, configs: &[ConfigEntry]) -> Value {
 
 impl Create {
     async fn run(&self, admin: &Admin, output: Output) -> Result<ExitCode> {
-        let configs = super::assignments(&self.config)?;
+        let configs = connect::without_units(super::assignments(&self.config)?)?;
         let topic = |name: &String| NewTopic {
             name: name.clone(),
             partitions: self.partitions,
@@ -253,6 +245,32 @@ impl Create {
             } else {
                 results.add(output, &item, created.map(drop));
             }
+        }
+        Ok(results.end(output))
+    }
+}
+
+impl Delete {
+    async fn run(&self, admin: &Admin, output: Output) -> Result<ExitCode> {
+        let topics = patterns::expand_or_skip(admin, &self.topics, self.if_exists).await?;
+        let listed = admin.list_topics().await.context("listing topics")?;
+        if !self.internal
+            && let Some(found) = listed.iter().find(|topic| topic.internal && topics.contains(&topic.name))
+        {
+            bail!(
+                "topic {}: stores the cluster's groups or transactions; pass --internal to delete it with them",
+                found.name
+            );
+        }
+        if !self.execute && self.topics.iter().any(|text| patterns::is_pattern(text)) {
+            print_list(output, &patterns::list(admin, &self.topics, false).await?);
+            output.note("nothing was changed; pass --execute to delete these topics");
+            return Ok(ExitCode::SUCCESS);
+        }
+        let mut results = ItemResults::new("deleted");
+        for (name, deleted) in admin.delete_topics(&topics).await.context("deleting topics")? {
+            let ignored = self.if_exists && has_error_code(&deleted, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+            results.add(output, &format!("topic {name}"), if ignored { Ok(()) } else { deleted });
         }
         Ok(results.end(output))
     }

@@ -11,13 +11,14 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use milena_schema::Codec;
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use serde_json::value::RawValue;
 use smallvec::SmallVec;
 
-use super::{InputHeader, InputRecord};
+use super::{Encoders, InputHeader, InputRecord, encode};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -70,11 +71,11 @@ pub fn describe(error: &serde_json::Error) -> String {
     format!("column {}: {cause}", error.column())
 }
 
-/// Parses a line.
+/// Parses a line. A `key` or `value` with a schema is encoded, and base64 is taken as already encoded.
 ///
 /// # Errors
 /// A message that describes the invalid input.
-pub fn read(line: &[u8]) -> Result<InputRecord<'_>, String> {
+pub fn read<'l>(line: &'l [u8], encoders: &Encoders) -> Result<InputRecord<'l>, String> {
     // Serde would accept an array as positional fields.
     if !line.trim_ascii_start().starts_with(b"{") {
         return Err(
@@ -90,8 +91,8 @@ pub fn read(line: &[u8]) -> Result<InputRecord<'_>, String> {
         return Err(format!("timestamp: {timestamp} is negative; it counts milliseconds since 1970"));
     }
     Ok(InputRecord {
-        key: bytes("key", line.key, line.key_base64.as_deref())?,
-        value: bytes("value", line.value, line.value_base64.as_deref())?,
+        key: bytes("key", line.key, line.key_base64.as_deref(), encoders.key.as_ref())?,
+        value: bytes("value", line.value, line.value_base64.as_deref(), encoders.value.as_ref())?,
         headers: line.headers.map_or(Ok(SmallVec::new()), headers)?,
         partition: line.partition,
         timestamp: line.timestamp,
@@ -99,7 +100,15 @@ pub fn read(line: &[u8]) -> Result<InputRecord<'_>, String> {
 }
 
 /// Decodes a field from its JSON or base64 form.
-fn bytes<'l>(name: &str, json: Option<&'l RawValue>, base64: Option<&str>) -> Result<Option<Cow<'l, [u8]>>, String> {
+fn bytes<'l>(
+    name: &str,
+    json: Option<&'l RawValue>,
+    base64: Option<&str>,
+    codec: Option<&Codec>,
+) -> Result<Option<Cow<'l, [u8]>>, String> {
+    if let (Some(json), None, Some(codec)) = (json, base64, codec) {
+        return Ok(Some(encode(name, codec, json.get().as_bytes())?.into()));
+    }
     match (json.map(RawValue::get), base64) {
         (Some(_), Some(_)) => Err(format!("{name} and {name}_base64 cannot both be set")),
         (None, Some(text)) => decoded(text).map(Some).map_err(|reason| format!("{name}_base64: {reason}")),
@@ -154,6 +163,10 @@ fn field(value: Value) -> Option<Cow<'static, [u8]>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn read(line: &[u8]) -> Result<InputRecord<'_>, String> {
+        super::read(line, &Encoders::default())
+    }
 
     fn owned(text: &str) -> Option<Cow<'_, [u8]>> {
         Some(Cow::Borrowed(text.as_bytes()))

@@ -2,8 +2,11 @@
 
 mod authorization;
 mod broker_log;
+mod connecting;
+mod consuming;
 mod doctor;
 mod escaping;
+mod group_types;
 mod image;
 mod input;
 mod joining;
@@ -13,7 +16,9 @@ mod membership;
 mod monitoring;
 mod nodes;
 mod operations;
+mod overview;
 mod released_data;
+mod schemas;
 mod security;
 mod signals;
 mod telemetry;

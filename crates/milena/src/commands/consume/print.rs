@@ -5,7 +5,10 @@ use std::io::Write as _;
 use anyhow::Result;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use milena_client::{ConsumerRecord, ConsumerRecords};
+use milena_inspect::time;
 use serde_json::{Value, json};
 
 use crate::failure::usage;
@@ -34,6 +37,11 @@ pub enum Piece {
     /// As 4 big-endian bytes.
     ValueLengthBytes,
     Headers,
+    KeyHex,
+    ValueHex,
+    HeadersHex,
+    TimeUtc,
+    TimeLocal(TimeZone),
 }
 
 impl Printer {
@@ -64,6 +72,12 @@ impl Printer {
                 Some('S') => Piece::ValueLength,
                 Some('R') => Piece::ValueLengthBytes,
                 Some('h') => Piece::Headers,
+                Some('{') => {
+                    let (name, rest) =
+                        letters.as_str().split_once('}').ok_or_else(|| usage!("--format: unclosed %{{"))?;
+                    letters = rest.chars();
+                    Piece::named(name)?
+                }
                 Some(other) => {
                     return Err(usage!("--format: unknown placeholder %{other}; --help lists the placeholders"));
                 }
@@ -83,16 +97,37 @@ impl Printer {
         Ok(Self::Format(pieces))
     }
 
-    /// Appends a record, one of `records`, to `out`.
-    pub fn print(&self, records: &ConsumerRecords, record: &ConsumerRecord<'_>, out: &mut Vec<u8>) {
-        match self {
-            Self::Json => print_json(records, record, out),
-            Self::Format(pieces) => pieces.iter().for_each(|piece| piece.print(records, record, out)),
+    /// Appends a record, one of `records`, to `out`. `decoded` has its key and value where a schema applies.
+    pub fn print(
+        &self,
+        records: &ConsumerRecords,
+        record: ConsumerRecord<'_>,
+        decoded: [Option<Value>; 2],
+        out: &mut Vec<u8>,
+    ) {
+        let Self::Format(pieces) = self else { return print_json(records, &record, decoded, out) };
+        let [key, value] = decoded.map(|json| json.map(|json| json.to_string().into_bytes()));
+        let mut shown = record;
+        (shown.key, shown.value) = (key.as_deref().or(record.key), value.as_deref().or(record.value));
+        for piece in pieces {
+            let is_raw = matches!(piece, Piece::KeyHex | Piece::ValueHex);
+            piece.print(records, if is_raw { &record } else { &shown }, out);
         }
     }
 }
 
 impl Piece {
+    fn named(name: &str) -> Result<Self> {
+        Ok(match name {
+            "k:hex" => Self::KeyHex,
+            "s:hex" => Self::ValueHex,
+            "h:hex" => Self::HeadersHex,
+            "T:utc" => Self::TimeUtc,
+            "T:local" => Self::TimeLocal(TimeZone::system()),
+            _ => return Err(usage!("--format: unknown placeholder %{{{name}}}; --help lists the placeholders")),
+        })
+    }
+
     fn print(&self, records: &ConsumerRecords, record: &ConsumerRecord<'_>, out: &mut Vec<u8>) {
         let length = |bytes: Option<&[u8]>| bytes.map_or(-1, |bytes| bytes.len() as i64);
         let mut number = |number: i64| {
@@ -110,24 +145,43 @@ impl Piece {
             Self::Key => out.extend_from_slice(record.key.unwrap_or_default()),
             Self::Value => out.extend_from_slice(record.value.unwrap_or_default()),
             Self::ValueLengthBytes => out.extend_from_slice(&(length(record.value) as i32).to_be_bytes()),
-            Self::Headers => print_headers(record, out),
+            Self::Headers => print_headers(record, Vec::extend_from_slice, out),
+            Self::KeyHex => print_hex(out, record.key.unwrap_or_default()),
+            Self::ValueHex => print_hex(out, record.value.unwrap_or_default()),
+            Self::HeadersHex => print_headers(record, print_hex, out),
+            Self::TimeUtc => out.extend_from_slice(time::format(record.timestamp).as_bytes()),
+            Self::TimeLocal(zone) => match Timestamp::from_millisecond(record.timestamp) {
+                Ok(time) if record.timestamp >= 0 => {
+                    drop(write!(out, "{:.3}", time.display_with_offset(zone.to_offset(time))))
+                }
+                _ => number(record.timestamp),
+            },
         }
     }
 }
 
+fn print_hex(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.extend(
+        bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).map(|digit| b"0123456789abcdef"[usize::from(digit)]),
+    );
+}
+
 /// `name=value,name=value`.
-fn print_headers(record: &ConsumerRecord<'_>, out: &mut Vec<u8>) {
+fn print_headers(record: &ConsumerRecord<'_>, print_value: fn(&mut Vec<u8>, &[u8]), out: &mut Vec<u8>) {
     for (index, header) in record.headers.iter().enumerate() {
         if index > 0 {
             out.push(b',');
         }
         out.extend_from_slice(header.key);
         out.push(b'=');
-        out.extend_from_slice(header.value.unwrap_or(b"NULL"));
+        match header.value {
+            Some(value) => print_value(out, value),
+            None => out.extend_from_slice(b"NULL"),
+        }
     }
 }
 
-fn print_json(records: &ConsumerRecords, record: &ConsumerRecord<'_>, out: &mut Vec<u8>) {
+fn print_json(records: &ConsumerRecords, record: &ConsumerRecord<'_>, decoded: [Option<Value>; 2], out: &mut Vec<u8>) {
     let mut object = json!({
         "topic": records.topic(),
         "partition": records.partition(),
@@ -140,8 +194,12 @@ fn print_json(records: &ConsumerRecords, record: &ConsumerRecord<'_>, out: &mut 
         object
     });
     object["headers"] = headers.collect();
-    put(&mut object, "key", record.key);
-    put(&mut object, "value", record.value);
+    for ((name, bytes), decoded) in [("key", record.key), ("value", record.value)].into_iter().zip(decoded) {
+        match decoded {
+            Some(json) => object[name] = json,
+            None => put(&mut object, name, bytes),
+        }
+    }
     let _ = writeln!(out, "{object}");
 }
 

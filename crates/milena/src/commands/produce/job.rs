@@ -21,7 +21,7 @@ use crate::deliveries::{Deliveries, Outcome};
 use crate::failure::usage;
 use crate::input::lines::{Layout, LineError};
 use crate::input::text::{self, Block, LineReader, Mode};
-use crate::input::{self, InputRecord, Sink};
+use crate::input::{self, Encoders, InputRecord, Sink};
 use crate::output::{Output, print_error};
 use crate::settings::warn;
 use crate::signal::Signal;
@@ -42,31 +42,34 @@ pub enum LineFormat {
 
 impl LineFormat {
     /// `None` for a blank line, unless that is a valid record.
-    fn read<'l>(&self, line: &'l [u8]) -> Result<Option<InputRecord<'l>>, String> {
+    fn read<'l>(&self, line: &'l [u8], encoders: &Encoders) -> Result<Option<InputRecord<'l>>, String> {
         // Concatenated files have a byte order mark at the start of a later line.
         let unmarked = line.strip_prefix(text::BOM).unwrap_or(line);
-        match self.record(if matches!(self, Self::Json) { unmarked } else { line }) {
+        match self.record(if matches!(self, Self::Json) { unmarked } else { line }, encoders) {
             Err(_) if unmarked.trim_ascii().is_empty() => Ok(None),
             outcome => outcome.map(Some),
         }
     }
 
-    fn record<'l>(&self, line: &'l [u8]) -> Result<InputRecord<'l>, String> {
+    fn record<'l>(&self, line: &'l [u8], encoders: &Encoders) -> Result<InputRecord<'l>, String> {
         match self {
-            Self::Json => input::json::read(line),
-            Self::Lines(layout, _) => layout.read(line).map_err(|error| match error {
-                LineError::NoHeadersDelimiter => {
-                    let text = layout.headers_delimiter.as_deref().unwrap_or_default();
-                    format!("missing {text:?} after the headers")
-                }
-                LineError::NoKeySeparator => {
-                    let text = layout.key_separator.as_deref().unwrap_or_default();
-                    format!("missing {text:?} between key and value")
-                }
-                LineError::NoHeaderKeySeparator(header) => format!("header `{header}`: expected name=value"),
-                LineError::NullHeaderKey => "a header has no name".to_owned(),
-                LineError::NotText => "a header is not UTF-8".to_owned(),
-            }),
+            Self::Json => input::json::read(line, encoders),
+            Self::Lines(layout, _) => layout
+                .read(line)
+                .map_err(|error| match error {
+                    LineError::NoHeadersDelimiter => {
+                        let text = layout.headers_delimiter.as_deref().unwrap_or_default();
+                        format!("missing {text:?} after the headers")
+                    }
+                    LineError::NoKeySeparator => {
+                        let text = layout.key_separator.as_deref().unwrap_or_default();
+                        format!("missing {text:?} between key and value")
+                    }
+                    LineError::NoHeaderKeySeparator(header) => format!("header `{header}`: expected name=value"),
+                    LineError::NullHeaderKey => "a header has no name".to_owned(),
+                    LineError::NotText => "a header is not UTF-8".to_owned(),
+                })
+                .and_then(|record| encoders.apply(record)),
         }
     }
 }
@@ -94,7 +97,9 @@ struct PartitionTotals {
 #[derive(Clone, Copy)]
 pub struct Defaults<'j> {
     /// The key of records that have none.
-    pub key: Option<&'j str>,
+    pub key: Option<&'j [u8]>,
+    /// The schemas of the input's keys and values.
+    pub encoders: &'j Encoders,
     /// Headers inserted before the record's own.
     pub headers: &'j [(String, String)],
     /// The partition of records that name none.
@@ -146,7 +151,7 @@ impl<'j> Job<'j> {
         self.run_and_flush(self.lines(line_format)).await
     }
 
-    /// Sends each file, or standard input for `-`, unchanged as the value of one record.
+    /// Sends each file, or standard input for `-`, as the value of one record.
     ///
     /// # Errors
     /// A file that is missing, unreadable or too large. All regular files are checked before the first is sent.
@@ -166,7 +171,13 @@ impl<'j> Job<'j> {
                     Err(error) if error.kind() == io::ErrorKind::FileTooLarge => Err(self.too_large()),
                     value => value.map_err(Into::into),
                 };
-                let value = value.with_context(|| context(path))?;
+                let mut value = value.with_context(|| context(path))?;
+                if let Some(codec) = &self.defaults.encoders.value {
+                    let json = text::decode(&value).with_context(|| context(path))?;
+                    value = input::encode("value", codec, &json)
+                        .map_err(anyhow::Error::msg)
+                        .with_context(|| text::name(path))?;
+                }
                 let parsed = InputRecord { value: Some(Cow::Borrowed(&value)), ..InputRecord::default() };
                 self.send(parsed).await.with_context(|| text::name(path))?;
             }
@@ -262,7 +273,9 @@ impl<'j> Job<'j> {
     /// Parses a line, and validates the record's partition and size.
     fn parse_line<'l>(&self, line_format: &LineFormat, number: u64, line: &'l [u8]) -> Result<Option<InputRecord<'l>>> {
         let checked = || {
-            let Some(parsed) = line_format.read(line).map_err(anyhow::Error::msg)? else { return Ok(None) };
+            let Some(parsed) = line_format.read(line, self.defaults.encoders).map_err(anyhow::Error::msg)? else {
+                return Ok(None);
+            };
             self.check(parsed.partition).context("the record's own partition (`jq -c 'del(.partition)'` drops it)")?;
             if parsed.len() > self.max_request_size { Err(self.too_large()) } else { Ok(Some(parsed)) }
         };
@@ -271,7 +284,7 @@ impl<'j> Job<'j> {
 
     async fn send<'d>(&'d self, mut parsed: InputRecord<'d>) -> Result<()> {
         if parsed.key.is_none() {
-            parsed.key = self.defaults.key.map(|key| Cow::Borrowed(key.as_bytes()));
+            parsed.key = self.defaults.key.map(Cow::Borrowed);
         }
         parsed.partition = parsed.partition.or(self.defaults.partition);
         let header = |(name, value): &'d (String, String)| (name.as_str().into(), Some(value.as_bytes().into()));

@@ -145,7 +145,7 @@ impl Reader {
                     other => other.map_err(ToolError::from),
                 }
             });
-            if let WriteOutcome::Failed(_) = printed? {
+            if let WriteOutcome::Failed = printed? {
                 print_error("Unable to write to standard out, closing consumer.\n");
                 return Ok(());
             }

@@ -1,0 +1,96 @@
+//! The ranges, patterns, formats and hints of `milena consume`.
+
+use super::connecting::outputs;
+use super::*;
+
+#[test]
+fn from_and_until_select_a_range() {
+    let server = server();
+    run(&server, "topic create t -p 2 -c retention.ms=-1");
+    let days = (1..=4).map(|day| format!("{}\n", json!({ "key": "\0é", "value": day, "timestamp": day * 86_400_000 })));
+    produce(&server, "t -p 0 --format json -H a=b", &String::from_iter(days));
+    produce(&server, "t -p 0", "5\n");
+    let consume = |line: &str| outputs(command(&server, &format!("consume {line}")).env("TZ", "EST5"), 0).0;
+    for (range, expected) in [
+        ("t --from earliest --until 15m", "1234"),
+        ("t --from 15m --until latest", "5"),
+        ("t --from 1970-01-02 --until @345600000", "23"),
+        ("t:0 --from 1 --until 3", "23"),
+        ("t --from earliest --until 99 -e", "12345"),
+        ("t --from earliest --until 2999-01-01 -e", "12345"),
+        ("t --from earliest --until earliest", ""),
+    ] {
+        assert_eq!(consume(&format!("{range} -f %s")), expected, "{range}");
+    }
+    assert_eq!(
+        consume("t:0 --from 0 -c 1 -f %{k:hex},%{s:hex},%{h:hex},%{T:utc},%{T:local}"),
+        "00c3a9,31,a=62,1970-01-02T00:00:00.000Z,1970-01-01T19:00:00.000-05:00"
+    );
+}
+
+#[test]
+fn until_waits_for_a_future_position() {
+    let server = server();
+    topic(&server, "t", 1, "a\n");
+    let later = milena_inspect::time::now_ms() + 1_800_000;
+    let consumers = ["2".to_owned(), format!("@{later}")].map(|until| {
+        let mut consumer = command(&server, &format!("consume t --from 0 --until {until}")).spawn().unwrap();
+        assert_eq!(lines(&mut consumer, 1), ["a"]);
+        consumer
+    });
+    produce(&server, "t --format json", &format!("{}\n{}\n", json!({ "value": "b" }), json!({ "timestamp": later })));
+    assert_eq!(consumers.map(|consumer| consumer.wait_with_output().unwrap().stdout), [b"b\n"; 2]);
+}
+
+#[test]
+fn a_group_member_exits_at_the_end_and_commits_what_it_printed() {
+    let server = server();
+    topic(&server, "t", 2, "a\nb\nc\n");
+    for protocol in ["classic", "consumer"] {
+        let line = format!("consume t* -g {protocol} -X group.protocol={protocol} --from earliest -e");
+        assert_eq!(run(&server, &format!("{line} --until 1")), "a\n");
+        assert_eq!(run(&server, &line), "b\nc\n");
+        assert_eq!(outputs(&mut command(&server, &line), 0), Default::default());
+        assert_eq!(group(&server, protocol), (3.into(), 0));
+    }
+}
+
+#[test]
+fn a_member_without_partitions_exits_with_a_warning() {
+    let server = server();
+    topic(&server, "t", 1, "a\n");
+    let line = "consume t -g g -X group.protocol=consumer --from earliest";
+    let mut owner = command(&server, line).spawn().unwrap();
+    assert_eq!(lines(&mut owner, 1), ["a"]);
+    nodes::expect(&server, &format!("{line} -e --timeout 1"), 0, "assigned no partition");
+    terminate(owner);
+}
+
+#[test]
+fn starting_at_the_end_gives_a_hint_if_nothing_is_printed() {
+    let server = server();
+    topic(&server, "t", 1, "a\n");
+    assert!(outputs(&mut command(&server, "consume t -g g -e"), 0).1.contains("milena group reset g"));
+    let mut consumer = command(&server, "consume t").spawn().unwrap();
+    let hint = BufReader::new(consumer.stderr.take().unwrap()).lines().next().unwrap().unwrap();
+    assert!(terminate(consumer).stdout.is_empty() && hint.ends_with("--from beginning"), "{hint}");
+}
+
+#[test]
+fn patterns_select_topics_but_not_internal_ones() {
+    let server = server();
+    ["a.1", "a.2", "ab1"].into_iter().for_each(|name| topic(&server, name, 1, "x\n"));
+    for (line, expected) in
+        [("a.* a.1 -e", ["a.1", "a.2"]), ("^a.1 -e", ["a.1", "ab1"]), ("a?2 ab1 -g g -c 2", ["a.2", "ab1"])]
+    {
+        let text = run(&server, &format!("consume {line} --from earliest -f %t\\n"));
+        let mut topics = Vec::from_iter(text.lines());
+        topics.sort_unstable();
+        assert_eq!(topics, expected, "{line}");
+    }
+    outputs(&mut command(&server, "offsets __*"), 4);
+    outputs(&mut command(&server, "topic describe ^("), 2);
+    assert!(run(&server, "topic delete *").contains("nothing was changed"));
+    assert_eq!(run(&server, "topic delete a.? z* --if-exists --execute"), "topic a.1 deleted\ntopic a.2 deleted\n");
+    assert_eq!(run(&server, "topic list *").lines().count(), 2);
+}

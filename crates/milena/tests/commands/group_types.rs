@@ -1,0 +1,74 @@
+//! `consume`, `group` and `top` with share and Streams groups.
+
+use super::connecting::outputs;
+use super::nodes::{create_t, expect, run_json};
+use super::*;
+
+#[test]
+fn the_commands_manage_share_and_streams_groups() {
+    check(Kind::Milena(env!("CARGO_BIN_EXE_milena").into()));
+}
+
+#[test]
+#[ignore = "needs Apache Kafka"]
+fn the_commands_manage_kafkas_share_and_streams_groups() {
+    check(Kind::Kafka(milena_testkit::oracle::ensure_jars().unwrap()));
+}
+
+fn check(kind: Kind) {
+    let options = Options::new(kind).set("group.streams.initial.rebalance.delay.ms", "0");
+    let settings = ["num.partitions", "replication.factor", "min.isr"];
+    let options = settings.iter().fold(options, |it, key| it.set(&format!("share.coordinator.state.topic.{key}"), "1"));
+    let server = options.start().unwrap();
+    create_t(&server, "--partitions 1", "a\nb\nc\n");
+    share_group(&server);
+    streams_group(&server);
+    let top = run_json(&server, "top -c 1 -i 1ms");
+    let rows = top["groups"].as_array().unwrap().iter().map(|group| json!([group["type"], group["lag"]]));
+    assert_eq!(Value::from_iter(rows), json!([["streams", 2], ["share", 1]]));
+    assert_eq!(run_json(&server, "group list --type share")[0]["group"], "queue");
+    assert_eq!(run(&server, "group delete-offsets queue --topic t"), "offsets of t deleted\n");
+    assert_eq!(run(&server, "group delete-offsets app --topic t"), "offset of t-0 deleted\n");
+    run(&server, "group delete queue app");
+    assert_eq!(run_json(&server, "group lag"), json!([]));
+
+    let mut consumer = command(&server, "consume t -g new --share").spawn().unwrap();
+    let hint = BufReader::new(consumer.stderr.take().unwrap()).lines().next().unwrap().unwrap();
+    assert!(terminate(consumer).status.success() && hint.contains("group reset new --share"), "{hint}");
+}
+
+fn share_group(server: &Server) {
+    expect(server, "group reset queue --share --topic t --to earliest --execute", 0, "queue");
+    assert_eq!(run(server, "consume t -g queue --share -c 1"), "a\n");
+    expect(server, "group describe queue", 0, "  2 records behind");
+    // Records that cannot be written go to the next member.
+    let (_, closed) = std::io::pipe().unwrap();
+    outputs(command(server, "consume t -g queue --share").stdout(closed), 0);
+    let mut consumer = command(server, "consume t* -g queue --share").spawn().unwrap();
+    assert_eq!(lines(&mut consumer, 2), ["b", "c"]);
+    expect(server, "group describe queue --members", 0, "(share): Stable, 1 member");
+    expect(server, "group reset queue --to 0", 1, "NON_EMPTY_GROUP");
+    assert!(terminate(consumer).status.success());
+    expect(server, "group describe queue", 0, "  0 records behind");
+    run(server, "group reset queue --to 2 --execute");
+    expect(server, "group lag queue -o yaml", 0, " lag: 1");
+}
+
+fn streams_group(server: &Server) {
+    let mut client = server.client().unwrap();
+    let mut heartbeat = |mut request: Value| {
+        (request["groupId"], request["memberId"]) = (json!("app"), json!("m"));
+        let response = client.call("StreamsGroupHeartbeat", 0, &request).unwrap();
+        assert_eq!(response["errorCode"], 0, "{response}");
+    };
+    heartbeat(json!({
+        "memberEpoch": 0, "rebalanceTimeoutMs": 60_000, "processId": "p",
+        "activeTasks": [], "standbyTasks": [], "warmupTasks": [],
+        "topology": { "epoch": 0, "subtopologies": [{ "subtopologyId": "0", "sourceTopics": ["t"] }] },
+    }));
+    let described = &run_json(server, "group describe app")[0];
+    assert_eq!((&described["type"], &described["members"][0]["member"]), (&json!("streams"), &json!("m")));
+    heartbeat(json!({ "memberEpoch": -1 }));
+    expect(server, "group reset app --share --topic t --to 1", 1, "app is a streams group");
+    run(server, "group reset app --topic t --to 1 --execute");
+}
