@@ -55,7 +55,7 @@ pub fn instant(text: &str) -> Result<i64, ParseError> {
 pub fn duration_ms(text: &str) -> Option<i64> {
     let span: jiff::Span = text.parse().ok().filter(|_| !text.contains([':', ',', '+']))?;
     let duration = span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok()?;
-    duration.as_millis().try_into().ok().filter(|ms| *ms >= 0)
+    duration.as_millis().try_into().ok().filter(|ms| *ms >= 0 && duration.subsec_nanos() % 1_000_000 == 0)
 }
 
 /// Formats a timestamp as `2026-12-01T10:15:30.000Z`. One that is not a time, such as -1, stays a number.

@@ -20,6 +20,9 @@ pub const SERVERS_VARIABLE: &str = "MILENA_BOOTSTRAP_SERVERS";
 const PROFILE_VARIABLE: &str = "MILENA_PROFILE";
 /// The config for the bootstrap servers.
 pub const SERVERS_KEY: &str = "bootstrap.servers";
+const REGISTRY_KEY: &str = "schema.registry.url";
+/// Ignored in a profile, which may be a copy of an application's file. They would move its offsets or fence it.
+const APPLICATION_KEYS: [&str; 4] = ["group.id", "group.instance.id", "enable.auto.commit", "transactional.id"];
 const HEADING: &str = "Connection options";
 /// The default bootstrap server.
 const DEFAULT_SERVER: &str = "localhost:9092";
@@ -105,7 +108,7 @@ impl Connection {
 
     /// The last value of a setting, without surrounding blanks.
     pub fn property(&self, name: &str) -> Option<&str> {
-        self.properties().filter(|(key, _)| *key == name).last().map(|(_, value)| value.trim())
+        last(&self.properties, name)
     }
 
     /// Whether `--schema-registry` was given.
@@ -115,6 +118,11 @@ impl Connection {
 
     /// Warns of the keys in files that have no effect on any client.
     fn warn_of_unknown_keys(&self, client: &Client) {
+        for key in APPLICATION_KEYS.into_iter().filter(|key| self.property(key).is_none()) {
+            if let Some(origin) = self.origins.get(key) {
+                crate::settings::warn(&format!("{key} in {origin} has no effect; to use it, pass it with -X"));
+            }
+        }
         for (key, value) in self.properties() {
             let Some(origin) = self.origins.get(key) else { continue };
             let outcomes = [
@@ -162,26 +170,33 @@ impl Arguments {
     ///
     /// # Errors
     /// A flag, the file or a config is invalid.
-    pub fn connection(&self, overrides: Properties) -> Result<Connection> {
+    pub fn connection(&self, mut overrides: Properties) -> Result<Connection> {
         let builder = Client::builder().bootstrap_servers(DEFAULT_SERVER).client_id("milena");
         let mut builder = builder.default_api_timeout(self.timeout()?);
-        let profile = self.profile()?;
-        let mut files = Vec::new();
-        if let Some(name) = &profile {
-            files.push((profiles::find(name)?, format!("profile {name}")));
-        }
-        files.extend(self.command_config.clone().map(|path| (path, "--command-config".to_owned())));
+        overrides.extend(self.schema_registry.clone().map(|url| (REGISTRY_KEY.to_owned(), url)));
+        let named = self.profile.clone().or_else(|| variable(PROFILE_VARIABLE));
+        // The default profile's credentials must not go to another cluster or registry.
+        let uses_default = named.is_none() && !self.names_cluster(&overrides);
+        let profile = if uses_default { profiles::current()? } else { named };
+        let files =
+            [(profile.as_deref().map(profiles::find).transpose()?, &profile), (self.command_config.clone(), &None)];
         let (mut properties, mut origins) = (Properties::new(), BTreeMap::new());
-        for (path, origin) in files {
+        for (path, profile) in files {
+            let Some(path) = path else { continue };
+            let origin = profile.as_ref().map_or("--command-config".to_owned(), |name| format!("profile {name}"));
             let context = || path.display().to_string();
-            let read = without_units(properties_in(&path)?).with_context(context)?;
+            let mut read = without_units(properties_in(&path)?).with_context(context)?;
+            if uses_default && last(&overrides, REGISTRY_KEY).is_some_and(|url| Some(url) != last(&read, REGISTRY_KEY))
+            {
+                read.retain(|(key, _)| !Registry::reads(key));
+            }
             builder = builder.properties(pairs(&read)).with_context(context)?;
             origins.extend(read.iter().map(|(key, _)| (key.clone(), origin.clone())));
+            read.retain(|(key, _)| profile.is_none() || !APPLICATION_KEYS.contains(&key.as_str()));
             properties.extend(read);
         }
         // A flag may refer to a provider of a file.
         properties.extend(without_units(overrides)?);
-        properties.extend(self.schema_registry.clone().map(|url| ("schema.registry.url".to_owned(), url)));
         providers::resolve_all(&mut properties)?;
         let servers = self.servers(profile.as_deref(), &properties)?;
         if self.verbose {
@@ -206,16 +221,15 @@ impl Arguments {
         Ok(Connection { origins: BTreeMap::new(), ..Self { verbose: false, ..self }.connection(Properties::new())? })
     }
 
-    /// The default profile does not apply to a command that names a cluster, which must not get its credentials.
-    fn profile(&self) -> Result<Option<String>> {
-        let named = self.profile.clone().or_else(|| variable(PROFILE_VARIABLE));
-        let names_cluster =
-            self.bootstrap_server.is_some() || self.command_config.is_some() || variable(SERVERS_VARIABLE).is_some();
-        if named.is_some() || names_cluster { Ok(named) } else { profiles::current() }
+    fn names_cluster(&self, overrides: &Properties) -> bool {
+        self.bootstrap_server.is_some()
+            || self.command_config.is_some()
+            || variable(SERVERS_VARIABLE).is_some()
+            || overrides.iter().any(|(key, _)| key == SERVERS_KEY || key == "bootstrap.controllers")
     }
 
     fn servers(&self, profile: Option<&str>, properties: &Properties) -> Result<Option<String>> {
-        let configured = properties.iter().rfind(|(key, _)| key == SERVERS_KEY).map(|(_, value)| value.clone());
+        let configured = last(properties, SERVERS_KEY).map(str::to_owned);
         let (flag, variable) = (self.bootstrap_server.clone(), variable(SERVERS_VARIABLE));
         match profile {
             Some(name) => {
@@ -255,6 +269,10 @@ pub fn without_units(mut properties: Properties) -> Result<Properties> {
         *value = config_value(key, value).map_err(|error| usage!("{error}"))?;
     }
     Ok(properties)
+}
+
+fn last<'p>(properties: &'p Properties, name: &str) -> Option<&'p str> {
+    properties.iter().rfind(|(key, _)| key == name).map(|(_, value)| value.trim())
 }
 
 fn variable(name: &str) -> Option<String> {

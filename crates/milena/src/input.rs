@@ -84,12 +84,14 @@ impl Encoders {
 
 /// Encodes JSON text. `name` is for errors.
 pub fn encode(name: &str, codec: &Codec, json: &[u8]) -> Result<Vec<u8>, String> {
-    let value = serde_json::from_slice(json.strip_prefix(text::BOM).unwrap_or(json));
-    let value = value.map_err(|error| match error.line() {
+    let json = json.strip_prefix(text::BOM).unwrap_or(json);
+    let value = serde_json::from_slice(json).map_err(|error| match error.line() {
         ..=1 => format!("the {name} is not JSON: {}", json::describe(&error)),
         _ => format!("the {name} is not JSON: {error}"),
     })?;
-    codec.encode(&value).map_err(|error| format!("the {name} does not match its schema: {error}"))
+    codec
+        .encode_parsed(&value, Some(json.trim_ascii()))
+        .map_err(|error| format!("the {name} does not match its schema: {error}"))
 }
 
 /// The destination of records.

@@ -34,18 +34,21 @@ pub struct Arguments {
 
 /// Decodes keys or values.
 pub enum Decoder {
-    /// With the schema that each record names.
-    Registry(Registry),
-    /// With one schema.
-    Fixed(Codec),
+    /// With the schema that each record names, and otherwise with the selected one.
+    Registry(Registry, Option<Codec>),
+    /// With a schema file.
+    File(Codec),
 }
 
 impl Decoder {
     /// `None` if the record names no schema.
     pub fn decode(&self, bytes: &[u8]) -> Result<Option<Value>, SchemaError> {
         match self {
-            Self::Registry(registry) => Ok(registry.decode(bytes)?.map(|decoded| decoded.value)),
-            Self::Fixed(codec) => codec.decode(bytes).map(Some),
+            Self::Registry(registry, selected) => match (registry.decode(bytes), selected) {
+                (Ok(None) | Err(SchemaError::NotFound(_)), Some(codec)) => codec.decode(bytes).map(Some),
+                (decoded, _) => Ok(decoded?.map(|decoded| decoded.value)),
+            },
+            Self::File(codec) => codec.decode(bytes).map(Some),
         }
     }
 }
@@ -67,9 +70,12 @@ impl Arguments {
 
     /// The decoders of keys and of values.
     pub fn decoders(&self, connection: &Connection) -> Result<[Option<Decoder>; 2]> {
-        let load = |choice: Choice<'_>| match choice.schema {
-            REGISTRY => registry(connection).map(Decoder::Registry),
-            _ => choice.codec(connection).map(Decoder::Fixed),
+        let load = |choice: Choice<'_>| match choice.schema.split_once(':') {
+            None if choice.schema == REGISTRY => Ok(Decoder::Registry(registry(connection)?, None)),
+            Some(("id" | "subject", _)) => {
+                Ok(Decoder::Registry(registry(connection)?, Some(choice.codec(connection)?)))
+            }
+            _ => choice.codec(connection).map(Decoder::File),
         };
         let [key, value] = self.choices(connection).map(|choice| choice.map(load).transpose());
         Ok([key?, value?])

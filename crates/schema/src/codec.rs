@@ -77,6 +77,12 @@ impl Codec {
     /// # Errors
     /// The value does not match the schema.
     pub fn encode(&self, value: &Value) -> Result<Vec<u8>> {
+        self.encode_parsed(value, None)
+    }
+
+    /// As [`encode`](Self::encode). A JSON Schema record keeps the `text` that the value was parsed from, and so all
+    /// digits of its numbers.
+    pub fn encode_parsed(&self, value: &Value, text: Option<&[u8]>) -> Result<Vec<u8>> {
         let mut record = Vec::new();
         if let Some(id) = self.id {
             record.push(0);
@@ -90,7 +96,7 @@ impl Codec {
             Schema::Protobuf(message) => protobuf::encode(message, value, &mut record)?,
             Schema::Json(validator) => {
                 validator.as_ref().map_err(Clone::clone)?.validate(value)?;
-                record.extend(value.to_string().into_bytes());
+                record.extend(text.map_or_else(|| value.to_string().into_bytes(), <[u8]>::to_vec));
             }
         }
         Ok(record)
@@ -105,7 +111,10 @@ impl Codec {
             None => self.decode_payload(record, false),
             Some((id, rest)) if self.id == Some(id) => self.decode_payload(rest, true),
             // An Avro record without a header can start with a zero byte too.
-            Some((_, rest)) => self.decode_payload(record, false).or_else(|_| self.decode_payload(rest, true)),
+            Some((id, rest)) => self.decode_payload(record, false).or_else(|_| match self.id {
+                Some(own) => Err(SchemaError::Record(format!("written with schema {id}, not with {own}"))),
+                None => self.decode_payload(rest, true),
+            }),
         }
     }
 

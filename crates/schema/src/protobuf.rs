@@ -62,14 +62,33 @@ impl FileResolver for Source {
 /// The library limits the nesting of messages, but not of the values of options.
 fn parse(name: &str, text: &str) -> Result<File, protox::Error> {
     let file = File::from_source(name, text)?;
-    let mut depth = 0usize;
-    for byte in text.lines().filter(|line| !line.trim_start().starts_with(['/', '*'])).flat_map(str::bytes) {
-        depth = (depth + usize::from(b"{<".contains(&byte))).saturating_sub(b"}>".contains(&byte).into());
-        if depth > MAX_DEPTH {
-            return Err(protox::Error::new(format!("{name} is nested deeper than {MAX_DEPTH} levels")));
-        }
+    if nesting(text.as_bytes()) > MAX_DEPTH {
+        return Err(protox::Error::new(format!("{name} is nested deeper than {MAX_DEPTH} levels")));
     }
     Ok(file)
+}
+
+/// The deepest nesting of brackets outside comments and strings.
+fn nesting(mut text: &[u8]) -> usize {
+    let (mut depth, mut deepest) = (0usize, 0);
+    while let Some((&first, rest)) = text.split_first() {
+        let mut is_escaped = false;
+        let closes_string = |&byte: &u8| {
+            let closes = !is_escaped && byte == first;
+            is_escaped = !is_escaped && byte == b'\\';
+            closes
+        };
+        let length = match text {
+            [b'/', b'/', ..] | [b'#', ..] => text.iter().position(|&byte| byte == b'\n'),
+            [b'/', b'*', comment @ ..] => comment.windows(2).position(|pair| pair == b"*/").map(|at| at + 4),
+            [b'"' | b'\'', ..] => rest.iter().position(closes_string).map(|at| at + 2),
+            _ => Some(1),
+        };
+        text = &text[length.unwrap_or(text.len())..];
+        depth = (depth + usize::from(b"{<".contains(&first))).saturating_sub(b"}>".contains(&first).into());
+        deepest = deepest.max(depth);
+    }
+    deepest
 }
 
 /// Returns the schema's first message type.

@@ -69,6 +69,9 @@ enum Command {
         /// A topic, a pattern, or topic:partition; can be repeated.
         #[arg(long, required = true)]
         topic: Vec<String>,
+        /// Confirms a deletion by pattern, which otherwise only lists the topics.
+        #[arg(long)]
+        execute: bool,
     },
 }
 
@@ -125,7 +128,14 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
             }
             Ok(results.end(output))
         }
-        Command::DeleteOffsets { group, topic } => delete_offsets(admin, output, group, topic).await,
+        Command::DeleteOffsets { topic, execute: false, .. } if topic.iter().any(|it| patterns::is_pattern(it)) => {
+            let mut table = Table::new(["topic"]);
+            patterns::expand(admin, topic).await?.into_iter().for_each(|name| table.row([json!(name)]));
+            output.table(&table);
+            output.note("nothing was changed; pass --execute to delete the offsets of these topics");
+            Ok(ExitCode::SUCCESS)
+        }
+        Command::DeleteOffsets { group, topic, .. } => delete_offsets(admin, output, group, topic).await,
     })
 }
 

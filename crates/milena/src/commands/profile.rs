@@ -108,7 +108,8 @@ fn list(output: Output) -> Result<ExitCode> {
 }
 
 fn describe(output: Output, profile: &str) -> Result<ExitCode> {
-    const SECRET_SUFFIXES: [&str; 7] = ["password", "secret", "jaas.config", ".key", ".pem", ".token", "user.info"];
+    const SECRET_SUFFIXES: [&str; 8] =
+        ["password", "passphrase", "secret", "jaas.config", ".key", ".pem", ".token", "user.info"];
     let mut table = Table::new(["name", "value"]);
     for Property { name, value, .. } in read(&profiles::find(profile)?)? {
         let is_secret =

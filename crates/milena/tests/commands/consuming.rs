@@ -90,6 +90,8 @@ fn patterns_select_topics_but_not_internal_ones() {
     }
     outputs(&mut command(&server, "offsets __*"), 4);
     outputs(&mut command(&server, "topic describe ^("), 2);
+    assert!(run(&server, "group delete-offsets g --topic ab*").contains("nothing was changed"));
+    assert_eq!(run(&server, "group delete-offsets g --topic ab* --execute"), "offset of ab1-0 deleted\n");
     assert!(run(&server, "topic delete *").contains("nothing was changed"));
     assert_eq!(run(&server, "topic delete a.? z* --if-exists --execute"), "topic a.1 deleted\ntopic a.2 deleted\n");
     assert_eq!(run(&server, "topic list *").lines().count(), 2);

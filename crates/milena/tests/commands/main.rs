@@ -428,6 +428,7 @@ fn the_exit_code_distinguishes_invalid_arguments_from_missing_resources() {
                 "consume t --from end -X auto.offset.reset=earliest",
                 "offsets t --time x",
                 "config set topic t retention",
+                "config set topic t retention.ms=500us",
                 "config describe broker x",
                 "topic delete-records t",
                 "produce t -z none-such",

@@ -55,3 +55,33 @@ fn a_bad_record_is_printed_unchanged_but_a_failing_registry_stops_the_group() {
     outputs(&mut command(&server, &format!("produce t {registry}")), 4);
     outputs(&mut command(&server, "consume t --value-schema registry"), 2);
 }
+
+#[test]
+fn a_record_is_decoded_with_its_own_schema_and_json_keeps_its_digits() {
+    let (server, registry) = (server(), registry_flags());
+    topic(&server, "t", 1, "\x02a\n");
+    produce(&server, &format!("t {registry} --value-schema id:3"), "{}\n{\"a\":12345678901234567890123}\n");
+    assert_eq!(run(&server, &format!("consume t --from 0 -c 2 {registry} --value-schema id:4")), "\"a\"\n{}\n");
+    assert!(run(&server, "consume t -n 1 -e").ends_with(":12345678901234567890123}\n"));
+}
+
+#[test]
+fn the_default_profile_lends_neither_its_credentials_nor_an_applications_identity() {
+    let (server, home) = (server(), tempfile::tempdir().unwrap());
+    topic(&server, "t", 1, "\0\0\0\0\x04\x02a\n");
+    let milena = |line: &str, code| {
+        outputs(command(&server, line).env("XDG_CONFIG_HOME", home.path()).env("MILENA_BOOTSTRAP_SERVERS", ""), code)
+    };
+    let [own, other] = [(); 2].map(|()| format!("http://{}", mock::start(|stream| stream)));
+    let servers = format!("bootstrap.servers={}", server.addr());
+    milena(&format!("profile set p {servers} schema.registry.url={own} bearer.auth.token=t0ken group.id=app"), 0);
+    milena("profile use p", 0);
+    let consume = "consume t --from 0 -e --schema-registry";
+    let (records, warnings) = milena(&format!("{consume} {own}"), 0);
+    assert!(records == "\"a\"\n" && warnings.contains("group.id in profile p has no effect"), "{warnings}");
+    assert_eq!(run(&server, "group list -o json"), "[]\n");
+    assert!(milena(&format!("{consume} {other}"), 1).1.contains("401"));
+    assert!(milena(&format!("{consume} {own} -X {servers}"), 1).1.contains("401"));
+    milena("profile set p sasl.oauthbearer.assertion.private.key.passphrase=t0ken", 0);
+    assert!(!milena("profile describe p", 0).0.contains("t0ken"));
+}

@@ -65,6 +65,16 @@ fn confluents_imports_are_built_in() {
 }
 
 #[test]
+fn doubles_keep_every_bit() {
+    let codec = compile("a.proto", "syntax = 'proto3'; message M { double d = 1; }").unwrap();
+    let mut random = fastrand::Rng::with_seed(1);
+    for _ in 0..500 {
+        let value = json!({ "d": random.f64() * 1000.0 });
+        assert_eq!(codec.decode(&codec.encode(&value).unwrap()).unwrap(), value);
+    }
+}
+
+#[test]
 fn huge_lengths_are_errors() {
     // 200 million bytes or items.
     let length = b"\x80\x88\xde\xbe\x01";
@@ -100,10 +110,10 @@ fn a_deeply_nested_schema_is_an_error() {
     assert!(compile("a.avsc", arrays(120)).is_ok());
     assert_fails(compile("a.avsc", arrays(10_000)), "recursion");
     assert_fails(compile("a.proto", "message M {".repeat(10_000)), "recursion");
-    let (open, close) = ("{ m ".repeat(10_000), "}".repeat(10_000));
+    let (open, close) = ("{ s: '\\'}' /* } */ # }\n m ".repeat(10_000), "}".repeat(10_000));
     let option = format!(
-        "syntax = 'proto3'; import 'google/protobuf/descriptor.proto'; message M {{ M m = 1; }}
-        extend google.protobuf.FileOptions {{ M o = 1000; }} option (o) = {open} {{}} {close};"
+        "syntax = 'proto3'; import 'google/protobuf/descriptor.proto'; message M {{ M m = 1; string s = 2; }} // it's
+        /* a */ extend google.protobuf.FileOptions {{ M o = 1000; }} option (o) = {open} {{}} {close};"
     );
     assert_fails(compile("a.proto", option), "nested");
 }
