@@ -58,7 +58,6 @@ pub(crate) use persister::Persister;
 pub(crate) use response::CoordinatorResponse;
 pub(crate) use verify::{Begin, TransactionSupportedOperation, Verification, partition_errors};
 
-use crate::auto_topics::AutoTopics;
 use crate::metadata_cache::MetadataCache;
 use crate::producer_ids::ProducerIds;
 use alarm::Alarm;
@@ -139,10 +138,10 @@ impl Coordinators {
         metadata: Arc<MetadataCache>,
         replicas: Arc<Replicas>,
         producer_ids: ProducerIds,
-        auto_topics: Arc<AutoTopics>,
+        create_topic: persister::CreateInternalTopic,
     ) -> Arc<Self> {
         let shared = Shared::new(metadata, env.clone());
-        let (persister, produces) = (Persister::new(Arc::clone(&shared), auto_topics), BrokerQueues::new());
+        let (persister, produces) = (Persister::new(Arc::clone(&shared), create_topic), BrokerQueues::new());
         let groups = Arc::new(Coordinator::new(Arc::clone(&shared), groups::perform(Arc::clone(&persister))));
         let end_offsets = EndOffsets { replicas: Arc::clone(&replicas), queues: BrokerQueues::new() };
         let markers = Arc::new(MarkerWriter::new(Arc::clone(&shared), replicas, Arc::clone(&groups)));

@@ -185,14 +185,10 @@ impl Broker {
         let (live, registered) = (Arc::clone(metadata.live_config()), Arc::clone(&channel));
         let fetchers =
             Fetchers::new(Arc::clone(&storage), Arc::clone(&replicas), live, move || registered.broker_epoch());
+        let creates = Arc::clone(&auto_topics);
+        let create = Box::new(move |name| creates.create_internal(name));
         let mut components = Components {
-            coordinators: Coordinators::new(
-                &env,
-                Arc::clone(&metadata),
-                Arc::clone(&replicas),
-                producer_ids,
-                Arc::clone(&auto_topics),
-            ),
+            coordinators: Coordinators::new(&env, Arc::clone(&metadata), Arc::clone(&replicas), producer_ids, create),
             readers: env.pool("reader", 1),
             workers: env.pool("worker", bound.reactors()),
             fetchers: Arc::new(fetchers),

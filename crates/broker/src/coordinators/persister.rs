@@ -16,13 +16,14 @@ use tokio::task::JoinSet;
 use super::coordinator::CoordinatorEngine;
 use super::sender::BrokerQueues;
 use super::{Coordinator, CoordinatorResponse, Shared, share_states};
-use crate::auto_topics::AutoTopics;
 
 /// For how long an operation is retried: half of a client's default request timeout.
 const RETRY_TIMEOUT_MS: i64 = 15_000;
 const MIN_BACKOFF_MS: i64 = 10;
 const MAX_BACKOFF_MS: i64 = 500;
 
+/// Asks the controller to create an internal topic, without waiting.
+pub(crate) type CreateInternalTopic = Box<dyn Fn(&'static str) + Send + Sync>;
 /// Creates a task on the `coordinator` thread.
 type StartTask = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 type Completion = Box<dyn FnOnce(StateResult) + Send>;
@@ -30,7 +31,7 @@ type Completion = Box<dyn FnOnce(StateResult) + Send>;
 /// This broker's share coordinator, and the client of all share coordinators. It does not authorize.
 pub(crate) struct Persister {
     shared: Arc<Shared>,
-    auto_topics: Arc<AutoTopics>,
+    create_topic: CreateInternalTopic,
     pub(super) local: Coordinator<ShareStates>,
     pub(super) queues: BrokerQueues<PendingOperation>,
     /// Bounded by the callers: a task belongs to a request, a group or a share partition.
@@ -67,7 +68,7 @@ impl PendingOperation {
                     return persister.queues.push(broker, self);
                 }
                 if persister.local.partition_of(&key).is_none() {
-                    persister.auto_topics.create_internal(ShareStates::TOPIC);
+                    (persister.create_topic)(ShareStates::TOPIC);
                 }
                 self.complete(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE.into()));
             }
@@ -93,11 +94,11 @@ impl PendingOperation {
 }
 
 impl Persister {
-    pub(super) fn new(shared: Arc<Shared>, auto_topics: Arc<AutoTopics>) -> Arc<Self> {
+    pub(super) fn new(shared: Arc<Shared>, create_topic: CreateInternalTopic) -> Arc<Self> {
         let local = Coordinator::new(Arc::clone(&shared), Arc::new(share_states::prune));
         let (tasks, unstarted) = mpsc::unbounded_channel();
         let (queues, unstarted) = (BrokerQueues::new(), Mutex::new(Some(unstarted)));
-        Arc::new(Self { shared, auto_topics, local, queues, tasks, unstarted })
+        Arc::new(Self { shared, create_topic, local, queues, tasks, unstarted })
     }
 
     /// Whether an operation that has failed with `code` may succeed later.

@@ -77,7 +77,7 @@ impl TestCluster {
             let (metadata, replicas) = (MetadataCache::for_test(image([]), &[]), Arc::<Replicas>::default());
             let producer_ids = ProducerIds::new(ControllerChannel::new(Arc::new(NoController), NODE));
             let coordinators =
-                Coordinators::new(&env, Arc::clone(&metadata), Arc::clone(&replicas), producer_ids, Arc::default());
+                Coordinators::new(&env, Arc::clone(&metadata), Arc::clone(&replicas), producer_ids, Box::new(|_| {}));
             let task = coordinators.start().unwrap();
             let cluster = Self { coordinators, metadata, replicas, requests: [second, third] };
             let records = [

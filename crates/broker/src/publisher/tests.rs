@@ -45,7 +45,7 @@ impl Cluster {
         let (metadata, replicas) = (MetadataCache::for_test(image([]), &[]), Arc::default());
         let producer_ids = ProducerIds::new(ControllerChannel::new(Arc::new(Unreachable), NODE));
         let coordinators =
-            Coordinators::new(&env, Arc::clone(&metadata), Arc::clone(&replicas), producer_ids, Arc::default());
+            Coordinators::new(&env, Arc::clone(&metadata), Arc::clone(&replicas), producer_ids, Box::new(|_| {}));
         let (readers, recovered) = (env.pool("reader", 1), Arc::default());
         let bound = milena_net::BoundServer::bind(milena_net::NetConfig::default(), &env).unwrap();
         let (connections, listeners) = (bound.limits(), Listeners::new(&metadata.config(), &bound));
