@@ -353,6 +353,7 @@ impl Components {
             coordinators: Arc::clone(&self.coordinators),
             channel: Arc::clone(&self.channel),
             readers: self.readers.clone(),
+            next_warning_ms: 0.into(),
         })
     }
 

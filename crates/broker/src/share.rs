@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `sessions` | the sessions and share partitions of each group |
 //! | `hosted` | one share partition: its lock, its leadership and its state writes |
-//! | `task` | a share partition's background work: loading, lock timeouts, repeated writes |
+//! | `task` | a share partition's background work: loading, lock timeouts, repeated writes, noticing resets |
 //! | `read` | finds batches in the log and acquires their records |
 //! | `dead_letters` | writes undeliverable records to a group's dead-letter queue |
 //! | `context` | the components that these use, and the group configs |

@@ -6,6 +6,7 @@ mod remote;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 
+use milena_coordinator::partition_for;
 use milena_coordinator::share::{ShareKey, ShareStates, StateOperation, StateRequest, StateResult};
 use milena_protocol::ErrorCode;
 use milena_replica::millis::millis;
@@ -15,7 +16,7 @@ use tokio::task::JoinSet;
 
 use super::coordinator::CoordinatorEngine;
 use super::sender::BrokerQueues;
-use super::{Coordinator, CoordinatorResponse, Shared, share_states};
+use super::{Coordinator, CoordinatorResponse, GROUPS_TOPIC, Shared, share_states};
 
 /// For how long an operation is retried: half of a client's default request timeout.
 const RETRY_TIMEOUT_MS: i64 = 15_000;
@@ -60,6 +61,20 @@ pub(super) struct PendingOperation {
 }
 
 impl PendingOperation {
+    /// Whether the operation has expired, or could undo the work of the group's next coordinator.
+    fn is_abandoned(&self) -> bool {
+        let Some(persister) = self.persister.upgrade() else { return true };
+        let metadata = &persister.shared.metadata;
+        let group_coordinator = || {
+            let image = metadata.image();
+            let topic = image.topics().get(GROUPS_TOPIC)?;
+            topic.partition(partition_for(&self.key.group, topic.partitions.len().try_into().ok()?))?.leader
+        };
+        persister.shared.ticks_ms() - self.started_ms >= RETRY_TIMEOUT_MS
+            || (matches!(self.operation, StateOperation::Initialize { .. } | StateOperation::Delete)
+                && group_coordinator().is_some_and(|id| id != metadata.node.id))
+    }
+
     fn attempt(self, persister: &Persister) {
         match persister.apply_locally(&self.key, &self.operation).0 {
             CoordinatorResponse::Now(Err(ErrorCode::NOT_COORDINATOR)) => {
@@ -86,7 +101,7 @@ impl PendingOperation {
         {
             return Arc::clone(&persister).spawn(async move {
                 tokio::time::sleep(millis((elapsed_ms / 2).clamp(MIN_BACKOFF_MS, MAX_BACKOFF_MS))).await;
-                self.attempt(&persister);
+                if self.is_abandoned() { (self.done)(result) } else { self.attempt(&persister) }
             });
         }
         (self.done)(result);
@@ -177,3 +192,6 @@ impl Persister {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

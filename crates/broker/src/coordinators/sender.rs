@@ -30,6 +30,11 @@ pub(super) trait RequestEntry: Send + Sized + 'static {
     /// The purpose of the requests, for the client id and the log.
     const PURPOSE: &'static str;
 
+    /// Each lane has its own queue and connection to a broker, which serves a connection's requests one at a time.
+    fn lane(&self) -> i32 {
+        0
+    }
+
     /// Sends one request, and completes and removes at least one entry.
     ///
     /// # Errors
@@ -48,7 +53,8 @@ pub(super) struct BrokerQueues<T> {
 }
 
 struct Queues<T> {
-    by_broker: BTreeMap<BrokerId, mpsc::Sender<T>>,
+    /// By broker and lane.
+    by_broker: BTreeMap<(BrokerId, i32), mpsc::Sender<T>>,
     /// The queues that have no task yet.
     unserved: Vec<(BrokerId, mpsc::Receiver<T>)>,
 }
@@ -63,7 +69,7 @@ impl<T: RequestEntry> BrokerQueues<T> {
     pub(super) fn push(&self, broker: BrokerId, entry: T) {
         let mut queues = self.queues.lock();
         let Queues { by_broker, unserved } = &mut *queues;
-        let queue = by_broker.entry(broker).or_insert_with(|| {
+        let queue = by_broker.entry((broker, entry.lane())).or_insert_with(|| {
             let (queue, receiver) = mpsc::channel(MAX_QUEUED);
             unserved.push((broker, receiver));
             self.queue_added.notify_one();

@@ -1,6 +1,7 @@
 //! The components that share partitions use, and the group configs.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use milena_config::value::Value;
 use milena_config::{Overrides, group};
@@ -15,6 +16,8 @@ use crate::metadata_cache::MetadataCache;
 
 /// The level of `share.version` that has dead-letter queues.
 const DEAD_LETTER_VERSION: i16 = 2;
+/// The least time between two warnings that clients can cause.
+const WARNING_INTERVAL_MS: i64 = 10_000;
 
 /// What all share partitions use.
 pub(crate) struct ShareContext {
@@ -23,6 +26,8 @@ pub(crate) struct ShareContext {
     pub coordinators: Arc<Coordinators>,
     pub channel: Arc<ControllerChannel>,
     pub readers: ThreadPool,
+    /// In ticks.
+    pub next_warning_ms: AtomicI64,
 }
 
 /// The group configs that every request needs.
@@ -36,6 +41,16 @@ impl ShareContext {
     /// The monotonic clock of acquisition locks, in ms.
     pub(super) fn ticks_ms(&self) -> i64 {
         i64::try_from(self.env.monotonic().as_millis()).unwrap_or(i64::MAX)
+    }
+
+    /// Limits the rate of warnings that clients can cause.
+    pub(super) fn may_warn(&self) -> bool {
+        let now_ms = self.ticks_ms();
+        let is_due = now_ms >= self.next_warning_ms.load(Ordering::Relaxed);
+        if is_due {
+            self.next_warning_ms.store(now_ms + WARNING_INTERVAL_MS, Ordering::Relaxed);
+        }
+        is_due
     }
 
     /// Returns a function that looks up the effective configs of a group.

@@ -25,10 +25,11 @@ pub(crate) struct HostedShare {
     /// The leader epoch in which the state is read and written.
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) context: Arc<ShareContext>,
-    group_changed: Arc<Notify>,
+    pub(super) group_changed: Arc<Notify>,
     /// Wakes the background task.
     pub(super) work_due: Notify,
     pub(super) dead_letters_due: Notify,
+    pub(super) check_due: Notify,
     state: Mutex<HostedState>,
 }
 
@@ -37,6 +38,8 @@ pub(super) struct HostedState {
     pub engine: Result<Option<SharePartition>, ErrorCode>,
     /// When the background task wakes by itself, in ticks.
     pub wake_at_ms: i64,
+    /// How many sessions have added the partition since the last check for a reset. Nothing is acquired meanwhile.
+    pub pending_checks: u64,
     /// This broker has been the leader in all epochs up to this one.
     led_until: LeaderEpoch,
     /// The acknowledgements that wait for the write in flight.
@@ -60,8 +63,15 @@ impl HostedShare {
         group_changed: &Arc<Notify>,
     ) -> Arc<Self> {
         let (leader_epoch, writing, queued) = (partition.leader_epoch(), Vec::new(), Vec::new());
-        let state =
-            HostedState { engine: Ok(None), wake_at_ms: 0, led_until: leader_epoch, writing, queued, is_unused: false };
+        let state = HostedState {
+            engine: Ok(None),
+            wake_at_ms: 0,
+            pending_checks: 0,
+            led_until: leader_epoch,
+            writing,
+            queued,
+            is_unused: false,
+        };
         Arc::new(Self {
             key,
             partition: Arc::clone(partition),
@@ -70,6 +80,7 @@ impl HostedShare {
             group_changed: Arc::clone(group_changed),
             work_due: Notify::new(),
             dead_letters_due: Notify::new(),
+            check_due: Notify::new(),
             state: Mutex::new(state),
         })
     }
@@ -111,6 +122,12 @@ impl HostedShare {
         state.engine.is_err()
     }
 
+    /// Has the background task check that the state was not reset since it was loaded.
+    pub(super) fn request_check(&self) {
+        self.lock().pending_checks += 1;
+        self.check_due.notify_one();
+    }
+
     /// Ends the load.
     pub(super) fn activate(&self, loaded: SharePartition) {
         if let Ok(engine) = &mut self.lock().engine {
@@ -124,7 +141,7 @@ impl HostedShare {
         let code = match error.code {
             ErrorCode::FENCED_LEADER_EPOCH | ErrorCode::FENCED_STATE_EPOCH => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             // Any client can cause this one, by fetching a partition that its group was never assigned.
-            ErrorCode::INVALID_REQUEST => ErrorCode::UNKNOWN_SERVER_ERROR,
+            ErrorCode::INVALID_REQUEST if !self.context.may_warn() => ErrorCode::UNKNOWN_SERVER_ERROR,
             _ => {
                 tracing::warn!(group = ?self.key.group, partition = %self.partition, %error, "a share partition has failed");
                 ErrorCode::UNKNOWN_SERVER_ERROR

@@ -58,11 +58,15 @@ impl HostedShare {
     /// The offsets to read; `None` if there is nothing to acquire.
     fn offsets_to_read(&self, read: &ShareRead) -> Result<Option<Range<Offset>>, ErrorCode> {
         let mut state = self.lock();
-        let Some(engine) = state.engine.as_mut().map_err(|code| *code)? else { return Ok(None) };
+        let is_verified = state.pending_checks == 0;
+        let Some(engine) = state.engine.as_mut().map_err(|code| *code)?.as_mut().filter(|_| is_verified) else {
+            return Ok(None);
+        };
         let log_start = self.partition.log_start_offset();
         engine.rules = read.config.rules;
         if engine.next_offset().is_some_and(|next| next < log_start) {
             engine.skip_to(log_start);
+            self.work_due.notify_one();
         }
         let readable_to = self.partition.readable_to(read.config.isolation);
         Ok(engine

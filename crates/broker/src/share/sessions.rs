@@ -18,8 +18,10 @@ use super::{HostedShare, ShareContext, task};
 pub(crate) const INITIAL_EPOCH: i32 = 0;
 /// The epoch that closes a session.
 pub(crate) const FINAL_EPOCH: i32 = -1;
-/// Limit on the partitions of all sessions together, because clients can name any.
+/// Limit on the partitions of all sessions together.
 const MAX_SESSION_PARTITIONS: usize = 1_000_000;
+/// Limit on a session's partitions that do not exist, so that no client can use up the limit of all sessions with them.
+const MAX_UNKNOWN_PARTITIONS: usize = 250;
 
 /// A topic id and a partition index.
 pub(crate) type TopicIdPartition = (Uuid, i32);
@@ -150,34 +152,42 @@ impl ShareSessions {
     ) -> Result<Arc<SessionMember>, ErrorCode> {
         let mut cache = self.cache.lock();
         let (sessions, free) = (cache.by_connection.len() as i64, MAX_SESSION_PARTITIONS - cache.partitions);
-        let is_over_limit = match (cache.session(request), request.epoch) {
-            (None, INITIAL_EPOCH) => {
-                added.len() > free
-                    || Some(sessions) >= self.context.metadata.config().integer("group.share.max.share.sessions")
+        let max_sessions = || self.context.metadata.config().integer("group.share.max.share.sessions");
+        let none = BTreeSet::new();
+        let kept = match (cache.session(request), request.epoch) {
+            (None, INITIAL_EPOCH) if Some(sessions) >= max_sessions() => {
+                return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
             }
+            (_, INITIAL_EPOCH) => &none,
             (None, _) => return Err(ErrorCode::SHARE_SESSION_NOT_FOUND),
             (Some(session), FINAL_EPOCH) => return Ok(Arc::clone(&session.member)),
-            (Some(session), epoch) if epoch == INITIAL_EPOCH || epoch == session.next_epoch => {
-                added.iter().filter(|id| !session.partitions.contains(id)).count() > free
-            }
+            (Some(session), epoch) if epoch == session.next_epoch => &session.partitions,
             (Some(_), _) => return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH),
         };
-        if is_over_limit {
+        let new: Vec<_> = added.iter().filter(|id| !kept.contains(id)).copied().collect();
+        if new.len() > free || self.has_too_many_unknown(kept, &new) {
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         }
         if request.epoch == INITIAL_EPOCH {
             cache.open(request);
         }
+        new.iter().filter_map(|id| cache.groups[request.group.name()].shares.get(id)).for_each(|it| it.request_check());
         let session = cache.session(request).expect("the session was found or opened");
-        let before = session.partitions.len();
-        session.partitions.extend(added);
-        for id in forgotten.iter().filter(|_| request.epoch != INITIAL_EPOCH) {
-            session.partitions.remove(id);
-        }
+        session.partitions.extend(&new);
+        let removed =
+            forgotten.iter().filter(|id| request.epoch != INITIAL_EPOCH && session.partitions.remove(id)).count();
         session.next_epoch = request.epoch.checked_add(1).unwrap_or(1);
-        let (member, after) = (Arc::clone(&session.member), session.partitions.len());
-        cache.partitions = cache.partitions - before + after;
+        let member = Arc::clone(&session.member);
+        cache.partitions = cache.partitions + new.len() - removed;
         Ok(member)
+    }
+
+    fn has_too_many_unknown(&self, kept: &BTreeSet<TopicIdPartition>, new: &[TopicIdPartition]) -> bool {
+        let image = self.context.metadata.image();
+        let is_unknown =
+            |id: &TopicIdPartition| image.topics().get_by_id(id.0).is_none_or(|topic| topic.partition(id.1).is_none());
+        new.iter().any(is_unknown)
+            && new.iter().chain(kept).filter(|id| is_unknown(id)).nth(MAX_UNKNOWN_PARTITIONS).is_some()
     }
 
     /// The partitions of a member's session, in the order in which to serve them.

@@ -15,6 +15,7 @@ use crate::coordinators::Persister;
 
 /// The longest sleep. Without requests, the end of the leadership is noticed after this time.
 const MAX_SLEEP_MS: i64 = 10_000;
+const RESET_CHECK_INTERVAL_MS: i64 = 10_000;
 const LOAD_BACKOFF_MS: i64 = 100;
 
 /// Runs until the share partition is closed. `evict` removes it from its group if it is closed or unused.
@@ -31,7 +32,7 @@ pub(super) async fn run(share: &Arc<HostedShare>, evict: &dyn Fn()) {
                 }
             }
         }
-        dead_letters::serve(share).await;
+        tokio::join!(biased; dead_letters::serve(share), watch_for_reset(share));
     };
     let maintain = async {
         while let Some(sleep_ms) = expire_and_flush(share) {
@@ -59,6 +60,29 @@ fn expire_and_flush(share: &Arc<HostedShare>) -> Option<i64> {
     state.wake_at_ms = now_ms + sleep_ms;
     share.flush(state);
     Some(sleep_ms)
+}
+
+/// Closes the share partition once its offsets have been reset or deleted. That needs an empty group, but a session can
+/// outlive its membership and keep the old state in memory. If the coordinator is unavailable, delivery continues.
+async fn watch_for_reset(share: &HostedShare) {
+    loop {
+        _ = tokio::time::timeout(millis(RESET_CHECK_INTERVAL_MS), share.check_due.notified()).await;
+        let (checks, progress) = {
+            let state = share.lock();
+            let Ok(Some(engine)) = &state.engine else { return };
+            (state.pending_checks, engine.progress())
+        };
+        if let Ok(summary) = share.context.coordinators.persister().summary(share.key.clone()).get().await {
+            let is_reset = share.lock().engine.iter().flatten().any(|engine| engine.is_superseded(&summary, progress));
+            if is_reset {
+                return share.fail(&ErrorCode::FENCED_STATE_EPOCH.into());
+            }
+        }
+        if checks > 0 {
+            share.lock().pending_checks -= checks;
+            share.group_changed.notify_waiters();
+        }
+    }
 }
 
 async fn load(share: &HostedShare) -> Result<SharePartition, ShareError> {

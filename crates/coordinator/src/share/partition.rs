@@ -129,17 +129,19 @@ pub struct SharePartition {
     /// The first offset that has never been in flight.
     end: Offset,
     needs_write: bool,
-    is_writing: bool,
+    progress: (i64, i32),
+    /// The progress of the write in flight.
+    writing: Option<(i64, i32)>,
 }
 
 impl SharePartition {
     /// Resumes from a persistent state, which must have a start offset.
     pub fn new(state: ShareState, rules: DeliveryRules) -> Self {
-        let ShareState { state_epoch, leader_epoch, start_offset, batches, .. } = state;
+        let ShareState { state_epoch, leader_epoch, start_offset, delivery_complete_count, batches } = state;
         assert!(start_offset >= 0, "a share partition can't start at offset {start_offset}");
-        let (spans, end) = (BTreeMap::new(), Offset(start_offset));
+        let (spans, end, progress) = (BTreeMap::new(), Offset(start_offset), (start_offset, delivery_complete_count));
         let mut partition =
-            Self { rules, state_epoch, leader_epoch, spans, end, needs_write: false, is_writing: false };
+            Self { rules, state_epoch, leader_epoch, spans, end, needs_write: false, progress, writing: None };
         for batch in merge(batches, start_offset) {
             partition.extend(Offset(batch.first_offset), RecordState::Available, 0);
             let end = Offset(batch.last_offset).saturating_add(1);
@@ -156,15 +158,32 @@ impl SharePartition {
 
     /// Forgets the records below the log start offset. Their acknowledgements still succeed.
     pub fn skip_to(&mut self, log_start: Offset) {
+        self.needs_write |= log_start > self.start_offset();
         self.split_at(log_start);
         self.spans = self.spans.split_off(&log_start);
         self.end = self.end.max(log_start);
         self.advance_start();
     }
 
+    /// The start offset and delivery complete count of the last successful write. Only a reset lowers the stored pair.
+    pub fn progress(&self) -> (i64, i32) {
+        self.progress
+    }
+
+    /// Whether the coordinator's state has been reset or deleted. `progress` is from before `summary` was requested. The
+    /// state epoch alone does not show it, because a group that is created again repeats its epochs.
+    pub fn is_superseded(&self, summary: &ShareState, progress: (i64, i32)) -> bool {
+        let complete = if summary.delivery_complete_count < 0 { i32::MAX } else { summary.delivery_complete_count };
+        summary.state_epoch != self.state_epoch
+            || (summary.start_offset, complete) < progress
+            || summary.start_offset > self.start_offset().0
+    }
+
     /// Whether the persistent state is all there is, so that the partition can be unloaded.
     pub fn is_idle(&self) -> bool {
-        !self.needs_write && !self.is_writing && self.spans.values().all(|it| it.is_acquirable() || it.is_complete())
+        !self.needs_write
+            && self.writing.is_none()
+            && self.spans.values().all(|it| it.is_acquirable() || it.is_complete())
     }
 
     /// Whether there are changes that no write has taken yet.
@@ -174,10 +193,10 @@ impl SharePartition {
 
     /// Takes all changes, unless a write is in flight. Report the outcome with [`written`](Self::written).
     pub fn take_write(&mut self) -> Option<ShareState> {
-        if self.is_writing || !self.needs_write {
+        if self.writing.is_some() || !self.needs_write {
             return None;
         }
-        (self.is_writing, self.needs_write) = (true, false);
+        self.needs_write = false;
         let (mut batches, mut complete) = (Vec::new(), 0);
         for (first, span) in &mut self.spans {
             complete += if span.is_complete() { span.end - *first } else { 0 };
@@ -188,18 +207,23 @@ impl SharePartition {
                 append(&mut batches, StateBatch { first_offset, last_offset, delivery_state, delivery_count });
             }
         }
+        let progress = (self.start_offset().0, i32::try_from(complete).unwrap_or(i32::MAX));
+        let (start_offset, delivery_complete_count) = *self.writing.insert(progress);
         Some(ShareState {
             state_epoch: self.state_epoch,
             leader_epoch: self.leader_epoch,
-            start_offset: self.start_offset().0,
-            delivery_complete_count: i32::try_from(complete).unwrap_or(i32::MAX),
+            start_offset,
+            delivery_complete_count,
             batches,
         })
     }
 
     /// Completes the write in flight. The changes of a failed one become part of the next.
     pub fn written(&mut self, succeeded: bool) {
-        assert!(std::mem::take(&mut self.is_writing), "no write is in flight");
+        let progress = self.writing.take().expect("a write is in flight");
+        if succeeded {
+            self.progress = progress;
+        }
         self.needs_write |= !succeeded;
         for span in self.spans.values_mut().filter(|span| span.durability == Durability::Writing) {
             span.durability = if succeeded { Durability::Written } else { Durability::Changed };

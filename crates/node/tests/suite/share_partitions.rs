@@ -103,6 +103,12 @@ impl Queue {
         self.node.start_again();
     }
 
+    fn await_start_offset(&self, offset: i64) {
+        let summary =
+            || call_coordinator(&mut self.node.client(), "ReadShareGroupStateSummary", &self.topic_id, &json!({}));
+        wait_for("the start offset", || summary()["startOffset"] == offset);
+    }
+
     /// ListOffsets for partition 0.
     fn offset(&self, topic: &str, timestamp: i64) -> i64 {
         let request = json!({"replicaId": -1, "topics": [{"name": topic, "partitions": [{"timestamp": timestamp}]}]});
@@ -157,10 +163,7 @@ fn the_latest_offset_is_chosen_once() {
     let mut member = queue.member("a");
     member.request["maxWaitMs"] = 0.into();
     assert!(acquired(&member.fetch()).is_empty());
-    wait_for("a start offset", || {
-        call_coordinator(&mut member.client, "ReadShareGroupStateSummary", &queue.topic_id, &json!({}))["startOffset"]
-            == 3
-    });
+    queue.await_start_offset(3);
     queue.produce(2, 0);
     queue.restart();
     assert_eq!(acquired(&queue.member("a").fetch()), [[3, 4, 1]]);
@@ -242,4 +245,45 @@ fn sessions_are_limited_and_need_the_feature() {
     let update = json!({"feature": "share.version", "maxVersionLevel": 0, "upgradeType": 2});
     queue.node.client().call("UpdateFeatures", 1, &json!({"featureUpdates": [update]})).unwrap();
     assert_eq!(open("b", 0).0, 35);
+}
+
+#[test]
+fn a_reset_takes_effect_although_an_old_session_is_open_and_the_state_epoch_is_the_same() {
+    let queue = Queue::start(&[]);
+    queue.produce(3, 0);
+    let mut old = queue.member("old");
+    old.fetch();
+    assert_eq!(old.acknowledge(0, 2, ACCEPT), 0);
+    for start_offset in [0, 2] {
+        initialize(&mut old.client, &queue.topic_id, start_offset);
+        let mut member = queue.member("new");
+        // The first fetch may end with the fenced state.
+        let ranges = (0..2).map(|_| acquired(&member.fetch())).find(|ranges| !ranges.is_empty());
+        assert_eq!(ranges.unwrap(), [[start_offset, 2, 1]]);
+    }
+}
+
+#[test]
+fn the_stored_start_offset_follows_the_log_start_offset_without_acknowledgements() {
+    let queue = Queue::start(&[]);
+    queue.produce(3, 0);
+    let mut member = queue.member("a");
+    let request = json!({"topics": [{"name": "t", "partitions": [{"offset": 3}]}], "timeoutMs": 30_000});
+    member.client.call("DeleteRecords", 2, &request).unwrap();
+    member.client.send("ShareFetch", 2, &member.request).unwrap();
+    queue.await_start_offset(3);
+    // Ends the fetch.
+    queue.produce(1, 0);
+}
+
+#[test]
+fn a_session_can_not_collect_partitions_that_do_not_exist() {
+    let queue = Queue::start(&[]);
+    let mut member = queue.member("a");
+    member.request["maxWaitMs"] = 0.into();
+    let errors = [0..200, 200..400].map(|indexes| {
+        member.request["topics"][0]["partitions"] = indexes.map(|index| json!({"partitionIndex": index})).collect();
+        member.fetch()["errorCode"].take()
+    });
+    assert_eq!(errors, [0, 133]);
 }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 
-use milena_coordinator::convert_state_batches;
 use milena_coordinator::share::{ShareError, ShareState, StateBatch, StateOperation, StateResult};
+use milena_coordinator::{convert_state_batches, partition_for};
 use milena_protocol::messages::{
     delete_share_group_state_request as delete, initialize_share_group_state_request as initialize,
     read_share_group_state_request as read, read_share_group_state_summary_request as summary,
@@ -16,12 +16,21 @@ use milena_rpc::RpcError;
 use super::PendingOperation;
 use crate::coordinators::sender::{BrokerLink, RequestEntry};
 
+/// The connections to one broker. A request has one group and waits for a commit, so groups are spread over several.
+const LANES: i32 = 16;
+
 impl RequestEntry for PendingOperation {
     const PURPOSE: &'static str = "share-state";
 
+    fn lane(&self) -> i32 {
+        partition_for(&self.key.group, LANES)
+    }
+
     /// A request has one group, one kind of operation and each partition once. Other entries stay for the next request.
     async fn send(batch: &mut Vec<Self>, link: &mut BrokerLink) -> Result<(), RpcError> {
-        let (mut keys, first) = (BTreeSet::new(), &batch[0]);
+        batch.extract_if(.., |entry| entry.is_abandoned()).for_each(Self::fail);
+        let Some(first) = batch.first() else { return Ok(()) };
+        let mut keys = BTreeSet::new();
         let fits = |it: &Self| {
             it.key.group == first.key.group && discriminant(&it.operation) == discriminant(&first.operation)
         };

@@ -58,7 +58,7 @@ impl<E: CoordinatorEngine> World<E> {
 
 impl World<Groups> {
     fn new(overrides: &[&str]) -> Self {
-        Self::with(overrides, Arc::new(|_, never| match never {}))
+        Self::with(overrides, Arc::new(|_, _| {}))
     }
 
     fn join(&self, group: &str) -> CoordinatorResponse<Reply> {

@@ -63,7 +63,11 @@ async fn serve(
         let mut frame = vec![0; stream.read_u32().await.ok()? as usize];
         stream.read_exact(&mut frame).await.ok()?;
         let response = if decode_request_header(&frame).unwrap().0.request_api_key == ApiKey::API_VERSIONS.0 {
-            let apis = [(ApiKey::WRITE_TXN_MARKERS, max_marker_version), (ApiKey::ADD_PARTITIONS_TO_TXN, 5)];
+            let apis = [
+                (ApiKey::WRITE_TXN_MARKERS, max_marker_version),
+                (ApiKey::ADD_PARTITIONS_TO_TXN, 5),
+                (ApiKey::DELETE_SHARE_GROUP_STATE, 0),
+            ];
             let apis = apis.map(|(key, max_version)| ApiVersion { api_key: key.0, min_version: 0, max_version });
             encode(&frame, &ApiVersionsResponse { api_keys: apis.into(), ..Default::default() })
         } else {

@@ -179,6 +179,7 @@ impl Model {
     }
 
     fn check(&self) {
+        assert!(!self.partition.is_superseded(&self.stored.0, self.partition.progress()));
         let start = self.partition.start_offset();
         for offset in self.log_start.0..start.0 {
             let record = &self.records[offset as usize];
