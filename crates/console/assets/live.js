@@ -2,7 +2,7 @@
 import { attempt, find, load, poll } from "./page.js";
 
 const PAGE_INTERVAL_MS = 2000;
-const INCLUDE_INTERVAL_MS = 30000;
+const INCLUDE_INTERVAL_MS = 300_000;
 
 /**
  * Makes the children of `old` equal to those of `fresh`, and keeps the nodes that can stay.

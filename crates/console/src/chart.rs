@@ -72,13 +72,14 @@ impl Line {
     }
 }
 
-/// Compares the minima of the last two runs of up to ten samples, because periodic commits turn lag into a sawtooth.
+/// Periodic commits turn lag into a sawtooth. So a trend needs the last samples, up to ten, all on one side of the middle of
+/// those before.
 fn trend(points: &Points) -> &'static str {
     let runs = points.rchunks((points.len() / 2).clamp(1, 10));
-    let mut minima = runs.map(|run| run.iter().map(|(_, value)| *value).fold(f64::MAX, f64::min));
-    match (minima.next(), minima.next()) {
-        (Some(now), Some(before)) if now > before => "rising",
-        (Some(now), Some(before)) if now < before => "falling",
+    let mut ranges = runs.map(|run| run.iter().fold((f64::MAX, 0.0), |(min, max), (_, it)| (it.min(min), it.max(max))));
+    match (ranges.next(), ranges.next()) {
+        (Some((min, _)), Some((low, high))) if min > low.midpoint(high) => "rising",
+        (Some((_, max)), Some((low, high))) if max < low.midpoint(high) => "falling",
         _ => "steady",
     }
 }
@@ -102,7 +103,7 @@ mod tests {
     #[test]
     fn a_consumer_that_catches_up_at_each_commit_is_steady() {
         let of = |values: &[f64]| Line::spark(&values.iter().map(|value| (0.0, *value)).collect()).trend;
-        assert_eq!(of(&[0.0, 5.0, 9.0, 0.0, 6.0, 12.0]), "steady");
-        assert_eq!([of(&[1.0]), of(&[1.0, 2.0]), of(&[9.0, 7.0, 8.0, 2.0])], ["", "rising", "falling"]);
+        assert_eq!(of(&[0.0, 5.0, 9.0, 2.0, 6.0, 12.0]), "steady");
+        assert_eq!([of(&[1.0]), of(&[1.0, 2.0]), of(&[9.0, 5.0, 6.0, 2.0])], ["", "rising", "falling"]);
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::LocalBoxFuture;
+use futures_util::{StreamExt, stream};
 use milena_client::admin::{GroupListing, OffsetSpec};
 use milena_client::{Admin, Topic, TopicPartition};
 use milena_http::StatusCode;
@@ -20,6 +21,7 @@ const COST_FACTOR: u32 = 10;
 const MAX_AGE: Duration = Duration::from_secs(30);
 /// A page is shown without an optional part that takes longer, so that it stays usable during an outage.
 const PART_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_CONCURRENT_GROUPS: usize = 256;
 
 /// A figure for each partition.
 pub(crate) type PerPartition = BTreeMap<TopicPartition, i64>;
@@ -46,12 +48,14 @@ pub(crate) struct ClusterView {
     sizes: Cache<PerPartition>,
     groups: Cache<Vec<GroupOffsets>>,
     findings: Cache<Findings>,
+    ends: Cache<(PerPartition, Instant)>,
+    lag_notice: parking_lot::Mutex<String>,
 }
 
 impl ClusterView {
     pub(crate) fn new(admin: Admin) -> Self {
-        let (topics, sizes, groups, findings) = Default::default();
-        Self { admin, changed: Instant::now().into(), topics, sizes, groups, findings }
+        let (topics, sizes, groups, findings, ends, lag_notice) = Default::default();
+        Self { admin, changed: Instant::now().into(), topics, sizes, groups, findings, ends, lag_notice }
     }
 
     /// Expires the caches after a change.
@@ -92,13 +96,63 @@ impl ClusterView {
     /// The groups that the user may describe, sorted by id.
     pub(crate) async fn groups(&self) -> Result<Arc<Vec<GroupOffsets>>> {
         let load = async {
-            let listings = optional(self.admin.list_groups(&[], &[])).await?;
-            let lags = optional(async { Ok(groups::lags(&self.admin, &listings).await) }).await;
-            let mut lags = lags.into_iter().flatten().map(Result::unwrap_or_default);
-            let group = |listing| GroupOffsets { listing, partitions: lags.next().unwrap_or_default() };
-            Ok(listings.into_iter().map(group).collect())
+            let listings = optional(self.admin.list_groups(&[], &[])).await;
+            let report = |error: &PageError| *self.lag_notice.lock() = format!("Groups are unavailable. {error}");
+            Ok(self.read_lags(listings.inspect_err(report)?).await)
         };
         self.cached(&self.groups, Box::pin(load)).await
+    }
+
+    /// What the last result of [`groups`](Self::groups) lacks, or an empty text.
+    pub(crate) fn lag_notice(&self) -> String {
+        self.lag_notice.lock().clone()
+    }
+
+    /// Keeps the groups that respond in time, so that one failed broker does not hide the others.
+    async fn read_lags(&self, listings: Vec<GroupListing>) -> Vec<GroupOffsets> {
+        let mut lags: Vec<Option<Vec<PartitionLag>>> = vec![None; listings.len()];
+        let requests = stream::iter(listings.iter().zip(&mut lags));
+        let read = requests.for_each_concurrent(MAX_CONCURRENT_GROUPS, |(group, slot)| async move {
+            *slot = self.positions(group).await
+        });
+        _ = tokio::time::timeout(PART_TIMEOUT, read).await;
+        let partitions = lags.iter().flatten().flatten().map(|it| it.partition.clone()).collect();
+        let ends = self.list(partitions, OffsetSpec::Latest).await;
+        for it in lags.iter_mut().flatten().flatten() {
+            it.end = ends.get(&it.partition).copied();
+            it.lag = it.lag.or_else(|| it.end?.checked_sub(it.committed?));
+        }
+        let complete = lags.iter().flatten().filter(|group| group.iter().all(|it| it.end.is_some())).count();
+        *self.lag_notice.lock() = match lags.len() - complete {
+            0 => String::new(),
+            count => format!("Lag is incomplete: offsets of {count} of {} groups are unavailable.", lags.len()),
+        };
+        let group = |(listing, lags): (_, Option<_>)| GroupOffsets { listing, partitions: lags.unwrap_or_default() };
+        listings.into_iter().zip(lags).map(group).collect()
+    }
+
+    async fn positions(&self, group: &GroupListing) -> Option<Vec<PartitionLag>> {
+        // Only the broker can compute a share group's lag.
+        if group.kind == groups::SHARE {
+            return Box::pin(groups::lags(&self.admin, std::slice::from_ref(group))).await.pop()?.ok();
+        }
+        let position = |(partition, offset)| PartitionLag {
+            partition,
+            committed: Some(offset),
+            end: None,
+            lag: None,
+            client: None,
+        };
+        Some(groups::committed(&self.admin, &group.id, &group.kind).await.ok()?.into_iter().map(position).collect())
+    }
+
+    /// The high watermarks of all topics that are not internal, and when they were read.
+    pub(crate) async fn all_ends(&self) -> Result<Arc<(PerPartition, Instant)>> {
+        let load = async {
+            let public: Vec<_> = self.topics().await?.iter().filter(|topic| !topic.is_internal).cloned().collect();
+            Ok((self.offsets(&public, OffsetSpec::Latest).await, Instant::now()))
+        };
+        self.cached(&self.ends, Box::pin(load)).await
     }
 
     pub(crate) async fn findings(&self) -> Result<Arc<Findings>> {
@@ -116,7 +170,11 @@ impl ClusterView {
             let online = topic.partitions.iter().filter(|partition| partition.leader.is_some());
             online.map(|partition| TopicPartition::new(Arc::clone(&topic.name), partition.index))
         });
-        optional(async { Ok(offsets::list(&self.admin, partitions.collect(), spec).await) }).await.unwrap_or_default()
+        self.list(partitions.collect(), spec).await
+    }
+
+    async fn list(&self, partitions: Vec<TopicPartition>, spec: OffsetSpec) -> PerPartition {
+        optional(async { Ok(offsets::list(&self.admin, partitions, spec).await) }).await.unwrap_or_default()
     }
 }
 

@@ -1,6 +1,6 @@
 //! The web console: server-rendered pages that act on a cluster through the Kafka API, as the logged-in user.
 //!
-//! Nothing runs in the background. An open page polls its own URL, and each poll adds a sample to the session's charts.
+//! It sends no requests on its own. An open page polls its own URL, and each poll adds a sample to the session's charts.
 
 mod chart;
 mod cluster;

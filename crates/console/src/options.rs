@@ -46,8 +46,6 @@ pub trait LocalNode: Send + Sync {
 /// A broker's client traffic.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Traffic {
-    /// Records produced.
-    pub records_in: u64,
     /// Bytes produced.
     pub bytes_in: u64,
     /// Bytes fetched.

@@ -1,7 +1,6 @@
 //! Maps a request to its page. The Host, login, CSRF and read-only checks are here, so that no page can miss one.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use futures_util::future::LocalBoxFuture;
 use milena_http::{Method, Request, Response, StatusCode};
@@ -38,7 +37,8 @@ static ROUTES: &[Route] = routes! {
         GET "/topics" => topics::list, POST "/topics" => topics::create, POST "/topics/delete" => topics::delete,
         GET "/partitions" => topics::partitions, GET "/partition" => partition::show,
         GET "/configs" => configs::list, POST "/configs" => configs::alter,
-        GET "/messages" => messages::list, GET "/export" => messages::export, GET "/record" => record::show,
+        GET "/messages" => messages::list, GET "/export" => messages::export,
+        GET "/record" => record::show, GET "/record/previous" => record::previous,
         GET "/produce" => produce::form, POST "/produce" => produce::send;
     "Groups":
         GET "/groups" => groups::list, GET "/group" => groups::show, POST "/groups/delete" => groups::delete,
@@ -108,7 +108,7 @@ impl Console {
             self.sessions.shared(&self.options)?
         } else if path == "/login" {
             return Box::pin(login::handle(&self.options, &self.sessions, request, &params)).await;
-        } else if let Some(session) = self.sessions.find(login::session_id(request), Instant::now()) {
+        } else if let Some(session) = self.sessions.find(login::session_id(request)) {
             session
         } else {
             let next = uri.path_and_query().filter(|_| method == Method::GET);

@@ -1,13 +1,14 @@
 //! Sessions. Each has its own Kafka client, caches and charts, so that no data passes from one user to another.
 
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use milena_client::admin::ScramMechanism;
 use milena_client::{ClientBuilder, Target};
 use milena_http::StatusCode;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use crate::cluster::ClusterView;
 use crate::error::{PageError, Result};
@@ -20,6 +21,7 @@ const MAX_SESSIONS: usize = 64;
 const MAX_SESSIONS_PER_USER: usize = 8;
 const MAX_IDLE: Duration = Duration::from_secs(3600);
 const MAX_LIFETIME: Duration = Duration::from_secs(12 * 3600);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_CONCURRENT_LOGINS: usize = 2;
 /// Of a user name and password together.
 const MAX_CREDENTIAL_BYTES: usize = 4096;
@@ -49,9 +51,11 @@ impl Session {
     }
 }
 
+/// With the time of their last use, least recent first.
+type OpenSessions = Mutex<Vec<(Arc<Session>, Instant)>>;
+
 pub(crate) struct Sessions {
-    /// With the time of their last use, least recent first.
-    open: Mutex<Vec<(Arc<Session>, Instant)>>,
+    open: Arc<OpenSessions>,
     logins: Semaphore,
     /// The CSRF token of the login form.
     pub(crate) login_token: Token,
@@ -59,7 +63,7 @@ pub(crate) struct Sessions {
 
 impl Sessions {
     pub(crate) fn new() -> Self {
-        Self { open: Mutex::default(), logins: Semaphore::new(MAX_CONCURRENT_LOGINS), login_token: Token::random() }
+        Self { open: Arc::default(), logins: Semaphore::new(MAX_CONCURRENT_LOGINS), login_token: Token::random() }
     }
 
     /// The only session of a console without login.
@@ -71,12 +75,12 @@ impl Sessions {
         Ok(Arc::clone(&open[0].0))
     }
 
-    pub(crate) fn find(&self, id: &str, now: Instant) -> Option<Arc<Session>> {
+    pub(crate) fn find(&self, id: &str) -> Option<Arc<Session>> {
         let mut open = self.open.lock();
-        open.retain(|(session, used)| now - *used < MAX_IDLE && now - session.created < MAX_LIFETIME);
+
         let index = open.iter().position(|(session, _)| session.id.matches(id))?;
         let (session, _) = open.remove(index);
-        open.push((Arc::clone(&session), now));
+        open.push((Arc::clone(&session), Instant::now()));
         Some(session)
     }
 
@@ -104,6 +108,7 @@ impl Sessions {
 
     fn insert(&self, session: Arc<Session>) -> Arc<Session> {
         let mut open = self.open.lock();
+        tokio::spawn(expire(Arc::clone(&self.open), Arc::downgrade(&session)));
         let own: Vec<_> = (0..open.len()).filter(|index| open[*index].0.user == session.user).collect();
         if own.len() >= MAX_SESSIONS_PER_USER {
             open.remove(own[0]);
@@ -116,6 +121,14 @@ impl Sessions {
 
     pub(crate) fn remove(&self, session: &Arc<Session>) {
         self.open.lock().retain(|(open, _)| !Arc::ptr_eq(open, session));
+    }
+}
+
+/// Ends expired sessions for as long as this one exists, so that no password waits for a request to be dropped.
+async fn expire(open: Arc<OpenSessions>, session: Weak<Session>) {
+    while session.strong_count() > 0 {
+        tokio::time::sleep(EXPIRY_INTERVAL).await;
+        open.lock().retain(|(session, used)| used.elapsed() < MAX_IDLE && session.created.elapsed() < MAX_LIFETIME);
     }
 }
 
@@ -140,23 +153,26 @@ mod tests {
         sessions.insert(Session::new(ClientBuilder::default().bootstrap_servers("unused"), Some(user)).unwrap())
     }
 
-    #[test]
-    fn sessions_are_bounded_and_one_user_cannot_evict_another() {
+    #[tokio::test]
+    async fn sessions_are_bounded_and_one_user_cannot_evict_another() {
         let sessions = Sessions::new();
         let alice = open(&sessions, "alice");
         (0..100).for_each(|_| drop(open(&sessions, "bob")));
-        assert!(sessions.find(alice.id.as_str(), Instant::now()).is_some());
+        assert!(sessions.find(alice.id.as_str()).is_some());
         (0..100).for_each(|user| drop(open(&sessions, &user.to_string())));
         assert_eq!(sessions.open.lock().len(), MAX_SESSIONS);
     }
 
-    #[test]
-    fn a_session_expires_when_idle_and_at_its_lifetime() {
+    #[tokio::test(start_paused = true)]
+    async fn a_session_expires_when_idle_and_at_its_lifetime() {
         let sessions = Sessions::new();
-        let (idle, busy) = (open(&sessions, "alice"), open(&sessions, "bob"));
-        let is_open = |session: &Session, age| sessions.find(session.id.as_str(), busy.created + age).is_some();
-        assert!((1..24).all(|step| is_open(&busy, MAX_IDLE / 2 * step)));
-        assert!(!is_open(&idle, MAX_IDLE * 2));
-        assert!(!is_open(&busy, MAX_LIFETIME));
+        let idle = Arc::downgrade(&open(&sessions, "alice"));
+        tokio::time::sleep(MAX_IDLE + EXPIRY_INTERVAL).await;
+        assert_eq!(idle.strong_count(), 0);
+        let busy = open(&sessions, "bob");
+        for step in 1..=24 {
+            tokio::time::sleep(MAX_IDLE / 2 + EXPIRY_INTERVAL).await;
+            assert_eq!(sessions.find(busy.id.as_str()).is_some(), step < 24, "{step}");
+        }
     }
 }

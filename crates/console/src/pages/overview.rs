@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use askama::Template;
-use milena_client::admin::{AclOperation, BrokerDescription, OffsetSpec, QuorumDescription};
+use milena_client::admin::{AclOperation, BrokerDescription, QuorumDescription};
 use milena_client::{Partition, Target};
 use milena_http::Response;
 use milena_inspect::cluster_state::with_fenced;
@@ -54,15 +54,15 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
     let cluster = with_fenced(cx.admin()).await?;
     let round_trip = started.elapsed().as_secs_f64() * 1000.0;
     let mut public: Vec<_> = topics.iter().filter(|topic| !topic.is_internal).cloned().collect();
-    let ends = view.offsets(&public, OffsetSpec::Latest).await;
+    let (ends, read_at) = &*view.all_ends().await?;
     let records = Sample::Counter { total: ends.values().map(|end| *end as f64).sum(), parts: ends.len() };
-    let records = [("produced", cx.record(&["records"], Some(records)))];
+    let records = [("produced", cx.session.history.lock().record("records".to_owned(), records, *read_at))];
     let mut charts = vec![Chart::new("Records per second", "cluster", Unit::Count, &records)];
     let (quorum, sizes, groups, node) =
         tokio::join!(optional(cx.admin().describe_quorum()), view.sizes(), view.groups(), visible_node(cx));
     let bytes = sizes.values().copied().reduce(i64::saturating_add);
     charts.extend(node.map_or_else(|| api_charts(cx, bytes, round_trip), |node| node_charts(cx, node)));
-    public.sort_by_cached_key(|topic| Reverse(topic_sum(&ends, topic)));
+    public.sort_by_cached_key(|topic| Reverse(topic_sum(ends, topic)));
     let partitions: Vec<&Partition> = topics.iter().flat_map(|topic| &topic.partitions).collect();
     let page = OverviewPage {
         cx,

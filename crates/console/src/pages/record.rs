@@ -4,16 +4,18 @@ use std::ops::ControlFlow;
 
 use askama::Template;
 use milena_client::Topic;
+use milena_client::admin::OffsetSpec;
 use milena_http::Response;
 use milena_records::{Batch, EndTransaction, layout};
 
 use super::partition::named_partition;
-use crate::context::{Context, download};
-use crate::error::{PageError, Result};
+use crate::context::{Context, download, redirect};
+use crate::error::{PageError, Result, single};
 use crate::figures::Figure;
 use crate::records::fetch::{Fetched, MAX_FETCH_BYTES, StoredRecord, Visibility, blocking, fetch};
 use crate::records::payload::{Detail, Format, Payload, hex};
 use crate::records::query::{RecordPart, RecordQuery};
+use crate::records::scan::Scan;
 
 const MAX_HEADERS: usize = 100;
 
@@ -70,12 +72,26 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
     cx.page(&format!("{at} at {}", record.offset), &RecordPage { cx, topic: &topic, partition: at.partition, record })
 }
 
+/// Redirects to the last record below an offset. Compaction may have left a gap between the two.
+pub(crate) async fn previous(cx: &Context) -> Result<Response> {
+    let (topic, query) = (cx.topic().await?, RecordQuery::new(&cx.options, &cx.params)?);
+    let (at, offset) = (named_partition(cx, &topic)?, cx.params.required_number("offset")?);
+    let start = single(cx.admin().list_offsets(vec![(at.clone(), OffsetSpec::Earliest)]).await)?.offset.unwrap_or(0);
+    let scan = Scan { client: cx.client(), query, newest_first: true, limit: 1 };
+    let (mut hits, mut spans) = (Vec::new(), vec![(at, start..offset)]);
+    while hits.is_empty() && !spans[0].1.is_empty() {
+        (hits, spans) = scan.run(spans).await?;
+    }
+    let hit = hits.first().ok_or_else(|| PageError::not_found("The partition has no earlier record."))?;
+    redirect(&cx.link_to("/record", "offset", &hit.offset.to_string()), &[])
+}
+
 /// Reads the first record from `offset` on. Compaction may have removed the one at the offset itself.
 fn first<T>(fetched: Fetched, offset: i64, read: impl Fn(&StoredRecord<'_>) -> T) -> Result<T> {
     let mut found = None;
     fetched.visit(offset..i64::MAX, &mut |stored| {
         found = Some(read(stored));
-        ControlFlow::Break(())
+        Ok(ControlFlow::Break(()))
     })?;
     found.ok_or_else(|| PageError::not_found(format!("The partition has no record at offset {offset}.")))
 }

@@ -61,7 +61,7 @@ pub(crate) async fn list(cx: &Context) -> Result<Response> {
         topics.sort_by_cached_key(|topic| {
             Reverse(match column {
                 "size" => topic_sum(&sizes, topic),
-                "lag" => consumers.get(&*topic.name).and_then(|groups| groups.iter().filter_map(|(_, lag)| *lag).max()),
+                "lag" => consumers.get(&*topic.name).and_then(|groups| groups[0].1),
                 _ => topic.partitions.len().figure(),
             })
         });
@@ -70,7 +70,7 @@ pub(crate) async fn list(cx: &Context) -> Result<Response> {
     cx.live_page("Topics", &TopicsPage { cx, rows: topic_rows(cx, topics).await, pager })
 }
 
-/// The ids and lags of the groups that consume each topic.
+/// The ids and lags of the groups that consume each topic, the largest lag first.
 fn consumers(groups: &[GroupOffsets]) -> BTreeMap<&str, Vec<(String, Option<i64>)>> {
     let mut topics = BTreeMap::<&str, Vec<_>>::new();
     for group in groups {
@@ -79,6 +79,7 @@ fn consumers(groups: &[GroupOffsets]) -> BTreeMap<&str, Vec<(String, Option<i64>
             topics.entry(&partitions[0].partition.topic).or_default().push(consumer);
         }
     }
+    topics.values_mut().for_each(|groups| groups.sort_by_key(|(_, lag)| Reverse(*lag)));
     topics
 }
 
@@ -161,6 +162,11 @@ pub(crate) async fn create(cx: &Context) -> Result<Response> {
 
 pub(crate) async fn delete(cx: &Context) -> Result<Response> {
     let name = cx.params.required("topic")?;
+    if cx.topic().await?.is_internal {
+        return Err(PageError::invalid(
+            "An internal topic stores groups or transactions. Use `milena topic delete --internal`.",
+        ));
+    }
     if !cx.params.is("confirm", name) {
         return Err(PageError::invalid(format!("Type `{name}` to confirm the deletion.")));
     }

@@ -49,10 +49,10 @@ async fn write(client: &Client, query: &Arc<RecordQuery>, spans: Spans, sender: 
                 let mut lines = String::new();
                 let next = fetched.visit(range, &mut |stored| {
                     let is_data = matches!(stored.visibility, Visibility::Visible | Visibility::Unstable);
-                    if is_data && query.matches(&stored.record) {
-                        lines.extend([&line(&query, &partition, stored).to_string(), "\n"]);
+                    if is_data && query.matches(&stored.record)? {
+                        lines.extend([&line(&query, &partition, stored)?.to_string(), "\n"]);
                     }
-                    if lines.len() < CHUNK_BYTES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+                    Ok(if lines.len() < CHUNK_BYTES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
                 })?;
                 Ok((next, lines))
             };
@@ -66,7 +66,7 @@ async fn write(client: &Client, query: &Arc<RecordQuery>, spans: Spans, sender: 
     Ok(())
 }
 
-fn line(query: &RecordQuery, at: &TopicPartition, stored: &StoredRecord<'_>) -> Value {
+fn line(query: &RecordQuery, at: &TopicPartition, stored: &StoredRecord<'_>) -> Result<Value> {
     let mut line = json!({ "topic": &*at.topic, "partition": at.partition, "offset": stored.offset, "timestamp": stored.timestamp });
     let headers = stored.record.headers.iter().map(|header| {
         let mut object = json!({ "key": String::from_utf8_lossy(header.key) });
@@ -75,12 +75,12 @@ fn line(query: &RecordQuery, at: &TopicPartition, stored: &StoredRecord<'_>) -> 
     });
     line["headers"] = headers.collect();
     for part in [RecordPart::Key, RecordPart::Value] {
-        match query.decode(&stored.record, part) {
-            Ok(Some((value, _))) => line[part.name()] = value,
-            _ => put(&mut line, part.name(), part.of(&stored.record)),
+        match query.json(&stored.record, part)? {
+            Some(value) => line[part.name()] = value,
+            None => put(&mut line, part.name(), part.of(&stored.record)),
         }
     }
-    line
+    Ok(line)
 }
 
 fn put(object: &mut Value, name: &str, bytes: Option<&[u8]>) {

@@ -101,7 +101,7 @@ impl Fetched {
     pub(crate) fn visit(
         mut self,
         range: Range<i64>,
-        visit: &mut dyn FnMut(&StoredRecord<'_>) -> ControlFlow<()>,
+        visit: &mut dyn FnMut(&StoredRecord<'_>) -> Result<ControlFlow<()>>,
     ) -> Result<i64> {
         let (bytes, mut next) = (std::mem::take(&mut self.bytes), range.start);
         let mut decompressor = Decompressor::new(MAX_DECOMPRESSED_BYTES);
@@ -124,7 +124,7 @@ impl Fetched {
                 let record = record.map_err(unreadable(next))?;
                 let (offset, timestamp) = (record.offset(&batch), record.timestamp(&batch));
                 let record = StoredRecord { offset, timestamp, record, batch: stored.as_batch().copied(), visibility };
-                if range.contains(&offset) && visit(&record).is_break() {
+                if range.contains(&offset) && visit(&record)?.is_break() {
                     return Ok(offset + 1);
                 }
             }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use milena_http::StatusCode;
 use milena_records::Record;
 use milena_schema::SchemaError;
 use serde_json::Value;
@@ -52,13 +53,24 @@ impl RecordQuery {
     }
 
     /// The decoded part and the name of its schema, or `None` if no schema applies.
-    pub(crate) fn decode(&self, record: &Record<'_>, part: RecordPart) -> Result<Option<(Value, String)>, SchemaError> {
+    fn decode(&self, record: &Record<'_>, part: RecordPart) -> Result<Option<(Value, String)>, SchemaError> {
         let Some(bytes) = part.of(record).filter(|_| self.format == Format::Auto) else { return Ok(None) };
         if let Some(codec) = self.options.schemas.get(&self.topic).filter(|_| part == RecordPart::Value) {
             return Ok(Some((codec.decode(bytes)?, "schema file".to_owned())));
         }
         let Some(registry) = &self.options.registry else { return Ok(None) };
         Ok(registry.decode(bytes)?.map(|it| (it.value, format!("{} schema {}", it.format.name(), it.id))))
+    }
+
+    /// The decoded part, if it has a schema and fits it. Fails without the registry, as results would be incomplete.
+    pub(crate) fn json(&self, record: &Record<'_>, part: RecordPart) -> Result<Option<Value>> {
+        match self.decode(record, part) {
+            Err(error @ (SchemaError::Unavailable(_) | SchemaError::Rejected(_))) => {
+                let message = format!("Records cannot be decoded: {error}. The format Text needs no registry.");
+                Err(PageError::new(StatusCode::FAILED_DEPENDENCY, message))
+            }
+            decoded => Ok(decoded.ok().flatten().map(|(value, _)| value)),
+        }
     }
 
     pub(crate) fn payload(&self, record: &Record<'_>, part: RecordPart, detail: Detail) -> Payload {
@@ -76,25 +88,25 @@ impl RecordQuery {
         }
     }
 
-    pub(crate) fn matches(&self, record: &Record<'_>) -> bool {
+    pub(crate) fn matches(&self, record: &Record<'_>) -> Result<bool> {
         let mut headers = record.headers.iter().map(|it| [it.key, b"=", it.value.unwrap_or_default()].concat());
-        (self.header.is_empty() || headers.any(|header| contains(&header, &self.header)))
-            && self.part_matches(record, RecordPart::Key, &self.key)
-            && self.part_matches(record, RecordPart::Value, &self.value)
+        Ok((self.header.is_empty() || headers.any(|header| contains(&header, &self.header)))
+            && self.part_matches(record, RecordPart::Key, &self.key)?
+            && self.part_matches(record, RecordPart::Value, &self.value)?)
     }
 
-    fn part_matches(&self, record: &Record<'_>, part: RecordPart, wanted: &str) -> bool {
+    fn part_matches(&self, record: &Record<'_>, part: RecordPart, wanted: &str) -> Result<bool> {
         if wanted.is_empty() {
-            return true;
+            return Ok(true);
         }
-        let Some(bytes) = part.of(record) else { return false };
+        let Some(bytes) = part.of(record) else { return Ok(false) };
         // The page shows JSON with blanks that the record may not have.
         let compact = wanted.contains("\": ").then(|| wanted.replace("\": ", "\":").replace(", \"", ",\""));
         let is_in = |bytes: &[u8]| contains(bytes, wanted) || compact.as_ref().is_some_and(|it| contains(bytes, it));
-        match self.decode(record, part) {
-            Ok(Some((value, _))) => is_in(value.to_string().as_bytes()),
-            _ => is_in(bytes) || (self.format == Format::Hex && hex(bytes).contains(wanted)),
-        }
+        Ok(match self.json(record, part)? {
+            Some(value) => is_in(value.to_string().as_bytes()),
+            None => is_in(bytes) || (self.format == Format::Hex && hex(bytes).contains(wanted)),
+        })
     }
 }
 

@@ -165,10 +165,10 @@ impl Scan<'_> {
         let decode = move || {
             window.next = fetched.visit(range, &mut |stored| {
                 if stored.visibility != Visibility::Control {
-                    window.add(&query, partition, stored, capacity);
+                    window.add(&query, partition, stored, capacity)?;
                 }
                 let is_full = !newest_first && window.hits.len() == capacity;
-                if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+                Ok(if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
             })?;
             Ok(window)
         };
@@ -177,11 +177,11 @@ impl Scan<'_> {
 }
 
 impl Window {
-    fn add(&mut self, query: &RecordQuery, partition: i32, stored: &StoredRecord<'_>, capacity: usize) {
+    fn add(&mut self, query: &RecordQuery, partition: i32, stored: &StoredRecord<'_>, capacity: usize) -> Result<()> {
         let &StoredRecord { offset, timestamp, ref record, visibility, .. } = stored;
         self.first_timestamp.get_or_insert(timestamp);
         self.last_timestamp = Some(timestamp);
-        if query.matches(record) {
+        if query.matches(record)? {
             if self.hits.len() == capacity {
                 self.hits.pop_front();
             }
@@ -189,5 +189,6 @@ impl Window {
                 [RecordPart::Key, RecordPart::Value].map(|it| query.payload(record, it, Detail::Preview));
             self.hits.push_back(Hit { partition, offset, timestamp, key, value, visibility });
         }
+        Ok(())
     }
 }

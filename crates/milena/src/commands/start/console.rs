@@ -110,9 +110,9 @@ impl LocalNode for Local {
     }
 
     fn traffic(&self) -> Traffic {
-        let Totals { records_in, bytes_in, bytes_out, produce, fetch } = self.0.totals();
+        let Totals { bytes_in, bytes_out, produce, fetch, .. } = self.0.totals();
         let [produce, fetch] = [produce, fetch].map(|it| Latency { requests: it.count(), total: it.total() });
-        Traffic { records_in, bytes_in, bytes_out, produce, fetch }
+        Traffic { bytes_in, bytes_out, produce, fetch }
     }
 
     fn segments(&self, topic: &str, partition: i32) -> Option<Vec<Segment>> {
