@@ -4,6 +4,7 @@ mod bench;
 mod cargo;
 mod cluster;
 mod compat;
+mod console;
 mod differential;
 mod dist;
 mod files;
@@ -39,6 +40,8 @@ enum Command {
     Cluster(cluster::Args),
     /// Writes and reads with real clients: Java, Python, C, Go, JavaScript
     Compat(compat::Args),
+    /// Measures the web console's list pages with 10,000 topics
+    Console(console::Args),
     /// Runs the recorded cases against a server and compares its responses with Apache Kafka's
     Differential(differential::Args),
     /// Builds the release archive and its checksum in target/archive
@@ -80,6 +83,7 @@ fn run() -> Result<()> {
         Command::Bench(args) => bench::run(&args),
         Command::Cluster(args) => cluster::run(&args),
         Command::Compat(args) => compat::run(&args),
+        Command::Console(args) => console::run(&args),
         Command::Differential(args) => differential::run(&args),
         Command::Dist => dist::run(),
         Command::Files(args) => files::run(&args),

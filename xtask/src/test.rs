@@ -2,6 +2,7 @@
 //! remaining clients and the installation tests. A step's tools are installed with the usual package managers. If one
 //! is unavailable, the step is skipped with the reason. With `CI=true` a skip is a failure.
 
+mod console;
 mod install;
 mod instructions;
 mod kerberos;
@@ -115,6 +116,7 @@ const BUILD: &[&str] = &["build"];
 /// The steps, in the order in which they start. The longest come first, so that the run does not end with one of them.
 const STEPS: &[Step] = &[
     Step::new("fmt", rust::fmt),
+    Step::new("scripts", console::scripts),
     Step::new("build", rust::build).in_background(),
     Step::new("release", rust::release).in_background(),
     Step::new("oracle", servers::oracle),
@@ -129,6 +131,7 @@ const STEPS: &[Step] = &[
     Step::new("portable", rust::portable).after(BUILD),
     Step::new("requests", servers::requests).after(BUILD),
     Step::new("client", servers::client).after(BUILD),
+    Step::new("console", console::run).after(BUILD),
     Step::new("transcripts", servers::transcripts).after(BUILD),
     Step::new("hostile", servers::hostile).after(BUILD),
     Step::new("kerberos", kerberos::run).after(BUILD),

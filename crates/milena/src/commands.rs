@@ -4,6 +4,7 @@ pub mod acl;
 pub mod cluster;
 pub mod completion;
 pub mod config;
+pub mod console;
 pub mod consume;
 pub mod doctor;
 pub mod group;

@@ -138,6 +138,11 @@ impl Connection {
         }
     }
 
+    /// The builder of a client with these configs.
+    pub fn builder(&self) -> ClientBuilder {
+        self.builder.clone()
+    }
+
     /// All given configs, in order.
     pub fn properties(&self) -> impl Iterator<Item = (&str, &str)> {
         pairs(&self.properties)

@@ -63,6 +63,8 @@ enum Command {
     Cluster(commands::cluster::Arguments),
     /// Checks a cluster or a data directory for problems and suggests fixes.
     Doctor(commands::doctor::Arguments),
+    /// Serves the web console for any Kafka cluster.
+    Console(commands::console::Arguments),
     /// Lists, describes and aborts transactions.
     Txn(commands::txn::Arguments),
     /// Lists, creates and deletes SCRAM users.
@@ -107,6 +109,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Command::Offsets(arguments) => commands::offsets::run(&arguments),
         Command::Cluster(arguments) => commands::cluster::run(&arguments),
         Command::Doctor(arguments) => commands::doctor::run(&arguments),
+        Command::Console(arguments) => commands::console::run(&arguments),
         Command::Txn(arguments) => commands::txn::run(&arguments),
         Command::User(arguments) => commands::user::run(&arguments),
         Command::Acl(arguments) => commands::acl::run(&arguments),

@@ -20,8 +20,6 @@ pub struct Monitor {
 
 /// The traffic of a broker since its start.
 pub struct Totals {
-    /// Records appended as a leader.
-    pub records_in: u64,
     /// Their size.
     pub bytes_in: u64,
     /// Record bytes sent to consumers.
@@ -73,7 +71,6 @@ impl Monitor {
         let traffic = self.registry.find::<ReplicaMetrics>().map(|it| it.traffic()).unwrap_or_default();
         let mut requests = self.registry.find::<Policies>().map(|it| it.requests.totals()).unwrap_or_default();
         Totals {
-            records_in: traffic[Traffic::MessagesIn as usize],
             bytes_in: traffic[Traffic::BytesIn as usize],
             bytes_out: traffic[Traffic::BytesOut as usize],
             produce: requests.remove("Produce").unwrap_or_default().total_time,

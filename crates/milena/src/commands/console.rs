@@ -60,7 +60,9 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let server = Server::start(listener, Default::default(), Arc::new(move |request| console.handle(request)))?;
     match (server.address().ip().is_loopback(), is_shared) {
         (true, _) => {}
-        (false, true) => warn("the console has no login: everyone who reaches it has this command's access to the cluster"),
+        (false, true) => {
+            warn("the console has no login: everyone who reaches it has this command's access to the cluster")
+        }
         (false, false) => warn("passwords reach the console unencrypted, unless it is behind an HTTPS proxy"),
     }
     print(&format!("milena: console at http://{}\n", server.address()));
@@ -86,7 +88,8 @@ fn options(arguments: &Arguments, connection: &Connection) -> Result<Options> {
 /// The mechanisms that visitors log in with, or none if they share the command's own access.
 fn login_mechanisms(arguments: &Arguments, connection: &Connection) -> Result<Vec<String>> {
     let is_sasl = connection.property("security.protocol").is_some_and(|it| it.to_uppercase().starts_with("SASL_"));
-    let is_usable = |name: &&str| is_sasl && connection.property("sasl.mechanism").is_none_or(|it| it.eq_ignore_ascii_case(name));
+    let is_usable =
+        |name: &&str| is_sasl && connection.property("sasl.mechanism").is_none_or(|it| it.eq_ignore_ascii_case(name));
     let mechanisms: Vec<_> = PASSWORD_MECHANISMS.into_iter().filter(is_usable).map(str::to_owned).collect();
     if arguments.login && mechanisms.is_empty() {
         return Err(usage!("--login needs security.protocol=SASL_SSL or SASL_PLAINTEXT, with PLAIN or SCRAM"));

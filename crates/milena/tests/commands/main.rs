@@ -3,6 +3,7 @@
 mod authorization;
 mod broker_log;
 mod connecting;
+mod console;
 mod consuming;
 mod doctor;
 mod escaping;
@@ -13,6 +14,8 @@ mod joining;
 mod kafka_storage;
 mod local_cluster;
 mod membership;
+#[path = "../../../schema/tests/suite/mock.rs"]
+mod mock;
 mod monitoring;
 mod nodes;
 mod operations;

@@ -1,8 +1,5 @@
 //! `produce` and `consume` with schemas.
 
-#[path = "../../../schema/tests/suite/mock.rs"]
-mod mock;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 

@@ -110,7 +110,7 @@ impl LocalNode for Local {
     }
 
     fn traffic(&self) -> Traffic {
-        let Totals { bytes_in, bytes_out, produce, fetch, .. } = self.0.totals();
+        let Totals { bytes_in, bytes_out, produce, fetch } = self.0.totals();
         let [produce, fetch] = [produce, fetch].map(|it| Latency { requests: it.count(), total: it.total() });
         Traffic { bytes_in, bytes_out, produce, fetch }
     }

@@ -1,0 +1,80 @@
+//! Logins, ACLs, the read-only mode, and the checks against other sites.
+
+use super::*;
+
+/// A broker whose only client listener needs SASL. Its own identity is the super user `admin`.
+pub(super) fn with_sasl() -> Options {
+    let module = |name| format!("org.apache.kafka.common.security.{name}LoginModule required");
+    let plain = format!("{} username=admin password=secret user_admin=secret;", module("plain.Plain"));
+    milena()
+        .set("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT")
+        .set("inter.broker.listener.name", "PLAINTEXT")
+        .set("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256")
+        .set("sasl.mechanism.inter.broker.protocol", "PLAIN")
+        .set("listener.name.plaintext.plain.sasl.jaas.config", &plain)
+        .set("listener.name.plaintext.scram-sha-256.sasl.jaas.config", &format!("{};", module("scram.Scram")))
+        .set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .set("super.users", "User:admin;User:ANONYMOUS")
+}
+
+#[test]
+fn a_visitor_has_the_rights_of_the_logged_in_user() {
+    let (server, site) = Site::embedded(with_sasl());
+    assert_eq!(site.get("/export?topic=t").header("location"), "/login?next=%2Fexport%3Ftopic%3Dt");
+    site.post("/login", "user=admin&password=wrong").assert(401, "Authentication failed");
+    site.request("POST", "/login", &[], "user=admin&password=secret").assert(403, "another site");
+    let (admin, password) = (site.log_in("admin", "secret"), r#"a" username="admin\101;"#);
+    admin.submit("/users", &format!("user=bob&mechanism=SCRAM-SHA-256&password={}", site::encode(password)));
+    for name in ["listed", "private"] {
+        admin.submit("/topics", &format!("topic={name}"));
+        admin.submit("/produce", &format!("topic={name}&value=content"));
+    }
+    let acl = "principal=User:bob&host=*&permission=allow&resource=topic&pattern=literal&name=listed&operation";
+    admin.expect(&admin.submit("/acls", &format!("{acl}=describe")), "User:bob allow describe topic listed literal *");
+    admin.expect("/", "Bytes per second broker 1").assert(200, "private");
+
+    let bob = site.log_in("bob", password);
+    let overview = bob.expect("/", "listed").text();
+    assert!(!overview.contains("private") && !overview.contains("Bytes per second"), "{overview}");
+    bob.expect("/partition?topic=listed&partition=0", "00000000000000000000.log active 1 75 B");
+    for path in
+        ["/partition?topic=private", "/messages?topic=listed", "/export?topic=listed", "/record?topic=listed", "/acls?"]
+    {
+        bob.get(&format!("{path}&partition=0&offset=0")).assert(403, "AUTHORIZATION_FAILED");
+    }
+    bob.post("/topics/delete", "topic=listed&confirm=listed").assert(403, "AUTHORIZATION_FAILED");
+    admin
+        .request("POST", "/topics", &[], &format!("topic=x&csrf={}", bob.token("/topics")))
+        .assert(403, "another site");
+    admin.submit("/acls", &format!("{acl}=read"));
+    bob.expect("/messages?topic=listed", "content");
+    admin.submit("/acls/delete", &format!("{acl}=read"));
+    assert!(eventually(|| bob.get("/messages?topic=listed").status == 403));
+    bob.submit("/logout", "");
+    bob.get("/topics").assert(303, "");
+
+    let read_only = Site::standalone(
+        &server,
+        &format!("--read-only {}", config_option(&server, "security.protocol=SASL_PLAINTEXT")),
+    );
+    let admin = read_only.log_in("admin", "secret");
+    assert!(!admin.expect("/messages?topic=private", "content").text().contains("Delete"));
+    admin.post("/topics/delete", "topic=listed&confirm=listed").assert(403, "This console is read-only");
+}
+
+#[test]
+fn other_sites_can_neither_read_nor_post() {
+    let server = server();
+    nodes::expect(&server, "console --login", 2, "--login needs");
+    let site = Site::standalone(&server, "--allowed-host console.test");
+    site.request("GET", "/topics", &[("host", "other.test")], "").assert(403, "not allowed");
+    let page = site.request("GET", "/topics", &[("host", "console.test:80")], "").assert(200, "No topics yet");
+    assert!(page.header("content-security-policy").starts_with("default-src 'none'; script-src 'self';"));
+    let form = format!("topic=t&csrf={}", site.token("/topics"));
+    site.request("POST", "/topics", &[], "topic=t").assert(403, "another site");
+    for header in [("origin", "http://other.test"), ("origin", "null"), ("sec-fetch-site", "same-site")] {
+        site.request("POST", "/topics", &[header], &form).assert(403, "another site");
+    }
+    site.request("POST", "/topics", &[("origin", &site.url)], &form).assert(303, "");
+    site.get(&format!("/topics/delete?{form}&confirm=t")).assert(404, "no such page");
+}

@@ -1,0 +1,139 @@
+//! An HTTP client of a console.
+
+use milena_testkit::ports;
+use ureq::Agent;
+use ureq::http::{HeaderMap, Request};
+
+use super::*;
+
+/// A process that is killed on drop.
+pub(super) struct Running(pub(super) Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        _ = (self.0.kill(), self.0.wait());
+    }
+}
+
+pub(super) struct Site {
+    pub(super) url: String,
+    pub(super) cookie: String,
+    _process: Option<Running>,
+}
+
+#[derive(Debug)]
+pub(super) struct Page {
+    pub(super) status: u16,
+    headers: HeaderMap,
+    pub(super) body: String,
+}
+
+pub(super) fn send(method: &str, url: &str, headers: &[(&str, &str)], body: &str) -> Result<Page, ureq::Error> {
+    let config = Agent::config_builder().proxy(None).max_redirects(0).http_status_as_error(false);
+    let agent = config.timeout_global(Some(TIMEOUT * 3)).build().new_agent();
+    let request =
+        headers.iter().fold(Request::builder().method(method).uri(url), |it, (name, value)| it.header(*name, *value));
+    let response = if method == "POST" { agent.run(request.body(body)?) } else { agent.run(request.body(())?) };
+    let (head, mut body) = response?.into_parts();
+    let body = String::from_utf8_lossy(&body.with_config().read_to_vec()?).into_owned();
+    Ok(Page { status: head.status.as_u16(), headers: head.headers, body })
+}
+
+pub(super) fn encode(text: &str) -> String {
+    form_urlencoded::byte_serialize(text.as_bytes()).collect()
+}
+
+impl Site {
+    pub(super) fn standalone(server: &Server, arguments: &str) -> Self {
+        let mut command = command(server, &format!("console --listen 127.0.0.1:0 {arguments}"));
+        let mut process = Running(command.stderr(Stdio::inherit()).spawn().unwrap());
+        let url = lines(&mut process.0, 1)[0].strip_prefix("milena: console at ").expect("an address").to_owned();
+        Self { url, cookie: String::new(), _process: Some(process) }
+    }
+
+    pub(super) fn embedded(options: Options) -> (Server, Self) {
+        let address = format!("127.0.0.1:{}", ports::free());
+        let server = options.set("milena.console.listener", &address).start().unwrap();
+        let site = Self { url: format!("http://{address}"), cookie: String::new(), _process: None };
+        assert!(eventually(|| site.get("/assets/logo.svg").status == 200));
+        (server, site)
+    }
+
+    pub(super) fn request(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Page {
+        send(method, &format!("{}{path}", self.url), &[headers, &[("cookie", &self.cookie)]].concat(), body).unwrap()
+    }
+
+    pub(super) fn get(&self, path: &str) -> Page {
+        self.request("GET", path, &[], "")
+    }
+
+    /// The CSRF token of a page's forms.
+    pub(super) fn token(&self, path: &str) -> String {
+        self.get(path).between("name=\"csrf\" value=\"", "\"").remove(0)
+    }
+
+    pub(super) fn post(&self, path: &str, form: &str) -> Page {
+        let token = self.token(if path == "/login" { path } else { "/topics" });
+        self.request("POST", path, &[], &format!("csrf={token}&{form}"))
+    }
+
+    /// Posts a form that must succeed, and returns the next URL.
+    #[track_caller]
+    pub(super) fn submit(&self, path: &str, form: &str) -> String {
+        self.post(path, form).assert(303, "").header("location").to_owned()
+    }
+
+    /// Reloads a page until it has a text, because of caches and the delay of metadata.
+    #[track_caller]
+    pub(super) fn expect(&self, path: &str, text: &str) -> Page {
+        let mut page = None;
+        eventually(|| page.insert(self.get(path)).text().contains(text));
+        page.unwrap().assert(200, text)
+    }
+
+    /// Another visitor of the same console.
+    pub(super) fn log_in(&self, user: &str, password: &str) -> Self {
+        let mut page = None;
+        eventually(|| {
+            page.insert(self.post("/login", &format!("user={user}&password={}", encode(password)))).status == 303
+        });
+        let page = page.unwrap().assert(303, "");
+        let (cookie, attributes) = page.header("set-cookie").split_once(';').unwrap();
+        assert!(attributes.contains("HttpOnly; SameSite=Lax"), "{attributes}");
+        Self { url: self.url.clone(), cookie: cookie.to_owned(), _process: None }
+    }
+}
+
+impl Page {
+    pub(super) fn header(&self, name: &str) -> &str {
+        self.headers[name].to_str().unwrap()
+    }
+
+    /// The words without the tags, separated by single blanks.
+    pub(super) fn text(&self) -> String {
+        let texts = self.body.split('<').map(|part| part.split_once('>').map_or(part, |(_, text)| text));
+        unescape(&texts.flat_map(str::split_whitespace).collect::<Vec<_>>().join(" "))
+    }
+
+    pub(super) fn between(&self, before: &str, after: &str) -> Vec<String> {
+        self.body.split(before).skip(1).map(|rest| unescape(rest.split_once(after).unwrap().0)).collect()
+    }
+
+    #[track_caller]
+    pub(super) fn assert(self, status: u16, text: &str) -> Self {
+        let shown = self.text();
+        assert!(
+            self.status == status && shown.contains(text),
+            "expected {status} with `{text}`, got {}: {shown}",
+            self.status
+        );
+        assert!(!self.body.contains("<i/id=markup"), "unescaped markup in {}", self.body);
+        self
+    }
+}
+
+fn unescape(html: &str) -> String {
+    "\"'<>&"
+        .chars()
+        .fold(html.replace("&amp;", "&"), |text, c| text.replace(&format!("&#{};", u32::from(c)), &c.to_string()))
+}

@@ -1,0 +1,35 @@
+//! The web console's steps that need more than Rust.
+
+use std::process::Command;
+
+use anyhow::Result;
+use milena_testkit::{cache, oracle};
+
+use super::rust::{cargo_test, count_tests, single};
+use super::{Level, Outcome, Settings, or_skip};
+use crate::tools;
+
+/// Lints and type-checks the scripts.
+pub(super) fn scripts(_: &Settings) -> Result<Outcome> {
+    or_skip(tools::need("node", "nodejs").and_then(|()| tools::need("npm", "npm")))?;
+    // npm writes next to its package file, so it works on a copy.
+    let copy = tempfile::tempdir()?;
+    tools::run(Command::new("cp").arg("-R").arg(cache::repository().join("crates/console/.")).arg(copy.path()))?;
+    or_skip(tools::run(Command::new("npm").args(["ci", "--ignore-scripts"]).current_dir(&copy)))?;
+    let mut outcome = Outcome::default();
+    for tool in ["eslint", "tsc"] {
+        outcome.add(single(Command::new(copy.path().join("node_modules/.bin").join(tool)).current_dir(&copy))?);
+    }
+    Ok(outcome)
+}
+
+/// The console in headless Chromium, and with `--full` against Apache Kafka.
+pub(super) fn run(settings: &Settings) -> Result<Outcome> {
+    or_skip(tools::need("chromedriver", "chromium-driver"))?;
+    let mut tests = vec!["the_console_works_in_chromium"];
+    if settings.level > Level::Quick {
+        or_skip(oracle::ensure_jars())?;
+        tests.push("the_console_works_with_apache_kafka");
+    }
+    count_tests(&mut cargo_test(&["--test", "commands", "--", "--ignored"]), &tests)
+}
