@@ -166,15 +166,17 @@ pub(crate) fn memory(pid: u32) -> Result<Memory> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
-
     use super::*;
 
     #[test]
     fn own_cpu_time_is_measured() {
         let before = Sample::take(std::process::id()).unwrap();
-        let until = Instant::now() + std::time::Duration::from_millis(60);
-        while Instant::now() < until {}
+        let thread_ms = || {
+            let time = clock_gettime(ClockId::ThreadCPUTime);
+            time.tv_sec * 1000 + time.tv_nsec / 1_000_000
+        };
+        let until = thread_ms() + 60;
+        while thread_ms() < until {}
         let used = Sample::take(std::process::id()).unwrap().since(&before);
         assert!(used.cpu_s > 0.01, "{} s", used.cpu_s);
         assert!(process_cpu_s(std::process::id()).unwrap() >= 0.01);
