@@ -129,6 +129,7 @@ mod tests {
     fn removed_topics_free_their_counters_and_stay_in_the_total() {
         let metrics = ReplicaMetrics::default();
         (0..100).for_each(|number| metrics.topic(&number.to_string()).local()[0].add(1));
-        assert_eq!((metrics.topics.lock().by_name.len(), metrics.traffic()[0]), (1, 100));
+        assert_eq!(metrics.topics.lock().by_name.len(), 1);
+        assert_eq!(metrics.traffic()[0], 100);
     }
 }
