@@ -50,7 +50,7 @@ pub struct RequestTotals {
     pub local_time: Distribution,
 }
 
-/// Only its reactor writes it.
+/// Only its reactor writes the counts.
 pub(crate) struct ReactorMetrics([OnceLock<Box<ApiMetrics>>; SLOTS]);
 
 #[derive(Default)]
@@ -95,7 +95,7 @@ impl ApiMetrics {
     fn sample(&self, started: Instant, replies: &mut Replies<'_>) {
         let is_busy = self.last_sample.lock().replace(started).is_some_and(|last| started - last < BUSY_INTERVAL);
         let (to_skip, weight) = (self.to_skip.load(Relaxed), self.skipped.swap(0, Relaxed));
-        self.to_skip.store(if is_busy { (to_skip + 1).min(MAX_SKIPPED) } else { to_skip / 2 }, Relaxed);
+        self.to_skip.store(if is_busy { (to_skip + 1).min(MAX_SKIPPED) } else { 0 }, Relaxed);
         self.local_time.record(started.elapsed(), weight);
         replies.time(ReplyTimer { started, histogram: Arc::clone(&self.total_time), weight });
     }
@@ -115,6 +115,8 @@ impl RequestMetrics {
             reactor.0.iter().enumerate().filter_map(|(slot, api)| Some((*is_controller, slot, api.get()?)))
         });
         for (is_controller, slot, api) in apis.filter(|(.., api)| api.by_version.iter().any(|count| count.get() > 0)) {
+            // Without a clock, a reactor cannot notice that a burst has ended.
+            api.to_skip.store(0, Relaxed);
             let names: &[&'static str] = match ApiKey(slot as i16) {
                 _ if slot == FOLLOWER_FETCH => &["Fetch", "FetchFollower"],
                 ApiKey::FETCH if is_controller => &["Fetch", "FetchFollower"],

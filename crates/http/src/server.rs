@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
+use std::rc::Weak;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -14,8 +15,8 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::net::TcpListener;
+use tokio::sync::oneshot;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
@@ -25,7 +26,7 @@ use crate::{Handler, Peer, Request, Response, StatusCode, text};
 
 /// Limits the request line with the headers, and the buffered part of a streamed response.
 const MAX_BUFFER_BYTES: usize = 64 << 10;
-/// The pause after a failed `accept`, such as at the limit of open files.
+/// The pause after a failed `accept`, and while all connections are busy.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Returns the TLS configuration for the next connection, so that certificates can be replaced.
@@ -36,7 +37,7 @@ pub type TlsSource = Arc<dyn Fn() -> Arc<rustls::ServerConfig> + Send + Sync>;
 pub struct Options {
     /// `None` for plain HTTP.
     pub tls: Option<TlsSource>,
-    /// Further connections wait in the kernel's backlog.
+    /// A further connection replaces the oldest idle one, or else waits.
     pub max_connections: usize,
     /// A larger request body gets status 413.
     pub max_body_bytes: usize,
@@ -104,20 +105,42 @@ impl Drop for Server {
     }
 }
 
+/// The task of an open connection, and its [`Activity`](crate::socket::Activity).
+type Connection = (tokio::task::JoinHandle<()>, Weak<()>);
+
 async fn accept(listener: TcpListener, options: Options, handler: Handler) {
-    let permits = Arc::new(Semaphore::new(options.max_connections));
-    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
-        let Ok((stream, address)) = listener.accept().await else {
+    let mut open = Vec::new();
+    loop {
+        let accepted = listener.accept().await.and_then(|it| it.0.set_nodelay(true).map(|()| it));
+        let Ok((stream, address)) = accepted else {
             sleep(ACCEPT_BACKOFF).await;
             continue;
         };
-        let (options, handler) = (options.clone(), Arc::clone(&handler));
-        spawn_local(async move {
-            if let Err(error) = serve(stream, address, &options, &handler).await {
+        free_a_slot(&mut open, options.max_connections).await;
+        let socket = Socket::new(stream, options.io_timeout);
+        let (activity, options, handler) = (socket.activity(), options.clone(), Arc::clone(&handler));
+        let task = spawn_local(async move {
+            if let Err(error) = serve(socket, address, &options, &handler).await {
                 tracing::debug!("closed the HTTP connection from {address}: {error}");
             }
-            drop(permit);
         });
+        open.push((task, activity));
+    }
+}
+
+/// At the limit, closes the oldest idle connection, so that a client that leaks connections cannot fail the probes.
+async fn free_a_slot(open: &mut Vec<Connection>, max_connections: usize) {
+    loop {
+        // Lets the previous connection read its request, and a closed one end.
+        tokio::task::yield_now().await;
+        open.retain(|(task, _)| !task.is_finished());
+        if open.len() < max_connections {
+            return;
+        }
+        match open.iter().find(|(_, activity)| activity.strong_count() == 1) {
+            Some((task, _)) => task.abort(),
+            None => sleep(ACCEPT_BACKOFF).await,
+        }
     }
 }
 
@@ -126,17 +149,23 @@ trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 
-async fn serve(stream: TcpStream, address: SocketAddr, options: &Options, handler: &Handler) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    let socket = Socket::new(stream, options.io_timeout);
+async fn serve(socket: Socket, address: SocketAddr, options: &Options, handler: &Handler) -> io::Result<()> {
+    let activity = &socket.activity();
     let stream: Box<dyn Stream> = match &options.tls {
         Some(config) => Box::new(timeout(options.io_timeout, TlsAcceptor::from(config()).accept(socket)).await??),
         None => Box::new(socket),
     };
     let peer = Peer { address, is_tls: options.tls.is_some() };
     let service = service_fn(|request| async move {
+        let in_progress = activity.upgrade();
         let response = respond(request, peer, options, handler).await;
-        Ok::<_, Infallible>(response.unwrap_or_else(|status| text(status, format!("{status}\n"))))
+        let response = response.unwrap_or_else(|status| text(status, format!("{status}\n")));
+        // The closure lives as long as the body.
+        let hold = move |never: Infallible| {
+            let _held = &in_progress;
+            never
+        };
+        Ok::<_, Infallible>(response.map(|body| body.map_err(hold)))
     });
     let mut builder = http1::Builder::new();
     // Without `writev`, hyper would copy each body into its buffer.

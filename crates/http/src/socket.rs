@@ -2,6 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
+use std::rc::{Rc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -9,16 +10,24 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
 
+/// The socket has one reference. A request in progress and a blocked write each hold another.
+pub(crate) type Activity = Rc<()>;
+
 pub(crate) struct Socket {
+    activity: Activity,
     stream: TcpStream,
     write_timeout: Duration,
     /// Runs while writes are blocked.
-    timer: Option<Pin<Box<Sleep>>>,
+    timer: Option<(Pin<Box<Sleep>>, Activity)>,
 }
 
 impl Socket {
     pub(crate) fn new(stream: TcpStream, write_timeout: Duration) -> Self {
-        Self { stream, write_timeout, timer: None }
+        Self { activity: Activity::default(), stream, write_timeout, timer: None }
+    }
+
+    pub(crate) fn activity(&self) -> Weak<()> {
+        Rc::downgrade(&self.activity)
     }
 }
 
@@ -30,13 +39,13 @@ impl AsyncRead for Socket {
 
 impl AsyncWrite for Socket {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let Self { stream, write_timeout, timer } = self.get_mut();
+        let Self { activity, stream, write_timeout, timer } = self.get_mut();
         let written = Pin::new(stream).poll_write(context, bytes);
         if written.is_ready() {
             *timer = None;
             return written;
         }
-        let timer = timer.get_or_insert_with(|| Box::pin(sleep(*write_timeout)));
+        let (timer, _) = timer.get_or_insert_with(|| (Box::pin(sleep(*write_timeout)), Rc::clone(activity)));
         timer.as_mut().poll(context).map(|()| Err(io::ErrorKind::TimedOut.into()))
     }
 

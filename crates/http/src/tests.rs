@@ -58,9 +58,11 @@ fn bodies_and_headers_are_limited() {
 #[test]
 fn a_stalled_or_failed_request_frees_its_connection() {
     let server = start(Options { max_connections: 1, io_timeout: SHORT, handler_timeout: SHORT, ..Options::default() });
-    let requests =
-        [("/", ""), ("/", "content-length: 1\r\n\r\n"), ("/never", "\r\n"), ("/panic", "\r\n"), ("/endless", "\r\n")];
-    let _stalled = requests.map(|(path, rest)| send(&server, path, rest));
+    for (path, rest) in [("/", ""), ("/", "content-length: 1\r\n\r\n"), ("/never", "\r\n"), ("/panic", "\r\n")] {
+        assert!(!receive(send(&server, path, rest)).starts_with("HTTP/1.1 200"));
+    }
+    let unread = send(&server, "/endless", "\r\n");
+    let _started = unread.peek(&mut [0]);
     // A pause of this thread can time out an attempt.
     assert!((0..10).any(|_| receive(send(&server, "/", "\r\n")).starts_with("HTTP/1.1 200")));
 }
@@ -74,4 +76,16 @@ fn dropping_the_server_ends_a_streamed_response() {
     assert!(String::from_utf8(start).unwrap().contains("transfer-encoding: chunked"));
     drop(server);
     assert!(!receive(stream).ends_with("\r\n0\r\n\r\n"));
+}
+
+#[test]
+fn at_the_limit_an_idle_connection_is_closed_and_a_busy_one_is_not() {
+    let server = start(Options { max_connections: 2, io_timeout: Duration::from_secs(3600), ..Options::default() });
+    let mut busy = send(&server, "/endless", "\r\n");
+    busy.read_exact(&mut [0]).unwrap();
+    let idle = send(&server, "/", "");
+    let response = receive(send(&server, "/", "\r\n"));
+    assert!(response.starts_with("HTTP/1.1 200") && response.contains("content-length: 0"));
+    assert_eq!(receive(idle), "");
+    busy.read_exact(&mut vec![0; 20 << 20]).unwrap();
 }

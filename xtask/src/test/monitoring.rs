@@ -24,7 +24,7 @@ pub(super) fn run(settings: &Settings) -> Result<Outcome> {
         "topic create t",
         "quota set --default-client-id producer_byte_rate=1e9",
         "perf produce t -n 10001",
-        "consume t --from beginning -n 1",
+        "consume t --last 1 -e",
         // A label that needs escaping.
         "group reset g\"\\\n --topic t --to-earliest --execute",
     ] {

@@ -251,3 +251,47 @@ fn a_service_notifies_systemd_and_logs_json() {
     node.stop();
     receive(b"STOPPING=1");
 }
+
+#[test]
+fn the_first_request_after_a_burst_and_a_scrape_is_timed() {
+    let (server, address) = monitored(&[]);
+    let mut client = server.client().unwrap();
+    (0..95).for_each(|_| drop(client.call("ListGroups", 0, &json!({})).unwrap()));
+    get(&address, "/metrics").unwrap();
+    client.call("ListGroups", 0, &json!({})).unwrap();
+    await_metrics(&address, &[("milena_request_duration_seconds_count request=ListGroups", 96)]);
+}
+
+#[test]
+fn on_loopback_a_scrape_needs_a_known_host_name() {
+    let (_server, address) = monitored(&[("milena.console.allowed.hosts", "proxy.test")]);
+    let status = |host, path| get_over(&mut TcpStream::connect(&address).unwrap(), host, path).unwrap().0;
+    let hosts = ["localhost:1", "[::1]:1", "Proxy.test", "other.test:1"];
+    assert_eq!(hosts.map(|host| status(host, "/metrics")), [200, 200, 200, 403]);
+    assert_eq!(status("other.test", "/livez"), 200);
+}
+
+#[test]
+fn the_console_reaches_the_inter_broker_listener_with_its_trust_store() {
+    let data = concat!(env!("CARGO_MANIFEST_DIR"), "/../security/tests/data");
+    let [keys, store, ca] = ["unprotected.p12", "trust.p12", "ca.crt"].map(|name| format!("{data}/{name}"));
+    let (dir, ca) = (TempDir::new().unwrap(), std::fs::read_to_string(ca).unwrap());
+    // Nothing listens at the first advertised address.
+    let advertised = format!("MAPPED://localhost:{},SSL://localhost:0", ports::free());
+    let shared = [
+        ("KAFKA_LISTENERS", "MAPPED://localhost:0,SSL://localhost:0"),
+        ("KAFKA_ADVERTISED_LISTENERS", &advertised),
+        ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "MAPPED:SSL,SSL:SSL,CONTROLLER:PLAINTEXT"),
+        ("KAFKA_INTER_BROKER_LISTENER_NAME", "SSL"),
+        ("KAFKA_SSL_KEYSTORE_LOCATION", &keys),
+    ];
+    let start = |more: &[(&str, &str)]| Process::spawn_with(dir.path(), ANY_PORT, &[&shared, more].concat()).ready();
+    let inline = [("KAFKA_SSL_TRUSTSTORE_TYPE", "PEM"), ("KAFKA_SSL_TRUSTSTORE_CERTIFICATES", &ca)];
+    for trust in
+        [inline, [("KAFKA_SSL_TRUSTSTORE_LOCATION", &store), ("KAFKA_SSL_TRUSTSTORE_PASSWORD", "store-secret")]]
+    {
+        let mut node = start(&trust);
+        assert_eq!(get(&node.line("console at http://"), "/topics").unwrap().0, 200);
+    }
+    start(&[inline[0], inline[1], ("KAFKA_SSL_CLIENT_AUTH", "required")]).line("the console needs a key store");
+}

@@ -20,6 +20,7 @@ use crate::connect::properties_in;
 use crate::settings::warn;
 
 const CLIENT_CONFIG: &str = "milena.console.client.config";
+const CLIENT_AUTH: &str = "ssl.client.auth";
 const PASSWORD_MECHANISMS: &str = "SCRAM-SHA-512,SCRAM-SHA-256,PLAIN";
 /// The settings that the console shares with its listener.
 const TRUST_KEYS: [&str; 5] = [
@@ -47,12 +48,20 @@ impl PendingConsole {
         if !properties.contains_key("bootstrap.servers") {
             let listener = client_listener(config)
                 .with_context(|| format!("a node without a broker needs bootstrap.servers in {CLIENT_CONFIG}"))?;
-            let value = |key| config.for_listener(&listener.name, key).text();
+            // The parsed values hide passwords.
+            let own =
+                |key: &str| config.effective().get(&format!("listener.name.{}.{key}", listener.name.to_lowercase()));
+            let value = |key: &str| own(key).or(config.effective().get(key)).cloned();
+            let client_auth = if listener.protocol.has_sasl() { own(CLIENT_AUTH).cloned() } else { value(CLIENT_AUTH) };
+            let has_key = properties.keys().any(|key| key.starts_with("ssl.keystore."));
+            if listener.protocol.has_tls() && client_auth.is_some_and(|it| it.trim() == "required") && !has_key {
+                warn(&format!("the console needs a key store in {CLIENT_CONFIG} to connect to {}", listener.name));
+            }
             properties.entry("security.protocol".into()).or_insert_with(|| listener.protocol.name().into());
             if listener.protocol.has_tls() && !TRUST_KEYS.iter().any(|key| properties.contains_key(*key)) {
                 properties.extend(TRUST_KEYS.into_iter().filter_map(|key| Some((key.to_owned(), value(key)?))));
             }
-            mechanisms = mechanisms.or(value("sasl.enabled.mechanisms"));
+            mechanisms = mechanisms.or(config.for_listener(&listener.name, "sasl.enabled.mechanisms").text());
             endpoint = Some(milena_broker::endpoint(listener));
         }
         let pairs = || properties.iter().map(|(key, value)| (&**key, &**value));
@@ -96,10 +105,13 @@ impl PendingConsole {
     }
 }
 
-/// The best secured listener, so that the console does not open a trusted internal one to its visitors.
+/// The best secured listener, so that the console does not open a trusted internal one to its visitors. Among equals, it is
+/// the inter-broker listener, which the node can reach, unless that has SASL and so may know only the brokers.
 fn client_listener(config: &BrokerConfig) -> Option<&Listener> {
     let listeners = config.advertised_listeners().iter().filter(|it| !config.is_controller_listener(&it.name));
-    listeners.min_by_key(|it| (!it.protocol.has_sasl(), !it.protocol.has_tls()))
+    let is_preferred =
+        |it: &Listener| !it.protocol.has_sasl() && it.name.eq_ignore_ascii_case(config.inter_broker_listener_name());
+    listeners.min_by_key(|it| (!it.protocol.has_sasl(), !it.protocol.has_tls(), !is_preferred(it)))
 }
 
 struct Local(Monitor);

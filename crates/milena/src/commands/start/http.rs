@@ -104,8 +104,9 @@ impl HttpServers {
         {
             let is_shared = metrics.take_if(|metrics| *metrics == address).is_some();
             let keys: &[&str] = if is_shared { &[CONSOLE, METRICS] } else { &[CONSOLE] };
-            let routes = Routes::handler(if is_shared { monitors() } else { Vec::new() }, Some(console.slot()));
-            if let Some(bound) = defaults.tolerate(keys, http.open(address, routes, nodes))? {
+            let routes =
+                |hosts| Routes::handler(if is_shared { monitors() } else { Vec::new() }, Some(console.slot()), hosts);
+            if let Some(bound) = defaults.tolerate(keys, http.open(address, &routes, nodes))? {
                 if !bound.ip().is_loopback() {
                     console.warn_of_exposure(address.is_tls);
                 }
@@ -114,7 +115,8 @@ impl HttpServers {
             }
         }
         if let Some(address) = metrics {
-            let bound = defaults.tolerate(&[METRICS], http.open(address, Routes::handler(monitors(), None), nodes))?;
+            let bound = defaults
+                .tolerate(&[METRICS], http.open(address, &|hosts| Routes::handler(monitors(), None, hosts), nodes))?;
             http.metrics_url = bound.map(|bound| address.url(bound));
         }
         Ok(http)
@@ -123,14 +125,18 @@ impl HttpServers {
     fn open(
         &mut self,
         address: Address<'_>,
-        routes: Handler,
+        routes: &dyn Fn(Option<Vec<String>>) -> Handler,
         nodes: &[(&BrokerConfig, &Monitor)],
     ) -> Result<SocketAddr> {
         let Address { host, port, is_tls } = address;
         let mut own = nodes.iter().flat_map(|(config, _)| config.listeners());
         ensure!(port == 0 || own.all(|listener| listener.port != port), "a Kafka listener has the port {port}");
         let options = Options { tls: is_tls.then(|| tls(nodes[0].0)).transpose()?, ..Options::default() };
-        let server = address.bind().and_then(|listener| Server::start(listener, options, routes));
+        let hosts = [nodes[0].0.list("milena.console.allowed.hosts"), &["localhost".into(), host.into()]].concat();
+        let server = address.bind().and_then(|listener| {
+            let hosts = listener.local_addr()?.ip().is_loopback().then_some(hosts);
+            Server::start(listener, options, routes(hosts))
+        });
         let server = server.with_context(|| format!("cannot listen on {host}:{port}"))?;
         let bound = server.address();
         self.servers.push(server);

@@ -1,11 +1,12 @@
 //! The paths of an HTTP listener: `/metrics`, `/livez`, `/readyz`, and the console on all others.
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use bytes::Bytes;
-use milena_http::{Handler, Method, Request, Response, StatusCode, header, response, text};
+use milena_http::{Handler, Method, Request, Response, StatusCode, Uri, header, response, text};
 use milena_metrics::{CONTENT_TYPE, Exposition, Labels};
 use milena_node::Monitor;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -21,6 +22,8 @@ pub(super) struct Routes {
     monitors: Vec<Monitor>,
     /// Filled once the node is ready.
     console: Option<Arc<OnceLock<Handler>>>,
+    /// On loopback, the names that a scrape's `Host` header may have. Any web page could reach it by DNS rebinding.
+    hosts: Option<Vec<String>>,
     scrapes: Arc<Semaphore>,
     /// In seconds since 1970.
     started: i64,
@@ -39,9 +42,13 @@ impl AsRef<[u8]> for Scrape {
 }
 
 impl Routes {
-    pub(super) fn handler(monitors: Vec<Monitor>, console: Option<Arc<OnceLock<Handler>>>) -> Handler {
+    pub(super) fn handler(
+        monitors: Vec<Monitor>,
+        console: Option<Arc<OnceLock<Handler>>>,
+        hosts: Option<Vec<String>>,
+    ) -> Handler {
         let (scrapes, started) = (Arc::new(Semaphore::new(MAX_SCRAPES)), jiff::Timestamp::now().as_second());
-        let routes = Arc::new(Self { monitors, console, scrapes, started });
+        let routes = Arc::new(Self { monitors, console, hosts, scrapes, started });
         Arc::new(move |request| Box::pin(Arc::clone(&routes).handle(request)))
     }
 
@@ -64,11 +71,22 @@ impl Routes {
             ("/readyz", "") => self.readiness(false),
             ("/readyz", "replicas=in-sync") => self.readiness(true),
             ("/readyz", _) => text(StatusCode::BAD_REQUEST, "the only query is replicas=in-sync\n"),
+            _ if !self.allows_host(&request) => {
+                text(StatusCode::FORBIDDEN, "add this host name to milena.console.allowed.hosts\n")
+            }
             _ => match self.scrape().await {
                 Ok(scrape) => response(StatusCode::OK, CONTENT_TYPE, Bytes::from_owner(scrape)),
                 Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
             },
         }
+    }
+
+    fn allows_host(&self, request: &Request) -> bool {
+        let Some((allowed, host)) = self.hosts.as_ref().zip(request.headers().get(header::HOST)) else { return true };
+        let uri = Uri::try_from(host.as_bytes()).unwrap_or_default();
+        let name = uri.host().unwrap_or_default();
+        name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+            || allowed.iter().any(|it| it.eq_ignore_ascii_case(name))
     }
 
     fn readiness(&self, in_sync: bool) -> Response {
