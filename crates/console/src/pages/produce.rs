@@ -79,10 +79,10 @@ async fn encode(cx: &Context, topic: &Topic, part: RecordPart) -> Result<Option<
             let (options, topic, value) = (Arc::clone(&cx.options), Arc::clone(&topic.name), json()?);
             let encode = move || {
                 let encoded = match (options.schemas.get(&*topic), &options.registry) {
-                    (Some(codec), _) if part == RecordPart::Value => codec.encode(&value),
+                    (Some(codec), _) if part == RecordPart::Value => codec.encode_parsed(&value, Some(text.as_bytes())),
                     (_, Some(registry)) => {
                         let codec = registry.codec(Selector::Subject(&format!("{topic}-{name}"), None), None);
-                        codec.and_then(|codec| codec.encode(&value))
+                        codec.and_then(|codec| codec.encode_parsed(&value, Some(text.as_bytes())))
                     }
                     _ => return Err(PageError::invalid(format!("No schema is configured for the {name}."))),
                 };
