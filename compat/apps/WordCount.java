@@ -32,6 +32,8 @@ import org.apache.kafka.streams.kstream.Produced;
 public class WordCount {
     static final String APPLICATION = "word-count", SOURCE = "lines", TARGET = "counts";
     static final int PARTITIONS = 3, LINES = 20_000, WORDS_IN_LINE = 5, WORDS = 101, TOTAL = LINES * WORDS_IN_LINE;
+    static final int PARTS = Integer.getInteger("parts", 2), REPLICAS = Integer.getInteger("replicas", 1);
+    static final String PROTOCOL = System.getProperty("protocol", "classic");
 
     public static void main(String[] args) throws Exception {
         switch (args[0]) {
@@ -46,16 +48,16 @@ public class WordCount {
         return "w" + (long) number * number % WORDS;
     }
 
-    /** Writes one half of the lines. */
-    static void feed(String bootstrap, int half) throws Exception {
-        if (half == 0) try (Admin admin = Admin.create(Map.of("bootstrap.servers", bootstrap))) {
+    /** Writes one part of the lines. */
+    static void feed(String bootstrap, int part) throws Exception {
+        if (part == 0) try (Admin admin = Admin.create(Map.of("bootstrap.servers", bootstrap))) {
             List<String> names = List.of(SOURCE, TARGET);
-            admin.createTopics(names.stream().map(name -> new NewTopic(name, PARTITIONS, (short) 1)).toList()).all().get();
+            admin.createTopics(names.stream().map(name -> new NewTopic(name, PARTITIONS, (short) REPLICAS)).toList()).all().get();
         }
         Map<String, Object> config = Map.of("bootstrap.servers", bootstrap, "linger.ms", 5);
         try (KafkaProducer<String, String> producer =
                  new KafkaProducer<>(config, new StringSerializer(), new StringSerializer())) {
-            for (int line = half * LINES / 2; line < (half + 1) * LINES / 2; line++) {
+            for (int line = part * LINES / PARTS; line < (part + 1) * LINES / PARTS; line++) {
                 int first = line * WORDS_IN_LINE;
                 String text = IntStream.range(first, first + WORDS_IN_LINE).mapToObj(WordCount::word).collect(Collectors.joining(" "));
                 producer.send(new ProducerRecord<>(SOURCE, line % PARTITIONS, null, text));
@@ -82,10 +84,14 @@ public class WordCount {
         config.put(StreamsConfig.COMMIT_INTERVAL_MS_CONFIG, 100);
         // Every count of a word is written, none is left out for a later one.
         config.put(StreamsConfig.STATESTORE_CACHE_MAX_BYTES_CONFIG, 0);
-        // Those that are killed are missed soon.
-        config.put(StreamsConfig.consumerPrefix("session.timeout.ms"), 3000);
-        config.put(StreamsConfig.consumerPrefix("heartbeat.interval.ms"), 300);
-        config.put(StreamsConfig.producerPrefix("transaction.timeout.ms"), 3000);
+        config.put(StreamsConfig.REPLICATION_FACTOR_CONFIG, REPLICAS);
+        config.put(StreamsConfig.GROUP_PROTOCOL_CONFIG, PROTOCOL);
+        if (PROTOCOL.equals("classic")) {
+            // Those that are killed are missed soon.
+            config.put(StreamsConfig.consumerPrefix("session.timeout.ms"), 3000);
+            config.put(StreamsConfig.consumerPrefix("heartbeat.interval.ms"), 300);
+            config.put(StreamsConfig.producerPrefix("transaction.timeout.ms"), 3000);
+        }
         try (KafkaStreams streams = new KafkaStreams(builder.build(), config)) {
             streams.setStateListener((state, before) -> System.out.println(state.name().toLowerCase()));
             streams.start();

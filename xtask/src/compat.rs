@@ -5,7 +5,7 @@ mod apps;
 mod connect;
 mod members;
 mod program;
-mod streams;
+pub(crate) mod streams;
 mod verifiable;
 
 mod recorded;

@@ -52,4 +52,6 @@ pub(crate) const RUNS: &[Run] = &[
     run(Full, Dynamic, MOSTLY_MILENA, &[Kafka, Milena]),
     run(Full, Static, MOSTLY_MILENA, &[Milena]),
     run(Full, Static, &[Milena, Kafka, Milena], &[Kafka]).only(&["kraft-upgrade"]),
+    run(Full, Static, COMBINED, &[Milena; 3]).only(&["streams"]),
+    run(Full, Static, &[Milena], MOSTLY_MILENA).only(&["streams"]),
 ];

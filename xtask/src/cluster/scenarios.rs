@@ -11,6 +11,7 @@ mod partitions;
 mod reassignment;
 mod recovery;
 mod stage;
+mod streams;
 mod voter_errors;
 mod voters;
 
@@ -64,6 +65,12 @@ const GROUPS: &[Group] = &[
         fits: |plan| plan.shape() == (0, 3),
         scenarios: &[Scenario { name: "roll", run: faults::roll, stops: ALL }],
     },
+    // Runs only by name, because it is long.
+    Group {
+        needs: "three brokers that support Streams groups",
+        fits: |plan| matches!(plan.shape(), (_, 3)) && !plan.kinds.is_oldest && plan.only.contains(&"streams"),
+        scenarios: &[Scenario { name: "streams", run: streams::run, stops: ALL }],
+    },
     Group {
         needs: "three combined nodes in namespaces",
         fits: |plan| plan.shape() == (0, 3) && plan.network.is_some(),
@@ -113,7 +120,7 @@ const REPLICATION: &[Scenario] = &[
 ];
 
 /// The settings of every broker, besides its rack.
-const BROKER_SETTINGS: [(&str, &str); 6] = [
+const BROKER_SETTINGS: [(&str, &str); 9] = [
     ("replica.selector.class", "org.apache.kafka.common.replica.RackAwareReplicaSelector"),
     ("auto.create.topics.enable", "false"),
     ("group.consumer.min.heartbeat.interval.ms", "500"),
@@ -121,6 +128,12 @@ const BROKER_SETTINGS: [(&str, &str); 6] = [
     // Each replica compacts on its own, so the coordinators' topics stay identical only without compaction.
     ("log.cleaner.min.compaction.lag.ms", "86400000"),
     ("log.segment.delete.delay.ms", "1000"),
+    ("group.streams.min.heartbeat.interval.ms", "500"),
+    ("group.streams.heartbeat.interval.ms", "500"),
+    (
+        "group.streams.topology.description.plugin.class",
+        "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin",
+    ),
 ];
 
 /// What a run of scenarios is made of.
@@ -202,6 +215,9 @@ fn select(plan: &Plan<'_>) -> Result<Vec<&'static Scenario>> {
 
 fn start_cluster(plan: &Plan<'_>) -> Result<Cluster> {
     plan.layout.start(plan.kinds, |id, mut options| {
+        // The controller, too, checks group configs against its bounds.
+        options = options.set("group.streams.min.session.timeout.ms", "10000");
+        options = options.set("group.streams.max.session.timeout.ms", "3600000");
         if id >= CONTROLLER_ID || plan.layout.controllers.is_empty() {
             // With frequent snapshots, a node that restarts or joins late starts from one.
             options = options.set("metadata.log.max.record.bytes.between.snapshots", "4096");

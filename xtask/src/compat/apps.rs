@@ -61,7 +61,7 @@ pub(super) fn run(options: &Options, names: &[&str]) -> Result<Summary> {
 }
 
 /// Kafka's jars, followed by the applications' jars.
-fn class_path() -> Result<String> {
+pub(super) fn class_path() -> Result<String> {
     tools::need("java", "openjdk-17-jdk-headless")?;
     let (libs, apps) = (oracle::ensure_jars()?, oracle::ensure_app_jars()?);
     Ok(format!("{}/*:{}/*", libs.display(), apps.display()))

@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A running program. It is killed when it is dropped.
-pub(super) struct Program {
+pub(crate) struct Program {
     name: String,
     child: Child,
     lines: Receiver<String>,
@@ -35,7 +35,7 @@ impl Program {
     }
 
     /// Waits for a line for which `matcher` returns `Some`.
-    pub(super) fn wait_for<T>(&mut self, what: &str, mut matcher: impl FnMut(&str) -> Option<T>) -> Result<T> {
+    pub(crate) fn wait_for<T>(&mut self, what: &str, mut matcher: impl FnMut(&str) -> Option<T>) -> Result<T> {
         let until = Instant::now() + WAIT_TIMEOUT;
         loop {
             match self.lines.recv_timeout(until.saturating_duration_since(Instant::now())) {
@@ -55,7 +55,7 @@ impl Program {
     }
 
     /// Waits for a successful exit and returns the unread output lines.
-    pub(super) fn finish(&mut self) -> Result<Vec<String>> {
+    pub(crate) fn finish(&mut self) -> Result<Vec<String>> {
         let (until, mut rest) = (Instant::now() + WAIT_TIMEOUT, Vec::new());
         while let Ok(line) = self.lines.recv_timeout(until.saturating_duration_since(Instant::now())) {
             rest.push(line);
@@ -65,7 +65,7 @@ impl Program {
     }
 
     /// Sends SIGKILL and returns the unread output lines.
-    pub(super) fn kill(mut self) -> Result<Vec<String>> {
+    pub(crate) fn kill(mut self) -> Result<Vec<String>> {
         if self.child.try_wait()?.is_some() {
             bail!("{} exited before the kill{}", self.name, self.errors());
         }

@@ -70,6 +70,9 @@ impl Secured {
              transaction.state.log.num.partitions=1
              group.consumer.session.timeout.ms=900000
              group.consumer.max.session.timeout.ms=900000
+             group.share.session.timeout.ms=900000
+             group.share.max.session.timeout.ms=900000
+             share.coordinator.state.topic.num.partitions=1
              log.retention.ms=-1"
         )
     }

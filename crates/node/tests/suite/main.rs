@@ -16,6 +16,7 @@ mod deletion;
 mod directories;
 mod faults;
 mod flush;
+mod group_protocols;
 mod groups;
 mod live_settings;
 mod process;

@@ -72,10 +72,16 @@ const COORDINATED: [&str; 13] = [
     "DeleteGroups",
 ];
 
-/// APIs whose responses differ from Apache Kafka's, because of the set of APIs, coordinator availability, or hash table
-/// order.
-const DIFFERENT_FROM_KAFKA: [&str; 5] =
-    ["ApiVersions", "FindCoordinator", "InitProducerId", "DescribeConfigs", "ListGroups"];
+/// APIs whose responses differ from Apache Kafka's, because of the set of APIs, coordinator availability, hash table
+/// order, or the wording of an error message.
+const DIFFERENT_FROM_KAFKA: [&str; 6] = [
+    "StreamsGroupTopologyDescriptionUpdate",
+    "ApiVersions",
+    "FindCoordinator",
+    "InitProducerId",
+    "DescribeConfigs",
+    "ListGroups",
+];
 
 /// Sends the same requests to Apache Kafka. `cargo xtask test` runs it.
 #[test]

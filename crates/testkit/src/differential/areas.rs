@@ -15,6 +15,7 @@ mod delrec;
 mod fetch;
 mod frame;
 mod frame_evil;
+mod groups;
 mod grp;
 mod grp_rebalance;
 mod idem;
@@ -56,6 +57,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &str) -> Result<Option<Value>> {
         "delrec" => delrec::run(cx, &parts[1..]),
         "fetch" => fetch::run(cx, &parts[1..]),
         "frame" => frame::run(cx, &parts[1..]),
+        "groups" => groups::run(cx, &parts[1..]),
         "grp" => grp::run(cx, &parts[1..]),
         "idem" => idem::run(cx, &parts[1..]),
         "key" => key::run(cx, &parts[1..]),

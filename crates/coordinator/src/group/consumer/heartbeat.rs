@@ -85,10 +85,13 @@ impl Groups {
         records: &mut Records,
         cx: &mut GroupCx<'_, '_>,
     ) -> Result<ConsumerGroup, GroupError> {
-        if !joins || !matches!(self.groups.any(id), None | Some(Group::Classic(_))) {
+        if !matches!(self.groups.any(id), None | Some(Group::Classic(_))) {
             return self.groups.require::<ConsumerGroup>(id).map(|_| ConsumerGroup::default());
         }
         match self.group(id) {
+            _ if !joins => {
+                Err(GroupError::new(ErrorCode::GROUP_ID_NOT_FOUND, format!("Consumer group {id} not found.")))
+            }
             Some(classic) if !classic.is_empty() => ConsumerGroup::upgraded(classic, records, cx),
             Some(classic) if classic.is_recorded() => {
                 records.remove(&group_key(id));

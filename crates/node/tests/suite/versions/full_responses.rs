@@ -3,7 +3,7 @@
 //!
 //! `cases.jsonl` has one line for each API:
 //! - `versions`: the first and the last one that the case was written for;
-//! - `setup`: steps of [`Fixture::set_up`] that precede the request;
+//! - `setup`: steps of [`Fixture::set_up`] that precede the request, or APIs whose requests do;
 //! - `request`: the fields of all versions, with the placeholders of [`Fixture::values`];
 //! - `error`: the expected code, for an API that cannot succeed on one node without security;
 //! - `empty`: the arrays of the response that such a node cannot fill.
@@ -62,6 +62,8 @@ impl Fixture {
             "transaction.state.log.num.partitions=1",
             "share.coordinator.state.topic.num.partitions=1",
             "group.initial.rebalance.delay.ms=0",
+            "group.streams.initial.rebalance.delay.ms=0",
+            "group.streams.topology.description.plugin.class=org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin",
         ]);
         let mut client = node.client();
         let values = json!({
@@ -162,7 +164,10 @@ impl Fixture {
                 let user = json!({"name": "$name", "mechanism": 1, "iterations": 4096, "saltedPassword": "AQ=="});
                 self.call("AlterUserScramCredentials", 0, &json!({"upsertions": [user]}));
             }
-            other => panic!("unknown step {other}"),
+            api => {
+                let case = cases().into_iter().find(|case| case["api"] == api).expect("a step or an API");
+                self.call(api, api_and_versions(&case).2, &case["request"]);
+            }
         }
     }
 

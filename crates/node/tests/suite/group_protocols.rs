@@ -1,0 +1,45 @@
+//! The broker's part of share groups and Streams groups: feature levels, and the creation of internal topics.
+
+use serde_json::json;
+
+use crate::authorization::wait_for;
+use crate::common::Node;
+use crate::common::requests::create_topic;
+
+#[test]
+fn the_apis_of_a_disabled_feature_are_unsupported() {
+    let node = Node::start();
+    let mut client = node.client();
+    let updates =
+        ["share.version", "streams.version"].map(|it| json!({"feature": it, "maxVersionLevel": 0, "upgradeType": 2}));
+    assert_eq!(client.call("UpdateFeatures", 2, &json!({"featureUpdates": updates})).unwrap()["errorCode"], 0);
+    for (api, version, body) in [
+        ("ShareGroupHeartbeat", 1, json!({})),
+        ("ShareGroupDescribe", 1, json!({"groupIds": ["g"]})),
+        ("DescribeShareGroupOffsets", 1, json!({"groups": [{}]})),
+        ("AlterShareGroupOffsets", 0, json!({})),
+        ("DeleteShareGroupOffsets", 0, json!({})),
+        ("StreamsGroupHeartbeat", 1, json!({})),
+        ("StreamsGroupDescribe", 1, json!({"groupIds": ["g"]})),
+    ] {
+        let response = client.call(api, version, &body).unwrap();
+        assert_eq!(response.pointer("/groups/0").unwrap_or(&response)["errorCode"], 35, "{api}");
+    }
+}
+
+#[test]
+fn a_streams_member_learns_why_an_internal_topic_is_not_created() {
+    let node = Node::start_with(&["offsets.topic.num.partitions=1", "auto.create.topics.enable=false"]);
+    let mut client = node.client();
+    create_topic(&mut client, "t", 1, &[]);
+    client.call("FindCoordinator", 3, &json!({"key": "g"})).unwrap();
+    let changelogs = json!([{"name": "fine"}, {"name": "wide", "replicationFactor": 2}]);
+    let join = json!({
+        "groupId": "g", "memberId": "m", "rebalanceTimeoutMs": 1000, "activeTasks": [], "standbyTasks": [], "warmupTasks": [],
+        "topology": {"subtopologies": [{"sourceTopics": ["t"], "stateChangelogTopics": changelogs}]},
+    });
+    let expected = "Missing internal topics: wide. Could not create wide (INVALID_REPLICATION_FACTOR: ";
+    wait_for(expected, || {
+        client.call("StreamsGroupHeartbeat", 1, &join).unwrap()["status"].to_string().contains(expected)
+    });
+}
