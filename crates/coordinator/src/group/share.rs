@@ -71,6 +71,7 @@ impl ShareGroup {
 
     pub(super) fn loaded(&self, id: &Arc<str>, cx: &mut GroupCx<'_, '_>) {
         self.members.keys().for_each(|member| Self::start_session(id, member, cx));
+        self.await_deletions(id, cx);
     }
 
     pub(super) fn describe(&self, id: &str, metadata: &dyn Metadata) -> DescribedGroup<'static> {

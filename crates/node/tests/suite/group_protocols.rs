@@ -1,4 +1,6 @@
-//! The broker's part of share groups and Streams groups: feature levels, and the creation of internal topics.
+//! The broker's part of share groups and Streams groups: feature levels, internal topics, unavailable state.
+
+use std::time::Duration;
 
 use serde_json::json;
 
@@ -42,4 +44,15 @@ fn a_streams_member_learns_why_an_internal_topic_is_not_created() {
     wait_for(expected, || {
         client.call("StreamsGroupHeartbeat", 1, &join).unwrap()["status"].to_string().contains(expected)
     });
+}
+
+#[test]
+fn unavailable_share_state_is_an_error_and_not_a_missing_offset() {
+    let node = Node::start_with(&["share.coordinator.state.topic.replication.factor=2"]);
+    let mut client = node.client();
+    client.timeout = Duration::from_secs(120);
+    create_topic(&mut client, "t", 1, &[]);
+    let group = json!({"groupId": "g", "topics": [{"topicName": "t", "partitions": [0]}]});
+    let response = client.call("DescribeShareGroupOffsets", 1, &json!({"groups": [group]})).unwrap();
+    assert_eq!(response["groups"][0]["topics"][0]["partitions"][0]["errorCode"], 15);
 }

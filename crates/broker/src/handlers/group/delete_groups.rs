@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_acl::Operation;
-use milena_coordinator::group::{Reply as GroupReply, Request};
+use milena_coordinator::group::{GroupError, Reply as GroupReply, Request};
+use milena_protocol::ApiKey;
 use milena_protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use milena_protocol::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
-use milena_protocol::{ApiKey, ErrorCode};
 
+use super::common::rejection;
 use crate::coordinators::Coordinators;
 use milena_api::ListenerKind;
 use milena_api::frame;
@@ -35,7 +36,7 @@ fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFutu
             results.push(match deleted.await {
                 Ok(GroupReply::Delete(deleted)) => deleted,
                 other => {
-                    let error = other.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR);
+                    let error = other.map_or_else(GroupError::from, rejection).code;
                     DeletableGroupResult { group_id: id.as_ref().into(), error_code: error.0, ..Default::default() }
                 }
             });

@@ -36,6 +36,7 @@ fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
         let call = request.call();
         let request: DescribeShareGroupOffsetsRequest<'_> = call.request()?;
         let (mut groups, mut budget, mut yields) = (Vec::new(), ResponseBudget::default(), YieldBudget::default());
+        let mut existing = Vec::new();
         for group in request.groups {
             yields.tick().await;
             let mut result = GroupResult { group_id: group.group_id.clone(), ..Default::default() };
@@ -43,14 +44,16 @@ fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
                 result.error_code = error.code.0;
                 Vec::new()
             });
-            let id = Arc::from(&*result.group_id);
             for topic in topics {
                 let partitions = topic.partitions.len() * size_of::<PartitionResult<'_>>();
                 budget.take(size_of::<TopicResult<'_>>() + topic.topic_name.len() + partitions)?;
-                result.topics.push(describe_topic(&id, topic, &call.session.caller, &state).await);
+                let found = state.1.image(&call.session.caller).topic(Operation::Describe, &topic.topic_name).cloned();
+                result.topics.push(without_state(topic, &found));
+                existing.push(found.ok());
             }
             groups.push(result);
         }
+        fill_all(&mut groups, existing, &state.0).await;
         frame(|out| call.respond(out, &DescribeShareGroupOffsetsResponse { groups, ..Default::default() }))
     })
 }
@@ -75,39 +78,53 @@ async fn requested_topics<'r>(
     Ok(topics.collect())
 }
 
-async fn describe_topic<'r>(
-    group: &Arc<str>,
-    requested: RequestedTopic<'r>,
-    caller: &Caller,
-    (coordinators, metadata): &State,
-) -> TopicResult<'r> {
-    let topic = metadata.image(caller).topic(Operation::Describe, &requested.topic_name).cloned();
-    let without_state = |&partition_index| PartitionResult { partition_index, start_offset: -1, ..Default::default() };
-    let mut partitions: Vec<_> = requested.partitions.iter().map(without_state).collect();
-    match &topic {
-        Ok(topic) => {
-            for results in partitions.chunks_mut(MAX_IN_FLIGHT) {
-                fill(results, group, topic, coordinators).await;
-                tokio::task::yield_now().await;
+fn without_state<'r>(requested: RequestedTopic<'r>, topic: &Result<Arc<Topic>, ErrorCode>) -> TopicResult<'r> {
+    let (topic_id, error) = match topic {
+        Ok(topic) => (topic.id, ErrorCode::NONE),
+        // As in OffsetFetch, an unknown partition has no offset and no error.
+        Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => (Uuid::ZERO, ErrorCode::NONE),
+        Err(error) => (Uuid::ZERO, *error),
+    };
+    let partitions = requested.partitions.iter().map(|&partition_index| PartitionResult {
+        partition_index,
+        start_offset: -1,
+        error_code: error.0,
+        error_message: message(error),
+        ..Default::default()
+    });
+    TopicResult { topic_name: requested.topic_name, topic_id, partitions: partitions.collect() }
+}
+
+/// Looks up the partitions that exist. `topics` has the metadata of each topic of each group.
+async fn fill_all(groups: &mut [GroupResult<'_>], topics: Vec<Option<Arc<Topic>>>, coordinators: &Coordinators) {
+    let (mut topics, mut batch) = (topics.iter(), Vec::new());
+    for group in groups {
+        let id = Arc::<str>::from(&*group.group_id);
+        for (results, topic) in group.topics.iter_mut().zip(&mut topics) {
+            let Some(topic) = topic else { continue };
+            for result in results.partitions.iter_mut().filter(|it| topic.partition(it.partition_index).is_some()) {
+                batch.push((
+                    ShareKey { group: Arc::clone(&id), topic: topic.id, partition: result.partition_index },
+                    topic,
+                    result,
+                ));
+                if batch.len() == MAX_IN_FLIGHT {
+                    fill(std::mem::take(&mut batch), coordinators).await;
+                    tokio::task::yield_now().await;
+                }
             }
         }
-        // As in OffsetFetch, an unknown partition has no offset and no error.
-        Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {}
-        Err(error) => partitions.iter_mut().for_each(|result| fail(result, *error)),
     }
-    TopicResult { topic_name: requested.topic_name, topic_id: topic.map_or(Uuid::ZERO, |topic| topic.id), partitions }
+    fill(batch, coordinators).await;
 }
 
 /// The lag counts the offsets from the start offset to the high watermark whose delivery is not complete.
-async fn fill(results: &mut [PartitionResult<'_>], group: &Arc<str>, topic: &Arc<Topic>, coordinators: &Coordinators) {
-    let key = |partition| ShareKey { group: Arc::clone(group), topic: topic.id, partition };
-    let existing = results.iter_mut().filter(|result| topic.partition(result.partition_index).is_some());
+async fn fill(batch: Vec<(ShareKey, &Arc<Topic>, &mut PartitionResult<'_>)>, coordinators: &Coordinators) {
     let summaries: Vec<_> =
-        existing.map(|it| (coordinators.persister().summary(key(it.partition_index)), it)).collect();
+        batch.into_iter().map(|(key, topic, result)| (coordinators.persister().summary(key), topic, result)).collect();
     let mut ends = Vec::new();
-    for (summary, result) in summaries {
-        // Kafka reports unavailable state like missing state.
-        let Ok(state) = summary.get().await else { continue };
+    for (summary, topic, result) in summaries {
+        let Ok(state) = summary.get().await.inspect_err(|error| fail(result, error.code)) else { continue };
         (result.start_offset, result.leader_epoch) = (state.start_offset, state.leader_epoch);
         if state.start_offset != -1 && state.delivery_complete_count != -1 {
             let done = state.start_offset.saturating_add(state.delivery_complete_count.into());

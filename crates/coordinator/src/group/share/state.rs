@@ -15,6 +15,8 @@ use crate::records::Records;
 
 /// The start offset that leaves the choice to `share.auto.offset.reset`.
 const NO_START_OFFSET: i64 = -1;
+/// The broker config for the time after which a change in flight counts as failed.
+const RETRY_INTERVAL: &str = "group.share.initialize.retry.interval.ms";
 
 /// The partitions that may have state in the share coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -141,10 +143,25 @@ impl ShareGroup {
         if partitions != self.partitions {
             GroupWriter::new(&change.group, &mut records).state_partitions(&partitions, metadata);
         }
-        let retry_ms = metadata.broker_config("group.share.initialize.retry.interval.ms");
+        let retry_ms = metadata.broker_config(RETRY_INTERVAL);
         change.timers().for_each(|timer| cx.set_timer(timer, retry_ms));
         let after = reply.map_or(After::Nothing, |(ticket, reply)| After::Reply(ticket, reply));
         cx.write(records, After::ShareState(change, Box::new(after)));
+    }
+
+    /// Begins an admin request's change, unless one of its topics has a change in flight. No epoch orders two resets or a
+    /// deletion, so a late retry of the earlier change could undo the later one.
+    fn begin_exclusive(&self, ticket: Ticket, change: StateChange, cx: &mut GroupCx<'_, '_>) {
+        if change.timers().any(|timer| cx.has_timer(&timer)) {
+            return cx.reply(ticket, Reply::Rejected(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.into()));
+        }
+        self.begin(change, None, cx.records(), cx);
+    }
+
+    /// Waits for the deletions that the previous coordinator may still be retrying.
+    pub(super) fn await_deletions(&self, id: &Arc<str>, cx: &mut GroupCx<'_, '_>) {
+        let retry_ms = cx.settings().metadata.broker_config(RETRY_INTERVAL);
+        self.partitions.deleting.iter().for_each(|topic| cx.set_timer(state_timer(id, *topic), retry_ms));
     }
 
     /// Deletes the state of `topics`, or with `None` all state and then the group.
@@ -160,7 +177,7 @@ impl ShareGroup {
         let deleted = deleted.filter_map(|id| metadata.topic(&metadata.name(id)?));
         let partitions = deleted.flat_map(|topic| all_partitions(&topic, NO_START_OFFSET)).collect();
         let then = if topics.is_some() { Then::Reply(ticket) } else { Then::DeleteGroup(ticket) };
-        self.begin(StateChange { group: id.into(), state_epoch: None, partitions, then }, None, cx.records(), cx);
+        self.begin_exclusive(ticket, StateChange { group: id.into(), state_epoch: None, partitions, then }, cx);
     }
 
     /// Fails with NON_EMPTY_GROUP.
@@ -193,7 +210,7 @@ impl Groups {
             partitions,
             then: Then::Reply(ticket),
         };
-        group.require_empty()?.begin(change, None, cx.records(), cx);
+        group.require_empty()?.begin_exclusive(ticket, change, cx);
         Ok(())
     }
 

@@ -138,8 +138,12 @@ impl Step<'_> {
     /// Stores the parts of the request that are kept only in memory.
     fn store_reports(&mut self) -> Result<(), GroupError> {
         let request = self.heartbeat.request;
-        let restored = request.task_offsets.as_deref().map(task_offsets).transpose()?;
-        let end = request.task_end_offsets.as_deref().map(task_offsets).transpose()?;
+        let restored = request.task_offsets.as_deref().map(|it| task_offsets(it, &self.layout)).transpose()?;
+        let end = request.task_end_offsets.as_deref().map(|it| task_offsets(it, &self.layout)).transpose()?;
+        if request.member_epoch == JOIN {
+            // Joins whose records were not written must not accumulate.
+            self.group.offsets.retain(|id, _| self.group.members.contains_key(id));
+        }
         let offsets = self.group.offsets.entry(Arc::clone(&self.member_id)).or_default();
         for (stored, reported) in [(&mut offsets.restored, restored), (&mut offsets.end, end)] {
             if let Some(reported) = reported {

@@ -1,6 +1,7 @@
 //! The StreamsGroupHeartbeat request. A null field is unchanged since the member's last heartbeat.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use milena_protocol::Str;
 use milena_protocol::messages::StreamsGroupHeartbeatRequest;
@@ -44,6 +45,8 @@ impl StreamsHeartbeat<'_> {
         ];
         check_ids(self.client_id, &ids)?;
         let lists = self.task_lists();
+        let tasks: usize = lists.into_iter().flatten().flatten().map(|it| it.partitions.len().max(1)).sum();
+        let offsets = [&request.task_offsets, &request.task_end_offsets].map(|it| it.as_ref().map_or(0, Vec::len));
         Err(GroupError::invalid(match request.member_epoch {
             ..LEAVE_TEMPORARILY => "MemberEpoch is invalid.",
             LEAVE_TEMPORARILY if request.instance_id.is_none() => "Only a static member can leave temporarily.",
@@ -57,6 +60,7 @@ impl StreamsHeartbeat<'_> {
             _ if lists.iter().any(|list| list.is_some() != self.reports_tasks()) => {
                 "The three task lists must be sent together."
             }
+            _ if offsets.into_iter().fold(tasks, usize::max) > MAX_TASKS => "The member reports too many tasks.",
             _ => return request.topology.as_ref().map_or(Ok(()), topology::check),
         }))
     }
@@ -143,14 +147,16 @@ impl StreamsHeartbeat<'_> {
     }
 }
 
-/// Converts reported offsets. Fails with INVALID_REQUEST.
-pub(super) fn task_offsets(reported: &[TaskOffset<'_>]) -> Result<BTreeMap<Task, i64>, GroupError> {
-    // They are not written to the log, so the batch size does not limit them.
-    const MAX_ID_BYTES: usize = 1 << 20;
-    if reported.len() > MAX_TASKS || reported.iter().map(|it| it.subtopology_id.len()).sum::<usize>() > MAX_ID_BYTES {
-        return Err(GroupError::invalid("The member reports too many task offsets."));
+/// Converts the reported offsets of tasks that exist. Fails with INVALID_REQUEST.
+pub(super) fn task_offsets(reported: &[TaskOffset<'_>], layout: &Layout) -> Result<BTreeMap<Task, i64>, GroupError> {
+    let mut seen = BTreeSet::new();
+    if !reported.iter().all(|it| seen.insert((it.partition, &it.subtopology_id))) {
+        return Err(GroupError::invalid("A task has two offsets."));
     }
-    let task = |it: &TaskOffset<'_>| Task { subtopology: (*it.subtopology_id).into(), partition: it.partition };
-    let offsets: BTreeMap<_, _> = reported.iter().map(|it| (task(it), it.offset)).collect();
-    if offsets.len() == reported.len() { Ok(offsets) } else { Err(GroupError::invalid("A task has two offsets.")) }
+    let offsets = reported.iter().filter_map(|it| {
+        let (id, tasks) = layout.subtopologies.get_key_value(&*it.subtopology_id)?;
+        let task = Task { subtopology: Arc::clone(id), partition: it.partition };
+        (0..tasks.count).contains(&it.partition).then_some((task, it.offset))
+    });
+    Ok(offsets.collect())
 }

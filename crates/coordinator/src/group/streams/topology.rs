@@ -13,6 +13,8 @@ use crate::partition::java_bucket;
 
 /// Limit on a topology's subtopologies plus their topics. Deriving the partition counts takes quadratic time at worst.
 const MAX_ENTRIES: usize = 10_000;
+/// Limit on a subtopology id, bytes. Every comparison of two tasks reads it.
+const MAX_ID_BYTES: usize = 255;
 
 #[derive(Debug)]
 pub(super) struct Topology {
@@ -123,6 +125,9 @@ pub(super) fn check(topology: &request::Topology<'_>) -> Result<(), GroupError> 
     }
     check_distinct("subtopology", &mut topology.subtopologies.iter().map(|it| &*it.subtopology_id))?;
     for it in &topology.subtopologies {
+        if it.subtopology_id.len() > MAX_ID_BYTES {
+            return Err(invalid_topology(format!("a subtopology id has more than {MAX_ID_BYTES} bytes")));
+        }
         if let Some(topic) = it.state_changelog_topics.iter().find(|topic| topic.partitions != 0) {
             return Err(invalid_topology(format!("changelog topic {} sets a partition count", topic.name)));
         }

@@ -81,6 +81,10 @@ fn an_initialization_is_repeated_with_a_higher_state_epoch() {
     assert_eq!((perform(harness, ErrorCode::NONE), assigned(harness)), (vec![(Some(4), 0, -1)], vec![0]));
 }
 
+fn busy() -> Reply {
+    Reply::Rejected(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.into())
+}
+
 fn reset(harness: &mut Group) -> Ticket {
     let change =
         PartitionChange { topic: Uuid::from_bytes([1; 16]), partition: 0, start_offset: 7, error: ErrorCode::NONE };
@@ -100,14 +104,19 @@ fn a_reset_waits_for_its_commit_and_a_joining_member_does_not_overwrite_it() {
 }
 
 #[test]
-fn a_group_stays_if_its_state_is_not_deleted_or_a_member_joins_meanwhile() {
+fn changes_do_not_overlap_and_a_group_stays_if_its_deletion_fails_or_a_member_joins() {
     let mut harness = with_topic();
     reset(&mut harness);
+    let second = reset(&mut harness);
+    assert_eq!([harness.reply(second).unwrap(), harness.call(Request::Delete("g"))], [busy(), busy()]);
     perform(&mut harness, ErrorCode::NONE);
     let ticket = harness.send(Request::Delete("g"));
     perform(&mut harness, UNAVAILABLE);
     assert_eq!(harness.reply(ticket), Some(Reply::deleted("g", UNAVAILABLE)));
     let harness = &mut harness.restart();
+    // The previous coordinator may still be retrying.
+    assert_eq!(harness.call(Request::Delete("g")), busy());
+    harness.advance(30_000);
     let ticket = harness.send(Request::Delete("g"));
     assert_eq!((assigned(harness), perform(harness, ErrorCode::NONE)), (vec![], vec![(None, 0, -1)]));
     assert_eq!(harness.reply(ticket), Some(Reply::deleted("g", ErrorCode::NON_EMPTY_GROUP)));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use milena_protocol::messages::streams_group_describe_response::DescribedGroup;
 use milena_protocol::messages::streams_group_heartbeat_request::{
-    CopartitionGroup, Subtopology, TaskIds, TopicInfo, Topology,
+    CopartitionGroup, Subtopology, TaskIds, TaskOffset, TopicInfo, Topology,
 };
 use milena_protocol::messages::streams_group_topology_description_update_request::{
     TopologyDescriptionNode, TopologyDescriptionSubtopology,
@@ -159,7 +159,8 @@ fn a_member_that_does_not_revoke_in_time_is_removed() {
 
 #[test]
 fn a_malformed_or_huge_topology_is_not_stored() {
-    let changes: [fn(&mut Topology<'static>); 6] = [
+    let changes: [fn(&mut Topology<'static>); 7] = [
+        |it| it.subtopologies[0].subtopology_id = "x".repeat(256).into(),
         |it| it.epoch = -1,
         |it| it.subtopologies.extend_from_within(..),
         |it| it.subtopologies[0].state_changelog_topics.extend_from_within(..),
@@ -214,4 +215,20 @@ fn the_topology_description_is_requested_until_it_is_stored_and_again_after_a_re
     assert!(is_asked(harness) && !update(harness, 0, 1, 2 << 20));
     harness.advance(30_000);
     assert!(!is_asked(harness) && described(harness).topology_description.is_none());
+}
+
+#[test]
+fn the_reports_of_a_member_are_bounded() {
+    let (harness, threads) = (&mut with_topics(), &mut [Thread::new("a")]);
+    settle(harness, threads);
+    let offsets = [("0", 1), ("0", 99), ("1", 1)].map(|(id, partition)| TaskOffset {
+        subtopology_id: id.into(),
+        partition,
+        offset: 5,
+    });
+    let mut request = StreamsGroupHeartbeatRequest { task_offsets: Some(offsets.into()), ..threads[0].request() };
+    send(harness, &request).unwrap();
+    assert_eq!(described(harness).members[0].task_offsets.len(), 1);
+    request.active_tasks = Some(vec![TaskIds { subtopology_id: "0".into(), partitions: vec![0; 100_001].into() }]);
+    assert_eq!(send(harness, &request), Err(ErrorCode::INVALID_REQUEST));
 }
