@@ -31,8 +31,10 @@ import org.apache.kafka.streams.kstream.Produced;
 
 public class WordCount {
     static final String APPLICATION = "word-count", SOURCE = "lines", TARGET = "counts";
-    static final int PARTITIONS = 3, LINES = 20_000, WORDS_IN_LINE = 5, WORDS = 101, TOTAL = LINES * WORDS_IN_LINE;
     static final int PARTS = Integer.getInteger("parts", 2), REPLICAS = Integer.getInteger("replicas", 1);
+    // A cluster gets a small input that arrives slowly, so that faults hit open transactions on any machine.
+    static final int LINES = REPLICAS == 1 ? 20_000 : 800, LINE_INTERVAL_MS = REPLICAS == 1 ? 0 : 50;
+    static final int PARTITIONS = 3, WORDS_IN_LINE = 5, WORDS = 101, TOTAL = LINES * WORDS_IN_LINE;
     static final String PROTOCOL = System.getProperty("protocol", "classic");
 
     public static void main(String[] args) throws Exception {
@@ -61,6 +63,7 @@ public class WordCount {
                 int first = line * WORDS_IN_LINE;
                 String text = IntStream.range(first, first + WORDS_IN_LINE).mapToObj(WordCount::word).collect(Collectors.joining(" "));
                 producer.send(new ProducerRecord<>(SOURCE, line % PARTITIONS, null, text));
+                if (LINE_INTERVAL_MS > 0) Thread.sleep(LINE_INTERVAL_MS);
             }
         }
         System.out.println("total " + TOTAL);
@@ -81,7 +84,8 @@ public class WordCount {
         config.put(StreamsConfig.STATE_DIR_CONFIG, dir);
         config.put(StreamsConfig.PROCESSING_GUARANTEE_CONFIG, StreamsConfig.EXACTLY_ONCE_V2);
         config.put(StreamsConfig.NUM_STREAM_THREADS_CONFIG, 2);
-        config.put(StreamsConfig.COMMIT_INTERVAL_MS_CONFIG, 100);
+        // An interval below the duration of a commit leaves hardly any records in each transaction.
+        config.put(StreamsConfig.COMMIT_INTERVAL_MS_CONFIG, REPLICAS == 1 ? 100 : 2000);
         // Every count of a word is written, none is left out for a later one.
         config.put(StreamsConfig.STATESTORE_CACHE_MAX_BYTES_CONFIG, 0);
         config.put(StreamsConfig.REPLICATION_FACTOR_CONFIG, REPLICAS);

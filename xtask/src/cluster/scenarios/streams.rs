@@ -87,11 +87,13 @@ fn check_idle_group(stage: &Stage<'_>, broker: i32, expected: &mut Option<Value>
         "groupId": IDLE_GROUP, "memberId": "m", "rebalanceTimeoutMs": 60_000, "processId": "p",
         "topology": {"subtopologies": [subtopology]}, "activeTasks": [], "standbyTasks": [], "warmupTasks": [],
     });
-    let found = wait_for("the idle group", || {
+    let mut found = wait_for("the idle group", || {
         let response = stage.cluster.node(broker).client()?.call("StreamsGroupHeartbeat", 1, &join)?;
         ensure!(response["errorCode"] == 0, "{response}");
         stable_group(stage, broker, IDLE_GROUP)
     })?;
+    // The join has compared the topology. After a load, Kafka describes it without the derived partition counts.
+    found["topology"].take();
     let expected = expected.get_or_insert_with(|| found.clone());
     ensure!(found == *expected, "broker {broker} has {found}, expected {expected}");
     Ok(())
