@@ -67,6 +67,19 @@ pub(crate) enum Command {
         #[command(flatten)]
         others: OtherClients,
     },
+    /// Read an existing topic once in a new share group, and accept each record.
+    Share {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        window: Window,
+        /// The topic.
+        #[arg(long)]
+        topic: String,
+        /// Members of the group.
+        #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+        consumers: u32,
+    },
     /// Repeat one small request.
     Call {
         #[command(flatten)]

@@ -29,6 +29,8 @@ pub(crate) mod api {
     pub(crate) const SASL_AUTHENTICATE: i16 = 36;
     pub(crate) const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
     pub(crate) const ALTER_PARTITION_REASSIGNMENTS: i16 = 45;
+    pub(crate) const SHARE_GROUP_HEARTBEAT: i16 = 76;
+    pub(crate) const SHARE_FETCH: i16 = 78;
 }
 
 /// Produce and Fetch versions from this one on carry topic ids.
@@ -69,6 +71,8 @@ pub(crate) enum Resource<'a> {
     Topic(&'a str),
     /// That of all brokers.
     Brokers,
+    /// A group's.
+    Group(&'a str),
 }
 
 /// Whose coordinator is looked for.
@@ -190,6 +194,7 @@ pub(crate) fn alter_config(resource: Resource<'_>, key: &str, value: Option<&str
     let (kind, name) = match resource {
         Resource::Topic(name) => (2, name),
         Resource::Brokers => (4, ""),
+        Resource::Group(name) => (32, name),
     };
     frame(api::INCREMENTAL_ALTER_CONFIGS, 1, |out| {
         out.compact_len(1);

@@ -75,9 +75,9 @@ pub(crate) fn produce(
     Value::Object(out)
 }
 
-/// The report of `fetch`.
-pub(crate) fn fetch(target: &Target, stats: &Stats, measured: &Measured) -> Value {
-    let counters = &stats.readers[ReaderKind::Replay as usize];
+/// The report of `fetch` and `share`.
+pub(crate) fn fetch(target: &Target, kind: ReaderKind, stats: &Stats, measured: &Measured) -> Value {
+    let counters = &stats.readers[kind as usize];
     let work = Work { records: counters.records, requests: counters.requests, bytes: counters.bytes };
     let mut out = common(target, measured, &work);
     put(&mut out, "empty_replies", json!(counters.empty));

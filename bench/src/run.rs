@@ -84,7 +84,24 @@ pub(crate) fn fetch(target: &Target, window: &Window, args: &FetchArgs, name: &s
         run.add_consumer(ReaderKind::Replay, versions, &topic, partitions, args, 0)?;
     }
     let measured = run.measure()?;
-    Ok(report::fetch(target, &run.world.stats, &measured))
+    Ok(report::fetch(target, ReaderKind::Replay, &run.world.stats, &measured))
+}
+
+/// `kbench share`.
+pub(crate) fn share_group(target: &Target, window: &Window, name: &str, consumers: u32) -> Result<Value> {
+    let mut admin = Admin::connect(target.addr)?;
+    let (versions, topic) = (admin.versions(target.names)?, admin.find_topic(name, None)?);
+    let members = crate::share::join(&mut admin, &own_name("share"), &topic, consumers)?;
+    let mut run = Run::new(target, window, Vec::new())?;
+    run.world.cold_left = admin.end_offsets(versions.fetch, &topic, &[])?.iter().sum::<i64>().try_into()?;
+    for member in &members {
+        for (leader, partitions) in topic.by_leader(member.partitions.iter().copied()) {
+            run.add(leader, member.session(&topic, partitions))?;
+        }
+    }
+    let measured = run.measure()?;
+    members.into_iter().try_for_each(|member| member.leave(&mut admin, &topic))?;
+    Ok(report::fetch(target, ReaderKind::Cold, &run.world.stats, &measured))
 }
 
 /// `kbench call`.

@@ -19,6 +19,7 @@ pub(crate) struct World {
     /// Counters of the steady window.
     pub stats: Stats,
     /// Cold readers that have not reached the end of their topic.
+    /// In a share group, the records that are not accepted yet.
     pub cold_left: usize,
     /// Connections that may send because of a reply on another one, as indexes in the reactor.
     pub woken: Range<usize>,
