@@ -31,6 +31,8 @@ pub struct RawClient {
     correlation: i32,
     /// The request timeout.
     pub timeout: Duration,
+    /// The client id in the request headers.
+    pub client_id: String,
 }
 
 impl RawClient {
@@ -48,7 +50,7 @@ impl RawClient {
     /// When the connection is gone.
     pub fn over(stream: TcpStream) -> Result<Self> {
         stream.set_nodelay(true)?;
-        Ok(Self { stream, correlation: 0, timeout: Duration::from_secs(20) })
+        Ok(Self { stream, correlation: 0, timeout: Duration::from_secs(20), client_id: "test".to_owned() })
     }
 
     /// Sends bytes as they are.
@@ -111,7 +113,7 @@ impl RawClient {
     /// When the body does not match the schema, or the connection is gone.
     pub fn send(&mut self, api: &str, version: i16, body: &Value) -> Result<i32> {
         self.correlation += 1;
-        let request = wire::request(api, version, self.correlation, Some("test"), body)?;
+        let request = wire::request(api, version, self.correlation, Some(&self.client_id), body)?;
         self.send_frame(&request)?;
         Ok(self.correlation)
     }

@@ -5,28 +5,17 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 use milena_testkit::differential::cases::{self, Case};
 use milena_testkit::server::{Options, Server};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::Client;
 
-/// Cases that are skipped unless the server supports this API key.
-const NEEDS: [(&str, i64); 1] = [("client.share.consume", 78)];
-/// The only transaction cases that use the Java client instead of raw requests. One runs on a default cluster and one
-/// on a cluster before transaction version 2, because clients adapt to that version.
-const TRANSACTIONS: [&str; 2] = ["txn.new.java", "txn.old.java"];
+/// The case that needs a cluster before transaction version 2, because clients adapt to that version.
+const OLD_TRANSACTIONS: &str = "txn.old.java";
 
 /// Runs all cases and returns their number.
 pub(super) fn check(client: &Client, server: &Server, options: &Options) -> Result<usize> {
-    let response = server.client()?.call("ApiVersions", 0, &json!({}))?;
-    let keys = response["apiKeys"].as_array().context("no APIs")?;
-    let is_served = |api: i64| keys.iter().any(|key| key["apiKey"] == api);
-    let is_tried = |id: &str| {
-        let needs = NEEDS.iter().find(|(case, _)| *case == id);
-        let takes_java = id.starts_with("client.") || id == "idem.java-enable-false" || TRANSACTIONS.contains(&id);
-        takes_java && needs.is_none_or(|(_, api)| is_served(*api))
-    };
-    let all: Vec<_> = cases::all()?.into_iter().filter(|case| is_tried(&case.id)).collect();
-    let (older, others): (Vec<_>, Vec<_>) = all.iter().partition(|case| case.id == TRANSACTIONS[1]);
+    let all: Vec<_> = cases::all()?.into_iter().filter(Case::uses_java_client).collect();
+    let (older, others): (Vec<_>, Vec<_>) = all.iter().partition(|case| case.id == OLD_TRANSACTIONS);
     ensure!(!older.is_empty() && !others.is_empty(), "no recorded case of the Java client is selected");
     run_cases(client, server, &others)?;
     run_cases(client, &options.clone().feature("transaction.version=1").start()?, &older)?;

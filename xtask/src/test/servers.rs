@@ -54,7 +54,7 @@ fn replay(options: Options, cases: Vec<Case>) -> Result<Outcome> {
     let results = runner::run(&server, cases, &[], |_| {})?;
     println!("          {}: {}", server.kind().name(), runner::summary(&results));
     let failures: Vec<_> = results.iter().filter(|result| result.is_bad()).map(ToString::to_string).collect();
-    let ran = results.iter().filter(|result| !matches!(result.status, runner::Status::NotRun(_))).count();
+    let ran = results.iter().filter(|result| result.status != runner::Status::InCompat).count();
     Ok(keep_if_failed(&mut server, Outcome { passed: ran - failures.len(), failures, skipped: Vec::new() }))
 }
 
@@ -137,6 +137,12 @@ pub(super) fn cluster(settings: &Settings) -> Result<Outcome> {
     let (mut outcome, level) = (Outcome::default(), settings.level);
     for run in RUNS.iter().filter(|run| run.level <= level) {
         let (layout, only) = (run.layout, run.scenarios);
+        if only.contains(&"share")
+            && let Err(error) = tools::need("go", "golang-go")
+        {
+            outcome.skipped.push(format!("share: {error:#}"));
+            continue;
+        }
         let network = match only.contains(&"partitions").then(|| Network::create(&layout)).transpose() {
             Ok(network) => network,
             Err(error) => {

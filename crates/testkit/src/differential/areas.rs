@@ -32,6 +32,7 @@ mod prod_entries;
 mod seed;
 mod session;
 mod stored;
+mod throttled;
 mod topics;
 mod ts;
 mod txn;
@@ -67,8 +68,10 @@ pub(super) fn run(cx: &mut Context<'_>, id: &str) -> Result<Option<Value>> {
         "mig" => mig::run(cx, &parts[1..]),
         "off" => off::run(cx, &parts[1..]),
         "ofle" => leader_epochs::run(cx, &parts[1..]),
+        "prod" if id == "prod.throttled" => throttled::produce(cx).map(Some),
         "prod" => prod::run(cx, &parts[1..]),
         "seed" => seed::run(cx, &parts[1..]),
+        "session" if id == "session.throttled" => throttled::fetch(cx).map(Some),
         "session" => session::run(cx, &parts[1..]),
         "topics" => topics::run(cx, &parts[1..]),
         "ts" => ts::run(cx, &parts[1..]),

@@ -36,6 +36,12 @@ impl Case {
     pub fn area(&self) -> &str {
         self.id.split('.').next().unwrap_or_default()
     }
+
+    /// Whether the case uses Kafka's Java client instead of raw requests. `cargo xtask compat` runs exactly these.
+    #[must_use]
+    pub fn uses_java_client(&self) -> bool {
+        self.area() == "client" || ["idem.java-enable-false", "txn.new.java", "txn.old.java"].contains(&&*self.id)
+    }
 }
 
 impl fmt::Display for Case {

@@ -13,18 +13,6 @@ use crate::client::{Event, RawClient};
 use crate::server::{Kind, Server};
 use crate::wire;
 
-/// A case needs an API that the server does not advertise.
-#[derive(Debug)]
-pub(super) struct NotServed(pub(super) String);
-
-impl std::fmt::Display for NotServed {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} is not served", self.0)
-    }
-}
-
-impl std::error::Error for NotServed {}
-
 /// How long a test waits before it concludes that no response is coming.
 pub(super) const SILENCE: Duration = Duration::from_millis(1500);
 
@@ -127,7 +115,7 @@ impl<'a> Context<'a> {
     pub(super) fn call(&mut self, api: &str, version: i16, body: Value) -> Result<Value> {
         let key = wire::schema(&format!("{api}Request"))?.api_key.context("not an API")?;
         if !self.info.served.contains(&i64::from(key)) {
-            return Err(NotServed(api.to_owned()).into());
+            bail!("{api} is not served");
         }
         let response = self.client()?.call(api, version, &body);
         if response.is_err() {

@@ -1,5 +1,5 @@
-//! The table of known differences from Apache Kafka, with reasons, and the list of recorded cases that are not run. A
-//! test checks that `docs/differences.md` documents every difference.
+//! The table of known differences from Apache Kafka, with reasons. A test checks that `docs/differences.md`
+//! documents every difference.
 
 use serde_json::Value;
 
@@ -22,7 +22,6 @@ impl Difference {
 }
 
 const TABLE: &str = include_str!("../../data/differences.tsv");
-const NOT_RUN: &str = include_str!("../../data/not-run.tsv");
 
 fn rows<const COLUMNS: usize>(table: &str) -> impl Iterator<Item = [&str; COLUMNS]> {
     let rows = table.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
@@ -36,11 +35,6 @@ fn all() -> impl Iterator<Item = Difference> {
 /// Looks up the known difference for a case.
 pub(super) fn of(id: &str) -> Option<Difference> {
     all().find(|d| matches(d.id, id))
-}
-
-/// The reason why a case is allowed to be unimplemented or to need an unsupported API.
-pub(super) fn not_run(id: &str) -> Option<&'static str> {
-    rows(NOT_RUN).find_map(|[pattern, reason]| matches(pattern, id).then_some(reason))
 }
 
 fn matches(pattern: &str, id: &str) -> bool {

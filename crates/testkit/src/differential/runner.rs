@@ -7,7 +7,7 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use super::context::{Context, NotServed, ServerInfo};
+use super::context::{Context, ServerInfo};
 use super::differences::{self, Difference};
 use super::{areas, cases, steps};
 use crate::server::Server;
@@ -25,8 +25,8 @@ pub enum Status {
     Stale(&'static str),
     /// The case did not complete, or its outcome is not the one listed for its known difference.
     Failed(String),
-    /// The case is listed as not run, for this reason.
-    NotRun(&'static str),
+    /// The case uses the Java client, so `cargo xtask compat` runs it.
+    InCompat,
 }
 
 /// A case and how it ended.
@@ -44,7 +44,7 @@ impl CaseResult {
     /// Compares Milena's outcome of a case with the recorded one and the known differences.
     #[must_use]
     pub fn new(case: cases::Case, outcome: Result<Value>, started: Instant) -> Self {
-        let status = classify(&case.id, outcome.map(Some), &case.outcome, differences::of(&case.id));
+        let status = classify(outcome.map(Some), &case.outcome, differences::of(&case.id));
         Self { case, status, millis: started.elapsed().as_millis() }
     }
 
@@ -64,7 +64,7 @@ impl fmt::Display for CaseResult {
             Status::Known(reason) => write!(f, "known {id}: {reason}"),
             Status::Stale(reason) => write!(f, "AGREES {id}, though it is listed as different: {reason}"),
             Status::Failed(error) => write!(f, "FAILED {id}: {text}\n  recorded {outcome}\n  {error}"),
-            Status::NotRun(reason) => write!(f, "not run {id}: {reason}"),
+            Status::InCompat => write!(f, "runs in the step compat: {id}"),
         }
     }
 }
@@ -88,11 +88,13 @@ pub fn run(
             continue;
         }
         let started = Instant::now();
-        let status = if is_oracle {
+        let status = if case.uses_java_client() {
+            Status::InCompat
+        } else if is_oracle {
             run_on_kafka(server, &info, number, &case)
         } else {
             let outcome = outcome(server, &info, number, &case);
-            classify(&case.id, outcome, &case.outcome, differences::of(&case.id))
+            classify(outcome, &case.outcome, differences::of(&case.id))
         };
         let result = CaseResult { case, status, millis: started.elapsed().as_millis() };
         report(&result);
@@ -142,15 +144,13 @@ fn outcome(server: &Server, info: &ServerInfo, number: usize, case: &cases::Case
 /// Checks that Apache Kafka gives the recorded outcome. Lists are sorted first, because it returns them in hash order.
 fn run_on_kafka(server: &Server, info: &ServerInfo, number: usize, case: &cases::Case) -> Status {
     let outcome = outcome(server, info, number, case);
-    classify(&case.id, outcome.map(|value| value.map(sort_lists)), &sort_lists(case.outcome.clone()), None)
+    classify(outcome.map(|value| value.map(sort_lists)), &sort_lists(case.outcome.clone()), None)
 }
 
-fn classify(id: &str, outcome: Result<Option<Value>>, expected: &Value, known: Option<Difference>) -> Status {
-    let not_run = |reason| differences::not_run(id).map_or(Status::Failed(reason), Status::NotRun);
+fn classify(outcome: Result<Option<Value>>, expected: &Value, known: Option<Difference>) -> Status {
     let value = match outcome {
         Ok(Some(value)) => value,
-        Ok(None) => return not_run("the case is not implemented".to_owned()),
-        Err(error) if error.is::<NotServed>() => return not_run(error.to_string()),
+        Ok(None) => return Status::Failed("the case is not implemented".to_owned()),
         Err(error) => return Status::Failed(format!("{error:#}")),
     };
     match known {
@@ -188,7 +188,7 @@ pub fn summary(all: &[CaseResult]) -> String {
             Status::Known(_) => "known to differ",
             Status::Stale(_) => "agree but are listed as different",
             Status::Failed(_) => "failed",
-            Status::NotRun(_) => "are listed as not run",
+            Status::InCompat => "run in the step compat",
         };
         *counts.entry(name).or_default() += 1;
     }
@@ -211,10 +211,9 @@ mod tests {
     #[test]
     fn a_known_difference_passes_only_with_its_listed_outcome() {
         let id = "comp.gzip.cut6";
-        let status = |outcome| classify(id, outcome, &Value::Null, differences::of(id));
+        let status = |outcome| classify(outcome, &Value::Null, differences::of(id));
         assert!(matches!(status(Ok(Some("INVALID_RECORD(87)".into()))), Status::Known(_)));
-        let unserved = NotServed("Produce".to_owned()).into();
-        for outcome in [Ok(Some("NONE(0)".into())), Ok(None), Err(unserved), Err(anyhow::anyhow!("closed"))] {
+        for outcome in [Ok(Some("NONE(0)".into())), Ok(None), Err(anyhow::anyhow!("closed"))] {
             assert!(matches!(status(outcome), Status::Failed(_)));
         }
     }

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
 use super::frame::header;
-use crate::differential::context::{Context, NotServed, number};
+use crate::differential::context::{Context, number};
 use crate::wire;
 
 pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
@@ -28,7 +28,7 @@ fn range(cx: &mut Context<'_>, api: &str) -> Result<Value> {
     let key = wire::schema(&format!("{api}Request"))?.api_key.context("not an API")?;
     let reply = cx.call("ApiVersions", 0, json!({}))?;
     let listed = reply["apiKeys"].as_array().and_then(|k| k.iter().find(|k| k["apiKey"] == key)).cloned();
-    let listed = listed.ok_or_else(|| NotServed(api.to_owned()))?;
+    let listed = listed.ok_or_else(|| anyhow::anyhow!("{api} is not served"))?;
     let (min, max) = (listed["minVersion"].as_i64().unwrap_or(0), listed["maxVersion"].as_i64().unwrap_or(0));
     let mut out = json!({"range": format!("{min}-{max}"), "above": beside(cx, key, max + 1)?});
     // Produce is advertised from version 0 but only served from version 3.
