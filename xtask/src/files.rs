@@ -10,6 +10,7 @@ mod damage;
 mod damaged;
 mod dump;
 mod failing;
+mod groups;
 mod handover;
 mod hanging;
 mod killed;
@@ -72,7 +73,7 @@ impl Part {
 const CONCURRENT_PARTS: usize = 2;
 
 /// All parts, the longest first.
-pub(crate) const PARTS: [Part; 13] = [
+pub(crate) const PARTS: [Part; 15] = [
     Part::new("handover", Level::Full, handover),
     Part::new("aliases-kafka", Level::Full, aliases::compare_on_kafka),
     Part::new("damaged", Level::Full, damaged::compare),
@@ -80,6 +81,8 @@ pub(crate) const PARTS: [Part; 13] = [
     Part::new("dump", Level::Full, dumps),
     Part::new("tools", Level::Full, tools::compare),
     Part::new("compacted", Level::Full, compacted::compare),
+    Part::new("group-tools-kafka", Level::Full, aliases::compare_group_tools_on_kafka),
+    Part::new("group-tools", Level::Quick, aliases::compare_group_tools),
     Part::new("many", Level::Full, |options, _| many::starts(options)),
     Part::new("kafka-reads", Level::Quick, kafka_reads),
     Part::new("killed", Level::Quick, |options, _| killed::run(options)),

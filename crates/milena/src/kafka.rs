@@ -9,6 +9,7 @@ mod aliases;
 mod api_versions;
 mod argparse;
 mod arguments;
+mod client_metrics;
 mod cluster;
 mod configs;
 mod console_consumer;
@@ -20,6 +21,7 @@ mod delete_records;
 mod e2e_latency;
 mod features;
 mod get_offsets;
+mod group_tools;
 mod groups;
 mod java;
 mod json;
@@ -32,6 +34,8 @@ mod options;
 mod producer_perf;
 mod random;
 mod reassign_partitions;
+mod share_groups;
+mod streams_groups;
 mod table;
 mod topics;
 mod transactions;
@@ -65,10 +69,12 @@ pub struct Tool {
 pub const TOOLS: &[Tool] = &[
     Tool { name: "kafka-acls", run: acls::run },
     Tool { name: "kafka-broker-api-versions", run: api_versions::run },
+    Tool { name: "kafka-client-metrics", run: client_metrics::run },
     Tool { name: "kafka-cluster", run: cluster::run },
     Tool { name: "kafka-configs", run: configs::run },
     Tool { name: "kafka-console-consumer", run: console_consumer::run },
     Tool { name: "kafka-console-producer", run: console_producer::run },
+    Tool { name: "kafka-console-share-consumer", run: console_consumer::share::run },
     Tool { name: "kafka-consumer-groups", run: consumer_groups::run },
     Tool { name: "kafka-consumer-perf-test", run: consumer_perf::run },
     Tool { name: "kafka-delegation-tokens", run: delegation_tokens::run },
@@ -83,7 +89,9 @@ pub const TOOLS: &[Tool] = &[
     Tool { name: "kafka-metadata-quorum", run: metadata_quorum::run },
     Tool { name: "kafka-producer-perf-test", run: producer_perf::run },
     Tool { name: "kafka-reassign-partitions", run: reassign_partitions::run },
+    Tool { name: "kafka-share-groups", run: share_groups::run },
     Tool { name: "kafka-storage", run: aliases::storage },
+    Tool { name: "kafka-streams-groups", run: streams_groups::run },
     Tool { name: "kafka-topics", run: topics::run },
     Tool { name: "kafka-transactions", run: transactions::run },
     Tool { name: "kafka-verifiable-producer", run: verifiable_producer::run },
@@ -106,6 +114,8 @@ pub fn run_tool(line: &[String]) -> Option<ExitCode> {
 enum ToolError {
     /// A usage error. The message and the option list are printed to standard error.
     Usage(String),
+    /// Exit code 1 without an exception. The message is printed to standard error, unless it is empty.
+    Failed(String),
     /// `--version` was given.
     Version,
     /// An exception in Java.
@@ -143,6 +153,11 @@ impl JavaException {
     /// Wraps the exception in a `RuntimeException`.
     fn wrapped(self) -> Self {
         Self { message: self.text(), class: java::RUNTIME.into(), ..self }
+    }
+
+    /// Wraps the exception that the tool catches in a `RuntimeException`.
+    fn rethrown(self) -> Self {
+        Self { message: self.caught().1, class: java::RUNTIME.into(), from_future: false, ..self }
     }
 
     /// An `IllegalArgumentException`.
@@ -286,6 +301,12 @@ fn end(outcome: Result<(), ToolError>, flags: &[Flag], report: impl FnOnce(JavaE
         Ok(()) => ExitCode::SUCCESS,
         Err(ToolError::Usage(message)) => {
             print_error(&format!("{message}\n{}", options::usage(flags)));
+            ExitCode::FAILURE
+        }
+        Err(ToolError::Failed(message)) => {
+            if !message.is_empty() {
+                print_error(&format!("{message}\n"));
+            }
             ExitCode::FAILURE
         }
         Err(ToolError::Version) => {

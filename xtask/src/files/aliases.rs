@@ -7,11 +7,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use milena_testkit::server::{Kind, Options};
+use milena_testkit::server::{Kind, Options, Server};
 
 use super::clients::{ToolOutput, Tools, run_output};
 use super::tools::{Run, difference};
-use super::{binary, hanging};
+use super::{binary, groups, hanging};
 
 /// The runs, in the format that `tools.rs` describes. After a `?` only the exit code is compared. A tool that Milena
 /// lacks runs as the same Java program on both sides, which checks that the earlier runs had the same effects.
@@ -21,13 +21,17 @@ const RUNS: &str = include_str!("../../data/faces.txt");
 /// `{controller}` is the controller's address.
 const RUNS_OF_KAFKA: &str = include_str!("../../data/faces_kafka.txt");
 
+/// Runs on the fixtures of [`groups`].
+const GROUP_RUNS: &str = include_str!("../../data/group_tools.txt");
+
 /// Number of retries while Kafka's broker catches up with a change.
 const MAX_RETRIES: u32 = 50;
 
 /// The tools in Milena's binary, by Kafka's class name.
-const ALIASES: [(&str, &str); 21] = [
+const ALIASES: &[(&str, &str)] = &[
     ("AclCommand", "kafka-acls"),
     ("BrokerApiVersionsCommand", "kafka-broker-api-versions"),
+    ("ClientMetricsCommand", "kafka-client-metrics"),
     ("ClusterTool", "kafka-cluster"),
     ("ConfigCommand", "kafka-configs"),
     ("ConsoleProducer", "kafka-console-producer"),
@@ -45,25 +49,44 @@ const ALIASES: [(&str, &str); 21] = [
     ("TransactionsCommand", "kafka-transactions"),
     ("VerifiableProducer", "kafka-verifiable-producer"),
     ("consumer.ConsoleConsumer", "kafka-console-consumer"),
+    ("consumer.ConsoleShareConsumer", "kafka-console-share-consumer"),
     ("consumer.group.ConsumerGroupCommand", "kafka-consumer-groups"),
+    ("consumer.group.ShareGroupCommand", "kafka-share-groups"),
     ("reassign.ReassignPartitionsCommand", "kafka-reassign-partitions"),
+    ("streams.StreamsGroupCommand", "kafka-streams-groups"),
 ];
 
 /// Runs all tools against two Milenas. Returns the number of comparisons.
 pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
-    compare_on(options, binary(options)?, libs, RUNS.lines())
+    compare_on(options, binary(options)?, libs, hanging::leave, RUNS.lines())
 }
 
 /// The same against two Kafkas.
 pub(super) fn compare_on_kafka(options: &Options, libs: &Path) -> Result<usize> {
     let runs = RUNS.lines().filter(|line| !line.starts_with('=')).chain(RUNS_OF_KAFKA.lines());
-    compare_on(&Options::new(Kind::Kafka(libs.to_owned())), binary(options)?, libs, runs)
+    compare_on(&Options::new(Kind::Kafka(libs.to_owned())), binary(options)?, libs, hanging::leave, runs)
+}
+
+/// Runs the tools for share groups, Streams groups and client metrics against two Milenas.
+pub(super) fn compare_group_tools(options: &Options, libs: &Path) -> Result<usize> {
+    compare_group_tools_on(options.clone(), binary(options)?, libs)
+}
+
+/// The same against two Kafkas.
+pub(super) fn compare_group_tools_on_kafka(options: &Options, libs: &Path) -> Result<usize> {
+    compare_group_tools_on(Options::new(Kind::Kafka(libs.to_owned())), binary(options)?, libs)
+}
+
+fn compare_group_tools_on(options: Options, binary: &Path, libs: &Path) -> Result<usize> {
+    let options = groups::SETTINGS.into_iter().fold(options, |options, (key, value)| options.set(key, value));
+    compare_on(&options, binary, libs, groups::prepare, GROUP_RUNS.lines())
 }
 
 fn compare_on(
     options: &Options,
     binary: &Path,
     libs: &Path,
+    prepare: fn(&Server) -> Result<()>,
     runs: impl Iterator<Item = &'static str>,
 ) -> Result<usize> {
     let dir = tempfile::Builder::new().prefix("milena-faces-").tempdir()?;
@@ -98,7 +121,7 @@ fn compare_on(
     }
     let mut tools = Tools::start(libs)?;
     let (one, other) = (options.clone().start()?, options.clone().start()?);
-    [&one, &other].into_iter().try_for_each(hanging::leave)?;
+    [&one, &other].into_iter().try_for_each(prepare)?;
     let (mut compared, mut differing) = (0, Vec::new());
     for run in runs.filter_map(|line| Run::parse(line.trim_start_matches('='), &[])) {
         let alias = ALIASES.iter().find(|(class, _)| *class == run.tool);
@@ -132,6 +155,9 @@ fn compare_on(
 /// because usage text and stack traces follow it.
 fn alike(flag: Option<char>, theirs: &ToolOutput, ours: &ToolOutput) -> bool {
     let sorted = |text: &str| {
+        // Two tools catch the error by which the tool runner ends them.
+        let text = text.replace("\nError: Executing streams group command failed due to null\n", "");
+        let text = text.replace("\nError: Executing share group command failed due to null\n", "");
         // Split JSON arrays of objects into lines, because their order varies too.
         let text = text.replace(r#"{"partition""#, "\n{\"partition\"").replace("}]", "},\n]");
         // Coordinator records are not on separate lines either.

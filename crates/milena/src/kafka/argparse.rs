@@ -79,6 +79,7 @@ pub fn run(
     match execute(name, &options) {
         Ok(()) => ExitCode::SUCCESS,
         Err(ToolError::Usage(message)) => usage_error(&message),
+        Err(error @ ToolError::Failed(_)) => super::end(Err(error), &[], |_| 1),
         Err(ToolError::Version) => ExitCode::SUCCESS,
         Err(ToolError::Exception(exception)) => {
             report(&exception);

@@ -283,7 +283,8 @@ fn pairs(text: &str) -> Result<Vec<(String, String)>, JavaException> {
     })
 }
 
-async fn entries(admin: &Admin, kind: ResourceType, name: &str, all: bool) -> Result<Vec<ConfigEntry>, ToolError> {
+/// The dynamic configs of a resource, or `all` its configs, sorted by name.
+pub async fn entries(admin: &Admin, kind: ResourceType, name: &str, all: bool) -> Result<Vec<ConfigEntry>, ToolError> {
     let resource = ConfigResource { kind, name: name.to_owned() };
     let mut entries = Vec::new();
     for (_, described) in admin.describe_configs(vec![resource], true).await? {
@@ -303,7 +304,7 @@ async fn entries(admin: &Admin, kind: ResourceType, name: &str, all: bool) -> Re
 }
 
 /// The sorted names of the existing resources of a type.
-async fn names(admin: &Admin, kind: ResourceType) -> Result<BTreeSet<String>, ToolError> {
+pub async fn names(admin: &Admin, kind: ResourceType) -> Result<BTreeSet<String>, ToolError> {
     let resources = async |kind| {
         let found = admin.list_config_resources(kind).await;
         found.map(|found| found.into_iter().map(|resource| resource.name))

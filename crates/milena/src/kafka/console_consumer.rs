@@ -1,13 +1,14 @@
-//! kafka-console-consumer.
+//! kafka-console-consumer, and the parts that it has in common with kafka-console-share-consumer.
 
 mod formatter;
 mod reader;
+pub mod share;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use super::options::{Flag, Options};
-use super::{ToolError, end, java, literal_properties, one_of, pairs, properties, read_with, require};
+use super::{JavaException, ToolError, end, java, literal_properties, one_of, pairs, properties, read_with, require};
 use crate::connect::{Connection, Properties, run_client};
 use crate::output::{escape, print, print_error};
 use crate::signal::Signal;
@@ -55,44 +56,26 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
-    end(execute(arguments), FLAGS, |exception| {
-        if exception.class.starts_with(java::OPTIONS) {
-            print_error(&format!("Exception in thread \"main\" {}\n", exception.text()));
-        } else {
-            print_error(&format!("ERROR Unknown error when running consumer: {}\n", exception.text()));
-        }
-        1
-    })
+    end(execute(arguments), FLAGS, report)
+}
+
+fn report(exception: JavaException) -> u8 {
+    if exception.class.starts_with(java::OPTIONS) {
+        print_error(&format!("Exception in thread \"main\" {}\n", exception.text()));
+    } else {
+        print_error(&format!("ERROR Unknown error when running consumer: {}\n", exception.text()));
+    }
+    1
 }
 
 fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read_with(&[], FLAGS, ABOUT, arguments)?;
     check(&options)?;
-    let renamed = [("consumer-property", "command-property"), ("consumer.config", "command-config")];
-    if let Some((old, new)) = renamed.iter().find(|(old, new)| options.has(old) && options.has(new)) {
-        return Err(ToolError::Usage(format!("Options --{old} and --{new} cannot be specified together.")));
-    }
-    for (old, new) in renamed {
-        if options.has(old) {
-            print(&format!(
-                "Option --{old} is deprecated and will be removed in a future version. Use --{new} instead.\n"
-            ));
-        }
-    }
-    let mut settings =
-        properties(&options, &["command-config", "consumer.config"], &["command-property", "consumer-property"])?;
-    check_group(&options, &settings)?;
+    let mut settings = client_settings(&options, "consumer.config")?;
     set_reset(&options, &mut settings)?;
     let config = ConsumeOptions::new(&options)?;
     let formatter = formatter(&options)?;
-    let mut set = |key: &str, value: &str| settings.push((key.to_owned(), value.to_owned()));
-    if let Some(group) = options.value("group")? {
-        set("group.id", group);
-    }
-    set("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default());
-    if let Some(level) = options.value("isolation-level")? {
-        set("isolation.level", level);
-    }
+    settings.extend(options.value("isolation-level")?.map(|level| ("isolation.level".to_owned(), level.to_owned())));
     let connection = Connection::from_properties("console-consumer", settings).map_err(|error| java::config(&error))?;
     // Kafka's tool prints the hint only when it subscribes.
     let protocol = connection.properties().filter(|(key, _)| *key == "group.protocol").last();
@@ -111,11 +94,37 @@ fn execute(arguments: &[String]) -> Result<(), ToolError> {
         }
         outcome
     });
-    print_error(&format!("Processed a total of {} messages\n", reader.read()));
+    print_total(&options, reader.read());
+    outcome
+}
+
+fn print_total(options: &Options, read: u64) {
+    print_error(&format!("Processed a total of {read} messages\n"));
     if options.has("enable-systest-events") {
         print("shutdown_complete\n");
     }
-    outcome
+}
+
+/// The client's properties, with its group and servers. `old_file_option` is the deprecated name of `--command-config`.
+fn client_settings(options: &Options, old_file_option: &str) -> Result<Properties, ToolError> {
+    let renamed = [("consumer-property", "command-property"), (old_file_option, "command-config")];
+    if let Some((old, new)) = renamed.iter().find(|(old, new)| options.has(old) && options.has(new)) {
+        return Err(ToolError::Usage(format!("Options --{old} and --{new} cannot be specified together.")));
+    }
+    for (old, new) in renamed {
+        if options.has(old) {
+            print(&format!(
+                "Option --{old} is deprecated and will be removed in a future version. Use --{new} instead.\n"
+            ));
+        }
+    }
+    let mut settings =
+        properties(options, &["command-config", old_file_option], &["command-property", "consumer-property"])?;
+    check_group(options, &settings, old_file_option)?;
+    for (option, key) in [("group", "group.id"), ("bootstrap-server", "bootstrap.servers")] {
+        settings.extend(options.value(option)?.map(|value| (key.to_owned(), value.to_owned())));
+    }
+    Ok(settings)
 }
 
 /// Rejects incompatible options.
@@ -136,7 +145,7 @@ fn check(options: &Options) -> Result<(), ToolError> {
 }
 
 /// Rejects conflicting group ids, and a group combined with `--partition`.
-fn check_group(options: &Options, properties: &Properties) -> Result<(), ToolError> {
+fn check_group(options: &Options, properties: &Properties, old_file_option: &str) -> Result<(), ToolError> {
     let mut groups: Vec<&str> = properties.iter().filter(|(key, _)| key == "group.id").map(|(_, id)| &**id).collect();
     groups.extend(options.value("group")?);
     groups.sort_unstable();
@@ -151,7 +160,7 @@ fn check_group(options: &Options, properties: &Properties) -> Result<(), ToolErr
             let ids = groups.iter().map(|id| format!("'{}'", escape(id))).collect::<Vec<_>>().join(", ");
             Err(ToolError::Usage(format!(
                 "The group ids provided in different places (directly using '--group', via '--consumer-property', or via \
-                 '--consumer.config') do not match. Detected group ids: {ids}"
+                 '--{old_file_option}') do not match. Detected group ids: {ids}"
             )))
         }
     }

@@ -1,22 +1,22 @@
 //! kafka-consumer-groups: options and actions. `--describe` and `--reset-offsets` are in submodules.
 
-mod describe;
-mod offsets_csv;
-mod reset;
+pub mod describe;
+pub mod offsets_csv;
+pub mod reset;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use milena_client::admin::{GroupListing, TopicPartition};
 use milena_client::{Admin, Error};
 use milena_protocol::ErrorCode;
 
-use super::options::{Flag, OptionError, Options};
-use super::{JavaException, ToolError, connection, end, java, read, reject_combination, require};
+use super::group_tools::{self, check_rule, count, takes_one_of, words};
+use super::options::{Flag, Options};
+use super::{ToolError, java, read, reject_combination, require};
 use crate::connect;
-use crate::output::{Cell, column_width, escape, print, print_error};
+use crate::output::{Cell, column_width, escape, print};
 
 const ABOUT: &str = "This tool helps to list all consumer groups, describe a consumer group, delete consumer group info, \
                      or reset consumer group offsets.";
@@ -57,37 +57,10 @@ const FLAGS: &[Flag] = &[
     Flag::switch("version", "Display Kafka version."),
 ];
 
-/// Options that are valid only with certain actions, as jopt-simple checks them.
-const ONLY_WITH: [(&str, &[&str]); 5] = [
-    ("members", &["describe"]),
-    ("verbose", &["describe"]),
-    ("offsets", &["describe"]),
-    ("state", &["describe", "list"]),
-    ("type", &["list"]),
-];
-
 /// Runs the tool.
 pub fn run(arguments: &[String]) -> ExitCode {
-    let options = match read(FLAGS, ABOUT, arguments).and_then(|options| check(&options).map(|()| options)) {
-        Ok(options) => options,
-        failure => {
-            return end(failure.map(drop), FLAGS, |exception| {
-                print_error(&format!("Exception in thread \"main\" {}\n", exception.text()));
-                1
-            });
-        }
-    };
-    // An illegal argument is a usage error. Any other error is printed, but the exit code is 0.
-    end(execute(&options), FLAGS, |exception| {
-        if exception.class == java::ILLEGAL_ARGUMENT {
-            print_error(&format!("{}\n{}", exception.message, super::options::usage(FLAGS)));
-            return 1;
-        }
-        let (message, text) = exception.caught();
-        print(&format!("\nError: Executing consumer group command failed due to {message}\n"));
-        print_error(&format!("{text}\n"));
-        0
-    })
+    let options = read(FLAGS, ABOUT, arguments).and_then(|options| check(&options).map(|()| options));
+    group_tools::run(("consumer", 0), FLAGS, options, execute)
 }
 
 fn execute(options: &Options) -> Result<(), ToolError> {
@@ -95,73 +68,44 @@ fn execute(options: &Options) -> Result<(), ToolError> {
         print(&java::validate_regex(regex));
         return Ok(());
     }
-    let timeout: i64 = options.number("timeout")?.unwrap_or(30_000);
-    let timeout = Duration::from_millis(timeout.max(0).unsigned_abs());
-    let connection = connection(options, options.value("command-config")?)?.with_timeout(timeout);
+    let connection = group_tools::connection(options)?;
     connect::run(&connection, async |admin| match ACTIONS.iter().find(|action| options.has(action)) {
         Some(&"list") => list(admin, options).await,
         Some(&"describe") => describe::run(admin, options).await,
         Some(&"delete") => delete(admin, options).await,
         Some(&"reset-offsets") => reset::run(admin, options).await,
-        _ => delete_offsets(admin, options).await,
+        _ => {
+            delete_offsets(admin, options.value("group")?.unwrap_or_default(), &options.values("topic"), Vec::new())
+                .await
+        }
     })
 }
 
 fn check(options: &Options) -> Result<(), ToolError> {
-    for (option, with) in ONLY_WITH {
-        if options.has(option) && !with.iter().any(|action| options.has(action)) {
-            return Err(OptionError::unavailable(option).into());
-        }
-    }
+    group_tools::check_available(options)?;
     if !options.has("validate-regex") {
         require(options, &["bootstrap-server"])?;
     }
-    let takes = |action: &str, expected_options: &str| {
-        Err(ToolError::Usage(format!("Option [{action}] takes {expected_options}")))
-    };
-    let scoped = options.has("group") || options.has("all-groups");
-    for action in ["describe", "delete", "reset-offsets"] {
-        if options.has(action) && !scoped {
-            return takes(action, "one of these options: [all-groups], [group]");
-        }
-    }
-    if options.has("describe") {
-        if ["members", "offsets", "state"].iter().filter(|option| options.has(option)).count() > 1 {
-            return takes("describe", "at most one of these options: [members], [offsets], [state]");
-        }
-        if options.value("state")?.is_some() {
-            return Err(ToolError::Usage("Option [describe] does not take a value for [state]".to_owned()));
-        }
+    group_tools::check_describe(options, &["members", "offsets", "state"])?;
+    for action in ["delete", "reset-offsets"] {
+        takes_one_of(options, action, &["all-groups", "group"])?;
     }
     if options.has("delete") && options.has("topic") {
         let message = "The consumer does not support topic-specific offset deletion from a consumer group.";
         return Err(ToolError::Usage(message.to_owned()));
     }
-    if options.has("delete-offsets") && !(options.has("group") && options.has("topic")) {
-        return takes("delete-offsets", "the following options: [group], [topic]");
-    }
+    let is_incomplete = count(options, &["group", "topic"]) < 2;
+    check_rule(options, "delete-offsets", is_incomplete, "takes the following options: [group], [topic]")?;
     if options.has("reset-offsets") {
         reset::check(options)?;
     }
     reject_combination(options, "group", &["all-groups", "list"])?;
     reject_combination(options, "topic", &["list", "describe"])?;
-    if ACTIONS.iter().filter(|action| options.has(action)).count() != 1 {
+    if count(options, &ACTIONS) != 1 {
         let actions = ACTIONS.map(|action| format!("--{action}")).join(", ");
         return Err(ToolError::Usage(format!("Command must include exactly one action: {actions}")));
     }
     Ok(())
-}
-
-/// Parses an option's comma-separated values, each of which must be in `valid`.
-fn words(options: &Options, option: &str, noun: &str, valid: &[&str]) -> Result<Vec<String>, ToolError> {
-    let Some(text) = options.value(option)?.filter(|text| !text.is_empty()) else { return Ok(Vec::new()) };
-    let find = |word: &str| valid.iter().find(|valid| valid.eq_ignore_ascii_case(word.trim()));
-    let words: Option<Vec<String>> = text.split(',').map(|word| find(word).map(|word| (*word).to_owned())).collect();
-    words.ok_or_else(|| {
-        let plural = format!("{}s", noun.trim_end_matches('s'));
-        JavaException::argument(format!("Invalid {noun} list '{text}'. Valid {plural} are: {}", valid.join(", ")))
-            .into()
-    })
 }
 
 /// Lists the consumer groups, sorted by id.
@@ -178,10 +122,7 @@ async fn selected(admin: &Admin, options: &Options) -> Result<Vec<String>, ToolE
     if options.has("all-groups") {
         return Ok(consumer_groups(admin, &[], &[]).await?.into_iter().map(|group| group.id).collect());
     }
-    let mut groups: Vec<String> = options.values("group").into_iter().map(str::to_owned).collect();
-    let mut seen = BTreeSet::new();
-    groups.retain(|group| seen.insert(group.clone()));
-    Ok(groups)
+    Ok(group_tools::named(options))
 }
 
 async fn list(admin: &Admin, options: &Options) -> Result<(), ToolError> {
@@ -217,38 +158,22 @@ fn listing(groups: &[GroupListing], with_type: bool, with_state: bool) -> String
 }
 
 async fn delete(admin: &Admin, options: &Options) -> Result<(), ToolError> {
-    let groups = selected(admin, options).await?;
-    let (mut deleted, mut failed) = (Vec::new(), String::new());
-    for (group, outcome) in admin.delete_groups(&groups).await? {
-        let group = escape(&group);
-        match outcome {
-            Ok(()) => deleted.push(format!("'{group}'")),
-            Err(error) => {
-                let reason = java::exception(&error).text();
-                let _ = writeln!(failed, "* Group '{group}' could not be deleted due to: {reason}");
-            }
-        }
-    }
-    let deleted = deleted.join(", ");
-    if failed.is_empty() {
-        print(&format!("Deletion of requested consumer groups ({deleted}) was successful.\n"));
-        return Ok(());
-    }
-    print(&format!("\nError: Deletion of some consumer groups failed:\n{failed}"));
-    if !deleted.is_empty() {
-        print(&format!("\nThese consumer groups were deleted successfully: {deleted}\n"));
-    }
+    group_tools::delete(admin, "consumer", &selected(admin, options).await?, Vec::new()).await?;
     Ok(())
 }
 
 /// The error, if any, for each partition. Partition -1 represents a topic that could not be described.
 type Deleted = BTreeMap<TopicPartition, Option<String>>;
 
-async fn delete_offsets(admin: &Admin, options: &Options) -> Result<(), ToolError> {
-    let group = options.value("group")?.unwrap_or_default();
+/// Deletes a group's offsets in `partitions` and in `topics`, which can be `topic:0,1`, and prints the outcomes.
+pub async fn delete_offsets(
+    admin: &Admin,
+    group: &str,
+    topics: &[&str],
+    mut partitions: Vec<TopicPartition>,
+) -> Result<(), ToolError> {
     let mut results = Deleted::new();
-    let mut partitions = Vec::new();
-    for topic in options.values("topic") {
+    for &topic in topics {
         match reset::partitions_of(admin, topic).await {
             Ok(found) => partitions.extend(found),
             Err(ToolError::Exception(exception)) if exception.class != java::ILLEGAL_ARGUMENT => {
@@ -345,7 +270,7 @@ mod tests {
             let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
             match Options::parse(FLAGS, &words).map_err(ToolError::from).and_then(|options| check(&options)) {
                 Ok(()) => String::new(),
-                Err(ToolError::Usage(message)) => message,
+                Err(ToolError::Usage(message) | ToolError::Failed(message)) => message,
                 Err(ToolError::Exception(exception)) => exception.message,
                 Err(ToolError::Version | ToolError::Stopped(_)) => {
                     unreachable!("no case passes --version or sends a signal")

@@ -109,7 +109,7 @@ pub fn uncaught(error: ToolError) -> ExitCode {
             print_error(&format!("Exception in thread \"main\" {}\n", exception.caught().1))
         }
         ToolError::Stopped(signal) => return signal.code().into(),
-        ToolError::Usage(_) | ToolError::Version => {}
+        ToolError::Usage(_) | ToolError::Failed(_) | ToolError::Version => {}
     }
     ExitCode::FAILURE
 }

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::io::Write as _;
 
 use milena_client::{ConsumerRecord, ConsumerRecords, TimestampType};
@@ -48,16 +49,17 @@ impl Formatter {
         })
     }
 
-    /// Appends a message, one of `records`, to `out`.
+    /// Appends a message, one of `records`, to `out`. Only share groups count deliveries.
     pub fn write(
         &self,
         records: &ConsumerRecords,
         record: &ConsumerRecord<'_>,
+        delivery_count: Option<i16>,
         out: &mut Vec<u8>,
     ) -> Result<(), JavaException> {
         match self {
             Self::Silent => Ok(()),
-            Self::Columns(columns) => columns.write(records, record, out),
+            Self::Columns(columns) => columns.write(records, record, delivery_count, out),
             Self::Coordinator(coordinator, types) => {
                 let Some(key) = record.key else { return Ok(()) };
                 let text = as_json(*coordinator, types, record.offset, key, record.value)?;
@@ -156,6 +158,7 @@ impl Columns {
         &self,
         records: &ConsumerRecords,
         record: &ConsumerRecord<'_>,
+        delivery_count: Option<i16>,
         out: &mut Vec<u8>,
     ) -> Result<(), JavaException> {
         let kind = match record.timestamp_type {
@@ -163,11 +166,12 @@ impl Columns {
             TimestampType::LogAppendTime => "LogAppendTime",
         };
         let stamp = format_args!("{kind}:{}", record.timestamp);
+        let delivery: &dyn Display = delivery_count.as_ref().map_or(&"NOT_PRESENT", |count| count);
         let columns = [
             (self.timestamp, if record.has_timestamp_type { stamp } else { format_args!("NO_TIMESTAMP") }),
             (self.partition, format_args!("Partition:{}", records.partition())),
             (self.offset, format_args!("Offset:{}", record.offset)),
-            (self.delivery, format_args!("Delivery:NOT_PRESENT")),
+            (self.delivery, format_args!("Delivery:{delivery}")),
             (self.epoch, format_args!("Epoch:NOT_PRESENT")),
         ];
         // The separator depends on whether another column follows.

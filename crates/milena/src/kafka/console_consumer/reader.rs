@@ -26,9 +26,9 @@ pub struct ConsumeOptions {
     partition: Option<i32>,
     offset: SeekTo,
     /// Maximum number of messages.
-    max: u64,
+    pub max: u64,
     /// How long to wait for a message.
-    idle_timeout: Duration,
+    pub idle_timeout: Duration,
     /// Whether to skip messages that cannot be formatted.
     skip: bool,
 }
@@ -136,7 +136,7 @@ impl Reader {
             let limit = self.config.max - *read;
             let printed = writer.print(consumer, &records, limit, |record, text| {
                 *read += 1;
-                match formatter.write(&records, record, text) {
+                match formatter.write(&records, record, None, text) {
                     Err(exception) if skip => {
                         let text = exception.text();
                         print_error(&format!("ERROR Error processing message, skipping this message: {text}\n"));
@@ -225,7 +225,7 @@ fn all(topic: &Topic) -> impl Iterator<Item = TopicPartition> {
 }
 
 /// Logs why the tool stops. The exit code is still 0.
-fn terminate(reason: &str) -> Result<(), ToolError> {
+pub fn terminate(reason: &str) -> Result<(), ToolError> {
     print_error(&format!("ERROR Error processing message, terminating consumer process: {reason}\n"));
     Ok(())
 }

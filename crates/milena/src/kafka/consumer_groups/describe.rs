@@ -130,7 +130,8 @@ async fn offsets_of<'g>(
     Ok(described)
 }
 
-fn number<T: ToString>(number: Option<T>) -> String {
+/// The number, or a dash.
+pub fn number<T: ToString>(number: Option<T>) -> String {
     number.map_or_else(|| "-".to_owned(), |number| number.to_string())
 }
 
@@ -247,7 +248,7 @@ fn members(group: &GroupDescription, verbose: bool) -> String {
 }
 
 /// Formats partitions as `topic:0,1;other:2`.
-fn assignment(partitions: &[TopicPartition]) -> String {
+pub fn assignment(partitions: &[TopicPartition]) -> String {
     let mut topics = BTreeMap::<&str, Vec<i32>>::new();
     for partition in partitions {
         topics.entry(&partition.topic).or_default().push(partition.partition);

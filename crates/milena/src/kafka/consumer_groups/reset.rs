@@ -1,4 +1,4 @@
-//! `--reset-offsets`. Nothing is changed without `--execute`.
+//! `--reset-offsets`. Nothing is changed without `--execute`. The share and Streams tools use the same steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -11,13 +11,13 @@ use milena_inspect::{ParseError, time};
 use milena_protocol::ErrorCode;
 
 use super::super::options::Options;
-use super::super::{JavaException, ToolError, java, reject_combination};
+use super::super::{JavaException, ToolError, group_tools, java};
 use super::offsets_csv::{self, Plan, Row};
 use crate::input::text;
 use crate::output::{Cell, column_width, escape, print, print_data, print_error};
 
 /// The mutually exclusive options that select the new offsets.
-const SCENARIOS: [&str; 8] =
+pub const SCENARIOS: [&str; 8] =
     ["to-offset", "shift-by", "to-datetime", "by-duration", "to-earliest", "to-latest", "to-current", "from-file"];
 
 /// Checks the options of this action.
@@ -34,21 +34,13 @@ pub fn check(options: &Options) -> Result<(), ToolError> {
              current default behavior without prompting.\n",
         );
     }
-    for scenario in SCENARIOS {
-        let others: Vec<&str> = SCENARIOS.into_iter().filter(|other| *other != scenario).collect();
-        reject_combination(options, scenario, &others)?;
-    }
-    Ok(())
+    group_tools::check_exclusive(options, &SCENARIOS)
 }
 
 /// Runs the action. Every group is planned before the first is changed.
 pub async fn run(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     let groups = super::selected(admin, options).await?;
-    let single = options.values("group").len() == 1;
-    let given = match options.value("from-file")? {
-        Some(path) => from_file(admin, Path::new(path), &groups, single).await?,
-        None => Plan::new(),
-    };
+    let given = given_offsets(admin, options, &groups).await?;
     let mut plan = Plan::new();
     for (group, described) in admin.describe_groups(&groups).await? {
         let state = match described {
@@ -56,14 +48,10 @@ pub async fn run(admin: &Admin, options: &Options) -> Result<(), ToolError> {
             Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => "Dead".to_owned(),
             Err(error) => return Err(error.into()),
         };
-        let offsets = if ["Empty", "Dead"].contains(&state.as_str()) {
+        let offsets = if is_inactive(&state) {
             plan_group(admin, options, &group, &given).await?
         } else {
-            print(&format!(
-                "\nError: Assignments can only be reset if the group '{}' is inactive, but the current state is \
-                 {state}.\n",
-                escape(&group)
-            ));
+            report_active(&group, &state);
             BTreeMap::new()
         };
         plan.insert(group, offsets);
@@ -71,14 +59,40 @@ pub async fn run(admin: &Admin, options: &Options) -> Result<(), ToolError> {
     if options.has("execute") {
         commit(admin, &plan).await?;
     }
-    match options.has("export") {
-        true => print_data(&offsets_csv::write(&plan, single)),
-        false => print(&table(&plan)),
-    }
+    print_plan(options, &plan, table);
     Ok(())
 }
 
-async fn commit(admin: &Admin, plan: &Plan) -> Result<(), ToolError> {
+/// Whether a group in this state can be reset.
+pub fn is_inactive(state: &str) -> bool {
+    ["Empty", "Dead"].contains(&state)
+}
+
+/// Prints why a group is not reset.
+pub fn report_active(group: &str, state: &str) {
+    group_tools::print_failure(&format!(
+        "Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."
+    ));
+}
+
+/// The offsets of `--from-file` for these groups.
+pub async fn given_offsets(admin: &Admin, options: &Options, groups: &[String]) -> Result<Plan, ToolError> {
+    match options.value("from-file")? {
+        Some(path) => from_file(admin, Path::new(path), groups, options.values("group").len() == 1).await,
+        None => Ok(Plan::new()),
+    }
+}
+
+/// Prints the plan as a `table`, or as CSV with `--export`.
+pub fn print_plan(options: &Options, plan: &Plan, table: fn(&Plan) -> String) {
+    match options.has("export") {
+        true => print_data(&offsets_csv::write(plan, options.values("group").len() == 1)),
+        false => print(&table(plan)),
+    }
+}
+
+/// Commits the new offsets.
+pub async fn commit(admin: &Admin, plan: &Plan) -> Result<(), ToolError> {
     for (group, offsets) in plan.iter().filter(|(_, offsets)| !offsets.is_empty()) {
         let offsets: Vec<(TopicPartition, CommittedOffset)> =
             offsets.iter().map(|(partition, offset)| (partition.clone(), CommittedOffset::at(*offset))).collect();
@@ -97,9 +111,26 @@ async fn plan_group(
     given: &Plan,
 ) -> Result<BTreeMap<TopicPartition, i64>, ToolError> {
     let partitions = partitions(admin, options, group).await?;
-    check_exist(admin, &partitions).await?;
     let target = target(options, group, given)?;
-    let outcome = reset::plan(admin, group, partitions, &target).await.map_err(|error| match error {
+    let is_relative = matches!(target, ResetTarget::Shift(_) | ResetTarget::Current);
+    let current = if is_relative { committed(admin, group).await? } else { BTreeMap::new() };
+    plan_offsets(admin, &current, partitions, &target).await
+}
+
+/// The committed offsets of a consumer or Streams group.
+pub async fn committed(admin: &Admin, group: &str) -> Result<BTreeMap<TopicPartition, i64>, ToolError> {
+    Ok(milena_inspect::groups::committed(admin, group, "consumer").await?)
+}
+
+/// The new offsets of partitions in which a group has these `current` offsets.
+pub async fn plan_offsets(
+    admin: &Admin,
+    current: &BTreeMap<TopicPartition, i64>,
+    partitions: Vec<TopicPartition>,
+    target: &ResetTarget,
+) -> Result<BTreeMap<TopicPartition, i64>, ToolError> {
+    check_exist(admin, &partitions).await?;
+    let outcome = reset::plan_from(admin, current, partitions, target).await.map_err(|error| match error {
         reset::PlanError::NeverCommitted(partition) => ToolError::from(JavaException::argument(format!(
             "Cannot shift offset for partition {partition} since there is no current committed offset"
         ))),
@@ -123,9 +154,21 @@ async fn partitions(admin: &Admin, options: &Options, group: &str) -> Result<Vec
         let message = "One of the reset scopes should be defined: --all-topics, --topic.";
         return Err(ToolError::Usage(message.to_owned()));
     }
+    named_partitions(admin, options, "topic").await
+}
+
+/// The partitions that the values of an option name.
+pub async fn named_partitions(
+    admin: &Admin,
+    options: &Options,
+    option: &str,
+) -> Result<Vec<TopicPartition>, ToolError> {
     let mut partitions = BTreeSet::new();
-    for topic in options.values("topic") {
-        partitions.extend(partitions_of(admin, topic).await?);
+    for topic in options.values(option) {
+        match partitions_of(admin, topic).await {
+            Err(ToolError::Exception(cause)) => return Err(JavaException { from_future: false, ..cause }.into()),
+            found => partitions.extend(found?),
+        }
     }
     Ok(partitions.into_iter().collect())
 }
@@ -152,7 +195,8 @@ pub async fn partitions_of(admin: &Admin, text: &str) -> Result<Vec<TopicPartiti
     numbers.split(',').map(parse).collect()
 }
 
-async fn check_exist(admin: &Admin, partitions: &[TopicPartition]) -> Result<(), ToolError> {
+/// Fails if a partition does not exist or has no leader.
+pub async fn check_exist(admin: &Admin, partitions: &[TopicPartition]) -> Result<(), ToolError> {
     let topics: BTreeSet<String> = partitions.iter().map(|partition| partition.topic.to_string()).collect();
     let topics: Vec<String> = topics.into_iter().collect();
     let mut known = BTreeMap::new();
@@ -177,7 +221,8 @@ async fn check_exist(admin: &Admin, partitions: &[TopicPartition]) -> Result<(),
     Ok(())
 }
 
-fn target(options: &Options, group: &str, given: &Plan) -> Result<ResetTarget, ToolError> {
+/// The target that the options select for a group. `given` holds the offsets of `--from-file`.
+pub fn target(options: &Options, group: &str, given: &Plan) -> Result<ResetTarget, ToolError> {
     let scenario = SCENARIOS.into_iter().find(|scenario| options.has(scenario));
     let text = |name: &str| Ok::<_, ToolError>(options.value(name)?.unwrap_or_default());
     let bad = |ParseError(message)| ToolError::from(JavaException::new(java::PARSE_EXCEPTION, message));
@@ -237,13 +282,19 @@ async fn from_file(admin: &Admin, path: &Path, groups: &[String], single: bool) 
     Ok(plan)
 }
 
-fn table(plan: &Plan) -> String {
+/// The plan as a table whose columns fit their cells.
+pub fn table(plan: &Plan) -> String {
     let group_width = column_width(15, plan.keys().map(String::as_str));
     let topic_width = column_width(15, plan.values().flat_map(BTreeMap::keys).map(|partition| &*partition.topic));
+    layout(plan, [group_width, topic_width, 0])
+}
+
+/// The plan as a table with these column widths.
+pub fn layout(plan: &Plan, [group_width, topic_width, offset_width]: [usize; 3]) -> String {
     let mut text = String::new();
     let mut line = |cells: [&str; 4]| {
         let [group, topic, partition, offset] = cells.map(Cell);
-        let _ = write!(text, "\n{group:<group_width$} {topic:<topic_width$} {partition:<10} {offset}");
+        let _ = write!(text, "\n{group:<group_width$} {topic:<topic_width$} {partition:<10} {offset:<offset_width$}");
     };
     if !plan.is_empty() {
         line(["GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"]);
