@@ -20,7 +20,7 @@ pub const CONTROLLER_ID: i32 = 100;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The settings of nodes that do not run as in production: short timeouts, and small internal topics.
-const QUICK: [(&str, &str); 9] = [
+const QUICK: [(&str, &str); 10] = [
     ("broker.session.timeout.ms", "6000"),
     ("broker.heartbeat.interval.ms", "1000"),
     ("initial.broker.registration.timeout.ms", "120000"),
@@ -29,6 +29,7 @@ const QUICK: [(&str, &str); 9] = [
     ("auto.leader.rebalance.enable", "false"),
     ("offsets.topic.num.partitions", "3"),
     ("transaction.state.log.num.partitions", "3"),
+    ("share.coordinator.state.topic.num.partitions", "3"),
     ("log.cleaner.dedupe.buffer.size", "4194304"),
 ];
 
@@ -131,6 +132,8 @@ impl Cluster {
             .or_set("controller.quorum.voters", &voters)
             .or_set("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT")
             .or_set("offsets.topic.replication.factor", &self.replication_factor.to_string())
+            .or_set("share.coordinator.state.topic.replication.factor", &self.replication_factor.to_string())
+            .or_set("share.coordinator.state.topic.min.isr", &self.replication_factor.min(2).to_string())
             .or_set("transaction.state.log.replication.factor", &self.replication_factor.to_string())
             .or_set("transaction.state.log.min.isr", &self.replication_factor.min(2).to_string())
     }

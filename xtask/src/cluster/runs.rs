@@ -46,6 +46,8 @@ pub(crate) const RUNS: &[Run] = &[
     Run { is_oldest: true, ..run(Full, Static, &[Kafka], MOSTLY_KAFKA) },
     run(Full, Static, &[Milena], MOSTLY_KAFKA),
     run(Full, Dynamic, COMBINED, MOSTLY_MILENA).only(&["swap", "faults"]),
+    run(Full, Static, COMBINED, &[Milena; 3]).only(&["share"]),
+    run(Full, Static, &[Milena], MOSTLY_MILENA).only(&["share"]),
     // Not with Kafka brokers: after a late retry from an earlier transaction, one can reject the correct next sequence
     // number, which is fatal for librdkafka.
     run(Full, Static, COMBINED, &[Milena; 3]).only(&["partitions"]),

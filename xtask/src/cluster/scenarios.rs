@@ -10,6 +10,7 @@ mod metadata_log;
 mod partitions;
 mod reassignment;
 mod recovery;
+mod share;
 mod stage;
 mod streams;
 mod voter_errors;
@@ -59,6 +60,12 @@ const GROUPS: &[Group] = &[
             Scenario { name: "swap", run: faults::swap, stops: ALL },
             Scenario { name: "faults", run: faults::faults, stops: ALL },
         ],
+    },
+    // Runs only by name, because it needs Go.
+    Group {
+        needs: "three brokers that support share groups",
+        fits: |plan| matches!(plan.shape(), (_, 3)) && !plan.kinds.is_oldest && plan.only.contains(&"share"),
+        scenarios: &[Scenario { name: "share", run: share::run, stops: ALL }],
     },
     Group {
         needs: "three combined nodes",
@@ -120,13 +127,18 @@ const REPLICATION: &[Scenario] = &[
 ];
 
 /// The settings of every broker, besides its rack.
-const BROKER_SETTINGS: [(&str, &str); 9] = [
+const BROKER_SETTINGS: [(&str, &str); 14] = [
     ("replica.selector.class", "org.apache.kafka.common.replica.RackAwareReplicaSelector"),
     ("auto.create.topics.enable", "false"),
     ("group.consumer.min.heartbeat.interval.ms", "500"),
     ("group.consumer.heartbeat.interval.ms", "500"),
-    // Each replica compacts on its own, so the coordinators' topics stay identical only without compaction.
+    ("group.share.min.heartbeat.interval.ms", "500"),
+    ("group.share.heartbeat.interval.ms", "500"),
+    ("group.share.min.session.timeout.ms", "6000"),
+    ("group.share.session.timeout.ms", "6000"),
+    // Each replica compacts on its own, so the coordinators' topics stay identical only without compaction and pruning.
     ("log.cleaner.min.compaction.lag.ms", "86400000"),
+    ("share.coordinator.state.topic.prune.interval.ms", "86400000"),
     ("log.segment.delete.delay.ms", "1000"),
     ("group.streams.min.heartbeat.interval.ms", "500"),
     ("group.streams.heartbeat.interval.ms", "500"),

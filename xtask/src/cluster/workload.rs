@@ -30,9 +30,9 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The client programs, ready to run.
 pub(crate) struct Programs {
-    libs: PathBuf,
+    pub(super) libs: PathBuf,
     classes: tempfile::TempDir,
-    python: String,
+    pub(super) python: String,
 }
 
 impl Programs {
@@ -43,13 +43,13 @@ impl Programs {
         Ok(Self { libs, classes: tempfile::tempdir()?, python: python_with("confluent-kafka")? })
     }
 
-    /// Compiles the Java program with all warnings as errors, and lints and type-checks the Python program.
+    /// Compiles the Java program with all warnings as errors, and lints and type-checks the Python programs.
     pub(crate) fn build(&self) -> Result<()> {
         let mut javac = Command::new("javac");
         javac.args(["-J-XX:TieredStopAtLevel=1", "-Xlint:all", "-Werror", "-cp"]);
         javac.arg(self.libs.join(format!("kafka-clients-{}.jar", oracle::VERSION)));
         tools::run(javac.arg("-d").arg(self.classes.path()).arg(source("Workload.java")))?;
-        lint_python(&self.python, &source("workload.py"))
+        ["workload.py", "share.py"].into_iter().try_for_each(|name| lint_python(&self.python, &source(name)))
     }
 
     fn commands(&self) -> [Command; 2] {
@@ -61,7 +61,7 @@ impl Programs {
     }
 }
 
-fn source(name: &str) -> PathBuf {
+pub(super) fn source(name: &str) -> PathBuf {
     cache::repository().join("compat/cluster").join(name)
 }
 
@@ -207,7 +207,7 @@ fn per_partition(role: &str) -> impl Iterator<Item = (String, usize)> {
     per_library(role).flat_map(|client| (0..ASSIGNMENT.len()).map(move |partition| (client.clone(), partition)))
 }
 
-fn spawn(mut command: Command, log: &Path, lines: Sender<String>) -> Result<Child> {
+pub(super) fn spawn(mut command: Command, log: &Path, lines: Sender<String>) -> Result<Child> {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(log)?);
     let mut child = command.spawn().with_context(|| format!("{command:?}"))?;
     let output = BufReader::new(child.stdout.take().context("its output is piped")?);

@@ -9,4 +9,5 @@ mod groups;
 mod producer;
 mod read;
 mod released_api;
+mod share;
 mod transactions;

@@ -48,6 +48,8 @@ pub enum Resource<'a> {
     Topic(&'a str),
     /// A broker, by id.
     Broker(i32),
+    /// A group, by id.
+    Group(&'a str),
 }
 
 impl Cluster {
@@ -109,6 +111,7 @@ impl Cluster {
         let (kind, name) = match resource {
             Resource::Topic(name) => (2, name.to_owned()),
             Resource::Broker(id) => (4, id.to_string()),
+            Resource::Group(id) => (32, id.to_owned()),
         };
         let config = |(name, value): &(&str, Option<&str>)| {
             let operation = i8::from(value.is_none());
@@ -118,7 +121,7 @@ impl Cluster {
         let body = json!({"resources": [{"resourceType": kind, "resourceName": name, "configs": configs}]});
         wait_for(&format!("the configs of {resource:?}"), || {
             let response = match resource {
-                Resource::Topic(_) => self.call("IncrementalAlterConfigs", 1, &body)?,
+                Resource::Topic(_) | Resource::Group(_) => self.call("IncrementalAlterConfigs", 1, &body)?,
                 Resource::Broker(id) => self.node(id).client()?.call("IncrementalAlterConfigs", 1, &body)?,
             };
             ensure!(response["responses"][0]["errorCode"] == 0, "{response}");
