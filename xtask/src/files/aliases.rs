@@ -69,6 +69,7 @@ pub(super) fn compare_on_kafka(options: &Options, libs: &Path) -> Result<usize> 
 
 /// Runs the tools for share groups, Streams groups and client metrics against two Milenas.
 pub(super) fn compare_group_tools(options: &Options, libs: &Path) -> Result<usize> {
+    groups::check_resets_keep_data(options, binary(options)?)?;
     compare_group_tools_on(options.clone(), binary(options)?, libs)
 }
 
@@ -78,8 +79,7 @@ pub(super) fn compare_group_tools_on_kafka(options: &Options, libs: &Path) -> Re
 }
 
 fn compare_group_tools_on(options: Options, binary: &Path, libs: &Path) -> Result<usize> {
-    let options = groups::SETTINGS.into_iter().fold(options, |options, (key, value)| options.set(key, value));
-    compare_on(&options, binary, libs, groups::prepare, GROUP_RUNS.lines())
+    compare_on(&groups::configure(options), binary, libs, groups::prepare, GROUP_RUNS.lines())
 }
 
 fn compare_on(

@@ -1,15 +1,18 @@
 //! Fixtures for the tools of share and Streams groups. Raw heartbeats give the members fixed ids.
 
+use std::path::Path;
+use std::process::Command;
+
 use anyhow::{Result, ensure};
 use milena_testkit::batch::Batch;
 use milena_testkit::client::RawClient;
 use milena_testkit::cluster::wait_for;
-use milena_testkit::server::Server;
+use milena_testkit::server::{Options, Server};
 use milena_testkit::wire;
 use serde_json::{Value, json};
 
 /// Members outlive a run without heartbeats, and get their assignments without delay.
-pub(super) const SETTINGS: [(&str, &str); 12] = [
+const SETTINGS: [(&str, &str); 12] = [
     ("group.share.session.timeout.ms", "3600000"),
     ("group.share.max.session.timeout.ms", "3600000"),
     ("group.share.heartbeat.interval.ms", "100"),
@@ -29,6 +32,32 @@ pub(super) const SETTINGS: [(&str, &str); 12] = [
 
 const TOPIC: &str = "lines";
 const MEMBER: &str = "a-member-with-a-long-id";
+
+pub(super) fn configure(options: Options) -> Options {
+    SETTINGS.into_iter().fold(options, |options, (key, value)| options.set(key, value))
+}
+
+/// Checks the resets in which Milena's tools deliberately differ from Kafka's.
+pub(super) fn check_resets_keep_data(options: &Options, binary: &Path) -> Result<()> {
+    let server = configure(options.clone()).start()?;
+    prepare(&server)?;
+    let leave = json!({"groupId": "busy", "memberId": MEMBER, "memberEpoch": -1});
+    succeed(&mut server.client()?, ("ShareGroupHeartbeat", 1), &leave, "")?;
+    let at = format!("--bootstrap-server={}", server.addr());
+    let run = |line: &str| crate::tools::output(Command::new(binary).args(line.split(' ')).arg(&at));
+    let state = || anyhow::Ok([run("kafka-topics --list")?, run("kafka-share-groups --describe --group busy")?]);
+    let before = state()?;
+    for reset in [
+        "kafka-share-groups --group busy --all-topics --to-current",
+        "kafka-streams-groups --group idle --input-topic old-custom --to-earliest --delete-all-internal-topics",
+        "kafka-streams-groups --group idle --all-input-topics --to-earliest --delete-internal-topic lines",
+    ] {
+        run(&format!("{reset} --reset-offsets --execute"))?;
+        let after = state()?;
+        ensure!(after == before, "{reset} has changed {before:?} to {after:?}");
+    }
+    Ok(())
+}
 
 /// Creates the topic `lines` with three records in the first of two partitions, the share group `busy` and the Streams
 /// group `app` with one member each, and the empty Streams groups `idle` and `old`.

@@ -119,7 +119,12 @@ async fn reset_offsets(admin: &Admin, options: &Options) -> Result<(), ToolError
     if options.has("all-topics") || options.has("to-current") {
         for (partition, offset) in admin.share_offsets(&group).await? {
             current.extend(offset.start_offset.map(|start| (partition.clone(), start)));
-            partitions.extend(options.has("all-topics").then_some(partition));
+            if options.has("to-current") && offset.start_offset.is_none() {
+                // The plan would fall back to the latest offset, and so skip the backlog.
+                partitions.retain(|named| *named != partition);
+            } else if options.has("all-topics") {
+                partitions.push(partition);
+            }
         }
     }
     let offsets = reset::plan_offsets(admin, &current, partitions, &reset::target(options, &group, &given)?).await?;

@@ -68,14 +68,19 @@ fn is_source(group: &StreamsGroupDescription, topic: &str) -> bool {
     group.subtopologies.iter().flat_map(|part| &part.source_topics).any(|source| source == topic)
 }
 
+/// Decides by the name, so that topics of an earlier topology count too.
+fn is_internal(group: &StreamsGroupDescription, topic: &str) -> bool {
+    let suffix = Regex::new(INTERNAL_SUFFIX).expect("the expression is valid");
+    topic.starts_with(&format!("{}-", group.id)) && suffix.is_match(topic) && !is_source(group, topic)
+}
+
 /// The internal topics that are safe to delete. A member can declare any topic as internal, so the name must fit too.
 fn internal_topics(group: &StreamsGroupDescription) -> Vec<String> {
-    let suffix = Regex::new(INTERNAL_SUFFIX).expect("the expression is valid");
     let parts = group.subtopologies.iter();
     let declared = parts.flat_map(|part| part.repartition_source_topics.iter().chain(&part.changelog_topics));
     let (id, mut topics) = (&group.id, BTreeSet::new());
     for topic in declared.filter(|topic| !is_source(group, topic)) {
-        if topic.starts_with(&format!("{id}-")) && suffix.is_match(topic) {
+        if is_internal(group, topic) {
             topics.insert(topic.clone());
         } else {
             print_failure(&format!(
@@ -122,6 +127,10 @@ pub async fn reset_offsets(admin: &Admin, options: &Options) -> Result<(), ToolE
         let committed = reset::committed(admin, &id).await?;
         let partitions = partitions_to_reset(admin, options, &id, &committed).await?;
         let offsets = reset::plan_offsets(admin, &committed, partitions, &reset::target(options, &id, &given)?).await?;
+        if offsets.is_empty() && !options.has("all-input-topics") {
+            // The reset was rejected. Without it, the application would not rebuild the state in its internal topics.
+            inactive.retain(|group| group.id != id);
+        }
         plan.insert(id, offsets);
     }
     if options.has("execute") {
@@ -161,7 +170,12 @@ async fn delete_after_reset(admin: &Admin, options: &Options, group: &StreamsGro
         true => internal_topics(group),
         false => options.values("delete-internal-topic").into_iter().map(str::to_owned).collect(),
     };
-    if !topics.is_empty()
+    if let Some(topic) = topics.iter().find(|topic| !is_internal(group, topic)) {
+        print_failure(&format!(
+            "No topic was deleted, because '{topic}' is not an internal topic of the group '{}'.",
+            group.id
+        ));
+    } else if !topics.is_empty()
         && let Some((_, error)) = delete_topics(admin, &topics).await?.first()
     {
         let reason = match error.code() {
