@@ -2,7 +2,7 @@
 //!
 //! `member` heartbeats in a background task, `routes` maps the assignment to leaders, and `session` keeps one request in
 //! flight per broker. `acquired` decodes the fetched records, and `acknowledgements` encodes their outcomes. A fetch locks
-//! records, so nothing is fetched ahead of the caller.
+//! records, so one starts only while the caller waits and nothing is buffered.
 
 mod acknowledgements;
 mod acquired;
@@ -164,8 +164,15 @@ impl ShareConsumer {
 
     fn poll_recv(&mut self, cx: &mut Context<'_>) -> Poll<Result<ShareRecords, Error>> {
         self.context.client.check_open()?;
-        self.member.poll(cx)?;
+        let has_left = self.member.poll(cx)?;
         self.poll_sessions(cx);
+        if has_left {
+            for session in self.sessions.values_mut() {
+                session.fail(ErrorCode::SHARE_SESSION_NOT_FOUND.into(), &mut self.inbox);
+            }
+            // Registers the waker with the backoffs.
+            self.poll_sessions(cx);
+        }
         let next = self.next_records();
         if next.is_none() {
             for (broker, partitions) in self.routes.poll(&self.member.assignment(), cx)? {
@@ -189,6 +196,9 @@ impl ShareConsumer {
                 Ok(acquired) => acquired,
                 Err(error) => return Some(Err(error)),
             };
+            if let Some(lock_timeout) = self.inbox.lock_timeout {
+                acquired.discard_expired(lock_timeout);
+            }
             let mut skipped = Vec::new();
             let next = acquired.next(&mut self.decoder, &mut skipped);
             if !skipped.is_empty() {

@@ -139,7 +139,7 @@ async fn cancelled_calls_lose_no_record_and_markers_are_acknowledged_as_gaps() {
         transaction.send(&Record::to(&queue.name).value("job")).await.unwrap();
         transaction.commit().await.unwrap();
     }
-    let (mut consumer, mut seen) = (queue.member(|builder| builder.max_records(3)), Vec::new());
+    let (mut consumer, mut seen) = (queue.member(|builder| builder.set("fetch.max.bytes", "0").unwrap()), Vec::new());
     eventually(async || {
         // Each call is polled once and dropped.
         tokio::select! {
@@ -182,6 +182,24 @@ async fn a_member_that_stops_polling_leaves_and_rejoins_with_its_new_subscriptio
     admin.alter_share_offsets(&queue.name, &[(other.partition(), 0)]).await.unwrap();
     consumer.subscribe([&other.name]).unwrap();
     assert_eq!(next(&mut consumer).await.topic(), other.name);
+    let mut results = consumer.commit().await.into_iter();
+    assert!(
+        results.any(|(partition, result)| partition == queue.partition() && result.is_err()),
+        "its session has ended"
+    );
+}
+
+#[tokio::test]
+async fn buffered_first_deliveries_are_discarded_when_their_lock_expires() {
+    let options = milena::testing::Broker::options().set("group.share.min.record.lock.duration.ms", "1000");
+    let broker = options.set("group.share.record.lock.duration.ms", "1000").start();
+    let queue = Queue::new(Client::builder().bootstrap_servers(&broker.bootstrap_servers()).build().unwrap()).await;
+    queue.write(2).await;
+    let mut consumer = queue.member(|builder| explicit(builder).max_records(1));
+    next(&mut consumer).await;
+    tokio::time::sleep(consumer.lock_timeout().unwrap()).await;
+    let records = next(&mut consumer).await;
+    assert!(records.delivery_count(offsets(&records)[0]) > Some(1));
 }
 
 #[tokio::test]

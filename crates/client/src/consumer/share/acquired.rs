@@ -4,9 +4,11 @@
 use std::collections::VecDeque;
 use std::ops::Deref;
 use std::sync::Weak;
+use std::time::Duration;
 
 use bytes::Bytes;
 use milena_protocol::messages::share_fetch_response::AcquiredRecords;
+use tokio::time::Instant;
 
 use super::ShareContext;
 use super::acknowledgements::{AcknowledgeType, OffsetRun};
@@ -66,16 +68,25 @@ impl<'a> IntoIterator for &'a ShareRecords {
 /// One partition of a ShareFetch response.
 pub(super) struct Acquired {
     pub(super) origin: Origin,
+    received: Instant,
     batches: Range,
     /// The acquired offsets that were neither returned nor skipped yet, in ascending order.
     offsets: VecDeque<AcquiredRecords>,
 }
 
 impl Acquired {
-    pub(super) fn new(origin: Origin, batches: Bytes, mut offsets: Vec<AcquiredRecords>) -> Self {
+    pub(super) fn new(origin: Origin, received: Instant, batches: Bytes, mut offsets: Vec<AcquiredRecords>) -> Self {
         offsets.retain(|range| range.first_offset <= range.last_offset && range.last_offset < i64::MAX);
         offsets.sort_unstable_by_key(|range| range.first_offset);
-        Self { origin, batches: Range::unchecked(batches), offsets: offsets.into() }
+        Self { origin, received, batches: Range::unchecked(batches), offsets: offsets.into() }
+    }
+
+    /// Discards first deliveries whose lock has expired, because another member may hold them by now. A later delivery is
+    /// kept: it may have been the last, and the record would then never be processed.
+    pub(super) fn discard_expired(&mut self, lock_timeout: Duration) {
+        if self.received.elapsed() >= lock_timeout {
+            self.offsets.retain(|range| range.delivery_count > 1);
+        }
     }
 
     /// Decodes the next records, or returns `None` at the end. Adds the acquired offsets that it passes over to `skipped`.

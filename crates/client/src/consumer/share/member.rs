@@ -31,6 +31,7 @@ struct MemberState {
     waker: Option<Waker>,
     /// The time of the first heartbeat after the application's last activity.
     idle_since: Option<Instant>,
+    has_left: bool,
 }
 
 /// The consumer's handle to its heartbeat task.
@@ -56,8 +57,9 @@ impl ShareMember {
         self.heartbeats.state.lock().idle_since = None;
     }
 
-    /// Starts the heartbeat task unless it is running, or returns the error that has ended it.
-    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Result<(), Error> {
+    /// Starts the heartbeat task unless it is running, or returns the error that has ended it. Returns `true` if the
+    /// member had left the group for lack of polls.
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Result<bool, Error> {
         if self.heartbeats.topics.is_empty() {
             return Err(Error::NothingAssigned);
         }
@@ -65,7 +67,9 @@ impl ShareMember {
         self.record_activity();
         loop {
             let task = self.task.get_or_insert_with(|| AbortOnDrop::spawn(self.heartbeats.clone().run()));
-            let Poll::Ready(ended) = Pin::new(task).poll(cx) else { return Ok(()) };
+            let Poll::Ready(ended) = Pin::new(task).poll(cx) else {
+                return Ok(std::mem::take(&mut self.heartbeats.state.lock().has_left));
+            };
             self.task = None;
             ended?;
         }
@@ -119,6 +123,9 @@ impl Heartbeats {
             };
             if self.wake_consumer() > self.context.config.max_poll_interval {
                 tracing::warn!("leaving the share group, because max.poll.interval.ms has passed without a poll");
+                // The brokers end the sessions with their connections, and release the records.
+                self.context.connections.release(|_| true);
+                self.state.lock().has_left = true;
                 self.leave().await;
                 return Ok(());
             }

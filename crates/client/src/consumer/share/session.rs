@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use milena_protocol::ErrorCode;
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep};
 
 use super::ShareContext;
 use super::acknowledgements::{Acknowledgements, OffsetRun};
@@ -66,6 +66,8 @@ pub(super) struct ShareSession {
     /// Delays fetches, but not acknowledgements.
     backoff: Option<Pin<Box<Sleep>>>,
     failures: u32,
+    /// When the current series of fetches with errors began.
+    failing_since: Option<Instant>,
 }
 
 impl ShareSession {
@@ -81,6 +83,7 @@ impl ShareSession {
             in_flight: None,
             backoff: None,
             failures: 0,
+            failing_since: None,
         }
     }
 
@@ -156,6 +159,7 @@ impl ShareSession {
             inbox.record_result(&partition, result.unwrap_or_else(|| Err(ErrorCode::INVALID_RECORD_STATE.into())));
         }
         let client = &self.context.client;
+        let is_fetch = !response.fetched.is_empty();
         let (mut has_records, mut has_errors, mut hints) = (false, false, Vec::new());
         for partition in &self.partitions {
             let name = &partition.name;
@@ -167,7 +171,7 @@ impl ShareSession {
                 if let Some(topic) = client.known().topic(&name.topic) {
                     hints.extend(LeaderHint::new(topic, name.partition, fetched.leader, fetched.leader_epoch));
                 }
-                if !is_transient(&error) {
+                if !is_transient(&error, self.keeps_failing()) {
                     let cause = Box::new(error);
                     inbox.fetched.push_back(Err(Error::Partition { partition: name.clone(), offset: None, cause }));
                 }
@@ -175,11 +179,14 @@ impl ShareSession {
                 has_records = true;
                 let (consumer, partition) = (Arc::downgrade(&self.context), partition.clone());
                 let origin = Origin { consumer, broker: self.broker, generation: self.generation, partition };
-                inbox.fetched.push_back(Ok(Acquired::new(origin, fetched.batches, fetched.acquired)));
+                inbox.fetched.push_back(Ok(Acquired::new(origin, fetched.received, fetched.batches, fetched.acquired)));
             }
         }
         if !hints.is_empty() {
             client.apply_leader_hints(&hints, &response.endpoints);
+        }
+        if is_fetch {
+            self.failing_since = has_errors.then(|| self.failing_since.unwrap_or_else(Instant::now));
         }
         if has_errors && !has_records {
             self.back_off();
@@ -189,7 +196,7 @@ impl ShareSession {
     }
 
     /// Abandons the session. Closing its connection makes the broker release the records.
-    fn fail(&mut self, error: Error, inbox: &mut Inbox) {
+    pub(super) fn fail(&mut self, error: Error, inbox: &mut Inbox) {
         tracing::debug!(broker = self.broker, %error, "the share session was lost");
         let client = &self.context.client;
         self.context.connections.release(|node| node == Node::Broker(self.broker));
@@ -201,12 +208,19 @@ impl ShareSession {
             inbox.record_result(&partition, Err(error.clone()));
         }
         inbox.fetched.retain(|fetched| !fetched.as_ref().is_ok_and(|acquired| acquired.origin.broker == self.broker));
-        if !is_transient(&error) {
-            inbox.fetched.push_back(Err(error));
+        if !is_transient(&error, self.keeps_failing()) {
+            inbox.fetched.push_back(Err(error.clone()));
         }
+        self.in_flight = None;
+        // Time without a connection does not count.
+        self.failing_since = error.code().map(|_| self.failing_since.unwrap_or_else(Instant::now));
         self.generation += 1;
         self.epoch = OPEN_EPOCH;
         self.back_off();
+    }
+
+    fn keeps_failing(&self) -> bool {
+        self.failing_since.is_some_and(|since| since.elapsed() >= self.context.client.config().request_timeout)
     }
 
     fn back_off(&mut self) {
@@ -215,9 +229,25 @@ impl ShareSession {
     }
 }
 
-/// Whether a fetch is retried without an error for the application. Brokers return the two codes while a share
-/// partition's state is unavailable or is being replaced.
-fn is_transient(error: &Error) -> bool {
-    error.is_retriable_at_new_leader()
-        || matches!(error.code(), Some(ErrorCode::UNKNOWN_SERVER_ERROR | ErrorCode::FENCED_STATE_EPOCH))
+/// Whether a fetch is retried without an error for the application.
+fn is_transient(error: &Error, keeps_failing: bool) -> bool {
+    match error.code() {
+        Some(ErrorCode::CORRUPT_MESSAGE) => false,
+        // Brokers return these while a share partition's state is unavailable or is being replaced.
+        Some(ErrorCode::UNKNOWN_SERVER_ERROR | ErrorCode::FENCED_STATE_EPOCH) => !keeps_failing,
+        _ => error.is_retriable_at_new_leader(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn corruption_and_lasting_server_errors_reach_the_application() {
+        let retried = |code: ErrorCode| [false, true].map(|keeps_failing| is_transient(&code.into(), keeps_failing));
+        assert_eq!(retried(ErrorCode::CORRUPT_MESSAGE), [false, false]);
+        assert_eq!(retried(ErrorCode::UNKNOWN_SERVER_ERROR), [true, false]);
+        assert_eq!(retried(ErrorCode::NOT_LEADER_OR_FOLLOWER), [true, true]);
+    }
 }

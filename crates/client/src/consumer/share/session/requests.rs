@@ -11,6 +11,7 @@ use milena_protocol::messages::share_fetch_response::AcquiredRecords;
 use milena_protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
 use milena_protocol::{ErrorCode, Records, Request, Uuid};
 use rustc_hash::FxHashMap;
+use tokio::time::Instant;
 
 use crate::call::Target;
 use crate::connection::Reply;
@@ -40,6 +41,7 @@ pub(super) struct FetchedPartition {
     pub(super) result: Result<(), Error>,
     pub(super) leader: i32,
     pub(super) leader_epoch: i32,
+    pub(super) received: Instant,
     pub(super) batches: Bytes,
     pub(super) acquired: Vec<AcquiredRecords>,
 }
@@ -68,7 +70,8 @@ impl SessionRequest {
             share_session_epoch: self.epoch,
             max_wait_ms: config.max_wait_ms,
             min_bytes: config.min_bytes,
-            max_bytes: config.max_bytes,
+            // With 0, a broker responds at once and without records.
+            max_bytes: config.max_bytes.max(1),
             max_records,
             batch_size: max_records,
             share_acquire_mode: is_limited.into(),
@@ -95,6 +98,7 @@ impl SessionRequest {
             nodes.map(|node| Broker::new(node.node_id, &node.host, node.port, node.rack.as_deref())).collect();
         let mut read =
             SessionResponse { lock_timeout_ms: response.acquisition_lock_timeout_ms, endpoints, ..Default::default() };
+        let received = Instant::now();
         for topic in response.responses {
             for data in topic.partitions {
                 let key = (topic.topic_id, data.partition_index);
@@ -106,6 +110,7 @@ impl SessionRequest {
                     result: check(data.error_code, data.error_message.as_deref()),
                     leader: data.current_leader.leader_id,
                     leader_epoch: data.current_leader.leader_epoch,
+                    received,
                     batches: reply.frame().slice_ref(batches),
                     acquired: data.acquired_records,
                 };
