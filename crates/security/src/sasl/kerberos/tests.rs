@@ -259,3 +259,14 @@ fn damaged_tokens_cause_no_panic_and_change_no_user() {
         acceptor.step(&mut None, &gss::frame(gss::AP_REQ, &der::message(Tag::ApReq, &fields))).is_ok()
     });
 }
+
+#[test]
+fn a_length_that_overflows_is_rejected() {
+    let (acceptor, _file) = acceptor(&Key::random(&TYPES[0]));
+    // With wrapping addition, this value ends where it begins.
+    let value = [&[4, 0x88][..], &(-10_i64).to_be_bytes()].concat();
+    let request = der::tagged(der::APPLICATION_0 | Tag::ApReq as u8, &value);
+    for token in [[&[der::APPLICATION_0, 0x80][..], &value].concat(), gss::frame(gss::AP_REQ, &request)] {
+        assert!(acceptor.step(&mut None, &token).is_err());
+    }
+}
