@@ -12,7 +12,7 @@ use crate::properties::{Properties, SecurityError, read_file};
 use crate::store::Stores;
 use crate::tls::default_provider;
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_BODY_BYTES: u64 = 1 << 20;
 
 pub(super) enum Endpoint {
