@@ -7,7 +7,7 @@ use milena_security::sasl::{ScramAccount, ScramCredential};
 use milena_security::{ListenerSpec, Protocol, SecuredListener};
 
 const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/security/tests/data/unprotected.p12");
-const MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+const PACKAGE: &str = "org.apache.kafka.common.security";
 
 fn listener(tls: bool, settings: &[(&str, &str)]) -> Option<SecuredListener> {
     let spec = ListenerSpec { name: "L".into(), protocol: Protocol { tls, sasl: !tls }, accepts: true, target: None };
@@ -19,7 +19,9 @@ fn listener(tls: bool, settings: &[(&str, &str)]) -> Option<SecuredListener> {
 
 fn sasl(mechanism: &str, options: &str) -> Option<SecuredListener> {
     let key = format!("listener.name.l.{}.sasl.jaas.config", mechanism.to_lowercase());
-    listener(false, &[("sasl.enabled.mechanisms", mechanism), (&key, &format!("{MODULE} {options}"))])
+    let module = if mechanism == "OAUTHBEARER" { "oauthbearer.OAuthBearer" } else { "plain.Plain" };
+    let jaas = format!("{PACKAGE}.{module}LoginModule required {options}");
+    listener(false, &[("sasl.enabled.mechanisms", mechanism), (&key, &jaas)])
 }
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

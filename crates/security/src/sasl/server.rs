@@ -160,6 +160,9 @@ impl SaslServer {
         }
         match mechanism {
             Mechanism::OAuthBearer if UnsecuredValidator::is_selected(&scoped) => {
+                if !modules[0].is_for(mechanism) {
+                    return Err(scoped.error(source, "OAUTHBEARER needs OAuthBearerLoginModule"));
+                }
                 self.unsecured = Some(UnsecuredValidator::new(options)?)
             }
             Mechanism::OAuthBearer => self.validator = Some(Validator::new(&scoped, &options)?),

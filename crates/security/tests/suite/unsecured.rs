@@ -9,7 +9,7 @@ use milena_security::{ClientSecurity, Protocol};
 
 use crate::sasl::run;
 use crate::seeded::{assert_mixed, mutate, rounds};
-use crate::{node, properties};
+use crate::{assert_invalid, node, properties};
 
 const JAAS: &str = "sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";
 
@@ -55,4 +55,11 @@ fn only_a_well_formed_token_without_a_signature_logs_in() {
     assert!(logs_in("none", claims.as_bytes(), "") && !logs_in("none", claims.replace("09", "10").as_bytes(), ""));
     assert!(!logs_in("RS256", claims.as_bytes(), "") && !logs_in("none", claims.as_bytes(), "AA"));
     assert_mixed(rounds(1000).map(|mut rng| logs_in("none", &mutate(&mut rng, claims.as_bytes()), "")));
+}
+
+#[test]
+fn the_login_module_of_another_mechanism_does_not_enable_unsigned_tokens() {
+    let jaas = JAAS.replace("oauthbearer.OAuthBearer", "plain.Plain");
+    let settings = format!("sasl.enabled.mechanisms=OAUTHBEARER|listener.name.l.oauthbearer.{jaas};");
+    assert_invalid("SASL_PLAINTEXT", &settings, "needs OAuthBearerLoginModule");
 }
