@@ -74,6 +74,9 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     }
     let may_format = sources.config.is_none();
     let (config, defaults) = configure(arguments, sources)?;
+    if arguments.secure {
+        secure::check(&config)?;
+    }
     let monitor = Monitor::new(&config);
     let mut http = HttpServers::start(&[(&config, &monitor)], &defaults)?;
     let join = |at| member::prepare_to_join(&config, at).with_context(|| format!("--join {at}"));

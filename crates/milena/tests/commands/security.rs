@@ -265,3 +265,14 @@ fn doctor_warns_of_certificates_and_open_listeners() {
         assert!(report.contains(&format!("listener L: {problem}")) && !report.contains("listener C"), "{report}");
     }
 }
+
+#[test]
+fn doctor_warns_of_unsigned_tokens() {
+    let files = Files::new();
+    let jaas = "sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;";
+    files
+        .format_single("SASL_SSL", &format!("sasl.enabled.mechanisms=OAUTHBEARER\nlistener.name.l.oauthbearer.{jaas}"));
+    let doctor = format!("doctor --config {}/1.properties -o json", files.0.path().display());
+    let report = String::from_utf8(command(&at("127.0.0.1:0"), &doctor).output().unwrap().stdout).unwrap();
+    assert!(report.contains("listener L: it accepts unsigned OAuth tokens"), "{report}");
+}

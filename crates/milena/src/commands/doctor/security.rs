@@ -20,8 +20,8 @@ pub(super) fn check(config: &BrokerConfig, security: &NodeSecurity, findings: &m
         let mut warn = |problem: String, advice: &str| {
             findings.add(Level::Warning, "security", format!("listener {}: {problem}", listener.name), advice);
         };
-        let tls = match security.listener(&listener.name) {
-            Ok(secured) => secured.and_then(|secured| secured.tls()),
+        let secured = match security.listener(&listener.name) {
+            Ok(secured) => secured,
             Err(error) => {
                 warn(error.to_string(), "The listener stays closed, so the node can run only on its own.");
                 continue;
@@ -31,6 +31,11 @@ pub(super) fn check(config: &BrokerConfig, security: &NodeSecurity, findings: &m
             let advice = "Use SASL or ssl.client.auth=required, unless the network is trusted. See `docs/security.md`.";
             warn("it accepts connections from the network without authentication".to_owned(), advice);
         }
+        if secured.as_ref().and_then(|secured| secured.sasl()).is_some_and(|sasl| sasl.accepts_unsigned_tokens()) {
+            let advice = "Set a JWKS URL and the validating callback handler. See `docs/security.md`.";
+            warn("it accepts unsigned OAuth tokens, so any client can log in as any user".to_owned(), advice);
+        }
+        let tls = secured.and_then(|secured| secured.tls());
         let Some(certificate) = tls.as_ref().map(|tls| &tls.certificate) else { continue };
         if let Some(problem) = expiry(&certificate.validity, RealClock::new().now_ms() / 1000) {
             warn(format!("its certificate {problem}"), "Replace the key store. A running node loads the new file.");

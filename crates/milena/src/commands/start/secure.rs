@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
 use milena::local_cluster::{format, is_empty, replication_defaults};
+use milena_config::BrokerConfig;
 use milena_config::effect::STANDARD_AUTHORIZER;
 use milena_format::{QuorumMode, parse_scram};
 use milena_io::{RealRng, Rng};
@@ -38,6 +39,16 @@ pub(super) fn prepare(sources: &mut settings::Arguments) -> Result<()> {
         ensure!(is_same, "{} has another address than {listen}: edit it, and omit --listen", file.display());
     }
     print_line(format_args!("milena: connect as admin with --command-config {dir}/admin.properties"));
+    Ok(())
+}
+
+/// Rejects an open node. Its settings may come from another setup's file, or from the environment.
+pub(super) fn check(config: &BrokerConfig) -> Result<()> {
+    const ADVICE: &str = "use --config to start with these settings";
+    for listener in config.listeners() {
+        ensure!(listener.protocol.has_tls(), "--secure: listener {} has no TLS; {ADVICE}", listener.name);
+    }
+    ensure!(config.has_authorizer(), "--secure: authorizer.class.name is not set; {ADVICE}");
     Ok(())
 }
 

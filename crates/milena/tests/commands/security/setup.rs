@@ -23,6 +23,9 @@ fn one_command_sets_up_tls_an_admin_and_acls() {
 
     start("--listen localhost:1").exits(1, "has another address");
     start("--data-dir milena-secure/data").exits(1, "needs an empty --data-dir");
+    start("--override listener.security.protocol.map=CLIENT:PLAINTEXT,CONTROLLER:SSL,BROKER:SSL")
+        .exits(1, "listener CLIENT has no TLS");
+    start("--override authorizer.class.name=").exits(1, "authorizer.class.name is not set");
     let _node = start(&format!("--listen {address}")).ready();
     expect(&server, &format!("topic list {admin}"), 0, "orders");
     let settings = fs::read_to_string(dir.join("admin.properties")).unwrap();
