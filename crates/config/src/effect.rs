@@ -119,7 +119,7 @@ pub fn check_changes(config: &BrokerConfig, existing: &Overrides, changes: &[Cha
         let Some(definition) = definition_of(name) else { return false };
         // A stricter rule or a revoked password must not seem to be in force.
         if definition.effective && is_security(definition.name) && secures_listener(config, name) {
-            let is_unchanged = [existing, config.statics()].iter().any(|known| known.get(name) == set.get(name));
+            let is_unchanged = existing.get(name).or(config.statics().get(name)) == set.get(name);
             return !applies_dynamically(definition) && !is_unchanged;
         }
         let only_kafka_applies = match listener_base(name) {
@@ -137,6 +137,19 @@ mod tests {
     use std::path::Path;
 
     use super::*;
+
+    #[test]
+    fn a_stored_security_setting_cannot_change_to_the_static_value() {
+        const KEY: &str = "ssl.client.auth";
+        let mut settings = Settings::new();
+        for text in ["listeners=SSL://localhost:1", "inter.broker.listener.name=SSL", "ssl.client.auth=required"] {
+            settings.override_flag(text).unwrap();
+        }
+        let config = BrokerConfig::load(&settings).unwrap();
+        let changes = [Change { name: KEY.to_owned(), value: Some("required".to_owned()) }];
+        assert!(check_changes(&config, &Overrides::new(), &changes).is_ok());
+        assert!(check_changes(&config, &Overrides::from([(KEY.to_owned(), "none".to_owned())]), &changes).is_err());
+    }
 
     #[test]
     fn with_sasl_client_auth_has_an_effect_only_with_a_prefix() {
