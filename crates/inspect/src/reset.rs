@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use milena_client::admin::{OffsetSpec, TopicPartition};
 use milena_client::{Admin, Error};
 
-use crate::groups;
 use crate::time::Position;
 
 /// The target of a reset.
@@ -54,20 +53,6 @@ pub enum PlanError {
     /// A request failed or timed out.
     #[error(transparent)]
     Client(#[from] Error),
-}
-
-/// Computes the new offsets of a consumer group without committing them.
-pub async fn plan(
-    admin: &Admin,
-    group: &str,
-    partitions: Vec<TopicPartition>,
-    target: &ResetTarget,
-) -> Result<Outcome, PlanError> {
-    let committed = match target {
-        ResetTarget::Shift(_) | ResetTarget::Current => groups::committed(admin, group, "consumer").await?,
-        _ => BTreeMap::new(),
-    };
-    plan_from(admin, &committed, partitions, target).await
 }
 
 /// Computes the new offsets of a group of any type from its `committed` offsets.

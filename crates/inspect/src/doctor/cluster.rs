@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use milena_client::admin::{
-    BrokerDescription, ConfigResource, Outcomes, ProducerState, QuorumDescription, ResourceType, TopicDescription,
-    TopicPartition, TransactionFilter,
+    BrokerDescription, ConfigResource, GroupListing, Outcomes, ProducerState, QuorumDescription, ResourceType,
+    TopicDescription, TopicPartition, TransactionFilter,
 };
 use milena_client::{Admin, Error};
 use tokio::net::{TcpStream, lookup_host};
@@ -65,10 +65,15 @@ pub async fn check(admin: &Admin, findings: &mut Findings) -> Result<(), Error> 
             throttles(admin, &topics, findings).await;
             let rejecting = writes::check(admin, &reachable, &topics, findings).await;
             let factors = replication_factors(admin, &reachable).await;
+            let listed = admin.list_groups(&[], &[]).await;
+            let has_share_groups = listed.iter().flatten().any(|group| group.kind.eq_ignore_ascii_case("share"));
             // The controller places replicas on fenced brokers too.
-            internal_topics(&topics, brokers.len() + fenced.len(), &factors, findings);
+            internal_topics(&topics, brokers.len() + fenced.len(), &factors, has_share_groups, findings);
             transactions(admin, &topics, &rejecting, findings).await;
-            groups(admin, findings).await;
+            match listed {
+                Ok(listed) => groups(admin, &listed, findings).await,
+                Err(error) => findings.failed("groups", &error),
+            }
         }
     }
     Ok(())
@@ -123,7 +128,7 @@ async fn api_versions(admin: &Admin, brokers: &[i32], findings: &mut Findings) {
     } else {
         let noun = if others.len() == 1 { "broker" } else { "brokers" };
         let message = format!("different on {noun} {} than on broker {first_id}", abbreviate(others));
-        let advice = "This is expected during an upgrade, and when Milena runs beside Apache Kafka, which serves more \
+        let advice = "This is expected during an upgrade, and when Milena runs beside Apache Kafka, which may list other \
                       APIs. `milena cluster api-versions BROKER` lists them.";
         findings.add(Level::Note, "API versions", message, advice);
     }
@@ -270,9 +275,15 @@ fn partitions(topics: &[TopicDescription], findings: &mut Findings) {
 }
 
 /// For each internal topic: its name, what creates it, what fails without it, and its replication factor config.
-const INTERNAL: [(&str, &str, &str, &str); 2] = [
+const INTERNAL: [(&str, &str, &str, &str); 3] = [
     ("__consumer_offsets", "a group commits", "Groups", "offsets.topic.replication.factor"),
     ("__transaction_state", "a transaction begins", "Transactions", "transaction.state.log.replication.factor"),
+    (
+        "__share_group_state",
+        "a share group subscribes",
+        "Share groups",
+        "share.coordinator.state.topic.replication.factor",
+    ),
 ];
 
 /// The configured replication factors in the order of `INTERNAL`, from the first broker that responds.
@@ -287,8 +298,16 @@ async fn replication_factors(admin: &Admin, brokers: &[i32]) -> Vec<usize> {
     Vec::new()
 }
 
-fn internal_topics(topics: &[TopicDescription], brokers: usize, factors: &[usize], findings: &mut Findings) {
-    for (at, (name, purpose, feature, key)) in INTERNAL.into_iter().enumerate() {
+fn internal_topics(
+    topics: &[TopicDescription],
+    brokers: usize,
+    factors: &[usize],
+    has_share_groups: bool,
+    findings: &mut Findings,
+) {
+    // Many configurations predate share groups, and need no topic for them.
+    let needed = INTERNAL.len() - usize::from(!has_share_groups);
+    for (at, (name, purpose, feature, key)) in INTERNAL.into_iter().take(needed).enumerate() {
         let Some(topic) = topics.iter().find(|topic| topic.name == name) else {
             if let Some(factor) = factors.get(at).filter(|factor| **factor > brokers) {
                 let message = format!("{name} cannot be created: {key} is {factor}, but the broker count is {brokers}");
@@ -358,13 +377,9 @@ async fn transactions(
     }
 }
 
-async fn groups(admin: &Admin, findings: &mut Findings) {
-    let groups = match admin.list_groups(&[], &[]).await {
-        Err(error) => return findings.failed("groups", &error),
-        Ok(groups) => groups,
-    };
+async fn groups(admin: &Admin, groups: &[GroupListing], findings: &mut Findings) {
     let (mut inactive, mut slow) = (Vec::new(), Vec::new());
-    for (group, partitions) in groups.iter().zip(lags(admin, &groups).await) {
+    for (group, partitions) in groups.iter().zip(lags(admin, groups).await) {
         match partitions.as_deref().map(total_lag) {
             Err(error) => findings.failed("groups", &format!("{}: {error}", group.id)),
             Ok(lag) if lag > 0 && group.state == "Empty" => inactive.push(format!("{} ({lag} records)", group.id)),

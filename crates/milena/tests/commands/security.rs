@@ -276,3 +276,12 @@ fn doctor_warns_of_unsigned_tokens() {
     let report = String::from_utf8(command(&at("127.0.0.1:0"), &doctor).output().unwrap().stdout).unwrap();
     assert!(report.contains("listener L: it accepts unsigned OAuth tokens"), "{report}");
 }
+
+#[test]
+fn doctor_warns_of_super_users_separated_by_commas() {
+    let files = Files::new();
+    files.format_single("SSL", "super.users=User:CN=node,O=Acme;User:a, User:b");
+    let doctor = format!("doctor --config {}/1.properties -o json", files.0.path().display());
+    let report = String::from_utf8(command(&at("127.0.0.1:0"), &doctor).output().unwrap().stdout).unwrap();
+    assert!(report.contains("User:a, User:b") && !report.contains("Acme"), "{report}");
+}

@@ -14,12 +14,21 @@ fn leaderless_partitions_are_an_error_and_under_replicated_ones_a_warning() {
 fn an_internal_topic_that_needs_more_replicas_than_brokers_is_an_error() {
     let levels = |brokers, factors: &[usize]| {
         let mut findings = Findings::default();
-        internal_topics(&[], brokers, factors, &mut findings);
+        internal_topics(&[], brokers, factors, false, &mut findings);
         findings.all.iter().map(|finding| finding.level).collect::<Vec<_>>()
     };
     assert_eq!(levels(1, &[3, 1]), [Level::Error, Level::Ok]);
     assert_eq!(levels(3, &[3, 3]), [Level::Ok, Level::Ok]);
     assert_eq!(levels(1, &[]), [Level::Ok, Level::Ok]);
+}
+
+#[test]
+fn the_share_state_topic_is_checked_once_a_share_group_exists() {
+    for has_share_groups in [false, true] {
+        let mut findings = Findings::default();
+        internal_topics(&[], 1, &[1, 1, 3], has_share_groups, &mut findings);
+        assert_eq!(findings.count(Level::Error), usize::from(has_share_groups));
+    }
 }
 
 #[test]

@@ -16,6 +16,10 @@ const DAY_SECONDS: i64 = 24 * 60 * 60;
 const EXPIRY_SECONDS: i64 = 30 * DAY_SECONDS;
 
 pub(super) fn check(config: &BrokerConfig, security: &NodeSecurity, findings: &mut Findings) {
+    for user in config.super_users().filter(|user| user.split(',').skip(1).any(|it| it.trim().starts_with("User:"))) {
+        let problem = format!("super.users: {user:?} is one principal");
+        findings.add(Level::Warning, "security", problem, "Separate principals with semicolons.");
+    }
     for listener in config.listeners() {
         let mut warn = |problem: String, advice: &str| {
             findings.add(Level::Warning, "security", format!("listener {}: {problem}", listener.name), advice);
