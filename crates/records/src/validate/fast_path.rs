@@ -81,17 +81,21 @@ fn number(bytes: &[u8], at: &mut usize) -> Option<Option<usize>> {
     bits(bytes, at, NUMBER).map(|bits| (bits & 1 == 0).then_some(bits as usize >> 1))
 }
 
-/// Reads the raw bits of a varint of at most `max` bytes.
+/// Reads the raw bits of a varint of at most `max` bytes, up to six.
 #[inline(always)]
 fn bits(bytes: &[u8], at: &mut usize, max: usize) -> Option<u64> {
     let mut bits = 0;
-    for index in 0..max {
-        let byte = *bytes.get(*at)?;
-        *at += 1;
-        bits |= u64::from(byte & 0x7f) << (7 * index);
-        if byte < 0x80 {
-            return Some(bits);
-        }
+    // Unrolled by hand, because the release build's LTO optimizes for size and would keep a loop.
+    macro_rules! read_bytes {
+        ($($index:literal)*) => {$(
+            let byte = *bytes.get(*at).filter(|_| $index < max)?;
+            *at += 1;
+            bits |= u64::from(byte & 0x7f) << (7 * $index);
+            if byte < 0x80 {
+                return Some(bits);
+            }
+        )*};
     }
+    read_bytes!(0 1 2 3 4 5);
     None
 }
