@@ -1,7 +1,7 @@
 //! The code generator: turns Kafka's message definitions into Rust types with encoders and decoders.
 //!
 //! Shared logic lives in the crate's runtime functions, so that the generated code stays small. Generated functions are
-//! generic or `#[inline]`, so that a program compiles only those of the messages that it uses.
+//! generic or `#[inline]`, so that a debug build compiles only those of the messages that it uses.
 
 mod decode;
 mod encode;

@@ -3,6 +3,11 @@
 use crate::codegen::schema::{Field, Message, Struct, Type};
 use crate::codegen::{decode, encode, names, reuse, types};
 
+/// The messages whose codecs are compiled in the crates that use them, which may be optimized for speed. An optimized build
+/// compiles the others once, in this crate.
+const FREQUENT: [&str; 7] =
+    ["ApiVersions", "Fetch", "Metadata", "Produce", "RequestHeader", "ResponseHeader", "ShareFetch"];
+
 /// The module of one message.
 pub(super) fn module(message: &Message) -> String {
     let mut out = format!(
@@ -93,6 +98,11 @@ fn message_impl(message: &Message) -> String {
         visits if visits.is_empty() => visits,
         visits => format!("#[inline]\nfn for_each_error_code(&self, visit: &mut dyn FnMut(i16)) {{\n{visits}}}\n"),
     };
+    let inline = if FREQUENT.contains(&message.name.trim_end_matches("Request").trim_end_matches("Response")) {
+        "#[inline]"
+    } else {
+        "#[cfg_attr(debug_assertions, inline)]"
+    };
     format!(
         "impl<'a> Message<'a> for {} {{
 const NAME: &'static str = \"{}\";
@@ -100,9 +110,9 @@ const API_KEY: Option<i16> = {:?};
 const MIN_VERSION: i16 = {};
 const MAX_VERSION: i16 = {};
 const FLEXIBLE_FROM: i16 = {};
-#[inline]
+{inline}
 fn decode(r: &mut Reader<'a>, version: i16) -> Result<Self, DecodeError> {{ crate::message::decode(r, version) }}
-#[inline]
+{inline}
 fn encode(&self, w: &mut Writer, version: i16) -> Result<(), EncodeError> {{ crate::message::encode(self, w, version) }}
 {throttle}{errors}}}
 ",

@@ -56,6 +56,7 @@ include!(concat!(env!("OUT_DIR"), "/error_code.rs"));
 
 impl ErrorCode {
     /// Whether this is success.
+    #[inline]
     pub const fn is_none(self) -> bool {
         self.0 == 0
     }

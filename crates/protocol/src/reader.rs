@@ -57,6 +57,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Memory used by the arrays decoded so far, in bytes, not counting the input.
+    #[inline]
     pub fn array_bytes(&self) -> usize {
         self.array_bytes
     }
@@ -65,6 +66,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// [`DecodeError::TrailingBytes`] with the number of bytes left.
+    #[inline]
     pub fn finish(&self) -> Result<()> {
         if self.rest.is_empty() { Ok(()) } else { Err(DecodeError::TrailingBytes(self.rest.len())) }
     }
@@ -124,6 +126,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    #[inline]
     fn long_uvarint(&mut self) -> Result<u32> {
         let mut value = 0;
         for shift in [0, 7, 14, 21, 28] {
@@ -177,6 +180,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Bytes.
+    #[inline]
     pub fn bytes(&mut self, flexible: bool) -> Result<Cow<'a, [u8]>> {
         self.opt_bytes(flexible)?.ok_or(DecodeError::UnexpectedNull("bytes"))
     }
@@ -191,6 +195,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads non-null record batches. Always `Some`, so that nullable and non-nullable fields have one type.
+    #[inline]
     pub fn records(&mut self, flexible: bool) -> Result<Option<Records<'a>>> {
         let records = self.opt_records(flexible)?;
         if records.is_none() { Err(DecodeError::UnexpectedNull("records")) } else { Ok(records) }
@@ -294,6 +299,7 @@ impl<'a> Reader<'a> {
 
     /// Reads the next field's tag and size. The size of a known field is ignored, because its content is
     /// self-delimiting.
+    #[inline]
     pub(crate) fn tag(&mut self) -> Result<(u32, u32)> {
         Ok((self.uvarint()?, self.uvarint()?))
     }

@@ -14,6 +14,7 @@ pub enum Records<'a> {
 
 impl<'a> Records<'a> {
     /// Length in bytes, also for a gap.
+    #[inline]
     pub fn len(&self) -> usize {
         match self {
             Records::Bytes(bytes) => bytes.len(),
@@ -22,11 +23,13 @@ impl<'a> Records<'a> {
     }
 
     /// Whether the length is zero.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// The bytes in memory; empty for a gap.
+    #[inline]
     pub fn bytes(&self) -> &'a [u8] {
         match self {
             Records::Bytes(bytes) => bytes,
@@ -37,6 +40,7 @@ impl<'a> Records<'a> {
     /// The range of the bytes within `frame`, if they were decoded from it.
     ///
     /// Lets a handler modify a request's batches in place in the receive buffer.
+    #[inline]
     pub fn range_in(&self, frame: &[u8]) -> Option<Range<usize>> {
         let Records::Bytes(bytes) = self else { return None };
         let start = (bytes.as_ptr() as usize).checked_sub(frame.as_ptr() as usize)?;

@@ -53,6 +53,7 @@ impl Uuid {
     }
 
     /// Whether all bytes are zero.
+    #[inline]
     pub fn is_zero(&self) -> bool {
         *self == Self::ZERO
     }

@@ -49,16 +49,19 @@ macro_rules! numbers {
 
 impl Writer {
     /// Creates an empty writer.
+    #[inline]
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Creates a writer that appends to `buf`. Gap positions count from the start of `buf`.
+    #[inline]
     pub fn over(buf: Vec<u8>) -> Self {
         Self { buf, gaps: Vec::new() }
     }
 
     /// Returns the buffer. There must be no gaps.
+    #[inline]
     pub fn into_bytes(self) -> Vec<u8> {
         debug_assert!(self.gaps.is_empty(), "bytes are missing at {:?}", self.gaps);
         self.buf
@@ -100,6 +103,7 @@ impl Writer {
     }
 
     /// A string.
+    #[inline]
     pub fn string(&mut self, flexible: bool, value: &str) -> Result<()> {
         let len = value.len();
         if len > MAX_STRING {
@@ -128,6 +132,7 @@ impl Writer {
     }
 
     /// Bytes, or null.
+    #[inline]
     pub fn opt_bytes(&mut self, flexible: bool, value: Option<&[u8]>) -> Result<()> {
         self.len(flexible, "bytes", value.map(<[u8]>::len))?;
         self.buf.extend_from_slice(value.unwrap_or_default());
@@ -135,11 +140,13 @@ impl Writer {
     }
 
     /// Bytes.
+    #[inline]
     pub fn bytes(&mut self, flexible: bool, value: &[u8]) -> Result<()> {
         self.opt_bytes(flexible, Some(value))
     }
 
     /// Record batches, or null. For a gap, writes only the length and records the position.
+    #[inline]
     pub fn opt_records(&mut self, flexible: bool, value: Option<&Records<'_>>) -> Result<()> {
         self.len(flexible, "records", value.map(Records::len))?;
         match value {
@@ -151,6 +158,7 @@ impl Writer {
     }
 
     /// Record batches.
+    #[inline]
     pub fn records(&mut self, flexible: bool, value: &Records<'_>) -> Result<()> {
         self.opt_records(flexible, Some(value))
     }
@@ -210,11 +218,13 @@ impl Writer {
         value.map_or(Ok(()), |value| value.enc(self, version))
     }
 
+    #[inline]
     fn mark(&self) -> Mark {
         Mark { at: self.buf.len(), gaps: self.gaps.len() }
     }
 
     /// Bytes written since `mark`, gaps included.
+    #[inline]
     fn since(&self, mark: Mark) -> usize {
         self.buf.len() - mark.at + self.gaps[mark.gaps..].iter().map(|gap| gap.len).sum::<usize>()
     }
@@ -250,6 +260,7 @@ impl Writer {
     }
 
     /// Begins a frame: its int32 size is filled in by [`end_frame`](Self::end_frame).
+    #[inline]
     pub fn begin_frame(&mut self) -> Mark {
         self.i32(0);
         self.mark()
@@ -259,6 +270,7 @@ impl Writer {
     ///
     /// # Errors
     /// [`EncodeError::TooLong`] when the frame exceeds 2^31 - 1 bytes.
+    #[inline]
     pub fn end_frame(&mut self, mark: Mark) -> Result<()> {
         let len = self.since(mark);
         let size = i32::try_from(len).map_err(|_| EncodeError::TooLong { what: "frame", len })?;
