@@ -253,9 +253,9 @@ impl<S: Service> Connection<S> {
 
     /// Sends ready replies. Pending while the socket is full, during a disk read, or after the per-turn limit.
     fn flush(&mut self, cx: &mut Context<'_>, sent: &mut usize) -> Poll<io::Result<()>> {
-        if let Some(errors) = &self.queue.out.errors {
-            self.service.count_errors(errors);
-            self.queue.out.errors = None;
+        if let Some(errors) = self.queue.out.errors.take() {
+            self.service.count_errors(&errors);
+            errors.recycle();
         }
         while let Some(piece) = self.queue.out.next() {
             if *sent >= MAX_SENT_PER_TURN {

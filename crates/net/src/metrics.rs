@@ -1,5 +1,6 @@
 //! The metrics of listeners and reactors, and the measurements that travel with replies.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,11 +30,31 @@ impl ReplyTimer {
 #[derive(Debug, Default)]
 pub struct ReplyErrors(pub BTreeMap<(i16, i16), u64>);
 
+thread_local! {
+    static SPARE_ERRORS: Cell<Option<Box<ReplyErrors>>> = const { Cell::new(None) };
+}
+
 impl ReplyErrors {
+    /// No errors, in recycled memory if this thread has some.
+    pub(crate) fn take() -> Box<Self> {
+        SPARE_ERRORS.take().unwrap_or_default()
+    }
+
+    /// Keeps the memory and the recent keys, so that a repeated error does not allocate.
+    #[cold]
+    pub(crate) fn recycle(mut self: Box<Self>) {
+        self.0.retain(|_, count| std::mem::take(count) > 0);
+        SPARE_ERRORS.set(Some(self));
+    }
+
     /// Adds the counts of `other`.
     #[cold]
     pub fn merge(&mut self, other: &Self) {
-        other.0.iter().for_each(|(key, count)| *self.0.entry(*key).or_default() += count);
+        other
+            .0
+            .iter()
+            .filter(|(_, count)| **count > 0)
+            .for_each(|(key, count)| *self.0.entry(*key).or_default() += count);
     }
 }
 

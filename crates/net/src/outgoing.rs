@@ -107,7 +107,7 @@ impl Outgoing {
     /// Notes an error in a reply, for [`Service::count_errors`](crate::Service::count_errors).
     #[cold]
     pub fn note_error(&mut self, request_type: i16, code: i16) {
-        *self.errors.get_or_insert_default().0.entry((request_type, code)).or_default() += 1;
+        *self.errors.get_or_insert_with(ReplyErrors::take).0.entry((request_type, code)).or_default() += 1;
     }
 
     /// Sends a range of a file after all bytes so far and before those appended later.
@@ -187,7 +187,10 @@ impl Outgoing {
             return;
         }
         if let Some(errors) = other.errors {
-            self.errors.get_or_insert_default().merge(&errors);
+            match &mut self.errors {
+                Some(own) => own.merge(&errors),
+                none => *none = Some(errors),
+            }
         }
         let shift = self.bytes.len();
         self.bytes.extend_from_slice(&other.bytes);
