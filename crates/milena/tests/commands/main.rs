@@ -410,7 +410,7 @@ fn every_alias_is_the_tool_that_it_is_named_after() {
         }
         assert_eq!(help(&mut Command::new(alias.path())), help(Command::new(binary).arg(tool)), "{name}");
     }
-    assert_eq!((plain, scripts), (23, 23));
+    assert_eq!((plain, scripts), (28, 28));
 }
 
 #[test]
