@@ -64,9 +64,10 @@ async fn alter<'r>(
             let error = error.unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
             PartitionResult { partition_index: it.partition_index, error_code: error.0, error_message: message(error) }
         });
+        let visible = |_| metadata.image(caller).topic(Operation::Describe, &requested.topic_name).map(|it| it.id);
         TopicResult {
             topic_name: requested.topic_name.clone(),
-            topic_id: topic.unwrap_or(Uuid::ZERO),
+            topic_id: topic.or_else(visible).unwrap_or(Uuid::ZERO),
             partitions: partitions.collect(),
         }
     });
