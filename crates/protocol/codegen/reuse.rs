@@ -46,6 +46,7 @@ pub(super) fn recycle(message: &Message) -> String {
     format!(
         "impl<'a> {} {{
 /// Drops it, and keeps the memory of its arrays for the next one of this thread.
+#[inline]
 pub fn recycle(mut self) {{\nlet s = &mut self;\n{}}}\n}}\n",
         types::struct_name(message.root()),
         keep_arrays(message, message.root())
