@@ -10,7 +10,9 @@ use milena_protocol::{ApiKey, DecodeError, ErrorCode, Message};
 use crate::cluster::sessions::BrokerSessions;
 use crate::cluster::{features, heartbeat, producer_ids, registration, unregister_broker, unregister_controller};
 use crate::configs::alter;
+use crate::guarded::{GuardedRecords, GuardedView};
 use crate::limits::check_response_size;
+use crate::mutations::MutationQuota;
 use crate::partitions::{alter_partition, directories, elect_leaders, reassignments};
 use crate::request::{Request, RequestError};
 use crate::security::tokens::Tokens;
@@ -21,6 +23,7 @@ use crate::view::{Records, View};
 /// Everything that a handler may use.
 pub(crate) struct Context<'a> {
     pub(crate) view: View<'a>,
+    pub(crate) quota: Option<&'a MutationQuota<'a>>,
     pub(crate) cluster_id: &'a str,
     pub(crate) sessions: &'a mut BrokerSessions,
     pub(crate) rng: &'a mut dyn Rng,
@@ -29,7 +32,11 @@ pub(crate) struct Context<'a> {
 }
 
 /// The records of a request, and the encoded response to send once they are committed.
-pub(crate) type Decision = (Records, Vec<u8>);
+pub(crate) type Decision<R = Records> = (R, Vec<u8>);
+
+/// The handler of an API that authorizes each resource. The number is the wall clock, in milliseconds since 1970.
+type GuardedHandler =
+    fn(GuardedView<'_>, &Request, &mut dyn Rng, i64) -> Result<Decision<GuardedRecords>, RequestError>;
 
 /// Whether a request's records must be committed in one batch. A request about a broker can change any number of
 /// partitions, and its sender repeats it if only a prefix of the records is committed.
@@ -44,20 +51,48 @@ pub(crate) fn is_atomic(key: ApiKey) -> bool {
     )
 }
 
+/// Whether the engine authorizes each resource of this API. Every other API has access to all metadata, so its listener
+/// must require a right on the cluster.
+pub const fn authorizes_resources(key: ApiKey) -> bool {
+    guarded_handler(key).is_some()
+}
+
+const fn guarded_handler(key: ApiKey) -> Option<GuardedHandler> {
+    Some(match key {
+        ApiKey::CREATE_TOPICS => {
+            |view, request, rng, _| encode(request, create::create_topics(view, &request.decode()?, rng))
+        }
+        ApiKey::DELETE_TOPICS => {
+            |view, request, _, _| encode(request, delete::delete_topics(view, &request.decode()?, request.version))
+        }
+        ApiKey::CREATE_PARTITIONS => {
+            |view, request, rng, _| encode(request, create_partitions::create_partitions(view, &request.decode()?, rng))
+        }
+        ApiKey::ALTER_CONFIGS => |view, request, _, _| encode(request, alter::alter_configs(view, &request.decode()?)),
+        ApiKey::INCREMENTAL_ALTER_CONFIGS => {
+            |view, request, _, _| encode(request, alter::incremental_alter_configs(view, &request.decode()?))
+        }
+        ApiKey::CREATE_DELEGATION_TOKEN => |view, request, rng, now_ms| {
+            encode(request, Tokens { view, now_ms }.create(&request.decode()?, request.version, rng))
+        },
+        ApiKey::RENEW_DELEGATION_TOKEN => {
+            |view, request, _, now_ms| encode_or_reject(request, Tokens { view, now_ms }.renew(&request.decode()?))
+        }
+        ApiKey::EXPIRE_DELEGATION_TOKEN => {
+            |view, request, _, now_ms| encode_or_reject(request, Tokens { view, now_ms }.expire(&request.decode()?))
+        }
+        _ => return None,
+    })
+}
+
 pub(crate) fn handle(context: Context<'_>, request: &Request) -> Result<Decision, RequestError> {
-    let Context { view, cluster_id, sessions, rng, now, wall_ms } = context;
-    let tokens = Tokens { view, sender: request.sender.principal(), now_ms: wall_ms };
+    let Context { view, quota, cluster_id, sessions, rng, now, wall_ms } = context;
+    if let Some(handler) = guarded_handler(request.key) {
+        let (records, response) = handler(GuardedView::new(view, &request.sender, quota), request, rng, wall_ms)?;
+        return Ok((records.into(), response));
+    }
     let version = request.version;
     match request.key {
-        ApiKey::CREATE_TOPICS => encode(request, create::create_topics(view, &request.decode()?, rng)),
-        ApiKey::DELETE_TOPICS => encode(request, delete::delete_topics(view, &request.decode()?, version)),
-        ApiKey::CREATE_PARTITIONS => {
-            encode(request, create_partitions::create_partitions(view, &request.decode()?, rng))
-        }
-        ApiKey::ALTER_CONFIGS => encode(request, alter::alter_configs(view, &request.decode()?)),
-        ApiKey::INCREMENTAL_ALTER_CONFIGS => {
-            encode(request, alter::incremental_alter_configs(view, &request.decode()?))
-        }
         ApiKey::ELECT_LEADERS => {
             let body: ElectLeadersRequest<'_> = request.decode()?;
             check_response_size(body.topic_partitions.iter().flatten().map(|t| (&*t.topic, t.partitions.len())))?;
@@ -80,9 +115,6 @@ pub(crate) fn handle(context: Context<'_>, request: &Request) -> Result<Decision
         ApiKey::ALTER_USER_SCRAM_CREDENTIALS => {
             encode_or_reject(request, scram::alter_user_scram_credentials(view, &request.decode()?))
         }
-        ApiKey::CREATE_DELEGATION_TOKEN => encode(request, tokens.create(&request.decode()?, version, rng)),
-        ApiKey::RENEW_DELEGATION_TOKEN => encode_or_reject(request, tokens.renew(&request.decode()?)),
-        ApiKey::EXPIRE_DELEGATION_TOKEN => encode_or_reject(request, tokens.expire(&request.decode()?)),
         ApiKey::UPDATE_FEATURES => encode(request, features::update_features(view, &request.decode()?, version)),
         ApiKey::UNREGISTER_BROKER => encode(request, unregister_broker::unregister_broker(view, &request.decode()?)),
         ApiKey::UNREGISTER_CONTROLLER => {
@@ -114,17 +146,17 @@ pub(crate) fn reject(request: &Request, code: ErrorCode) -> Result<Vec<u8>, Requ
     error_response(request.key, request.version, &request.body, code)
 }
 
-fn encode<'r>(request: &Request, (records, response): (Records, impl Message<'r>)) -> Result<Decision, RequestError> {
+fn encode<'r, R>(request: &Request, (records, response): (R, impl Message<'r>)) -> Result<Decision<R>, RequestError> {
     Ok((records, request.encode_response(&response)?))
 }
 
-fn encode_or_reject<'r>(
+fn encode_or_reject<'r, R: Default>(
     request: &Request,
-    result: Result<(Records, impl Message<'r>), ErrorCode>,
-) -> Result<Decision, RequestError> {
+    result: Result<(R, impl Message<'r>), ErrorCode>,
+) -> Result<Decision<R>, RequestError> {
     match result {
         Ok(decision) => encode(request, decision),
-        Err(code) => Ok((Records::new(), reject(request, code)?)),
+        Err(code) => Ok((R::default(), reject(request, code)?)),
     }
 }
 

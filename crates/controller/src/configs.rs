@@ -1,7 +1,6 @@
 //! Dynamic configs.
 
 pub(crate) mod alter;
-pub(crate) mod records;
 
 use milena_config::broker::DynamicConfig;
 use milena_config::{BrokerConfig, Overrides};

@@ -8,7 +8,6 @@ use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use milena_acl::Caller;
 use milena_config::BrokerConfig;
 use milena_io::Rng;
 use milena_metadata::{ConfigResourceType, Image, KRAFT_VERSION, ReplayError, VersionedRecord};
@@ -219,9 +218,16 @@ impl Engine {
             return effects.push(reject(ErrorCode::NOT_CONTROLLER));
         };
         let quota = self.mutations.quota(&request, &pending.image, &pending.config, now);
-        let view = View { caller: &request.sender.caller, quota: quota.as_ref(), ..pending.view() };
-        let context =
-            Context { view, cluster_id: &self.cluster_id, sessions, rng: &mut *self.rng, now, wall_ms: self.wall_ms };
+        let (view, quota) = (pending.view(), quota.as_ref());
+        let context = Context {
+            view,
+            quota,
+            cluster_id: &self.cluster_id,
+            sessions,
+            rng: &mut *self.rng,
+            now,
+            wall_ms: self.wall_ms,
+        };
         let (records, response) = match catch_unwind(AssertUnwindSafe(|| apis::handle(context, &request))) {
             Ok(Ok(decision)) => decision,
             Ok(Err(error)) => return effects.push(Effect::Respond(id, Err(error))),
@@ -250,15 +256,7 @@ impl Engine {
     fn on_tick(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let Some(Active { pending, sessions, .. }) = &mut self.active else { return };
         let Pending { image, kraft_version, voters, config, end_offset, elections } = pending;
-        let view = View {
-            image,
-            kraft_version: *kraft_version,
-            voters,
-            config,
-            next_offset: *end_offset,
-            caller: &Caller::UNRESTRICTED,
-            quota: None,
-        };
+        let view = View { image, kraft_version: *kraft_version, voters, config, next_offset: *end_offset };
         let mut expired = std::iter::from_fn(|| sessions.take_expired(now));
         let records = match expired.find_map(|id| image.cluster().broker(id).filter(|broker| !broker.fenced)) {
             Some(broker) => {
@@ -332,8 +330,6 @@ impl Pending {
             voters: &self.voters,
             config: &self.config,
             next_offset: self.end_offset,
-            caller: &Caller::UNRESTRICTED,
-            quota: None,
         }
     }
 

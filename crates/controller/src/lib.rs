@@ -11,16 +11,19 @@
 //! | `partitions` | leader elections, ISR changes, reassignments, replica directories |
 //! | `topics` | topic creation and deletion, replica placement |
 //! | `mutations` | the quota on created and deleted partitions |
-//! | `configs` | dynamic configs |
+//! | `configs`, `config_records` | dynamic configs |
 //! | `security` | ACLs, client quotas, SCRAM credentials, delegation tokens |
+//! | `guarded` | the state and the records of the APIs that authorize each resource |
 //! | `view`, `limits`, `error`, `duplicates` | what all handlers share |
 
 mod apis;
 mod cluster;
+mod config_records;
 mod configs;
 mod duplicates;
 mod engine;
 mod error;
+mod guarded;
 mod limits;
 mod mutations;
 mod partitions;
@@ -31,6 +34,7 @@ mod testing;
 mod topics;
 mod view;
 
+pub use apis::authorizes_resources;
 pub use configs::with_overrides;
 pub use engine::{Append, Committed, Effect, Engine, Event, RequestId};
 pub use request::{Request, RequestError, Sender};

@@ -44,6 +44,11 @@ impl Sender {
     }
 }
 
+/// A principal's type and name as tokens and ACLs store them.
+pub(crate) fn principal_text((kind, name): (&str, &str)) -> String {
+    format!("{kind}:{name}")
+}
+
 impl Request {
     /// Decodes the body.
     ///

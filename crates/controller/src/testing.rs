@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 use std::path::Path;
 
-use milena_acl::Caller;
 use milena_config::{BrokerConfig, Settings};
 use milena_metadata::{Broker, Image, VersionRange};
 use milena_protocol::messages::create_topics_request::CreatableTopic;
@@ -12,6 +11,8 @@ use milena_protocol::messages::{CreateTopicsRequest, FeatureLevelRecord, Registe
 use milena_protocol::{MetadataRecord, Uuid};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 
+use crate::guarded::GuardedView;
+use crate::request::Sender;
 use crate::view::View;
 
 /// An unfenced broker with one directory.
@@ -106,9 +107,12 @@ impl TestNode {
             voters: &self.voters,
             config: &self.config,
             next_offset: Offset(100),
-            caller: &Caller::UNRESTRICTED,
-            quota: None,
         }
+    }
+
+    /// The view of a client with all rights.
+    pub(crate) fn guarded(&self) -> GuardedView<'_> {
+        GuardedView::new(self.view(), &Sender::NODE, None)
     }
 
     /// Applies records to the image.

@@ -1,12 +1,9 @@
-//! The state that every request handler reads, and the records it returns with its response.
+//! The state and the records of the controller's own decisions, and of the APIs that need a right on the cluster.
 
-use milena_acl::Caller;
 use milena_config::BrokerConfig;
-use milena_metadata::{ApiError, Broker, Image};
+use milena_metadata::{Broker, Image};
 use milena_protocol::{ErrorCode, MetadataRecord};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
-
-use crate::mutations::MutationQuota;
 
 /// Records to append to the metadata log, in this order. Each is written in the record version that the image's
 /// metadata version requires, and sets only fields of that version.
@@ -23,25 +20,9 @@ pub(crate) struct View<'a> {
     pub(crate) config: &'a BrokerConfig,
     /// The offset that the request's first record gets.
     pub(crate) next_offset: Offset,
-    /// The rights of the request's sender.
-    pub(crate) caller: &'a Caller,
-    pub(crate) quota: Option<&'a MutationQuota<'a>>,
 }
 
 impl<'a> View<'a> {
-    /// Charges the partitions that are created or deleted for one topic.
-    ///
-    /// # Errors
-    /// THROTTLING_QUOTA_EXCEEDED.
-    pub(crate) fn charge(&self, partitions: usize) -> Result<(), ApiError> {
-        self.quota.map_or(Ok(()), |quota| quota.charge(partitions))
-    }
-
-    /// The throttle time after the charges so far.
-    pub(crate) fn throttle_ms(&self) -> i32 {
-        self.quota.map_or(0, |quota| quota.throttle_ms.get())
-    }
-
     /// The registration of the broker that sent a request.
     ///
     /// # Errors

@@ -17,7 +17,7 @@ use milena_broker::shared::{
 };
 use milena_broker::{ControllerTransport, TransportFuture};
 use milena_config::BrokerConfig;
-use milena_controller::Sender;
+use milena_controller::{Sender, authorizes_resources};
 use milena_net::{Outgoing, Peer};
 use milena_protocol::messages::{self, DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse};
 use milena_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, api_info, framing};
@@ -68,6 +68,15 @@ const APIS: &[(ApiKey, i16, i16, Access)] = &[
     (ApiKey::UPDATE_RAFT_VOTER, 0, 0, CLUSTER_ACTION),
     (ApiKey::UNREGISTER_CONTROLLER, 0, 0, ALTER),
 ];
+
+// Either dispatch or the engine authorizes each of these APIs.
+const _: () = {
+    let mut apis = APIS;
+    while let [(key, _, _, access), rest @ ..] = apis {
+        assert!(matches!(access, Access::Cluster(_)) != authorizes_resources(*key), "an API has the wrong access rule");
+        apis = rest;
+    }
+};
 
 /// A client's request, forwarded by a broker (KIP-590).
 const ENVELOPE: Api<Forwardable> =

@@ -11,7 +11,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::update_features_response::UpdatableFeatureResult;
 use milena_protocol::messages::{ConfigRecord, FeatureLevelRecord, UpdateFeaturesRequest, UpdateFeaturesResponse};
 
-use crate::configs::records::MIN_INSYNC_REPLICAS;
+use crate::config_records::MIN_INSYNC_REPLICAS;
 use crate::error::{ApiError, truncated};
 use crate::view::{Records, View};
 

@@ -10,17 +10,16 @@ use milena_protocol::messages::{
 };
 use milena_protocol::{ErrorCode, Str};
 
-use crate::configs::records::clear_elr_records;
 use crate::duplicates::Duplicates;
 use crate::error::ApiError;
+use crate::guarded::{GuardedRecords, GuardedView};
 use crate::limits::check_records;
-use crate::view::{Records, View};
 
 /// Handles an AlterConfigs request. Each resource is altered or rejected as a whole. Duplicate resources are rejected.
 pub(crate) fn alter_configs<'a>(
-    view: View<'_>,
+    view: GuardedView<'_>,
     request: &AlterConfigsRequest<'a>,
-) -> (Records, AlterConfigsResponse<'a>) {
+) -> (GuardedRecords, AlterConfigsResponse<'a>) {
     let set = |name, value| RawEdit { name, value, operation: SET };
     let alterations = request.resources.iter().map(|resource| Alteration {
         kind: resource.resource_type,
@@ -36,9 +35,9 @@ pub(crate) fn alter_configs<'a>(
 /// Handles an IncrementalAlterConfigs request. Each resource is altered or rejected as a whole. Duplicate resources are
 /// rejected.
 pub(crate) fn incremental_alter_configs<'a>(
-    view: View<'_>,
+    view: GuardedView<'_>,
     request: &IncrementalAlterConfigsRequest<'a>,
-) -> (Records, IncrementalAlterConfigsResponse<'a>) {
+) -> (GuardedRecords, IncrementalAlterConfigsResponse<'a>) {
     let alterations = request.resources.iter().map(|resource| Alteration {
         kind: resource.resource_type,
         name: resource.resource_name.clone(),
@@ -114,29 +113,22 @@ impl_from_outcome!(alter_configs_response);
 impl_from_outcome!(incremental_alter_configs_response);
 
 fn decide<'a>(
-    view: View<'_>,
+    view: GuardedView<'_>,
     alterations: Vec<Alteration<'a, '_>>,
     validate_only: bool,
-) -> (Records, Vec<AlterOutcome<'a>>) {
+) -> (GuardedRecords, Vec<AlterOutcome<'a>>) {
     let duplicates = Duplicates::of(alterations.iter().map(|alteration| (alteration.kind, &alteration.name)));
-    let mut records = Vec::new();
+    let mut records = GuardedRecords::default();
     let decide = |alteration: &Alteration<'a, '_>| {
         let error = if duplicates.contains((alteration.kind, &alteration.name)) {
             ApiError::new(ErrorCode::INVALID_REQUEST, "Each resource must appear at most once.")
         } else {
-            match resource::alter(view, alteration) {
-                Ok(changes) => {
-                    records.extend(changes);
-                    ApiError::code(ErrorCode::NONE)
-                }
-                Err(error) => error,
-            }
+            resource::alter(view, alteration, &mut records).err().unwrap_or(ApiError::code(ErrorCode::NONE))
         };
         AlterOutcome { kind: alteration.kind, name: alteration.name.clone(), error }
     };
     let mut outcomes: Vec<AlterOutcome<'a>> = alterations.iter().map(decide).collect();
-    let clear = clear_elr_records(view.image, &records);
-    records.extend(clear);
+    records.clear_elr(view.features());
     if let Err(error) = check_records(&records) {
         records.clear();
         for outcome in outcomes.iter_mut().filter(|outcome| outcome.error.code == ErrorCode::NONE) {

@@ -11,7 +11,7 @@ use milena_protocol::messages::PartitionChangeRecord;
 use milena_types::BrokerId;
 
 use super::assignment::Assignment;
-use crate::configs::records::MIN_INSYNC_REPLICAS;
+use crate::config_records::MIN_INSYNC_REPLICAS;
 use crate::topics::assignment::initial_directory;
 use crate::view::{Records, View};
 
@@ -267,7 +267,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         if image.features().metadata_version().supports_directories() {
             let directory_of = |id: &BrokerId| match self.directory {
                 Some((broker, directory)) if broker == *id => directory,
-                _ => partition.directory_of(*id).unwrap_or_else(|| initial_directory(image, *id)),
+                _ => partition.directory_of(*id).unwrap_or_else(|| initial_directory(image.cluster(), *id)),
             };
             let directories: Vec<Uuid> = self.target_replicas().iter().map(directory_of).collect();
             record.directories = (directories != partition.directories).then(|| directories.into());

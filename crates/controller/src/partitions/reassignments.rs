@@ -115,7 +115,7 @@ fn alter(
     let Some(target) = requested.replicas.as_deref().map(BrokerId::list_from_wire) else {
         return cancel(view, topic, index, partition);
     };
-    check_manual(image, target, None)?;
+    check_manual(image.cluster(), target, None)?;
     let current = Assignment::of(partition);
     let factor = current.reverted().replicas.len();
     if same_factor && factor != target.len() {

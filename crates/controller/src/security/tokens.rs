@@ -1,16 +1,18 @@
 //! Creates, renews and expires delegation tokens (KIP-48, KIP-373). The listener has checked that the connection may use
-//! these APIs, and the right to create a token for another owner.
+//! these APIs.
 
 use milena_io::Rng;
 use milena_metadata::DelegationToken;
+use milena_protocol::ErrorCode;
 use milena_protocol::messages::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse, ExpireDelegationTokenRequest,
     ExpireDelegationTokenResponse, RemoveDelegationTokenRecord, RenewDelegationTokenRequest,
     RenewDelegationTokenResponse,
 };
-use milena_protocol::{ErrorCode, MetadataRecord, Uuid};
 use milena_security::sasl::TokenSecret;
 
+use crate::guarded::{GuardedRecords, GuardedView, KnownToken};
+use crate::request::principal_text;
 use crate::view::{Records, View};
 
 const MAX_LIFETIME: &str = "delegation.token.max.lifetime.ms";
@@ -22,9 +24,7 @@ const MAX_REMOVALS: usize = 1000;
 
 /// The tokens, as one principal's request finds them.
 pub(crate) struct Tokens<'a> {
-    pub(crate) view: View<'a>,
-    /// The sender's type and name.
-    pub(crate) sender: (&'a str, &'a str),
+    pub(crate) view: GuardedView<'a>,
     pub(crate) now_ms: i64,
 }
 
@@ -34,59 +34,70 @@ impl<'a> Tokens<'a> {
         request: &'a CreateDelegationTokenRequest<'_>,
         version: i16,
         rng: &mut dyn Rng,
-    ) -> (Records, CreateDelegationTokenResponse<'a>) {
+    ) -> (GuardedRecords, CreateDelegationTokenResponse<'a>) {
+        let (sender, mut records) = (self.view.principal(), GuardedRecords::default());
         let name = request.owner_principal_name.as_deref().filter(|name| !name.is_empty());
-        let owner = request.owner_principal_type.as_deref().zip(name).unwrap_or(self.sender);
-        let mut response = DelegationToken::empty_response(version, owner, self.sender);
+        let owner = request.owner_principal_type.as_deref().zip(name).unwrap_or(sender);
+        let mut response = DelegationToken::empty_response(version, owner, sender);
         let max_timestamp = self.after(request.max_lifetime_ms, MAX_LIFETIME);
+        let expiration_timestamp = self.after(0, RENEWAL_PERIOD).min(max_timestamp);
         let token = DelegationToken {
-            owner: text(owner),
-            requester: text(self.sender),
-            renewers: request.renewers.iter().map(|it| text((&it.principal_type, &it.principal_name))).collect(),
+            owner: principal_text(owner),
+            requester: principal_text(sender),
+            renewers: request
+                .renewers
+                .iter()
+                .map(|it| principal_text((&it.principal_type, &it.principal_name)))
+                .collect(),
             issue_timestamp: self.now_ms,
             max_timestamp,
-            expiration_timestamp: self.after(0, RENEWAL_PERIOD).min(max_timestamp),
+            expiration_timestamp,
         };
         let is_too_large = token.principals().map(str::len).sum::<usize>() > MAX_PRINCIPAL_BYTES;
-        let secret = match if is_too_large { Err(ErrorCode::POLICY_VIOLATION) } else { self.secret() } {
-            Ok(secret) => secret,
-            Err(code) => return (Records::new(), CreateDelegationTokenResponse { error_code: code.0, ..response }),
-        };
-        let id = Uuid::random(|bytes| rng.fill(bytes)).to_string();
-        (response.issue_timestamp_ms, response.max_timestamp_ms) = (self.now_ms, max_timestamp);
-        response.expiry_timestamp_ms = token.expiration_timestamp;
-        (response.hmac, response.token_id) = (secret.hmac(&id).into(), id.clone().into());
-        (vec![token.into_record(&id)], response)
+        let secret = if is_too_large { Err(ErrorCode::POLICY_VIOLATION) } else { self.secret() };
+        match (self.view.creatable_token(token), secret) {
+            (Err(code), _) | (_, Err(code)) => response.error_code = code.0,
+            (Ok(token), Ok(secret)) => {
+                let id = records.create_token(token, rng);
+                (response.issue_timestamp_ms, response.max_timestamp_ms) = (self.now_ms, max_timestamp);
+                response.expiry_timestamp_ms = expiration_timestamp;
+                (response.hmac, response.token_id) = (secret.hmac(&id).into(), id.into());
+            }
+        }
+        (records, response)
     }
 
     pub(crate) fn renew(
         &self,
         request: &RenewDelegationTokenRequest<'_>,
-    ) -> Result<(Records, RenewDelegationTokenResponse), ErrorCode> {
-        let (id, token) = self.find(&request.hmac)?;
-        let (record, expiry_timestamp_ms) =
-            self.set_expiry(id, token, self.after(request.renew_period_ms, RENEWAL_PERIOD))?;
-        self.check_renewer(token)?;
-        Ok((vec![record], RenewDelegationTokenResponse { expiry_timestamp_ms, ..Default::default() }))
+    ) -> Result<(GuardedRecords, RenewDelegationTokenResponse), ErrorCode> {
+        let (token, mut records) = (self.view.token(&self.secret()?, &request.hmac)?, GuardedRecords::default());
+        self.check_unexpired(token)?;
+        let at_ms = self.after(request.renew_period_ms, RENEWAL_PERIOD);
+        let expiry_timestamp_ms = records.set_token_expiry(self.view.renewable(token)?, at_ms);
+        Ok((records, RenewDelegationTokenResponse { expiry_timestamp_ms, ..Default::default() }))
     }
 
     pub(crate) fn expire(
         &self,
         request: &ExpireDelegationTokenRequest<'_>,
-    ) -> Result<(Records, ExpireDelegationTokenResponse), ErrorCode> {
-        let (id, token) = self.find(&request.hmac)?;
-        self.check_renewer(token)?;
-        let (record, expiry_timestamp_ms) = match request.expiry_time_period_ms {
-            ..0 => (removal(id), self.now_ms),
-            period => self.set_expiry(id, token, self.now_ms.saturating_add(period))?,
+    ) -> Result<(GuardedRecords, ExpireDelegationTokenResponse), ErrorCode> {
+        let (token, mut records) = (self.view.token(&self.secret()?, &request.hmac)?, GuardedRecords::default());
+        let renewable = self.view.renewable(token)?;
+        let expiry_timestamp_ms = if request.expiry_time_period_ms < 0 {
+            records.remove_token(renewable);
+            self.now_ms
+        } else {
+            self.check_unexpired(token)?;
+            records.set_token_expiry(renewable, self.now_ms.saturating_add(request.expiry_time_period_ms))
         };
-        Ok((vec![record], ExpireDelegationTokenResponse { expiry_timestamp_ms, ..Default::default() }))
+        Ok((records, ExpireDelegationTokenResponse { expiry_timestamp_ms, ..Default::default() }))
     }
 
     fn secret(&self) -> Result<TokenSecret, ErrorCode> {
         let secret = TokenSecret::new(self.view.config.str(TokenSecret::SETTING));
         let secret = secret.ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)?;
-        let is_supported = self.view.image.features().metadata_version().supports_delegation_tokens();
+        let is_supported = self.view.features().metadata_version().supports_delegation_tokens();
         is_supported.then_some(secret).ok_or(ErrorCode::UNSUPPORTED_VERSION)
     }
 
@@ -96,45 +107,18 @@ impl<'a> Tokens<'a> {
         self.now_ms.saturating_add(if period_ms > 0 { period_ms.min(limit) } else { limit })
     }
 
-    fn find(&self, hmac: &[u8]) -> Result<(&'a str, &'a DelegationToken), ErrorCode> {
-        let secret = self.secret()?;
-        let found = self.view.image.delegation_tokens().iter().find(|(id, _)| secret.verifies(id, hmac));
-        found.map(|(id, token)| (id, &**token)).ok_or(ErrorCode::DELEGATION_TOKEN_NOT_FOUND)
-    }
-
-    /// Neither the requester nor a super user may renew or expire a token.
-    fn check_renewer(&self, token: &DelegationToken) -> Result<(), ErrorCode> {
-        let sender = text(self.sender);
-        let is_allowed = token.owner == sender || token.renewers.contains(&sender);
-        is_allowed.then_some(()).ok_or(ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH)
-    }
-
-    fn set_expiry(
-        &self,
-        id: &str,
-        token: &DelegationToken,
-        at: i64,
-    ) -> Result<(MetadataRecord<'static>, i64), ErrorCode> {
-        if token.expires_at() < self.now_ms {
-            return Err(ErrorCode::DELEGATION_TOKEN_EXPIRED);
-        }
-        let expiration_timestamp = at.min(token.max_timestamp);
-        Ok((DelegationToken { expiration_timestamp, ..token.clone() }.into_record(id), expiration_timestamp))
+    fn check_unexpired(&self, token: KnownToken<'_>) -> Result<(), ErrorCode> {
+        if token.expires_at() < self.now_ms { Err(ErrorCode::DELEGATION_TOKEN_EXPIRED) } else { Ok(()) }
     }
 }
 
 /// The records that remove some or all of the expired tokens.
 pub(crate) fn remove_expired(view: View<'_>, now_ms: i64) -> Records {
     let expired = view.image.delegation_tokens().iter().filter(|(_, token)| token.expires_at() < now_ms);
-    expired.take(MAX_REMOVALS).map(|(id, _)| removal(id)).collect()
-}
-
-fn removal(id: &str) -> MetadataRecord<'static> {
-    RemoveDelegationTokenRecord { token_id: id.to_owned().into() }.into()
-}
-
-fn text((kind, name): (&str, &str)) -> String {
-    format!("{kind}:{name}")
+    expired
+        .take(MAX_REMOVALS)
+        .map(|(id, _)| RemoveDelegationTokenRecord { token_id: id.to_owned().into() }.into())
+        .collect()
 }
 
 #[cfg(test)]
@@ -143,7 +127,7 @@ mod tests {
     use crate::testing::{TestNode, config};
 
     fn at(node: &TestNode, now_ms: i64) -> Tokens<'_> {
-        Tokens { view: node.view(), sender: ("User", "alice"), now_ms }
+        Tokens { view: node.guarded(), now_ms }
     }
 
     #[test]

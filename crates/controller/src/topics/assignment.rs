@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
-use milena_metadata::{Image, directory_migrating, directory_unassigned};
+use milena_metadata::{Cluster, Features, directory_migrating, directory_unassigned};
 use milena_protocol::messages::PartitionRecord;
-use milena_protocol::{ErrorCode, MetadataRecord, Uuid};
+use milena_protocol::{ErrorCode, Uuid};
 use milena_types::BrokerId;
 
 use crate::error::ApiError;
@@ -15,7 +15,7 @@ use crate::topics::placement::has_uncordoned_directory;
 /// # Errors
 /// INVALID_REPLICA_ASSIGNMENT with Kafka's message.
 pub(crate) fn check_manual(
-    image: &Image,
+    cluster: &Cluster,
     replicas: &[BrokerId],
     replication_factor: Option<usize>,
 ) -> Result<(), ApiError> {
@@ -30,7 +30,7 @@ pub(crate) fn check_manual(
     sorted.sort_unstable();
     let mut previous = None;
     for id in sorted {
-        match image.cluster().broker(id) {
+        match cluster.broker(id) {
             None => return fail(format!("broker {id}, but no such broker is registered.")),
             Some(broker) if !has_uncordoned_directory(broker) => {
                 return fail(format!("broker {id}, but all its log directories are cordoned."));
@@ -60,8 +60,8 @@ pub(crate) struct Replicas {
 
 impl Replicas {
     /// Assigns these brokers and derives the initial ISR.
-    pub(crate) fn new(image: &Image, assigned: Vec<BrokerId>) -> Self {
-        let in_sync = assigned.iter().copied().filter(|id| image.cluster().is_active(*id)).collect();
+    pub(crate) fn new(cluster: &Cluster, assigned: Vec<BrokerId>) -> Self {
+        let in_sync = assigned.iter().copied().filter(|id| cluster.is_active(*id)).collect();
         Self { assigned, in_sync }
     }
 
@@ -80,19 +80,18 @@ pub(crate) fn no_active_broker(partition: i32) -> ApiError {
     ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message)
 }
 
-/// Builds the record of a new partition, led by the first ISR member. The ISR must not be empty.
+/// Builds the record of a new partition without its topic id. The first ISR member leads, so the ISR must not be empty.
 pub(crate) fn partition_record(
-    image: &Image,
-    topic_id: Uuid,
+    cluster: &Cluster,
+    features: &Features,
     partition_id: i32,
     replicas: Replicas,
-) -> MetadataRecord<'static> {
-    let supported = image.features().metadata_version().supports_directories();
+) -> PartitionRecord<'static> {
+    let supported = features.metadata_version().supports_directories();
     let directories: Vec<Uuid> =
-        replicas.assigned.iter().filter(|_| supported).map(|id| initial_directory(image, *id)).collect();
-    let record = PartitionRecord {
+        replicas.assigned.iter().filter(|_| supported).map(|id| initial_directory(cluster, *id)).collect();
+    PartitionRecord {
         partition_id,
-        topic_id,
         leader: replicas.in_sync[0].0,
         replicas: Cow::Owned(BrokerId::list_to_wire(&replicas.assigned).to_vec()),
         isr: Cow::Owned(BrokerId::list_to_wire(&replicas.in_sync).to_vec()),
@@ -100,13 +99,12 @@ pub(crate) fn partition_record(
         partition_epoch: 0,
         directories: Cow::Owned(directories),
         ..PartitionRecord::default()
-    };
-    record.into()
+    }
 }
 
 /// The log directory of a new replica: the broker's only directory, or a placeholder that lets the broker choose.
-pub(crate) fn initial_directory(image: &Image, broker: BrokerId) -> Uuid {
-    match image.cluster().broker(broker).map(|b| &*b.directories) {
+pub(crate) fn initial_directory(cluster: &Cluster, broker: BrokerId) -> Uuid {
+    match cluster.broker(broker).map(|b| &*b.directories) {
         Some([]) => directory_migrating(),
         Some([only]) => *only,
         _ => directory_unassigned(),
@@ -122,7 +120,7 @@ mod tests {
     fn error(replicas: &[i32], factor: Option<usize>) -> String {
         let cordoned = Broker { cordoned_directories: Some(broker(3).directories), ..broker(3) };
         let image = image([broker(1), broker(2), cordoned]);
-        check_manual(&image, BrokerId::list_from_wire(replicas), factor)
+        check_manual(image.cluster(), BrokerId::list_from_wire(replicas), factor)
             .map_or_else(|e| e.message.unwrap().into_owned(), |()| String::new())
     }
 
@@ -153,9 +151,7 @@ mod tests {
         let none = Broker { directories: Vec::new(), ..broker(3) };
         let image = image([broker(1), two, none]);
         let replicas = Replicas { assigned: vec![BrokerId(1), BrokerId(2), BrokerId(3)], in_sync: vec![BrokerId(2)] };
-        let MetadataRecord::Partition(record) = partition_record(&image, Uuid::ONE, 0, replicas) else {
-            panic!("not a partition")
-        };
+        let record = partition_record(image.cluster(), image.features(), 0, replicas);
         assert_eq!(&*record.directories, [broker(1).directories[0], directory_unassigned(), directory_migrating()]);
         assert_eq!((record.leader, record.leader_epoch, record.partition_epoch), (2, 0, 0));
     }

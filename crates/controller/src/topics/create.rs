@@ -5,23 +5,24 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 
 use milena_acl::{Operation, ResourceType};
+use milena_config::alter::Change;
 use milena_config::describe::{self, Options};
 use milena_config::{Overrides, topic};
 use milena_io::Rng;
 use milena_metadata::{is_internal, validate_topic_name};
+use milena_protocol::ErrorCode;
 use milena_protocol::messages::create_topics_request::CreatableTopic;
 use milena_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
-use milena_protocol::messages::{ConfigRecord, CreateTopicsRequest, CreateTopicsResponse, TopicRecord};
-use milena_protocol::{ErrorCode, Uuid};
+use milena_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use milena_types::BrokerId;
 
-use crate::configs::records::{MAX_VALUE_LENGTH, clear_elr_records, value_too_long};
+use crate::config_records::{MAX_VALUE_LENGTH, value_too_long};
 use crate::duplicates::Duplicates;
 use crate::error::{ApiError, config_error};
+use crate::guarded::{CreatableName, GuardedRecords, GuardedView};
 use crate::limits::{check_partitions, check_records};
 use crate::topics::assignment::{Replicas, check_manual, no_active_broker, partition_record};
 use crate::topics::placement::place;
-use crate::view::{Records, View};
 
 /// The topic name reserved for the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -31,13 +32,13 @@ const METADATA_TOPIC: &str = "__cluster_metadata";
 ///
 /// A duplicate name gets one result, after the other results.
 pub(crate) fn create_topics<'a>(
-    view: View<'_>,
+    view: GuardedView<'_>,
     request: &CreateTopicsRequest<'a>,
     rng: &mut dyn Rng,
-) -> (Records, CreateTopicsResponse<'a>) {
+) -> (GuardedRecords, CreateTopicsResponse<'a>) {
     let (records, topics) = decide(view, request, rng).unwrap_or_else(|error| {
         let rejected = request.topics.iter().map(|topic| rejected(&topic.name, &error));
-        (Vec::new(), rejected.collect())
+        (GuardedRecords::default(), rejected.collect())
     });
     (records, CreateTopicsResponse { topics, throttle_time_ms: view.throttle_ms() })
 }
@@ -48,25 +49,30 @@ fn prohibited() -> ApiError {
 }
 
 fn decide<'a>(
-    view: View<'_>,
+    view: GuardedView<'_>,
     request: &CreateTopicsRequest<'a>,
     rng: &mut dyn Rng,
-) -> Result<(Records, Vec<CreatableTopicResult<'a>>), ApiError> {
+) -> Result<(GuardedRecords, Vec<CreatableTopicResult<'a>>), ApiError> {
     let duplicates =
         Duplicates::of(request.topics.iter().map(|topic| &topic.name).filter(|name| *name != METADATA_TOPIC));
-    let requested = |t: &&CreatableTopic<'a>| t.name != METADATA_TOPIC && !duplicates.contains(&t.name);
-    let is_allowed = |topic: &&CreatableTopic<'a>| view.caller.cluster_or_topic(Operation::Create, &topic.name).is_ok();
-    let (requested, denied): (Vec<_>, Vec<_>) = request.topics.iter().filter(requested).partition(is_allowed);
-    let mut records = Vec::new();
+    let is_valid = |t: &&CreatableTopic<'a>| t.name != METADATA_TOPIC && !duplicates.contains(&t.name);
+    let (mut requested, mut denied) = (Vec::new(), Vec::new());
+    for topic in request.topics.iter().filter(is_valid) {
+        match view.creatable(&topic.name) {
+            Ok(name) => requested.push((name, topic)),
+            Err(code) => denied.push(rejected(&topic.name, &ApiError::new(code, "Authorization failed."))),
+        }
+    }
+    let mut records = GuardedRecords::default();
     let mut results = Vec::with_capacity(request.topics.len());
     if !requested.is_empty() {
         if request.timeout_ms <= 0 {
             return Err(ApiError::code(ErrorCode::REQUEST_TIMED_OUT));
         }
         check_partition_count(view, &requested)?;
-        for topic in requested {
-            match NewTopic::check(view, topic, rng) {
-                Ok(new) => results.push(new.create(view, topic, &mut records, rng)),
+        for (name, topic) in requested {
+            match NewTopic::check(view, &name, topic, rng) {
+                Ok(new) => results.push(new.create(view, &name, topic, &mut records, rng)),
                 Err(error) => results.push(rejected(&topic.name, &error)),
             }
             check_records(&records)?;
@@ -78,16 +84,18 @@ fn decide<'a>(
     if let Some(topic) = request.topics.iter().find(|t| t.name == METADATA_TOPIC) {
         results.push(rejected(&topic.name, &prohibited()));
     }
-    let denial = ApiError::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, "Authorization failed.");
-    results.extend(denied.iter().map(|topic| rejected(&topic.name, &denial)));
+    results.extend(denied);
     if request.validate_only {
         records.clear();
     }
     Ok((records, results))
 }
 
-fn check_partition_count(view: View<'_>, topics: &[&CreatableTopic<'_>]) -> Result<(), ApiError> {
-    let count = |topic: &&CreatableTopic<'_>| match topic.num_partitions {
+fn check_partition_count(
+    view: GuardedView<'_>,
+    topics: &[(CreatableName<'_>, &CreatableTopic<'_>)],
+) -> Result<(), ApiError> {
+    let count = |(_, topic): &(_, &CreatableTopic<'_>)| match topic.num_partitions {
         _ if !topic.assignments.is_empty() => topic.assignments.len() as u64,
         -1 => u64::from(view.config.num_partitions().unsigned_abs()),
         count => u64::try_from(count).unwrap_or(0),
@@ -105,12 +113,12 @@ fn rejected<'a>(name: &Cow<'a, str>, error: &ApiError) -> CreatableTopicResult<'
 }
 
 /// Checks that a name is valid, not taken, and collides with no existing one.
-fn check_name(view: View<'_>, name: &str) -> Result<(), ApiError> {
-    if view.image.topics().get(name).is_some() {
+fn check_name(creatable: &CreatableName<'_>, name: &str) -> Result<(), ApiError> {
+    if creatable.is_taken() {
         return Err(ApiError::new(ErrorCode::TOPIC_ALREADY_EXISTS, format!("Topic '{name}' already exists.")));
     }
     validate_topic_name(name)?;
-    view.image.topics().colliding(name).map_or(Ok(()), |other| {
+    creatable.colliding().map_or(Ok(()), |other| {
         let message = format!("Topic '{name}' collides with existing topic: {other}");
         Err(ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message))
     })
@@ -123,8 +131,13 @@ struct NewTopic {
 }
 
 impl NewTopic {
-    fn check(view: View<'_>, topic: &CreatableTopic<'_>, rng: &mut dyn Rng) -> Result<Self, ApiError> {
-        check_name(view, &topic.name)?;
+    fn check(
+        view: GuardedView<'_>,
+        name: &CreatableName<'_>,
+        topic: &CreatableTopic<'_>,
+        rng: &mut dyn Rng,
+    ) -> Result<Self, ApiError> {
+        check_name(name, &topic.name)?;
         let overrides = check_configs(view, topic)?;
         let partitions =
             if topic.assignments.is_empty() { assigned(view, topic, rng)? } else { manually_assigned(view, topic)? };
@@ -138,17 +151,14 @@ impl NewTopic {
     /// Appends the topic record, its config records and its partition records to `records`.
     fn create<'a>(
         self,
-        view: View<'_>,
+        view: GuardedView<'_>,
+        name: &CreatableName<'_>,
         topic: &CreatableTopic<'a>,
-        records: &mut Records,
+        records: &mut GuardedRecords,
         rng: &mut dyn Rng,
     ) -> CreatableTopicResult<'a> {
-        // A seeded generator repeats its ids after a restart, and a record with a used id replaces that topic.
-        let mut ids = std::iter::repeat_with(|| Uuid::random(|bytes| rng.fill(bytes)));
-        let topic_id = ids.find(|id| view.image.topics().get_by_id(*id).is_none()).expect("the ids never end");
-        let mut result =
-            CreatableTopicResult { name: topic.name.clone(), topic_id, error_message: None, ..Default::default() };
-        if view.caller.may(Operation::DescribeConfigs, ResourceType::Topic, &topic.name) {
+        let mut result = CreatableTopicResult { name: topic.name.clone(), error_message: None, ..Default::default() };
+        if view.caller().may(Operation::DescribeConfigs, ResourceType::Topic, &topic.name) {
             // The count was checked to be at most 10,000, and replicas are distinct brokers.
             result.num_partitions = i32::try_from(self.partitions.len()).unwrap_or(i32::MAX);
             result.replication_factor = i16::try_from(self.partitions[0].assigned.len()).unwrap_or(i16::MAX);
@@ -156,18 +166,10 @@ impl NewTopic {
         } else {
             result.topic_config_error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED.0;
         }
-        records.push(TopicRecord { name: Cow::Owned(topic.name.to_string()), topic_id }.into());
-        let configs = records.len();
-        records.extend(config_names(topic).map(|name| {
-            let value = self.overrides.get(name).cloned().map(Cow::Owned);
-            let resource_name = Cow::Owned(topic.name.to_string());
-            ConfigRecord { resource_type: 2, resource_name, name: Cow::Owned(name.to_owned()), value }.into()
-        }));
-        let clear = clear_elr_records(view.image, &records[configs..]);
-        records.extend(clear);
-        for (index, replicas) in (0..).zip(self.partitions) {
-            records.push(partition_record(view.image, topic_id, index, replicas));
-        }
+        let configs =
+            config_names(topic).map(|key| Change { name: key.to_owned(), value: self.overrides.get(key).cloned() });
+        let record = |(index, replicas)| partition_record(view.cluster(), view.features(), index, replicas);
+        result.topic_id = records.create_topic(name, configs, (0..).zip(self.partitions).map(record), rng);
         result
     }
 }
@@ -178,7 +180,7 @@ fn config_names<'t>(topic: &'t CreatableTopic<'_>) -> impl Iterator<Item = &'t s
     topic.configs.iter().map(|c| &*c.name).filter(move |name| seen.insert(*name))
 }
 
-fn check_configs(view: View<'_>, topic: &CreatableTopic<'_>) -> Result<Overrides, ApiError> {
+fn check_configs(view: GuardedView<'_>, topic: &CreatableTopic<'_>) -> Result<Overrides, ApiError> {
     let nulls: Vec<&str> = topic.configs.iter().filter(|c| c.value.is_none()).map(|c| &*c.name).collect();
     if !nulls.is_empty() {
         let message = format!("Null value not supported for topic configs: {}", nulls.join(","));
@@ -193,7 +195,7 @@ fn check_configs(view: View<'_>, topic: &CreatableTopic<'_>) -> Result<Overrides
     Ok(overrides)
 }
 
-fn manually_assigned(view: View<'_>, topic: &CreatableTopic<'_>) -> Result<Vec<Replicas>, ApiError> {
+fn manually_assigned(view: GuardedView<'_>, topic: &CreatableTopic<'_>) -> Result<Vec<Replicas>, ApiError> {
     let not_default = match (topic.replication_factor, topic.num_partitions) {
         (-1, -1) => None,
         (-1, _) => Some("numPartitions"),
@@ -212,9 +214,9 @@ fn manually_assigned(view: View<'_>, topic: &CreatableTopic<'_>) -> Result<Vec<R
             return Err(fail(format!("Found multiple manual partition assignments for partition {index}")));
         }
         let brokers = BrokerId::list_from_wire(&assignment.broker_ids);
-        check_manual(view.image, brokers, replication_factor)?;
+        check_manual(view.cluster(), brokers, replication_factor)?;
         replication_factor = Some(assignment.broker_ids.len());
-        let replicas = Replicas::new(view.image, brokers.to_vec());
+        let replicas = Replicas::new(view.cluster(), brokers.to_vec());
         if !replicas.has_leader() {
             return Err(no_active_broker(index));
         }
@@ -226,7 +228,7 @@ fn manually_assigned(view: View<'_>, topic: &CreatableTopic<'_>) -> Result<Vec<R
     Ok(by_index.into_values().collect())
 }
 
-fn assigned(view: View<'_>, topic: &CreatableTopic<'_>, rng: &mut dyn Rng) -> Result<Vec<Replicas>, ApiError> {
+fn assigned(view: GuardedView<'_>, topic: &CreatableTopic<'_>, rng: &mut dyn Rng) -> Result<Vec<Replicas>, ApiError> {
     let replication_factor = match topic.replication_factor {
         -1 => i16::try_from(view.config.default_replication_factor()).unwrap_or(i16::MAX),
         factor => factor,
@@ -245,12 +247,12 @@ fn assigned(view: View<'_>, topic: &CreatableTopic<'_>, rng: &mut dyn Rng) -> Re
         let message = format!("Unable to replicate the partition {replication_factor} time(s): {reason}");
         ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message)
     };
-    let placed = place(view.image, partitions, replication_factor, rng).map_err(|e| fail(e.to_string()))?;
-    Ok(placed.into_iter().map(|replicas| Replicas::new(view.image, replicas)).collect())
+    let placed = place(view.cluster(), partitions, replication_factor, rng).map_err(|e| fail(e.to_string()))?;
+    Ok(placed.into_iter().map(|replicas| Replicas::new(view.cluster(), replicas)).collect())
 }
 
 /// The topic's effective config. Overrides are returned verbatim, not normalized.
-fn effective_configs(view: View<'_>, overrides: &Overrides) -> Vec<CreatableTopicConfigs<'static>> {
+fn effective_configs(view: GuardedView<'_>, overrides: &Overrides) -> Vec<CreatableTopicConfigs<'static>> {
     let entries = describe::topic(view.config, overrides, Options::default()).into_iter();
     let configs = entries.map(|entry| CreatableTopicConfigs {
         value: overrides.get(&entry.name).cloned().or(entry.value).map(Cow::Owned),

@@ -1,6 +1,5 @@
 //! CreatePartitions: adds partitions to existing topics.
 
-use milena_acl::Operation;
 use milena_io::Rng;
 use milena_metadata::Topic;
 use milena_protocol::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
@@ -11,51 +10,52 @@ use milena_types::BrokerId;
 
 use crate::duplicates::Duplicates;
 use crate::error::ApiError;
+use crate::guarded::{AlterableTopic, GuardedRecords, GuardedView};
 use crate::limits::{check_partitions, check_records};
 use crate::topics::assignment::{Replicas, check_manual, no_active_broker, partition_record};
 use crate::topics::placement::place;
-use crate::view::{Records, View};
 
 /// Handles a CreatePartitions request. Each topic succeeds or fails independently. A request that is too large or has
 /// timed out is rejected as a whole.
 ///
 /// A duplicate name gets one result, before the other results.
 pub(crate) fn create_partitions<'a>(
-    view: View<'_>,
+    view: GuardedView<'_>,
     request: &CreatePartitionsRequest<'a>,
     rng: &mut dyn Rng,
-) -> (Records, CreatePartitionsResponse<'a>) {
+) -> (GuardedRecords, CreatePartitionsResponse<'a>) {
     let (records, results) = decide(view, request, rng).unwrap_or_else(|error| {
-        (Vec::new(), request.topics.iter().map(|topic| result(&topic.name, Err(&error))).collect())
+        (GuardedRecords::default(), request.topics.iter().map(|topic| result(&topic.name, Err(&error))).collect())
     });
     (records, CreatePartitionsResponse { results, throttle_time_ms: view.throttle_ms() })
 }
 
 fn decide<'a>(
-    view: View<'_>,
+    view: GuardedView<'_>,
     request: &CreatePartitionsRequest<'a>,
     rng: &mut dyn Rng,
-) -> Result<(Records, Vec<CreatePartitionsTopicResult<'a>>), ApiError> {
+) -> Result<(GuardedRecords, Vec<CreatePartitionsTopicResult<'a>>), ApiError> {
     let duplicates = Duplicates::of(request.topics.iter().map(|topic| &topic.name));
     let twice = ApiError::new(ErrorCode::INVALID_REQUEST, "Duplicate topic name.");
     let mut results: Vec<_> = duplicates.in_order.iter().map(|name| result(name, Err(&twice))).collect();
-    let requested = request.topics.iter().filter(|topic| !duplicates.contains(&topic.name));
-    let (requested, denied): (Vec<_>, Vec<_>) =
-        requested.partition(|topic| view.caller.topic(Operation::Alter, &topic.name).is_ok());
-    let denial = ApiError::code(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-    results.extend(denied.iter().map(|topic| result(&topic.name, Err(&denial))));
+    let mut requested = Vec::new();
+    for topic in request.topics.iter().filter(|topic| !duplicates.contains(&topic.name)) {
+        match view.alterable(&topic.name) {
+            Ok(found) => requested.push((found, topic)),
+            Err(code) => results.push(result(&topic.name, Err(&ApiError::code(code)))),
+        }
+    }
     if requested.is_empty() {
-        return Ok((Vec::new(), results));
+        return Ok((GuardedRecords::default(), results));
     }
     if request.timeout_ms <= 0 {
         return Err(ApiError::code(ErrorCode::REQUEST_TIMED_OUT));
     }
-    check_partition_count(view, &requested)?;
-    let mut records = Vec::new();
-    for topic in requested {
-        let created = grow(view, topic, rng);
-        results.push(result(&topic.name, created.as_ref().map(|_| ())));
-        records.extend(created.unwrap_or_default());
+    check_partition_count(&requested)?;
+    let mut records = GuardedRecords::default();
+    for (found, topic) in requested {
+        let created = grow(view, found, topic, &mut records, rng);
+        results.push(result(&topic.name, created.as_ref().copied()));
         check_records(&records)?;
     }
     if request.validate_only {
@@ -72,18 +72,24 @@ fn result<'a>(name: &Str<'a>, outcome: Result<(), &ApiError>) -> CreatePartition
     }
 }
 
-fn check_partition_count(view: View<'_>, topics: &[&CreatePartitionsTopic<'_>]) -> Result<(), ApiError> {
-    let additional = |topic: &&CreatePartitionsTopic<'_>| {
-        let present = view.image.topics().get(&topic.name)?.partitions.len();
+fn check_partition_count(topics: &[(Option<AlterableTopic<'_>>, &CreatePartitionsTopic<'_>)]) -> Result<(), ApiError> {
+    let additional = |&(found, topic): &(Option<AlterableTopic<'_>>, &CreatePartitionsTopic<'_>)| {
+        let present = found?.topic().partitions.len();
         u64::try_from(topic.count).ok()?.checked_sub(present as u64)
     };
     check_partitions(topics.iter().filter_map(additional).sum(), "additional partitions")
 }
 
-/// The records of a topic's new partitions.
-fn grow(view: View<'_>, request: &CreatePartitionsTopic<'_>, rng: &mut dyn Rng) -> Result<Records, ApiError> {
-    let topic = view.image.topics().get(&request.name);
-    let topic = topic.ok_or(ApiError::code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))?;
+/// Adds the records of a topic's new partitions.
+fn grow(
+    view: GuardedView<'_>,
+    found: Option<AlterableTopic<'_>>,
+    request: &CreatePartitionsTopic<'_>,
+    records: &mut GuardedRecords,
+    rng: &mut dyn Rng,
+) -> Result<(), ApiError> {
+    let alterable = found.ok_or(ApiError::code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))?;
+    let topic = alterable.topic();
     let present = topic.partitions.len();
     let count = usize::try_from(request.count).unwrap_or(0);
     if count <= present {
@@ -101,8 +107,9 @@ fn grow(view: View<'_>, request: &CreatePartitionsTopic<'_>, rng: &mut dyn Rng) 
     };
     view.charge(additional.len())?;
     let first = partition_index(topic);
-    let record = |(index, replicas)| partition_record(view.image, topic.id, index, replicas);
-    Ok((first..).zip(additional).map(record).collect())
+    let record = |(index, replicas)| partition_record(view.cluster(), view.features(), index, replicas);
+    records.add_partitions(alterable, (first..).zip(additional).map(record));
+    Ok(())
 }
 
 /// Index of the first new partition.
@@ -116,7 +123,7 @@ fn replication_factor(topic: &Topic) -> usize {
 }
 
 fn manually_assigned(
-    view: View<'_>,
+    view: GuardedView<'_>,
     topic: &Topic,
     assignments: &[CreatePartitionsAssignment<'_>],
     additional: usize,
@@ -130,18 +137,23 @@ fn manually_assigned(
     }
     let check = |(index, assignment): (i32, &CreatePartitionsAssignment<'_>)| {
         let brokers = BrokerId::list_from_wire(&assignment.broker_ids);
-        check_manual(view.image, brokers, Some(replication_factor(topic)))?;
-        let replicas = Replicas::new(view.image, brokers.to_vec());
+        check_manual(view.cluster(), brokers, Some(replication_factor(topic)))?;
+        let replicas = Replicas::new(view.cluster(), brokers.to_vec());
         if replicas.has_leader() { Ok(replicas) } else { Err(no_active_broker(index)) }
     };
     (partition_index(topic)..).zip(assignments).map(check).collect()
 }
 
-fn assigned(view: View<'_>, topic: &Topic, additional: usize, rng: &mut dyn Rng) -> Result<Vec<Replicas>, ApiError> {
+fn assigned(
+    view: GuardedView<'_>,
+    topic: &Topic,
+    additional: usize,
+    rng: &mut dyn Rng,
+) -> Result<Vec<Replicas>, ApiError> {
     let factor = i16::try_from(replication_factor(topic)).unwrap_or(i16::MAX);
-    let placed = place(view.image, additional, factor, rng)
+    let placed = place(view.cluster(), additional, factor, rng)
         .map_err(|error| ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, error.to_string()))?;
-    Ok(placed.into_iter().map(|replicas| Replicas::new(view.image, replicas)).collect())
+    Ok(placed.into_iter().map(|replicas| Replicas::new(view.cluster(), replicas)).collect())
 }
 
 #[cfg(test)]
@@ -159,7 +171,7 @@ mod tests {
     fn node() -> TestNode {
         let mut node = TestNode { config: config("num.partitions=2"), ..TestNode::new() };
         for (seed, name) in [(1, "t"), (2, "u")] {
-            let records = create_topics(node.view(), &create_request(name, -1), &mut SimRng::new(seed)).0;
+            let records = create_topics(node.guarded(), &create_request(name, -1), &mut SimRng::new(seed)).0;
             node.commit(&records);
         }
         node
@@ -178,9 +190,9 @@ mod tests {
         node: &TestNode,
         topics: Vec<CreatePartitionsTopic<'static>>,
         timeout_ms: i32,
-    ) -> (Records, Vec<(String, i16, String)>) {
+    ) -> (GuardedRecords, Vec<(String, i16, String)>) {
         let request = CreatePartitionsRequest { topics, timeout_ms, validate_only: false };
-        let (records, response) = create_partitions(node.view(), &request, &mut SimRng::new(1));
+        let (records, response) = create_partitions(node.guarded(), &request, &mut SimRng::new(1));
         let summary = |r: CreatePartitionsTopicResult<'_>| {
             (r.name.into_owned(), r.error_code, r.error_message.map(Cow::into_owned).unwrap_or_default())
         };
@@ -224,7 +236,7 @@ mod tests {
         }
         let image = crate::testing::image([crate::testing::broker(1), crate::testing::broker(2)]);
         let mut two = TestNode { image, ..node() };
-        let records = create_topics(two.view(), &create_request("t", -1), &mut SimRng::new(1)).0;
+        let records = create_topics(two.guarded(), &create_request("t", -1), &mut SimRng::new(1)).0;
         two.commit(&records);
         let (_, responses) = decide_on(&two, vec![assigned_to(3, &[&[1, 2]])], 1);
         assert!(responses[0].1 == 39 && responses[0].2.starts_with(&format!("{start} {uneven}")), "{responses:?}");
@@ -250,7 +262,7 @@ mod tests {
     fn validate_only_writes_no_records() {
         let topics = vec![to("t", 3)];
         let request = CreatePartitionsRequest { topics, timeout_ms: 1, validate_only: true };
-        let (records, response) = create_partitions(node().view(), &request, &mut SimRng::new(1));
+        let (records, response) = create_partitions(node().guarded(), &request, &mut SimRng::new(1));
         assert_eq!((records.len(), response.results[0].error_code), (0, 0));
     }
 }

@@ -1,29 +1,27 @@
 //! DeleteTopics. Topics are identified by name up to version 5, and by name or id from version 6.
 
-use std::borrow::Cow;
 use std::collections::HashSet;
 
-use milena_acl::Operation;
 use milena_protocol::messages::delete_topics_response::DeletableTopicResult;
-use milena_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, RemoveTopicRecord};
+use milena_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use milena_protocol::{ErrorCode, Str, Uuid};
 
 use crate::error::ApiError;
+use crate::guarded::{DeletableTopic, GuardedRecords, GuardedView};
 use crate::limits::check_records;
-use crate::view::{Records, View};
 
 /// Handles a DeleteTopics request of `version`. A topic that is listed twice is not deleted.
 ///
 /// Kafka returns results in no particular order. Here errors come first.
 pub(crate) fn delete_topics<'a>(
-    view: View<'_>,
+    view: GuardedView<'_>,
     request: &DeleteTopicsRequest<'a>,
     version: i16,
-) -> (Records, DeleteTopicsResponse<'a>) {
+) -> (GuardedRecords, DeleteTopicsResponse<'a>) {
     let (records, responses) = decide(view, request, version).unwrap_or_else(|code| {
         let named = request.topic_names.iter().map(|name| (Some(name.clone()), Uuid::ZERO));
         let topics = named.chain(request.topics.iter().map(|t| (t.name.clone(), t.topic_id)));
-        (Vec::new(), topics.map(|(name, id)| result(name, id, &ApiError::code(code))).collect())
+        (GuardedRecords::default(), topics.map(|(name, id)| result(name, id, &ApiError::code(code))).collect())
     });
     (records, DeleteTopicsResponse { responses, throttle_time_ms: view.throttle_ms() })
 }
@@ -31,10 +29,10 @@ pub(crate) fn delete_topics<'a>(
 type Results<'a> = Vec<DeletableTopicResult<'a>>;
 
 fn decide<'a>(
-    view: View<'_>,
+    view: GuardedView<'_>,
     request: &DeleteTopicsRequest<'a>,
     version: i16,
-) -> Result<(Records, Results<'a>), ErrorCode> {
+) -> Result<(GuardedRecords, Results<'a>), ErrorCode> {
     if !view.config.delete_topic_enable() {
         let disabled = if version < 3 { ErrorCode::INVALID_REQUEST } else { ErrorCode::TOPIC_DELETION_DISABLED };
         return Err(disabled);
@@ -42,17 +40,17 @@ fn decide<'a>(
     let mut results = Vec::new();
     let named = RequestedTopics::of(request, &mut results);
     if named.is_empty() {
-        return Ok((Vec::new(), results));
+        return Ok((GuardedRecords::default(), results));
     }
     if request.timeout_ms <= 0 {
         return Err(ErrorCode::REQUEST_TIMED_OUT);
     }
-    let to_delete = named.resolve(view, &mut results);
-    let mut records = Vec::with_capacity(to_delete.len());
-    for (topic_id, name) in to_delete {
-        let partitions = view.image.topics().get_by_id(topic_id).map_or(0, |topic| topic.partitions.len());
-        let deleted = view.charge(partitions).map(|()| records.push(RemoveTopicRecord { topic_id }.into()));
-        results.push(result(Some(name), topic_id, &deleted.err().unwrap_or(ApiError::code(ErrorCode::NONE))));
+    let mut records = GuardedRecords::default();
+    for deletable in named.resolve(view, &mut results) {
+        let topic = deletable.topic();
+        let deleted = view.charge(topic.partitions.len()).map(|()| records.delete_topic(deletable));
+        let error = deleted.err().unwrap_or(ApiError::code(ErrorCode::NONE));
+        results.push(result(Some(topic.name.to_string().into()), topic.id, &error));
     }
     check_records(&records).map_err(|error| error.code)?;
     Ok((records, results))
@@ -64,6 +62,14 @@ fn result<'a>(name: Option<Str<'a>>, topic_id: Uuid, error: &ApiError) -> Deleta
 
 fn invalid<'a>(name: Option<Str<'a>>, topic_id: Uuid, message: &'static str) -> DeletableTopicResult<'a> {
     result(name, topic_id, &ApiError::new(ErrorCode::INVALID_REQUEST, message))
+}
+
+fn lookup_error(code: ErrorCode) -> ApiError {
+    match code {
+        ErrorCode::UNKNOWN_TOPIC_ID => ApiError::new(code, "This server does not host this topic ID."),
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => ApiError::new(code, "This server does not host this topic-partition."),
+        _ => ApiError::described(code),
+    }
 }
 
 /// The distinct names or ids of a request, with duplicates tracked separately.
@@ -133,55 +139,38 @@ impl<'a> RequestedTopics<'a> {
     }
 
     /// Returns the topics to delete, excluding any topic listed by both id and name.
-    fn resolve(&self, view: View<'_>, results: &mut Results<'a>) -> Vec<(Uuid, Str<'a>)> {
-        let mut to_delete: Vec<(Uuid, Str<'a>)> = Vec::new();
-        let is_visible =
-            |name: &str| view.caller.may_on_cluster(Operation::Delete) || view.caller.may_describe_topic(name);
-        let is_denied = |name: &str| view.caller.cluster_or_topic(Operation::Delete, name).is_err();
-        let denial = ApiError::described(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-        for id in self.ids.unique() {
-            match view.image.topics().get_by_id(*id) {
-                Some(topic) if is_denied(&topic.name) => {
-                    results.push(result(is_visible(&topic.name).then(|| topic.name.to_string().into()), *id, &denial));
-                }
-                Some(topic) => to_delete.push((*id, Cow::Owned(topic.name.to_string()))),
-                None => {
-                    let message = "This server does not host this topic ID.";
-                    results.push(result(None, *id, &ApiError::new(ErrorCode::UNKNOWN_TOPIC_ID, message)));
+    fn resolve<'v>(&self, view: GuardedView<'v>, results: &mut Results<'a>) -> Vec<DeletableTopic<'v>> {
+        let mut to_delete = Vec::new();
+        for &id in self.ids.unique() {
+            match view.deletable_by_id(id) {
+                Ok(deletable) => to_delete.push(deletable),
+                Err(code) => {
+                    let name = view.visible_name(id).map(|name| name.to_owned().into());
+                    results.push(result(name, id, &lookup_error(code)));
                 }
             }
         }
         let mut twice: HashSet<Uuid> = self.ids.duplicates.clone();
         for name in self.names.unique() {
-            let topic = view.image.topics().get(name);
-            // Describe is enough to learn that a topic does not exist.
-            if (topic.is_some() && is_denied(name))
-                || (!is_visible(name) && view.caller.topic(Operation::Describe, name).is_err())
-            {
-                results.push(result(Some(name.clone()), Uuid::ZERO, &denial));
-                continue;
-            }
-            let Some(topic) = topic else {
-                let message = "This server does not host this topic-partition.";
-                let error = ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message);
-                results.push(result(Some(name.clone()), Uuid::ZERO, &error));
-                continue;
-            };
-            if self.ids.seen.contains(&topic.id) {
-                twice.insert(topic.id);
-                let message = "The provided topic name maps to an ID that was already supplied.";
-                results.push(invalid(Some(name.clone()), topic.id, message));
-            } else {
-                to_delete.push((topic.id, name.clone()));
+            match view.deletable(name).map(|deletable| (deletable, deletable.topic().id)) {
+                Ok((_, id)) if self.ids.seen.contains(&id) => {
+                    twice.insert(id);
+                    let message = "The provided topic name maps to an ID that was already supplied.";
+                    results.push(invalid(Some(name.clone()), id, message));
+                }
+                Ok((deletable, _)) => to_delete.push(deletable),
+                Err(code) => results.push(result(Some(name.clone()), Uuid::ZERO, &lookup_error(code))),
             }
         }
-        to_delete.retain(|(id, _)| !twice.contains(id));
+        to_delete.retain(|deletable| !twice.contains(&deletable.topic().id));
         to_delete
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::borrow::Cow;
+
     use milena_io::SimRng;
     use milena_protocol::messages::delete_topics_request::DeleteTopicState;
 
@@ -193,7 +182,7 @@ mod tests {
     fn node() -> (TestNode, Uuid, Uuid) {
         let mut node = TestNode::new();
         for (seed, name) in [(1, "t"), (2, "u")] {
-            let records = create_topics(node.view(), &create_request(name, -1), &mut SimRng::new(seed)).0;
+            let records = create_topics(node.guarded(), &create_request(name, -1), &mut SimRng::new(seed)).0;
             node.commit(&records);
         }
         let id = |name| node.image.topics().get(name).unwrap().id;
@@ -216,7 +205,7 @@ mod tests {
 
     /// Returns the name, id and error code of each result, and the number of deleted topics.
     fn decide_on(node: &TestNode, request: &DeleteTopicsRequest<'_>) -> (Vec<(String, Uuid, i16)>, usize) {
-        let (records, response) = delete_topics(node.view(), request, 6);
+        let (records, response) = delete_topics(node.guarded(), request, 6);
         let summary =
             |r: &DeletableTopicResult<'_>| (r.name.clone().unwrap_or_default().into(), r.topic_id, r.error_code);
         (response.responses.iter().map(summary).collect(), records.len())
@@ -226,7 +215,7 @@ mod tests {
     fn topics_are_deleted_by_name_and_by_id() {
         let (mut node, t, u) = node();
         let request = by_state(&[(None, t), (Some("u"), Uuid::ZERO)]);
-        let (records, response) = delete_topics(node.view(), &request, 6);
+        let (records, response) = delete_topics(node.guarded(), &request, 6);
         let responses: Vec<_> =
             response.responses.iter().map(|r| (r.name.as_deref(), r.topic_id, r.error_code)).collect();
         assert_eq!(responses, [(Some("t"), t, 0), (Some("u"), u, 0)]);
@@ -240,7 +229,7 @@ mod tests {
         let (node, ..) = node();
         let id = Uuid::from_bytes([9; 16]);
         let request = by_state(&[(None, id), (Some("no"), Uuid::ZERO), (Some("a b"), Uuid::ZERO)]);
-        let (_, response) = delete_topics(node.view(), &request, 6);
+        let (_, response) = delete_topics(node.guarded(), &request, 6);
         let responses: Vec<_> =
             response.responses.iter().map(|r| (r.error_code, r.error_message.as_deref().unwrap())).collect();
         let by_id = (100, "This server does not host this topic ID.");
@@ -278,7 +267,7 @@ mod tests {
         let (node, ..) = node();
         let node = TestNode { config: config("delete.topic.enable=false"), ..node };
         for (version, code) in [(1, 42), (2, 42), (3, 73), (6, 73)] {
-            let (records, response) = delete_topics(node.view(), &by_name(&["t"]), version);
+            let (records, response) = delete_topics(node.guarded(), &by_name(&["t"]), version);
             assert_eq!((records.len(), response.responses[0].error_code), (0, code), "version {version}");
         }
     }

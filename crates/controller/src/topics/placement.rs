@@ -2,7 +2,7 @@
 //! Fenced brokers come last and are never the leader.
 
 use milena_io::Rng;
-use milena_metadata::{Broker, Image};
+use milena_metadata::{Broker, Cluster};
 use milena_types::BrokerId;
 
 /// Why placement failed, with Kafka's messages.
@@ -29,12 +29,12 @@ pub(crate) enum PlacementError {
 
 /// Returns the replicas of `partitions` new partitions. The first replica of each is the leader.
 pub(crate) fn place(
-    image: &Image,
+    cluster: &Cluster,
     partitions: usize,
     replication_factor: i16,
     rng: &mut dyn Rng,
 ) -> Result<Vec<Vec<BrokerId>>, PlacementError> {
-    let mut racks = Racks::new(image, rng);
+    let mut racks = Racks::new(cluster, rng);
     let requested = usize::try_from(replication_factor).ok().filter(|n| *n > 0);
     let requested = requested.ok_or(PlacementError::NonPositive(replication_factor))?;
     if racks.unfenced == 0 {
@@ -99,10 +99,10 @@ struct Racks {
 }
 
 impl Racks {
-    fn new(image: &Image, rng: &mut dyn Rng) -> Self {
+    fn new(cluster: &Cluster, rng: &mut dyn Rng) -> Self {
         let mut all = Self { racks: Vec::new(), brokers: 0, unfenced: 0, round: 0, start: 0 };
         let usable = |b: &&std::sync::Arc<Broker>| !b.in_controlled_shutdown && has_uncordoned_directory(b);
-        for broker in image.cluster().brokers().filter(usable) {
+        for broker in cluster.brokers().filter(usable) {
             let at = all.racks.iter().position(|rack| rack.name == broker.rack).unwrap_or_else(|| {
                 all.racks.push(Rack { name: broker.rack.clone(), ..Rack::default() });
                 all.racks.len() - 1
@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn every_partition_gets_distinct_brokers_and_leaders_are_spread_evenly() {
         let image = image((1..=4).map(broker));
-        let placed = place(&image, 40, 3, &mut SimRng::new(1)).unwrap();
+        let placed = place(image.cluster(), 40, 3, &mut SimRng::new(1)).unwrap();
         for replicas in &placed {
             assert_eq!(replicas.iter().collect::<BTreeSet<_>>().len(), 3, "{replicas:?}");
         }
@@ -196,7 +196,7 @@ mod tests {
     fn replicas_go_to_different_racks_while_there_are_some() {
         let rack = |id: i32| Some(["a", "b", "c"][id as usize % 3].to_owned());
         let brokers = (0..9).map(|id| Broker { rack: rack(id), ..broker(id) });
-        for replicas in place(&image(brokers), 50, 3, &mut SimRng::new(2)).unwrap() {
+        for replicas in place(image(brokers).cluster(), 50, 3, &mut SimRng::new(2)).unwrap() {
             let racks: BTreeSet<i32> = replicas.iter().map(|id| id.0 % 3).collect();
             assert_eq!(racks.len(), 3, "{replicas:?}");
         }
@@ -205,10 +205,10 @@ mod tests {
     #[test]
     fn a_fenced_broker_never_leads_and_comes_last() {
         let image = image([broker(1), broker(2), Broker { fenced: true, ..broker(3) }]);
-        for replicas in place(&image, 20, 2, &mut SimRng::new(3)).unwrap() {
+        for replicas in place(image.cluster(), 20, 2, &mut SimRng::new(3)).unwrap() {
             assert!(!replicas.contains(&BrokerId(3)), "{replicas:?}");
         }
-        for replicas in place(&image, 20, 3, &mut SimRng::new(3)).unwrap() {
+        for replicas in place(image.cluster(), 20, 3, &mut SimRng::new(3)).unwrap() {
             assert_eq!(replicas[2], BrokerId(3), "{replicas:?}");
         }
     }
@@ -216,7 +216,7 @@ mod tests {
     #[test]
     fn an_impossible_placement_is_rejected_with_kafkas_message() {
         let message = |brokers: Vec<Broker>, factor| {
-            place(&image(brokers), 1, factor, &mut SimRng::new(4)).unwrap_err().to_string()
+            place(image(brokers).cluster(), 1, factor, &mut SimRng::new(4)).unwrap_err().to_string()
         };
         let too_few = "cannot be reached because only 1 broker(s) are registered or some brokers have all their log \
                        directories cordoned.";

@@ -7,44 +7,37 @@ use milena_config::alter::{self, Change, Edit, Operation, Resource};
 use milena_config::{Overrides, client_metrics, group, topic};
 use milena_metadata::{ConfigResource, ConfigResourceType, validate_topic_name};
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::ConfigRecord;
 use milena_types::BrokerId;
 
 use super::{Alteration, RawEdit};
-use crate::configs::records::{MAX_VALUE_LENGTH, MIN_INSYNC_REPLICAS, value_too_long};
+use crate::config_records::{MAX_VALUE_LENGTH, MIN_INSYNC_REPLICAS, value_too_long};
 use crate::error::{ApiError, config_error};
-use crate::view::{Records, View};
+use crate::guarded::{AlterableConfigs, GuardedRecords, GuardedView};
 
-/// Validates an alteration and returns its records.
-pub(super) fn alter(view: View<'_>, alteration: &Alteration<'_, '_>) -> Result<Records, ApiError> {
+/// Validates an alteration and adds its records.
+pub(super) fn alter(
+    view: GuardedView<'_>,
+    alteration: &Alteration<'_, '_>,
+    records: &mut GuardedRecords,
+) -> Result<(), ApiError> {
     check_shape(alteration)?;
     let resource = Resource::from_code(alteration.kind)
         .ok_or_else(|| invalid_request(format!("Unknown resource type {}", alteration.kind)))?;
-    let kind = ConfigResourceType(alteration.kind);
-    kind.authorize(view.caller, milena_acl::Operation::AlterConfigs, &alteration.name).map_err(ApiError::described)?;
+    let changed = ConfigResource { kind: ConfigResourceType(alteration.kind), name: alteration.name.to_string() };
+    let configs = view.alterable_configs(changed).map_err(ApiError::described)?;
     let edits = alteration.edits().map_err(|_| ApiError::code(ErrorCode::UNKNOWN_SERVER_ERROR))?;
-    let changed = ConfigResource { kind, name: alteration.name.to_string() };
-    let existing = view.image.configs().get(&changed).map(|stored| resource.supported(stored)).unwrap_or_default();
+    let existing = configs.overrides().map(|stored| resource.supported(stored)).unwrap_or_default();
     let changes = if alteration.replaces {
         alter::replace(resource, &existing, &replacement(&edits))
     } else {
         alter::incremental(resource, &existing, &edits).map_err(config_error)?
     };
     for change in &changes {
-        check_change(view, &changed, change)?;
+        check_change(view, configs.resource(), change)?;
     }
-    check_outcome(view, resource, &changed.name, &existing, &changes)?;
-    Ok(changes.into_iter().map(|change| record(&changed, change)).collect())
-}
-
-fn record(resource: &ConfigResource, change: Change) -> milena_protocol::MetadataRecord<'static> {
-    ConfigRecord {
-        resource_type: resource.kind.0,
-        resource_name: Cow::Owned(resource.name.clone()),
-        name: Cow::Owned(change.name),
-        value: change.value.map(Cow::Owned),
-    }
-    .into()
+    check_outcome(view, resource, &configs, &existing, &changes)?;
+    records.alter_configs(&configs, changes);
+    Ok(())
 }
 
 fn invalid_request(message: impl Into<Cow<'static, str>>) -> ApiError {
@@ -62,12 +55,12 @@ fn check_shape<'r>(alteration: &Alteration<'_, 'r>) -> Result<(), ApiError> {
 }
 
 /// Checks that the resource is the cluster-wide default, or a registered node.
-fn check_node(view: View<'_>, name: &str) -> Result<(), ApiError> {
+fn check_node(view: GuardedView<'_>, name: &str) -> Result<(), ApiError> {
     if name.is_empty() {
         return Ok(());
     }
     let id = name.parse().map_err(|_| invalid_request("Unable to parse broker name as a base 10 number."))?;
-    let cluster = view.image.cluster();
+    let cluster = view.cluster();
     match BrokerId::from_wire(id) {
         None => Err(invalid_request("Invalid negative broker ID.")),
         Some(id) if id == view.config.node_id() || cluster.broker(id).is_some() || cluster.controller(id).is_some() => {
@@ -82,9 +75,9 @@ fn replacement(edits: &[Edit<'_>]) -> Overrides {
 }
 
 /// Checks the per-key rules that only the controller can enforce.
-fn check_change(view: View<'_>, resource: &ConfigResource, change: &Change) -> Result<(), ApiError> {
+fn check_change(view: GuardedView<'_>, resource: &ConfigResource, change: &Change) -> Result<(), ApiError> {
     let fail = |message: &'static str| Err(ApiError::new(ErrorCode::INVALID_CONFIG, message));
-    let features = view.image.features();
+    let features = view.features();
     let of_broker = resource.kind == ConfigResourceType::BROKER;
     if of_broker && change.name == MIN_INSYNC_REPLICAS && features.elr_enabled() {
         match (&*resource.name, &change.value) {
@@ -106,19 +99,19 @@ fn check_change(view: View<'_>, resource: &ConfigResource, change: &Change) -> R
 
 /// Checks that the resulting config is valid and that the resource exists.
 fn check_outcome(
-    view: View<'_>,
+    view: GuardedView<'_>,
     resource: Resource,
-    name: &str,
+    configs: &AlterableConfigs<'_>,
     existing: &Overrides,
     changes: &[Change],
 ) -> Result<(), ApiError> {
-    let new = alter::apply(existing, changes);
+    let (name, new) = (&*configs.resource().name, alter::apply(existing, changes));
     match resource {
         Resource::Topic if name.is_empty() => Err(invalid_request("Default topic resources are not allowed.")),
         Resource::Topic => {
             validate_topic_name(name)?;
             topic::validate(view.config, &new, existing).map_err(config_error)?;
-            if view.image.topics().get(name).is_some() {
+            if configs.is_existing_topic() {
                 return Ok(());
             }
             let message = format!("The topic '{name}' does not exist.");

@@ -12,7 +12,7 @@ use crate::topics::create::create_topics;
 /// A node that has the topic `t`.
 fn node() -> TestNode {
     let mut node = TestNode::new();
-    let records = create_topics(node.view(), &create_request("t", 1), &mut SimRng::new(1)).0;
+    let records = create_topics(node.guarded(), &create_request("t", 1), &mut SimRng::new(1)).0;
     node.commit(&records);
     node
 }
@@ -55,14 +55,14 @@ fn legacy_of(resources: &[(i8, &'static str, Edits)]) -> AlterConfigsRequest<'st
 
 /// Returns the error code and message for each resource.
 fn incremental(node: &mut TestNode, resources: &[(i8, &'static str, Edits)]) -> Vec<(i16, String)> {
-    let (records, response) = incremental_alter_configs(node.view(), &incremental_of(resources));
+    let (records, response) = incremental_alter_configs(node.guarded(), &incremental_of(resources));
     node.commit(&records);
     let responses = response.responses.into_iter();
     responses.map(|r| (r.error_code, r.error_message.map(Cow::into_owned).unwrap_or_default())).collect()
 }
 
 fn legacy(node: &mut TestNode, resources: &[(i8, &'static str, Edits)]) -> Vec<(i16, String)> {
-    let (records, response) = alter_configs(node.view(), &legacy_of(resources));
+    let (records, response) = alter_configs(node.guarded(), &legacy_of(resources));
     node.commit(&records);
     let responses = response.responses.into_iter();
     responses.map(|r| (r.error_code, r.error_message.map(Cow::into_owned).unwrap_or_default())).collect()
@@ -223,7 +223,7 @@ fn a_resource_that_occurs_twice_is_rejected_both_times() {
 fn validate_only_writes_no_records() {
     let request = incremental_of(&[(2, "t", &[("flush.ms", 0, Some("5"))])]);
     let request = IncrementalAlterConfigsRequest { validate_only: true, ..request };
-    let (records, response) = incremental_alter_configs(node().view(), &request);
+    let (records, response) = incremental_alter_configs(node().guarded(), &request);
     assert_eq!((records.len(), response.responses[0].error_code), (0, 0));
 }
 
@@ -245,7 +245,7 @@ fn changing_min_isr_clears_the_elr() {
         (2, "t", &[("min.insync.replicas", 0, Some("2"))]),
         (4, "", &[("min.insync.replicas", 0, Some("2"))]),
     ]);
-    let (records, _) = incremental_alter_configs(node().view(), &request);
+    let (records, _) = incremental_alter_configs(node().guarded(), &request);
     let cleared = |r: &MetadataRecord<'_>| match r {
         MetadataRecord::ClearElr(clear) => Some(clear.topic_name.to_string()),
         _ => None,
@@ -259,7 +259,7 @@ fn a_brokers_value_is_recorded_again_and_a_topics_is_not() {
     let edits: &[(i8, &'static str, Edits)] =
         &[(2, "t", &[("flush.ms", 0, Some("5"))]), (4, "1", &[("log.cleaner.threads", 0, Some("2"))])];
     incremental(&mut node, edits);
-    let (records, _) = incremental_alter_configs(node.view(), &incremental_of(edits));
+    let (records, _) = incremental_alter_configs(node.guarded(), &incremental_of(edits));
     let MetadataRecord::Config(config) = &records[0] else { panic!("{records:?}") };
     assert_eq!((records.len(), config.resource_type, &*config.resource_name), (1, 4, "1"));
 }
@@ -276,7 +276,7 @@ fn too_many_records_fail_every_resource() {
         }],
     });
     let request = IncrementalAlterConfigsRequest { resources: resources.collect(), validate_only: false };
-    let (records, response) = incremental_alter_configs(node().view(), &request);
+    let (records, response) = incremental_alter_configs(node().guarded(), &request);
     assert!(records.is_empty() && response.responses.iter().all(|r| r.error_code == 44));
 }
 

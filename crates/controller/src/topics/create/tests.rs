@@ -32,8 +32,11 @@ fn request(topics: Vec<CreatableTopic<'static>>) -> CreateTopicsRequest<'static>
     CreateTopicsRequest { topics, ..CreateTopicsRequest::default() }
 }
 
-fn decide_on(node: &TestNode, request: &CreateTopicsRequest<'static>) -> (Records, Vec<CreatableTopicResult<'static>>) {
-    let (records, response) = create_topics(node.view(), request, &mut SimRng::new(1));
+fn decide_on(
+    node: &TestNode,
+    request: &CreateTopicsRequest<'static>,
+) -> (GuardedRecords, Vec<CreatableTopicResult<'static>>) {
+    let (records, response) = create_topics(node.guarded(), request, &mut SimRng::new(1));
     (records, response.topics)
 }
 

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use milena_metadata::{ConfigResourceType, Image};
+use milena_metadata::{ConfigResourceType, Features};
 use milena_protocol::messages::ClearElrRecord;
 use milena_protocol::{ErrorCode, MetadataRecord};
 
@@ -24,8 +24,11 @@ pub(crate) fn value_too_long() -> ApiError {
 
 /// Returns the `ClearElrRecord`s that must follow `configs`, because changing `min.insync.replicas` invalidates the
 /// ELR.
-pub(crate) fn clear_elr_records(image: &Image, configs: &[MetadataRecord<'static>]) -> Vec<MetadataRecord<'static>> {
-    if !image.features().elr_enabled() {
+pub(crate) fn clear_elr_records(
+    features: &Features,
+    configs: &[MetadataRecord<'static>],
+) -> Vec<MetadataRecord<'static>> {
+    if !features.elr_enabled() {
         return Vec::new();
     }
     let clear = |record: &MetadataRecord<'static>| match record {

@@ -1,0 +1,201 @@
+//! The metadata for the APIs that authorize each resource. Their handlers get a topic, a config or a token only as a
+//! proof of the sender's right to change it, and [`GuardedRecords`] takes no change without one.
+//!
+//! By name, permission is checked before existence, so that a client learns nothing about a topic that it may not see.
+
+mod records;
+
+use milena_acl::{Caller, Operation, ResourceType};
+use milena_config::BrokerConfig;
+use milena_metadata::{
+    ApiError, Cluster, ConfigMap, ConfigResource, ConfigResourceType, DelegationToken, Features, Image, Topic,
+};
+use milena_protocol::{ErrorCode, Uuid};
+use milena_security::sasl::TokenSecret;
+
+use crate::mutations::MutationQuota;
+use crate::request::{Sender, principal_text};
+use crate::view::View;
+pub(crate) use records::GuardedRecords;
+
+/// A [`View`] for one client.
+#[derive(Clone, Copy)]
+pub(crate) struct GuardedView<'a> {
+    image: &'a Image,
+    pub(crate) config: &'a BrokerConfig,
+    sender: &'a Sender,
+    quota: Option<&'a MutationQuota<'a>>,
+}
+
+impl<'a> GuardedView<'a> {
+    pub(crate) fn new(view: View<'a>, sender: &'a Sender, quota: Option<&'a MutationQuota<'a>>) -> Self {
+        Self { image: view.image, config: view.config, sender, quota }
+    }
+
+    /// The nodes, which every client may see.
+    pub(crate) fn cluster(&self) -> &'a Cluster {
+        self.image.cluster()
+    }
+
+    /// The feature levels, which every client may see.
+    pub(crate) fn features(&self) -> &'a Features {
+        self.image.features()
+    }
+
+    pub(crate) fn caller(&self) -> &'a Caller {
+        &self.sender.caller
+    }
+
+    /// The type and the name of the sender's principal.
+    pub(crate) fn principal(&self) -> (&'a str, &'a str) {
+        self.sender.principal()
+    }
+
+    /// Charges the partitions that are created or deleted for one topic. Fails with THROTTLING_QUOTA_EXCEEDED.
+    pub(crate) fn charge(&self, partitions: usize) -> Result<(), ApiError> {
+        self.quota.map_or(Ok(()), |quota| quota.charge(partitions))
+    }
+
+    /// The throttle time after the charges so far.
+    pub(crate) fn throttle_ms(&self) -> i32 {
+        self.quota.map_or(0, |quota| quota.throttle_ms.get())
+    }
+
+    /// Fails with TOPIC_AUTHORIZATION_FAILED.
+    pub(crate) fn creatable(&self, name: &'a str) -> Result<CreatableName<'a>, ErrorCode> {
+        self.caller().cluster_or_topic(Operation::Create, name)?;
+        Ok(CreatableName { image: self.image, name })
+    }
+
+    /// `None` for an unknown topic. Fails with TOPIC_AUTHORIZATION_FAILED.
+    pub(crate) fn alterable(&self, name: &str) -> Result<Option<AlterableTopic<'a>>, ErrorCode> {
+        self.caller().topic(Operation::Alter, name)?;
+        Ok(self.image.topics().get(name).map(|topic| AlterableTopic(topic)))
+    }
+
+    /// Fails with TOPIC_AUTHORIZATION_FAILED or UNKNOWN_TOPIC_OR_PARTITION. Describe is enough to learn that a topic
+    /// does not exist.
+    pub(crate) fn deletable(&self, name: &str) -> Result<DeletableTopic<'a>, ErrorCode> {
+        let topic = self.image.topics().get(name).map(|topic| self.deletable_by_id(topic.id)).transpose()?;
+        if !self.caller().may_on_cluster(Operation::Delete) {
+            self.caller().topic(Operation::Describe, name)?;
+        }
+        topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+    }
+
+    /// Fails with UNKNOWN_TOPIC_ID or TOPIC_AUTHORIZATION_FAILED.
+    pub(crate) fn deletable_by_id(&self, id: Uuid) -> Result<DeletableTopic<'a>, ErrorCode> {
+        let topic = self.image.topics().get_by_id(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
+        self.caller().cluster_or_topic(Operation::Delete, &topic.name)?;
+        Ok(DeletableTopic(topic))
+    }
+
+    /// The name of a topic, if the sender may describe it.
+    pub(crate) fn visible_name(&self, id: Uuid) -> Option<&'a str> {
+        Some(&*self.image.topics().get_by_id(id)?.name).filter(|name| self.caller().may_describe_topic(name))
+    }
+
+    /// Fails with the resource's `AUTHORIZATION_FAILED` code.
+    pub(crate) fn alterable_configs(&self, resource: ConfigResource) -> Result<AlterableConfigs<'a>, ErrorCode> {
+        resource.kind.authorize(self.caller(), Operation::AlterConfigs, &resource.name)?;
+        Ok(AlterableConfigs { image: self.image, resource })
+    }
+
+    /// Fails with DELEGATION_TOKEN_AUTHORIZATION_FAILED. A token of the sender's own needs no ACL.
+    pub(crate) fn creatable_token(&self, token: DelegationToken) -> Result<CreatableToken, ErrorCode> {
+        if token.owner != principal_text(self.principal()) {
+            self.caller().check(Operation::CreateTokens, ResourceType::User, &token.owner)?;
+        }
+        Ok(CreatableToken(token))
+    }
+
+    /// The token whose HMAC the sender knows. Fails with DELEGATION_TOKEN_NOT_FOUND.
+    pub(crate) fn token(&self, secret: &TokenSecret, hmac: &[u8]) -> Result<KnownToken<'a>, ErrorCode> {
+        let found = self.image.delegation_tokens().iter().find(|(id, _)| secret.verifies(id, hmac));
+        found.map(|(id, token)| KnownToken { id, token }).ok_or(ErrorCode::DELEGATION_TOKEN_NOT_FOUND)
+    }
+
+    /// Fails with DELEGATION_TOKEN_OWNER_MISMATCH. Neither the requester nor a super user may renew or expire a token.
+    pub(crate) fn renewable(&self, known: KnownToken<'a>) -> Result<RenewableToken<'a>, ErrorCode> {
+        let sender = principal_text(self.principal());
+        let is_allowed = known.token.owner == sender || known.token.renewers.contains(&sender);
+        is_allowed.then_some(RenewableToken(known)).ok_or(ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH)
+    }
+}
+
+/// Proof of the right to create a topic with this name.
+pub(crate) struct CreatableName<'a> {
+    image: &'a Image,
+    name: &'a str,
+}
+
+impl CreatableName<'_> {
+    pub(crate) fn is_taken(&self) -> bool {
+        self.image.topics().get(self.name).is_some()
+    }
+
+    /// The topic whose name differs only in `.` and `_`. As in Kafka, it is shown without a right on it.
+    pub(crate) fn colliding(&self) -> Option<&str> {
+        self.image.topics().colliding(self.name)
+    }
+}
+
+/// Proof of the right to add partitions to a topic.
+#[derive(Clone, Copy)]
+pub(crate) struct AlterableTopic<'a>(&'a Topic);
+
+impl<'a> AlterableTopic<'a> {
+    pub(crate) fn topic(self) -> &'a Topic {
+        self.0
+    }
+}
+
+/// Proof of the right to delete a topic.
+#[derive(Clone, Copy)]
+pub(crate) struct DeletableTopic<'a>(&'a Topic);
+
+impl<'a> DeletableTopic<'a> {
+    pub(crate) fn topic(self) -> &'a Topic {
+        self.0
+    }
+}
+
+/// Proof of the right to alter the configs of a resource, which need not exist.
+pub(crate) struct AlterableConfigs<'a> {
+    image: &'a Image,
+    resource: ConfigResource,
+}
+
+impl AlterableConfigs<'_> {
+    pub(crate) fn resource(&self) -> &ConfigResource {
+        &self.resource
+    }
+
+    pub(crate) fn overrides(&self) -> Option<&ConfigMap> {
+        self.image.configs().get(&self.resource).map(|overrides| &**overrides)
+    }
+
+    pub(crate) fn is_existing_topic(&self) -> bool {
+        self.resource.kind == ConfigResourceType::TOPIC && self.image.topics().get(&self.resource.name).is_some()
+    }
+}
+
+/// Proof of the right to create this token.
+pub(crate) struct CreatableToken(DelegationToken);
+
+/// A token whose HMAC the sender knows.
+#[derive(Clone, Copy)]
+pub(crate) struct KnownToken<'a> {
+    id: &'a str,
+    token: &'a DelegationToken,
+}
+
+impl KnownToken<'_> {
+    /// In milliseconds since 1970.
+    pub(crate) fn expires_at(self) -> i64 {
+        self.token.expires_at()
+    }
+}
+
+/// Proof of the right to renew or expire a token.
+pub(crate) struct RenewableToken<'a>(KnownToken<'a>);

@@ -1,0 +1,109 @@
+//! The records of authorized changes. Each record takes its resource from the proof.
+
+use std::ops::Deref;
+
+use milena_config::alter::Change;
+use milena_io::Rng;
+use milena_metadata::{ConfigResourceType, DelegationToken, Features};
+use milena_protocol::messages::{
+    ConfigRecord, PartitionRecord, RemoveDelegationTokenRecord, RemoveTopicRecord, TopicRecord,
+};
+use milena_protocol::{MetadataRecord, Uuid};
+
+use super::{AlterableConfigs, AlterableTopic, CreatableName, CreatableToken, DeletableTopic, RenewableToken};
+use crate::config_records::clear_elr_records;
+use crate::view::Records;
+
+/// The only records that a handler with a [`GuardedView`](super::GuardedView) can return.
+#[derive(Debug, Default)]
+pub(crate) struct GuardedRecords(Records);
+
+impl GuardedRecords {
+    /// Adds the records of a topic, its configs and its partitions, and returns its id.
+    pub(crate) fn create_topic(
+        &mut self,
+        &CreatableName { image, name }: &CreatableName<'_>,
+        configs: impl IntoIterator<Item = Change>,
+        partitions: impl IntoIterator<Item = PartitionRecord<'static>>,
+        rng: &mut dyn Rng,
+    ) -> Uuid {
+        // A seeded generator repeats its ids after a restart, and a record with a used id replaces that topic.
+        let mut ids = std::iter::repeat_with(|| Uuid::random(|bytes| rng.fill(bytes)));
+        let topic_id = ids.find(|id| image.topics().get_by_id(*id).is_none()).expect("the ids never end");
+        self.0.push(TopicRecord { name: name.to_owned().into(), topic_id }.into());
+        let first_config = self.0.len();
+        self.push_configs(ConfigResourceType::TOPIC, name, configs);
+        self.0.extend(clear_elr_records(image.features(), &self.0[first_config..]));
+        self.push_partitions(topic_id, partitions);
+        topic_id
+    }
+
+    pub(crate) fn add_partitions(
+        &mut self,
+        AlterableTopic(topic): AlterableTopic<'_>,
+        partitions: impl IntoIterator<Item = PartitionRecord<'static>>,
+    ) {
+        self.push_partitions(topic.id, partitions);
+    }
+
+    pub(crate) fn delete_topic(&mut self, DeletableTopic(topic): DeletableTopic<'_>) {
+        self.0.push(RemoveTopicRecord { topic_id: topic.id }.into());
+    }
+
+    /// Call [`clear_elr`](Self::clear_elr) after the last resource.
+    pub(crate) fn alter_configs(&mut self, configs: &AlterableConfigs<'_>, changes: Vec<Change>) {
+        self.push_configs(configs.resource.kind, &configs.resource.name, changes);
+    }
+
+    /// Clears the eligible leader replicas that the config changes so far invalidate.
+    pub(crate) fn clear_elr(&mut self, features: &Features) {
+        self.0.extend(clear_elr_records(features, &self.0));
+    }
+
+    /// Returns the new token's id.
+    pub(crate) fn create_token(&mut self, CreatableToken(token): CreatableToken, rng: &mut dyn Rng) -> String {
+        let id = Uuid::random(|bytes| rng.fill(bytes)).to_string();
+        self.0.push(token.into_record(&id));
+        id
+    }
+
+    /// Returns the new expiry, which is `at_ms` or the end of the token's lifetime.
+    pub(crate) fn set_token_expiry(&mut self, RenewableToken(known): RenewableToken<'_>, at_ms: i64) -> i64 {
+        let expiration_timestamp = at_ms.min(known.token.max_timestamp);
+        self.0.push(DelegationToken { expiration_timestamp, ..known.token.clone() }.into_record(known.id));
+        expiration_timestamp
+    }
+
+    pub(crate) fn remove_token(&mut self, RenewableToken(known): RenewableToken<'_>) {
+        self.0.push(RemoveDelegationTokenRecord { token_id: known.id.to_owned().into() }.into());
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    fn push_partitions(&mut self, topic_id: Uuid, partitions: impl IntoIterator<Item = PartitionRecord<'static>>) {
+        self.0.extend(partitions.into_iter().map(|partition| PartitionRecord { topic_id, ..partition }.into()));
+    }
+
+    fn push_configs(&mut self, kind: ConfigResourceType, resource: &str, changes: impl IntoIterator<Item = Change>) {
+        self.0.extend(changes.into_iter().map(|Change { name, value }| {
+            let (resource_name, value) = (resource.to_owned().into(), value.map(Into::into));
+            ConfigRecord { resource_type: kind.0, resource_name, name: name.into(), value }.into()
+        }));
+    }
+}
+
+impl Deref for GuardedRecords {
+    type Target = [MetadataRecord<'static>];
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl From<GuardedRecords> for Records {
+    fn from(records: GuardedRecords) -> Self {
+        records.0
+    }
+}
