@@ -1,6 +1,7 @@
 //! A node's authorizer, and its decisions for one client.
 
-use std::marker::PhantomData;
+mod proof;
+
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,7 @@ use milena_protocol::ErrorCode;
 
 use crate::acl::{CLUSTER_NAME, Operation, ResourceType};
 use crate::index::{Acls, Decision, Identity};
+pub use proof::{Authorized, OwnedAuthorized, kind};
 
 /// The authorized operations in a response, if the client did not request them.
 pub const OPERATIONS_OMITTED: i32 = i32::MIN;
@@ -63,30 +65,6 @@ impl Authorizer {
     }
 }
 
-/// The resource types of proofs.
-pub mod kind {
-    /// A topic.
-    pub enum Topic {}
-    /// A group.
-    pub enum Group {}
-    /// A transactional id.
-    pub enum TransactionalId {}
-}
-
-/// Proof that a client may access the resource with this name.
-///
-/// ```compile_fail
-/// let forged = milena_acl::Authorized::<milena_acl::kind::Group>("payments", Default::default());
-/// ```
-pub struct Authorized<'n, K>(&'n str, PhantomData<K>);
-
-impl<'n, K> Authorized<'n, K> {
-    /// The resource's name.
-    pub fn name(&self) -> &'n str {
-        self.0
-    }
-}
-
 /// The rights of one client. The methods that return a `Result` log a denial, and fail with the resource type's
 /// `AUTHORIZATION_FAILED` code. The `may` methods are silent: they filter listings and try alternatives.
 #[derive(Debug, Clone)]
@@ -119,39 +97,53 @@ impl Caller {
 
     /// Requires an operation on a topic.
     #[inline]
-    pub fn topic<'n>(&self, operation: Operation, name: &'n str) -> Result<Authorized<'n, kind::Topic>, ErrorCode> {
-        self.check(operation, ResourceType::Topic, name).map(|()| Authorized(name, PhantomData))
+    pub fn topic<'n>(&'n self, operation: Operation, name: &'n str) -> Result<Authorized<'n, kind::Topic>, ErrorCode> {
+        self.check(operation, ResourceType::Topic, name).map(|()| Authorized::new(self, name))
     }
 
     /// Requires an operation on a group.
     #[inline]
-    pub fn group<'n>(&self, operation: Operation, name: &'n str) -> Result<Authorized<'n, kind::Group>, ErrorCode> {
-        self.check(operation, ResourceType::Group, name).map(|()| Authorized(name, PhantomData))
+    pub fn group<'n>(&'n self, operation: Operation, name: &'n str) -> Result<Authorized<'n, kind::Group>, ErrorCode> {
+        self.check(operation, ResourceType::Group, name).map(|()| Authorized::new(self, name))
     }
 
     /// Requires an operation on a transactional id.
     #[inline]
     pub fn transactional_id<'n>(
-        &self,
+        &'n self,
         operation: Operation,
         name: &'n str,
     ) -> Result<Authorized<'n, kind::TransactionalId>, ErrorCode> {
-        self.check(operation, ResourceType::TransactionalId, name).map(|()| Authorized(name, PhantomData))
+        self.check(operation, ResourceType::TransactionalId, name).map(|()| Authorized::new(self, name))
     }
 
     /// Requires an operation on the cluster, or else on the topic, as creating and deleting topics does.
     pub fn cluster_or_topic<'n>(
-        &self,
+        &'n self,
         operation: Operation,
         name: &'n str,
     ) -> Result<Authorized<'n, kind::Topic>, ErrorCode> {
-        if self.may_on_cluster(operation) { Ok(Authorized(name, PhantomData)) } else { self.topic(operation, name) }
+        if self.may_on_cluster(operation) { Ok(Authorized::new(self, name)) } else { self.topic(operation, name) }
     }
 
     /// Requires an operation on the cluster.
     #[inline]
-    pub fn cluster(&self, operation: Operation) -> Result<(), ErrorCode> {
-        self.check(operation, ResourceType::Cluster, CLUSTER_NAME)
+    pub fn cluster(&self, operation: Operation) -> Result<Authorized<'_, kind::Cluster>, ErrorCode> {
+        self.check(operation, ResourceType::Cluster, CLUSTER_NAME).map(|()| Authorized::new(self, CLUSTER_NAME))
+    }
+
+    /// Requires ClusterAction, and returns all rights: a broker has authorized its own clients.
+    #[inline]
+    pub fn as_broker(&self) -> Result<&'static Self, ErrorCode> {
+        self.cluster(Operation::ClusterAction).map(|_| &Self::UNRESTRICTED)
+    }
+
+    /// Requires IdempotentWrite on the cluster, or Write on some topic.
+    pub fn producer_id(&self) -> Result<Authorized<'_, kind::ProducerId>, ErrorCode> {
+        if !self.may_on_cluster(Operation::IdempotentWrite) && !self.may_write_some_topic() {
+            self.cluster(Operation::IdempotentWrite)?;
+        }
+        Ok(Authorized::new(self, ""))
     }
 
     /// Whether an operation is allowed.
@@ -172,7 +164,7 @@ impl Caller {
     }
 
     /// Whether the client may write to some topic, which need not exist (KIP-679).
-    pub fn may_write_some_topic(&self) -> bool {
+    fn may_write_some_topic(&self) -> bool {
         let (operation, resource) = (Operation::Write, ResourceType::Topic);
         self.0.as_ref().is_none_or(|client| {
             // The empty name stands for the topics that only `*` matches.

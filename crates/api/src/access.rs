@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use milena_acl::{Caller, Operation};
 use milena_protocol::ErrorCode;
+use milena_runtime::{Env, ThreadPool};
 
 /// An API's access rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,9 +26,9 @@ impl Access {
     pub(crate) fn check(self, caller: &Caller) -> Result<(), ErrorCode> {
         match self {
             Self::PreAuth | Self::PerResource | Self::Forwarded => Ok(()),
-            Self::Cluster(operation) => caller.cluster(operation),
+            Self::Cluster(operation) => caller.cluster(operation).map(drop),
             Self::ClusterActionOrAlter if caller.may_on_cluster(Operation::Alter) => Ok(()),
-            Self::ClusterActionOrAlter => caller.cluster(Operation::ClusterAction),
+            Self::ClusterActionOrAlter => caller.cluster(Operation::ClusterAction).map(drop),
         }
     }
 
@@ -37,11 +38,11 @@ impl Access {
     }
 }
 
-/// Handler state that gives out topics, groups and transactions only for a [`Caller`] or a proof from one. The handler of
-/// an [`Access::PerResource`] API can have no other state.
+/// Handler state that gives out topics, groups, transactions and tokens only for a [`Caller`] or a proof from one. The
+/// handler of an [`Access::PerResource`] or [`Access::Forwarded`] API can have no other state.
+#[diagnostic::on_unimplemented(note = "only an API that needs a right on the cluster may use `{Self}`")]
 pub trait Guarded {}
 
-impl Guarded for () {}
 impl<T: Guarded> Guarded for Arc<T> {}
-impl<A: Guarded, B: Guarded> Guarded for (A, B) {}
-impl<A: Guarded, B: Guarded, C: Guarded> Guarded for (A, B, C) {}
+impl Guarded for ThreadPool {}
+impl Guarded for Env {}

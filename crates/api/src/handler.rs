@@ -6,6 +6,7 @@ use std::sync::Arc;
 use milena_net::{Outgoing, Pipelining, Replies, Reply};
 use milena_runtime::ThreadPool;
 
+use crate::access::Guarded;
 use crate::error::RequestError;
 use crate::request::{Call, OwnedRequest};
 use crate::session::Session;
@@ -44,10 +45,12 @@ macro_rules! tuples {
                 ($($part::from_services(_services),)*)
             }
         }
+
+        impl<$($part: Guarded),*> Guarded for ($($part,)*) {}
     )*};
 }
 
-tuples!(()(A, B)(A, B, C)(A, B, C, D));
+tuples!(()(A, B)(A, B, C)(A, B, C, D)(A, B, C, D, E)(A, B, C, D, E, F));
 
 /// Responds when `response` completes. Later requests on the connection wait until then.
 pub fn later(response: impl Future<Output = Result<Reply, RequestError>> + 'static, replies: &mut Replies<'_>) {

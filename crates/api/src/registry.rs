@@ -56,10 +56,11 @@ pub struct Api<C> {
 }
 
 impl<C> Api<C> {
-    /// An API whose served versions are all stable and advertised.
+    /// An API that dispatch alone authorizes, so its handler may have any state.
     ///
     /// # Panics
-    /// For [`Access::PerResource`], which in a constant is a compile error.
+    /// Unless it needs a right on the cluster, or is one of the APIs before authentication. In a constant, that is a
+    /// compile error.
     pub const fn new(
         key: ApiKey,
         versions: RangeInclusive<i16>,
@@ -67,12 +68,29 @@ impl<C> Api<C> {
         access: Access,
         handler: Handler<C>,
     ) -> Self {
-        assert!(!matches!(access, Access::PerResource), "use `Api::per_resource`");
-        let advertised_min = *versions.start();
-        Self { spec: ApiSpec { key, versions, unstable: None, advertised_min, listener, access }, handler }
+        let is_complete = match access {
+            Access::Cluster(_) | Access::ClusterActionOrAlter => true,
+            Access::PreAuth => matches!(key, ApiKey::API_VERSIONS | ApiKey::SASL_HANDSHAKE | ApiKey::SASL_AUTHENTICATE),
+            Access::PerResource | Access::Forwarded => false,
+        };
+        assert!(is_complete, "use `Api::per_resource` or `Api::forwarded`");
+        Self::with_access(key, versions, listener, access, handler)
     }
 
     /// An API whose handler authorizes each resource of a request.
+    ///
+    /// ```
+    /// # use {milena_api::*, milena_protocol::ApiKey};
+    /// struct Topics;
+    /// impl Guarded for Topics {}
+    /// Api::<Topics>::per_resource(ApiKey::METADATA, 0..=0, ListenerKind::Broker, Handler::Now(|_, _, _| Ok(())));
+    /// ```
+    ///
+    /// ```compile_fail
+    /// # use {milena_api::*, milena_protocol::ApiKey};
+    /// struct Topics;
+    /// Api::<Topics>::per_resource(ApiKey::METADATA, 0..=0, ListenerKind::Broker, Handler::Now(|_, _, _| Ok(())));
+    /// ```
     pub const fn per_resource(
         key: ApiKey,
         versions: RangeInclusive<i16>,
@@ -82,9 +100,27 @@ impl<C> Api<C> {
     where
         C: Guarded,
     {
-        let mut api = Self::new(key, versions, listener, Access::PreAuth, handler);
-        api.spec.access = Access::PerResource;
-        api
+        Self::with_access(key, versions, listener, Access::PerResource, handler)
+    }
+
+    /// A broker's API that the controller authorizes.
+    pub const fn forwarded(key: ApiKey, versions: RangeInclusive<i16>, handler: Handler<C>) -> Self
+    where
+        C: Guarded,
+    {
+        Self::with_access(key, versions, ListenerKind::Broker, Access::Forwarded, handler)
+    }
+
+    /// All served versions are stable and advertised.
+    const fn with_access(
+        key: ApiKey,
+        versions: RangeInclusive<i16>,
+        listener: ListenerKind,
+        access: Access,
+        handler: Handler<C>,
+    ) -> Self {
+        let advertised_min = *versions.start();
+        Self { spec: ApiSpec { key, versions, unstable: None, advertised_min, listener, access }, handler }
     }
 
     /// The same API with an unstable newest version.

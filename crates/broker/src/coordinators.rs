@@ -42,6 +42,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use milena_coordinator::group::Groups;
+use milena_coordinator::share::ShareStates;
 use milena_coordinator::transaction::{Request, Transactions};
 use milena_log::ProducerAppendError;
 use milena_metadata::Image;
@@ -51,17 +52,16 @@ use milena_replica::replicas::{Replicas, Topics};
 use milena_runtime::{Env, Shutdown, Task};
 use milena_types::Offset;
 
-pub(crate) use coordinator::Coordinator;
+pub(crate) use coordinator::{Coordinator, CoordinatorEngine};
 pub(crate) use groups::GroupProtocol;
 pub(crate) use markers::MarkerWriter;
-pub(crate) use persister::Persister;
+pub(crate) use persister::{Persister, PersisterResponse};
 pub(crate) use response::CoordinatorResponse;
 pub(crate) use verify::{Begin, TransactionSupportedOperation, Verification, partition_errors};
 
 use crate::metadata_cache::MetadataCache;
 use crate::producer_ids::ProducerIds;
 use alarm::Alarm;
-use coordinator::CoordinatorEngine;
 use end_offsets::EndOffsets;
 use produce::PendingProduce;
 use sender::BrokerQueues;
@@ -70,6 +70,10 @@ use verify::RemoteVerification;
 
 /// The topic of the group coordinator.
 pub(crate) const GROUPS_TOPIC: &str = Groups::TOPIC;
+/// The topic of the transaction coordinator.
+pub(crate) const TRANSACTIONS_TOPIC: &str = Transactions::TOPIC;
+/// The topic of the share coordinator.
+pub(crate) const SHARE_TOPIC: &str = ShareStates::TOPIC;
 
 /// Backoff after the `txn-sender` thread has failed to start.
 const SPAWN_BACKOFF: Duration = Duration::from_secs(1);
@@ -128,8 +132,6 @@ pub(crate) struct Coordinators {
     produces: BrokerQueues<PendingProduce>,
     producer_ids: ProducerIds,
 }
-
-impl milena_api::Guarded for Coordinators {}
 
 impl Coordinators {
     /// Creates coordinators without partitions.
@@ -295,7 +297,7 @@ impl Coordinators {
         loop {
             for id in self.aborts.next().await {
                 if let Ok(fresh_id) = self.producer_ids.next().await {
-                    self.transactions.own_request(&id, Request::Abort { id: &id, fresh_id });
+                    self.transactions.request(&id, Request::Abort { id: &id, fresh_id });
                 }
             }
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use milena_api::{Call, RequestError};
 use milena_metadata::error_response;
 use milena_protocol::{ErrorCode, framing};
+use milena_rpc::NodeApiVersions;
 
 use crate::controller_channel::ControllerChannel;
 use crate::lifecycle::LifecycleHandle;
@@ -19,12 +20,24 @@ pub(crate) enum RequestKind {
 
 /// Forwards requests, and holds each response until this broker has applied the metadata that it has received.
 pub(crate) struct Forwarder {
-    pub channel: Arc<ControllerChannel>,
-    pub publisher: PublisherHandle,
-    pub lifecycle: LifecycleHandle,
+    channel: Arc<ControllerChannel>,
+    publisher: PublisherHandle,
+    lifecycle: LifecycleHandle,
 }
 
+/// Every request carries the principal of its client.
+impl milena_api::Guarded for Forwarder {}
+
 impl Forwarder {
+    pub(crate) fn new(channel: Arc<ControllerChannel>, publisher: PublisherHandle, lifecycle: LifecycleHandle) -> Self {
+        Self { channel, publisher, lifecycle }
+    }
+
+    /// See [`ControllerChannel::api_versions`].
+    pub(crate) fn api_versions(&self) -> Option<Arc<NodeApiVersions>> {
+        self.channel.api_versions()
+    }
+
     /// Returns the body of the controller's response, or of REQUEST_TIMED_OUT if none was active in time. On a node that
     /// is also the controller, the change is then in effect.
     ///

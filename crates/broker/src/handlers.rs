@@ -20,6 +20,7 @@ pub mod shared {
     pub use super::admin::describe_configs::describe_configs;
     pub use super::admin::describe_user_scram_credentials::describe_user_scram_credentials;
     pub use super::admin::security::controller_security_routes;
+    pub use crate::guarded::GuardedImage;
 }
 
 /// The registry, in the order of the API keys.

@@ -47,6 +47,9 @@ pub(crate) struct IsrChanges {
     submitted: Notify,
 }
 
+/// A handler can only submit a partition that it has.
+impl milena_api::Guarded for IsrChanges {}
+
 impl IsrChanges {
     /// Queues the partition's proposal.
     pub(crate) fn submit(&self, partition: &Arc<Partition>) {

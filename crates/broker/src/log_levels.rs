@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use milena_acl::{Authorized, kind};
 use milena_config::logger::{self, LOGGERS, ROOT};
 use parking_lot::Mutex;
 use tracing::level_filters::LevelFilter;
@@ -21,7 +22,7 @@ pub fn install(levels: LogLevels, apply: impl Fn(&str) + Send + 'static) {
 }
 
 /// Sets the levels of loggers, or with `None` lets them inherit again. Names and levels are already validated.
-pub fn alter<'a>(changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>) {
+pub fn alter<'a>(_: &Authorized<'_, kind::Cluster>, changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>) {
     let (levels, apply) = &mut *INSTALLED.lock();
     for (logger, level) in changes {
         levels.set(logger, level);
@@ -31,7 +32,7 @@ pub fn alter<'a>(changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>) 
 }
 
 /// The effective level of every logger.
-pub fn describe() -> BTreeMap<&'static str, String> {
+pub fn describe(_: &Authorized<'_, kind::Cluster>) -> BTreeMap<&'static str, String> {
     let (levels, _) = &*INSTALLED.lock();
     logger::names().chain([ROOT]).map(|name| (name, levels.level_of(name).to_owned())).collect()
 }

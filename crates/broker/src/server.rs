@@ -30,7 +30,7 @@ use crate::auto_topics::AutoTopics;
 use crate::controller_channel::{ControllerChannel, ControllerTransport};
 use crate::coordinators::Coordinators;
 use crate::forwarder::Forwarder;
-use crate::guarded::{GuardedMetadata, GuardedReplicas};
+use crate::guarded::{GuardedCoordinators, GuardedMetadata, GuardedReplicas};
 use crate::handlers::{self, Checkpoints, Readers, Services};
 use crate::isr_changes::IsrChanges;
 use crate::lifecycle::{LifecycleDriver, LifecycleHandle, Registration, explain};
@@ -301,7 +301,7 @@ impl Components {
         self.cluster_tasks.push(self.env.spawn("metadata", |shutdown| publisher.run(updates, queue, shutdown))?);
         self.lifecycle.unfence().await.map_err(|error| BrokerError::Controller { step: "be unfenced", error })?;
         let (channel, lifecycle) = (Arc::clone(&self.channel), self.lifecycle.clone());
-        let forwarder = Arc::new(Forwarder { channel, publisher: handle.clone(), lifecycle });
+        let forwarder = Arc::new(Forwarder::new(channel, handle.clone(), lifecycle));
         forwarder.await_metadata().await;
         self.env.fatal().check()?;
 
@@ -316,6 +316,7 @@ impl Components {
         let (isr_changes, task) = IsrChanges::start(&self.env, &self.channel, &self.metadata, replicas)?;
         self.log_tasks.push(task);
         let routes = handlers::routes();
+        let guarded_metadata = GuardedMetadata::new(Arc::clone(&self.metadata));
         let services = Services {
             apis: routes.iter().map(|route| route.spec.clone()).collect(),
             replicas: Arc::clone(replicas),
@@ -329,7 +330,8 @@ impl Components {
             publisher: handle,
             checkpoints: Checkpoints(maintenance),
             guarded_replicas: GuardedReplicas::new(Arc::clone(replicas)),
-            guarded_metadata: GuardedMetadata::new(Arc::clone(&self.metadata)),
+            guarded_coordinators: GuardedCoordinators::new(Arc::clone(&self.coordinators), guarded_metadata.clone()),
+            guarded_metadata,
             readers: Readers(self.readers.clone()),
             telemetry: Telemetry::new(&self.env, Arc::clone(&self.metadata)),
             workers: self.workers.clone(),

@@ -34,7 +34,7 @@ impl ConfigResourceType {
         match self {
             Self::TOPIC => caller.topic(operation, name).map(drop),
             Self::GROUP => caller.group(operation, name).map(drop),
-            _ => caller.cluster(operation),
+            _ => caller.cluster(operation).map(drop),
         }
     }
 

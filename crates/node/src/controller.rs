@@ -72,9 +72,6 @@ pub(crate) struct RequestQueues {
     pub(crate) raft: mpsc::Receiver<(Request, Responder)>,
 }
 
-/// Every request carries the rights of its sender.
-impl milena_api::Guarded for ControllerHandle {}
-
 impl ControllerHandle {
     pub(crate) fn new(driver: &Driver) -> (Self, RequestQueues) {
         let [(controller, controller_queue), (raft, raft_queue)] = [(); 2].map(|()| mpsc::channel(MAX_QUEUED_REQUESTS));

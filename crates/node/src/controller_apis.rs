@@ -3,21 +3,22 @@
 mod api_versions;
 mod configs;
 mod describe_cluster;
+mod guarded;
 mod listener;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use milena_api::{
-    Access, Api, ApiSpec, Call, Dispatch, FromServices, Guarded, Handler, HandlerFuture, ListenerKind, Operation,
-    OwnedRequest, Policies, Principal, RequestError, Route, Session, frame,
+    Access, Api, ApiSpec, Dispatch, FromServices, Handler, HandlerFuture, ListenerKind, Operation, OwnedRequest,
+    Policies, Principal, RequestError, Route, Session, frame,
 };
 use milena_broker::shared::{
     controller_security_routes, describe_acls, describe_tokens, describe_user_scram_credentials, reject_token_change,
 };
 use milena_broker::{ControllerTransport, TransportFuture};
 use milena_config::BrokerConfig;
-use milena_controller::{Sender, authorizes_resources};
+use milena_controller::authorizes_resources;
 use milena_net::{Outgoing, Peer};
 use milena_protocol::messages::{self, DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse};
 use milena_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, api_info, framing};
@@ -26,6 +27,7 @@ use milena_types::BrokerId;
 
 use crate::controller::{ControllerError, ControllerHandle, HeartbeatConnections, top_level_error};
 use crate::quorum::{LeaderHandle, Quorum, note_top_level_error};
+use guarded::GuardedController;
 pub(crate) use listener::ControllerListener;
 
 const ALTER: Access = Access::Cluster(Operation::Alter);
@@ -98,11 +100,13 @@ const DESCRIBE_ACLS: Api<ControllerApis> = Api::new(
     Handler::Now(|call, apis, out| describe_acls(call, &apis.controller.committed().image, &apis.config, out)),
 );
 
-const DESCRIBE_DELEGATION_TOKEN: Api<ControllerApis> = Api::per_resource(
+const DESCRIBE_DELEGATION_TOKEN: Api<GuardedController> = Api::per_resource(
     ApiKey::DESCRIBE_DELEGATION_TOKEN,
     1..=3,
     ListenerKind::Controller,
-    Handler::Now(|call, apis, out| describe_tokens(call, apis.controller.committed().image, &apis.config, out)),
+    Handler::Now(|call, controller, out| {
+        describe_tokens(call, &controller.image(call), controller.static_config(), out)
+    }),
 );
 
 /// The state of the handlers.
@@ -118,8 +122,6 @@ pub(crate) struct ControllerApis {
     workers: ThreadPool,
     env: Env,
 }
-
-impl Guarded for ControllerApis {}
 
 impl ControllerApis {
     pub(crate) fn new(quorum: &Quorum, config: &BrokerConfig, cluster_id: &str, env: &Env) -> Self {
@@ -197,34 +199,22 @@ impl FromServices<ControllerApis> for Forwardable {
     }
 }
 
-fn submit(mut request: OwnedRequest, controller: ControllerHandle) -> HandlerFuture {
+fn submit(mut request: OwnedRequest, controller: GuardedController) -> HandlerFuture {
     Box::pin(async move {
         if let Some(rejection) = reject_token_change(&request.call())? {
             return Ok(rejection);
         }
-        let header = request.call().header.detached();
         let sender = HeartbeatConnections::identify(&request.call());
-        let body =
-            controller.request(header.key, header.version, request.take_body(), sender_of(&request.call())).await?;
+        let body = request.take_body();
+        let body = controller.request(&request.call(), body).await?;
         if let Some(sender) = sender.filter(|_| top_level_error(&body) == ErrorCode::NONE) {
             controller.connections().on_accepted(sender);
         }
         frame(|out| {
-            note_top_level_error(header.key, &body, out);
+            note_top_level_error(request.call().header.key, &body, out);
             request.call().relay(out, &body)
         })
     })
-}
-
-fn sender_of(Call { header, session, .. }: &Call<'_>) -> Sender {
-    let client = (session.user().to_owned(), header.client_id.as_deref().unwrap_or_default().to_owned());
-    let principal_type = session.principal.as_ref().map(|principal| principal.kind.clone()).unwrap_or_default();
-    Sender {
-        caller: session.caller.clone(),
-        principal_type,
-        client: Some(client),
-        listener: Some(Arc::clone(&session.peer.listener)),
-    }
 }
 
 fn envelope(request: OwnedRequest, Forwardable(forwardable, policies): Forwardable) -> HandlerFuture {

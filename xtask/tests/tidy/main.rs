@@ -1,5 +1,6 @@
-//! The repository's own rules: function and file lengths, layers of crates and modules, and the accuracy of the docs.
+//! The repository's own rules: lengths, layers of crates and modules, exemptions from ACLs, and the accuracy of the docs.
 
+mod access;
 mod docs;
 mod graph;
 mod layers;

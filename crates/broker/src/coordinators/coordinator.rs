@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use milena_acl::{Authorized, Caller};
 use milena_config::BrokerConfig;
 use milena_coordinator::{Engine, partition_for};
 use milena_log::VerificationGuard;
@@ -35,9 +34,6 @@ pub(crate) struct CommitTimeout {
 pub(crate) trait CoordinatorEngine:
     Engine<Reply: Send, Timer: Send, After: Send, Effect: Send> + Send + 'static
 {
-    /// The resource type of its keys.
-    type Key;
-
     /// The internal topic that stores the engine's state.
     const TOPIC: &'static str;
 
@@ -55,9 +51,6 @@ pub(crate) trait CoordinatorEngine:
 
     /// How long `request` may wait for a commit. Called before the request is handled.
     fn commit_timeout(&self, request: &Self::Request<'_>, config: &BrokerConfig) -> CommitTimeout;
-
-    /// A listing without the keys that `caller` may not see.
-    fn visible(listing: Self::Reply, caller: &Caller) -> Self::Reply;
 
     /// A summary of the loaded state, for logging.
     fn summary(&self) -> String;
@@ -111,46 +104,29 @@ impl<E: CoordinatorEngine> Coordinator<E> {
         E::settings(&self.shared)
     }
 
-    /// Sends a client's request to the engine that owns `key`.
-    pub(crate) fn request(
-        &self,
-        key: &Authorized<'_, E::Key>,
-        request: E::Request<'_>,
-    ) -> CoordinatorResponse<E::Reply> {
-        self.own_request(key.name(), request)
-    }
-
-    /// Sends a request of the broker's own to the engine that owns `key`.
-    pub(super) fn own_request(&self, key: &str, request: E::Request<'_>) -> CoordinatorResponse<E::Reply> {
-        let shards = self.shards.load();
-        match shards.by_partition.get(partition_for(key, shards.partitions) as usize) {
-            Some(Some(shard)) => shard.request(request),
-            _ => CoordinatorResponse::Now(Err(ErrorCode::NOT_COORDINATOR)),
-        }
+    /// Sends a request to the engine that owns `key`.
+    pub(crate) fn request(&self, key: &str, request: E::Request<'_>) -> CoordinatorResponse<E::Reply> {
+        self.request_verified(key, request, None)
     }
 
     /// Like [`request`](Self::request), with a verification guard for a request that begins a transaction in the
     /// partition.
     pub(crate) fn request_verified(
         &self,
-        key: &Authorized<'_, E::Key>,
+        key: &str,
         request: E::Request<'_>,
         guard: Option<VerificationGuard>,
     ) -> CoordinatorResponse<E::Reply> {
-        match self.shard(key.name()) {
-            Some(shard) => shard.request_verified(request, guard),
-            None => CoordinatorResponse::Now(Err(ErrorCode::NOT_COORDINATOR)),
+        let shards = self.shards.load();
+        match shards.by_partition.get(partition_for(key, shards.partitions) as usize) {
+            Some(Some(shard)) => shard.request_verified(request, guard),
+            _ => CoordinatorResponse::Now(Err(ErrorCode::NOT_COORDINATOR)),
         }
     }
 
     /// The partition that a key belongs to, if this broker leads it.
     pub(crate) fn partition(&self, key: &str) -> Option<Arc<Partition>> {
-        self.shard(key).map(|shard| Arc::clone(&shard.partition))
-    }
-
-    fn shard(&self, key: &str) -> Option<Arc<Shard<E>>> {
-        let shards = self.shards.load();
-        shards.by_partition.get(partition_for(key, shards.partitions) as usize).cloned().flatten()
+        self.shard_at(self.partition_of(key)?).map(|shard| Arc::clone(&shard.partition))
     }
 
     /// Shows each active engine to `read`, under its lock. Returns the number of engines in each state. For metrics: it
@@ -172,19 +148,9 @@ impl<E: CoordinatorEngine> Coordinator<E> {
         self.shards.load().by_partition.get(usize::try_from(partition).ok()?).cloned().flatten()
     }
 
-    /// Sends a listing to every hosted engine. Each reply has only the keys that `caller` may describe.
-    pub(crate) async fn list<'r>(
-        &self,
-        caller: &Caller,
-        request: impl Fn() -> E::Request<'r>,
-    ) -> Vec<Result<E::Reply, ErrorCode>> {
-        let responses: Vec<_> =
-            self.shards.load().by_partition.iter().flatten().map(|shard| shard.request(request())).collect();
-        let mut replies = Vec::with_capacity(responses.len());
-        for response in responses {
-            replies.push(response.get().await.map(|reply| E::visible(reply, caller)));
-        }
-        replies
+    /// Sends a request to every hosted engine.
+    pub(crate) fn broadcast<'r>(&self, request: impl Fn() -> E::Request<'r>) -> Vec<CoordinatorResponse<E::Reply>> {
+        self.shards.load().by_partition.iter().flatten().map(|shard| shard.request(request())).collect()
     }
 
     /// Returns the engines for the partitions that this broker leads, and a list of the new ones. An engine is reused

@@ -4,11 +4,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use milena_acl::{Caller, Operation, ResourceType, kind};
 use milena_config::effect::IN_MEMORY_DESCRIPTIONS;
 use milena_config::value::Value;
 use milena_config::{BrokerConfig, Overrides, group};
-use milena_coordinator::group::{GroupSettings, Groups, Metadata, Migration, Reply, Request, TopicInfo};
+use milena_coordinator::group::{GroupSettings, Groups, Metadata, Migration, Request, TopicInfo};
 use milena_coordinator::share::ShareKey;
 use milena_metadata::{ConfigResource, Image, Partition, Topic};
 use milena_protocol::{ErrorCode, Uuid};
@@ -20,8 +19,6 @@ use super::{Coordinators, Persister, Shared, last_offset};
 use crate::metadata_cache::Published;
 
 impl CoordinatorEngine for Groups {
-    type Key = kind::Group;
-
     const TOPIC: &'static str = "__consumer_offsets";
 
     fn empty() -> Self {
@@ -63,15 +60,6 @@ impl CoordinatorEngine for Groups {
             _ => ErrorCode::COORDINATOR_NOT_AVAILABLE,
         };
         CommitTimeout { ms: config.offsets_commit_timeout_ms(), error }
-    }
-
-    fn visible(mut listing: Reply, caller: &Caller) -> Reply {
-        if let Reply::List(groups) = &mut listing
-            && !caller.may_on_cluster(Operation::Describe)
-        {
-            groups.retain(|group| caller.may(Operation::Describe, ResourceType::Group, &group.group_id));
-        }
-        listing
     }
 
     fn summary(&self) -> String {

@@ -130,7 +130,7 @@ impl Persister {
 
     /// Runs an operation once on this broker's coordinator.
     pub(crate) fn apply_locally(&self, key: &ShareKey, operation: &StateOperation) -> PersisterResponse {
-        PersisterResponse(self.local.own_request(&key.to_string(), StateRequest::Apply(key, operation)))
+        PersisterResponse(self.local.request(&key.to_string(), StateRequest::Apply(key, operation)))
     }
 
     /// Starts an operation. `done` runs on any thread, possibly within this call, and not at all after the shutdown.

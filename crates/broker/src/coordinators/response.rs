@@ -1,5 +1,6 @@
 //! A coordinator's response, which may have to wait for a commit or for other members of a group.
 
+use milena_acl::Caller;
 use milena_api::{Call, Header, RequestError, frame, later};
 use milena_net::{Outgoing, Replies, Reply};
 use milena_protocol::ErrorCode;
@@ -11,9 +12,21 @@ pub(crate) enum CoordinatorResponse<R> {
     Now(Result<R, ErrorCode>),
     /// Delivered later.
     Later(oneshot::Receiver<Result<R, ErrorCode>>),
+    /// Delivered later, and reduced to the part that a client may see.
+    Filtered(oneshot::Receiver<Result<R, ErrorCode>>, Caller, fn(R, &Caller) -> R),
 }
 
 impl<R> CoordinatorResponse<R> {
+    /// Applies `visible` to the reply if ACLs apply to `caller`.
+    pub(crate) fn filtered(self, caller: &Caller, visible: fn(R, &Caller) -> R) -> Self {
+        match self {
+            _ if !caller.is_restricted() => self,
+            Self::Now(response) => Self::Now(response.map(|reply| visible(reply, caller))),
+            Self::Later(response) => Self::Filtered(response, caller.clone(), visible),
+            Self::Filtered(..) => unreachable!("a response belongs to one client"),
+        }
+    }
+
     /// Waits for the response.
     ///
     /// # Errors
@@ -22,6 +35,9 @@ impl<R> CoordinatorResponse<R> {
         match self {
             Self::Now(response) => response,
             Self::Later(response) => response.await.unwrap_or(Err(ErrorCode::NOT_COORDINATOR)),
+            Self::Filtered(response, caller, visible) => {
+                response.await.unwrap_or(Err(ErrorCode::NOT_COORDINATOR)).map(|reply| visible(reply, &caller))
+            }
         }
     }
 

@@ -1,8 +1,7 @@
 //! Connects the share coordinator to the broker.
 
-use milena_acl::{Caller, kind};
 use milena_config::BrokerConfig;
-use milena_coordinator::share::{ShareStates, StateRequest, StateResult, StateSettings};
+use milena_coordinator::share::{ShareStates, StateRequest, StateSettings};
 use milena_protocol::ErrorCode;
 use milena_records::Compression;
 use milena_types::Offset;
@@ -17,8 +16,6 @@ fn int(config: &BrokerConfig, name: &str) -> i32 {
 }
 
 impl CoordinatorEngine for ShareStates {
-    type Key = kind::Group;
-
     const TOPIC: &'static str = "__share_group_state";
 
     fn empty() -> Self {
@@ -54,10 +51,6 @@ impl CoordinatorEngine for ShareStates {
     }
 
     /// This coordinator has no listing.
-    fn visible(listing: StateResult, _: &Caller) -> StateResult {
-        listing
-    }
-
     fn summary(&self) -> String {
         format!("{} share partitions", self.count())
     }

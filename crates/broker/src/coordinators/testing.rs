@@ -152,7 +152,7 @@ impl TestCluster {
     }
 
     async fn call(&self, id: &str, request: Request<'_>) -> Result<Reply, ErrorCode> {
-        self.coordinators.transactions().own_request(id, request).get().await
+        self.coordinators.transactions().request(id, request).get().await
     }
 
     /// Initializes a transactional id, which gets [`producer`] in epoch 0.

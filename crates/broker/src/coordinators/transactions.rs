@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use milena_acl::{Caller, Operation, ResourceType, kind};
 use milena_config::BrokerConfig;
-use milena_coordinator::transaction::{Effect, Reply, Request, TransactionSettings, Transactions};
+use milena_coordinator::transaction::{Effect, Request, TransactionSettings, Transactions};
 use milena_protocol::ErrorCode;
 use milena_records::Compression;
 use parking_lot::Mutex;
@@ -19,8 +18,6 @@ use super::{MarkerWriter, Shared};
 const READ_TIMEOUT_MS: i32 = 5_000;
 
 impl CoordinatorEngine for Transactions {
-    type Key = kind::TransactionalId;
-
     const TOPIC: &'static str = "__transaction_state";
 
     fn empty() -> Self {
@@ -50,13 +47,6 @@ impl CoordinatorEngine for Transactions {
     fn commit_timeout(&self, request: &Request<'_>, _: &BrokerConfig) -> CommitTimeout {
         let ms = self.write_timeout_ms(request).unwrap_or(READ_TIMEOUT_MS);
         CommitTimeout { ms, error: ErrorCode::COORDINATOR_NOT_AVAILABLE }
-    }
-
-    fn visible(mut listing: Reply, caller: &Caller) -> Reply {
-        if let Reply::Listed(listed) = &mut listing {
-            listed.retain(|it| caller.may(Operation::Describe, ResourceType::TransactionalId, &it.transactional_id));
-        }
-        listing
     }
 
     fn summary(&self) -> String {

@@ -104,7 +104,7 @@ impl Coordinators {
             true => Request::Verify { id, producer, partitions },
             false => Request::Add { id, producer, partitions, client_version: IMPLICIT_VERSION },
         };
-        let local = self.transactions.own_request(id, request);
+        let local = self.transactions.request(id, request);
         if !matches!(local, CoordinatorResponse::Now(Err(ErrorCode::NOT_COORDINATOR))) {
             return local;
         }

@@ -11,7 +11,7 @@ use milena_runtime::{Env, ThreadPool};
 use crate::auto_topics::AutoTopics;
 use crate::coordinators::Coordinators;
 use crate::forwarder::Forwarder;
-use crate::guarded::{GuardedMetadata, GuardedReplicas};
+use crate::guarded::{GuardedCoordinators, GuardedMetadata, GuardedReplicas};
 use crate::isr_changes::IsrChanges;
 use crate::metadata_cache::MetadataCache;
 use crate::publisher::PublisherHandle;
@@ -34,8 +34,6 @@ macro_rules! services {
     ($($name:ident: $type:ty,)*) => {
         pub(crate) struct Services {
             $(pub $name: $type,)*
-            /// Threads for computations that would stall a reactor's other connections.
-            pub workers: ThreadPool,
         }
 
         $(impl FromServices<Services> for $type {
@@ -59,8 +57,26 @@ services! {
     checkpoints: Checkpoints,
     guarded_replicas: GuardedReplicas,
     guarded_metadata: GuardedMetadata,
+    guarded_coordinators: Arc<GuardedCoordinators>,
     readers: Readers,
+    // Threads for computations that would stall a reactor's other connections.
+    workers: ThreadPool,
     telemetry: Arc<Telemetry>,
     env: Env,
     apis: Arc<[ApiSpec]>,
 }
+
+/// Makes a struct the state of an API. It is guarded because its `new` gets only guarded components.
+macro_rules! guarded_state {
+    ($state:ty, $components:ty) => {
+        impl milena_api::Guarded for $state where $components: milena_api::Guarded {}
+
+        impl milena_api::FromServices<$crate::handlers::Services> for std::sync::Arc<$state> {
+            fn from_services(services: &$crate::handlers::Services) -> Self {
+                <$state>::new(<$components>::from_services(services))
+            }
+        }
+    };
+}
+
+pub(super) use guarded_state;

@@ -12,7 +12,7 @@ use milena_replica::partition::Partition;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{HostedShare, ShareContext, task};
+use super::{HostedShare, ShareContext, ShareGroupConfig, task};
 
 /// The epoch that opens a session.
 pub(crate) const INITIAL_EPOCH: i32 = 0;
@@ -129,7 +129,7 @@ impl SessionCache {
 
 /// This broker's share sessions and share partitions.
 pub(crate) struct ShareSessions {
-    pub context: Arc<ShareContext>,
+    context: Arc<ShareContext>,
     cache: Mutex<SessionCache>,
 }
 
@@ -138,6 +138,10 @@ impl milena_api::Guarded for ShareSessions {}
 impl ShareSessions {
     pub(crate) fn new(context: ShareContext) -> Arc<Self> {
         Arc::new(Self { context: Arc::new(context), cache: Mutex::default() })
+    }
+
+    pub(crate) fn group_config(&self, group: &Authorized<'_, kind::Group>) -> ShareGroupConfig {
+        self.context.group_config(group.name())
     }
 
     /// Opens or continues a session, and returns its member. After the final epoch the caller [closes](Self::close) it.

@@ -3,40 +3,40 @@
 
 use milena_api::{Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, RequestError, run_on};
 use milena_broker::shared::{check_controller_configs, describe_configs, merge_config_results};
-use milena_controller::with_overrides;
 use milena_net::Outgoing;
 use milena_protocol::ApiKey;
 
-use super::{ControllerApis, sender_of};
+use super::GuardedController;
 
 /// Runs off the reactor, because a dynamic value may refer to a file.
-pub(super) const DESCRIBE: Api<ControllerApis> = Api::per_resource(
+pub(super) const DESCRIBE: Api<GuardedController> = Api::per_resource(
     ApiKey::DESCRIBE_CONFIGS,
     1..=4,
     ListenerKind::Controller,
-    Handler::Later(|request, apis| run_on(&apis.workers, request, &apis, describe)),
+    Handler::Later(|request, controller| run_on(controller.workers(), request, &controller, describe)),
 );
 
-fn describe(call: &Call<'_>, apis: &ControllerApis, out: &mut Outgoing) -> Result<(), RequestError> {
-    let image = apis.controller.committed().image;
-    describe_configs(call, &image, &with_overrides(&apis.config, &image), out)
+fn describe(call: &Call<'_>, controller: &GuardedController, out: &mut Outgoing) -> Result<(), RequestError> {
+    describe_configs(call, &controller.image(call), &controller.load_config(), out)
 }
 
 /// Handles AlterConfigs and IncrementalAlterConfigs that no broker has checked.
-pub(super) fn alter(request: OwnedRequest, apis: ControllerApis) -> HandlerFuture {
+pub(super) fn alter(request: OwnedRequest, controller: GuardedController) -> HandlerFuture {
     Box::pin(async move {
-        let (image, node_id, header) =
-            (apis.controller.committed().image, apis.node_id, request.call().header.detached());
-        let checked = apis.workers.call(move || (check_controller_configs(&request.call(), &image, node_id), request));
+        let checker = controller.clone();
+        let checked = controller.workers().call(move || {
+            let call = request.call();
+            let checked = check_controller_configs(&call, &checker.image(&call), checker.static_config().node_id());
+            (checked, request)
+        });
         let (checked, request) = checked.await.ok_or(RequestError::Abandoned)?;
         let (outcomes, remaining) = checked?;
         let response = match remaining {
-            Some(body) => Some(
-                apis.controller.request(header.key, header.version, body.into(), sender_of(&request.call())).await?,
-            ),
+            Some(body) => Some(controller.request(&request.call(), body.into()).await?),
             None => None,
         };
-        let merged = apis.workers.call(move || merge_config_results(&request.call(), outcomes, response.as_deref()));
+        let merged =
+            controller.workers().call(move || merge_config_results(&request.call(), outcomes, response.as_deref()));
         merged.await.ok_or(RequestError::Abandoned)?
     })
 }

@@ -31,9 +31,9 @@ pub(in crate::handlers) const DESCRIBE: Api<(Arc<MetadataCache>, Readers)> = Api
     }),
 );
 pub(in crate::handlers) const CREATE: Api<Arc<Forwarder>> =
-    Api::new(ApiKey::CREATE_ACLS, 1..=3, ListenerKind::Broker, Access::Forwarded, Handler::Later(create));
+    Api::forwarded(ApiKey::CREATE_ACLS, 1..=3, Handler::Later(create));
 pub(in crate::handlers) const DELETE: Api<Arc<Forwarder>> =
-    Api::new(ApiKey::DELETE_ACLS, 1..=3, ListenerKind::Broker, Access::Forwarded, Handler::Later(delete));
+    Api::forwarded(ApiKey::DELETE_ACLS, 1..=3, Handler::Later(delete));
 
 /// Response budget charged per ACL or filter, in bytes.
 const RESULT_BYTES: usize = 128;

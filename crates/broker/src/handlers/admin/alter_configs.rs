@@ -8,9 +8,9 @@ mod check;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use milena_api::{Access, Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, RequestError, frame};
+use milena_api::{Api, Call, Handler, HandlerFuture, OwnedRequest, RequestError, frame};
 use milena_config::alter::Operation;
-use milena_metadata::{ApiError, Image};
+use milena_metadata::ApiError;
 use milena_net::Outgoing;
 use milena_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
@@ -21,19 +21,18 @@ use milena_runtime::Env;
 use milena_types::BrokerId;
 
 use crate::forwarder::{Forwarder, RequestKind};
+use crate::guarded::{GuardedImage, GuardedMetadata};
 use crate::handlers::services::Readers;
-use crate::metadata_cache::MetadataCache;
 use check::{Alteration, Outcomes, RawEdit};
 
-type State = (Arc<MetadataCache>, Arc<Forwarder>, Readers, Env);
+type State = (GuardedMetadata, Arc<Forwarder>, Readers, Env);
 
 /// Replaces the configs of resources.
-pub(in crate::handlers) const API: Api<State> =
-    Api::new(ApiKey::ALTER_CONFIGS, 0..=2, ListenerKind::Broker, Access::Forwarded, Handler::Later(serve));
+pub(in crate::handlers) const API: Api<State> = Api::forwarded(ApiKey::ALTER_CONFIGS, 0..=2, Handler::Later(serve));
 
 /// Edits the configs of resources key by key, and this broker's log levels.
 pub(in crate::handlers) const INCREMENTAL_API: Api<State> =
-    Api::new(ApiKey::INCREMENTAL_ALTER_CONFIGS, 0..=1, ListenerKind::Broker, Access::Forwarded, Handler::Later(serve));
+    Api::forwarded(ApiKey::INCREMENTAL_ALTER_CONFIGS, 0..=1, Handler::Later(serve));
 
 /// This node's outcomes, and the body of the request for the controller if any resource is left.
 type Checked = Result<(Outcomes, Option<Vec<u8>>), RequestError>;
@@ -52,10 +51,8 @@ fn split(call: &Call<'_>, decide: impl FnOnce(&[Alteration<'_>], bool) -> Outcom
 ///
 /// # Errors
 /// When the request is malformed.
-pub fn check_controller_configs(call: &Call<'_>, image: &Image, node: BrokerId) -> Checked {
-    split(call, |alterations, validate_only| {
-        check::check_on_controller(alterations, &call.session.caller, image, node, validate_only)
-    })
+pub fn check_controller_configs(call: &Call<'_>, image: &GuardedImage<'_>, node: BrokerId) -> Checked {
+    split(call, |alterations, validate_only| check::check_on_controller(alterations, image, node, validate_only))
 }
 
 /// Responds with this node's outcomes and those in the controller's response body, in the order of the request.

@@ -47,7 +47,7 @@ fn handle(call: &Call<'_>, (metadata, forwarder, apis): &State, out: &mut Outgoi
     let image = metadata.image();
     let body = image.encoded_api_versions(version, || {
         let unstable = metadata.config().unstable_api_versions_enable();
-        let mut api_keys = advertised(apis, unstable, forwarder.channel.api_versions().as_deref());
+        let mut api_keys = advertised(apis, unstable, forwarder.api_versions().as_deref());
         // As in Kafka, clients are offered telemetry only if it has a receiver.
         if !is_exported(&metadata.config()) {
             api_keys.retain(|api| {

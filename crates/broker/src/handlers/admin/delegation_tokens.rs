@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use milena_acl::{Operation, ResourceType};
 use milena_api::{
-    Access, Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, Principal, RequestError, ResponseBudget,
+    Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, Principal, RequestError, ResponseBudget,
     TokenSecret, frame,
 };
 use milena_config::BrokerConfig;
-use milena_metadata::{DelegationToken, Image};
+use milena_metadata::DelegationToken;
 use milena_net::Outgoing;
 use milena_protocol::messages::describe_delegation_token_response::{
     DescribedDelegationToken, DescribedDelegationTokenRenewer,
@@ -33,7 +33,9 @@ pub(in crate::handlers) const DESCRIBE: Api<GuardedMetadata> = Api::per_resource
     ApiKey::DESCRIBE_DELEGATION_TOKEN,
     1..=3,
     ListenerKind::Broker,
-    Handler::Now(|call, metadata, out| describe(call, &metadata.image(&call.session.caller), &metadata.config(), out)),
+    Handler::Now(|call, metadata, out| {
+        describe_tokens(call, &metadata.image(&call.session.caller), &metadata.config(), out)
+    }),
 );
 
 const NOT_ALLOWED: ErrorCode = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED;
@@ -41,7 +43,7 @@ const NOT_ALLOWED: ErrorCode = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED;
 const NO_TIME: i64 = -1;
 
 const fn forwarded(key: ApiKey, newest: i16) -> Api<Arc<Forwarder>> {
-    Api::new(key, 1..=newest, ListenerKind::Broker, Access::Forwarded, Handler::Later(forward))
+    Api::forwarded(key, 1..=newest, Handler::Later(forward))
 }
 
 fn forward(request: OwnedRequest, forwarder: Arc<Forwarder>) -> HandlerFuture {
@@ -116,21 +118,12 @@ fn reject_creation(call: &Call<'_>) -> Result<Option<Outgoing>, RequestError> {
     frame(|out| call.respond(out, &response)).map(Some)
 }
 
-/// Responds to DescribeDelegationToken on a controller listener.
+/// Responds to DescribeDelegationToken. A null list of owners means all. As in Kafka, an entry also matches requesters
+/// and renewers.
 ///
 /// # Errors
 /// When the request is malformed or the response is too large.
 pub fn describe_tokens(
-    call: &Call<'_>,
-    image: Image,
-    config: &BrokerConfig,
-    out: &mut Outgoing,
-) -> Result<(), RequestError> {
-    describe(call, &GuardedImage::new(image, &call.session.caller), config, out)
-}
-
-/// A null list of owners means all. As in Kafka, an entry also matches requesters and renewers.
-fn describe(
     call: &Call<'_>,
     image: &GuardedImage<'_>,
     config: &BrokerConfig,

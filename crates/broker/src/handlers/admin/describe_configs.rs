@@ -56,11 +56,11 @@ fn handle(call: &Call<'_>, metadata: &GuardedMetadata, out: &mut Outgoing) -> Re
 /// When the request is malformed or the response is too large.
 pub fn describe_configs(
     call: &Call<'_>,
-    image: &milena_metadata::Image,
+    image: &GuardedImage<'_>,
     config: &BrokerConfig,
     out: &mut Outgoing,
 ) -> Result<(), RequestError> {
-    respond(call, &call.request()?, &GuardedImage::new(image.clone(), &call.session.caller), config, out)
+    respond(call, &call.request()?, image, config, out)
 }
 
 fn respond(
@@ -144,7 +144,7 @@ impl Described<'_> {
         let kind = ConfigResourceType(resource.resource_type);
         let overrides = self
             .image
-            .configs(&ConfigResource { kind, name: name.to_owned() })
+            .configs(Operation::DescribeConfigs, &ConfigResource { kind, name: name.to_owned() })
             .map_err(ApiError::described)?
             .unwrap_or(&NONE);
         match kind {
@@ -156,7 +156,8 @@ impl Described<'_> {
             }
             ConfigResourceType::BROKER_LOGGER => {
                 self.check_broker(name, "")?;
-                let levels = log_levels::describe();
+                let cluster = self.image.caller.cluster(Operation::DescribeConfigs).map_err(ApiError::described)?;
+                let levels = log_levels::describe(&cluster);
                 Ok(describe::loggers(levels.iter().map(|(name, level)| (*name, level.as_str())), options))
             }
             ConfigResourceType::CLIENT_METRICS if name.is_empty() => {

@@ -3,22 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_api::{Access, Api, Call, Handler, HandlerFuture, ListenerKind, OwnedRequest, RequestError, frame};
+use milena_api::{Api, Call, Handler, HandlerFuture, OwnedRequest, RequestError, frame};
 use milena_net::Outgoing;
 use milena_protocol::messages::{self, CreateTopicsRequest, CreateTopicsResponse};
-use milena_protocol::{ApiKey, ErrorCode, Message, Reader, Uuid};
+use milena_protocol::{ApiKey, ErrorCode, Message, Reader};
 use tokio::time::timeout;
 
 use crate::forwarder::{Forwarder, RequestKind};
-use crate::metadata_cache::MetadataCache;
+use crate::guarded::GuardedMetadata;
 
 macro_rules! forwarded {
     ($($key:ident, $versions:expr, $kind:ident, $response:ident;)*) => {$(
-        pub(in crate::handlers) const $key: Api<Arc<Forwarder>> = Api::new(
+        pub(in crate::handlers) const $key: Api<Arc<Forwarder>> = Api::forwarded(
             ApiKey::$key,
             $versions,
-            ListenerKind::Broker,
-            Access::Forwarded,
             Handler::Later(|request, forwarder| {
                 forward(request, forwarder, RequestKind::$kind, |call, response| relay::<messages::$response>(call, response))
             }),
@@ -43,18 +41,18 @@ forwarded! {
 }
 
 /// Also waits for the new topics, so that they can be used at once on this broker.
-pub(in crate::handlers) const CREATE_TOPICS: Api<(Arc<Forwarder>, Arc<MetadataCache>)> =
-    Api::new(ApiKey::CREATE_TOPICS, 2..=7, ListenerKind::Broker, Access::Forwarded, Handler::Later(create_topics));
+pub(in crate::handlers) const CREATE_TOPICS: Api<(Arc<Forwarder>, GuardedMetadata)> =
+    Api::forwarded(ApiKey::CREATE_TOPICS, 2..=7, Handler::Later(create_topics));
 
 /// Limit on the wait for a new topic. This broker may lag, or the topic may already be deleted.
 const NEW_TOPIC_TIMEOUT: Duration = Duration::from_secs(1);
 
-fn create_topics(request: OwnedRequest, (forwarder, metadata): (Arc<Forwarder>, Arc<MetadataCache>)) -> HandlerFuture {
+fn create_topics(request: OwnedRequest, (forwarder, metadata): (Arc<Forwarder>, GuardedMetadata)) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let response = forwarder.forward(&call, RequestKind::Write).await?;
         // The controller in this process publishes a change before it responds.
-        if forwarder.channel.api_versions().is_some() && !call.request::<CreateTopicsRequest<'_>>()?.validate_only {
+        if forwarder.api_versions().is_some() && !call.request::<CreateTopicsRequest<'_>>()?.validate_only {
             await_created(&metadata, &response, call.header.version).await;
             forwarder.await_metadata().await;
         }
@@ -63,14 +61,11 @@ fn create_topics(request: OwnedRequest, (forwarder, metadata): (Arc<Forwarder>, 
 }
 
 /// Waits for one of the topics that a response reports as created, because they are committed together.
-async fn await_created(metadata: &MetadataCache, response: &[u8], version: i16) {
+async fn await_created(metadata: &GuardedMetadata, response: &[u8], version: i16) {
     let topics = CreateTopicsResponse::decode(&mut Reader::new(response), version).unwrap_or_default().topics;
     let Some(created) = topics.into_iter().find(|topic| topic.error_code == ErrorCode::NONE.0) else { return };
     // Before version 7, a response has no topic ids.
-    let is_created = |id| [id, Uuid::ZERO].contains(&created.topic_id);
-    let visible =
-        metadata.wait_until(|image| image.topics().get(&created.name).is_some_and(|topic| is_created(topic.id)));
-    _ = timeout(NEW_TOPIC_TIMEOUT, visible).await;
+    _ = timeout(NEW_TOPIC_TIMEOUT, metadata.await_topic(&created.name, created.topic_id)).await;
 }
 
 fn forward(
@@ -107,7 +102,8 @@ mod tests {
     use tokio::time::{Instant, sleep};
 
     use super::*;
-    use milena_protocol::Writer;
+    use crate::metadata_cache::MetadataCache;
+    use milena_protocol::{Uuid, Writer};
 
     #[tokio::test(start_paused = true)]
     async fn a_response_waits_a_limited_time_for_the_created_topic() {
@@ -124,7 +120,7 @@ mod tests {
             let topics = vec![CreatableTopicResult { name: "t".into(), topic_id, error_code, ..Default::default() }];
             CreateTopicsResponse { topics, ..Default::default() }.encode(&mut body, version).unwrap();
             let wait = async {
-                await_created(&metadata, &body.into_bytes(), version).await;
+                await_created(&GuardedMetadata::new(Arc::clone(&metadata)), &body.into_bytes(), version).await;
                 start.elapsed()
             };
             let publish = async {

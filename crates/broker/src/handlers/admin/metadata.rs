@@ -138,7 +138,7 @@ impl<'r> Requested<'r> {
     }
 
     /// Unknown names that are valid for a new topic. Those that `caller` may not create become denied.
-    fn creatable(&mut self, caller: &Caller) -> Vec<Authorized<'r, kind::Topic>> {
+    fn creatable(&mut self, caller: &'r Caller) -> Vec<Authorized<'r, kind::Topic>> {
         let mut creatable = Vec::new();
         let is_denied = |name: &mut &'r str| {
             caller.cluster_or_topic(Operation::Create, name).map(|topic| creatable.push(topic)).is_err()

@@ -20,18 +20,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use milena_api::{Api, Call, FromServices, Guarded, Handler, ListenerKind, OwnedRequest, RequestError, later};
+use milena_api::{Api, Call, Handler, ListenerKind, OwnedRequest, RequestError, later};
 use milena_io::{Clock, Rng};
 use milena_metrics::{Collector, Exposition};
 use milena_net::{Outgoing, Replies, Reply};
 use milena_protocol::ApiKey;
 use milena_replication::ReplicationQuota;
-use milena_runtime::ThreadPool;
+use milena_runtime::{Env, ThreadPool};
 
-use crate::guarded::GuardedReplicas;
-use crate::handlers::Services;
+use crate::guarded::{GuardedMetadata, GuardedReplicas};
+use crate::handlers::services::{Readers, guarded_state};
 use crate::isr_changes::IsrChanges;
-use crate::metadata_cache::MetadataCache;
 use context::Fetch;
 use sessions::FetchSessions;
 
@@ -45,7 +44,7 @@ const SESSION_EVICTION: Duration = Duration::from_secs(120);
 /// What fetches use.
 pub(in crate::handlers) struct FetchState {
     replicas: GuardedReplicas,
-    metadata: Arc<MetadataCache>,
+    metadata: GuardedMetadata,
     sessions: FetchSessions,
     isr_changes: Arc<IsrChanges>,
     /// `leader.replication.throttled.rate`.
@@ -55,7 +54,19 @@ pub(in crate::handlers) struct FetchState {
     workers: ThreadPool,
 }
 
-impl Guarded for FetchState {}
+type Components = (GuardedReplicas, GuardedMetadata, Arc<IsrChanges>, Readers, ThreadPool, Env);
+
+guarded_state!(FetchState, Components);
+
+impl FetchState {
+    fn new((replicas, metadata, isr_changes, Readers(readers), workers, env): Components) -> Arc<Self> {
+        let slots = usize::try_from(metadata.config().max_incremental_fetch_session_cache_slots()).unwrap_or(0);
+        let sessions = FetchSessions::new(slots, SESSION_EVICTION, env.rng().next_u64());
+        let (quota, clock) = (ReplicationQuota::default(), Arc::clone(env.clock()));
+        let state = Self { replicas, metadata, sessions, isr_changes, quota, clock, readers, workers };
+        env.metrics().register(Arc::new(state))
+    }
+}
 
 impl Collector for FetchState {
     fn collect(&self, out: &mut Exposition) {
@@ -66,23 +77,6 @@ impl Collector for FetchState {
             "Partitions in fetch sessions.",
         )
         .value(partitions);
-    }
-}
-
-impl FromServices<Services> for Arc<FetchState> {
-    fn from_services(services: &Services) -> Self {
-        let slots =
-            usize::try_from(services.metadata.config().max_incremental_fetch_session_cache_slots()).unwrap_or(0);
-        services.env.metrics().register(Self::new(FetchState {
-            replicas: services.guarded_replicas.clone(),
-            metadata: Arc::clone(&services.metadata),
-            sessions: FetchSessions::new(slots, SESSION_EVICTION, services.env.rng().next_u64()),
-            isr_changes: Arc::clone(&services.isr_changes),
-            quota: ReplicationQuota::default(),
-            clock: Arc::clone(services.env.clock()),
-            readers: services.readers.0.clone(),
-            workers: services.workers.clone(),
-        }))
     }
 }
 

@@ -22,17 +22,15 @@ mod wait;
 use std::sync::Arc;
 
 use milena_acl::Operation;
-use milena_api::{Api, FromServices, Guarded, Handler, Header, ListenerKind, RequestError, Session, request_log};
+use milena_api::{Api, Handler, Header, ListenerKind, RequestError, Session, request_log};
 use milena_io::Clock;
 use milena_net::Replies;
 use milena_protocol::ApiKey;
-use milena_runtime::ThreadPool;
+use milena_runtime::{Env, ThreadPool};
 
-use crate::coordinators::Coordinators;
-use crate::guarded::{GuardedReplicas, GuardedTopics};
-use crate::handlers::Services;
+use crate::guarded::{GuardedCoordinators, GuardedMetadata, GuardedReplicas, GuardedTopics};
 use crate::handlers::data::leader_hints::LeaderLookup;
-use crate::metadata_cache::MetadataCache;
+use crate::handlers::services::guarded_state;
 use plan::Plan;
 use records::Effort;
 
@@ -43,29 +41,29 @@ pub(in crate::handlers) const API: Api<Arc<ProduceState>> =
 /// What Produce requests use.
 pub(in crate::handlers) struct ProduceState {
     replicas: GuardedReplicas,
-    metadata: Arc<MetadataCache>,
-    coordinators: Arc<Coordinators>,
+    metadata: GuardedMetadata,
+    coordinators: Arc<GuardedCoordinators>,
     workers: ThreadPool,
     clock: Arc<dyn Clock>,
 }
 
-impl Guarded for ProduceState {}
+type Components = (GuardedReplicas, GuardedMetadata, Arc<GuardedCoordinators>, ThreadPool, Env);
+
+guarded_state!(ProduceState, Components);
 
 impl ProduceState {
-    fn leaders<'s>(&'s self, session: &'s Session) -> LeaderLookup<'s> {
-        LeaderLookup { replicas: &self.replicas, metadata: &self.metadata, listener: &session.peer.listener }
+    fn new((replicas, metadata, coordinators, workers, env): Components) -> Arc<Self> {
+        Arc::new(Self { replicas, metadata, coordinators, workers, clock: Arc::clone(env.clock()) })
     }
-}
 
-impl FromServices<Services> for Arc<ProduceState> {
-    fn from_services(services: &Services) -> Self {
-        Self::new(ProduceState {
-            replicas: services.guarded_replicas.clone(),
-            metadata: Arc::clone(&services.metadata),
-            coordinators: Arc::clone(&services.coordinators),
-            workers: services.workers.clone(),
-            clock: Arc::clone(services.env.clock()),
-        })
+    fn leaders<'s>(&'s self, session: &'s Session) -> LeaderLookup<'s> {
+        LeaderLookup {
+            replicas: &self.replicas,
+            metadata: &self.metadata,
+            caller: &session.caller,
+            operation: Operation::Write,
+            listener: &session.peer.listener,
+        }
     }
 }
 

@@ -13,10 +13,10 @@ use milena_protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOf
 use milena_protocol::{ApiKey, ErrorCode, Uuid};
 
 use super::common::{authorize, message, rejection, send};
-use crate::coordinators::{Coordinators, GroupProtocol};
-use crate::guarded::GuardedMetadata;
+use crate::coordinators::GroupProtocol;
+use crate::guarded::{GuardedCoordinators, GuardedMetadata};
 
-type State = (Arc<Coordinators>, GuardedMetadata);
+type State = (Arc<GuardedCoordinators>, GuardedMetadata);
 
 /// Sets the start offsets of an empty share group, and discards its in-flight state.
 pub(in crate::handlers) const API: Api<State> =

@@ -5,13 +5,14 @@ use milena_api::{Call, RequestError, ResponseBudget, YieldBudget};
 use milena_coordinator::group::{GroupError, Reply, Request};
 use milena_protocol::{ErrorCode, Str};
 
-use crate::coordinators::{Coordinators, GroupProtocol};
+use crate::coordinators::GroupProtocol;
+use crate::guarded::GuardedCoordinators;
 
 /// Fails with UNSUPPORTED_VERSION or GROUP_AUTHORIZATION_FAILED.
 pub(super) fn authorize<'n>(
-    coordinators: &Coordinators,
+    coordinators: &GuardedCoordinators,
     protocol: GroupProtocol,
-    caller: &Caller,
+    caller: &'n Caller,
     operation: Operation,
     id: &'n str,
 ) -> Result<Authorized<'n, kind::Group>, ErrorCode> {
@@ -20,7 +21,7 @@ pub(super) fn authorize<'n>(
 
 /// Sends a request to a group. Fails with INVALID_GROUP_ID for an empty id.
 pub(super) async fn send(
-    coordinators: &Coordinators,
+    coordinators: &GuardedCoordinators,
     group: &Authorized<'_, kind::Group>,
     request: Request<'_>,
 ) -> Result<Reply, ErrorCode> {
@@ -63,16 +64,13 @@ pub(super) trait Described: Sized {
 
     fn from_error(group_id: Str<'static>, error: GroupError) -> Self;
 
-    /// The topics that the client must be allowed to describe.
-    fn topics(&self) -> impl Iterator<Item = &Str<'static>>;
-
     /// Its approximate heap memory, in bytes.
     fn bytes(&self) -> usize;
 }
 
 /// Describes groups, each with the request that `request` builds from its id.
 pub(super) async fn describe<D: Described>(
-    coordinators: &Coordinators,
+    coordinators: &GuardedCoordinators,
     caller: &Caller,
     ids: &[Str<'_>],
     with_operations: bool,
@@ -84,12 +82,7 @@ pub(super) async fn describe<D: Described>(
         let described = async {
             let group = authorize(coordinators, D::PROTOCOL, caller, Operation::Describe, id)?;
             let reply = send(coordinators, &group, request(id)).await?;
-            let group = D::from_reply(reply, caller.operations(ResourceType::Group, id, with_operations))?;
-            if group.topics().any(|topic| caller.topic(Operation::Describe, topic).is_err()) {
-                let message = "The group is assigned topics that the client may not describe.";
-                return Err(GroupError::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, message));
-            }
-            Ok(group)
+            D::from_reply(reply, caller.operations(ResourceType::Group, id, with_operations))
         };
         let group = described.await.unwrap_or_else(|error| D::from_error(id.to_string().into(), error));
         budget.take(size_of::<D>() + id.len() + group.bytes())?;

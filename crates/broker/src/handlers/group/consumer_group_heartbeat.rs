@@ -9,26 +9,27 @@ use milena_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHear
 use milena_protocol::{ApiKey, ErrorCode};
 
 use super::common::{authorize, client_host};
-use crate::coordinators::{CoordinatorResponse, Coordinators, GroupProtocol};
+use crate::coordinators::{CoordinatorResponse, GroupProtocol};
+use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
 
 /// Joins, stays in or leaves a group that uses the consumer protocol.
-pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
+pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
     Api::per_resource(ApiKey::CONSUMER_GROUP_HEARTBEAT, 0..=1, ListenerKind::Broker, Handler::MaybeDeferred(serve));
 
 /// First version in which the client generates the member id.
 const FIRST_OWN_ID_VERSION: i16 = 1;
 
-fn serve(call: &Call<'_>, coordinators: &Arc<Coordinators>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
+fn serve(
+    call: &Call<'_>,
+    coordinators: &Arc<GuardedCoordinators>,
+    replies: &mut Replies<'_>,
+) -> Result<(), RequestError> {
     let request: ConsumerGroupHeartbeatRequest<'_> = call.request()?;
     let (id, caller) = (request.group_id.clone(), &call.session.caller);
-    let mut topics = request.subscribed_topic_names.iter().flatten();
-    let authorized = authorize(coordinators, GroupProtocol::Consumer, caller, Operation::Read, &id).and_then(|group| {
-        topics.try_for_each(|name| caller.topic(Operation::Describe, name).map(drop)).map(|()| group)
-    });
-    let group = match authorized {
+    let group = match authorize(coordinators, GroupProtocol::Consumer, caller, Operation::Read, &id) {
         Ok(group) => group,
         Err(error) => return CoordinatorResponse::Now(Err(error)).send(call, replies, write),
     };

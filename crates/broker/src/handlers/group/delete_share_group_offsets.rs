@@ -11,10 +11,10 @@ use milena_protocol::messages::{DeleteShareGroupOffsetsRequest, DeleteShareGroup
 use milena_protocol::{ApiKey, ErrorCode, Uuid};
 
 use super::common::{authorize, message, rejection, send};
-use crate::coordinators::{Coordinators, GroupProtocol};
-use crate::guarded::GuardedMetadata;
+use crate::coordinators::GroupProtocol;
+use crate::guarded::{GuardedCoordinators, GuardedMetadata};
 
-type State = (Arc<Coordinators>, GuardedMetadata);
+type State = (Arc<GuardedCoordinators>, GuardedMetadata);
 
 /// Deletes an empty share group's state of topics.
 pub(in crate::handlers) const API: Api<State> =

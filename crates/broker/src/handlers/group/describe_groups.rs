@@ -12,14 +12,14 @@ use milena_protocol::messages::describe_groups_response::{
 };
 use milena_protocol::{ApiKey, ErrorCode, Str};
 
-use crate::coordinators::Coordinators;
+use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
 use milena_api::frame;
 use milena_api::{Api, Handler, HandlerFuture};
 use milena_api::{OwnedRequest, ResponseBudget, YieldBudget};
 
 /// Describes groups and their members.
-pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
+pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
     Api::per_resource(ApiKey::DESCRIBE_GROUPS, 0..=6, ListenerKind::Broker, Handler::Later(handle));
 
 /// First version in which a group that does not exist is an error.
@@ -27,7 +27,7 @@ const FIRST_NOT_FOUND_VERSION: i16 = 6;
 /// State of a group that does not exist.
 const DEAD: &str = "Dead";
 
-fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFuture {
+fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let requested: DescribeGroupsRequest<'_> = call.request()?;

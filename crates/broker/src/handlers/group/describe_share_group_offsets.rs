@@ -2,14 +2,11 @@
 
 use std::sync::Arc;
 
-use milena_acl::{Caller, Operation};
+use milena_acl::{Authorized, Operation, kind};
 use milena_api::{Api, Handler, HandlerFuture, ListenerKind, OwnedRequest, ResponseBudget, YieldBudget, frame};
 use milena_coordinator::group::{GroupError, Reply, Request};
-use milena_coordinator::share::ShareKey;
 use milena_metadata::Topic;
-use milena_protocol::messages::describe_share_group_offsets_request::{
-    DescribeShareGroupOffsetsRequestGroup as RequestedGroup, DescribeShareGroupOffsetsRequestTopic as RequestedTopic,
-};
+use milena_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic as RequestedTopic;
 use milena_protocol::messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponseGroup as GroupResult,
     DescribeShareGroupOffsetsResponsePartition as PartitionResult,
@@ -19,10 +16,12 @@ use milena_protocol::messages::{DescribeShareGroupOffsetsRequest, DescribeShareG
 use milena_protocol::{ApiKey, ErrorCode, Uuid};
 
 use super::common::{authorize, message, rejection};
-use crate::coordinators::{Coordinators, GroupProtocol};
-use crate::guarded::GuardedMetadata;
+use crate::coordinators::{GroupProtocol, PersisterResponse};
+use crate::guarded::{GuardedCoordinators, GuardedMetadata};
 
-type State = (Arc<Coordinators>, GuardedMetadata);
+type State = (Arc<GuardedCoordinators>, GuardedMetadata);
+/// A group, and the metadata of each topic in its result.
+type AuthorizedGroup<'r> = (Authorized<'r, kind::Group>, Vec<Option<Arc<Topic>>>);
 
 /// Returns the start offset and the lag of share partitions.
 pub(in crate::handlers) const API: Api<State> =
@@ -34,43 +33,52 @@ const MAX_IN_FLIGHT: usize = 500;
 fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
-        let request: DescribeShareGroupOffsetsRequest<'_> = call.request()?;
+        let mut request: DescribeShareGroupOffsetsRequest<'_> = call.request()?;
         let (mut groups, mut budget, mut yields) = (Vec::new(), ResponseBudget::default(), YieldBudget::default());
-        let mut existing = Vec::new();
-        for group in request.groups {
+        let (caller, mut authorized) = (&call.session.caller, Vec::new());
+        for requested in &mut request.groups {
             yields.tick().await;
-            let mut result = GroupResult { group_id: group.group_id.clone(), ..Default::default() };
-            let topics = requested_topics(group, &call.session.caller, &state).await.unwrap_or_else(|error| {
-                result.error_code = error.code.0;
-                Vec::new()
-            });
+            let mut result = GroupResult { group_id: requested.group_id.clone(), ..Default::default() };
+            let found = async {
+                let group =
+                    authorize(&state.0, GroupProtocol::Share, caller, Operation::Describe, &requested.group_id)?;
+                Ok((requested_topics(&group, requested.topics.take(), &state).await?, group))
+            };
+            let (topics, group) = match found.await {
+                Ok(found) => found,
+                Err(GroupError { code, .. }) => {
+                    groups.push(GroupResult { error_code: code.0, ..result });
+                    continue;
+                }
+            };
+            let mut existing = Vec::new();
             for topic in topics {
                 let partitions = topic.partitions.len() * size_of::<PartitionResult<'_>>();
                 budget.take(size_of::<TopicResult<'_>>() + topic.topic_name.len() + partitions)?;
-                let found = state.1.image(&call.session.caller).topic(Operation::Describe, &topic.topic_name).cloned();
+                let found = state.1.image(caller).topic(Operation::Describe, &topic.topic_name).cloned();
                 result.topics.push(without_state(topic, &found));
                 existing.push(found.ok());
             }
             groups.push(result);
+            authorized.push((group, existing));
         }
-        fill_all(&mut groups, existing, &state.0).await;
+        fill_all(&mut groups, &authorized, &state.0).await;
         frame(|out| call.respond(out, &DescribeShareGroupOffsetsResponse { groups, ..Default::default() }))
     })
 }
 
 /// The named topics, or else all partitions with state that the client may see.
 async fn requested_topics<'r>(
-    requested: RequestedGroup<'r>,
-    caller: &Caller,
+    group: &Authorized<'_, kind::Group>,
+    named: Option<Vec<RequestedTopic<'r>>>,
     (coordinators, metadata): &State,
 ) -> Result<Vec<RequestedTopic<'r>>, GroupError> {
-    let group = authorize(coordinators, GroupProtocol::Share, caller, Operation::Describe, &requested.group_id)?;
-    if let Some(topics) = requested.topics {
+    if let Some(topics) = named {
         return Ok(topics);
     }
-    let reply = coordinators.groups().request(&group, Request::SharePartitions(group.name())).get().await?;
+    let reply = coordinators.groups().request(group, Request::SharePartitions(group.name())).get().await?;
     let Reply::SharePartitions(topics) = reply else { return Err(rejection(reply)) };
-    let image = metadata.image(caller);
+    let image = metadata.image(group.caller());
     let topics = topics.into_iter().filter_map(|(id, partitions)| {
         let topic_name = image.topic_by_id(Operation::Describe, id).ok()?.name.to_string().into();
         Some(RequestedTopic { topic_name, partitions: partitions.into_iter().collect() })
@@ -95,19 +103,18 @@ fn without_state<'r>(requested: RequestedTopic<'r>, topic: &Result<Arc<Topic>, E
     TopicResult { topic_name: requested.topic_name, topic_id, partitions: partitions.collect() }
 }
 
-/// Looks up the partitions that exist. `topics` has the metadata of each topic of each group.
-async fn fill_all(groups: &mut [GroupResult<'_>], topics: Vec<Option<Arc<Topic>>>, coordinators: &Coordinators) {
-    let (mut topics, mut batch) = (topics.iter(), Vec::new());
-    for group in groups {
-        let id = Arc::<str>::from(&*group.group_id);
-        for (results, topic) in group.topics.iter_mut().zip(&mut topics) {
+/// Looks up the partitions that exist. `authorized` has an entry for each group without an error.
+async fn fill_all(
+    groups: &mut [GroupResult<'_>],
+    authorized: &[AuthorizedGroup<'_>],
+    coordinators: &GuardedCoordinators,
+) {
+    let mut batch = Vec::new();
+    for (group, (id, topics)) in groups.iter_mut().filter(|group| group.error_code == 0).zip(authorized) {
+        for (results, topic) in group.topics.iter_mut().zip(topics) {
             let Some(topic) = topic else { continue };
             for result in results.partitions.iter_mut().filter(|it| topic.partition(it.partition_index).is_some()) {
-                batch.push((
-                    ShareKey { group: Arc::clone(&id), topic: topic.id, partition: result.partition_index },
-                    topic,
-                    result,
-                ));
+                batch.push((coordinators.share_summary(id, topic, result.partition_index), topic, result));
                 if batch.len() == MAX_IN_FLIGHT {
                     fill(std::mem::take(&mut batch), coordinators).await;
                     tokio::task::yield_now().await;
@@ -119,9 +126,10 @@ async fn fill_all(groups: &mut [GroupResult<'_>], topics: Vec<Option<Arc<Topic>>
 }
 
 /// The lag counts the offsets from the start offset to the high watermark whose delivery is not complete.
-async fn fill(batch: Vec<(ShareKey, &Arc<Topic>, &mut PartitionResult<'_>)>, coordinators: &Coordinators) {
-    let summaries: Vec<_> =
-        batch.into_iter().map(|(key, topic, result)| (coordinators.persister().summary(key), topic, result)).collect();
+async fn fill(
+    summaries: Vec<(PersisterResponse, &Arc<Topic>, &mut PartitionResult<'_>)>,
+    coordinators: &GuardedCoordinators,
+) {
     let mut ends = Vec::new();
     for (summary, topic, result) in summaries {
         let Ok(state) = summary.get().await.inspect_err(|error| fail(result, error.code)) else { continue };

@@ -7,8 +7,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use milena_acl::{Operation, ResourceType};
-use milena_coordinator::partition_for;
+use milena_acl::Operation;
 use milena_metadata::Endpoint;
 use milena_net::Outgoing;
 use milena_protocol::messages::FindCoordinatorRequest;
@@ -17,7 +16,8 @@ use milena_protocol::{ApiKey, ErrorCode, Message, Str, Uuid};
 
 use crate::auto_topics::AutoTopics;
 use crate::cluster_view::ClusterView;
-use crate::guarded::{GuardedImage, GuardedMetadata};
+use crate::coordinators::{GROUPS_TOPIC, SHARE_TOPIC, TRANSACTIONS_TOPIC};
+use crate::guarded::{CoordinatorKey, GuardedImage, GuardedMetadata};
 use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, RequestError};
@@ -38,13 +38,6 @@ const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
-/// The topic whose partitions' leaders coordinate groups.
-pub(super) const GROUPS_TOPIC: &str = "__consumer_offsets";
-/// The topic whose partitions' leaders coordinate transactions.
-const TRANSACTIONS_TOPIC: &str = "__transaction_state";
-/// The topic whose partitions' leaders store the state of share partitions.
-const SHARE_TOPIC: &str = "__share_group_state";
-
 /// The topic whose partitions' leaders coordinate keys of a type.
 fn topic_of(key_type: i8) -> Option<&'static str> {
     match key_type {
@@ -62,8 +55,7 @@ fn handle(call: &Call<'_>, (metadata, auto_topics): &State, out: &mut Outgoing) 
     let response = finder.response(&request, call.header.version);
     let mut is_awaited = false;
     response.for_each_error_code(&mut |code| is_awaited |= code == ErrorCode::COORDINATOR_NOT_AVAILABLE.0);
-    if let Some(topic) = topic_of(request.key_type).filter(|topic| is_awaited && image.internal_topic(topic).is_none())
-    {
+    if let Some(topic) = topic_of(request.key_type).filter(|topic| is_awaited && !image.has_internal_topic(topic)) {
         auto_topics.create_internal(topic);
     }
     call.respond(out, &response)
@@ -116,23 +108,18 @@ impl<'i> Finder<'i> {
     /// The coordinator for a key, or the error to return.
     fn find(&self, key_type: i8, key: &str, version: i16) -> Result<CoordinatorEndpoint<'i>, ErrorCode> {
         let caller = self.image.caller;
-        match key_type {
-            GROUP => caller.check(Operation::Describe, ResourceType::Group, key)?,
-            TRANSACTION => caller.check(Operation::Describe, ResourceType::TransactionalId, key)?,
-            SHARE if version >= FIRST_SHARE_VERSION => caller.cluster(Operation::ClusterAction)?,
-            _ => {}
-        }
-        let is_valid = key_type != SHARE || (version >= FIRST_SHARE_VERSION && is_share_key(key));
-        let topic = topic_of(key_type).filter(|_| is_valid).ok_or(ErrorCode::INVALID_REQUEST)?;
-        self.leader(topic, key).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)
-    }
-
-    /// The leader of the partition of an internal topic that a key belongs to.
-    fn leader(&self, topic: &'static str, key: &str) -> Option<CoordinatorEndpoint<'i>> {
-        let topic = self.image.internal_topic(topic)?;
-        let partition = topic.partition(partition_for(key, i32::try_from(topic.partitions.len()).ok()?))?;
-        let mut alive = self.view.alive();
-        alive.find(|(broker, _)| Some(broker.id) == partition.leader).map(|(broker, endpoint)| (broker.id, endpoint))
+        let key = match key_type {
+            GROUP => CoordinatorKey::Group(caller.group(Operation::Describe, key)?),
+            TRANSACTION => CoordinatorKey::Transaction(caller.transactional_id(Operation::Describe, key)?),
+            SHARE if version >= FIRST_SHARE_VERSION => {
+                let authorized =
+                    CoordinatorKey::SharePartition { key, _broker: caller.cluster(Operation::ClusterAction)? };
+                is_share_key(key).then_some(authorized).ok_or(ErrorCode::INVALID_REQUEST)?
+            }
+            _ => return Err(ErrorCode::INVALID_REQUEST),
+        };
+        let found = self.image.coordinator(&key).and_then(|id| self.view.alive().find(|(broker, _)| broker.id == id));
+        found.map(|(broker, endpoint)| (broker.id, endpoint)).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)
     }
 }
 

@@ -9,16 +9,20 @@ use milena_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::coordinators::CoordinatorResponse;
-use crate::coordinators::Coordinators;
+use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
 
 /// Keeps a classic group member's session alive.
-pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
+pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
     Api::per_resource(ApiKey::HEARTBEAT, 0..=4, ListenerKind::Broker, Handler::MaybeDeferred(serve));
 
-fn serve(call: &Call<'_>, coordinators: &Arc<Coordinators>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
+fn serve(
+    call: &Call<'_>,
+    coordinators: &Arc<GuardedCoordinators>,
+    replies: &mut Replies<'_>,
+) -> Result<(), RequestError> {
     let request: HeartbeatRequest<'_> = call.request()?;
     let id = request.group_id.clone();
     let result = match call.session.caller.group(Operation::Read, &id) {

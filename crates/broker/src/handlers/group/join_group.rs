@@ -4,19 +4,19 @@
 use std::sync::Arc;
 
 use milena_acl::Operation;
-use milena_coordinator::group::{Join, Reply, Request, check_join};
+use milena_coordinator::group::{Join, Reply, Request};
 use milena_net::{Outgoing, Replies};
 use milena_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::coordinators::CoordinatorResponse;
-use crate::coordinators::Coordinators;
+use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
 
 /// Joins a classic group.
-pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
+pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
     Api::per_resource(ApiKey::JOIN_GROUP, 0..=9, ListenerKind::Broker, Handler::MaybeDeferred(serve));
 
 /// First version with a rebalance timeout.
@@ -28,7 +28,11 @@ const FIRST_NULL_PROTOCOL_VERSION: i16 = 7;
 /// First version in which the leader may skip the assignment.
 const FIRST_SKIP_ASSIGNMENT_VERSION: i16 = 9;
 
-fn serve(call: &Call<'_>, coordinators: &Arc<Coordinators>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
+fn serve(
+    call: &Call<'_>,
+    coordinators: &Arc<GuardedCoordinators>,
+    replies: &mut Replies<'_>,
+) -> Result<(), RequestError> {
     let mut request: JoinGroupRequest<'_> = call.request()?;
     let version = call.header.version;
     if version < FIRST_REBALANCE_TIMEOUT_VERSION {
@@ -41,7 +45,7 @@ fn serve(call: &Call<'_>, coordinators: &Arc<Coordinators>, replies: &mut Replie
     };
     let groups = coordinators.groups();
     let client_id = call.header.client_id.as_deref().unwrap_or_default();
-    if let Err(error) = check_join(&request, client_id, &groups.settings()) {
+    if let Err(error) = groups.check_join(&request, client_id) {
         let rejected = JoinGroupResponse { member_id: request.member_id.to_string().into(), ..rejected(error) };
         return CoordinatorResponse::Now(Ok(Reply::Join(rejected))).send(call, replies, write);
     }

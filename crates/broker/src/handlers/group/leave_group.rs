@@ -10,19 +10,23 @@ use milena_protocol::messages::leave_group_response::LeaveGroupResponse;
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::coordinators::CoordinatorResponse;
-use crate::coordinators::Coordinators;
+use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
 
 /// Removes members from a group.
-pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
+pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
     Api::per_resource(ApiKey::LEAVE_GROUP, 0..=5, ListenerKind::Broker, Handler::MaybeDeferred(serve));
 
 /// First version with a list of members.
 const FIRST_MEMBERS_VERSION: i16 = 3;
 
-fn serve(call: &Call<'_>, coordinators: &Arc<Coordinators>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
+fn serve(
+    call: &Call<'_>,
+    coordinators: &Arc<GuardedCoordinators>,
+    replies: &mut Replies<'_>,
+) -> Result<(), RequestError> {
     let mut request: LeaveGroupRequest<'_> = call.request()?;
     if call.header.version < FIRST_MEMBERS_VERSION {
         let member_id = std::mem::take(&mut request.member_id);

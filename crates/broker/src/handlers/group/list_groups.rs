@@ -3,27 +3,27 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use milena_coordinator::group::{ListFilter, Reply as GroupReply, Request};
+use milena_coordinator::group::{ListFilter, Reply as GroupReply};
 use milena_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 use milena_protocol::{ApiKey, ErrorCode, Str};
 
-use crate::coordinators::Coordinators;
+use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
 use milena_api::OwnedRequest;
 use milena_api::frame;
 use milena_api::{Api, Handler, HandlerFuture};
 
 /// Lists the groups that this broker coordinates.
-pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
+pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
     Api::per_resource(ApiKey::LIST_GROUPS, 0..=5, ListenerKind::Broker, Handler::Later(handle));
 
-fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFuture {
+fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let requested: ListGroupsRequest<'_> = call.request()?;
         let (states, types) = (lower_case(&requested.states_filter), lower_case(&requested.types_filter));
         let filter = || ListFilter { states: &states, types: &types };
-        let responses = coordinators.groups().list(&call.session.caller, || Request::List(filter())).await;
+        let responses = coordinators.groups().list(&call.session.caller, filter).await;
         let mut response = ListGroupsResponse::default();
         for result in responses {
             match result {

@@ -18,13 +18,12 @@ use milena_protocol::messages::offset_commit_response::{
 use milena_protocol::{ApiKey, ErrorCode, Uuid};
 
 use crate::coordinators::CoordinatorResponse;
-use crate::coordinators::Coordinators;
-use crate::guarded::{GuardedImage, GuardedMetadata};
+use crate::guarded::{GuardedCoordinators, GuardedImage, GuardedMetadata};
 use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
 
-type State = (Arc<Coordinators>, GuardedMetadata);
+type State = (Arc<GuardedCoordinators>, GuardedMetadata);
 
 /// Commits a group's offsets.
 pub(in crate::handlers) const API: Api<State> =

@@ -13,13 +13,12 @@ use milena_protocol::messages::offset_delete_response::{
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::coordinators::CoordinatorResponse;
-use crate::coordinators::Coordinators;
-use crate::guarded::GuardedMetadata;
+use crate::guarded::{GuardedCoordinators, GuardedMetadata};
 use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
 
-type State = (Arc<Coordinators>, GuardedMetadata);
+type State = (Arc<GuardedCoordinators>, GuardedMetadata);
 
 /// Deletes a group's committed offsets.
 pub(in crate::handlers) const API: Api<State> =

@@ -14,14 +14,13 @@ use milena_protocol::messages::offset_fetch_response::{
 };
 use milena_protocol::{ApiKey, ErrorCode};
 
-use crate::coordinators::Coordinators;
-use crate::guarded::{GuardedImage, GuardedMetadata};
+use crate::guarded::{GuardedCoordinators, GuardedImage, GuardedMetadata};
 use milena_api::ListenerKind;
 use milena_api::frame;
 use milena_api::{Api, Handler, HandlerFuture};
 use milena_api::{OwnedRequest, RequestError, ResponseBudget, YieldBudget};
 
-type State = (Arc<Coordinators>, GuardedMetadata);
+type State = (Arc<GuardedCoordinators>, GuardedMetadata);
 
 /// Returns the committed offsets of groups.
 pub(in crate::handlers) const API: Api<State> =
@@ -167,7 +166,7 @@ fn results(fetched: FetchedGroup, version: i16, image: &GuardedImage<'_>) -> Vec
         });
         Some(OffsetFetchResponseTopics { name: name.into(), topic_id, partitions: partitions.collect() })
     };
-    fetched.topics.into_iter().filter(|(name, _)| image.caller.may_describe_topic(name)).filter_map(topic).collect()
+    fetched.topics.into_iter().filter_map(topic).collect()
 }
 
 fn of_one_group(group: OffsetFetchResponseGroup<'_>) -> OffsetFetchResponse<'_> {

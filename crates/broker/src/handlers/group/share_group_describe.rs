@@ -9,13 +9,14 @@ use milena_protocol::messages::{ShareGroupDescribeRequest, ShareGroupDescribeRes
 use milena_protocol::{ApiKey, Str};
 
 use super::common::{Described, array_bytes, describe, rejection, text_bytes};
-use crate::coordinators::{Coordinators, GroupProtocol};
+use crate::coordinators::GroupProtocol;
+use crate::guarded::GuardedCoordinators;
 
 /// Describes share groups.
-pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
+pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
     Api::per_resource(ApiKey::SHARE_GROUP_DESCRIBE, 1..=1, ListenerKind::Broker, Handler::Later(handle));
 
-fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFuture {
+fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let request: ShareGroupDescribeRequest<'_> = call.request()?;
@@ -36,10 +37,6 @@ impl Described for DescribedGroup<'static> {
 
     fn from_error(group_id: Str<'static>, error: GroupError) -> Self {
         Self { group_id, error_code: error.code.0, error_message: error.message, ..Default::default() }
-    }
-
-    fn topics(&self) -> impl Iterator<Item = &Str<'static>> {
-        self.members.iter().flat_map(|member| &member.assignment.topic_partitions).map(|topic| &topic.topic_name)
     }
 
     fn bytes(&self) -> usize {

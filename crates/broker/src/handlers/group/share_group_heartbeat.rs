@@ -9,13 +9,14 @@ use milena_protocol::ApiKey;
 use milena_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 
 use super::common::{authorize, client_host, rejection, send};
-use crate::coordinators::{Coordinators, GroupProtocol};
+use crate::coordinators::GroupProtocol;
+use crate::guarded::GuardedCoordinators;
 
 /// Joins, stays in or leaves a share group.
-pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
+pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
     Api::per_resource(ApiKey::SHARE_GROUP_HEARTBEAT, 1..=1, ListenerKind::Broker, Handler::Later(handle));
 
-fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFuture {
+fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let response = heartbeat(&call, &call.request()?, &coordinators).await.unwrap_or_else(|error| {
@@ -28,10 +29,11 @@ fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFutu
 async fn heartbeat(
     call: &Call<'_>,
     request: &ShareGroupHeartbeatRequest<'_>,
-    coordinators: &Coordinators,
+    coordinators: &GuardedCoordinators,
 ) -> Result<ShareGroupHeartbeatResponse<'static>, GroupError> {
     let (caller, client_id) = (&call.session.caller, call.header.client_id.as_deref().unwrap_or_default());
     let group = authorize(coordinators, GroupProtocol::Share, caller, Operation::Read, &request.group_id)?;
+    // As in Kafka, a denied topic takes precedence over an invalid field.
     for topic in request.subscribed_topic_names.iter().flatten() {
         caller.topic(Operation::Describe, topic)?;
     }

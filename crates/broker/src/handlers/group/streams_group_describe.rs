@@ -9,13 +9,14 @@ use milena_protocol::messages::{StreamsGroupDescribeRequest, StreamsGroupDescrib
 use milena_protocol::{ApiKey, Message, Str, Writer};
 
 use super::common::{Described, describe, rejection};
-use crate::coordinators::{Coordinators, GroupProtocol};
+use crate::coordinators::GroupProtocol;
+use crate::guarded::GuardedCoordinators;
 
 /// Describes Streams groups.
-pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
+pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
     Api::per_resource(ApiKey::STREAMS_GROUP_DESCRIBE, 0..=1, ListenerKind::Broker, Handler::Later(handle));
 
-fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFuture {
+fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let request: StreamsGroupDescribeRequest<'_> = call.request()?;
@@ -41,14 +42,6 @@ impl Described for DescribedGroup<'static> {
 
     fn from_error(group_id: Str<'static>, error: GroupError) -> Self {
         Self { group_id, error_code: error.code.0, error_message: error.message, ..Default::default() }
-    }
-
-    fn topics(&self) -> impl Iterator<Item = &Str<'static>> {
-        self.topology.iter().flat_map(|topology| topology.subtopologies.iter().flatten()).flat_map(|it| {
-            let internal =
-                it.repartition_source_topics.iter().chain(&it.state_changelog_topics).map(|topic| &topic.name);
-            it.source_topics.iter().chain(&it.repartition_sink_topics).chain(internal)
-        })
     }
 
     fn bytes(&self) -> usize {

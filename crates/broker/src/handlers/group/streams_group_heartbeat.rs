@@ -11,9 +11,10 @@ use milena_protocol::{ApiKey, ErrorCode};
 
 use super::common::{authorize, client_host, rejection, send};
 use crate::auto_topics::AutoTopics;
-use crate::coordinators::{Coordinators, GroupProtocol};
+use crate::coordinators::GroupProtocol;
+use crate::guarded::GuardedCoordinators;
 
-type State = (Arc<Coordinators>, Arc<AutoTopics>);
+type State = (Arc<GuardedCoordinators>, Arc<AutoTopics>);
 
 /// Joins, stays in or leaves a Streams group, and creates its internal topics.
 pub(in crate::handlers) const API: Api<State> =
@@ -45,6 +46,7 @@ async fn heartbeat(
         let message = format!("The topology uses a topic name that is invalid or reserved: '{topic}'.");
         return Err(GroupError::new(ErrorCode::STREAMS_INVALID_TOPOLOGY, message));
     }
+    // As in Kafka, a denied topic takes precedence over an invalid field.
     for topic in heartbeat.topics() {
         caller.topic(Operation::Describe, topic)?;
     }

@@ -11,17 +11,18 @@ use milena_protocol::messages::{
 };
 
 use super::common::{authorize, message, rejection, send};
-use crate::coordinators::{Coordinators, GroupProtocol};
+use crate::coordinators::GroupProtocol;
+use crate::guarded::GuardedCoordinators;
 
 /// Stores the processor graph of a Streams group's topology.
-pub(in crate::handlers) const API: Api<Arc<Coordinators>> = Api::per_resource(
+pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> = Api::per_resource(
     ApiKey::STREAMS_GROUP_TOPOLOGY_DESCRIPTION_UPDATE,
     0..=0,
     ListenerKind::Broker,
     Handler::Later(handle),
 );
 
-fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFuture {
+fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let response = update(&call, &call.request()?, &coordinators).await.unwrap_or_else(|error| {
@@ -38,12 +39,12 @@ fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFutu
 async fn update(
     call: &Call<'_>,
     request: &StreamsGroupTopologyDescriptionUpdateRequest<'_>,
-    coordinators: &Coordinators,
+    coordinators: &GuardedCoordinators,
 ) -> Result<StreamsGroupTopologyDescriptionUpdateResponse<'static>, GroupError> {
     let group =
         authorize(coordinators, GroupProtocol::Streams, &call.session.caller, Operation::Read, &request.group_id)?;
     let update = DescriptionUpdate { request, bytes: call.body.len() };
-    update.check(&*coordinators.groups().settings().metadata)?;
+    coordinators.groups().check_description(&update)?;
     match send(coordinators, &group, Request::UpdateDescription(update)).await? {
         Reply::Done => Ok(Default::default()),
         other => Err(rejection(other)),

@@ -10,19 +10,23 @@ use milena_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 use milena_protocol::{ApiKey, ErrorCode};
 
 use crate::coordinators::CoordinatorResponse;
-use crate::coordinators::Coordinators;
+use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, Header, RequestError, write_response};
 
 /// Distributes the leader's assignment to the members of a classic group.
-pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
+pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
     Api::per_resource(ApiKey::SYNC_GROUP, 0..=5, ListenerKind::Broker, Handler::MaybeDeferred(serve));
 
 /// First version that must name the protocol.
 const FIRST_PROTOCOL_VERSION: i16 = 5;
 
-fn serve(call: &Call<'_>, coordinators: &Arc<Coordinators>, replies: &mut Replies<'_>) -> Result<(), RequestError> {
+fn serve(
+    call: &Call<'_>,
+    coordinators: &Arc<GuardedCoordinators>,
+    replies: &mut Replies<'_>,
+) -> Result<(), RequestError> {
     let request: SyncGroupRequest<'_> = call.request()?;
     let has_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
     let id = request.group_id.clone();

@@ -7,7 +7,6 @@ use milena_acl::Operation;
 use milena_coordinator::coordinator_error;
 use milena_coordinator::group::{Reply, Request};
 use milena_coordinator::transaction::Producer;
-use milena_log::{VerificationGuard, VerificationStart};
 use milena_net::Outgoing;
 use milena_protocol::messages::OffsetCommitRequest;
 use milena_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -18,16 +17,13 @@ use milena_protocol::messages::txn_offset_commit_response::{
 use milena_protocol::{ApiKey, ErrorCode};
 
 use super::offset_commit::{TopicResults, empty_results, merge_results, sort};
-use crate::coordinators::Coordinators;
-use crate::coordinators::GROUPS_TOPIC;
-use crate::coordinators::{Begin, TransactionSupportedOperation};
-use crate::guarded::GuardedMetadata;
+use crate::coordinators::TransactionSupportedOperation;
+use crate::guarded::{GuardedCoordinators, GuardedMetadata};
 use milena_api::ListenerKind;
 use milena_api::{Api, Handler, HandlerFuture, OwnedRequest, frame};
 use milena_api::{Header, RequestError, write_response};
-use milena_replica::partition::Partition;
 
-type State = (Arc<Coordinators>, GuardedMetadata);
+type State = (Arc<GuardedCoordinators>, GuardedMetadata);
 
 /// Commits a group's offsets as part of a transaction.
 pub(in crate::handlers) const API: Api<State> =
@@ -41,8 +37,6 @@ const FIRST_ABORTABLE_VERSION: i16 = 4;
 const FIRST_IMPLICIT_VERSION: i16 = 5;
 /// First version that names topics by id.
 const FIRST_TOPIC_ID_VERSION: i16 = 6;
-/// Batches written by a coordinator have no sequence number.
-const NO_SEQUENCE: i32 = -1;
 
 fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
     Box::pin(async move {
@@ -52,21 +46,25 @@ fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
         let topics: Vec<_> = std::mem::take(&mut requested.topics).into_iter().map(topic).collect();
         let caller = &call.session.caller;
         let transaction = caller.transactional_id(Operation::Write, &requested.transactional_id);
-        let group = match transaction.and_then(|_| caller.group(Operation::Read, &requested.group_id)) {
-            Ok(group) => group,
+        let (id, group) = match transaction.and_then(|id| Ok((id, caller.group(Operation::Read, &requested.group_id)?)))
+        {
+            Ok(proofs) => proofs,
             Err(error) => return frame(|out| write(&call.header, Err(error), empty_results(&topics), Vec::new(), out)),
         };
         let (good, rejected) = sort(topics, &metadata.image(caller), version >= FIRST_TOPIC_ID_VERSION);
         let all = empty_results(&good);
         let reply = if good.is_empty() {
             Ok(Reply::Commit(Vec::new()))
+        } else if group.name().is_empty() {
+            Err(ErrorCode::INVALID_GROUP_ID)
         } else {
-            match begin(&requested, version, &state).await {
+            let producer = Producer { id: requested.producer_id, epoch: requested.producer_epoch };
+            match coordinators.verify_offsets(&id, producer, support(version), &group).await {
                 Ok(guard) => {
                     let request = Request::CommitInTransaction {
                         request: as_commit(&requested, good, version),
                         version,
-                        producer: Producer { id: requested.producer_id, epoch: requested.producer_epoch },
+                        producer,
                     };
                     coordinators.groups().request_verified(&group, request, guard).get().await
                 }
@@ -77,43 +75,11 @@ fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
     })
 }
 
-/// Returns the verification guard if the transaction starts in the group's partition. The transaction coordinator must
-/// confirm that the partition was added.
-async fn begin(
-    requested: &TxnOffsetCommitRequest<'_>,
-    version: i16,
-    (coordinators, metadata): &State,
-) -> Result<Option<VerificationGuard>, ErrorCode> {
-    if requested.group_id.is_empty() {
-        return Err(ErrorCode::INVALID_GROUP_ID);
-    }
-    let support = match version {
+fn support(version: i16) -> TransactionSupportedOperation {
+    match version {
         FIRST_IMPLICIT_VERSION.. => TransactionSupportedOperation::Implicit,
         FIRST_ABORTABLE_VERSION.. => TransactionSupportedOperation::Abortable,
         _ => TransactionSupportedOperation::Plain,
-    };
-    let partition: Arc<Partition> =
-        coordinators.groups().partition(&requested.group_id).ok_or(ErrorCode::NOT_COORDINATOR)?;
-    if support != TransactionSupportedOperation::Implicit
-        && !metadata.config().transaction_partition_verification_enable()
-    {
-        return Ok(None);
-    }
-    let start = VerificationStart {
-        producer_id: requested.producer_id,
-        epoch: requested.producer_epoch,
-        base_sequence: NO_SEQUENCE,
-        epoch_bumps: support == TransactionSupportedOperation::Implicit,
-        now_ms: coordinators.now_ms(),
-    };
-    let guard = partition.begin_verification(&start).map_err(|_| ErrorCode::INVALID_PRODUCER_EPOCH)?;
-    let Some(guard) = guard else { return Ok(None) };
-    let producer = Producer { id: requested.producer_id, epoch: requested.producer_epoch };
-    let begin = Begin { id: &requested.transactional_id, producer, support };
-    let verified = coordinators.verify(&begin, &[(GROUPS_TOPIC.into(), partition.index)]).get().await;
-    match verified.into_iter().find(|error| *error != ErrorCode::NONE) {
-        Some(error) => Err(support.offset_commit_error(error)),
-        None => Ok(Some(guard)),
     }
 }
 

@@ -8,11 +8,12 @@ use milena_api::{Call, Session};
 use milena_coordinator::share::{Acknowledgement, DeliveryRules, ShareError};
 use milena_protocol::{ErrorCode, Str};
 
-use crate::guarded::{GuardedReplicas, GuardedTopics};
+use crate::guarded::{GuardedMetadata, GuardedReplicas, GuardedTopics};
 use crate::handlers::data::leader_hints::{LeaderHints, LeaderLookup};
+use crate::handlers::services::Readers;
 use crate::share::{AcknowledgeResponse, SessionMember, SessionRequest, ShareSessions, TopicIdPartition};
 
-pub(in crate::handlers) type State = (Arc<ShareSessions>, GuardedReplicas);
+pub(in crate::handlers) type State = (Arc<ShareSessions>, GuardedReplicas, GuardedMetadata, Readers);
 
 /// Kafka's limit on the length of a member id: that of a UUID.
 const MAX_MEMBER_ID_CHARS: usize = 36;
@@ -45,13 +46,13 @@ pub(super) use requested_partitions;
 
 /// Checks the feature level, the group, the member and the number of partitions, in Kafka's order.
 pub(super) fn admit<'r>(
-    call: &Call<'_>,
-    sessions: &ShareSessions,
+    call: &Call<'r>,
+    metadata: &GuardedMetadata,
     [group, member]: [&'r Option<Str<'r>>; 2],
     epoch: i32,
     partitions: usize,
 ) -> Result<SessionRequest<'r>, ErrorCode> {
-    if sessions.context.coordinators.share_version() == 0 {
+    if metadata.image(&call.session.caller).features().level("share.version") == 0 {
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
     let group = call.session.caller.group(Operation::Read, group.as_deref().ok_or(ErrorCode::INVALID_REQUEST)?)?;
@@ -107,6 +108,7 @@ impl PendingAcknowledgements {
     }
 }
 
-pub(super) fn leader_hints<'s>((sessions, replicas): &'s State, client: &'s Session) -> LeaderHints<'s> {
-    LeaderHints::new(LeaderLookup { replicas, metadata: &sessions.context.metadata, listener: &client.peer.listener })
+pub(super) fn leader_hints<'s>((_, replicas, metadata, _): &'s State, client: &'s Session) -> LeaderHints<'s> {
+    let (caller, listener) = (&client.caller, &*client.peer.listener);
+    LeaderHints::new(LeaderLookup { replicas, metadata, caller, operation: Operation::Read, listener })
 }

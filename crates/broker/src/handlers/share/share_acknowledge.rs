@@ -59,16 +59,16 @@ fn serve(call: &Call<'_>, state: &State, replies: &mut Replies<'_>) -> Result<()
 fn start(
     call: &Call<'_>,
     request: &ShareAcknowledgeRequest<'_>,
-    (sessions, replicas): &State,
+    (sessions, replicas, metadata, _): &State,
 ) -> Result<(PendingAcknowledgements, i32), ErrorCode> {
     let partitions = request.topics.iter().map(|topic| topic.partitions.len()).sum();
     let session =
-        admit(call, sessions, [&request.group_id, &request.member_id], request.share_session_epoch, partitions)?;
+        admit(call, metadata, [&request.group_id, &request.member_id], request.share_session_epoch, partitions)?;
     if session.epoch == INITIAL_EPOCH {
         return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH);
     }
     let member = sessions.update(&session, &[], &[])?;
-    let rules = sessions.context.group_config(session.group.name()).rules;
+    let rules = sessions.group_config(&session.group).rules;
     let (requested, topics) = (requested_partitions!(request), replicas.topics(&call.session.caller, Operation::Read));
     let pending = PendingAcknowledgements::start(&requested, request.is_renew_ack, (sessions, &topics), &member, rules);
     if session.epoch == FINAL_EPOCH {

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use super::acknowledgements::{
     PARTITION_BYTES, PendingAcknowledgements, State, admit, leader_hints, requested_partitions,
 };
+use crate::handlers::services::Readers;
 use crate::share::{AcquiredSlice, FINAL_EPOCH, INITIAL_EPOCH, ShareRead, TopicIdPartition};
 use wait::{FetchTarget, ShareFetch};
 
@@ -43,7 +44,8 @@ fn serve(call: &Call<'_>, state: &State, replies: &mut Replies<'_>) -> Result<()
         match started {
             Ok((pending, fetch)) => {
                 let acknowledged = pending.finish().await;
-                let fetch = fetch.run(deadline, &state.0.context.readers).await.ok_or(RequestError::Abandoned)?;
+                let (.., Readers(readers)) = &state;
+                let fetch = fetch.run(deadline, readers).await.ok_or(RequestError::Abandoned)?;
                 frame(|out| respond(fetch, acknowledged, (&header, &client), &state, out))
             }
             Err(error) => {
@@ -64,14 +66,14 @@ fn serve(call: &Call<'_>, state: &State, replies: &mut Replies<'_>) -> Result<()
 fn start(
     call: &Call<'_>,
     request: &ShareFetchRequest<'_>,
-    (sessions, replicas): &State,
+    (sessions, replicas, metadata, _): &State,
 ) -> Result<(PendingAcknowledgements, ShareFetch), ErrorCode> {
     let &ShareFetchRequest { share_session_epoch: epoch, max_wait_ms, min_bytes, max_bytes, max_records, .. } = request;
     let forgotten =
         request.forgotten_topics_data.iter().flat_map(|it| it.partitions.iter().map(|at| (it.topic_id, *at)));
     let partitions =
         request.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() + forgotten.clone().count();
-    let session = admit(call, sessions, [&request.group_id, &request.member_id], epoch, partitions)?;
+    let session = admit(call, metadata, [&request.group_id, &request.member_id], epoch, partitions)?;
     let requested = requested_partitions!(request);
     let acknowledges = requested.values().any(|batches| !batches.is_empty());
     if (request.is_renew_ack && [max_wait_ms, min_bytes, max_bytes, max_records] != [0; 4])
@@ -81,7 +83,7 @@ fn start(
         return Err(ErrorCode::INVALID_REQUEST);
     }
     let member = sessions.update(&session, &Vec::from_iter(requested.keys().copied()), &Vec::from_iter(forgotten))?;
-    let config = sessions.context.group_config(session.group.name());
+    let config = sessions.group_config(&session.group);
     let topics = replicas.topics(&call.session.caller, Operation::Read);
     let pending = match acknowledges {
         true => {
@@ -105,8 +107,7 @@ fn start(
     let targets = ids.into_iter().filter_map(target).collect();
     let metered = call.header.throttle_ms.map(|_| Arc::clone(call.session));
     let quota_bytes = metered.as_ref().map_or(i64::MAX, |client| client.throttle.max_fetch_bytes());
-    let max_bytes =
-        quota_bytes.min(max_bytes.min(sessions.context.metadata.config().fetch_max_bytes()).into()).max(1) as usize;
+    let max_bytes = quota_bytes.min(max_bytes.min(metadata.config().fetch_max_bytes()).into()).max(1) as usize;
     let is_strict = request.share_acquire_mode == RECORD_LIMIT;
     let limits = AcquireLimits { max_records: max_records.into(), batch_size: request.batch_size.into(), is_strict };
     let read = ShareRead { member, config, limits, max_bytes, has_records: false, metered, throttle_ms };

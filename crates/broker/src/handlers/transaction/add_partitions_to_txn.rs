@@ -17,15 +17,15 @@ use milena_protocol::messages::add_partitions_to_txn_response::{
 use milena_protocol::{ApiKey, ErrorCode, Str};
 
 use super::end_txn::{FIRST_FENCED_VERSION, fenced};
-use crate::coordinators::{CoordinatorResponse, Coordinators, partition_errors};
-use crate::guarded::{GuardedImage, GuardedMetadata};
+use crate::coordinators::{CoordinatorResponse, partition_errors};
+use crate::guarded::{GuardedCoordinators, GuardedImage, GuardedMetadata};
 use milena_api::ListenerKind;
 use milena_api::frame;
 use milena_api::{Api, Handler, HandlerFuture};
 use milena_api::{OwnedRequest, YieldBudget};
 use milena_metadata::is_internal;
 
-type State = (Arc<Coordinators>, GuardedMetadata);
+type State = (Arc<GuardedCoordinators>, GuardedMetadata);
 
 /// Adds partitions to a transaction, or verifies that they are part of it.
 pub(in crate::handlers) const API: Api<State> =
@@ -71,10 +71,13 @@ fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
             };
             response.results_by_topic_v3_and_below =
                 submit(one, version, &call.session.caller, &state).results(version).await;
-        } else if let Err(error) = call.session.caller.cluster(Operation::ClusterAction) {
-            response.error_code = error.0;
         } else {
-            response.results_by_transaction = serve_all(&requested.transactions, version, &state).await;
+            match call.session.caller.as_broker() {
+                Ok(broker) => {
+                    response.results_by_transaction = serve_all(&requested.transactions, version, broker, &state).await
+                }
+                Err(error) => response.error_code = error.0,
+            }
         }
         frame(|out| call.respond(out, &response))
     })
@@ -85,6 +88,7 @@ fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
 async fn serve_all<'r>(
     transactions: &'r [AddPartitionsToTxnTransaction<'r>],
     version: i16,
+    broker: &Caller,
     state: &State,
 ) -> Vec<AddPartitionsToTxnResult<'r>> {
     let (mut budget, mut submitted) = (YieldBudget::default(), Vec::with_capacity(transactions.len()));
@@ -96,8 +100,7 @@ async fn serve_all<'r>(
             verify_only: transaction.verify_only,
             topics: &transaction.topics,
         };
-        // The broker has authorized its client.
-        submitted.push(submit(one, version, &Caller::UNRESTRICTED, state));
+        submitted.push(submit(one, version, broker, state));
     }
     let mut results = Vec::with_capacity(submitted.len());
     for one in submitted {
@@ -193,7 +196,7 @@ fn send(
     requested: &Requested<'_>,
     partitions: &[(Str<'_>, i32)],
     version: i16,
-    coordinators: &Coordinators,
+    coordinators: &GuardedCoordinators,
 ) -> CoordinatorResponse<TransactionReply> {
     let (id, producer) = (requested.id, requested.producer);
     let request = if requested.verify_only {
@@ -223,8 +226,9 @@ mod tests {
                 topics: vec![AddPartitionsToTxnTopic { name: "t".into(), partitions: vec![1].into() }],
                 ..Default::default()
             });
-            let state = (Arc::clone(&cluster.coordinators), GuardedMetadata::new(Arc::clone(&cluster.metadata)));
-            let (results, ()) = tokio::join!(biased; serve_all(&transactions, 5, &state), async {
+            let metadata = GuardedMetadata::new(Arc::clone(&cluster.metadata));
+            let state = (GuardedCoordinators::new(Arc::clone(&cluster.coordinators), metadata.clone()), metadata);
+            let (results, ()) = tokio::join!(biased; serve_all(&transactions, 5, &Caller::UNRESTRICTED, &state), async {
                 let partition = cluster.partition(TRANSACTIONS, 0);
                 assert_eq!(partition.log().log_end_offset(), partition.high_watermark() + 2);
                 cluster.apply(&[set_isr(TRANSACTIONS, 0, &[1])]);

@@ -10,17 +10,17 @@ use milena_protocol::messages::describe_transactions_response::{
 };
 use milena_protocol::{ApiKey, ErrorCode};
 
-use crate::coordinators::Coordinators;
+use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
 use milena_api::frame;
 use milena_api::{Api, Handler, HandlerFuture};
 use milena_api::{OwnedRequest, ResponseBudget, YieldBudget};
 
 /// Returns the transaction state of transactional ids.
-pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
+pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
     Api::per_resource(ApiKey::DESCRIBE_TRANSACTIONS, 0..=0, ListenerKind::Broker, Handler::Later(handle));
 
-fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFuture {
+fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let requested: DescribeTransactionsRequest<'_> = call.request()?;
@@ -50,17 +50,14 @@ fn bytes_of(transaction: &TransactionState<'_>) -> usize {
 async fn describe(
     id: &str,
     caller: &Caller,
-    coordinators: &Arc<Coordinators>,
+    coordinators: &Arc<GuardedCoordinators>,
 ) -> Result<TransactionState<'static>, ErrorCode> {
     let authorized = caller.transactional_id(Operation::Describe, id)?;
     if id.is_empty() {
         return Err(ErrorCode::INVALID_REQUEST);
     }
     match coordinators.transactions().request(&authorized, Request::Describe(id)).get().await? {
-        TransactionReply::Described(mut described) => {
-            described.topics.retain(|topic| caller.may_describe_topic(&topic.topic));
-            Ok(*described)
-        }
+        TransactionReply::Described(described) => Ok(*described),
         _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
     }
 }

@@ -8,14 +8,14 @@ use milena_coordinator::transaction::{End, Producer, Reply as TransactionReply, 
 use milena_protocol::messages::{EndTxnRequest, EndTxnResponse};
 use milena_protocol::{ApiKey, ErrorCode};
 
-use crate::coordinators::Coordinators;
+use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
 use milena_api::OwnedRequest;
 use milena_api::frame;
 use milena_api::{Api, Handler, HandlerFuture};
 
 /// Commits or aborts a transaction.
-pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
+pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
     Api::per_resource(ApiKey::END_TXN, 0..=5, ListenerKind::Broker, Handler::Later(handle));
 
 /// First version of AddPartitionsToTxn, AddOffsetsToTxn and EndTxn with PRODUCER_FENCED.
@@ -25,7 +25,7 @@ const FIRST_EPOCH_BUMP_VERSION: i16 = 5;
 /// Transaction version that bumps the epoch.
 const EPOCH_BUMP: i16 = 2;
 
-fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFuture {
+fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let requested: EndTxnRequest<'_> = call.request()?;
@@ -49,7 +49,11 @@ fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFutu
 }
 
 /// Sends the request to the coordinator, and retries once if the coordinator needs a new producer id.
-async fn send(mut end: End<'_>, caller: &Caller, coordinators: &Arc<Coordinators>) -> Result<Producer, ErrorCode> {
+async fn send(
+    mut end: End<'_>,
+    caller: &Caller,
+    coordinators: &Arc<GuardedCoordinators>,
+) -> Result<Producer, ErrorCode> {
     let id = caller.transactional_id(Operation::Write, end.id)?;
     if end.id.is_empty() {
         return Err(ErrorCode::INVALID_REQUEST);
@@ -58,7 +62,7 @@ async fn send(mut end: End<'_>, caller: &Caller, coordinators: &Arc<Coordinators
         match coordinators.transactions().request(&id, Request::End(end)).get().await? {
             TransactionReply::Producer(given) => return given,
             TransactionReply::ProducerIdRequired if end.fresh_id.is_none() => {
-                end.fresh_id = Some(coordinators.next_producer_id().await?);
+                end.fresh_id = Some(coordinators.next_producer_id(id.producer_id()).await?);
             }
             _ => return Err(ErrorCode::UNKNOWN_SERVER_ERROR),
         }

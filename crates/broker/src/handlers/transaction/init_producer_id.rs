@@ -9,14 +9,13 @@ use milena_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use milena_protocol::{ApiKey, ErrorCode};
 
 use super::end_txn::fenced;
-use crate::coordinators::Coordinators;
-use crate::guarded::GuardedMetadata;
+use crate::guarded::{GuardedCoordinators, GuardedMetadata};
 use milena_api::ListenerKind;
 use milena_api::OwnedRequest;
 use milena_api::frame;
 use milena_api::{Api, Handler, HandlerFuture};
 
-type State = (Arc<Coordinators>, GuardedMetadata);
+type State = (Arc<GuardedCoordinators>, GuardedMetadata);
 
 /// Gives an idempotent or transactional producer its id and epoch.
 pub(in crate::handlers) const API: Api<State> =
@@ -34,8 +33,11 @@ fn handle(request: OwnedRequest, (coordinators, metadata): State) -> HandlerFutu
             two_phases: metadata.config().transaction_two_phase_commit_enable(),
         };
         let given = async {
-            match authorize(&requested, &call.session.caller)?.zip(check(&requested, &limits)?) {
-                None => coordinators.next_producer_id().await.map(|id| Producer { id, epoch: 0 }),
+            let caller = &call.session.caller;
+            let id = authorize_transaction(&requested, caller)?;
+            let producer_id = id.as_ref().map_or_else(|| caller.producer_id(), |id| Ok(id.producer_id()))?;
+            match id.zip(check(&requested, &limits)?) {
+                None => coordinators.next_producer_id(producer_id).await.map(|id| Producer { id, epoch: 0 }),
                 Some((id, init)) => send(&id, init, &coordinators).await,
             }
         };
@@ -50,14 +52,11 @@ fn handle(request: OwnedRequest, (coordinators, metadata): State) -> HandlerFutu
 }
 
 /// Returns the transactional id, if the request has one.
-fn authorize<'r>(
+fn authorize_transaction<'r>(
     requested: &'r InitProducerIdRequest<'_>,
-    caller: &Caller,
+    caller: &'r Caller,
 ) -> Result<Option<Authorized<'r, kind::TransactionalId>>, ErrorCode> {
-    let Some(id) = &requested.transactional_id else {
-        let is_allowed = caller.may_on_cluster(Operation::IdempotentWrite) || caller.may_write_some_topic();
-        return if is_allowed { Ok(None) } else { caller.cluster(Operation::IdempotentWrite).map(|()| None) };
-    };
+    let Some(id) = &requested.transactional_id else { return Ok(None) };
     if requested.enable2_pc {
         caller.transactional_id(Operation::TwoPhaseCommit, id)?;
     }
@@ -68,13 +67,13 @@ fn authorize<'r>(
 async fn send(
     id: &Authorized<'_, kind::TransactionalId>,
     mut init: Init<'_>,
-    coordinators: &Coordinators,
+    coordinators: &GuardedCoordinators,
 ) -> Result<Producer, ErrorCode> {
     loop {
         match coordinators.transactions().request(id, Request::Init(init)).get().await? {
             TransactionReply::Producer(given) => return given,
             TransactionReply::ProducerIdRequired if init.fresh_id.is_none() => {
-                init.fresh_id = Some(coordinators.next_producer_id().await?);
+                init.fresh_id = Some(coordinators.next_producer_id(id.producer_id()).await?);
             }
             _ => return Err(ErrorCode::UNKNOWN_SERVER_ERROR),
         }

@@ -4,22 +4,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_acl::Caller;
-use milena_coordinator::transaction::{ListFilter, Reply as TransactionReply, Request, State};
+use milena_coordinator::transaction::{ListFilter, Reply as TransactionReply, State};
 use milena_coordinator::whole_match;
 use milena_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use milena_protocol::{ApiKey, ErrorCode};
 
-use crate::coordinators::Coordinators;
+use crate::guarded::GuardedCoordinators;
 use milena_api::ListenerKind;
 use milena_api::OwnedRequest;
 use milena_api::frame;
 use milena_api::{Api, Handler, HandlerFuture};
 
 /// Lists the transactions that this broker coordinates.
-pub(in crate::handlers) const API: Api<Arc<Coordinators>> =
+pub(in crate::handlers) const API: Api<Arc<GuardedCoordinators>> =
     Api::per_resource(ApiKey::LIST_TRANSACTIONS, 0..=2, ListenerKind::Broker, Handler::Later(handle));
 
-fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFuture {
+fn handle(request: OwnedRequest, coordinators: Arc<GuardedCoordinators>) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
         let requested: ListTransactionsRequest<'_> = call.request()?;
@@ -35,7 +35,7 @@ fn handle(request: OwnedRequest, coordinators: Arc<Coordinators>) -> HandlerFutu
 async fn list<'r>(
     requested: &ListTransactionsRequest<'r>,
     caller: &Caller,
-    coordinators: &Arc<Coordinators>,
+    coordinators: &Arc<GuardedCoordinators>,
 ) -> ListTransactionsResponse<'r> {
     let failed = |error: ErrorCode| ListTransactionsResponse { error_code: error.0, ..Default::default() };
     let Ok(pattern) = pattern(requested.transactional_id_pattern.as_deref()) else {
@@ -50,7 +50,7 @@ async fn list<'r>(
         longer_than_ms: requested.duration_filter,
         matches_id: &matches_id,
     };
-    let responses = coordinators.transactions().list(caller, || Request::List(filter())).await;
+    let responses = coordinators.transactions().list(caller, filter).await;
     let mut response = ListTransactionsResponse::default();
     for result in responses {
         match result {

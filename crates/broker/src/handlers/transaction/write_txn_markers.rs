@@ -193,7 +193,6 @@ mod tests {
     fn a_marker_completes_the_offsets_that_a_new_group_coordinator_has_loaded() {
         TestCluster::run(async |cluster| {
             let groups = cluster.coordinators.groups();
-            let id = milena_acl::Caller::UNRESTRICTED.group(milena_acl::Operation::Read, "g").unwrap();
             let partitions = vec![OffsetCommitRequestPartition { committed_offset: 7, ..Default::default() }];
             let topics = vec![OffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() }];
             let request = OffsetCommitRequest { group_id: "g".into(), topics, ..Default::default() };
@@ -201,7 +200,7 @@ mod tests {
                 VerificationStart { producer_id: 0, epoch: 0, base_sequence: -1, epoch_bumps: false, now_ms: 0 };
             let guard = cluster.partition(OFFSETS, 0).begin_verification(&start).unwrap();
             let commit = Request::CommitInTransaction { request, version: 4, producer: Producer { id: 0, epoch: 0 } };
-            groups.request_verified(&id, commit, guard).get().await.unwrap();
+            groups.request_verified("g", commit, guard).get().await.unwrap();
 
             cluster.apply(&[set_isr(OFFSETS, 0, &[1]), elect(OFFSETS, 0, 1)]);
             assert_eq!(write(&cluster, &[(GROUPS_TOPIC, &[0])]).await, [ErrorCode::NOT_LEADER_OR_FOLLOWER]);
@@ -210,7 +209,7 @@ mod tests {
             }
             let group = OffsetFetchRequestGroup { group_id: "g".into(), topics: None, ..Default::default() };
             let fetch = Request::Fetch { group, require_stable: true, max_bytes: usize::MAX };
-            let Ok(Reply::Fetch(fetched)) = groups.request(&id, fetch).get().await else { panic!("another reply") };
+            let Ok(Reply::Fetch(fetched)) = groups.request("g", fetch).get().await else { panic!("another reply") };
             assert_eq!(fetched.topics[0].1[0].offset, 7);
         });
     }

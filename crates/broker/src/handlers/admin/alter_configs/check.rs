@@ -7,12 +7,12 @@ use std::collections::{HashMap, HashSet};
 use milena_acl::Caller;
 use milena_config::alter::{self, Edit, Operation, Resource};
 use milena_config::{AlterError, BrokerConfig, Overrides, dynamic, effect, logger};
-use milena_metadata::{ApiError, ConfigResource, ConfigResourceType, Image};
+use milena_metadata::{ApiError, ConfigResource, ConfigResourceType};
 use milena_protocol::ErrorCode;
 use milena_runtime::Env;
 use milena_types::BrokerId;
 
-use crate::metadata_cache::MetadataCache;
+use crate::guarded::{GuardedImage, GuardedMetadata};
 use crate::{listeners, log_levels};
 
 /// The controller's limit on a value, in bytes.
@@ -43,43 +43,48 @@ pub(super) struct RawEdit<'r> {
 pub(super) fn check_all(
     alterations: &[Alteration<'_>],
     caller: &Caller,
-    metadata: &MetadataCache,
+    metadata: &GuardedMetadata,
     env: &Env,
     validate_only: bool,
 ) -> Outcomes {
     let check_broker = |alteration: &Alteration<'_>, edits: &[Edit<'_>]| {
         // An empty name means the cluster-wide default.
         if !alteration.name.is_empty() {
-            check_node(alteration.name, metadata.node.id, "Unexpected broker id, expected")?;
+            check_node(alteration.name, metadata.node().id, "Unexpected broker id, expected")?;
         }
         check_operations(alteration, "Unknown operations type")?;
-        check_dynamic(alteration, edits, metadata, env)
+        check_dynamic(alteration, edits, &stored(alteration, &metadata.image(caller))?, &metadata.config(), env)
     };
-    check_each(alterations, |alteration| check(alteration, caller, metadata.node.id, validate_only, check_broker))
+    check_each(alterations, |alteration| check(alteration, caller, metadata.node().id, validate_only, check_broker))
 }
 
 /// As [`check_all`] on a controller listener. It takes the configs of any broker, also of one that is down.
 pub(super) fn check_on_controller(
     alterations: &[Alteration<'_>],
-    caller: &Caller,
-    image: &Image,
+    image: &GuardedImage<'_>,
     node: BrokerId,
     validate_only: bool,
 ) -> Outcomes {
     check_each(alterations, |it| {
-        check(it, caller, node, validate_only, |it, edits| check_uncordoning(it, edits, image))
+        check(it, image.caller, node, validate_only, |it, edits| check_uncordoning(edits, &stored(it, image)?))
     })
 }
 
+/// The overrides of the broker that an alteration names.
+fn stored(alteration: &Alteration<'_>, image: &GuardedImage<'_>) -> Result<Overrides, ApiError> {
+    let resource = ConfigResource { kind: ConfigResourceType::BROKER, name: alteration.name.to_owned() };
+    let overrides = image.configs(milena_acl::Operation::AlterConfigs, &resource).map_err(ApiError::code)?;
+    Ok(overrides.cloned().unwrap_or_default())
+}
+
 /// Only a broker can check the names of its log directories, so a controller's client may uncordon but not cordon.
-fn check_uncordoning(alteration: &Alteration<'_>, edits: &[Edit<'_>], image: &Image) -> Result<(), ApiError> {
+fn check_uncordoning(edits: &[Edit<'_>], existing: &Overrides) -> Result<(), ApiError> {
     const KEY: &str = "cordoned.log.dirs";
     fn directories(list: Option<&str>) -> HashSet<&str> {
         list.unwrap_or_default().split(',').map(str::trim).filter(|path| !path.is_empty()).collect()
     }
-    let resource = ConfigResource { kind: ConfigResourceType::BROKER, name: alteration.name.to_owned() };
     let added = edits.iter().find(|it| it.name == KEY && matches!(it.operation, Operation::Set | Operation::Append));
-    if added.is_none_or(|edit| directories(edit.value).is_subset(&directories(image.configs().value(&resource, KEY)))) {
+    if added.is_none_or(|edit| directories(edit.value).is_subset(&directories(existing.get(KEY).map(String::as_str)))) {
         return Ok(());
     }
     let message = "A controller can only remove directories from cordoned.log.dirs. Send the request to the broker.";
@@ -114,15 +119,16 @@ fn check(
     // The controller authorizes the other resources.
     let authorize = || caller.cluster(milena_acl::Operation::AlterConfigs).map_err(ApiError::code);
     match Resource::from_code(alteration.kind) {
-        Some(Resource::Broker) => authorize().and_then(|()| check_broker(alteration, &edits)).map(|()| None),
+        Some(Resource::Broker) => authorize().and_then(|_| check_broker(alteration, &edits)).map(|()| None),
         Some(_) => Ok(None),
         None if alteration.kind == ConfigResourceType::BROKER_LOGGER.0 && !alteration.replaces => {
-            authorize()?;
+            let cluster = authorize()?;
             check_node(alteration.name, node, "Unexpected node id. Expected")?;
             check_operations(alteration, "Unknown operation type:")?;
             logger::validate(&edits, logger::exists).map_err(rejected)?;
             if !validate_only {
                 log_levels::alter(
+                    &cluster,
                     edits.iter().map(|it| (it.name, it.value.filter(|_| it.operation == Operation::Set))),
                 );
             }
@@ -150,7 +156,8 @@ fn check_node(name: &str, own: BrokerId, expected: &str) -> Result<(), ApiError>
 fn check_dynamic(
     alteration: &Alteration<'_>,
     edits: &[Edit<'_>],
-    metadata: &MetadataCache,
+    existing: &Overrides,
+    config: &BrokerConfig,
     env: &Env,
 ) -> Result<(), ApiError> {
     // Reject an oversized value before its config provider references are resolved.
@@ -161,9 +168,7 @@ fn check_dynamic(
         );
         return Err(ApiError::new(ErrorCode::INVALID_CONFIG, message));
     }
-    let resource = ConfigResource { kind: ConfigResourceType::BROKER, name: alteration.name.to_owned() };
-    let existing = metadata.image().configs().get(&resource).map_or_else(Overrides::new, |it| Overrides::clone(it));
-    check_changes(alteration, edits, &metadata.config(), &existing, env).map_err(rejected)
+    check_changes(alteration, edits, config, existing, env).map_err(rejected)
 }
 
 fn check_changes(

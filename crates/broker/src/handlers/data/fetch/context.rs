@@ -12,8 +12,7 @@ use parking_lot::Mutex;
 use super::FetchState;
 use super::follower::Follower;
 use super::sessions::{FINAL_EPOCH, FetchPartitions, FetchSessions, INITIAL_EPOCH, Slot, TopicKey, TopicName};
-use crate::guarded::GuardedTopics;
-use crate::metadata_cache::MetadataCache;
+use crate::guarded::{GuardedMetadata, GuardedTopics};
 use milena_api::request_log::LoggedRequest;
 use milena_api::{Call, Header, RequestError, Session};
 use milena_config::effect::RACK_AWARE_SELECTOR;
@@ -146,7 +145,6 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, Request
         if replica < 0 { state.replicas.topics(caller, Operation::Read) } else { state.replicas.for_follower(caller) };
     let (partitions, session) = open_session(&mut request, call, &topics, &state.sessions);
     let max_bytes = request.max_bytes.min(state.metadata.config().fetch_max_bytes()).min(MAX_BYTES);
-    let listener = &call.session.peer.listener;
     let mut fetch = Fetch {
         version,
         correlation_id: call.header.correlation_id,
@@ -160,7 +158,7 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, Request
             .map(|id| Follower::new(id, BrokerEpoch::from_wire(request.replica_state.replica_epoch))),
         allows_follower: replica == DEBUGGING || (replica < 0 && version >= FIRST_RACK_VERSION),
         closer_brokers: if replica < 0 && !request.rack_id.is_empty() {
-            closer_brokers(&request.rack_id, listener, &state.metadata)
+            closer_brokers(&request.rack_id, call.session, &state.metadata)
         } else {
             Vec::new()
         },
@@ -177,12 +175,12 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, Request
 }
 
 /// The brokers in a consumer's rack, if the rack-aware replica selector is configured and this broker is in another.
-fn closer_brokers(rack: &str, listener: &str, metadata: &MetadataCache) -> Vec<BrokerId> {
+fn closer_brokers(rack: &str, client: &Session, metadata: &GuardedMetadata) -> Vec<BrokerId> {
     let config = metadata.config();
     if config.str("replica.selector.class") != Some(RACK_AWARE_SELECTOR) || config.str("broker.rack") == Some(rack) {
         return Vec::new();
     }
-    let image = metadata.image();
+    let (image, listener) = (metadata.image(&client.caller), &client.peer.listener);
     let reachable = image.cluster().brokers().filter(|broker| !broker.fenced && broker.listener(listener).is_some());
     reachable.filter(|broker| broker.rack.as_deref() == Some(rack)).map(|broker| broker.id).collect()
 }

@@ -32,7 +32,8 @@ impl Follower {
 /// Records the offsets of a request from a follower, which may advance high watermarks and expand ISRs.
 pub(super) fn record_progress(fetch: &Fetch, state: &FetchState) {
     let Some(Follower { id, broker_epoch }) = fetch.follower else { return };
-    let (image, config, now) = (state.metadata.image(), state.metadata.config(), state.clock.monotonic());
+    let (image, config, now) =
+        (state.metadata.image(&fetch.client.caller), state.metadata.config(), state.clock.monotonic());
     let (registered, max_lag) = (image.cluster().broker(id), max_lag(&config));
     // A request from before the follower's restart says nothing about its log now.
     let is_stale = registered.zip(broker_epoch).is_some_and(|(broker, epoch)| epoch < broker.epoch);
@@ -62,7 +63,7 @@ pub(super) fn record_progress(fetch: &Fetch, state: &FetchState) {
 }
 
 fn is_listed_as_throttled(partition: &Partition, state: &FetchState) -> bool {
-    partition.settings().leader_throttled.contains(partition.index, state.metadata.node.id)
+    partition.settings().leader_throttled.contains(partition.index, state.metadata.node().id)
 }
 
 /// Counts the bytes of a response towards the throttle, and the rounds in which a partition had none.

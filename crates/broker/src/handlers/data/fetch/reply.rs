@@ -1,6 +1,7 @@
 //! Builds Fetch responses. Small slices of records are copied into the response buffer. Larger ones are sent from the
 //! file to the socket.
 
+use milena_acl::Operation;
 use milena_types::BrokerId;
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -77,9 +78,12 @@ pub(super) fn respond(
         ..Default::default()
     };
     if fetch.version >= FIRST_LEADER_VERSION && read.partitions.iter().any(|read| is_misdirected(read.error)) {
+        let caller = &fetch.client.caller;
         let leaders = LeaderLookup {
             replicas: &state.replicas,
             metadata: &state.metadata,
+            caller: fetch.follower.and_then(|_| caller.as_broker().ok()).unwrap_or(caller),
+            operation: Operation::Read,
             listener: &fetch.client.peer.listener,
         };
         add_leaders(&mut response, LeaderHints::new(leaders));

@@ -17,6 +17,7 @@ use milena_runtime::Env;
 use milena_types::{BrokerId, Offset};
 
 use super::*;
+use crate::metadata_cache::MetadataCache;
 
 const VERSION: i16 = 17;
 /// The epoch of every broker in the image.
@@ -35,7 +36,7 @@ pub(super) fn state(replicas: Replicas, overrides: &[&str]) -> Arc<FetchState> {
     let env = Env::real();
     Arc::new(FetchState {
         replicas: GuardedReplicas::new(Arc::new(replicas)),
-        metadata: MetadataCache::for_test(image, overrides),
+        metadata: GuardedMetadata::new(MetadataCache::for_test(image, overrides)),
         sessions: FetchSessions::new(10, SESSION_EVICTION, 0),
         isr_changes: Arc::default(),
         quota: ReplicationQuota::default(),
@@ -174,7 +175,7 @@ fn only_a_follower_outside_the_isr_is_throttled() {
     partitions[0].set_settings(settings(&[("leader.replication.throttled.replicas", "0:1")]));
     let broker = [("leader.replication.throttled.rate".to_owned(), "1".to_owned())].into();
     let dynamic = milena_config::broker::DynamicConfig { broker, ..Default::default() };
-    state.metadata.live_config().store(Arc::new(state.metadata.config().with_dynamic(dynamic).0));
+    state.metadata.unguarded().live_config().store(Arc::new(state.metadata.config().with_dynamic(dynamic).0));
     append(&partitions[0], &[1]);
     send(&state, &request(2, &[1]));
     let has_records = |id| summary(&state, &request(id, &[0])).2;

@@ -4,7 +4,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use milena_acl::{Caller, Operation};
+use milena_acl::{Authorized, Caller, Operation, kind};
 use milena_metadata::is_internal;
 use milena_protocol::messages::produce_request::{ProduceRequest, TopicProduceData};
 use milena_protocol::{ErrorCode, Message, Reader, Records};
@@ -49,22 +49,24 @@ pub(super) fn request(
     }
     let parts = &mut plan.parts[first..];
     let checked = match check_leading_headers(parts, frame, body.transactional_id.as_deref(), caller) {
-        Ok(()) if has_null_records => Err((ErrorCode::INVALID_RECORD, None)),
-        Ok(()) => check_parts(parts, frame, header.version, body.acks),
+        Ok(_) if has_null_records => Err((ErrorCode::INVALID_RECORD, None)),
+        Ok(id) => {
+            check_parts(parts, frame, header.version, body.acks).map(|is_transactional| id.filter(|_| is_transactional))
+        }
         Err(error) => Err(error),
     };
-    let is_transactional = checked.unwrap_or_else(|(error, message)| {
+    let transactional_id = checked.unwrap_or_else(|(error, message)| {
         for part in parts {
             (part.error, part.message, part.log_start_offset) = (error, message, -1);
         }
-        false
+        None
     });
     plan.requests.push(Request {
         version: header.version,
         correlation_id: header.correlation_id,
         acks: body.acks,
         timeout: millis(body.timeout_ms),
-        transactional_id: is_transactional.then(|| body.transactional_id.as_deref().map(Box::from)).flatten(),
+        transactional_id: transactional_id.map(Authorized::into_owned),
         topics: first_topic..plan.topics.len(),
         throttle_ms: 0,
         logged: None,
@@ -123,16 +125,16 @@ fn check_parts(parts: &mut [ProducePart], frame: &[u8], version: i16, acks: i16)
     Ok(is_transactional)
 }
 
-/// Kafka reads the first header of each partition until one is transactional.
+/// Kafka reads the first header of each partition until one is transactional. Returns the transactional id if one is.
 ///
 /// # Errors
 /// A header before that one is unreadable, or the request lacks a transactional id that its client may use.
-fn check_leading_headers(
+fn check_leading_headers<'r>(
     parts: &[ProducePart],
     frame: &[u8],
-    transactional_id: Option<&str>,
-    caller: &Caller,
-) -> Result<(), WholeRequestError> {
+    transactional_id: Option<&'r str>,
+    caller: &'r Caller,
+) -> Result<Option<Authorized<'r, kind::TransactionalId>>, WholeRequestError> {
     for part in parts {
         let bytes = &frame[part.batch.clone()];
         let is_transactional = match batches(bytes).next() {
@@ -144,11 +146,11 @@ fn check_leading_headers(
             _ => false,
         };
         if is_transactional {
-            let is_allowed = transactional_id.is_some_and(|id| caller.transactional_id(Operation::Write, id).is_ok());
-            return is_allowed.then_some(()).ok_or((ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, None));
+            let id = transactional_id.and_then(|id| caller.transactional_id(Operation::Write, id).ok());
+            return id.map(Some).ok_or((ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, None));
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Reads the flag of a batch that is too short to be parsed.

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_acl::{OwnedAuthorized, kind};
 use milena_log::VerificationGuard;
 use milena_protocol::{ErrorCode, Uuid};
 
@@ -46,7 +47,8 @@ impl Plan {
 
     /// Approximate memory use, in bytes.
     pub(super) fn size(&self) -> usize {
-        let ids = self.requests.iter().map(|request| request.transactional_id.as_deref().map_or(0, str::len));
+        let ids =
+            self.requests.iter().map(|request| request.transactional_id.as_ref().map_or(0, |id| id.get().name().len()));
         let topics = self.topics.iter().map(|topic| size_of_val(topic) + topic.name.as_str().len());
         let parts = self.parts.iter().map(|part| size_of_val(part) + size_of_val(&part.rejected[..]));
         ids.chain(topics).chain(parts).sum()
@@ -89,7 +91,7 @@ pub(super) struct Request {
     /// The throttle time of the response.
     pub throttle_ms: i32,
     /// Set if the request has transactional batches.
-    pub transactional_id: Option<Box<str>>,
+    pub transactional_id: Option<OwnedAuthorized<kind::TransactionalId>>,
     /// Its topics, as positions in [`Plan::topics`].
     pub topics: Range<usize>,
     /// Its entry in the request log.

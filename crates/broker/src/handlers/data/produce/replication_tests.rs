@@ -12,6 +12,7 @@ use milena_replica::testing::partitions::{EPOCH, follower_fetch, led_by, setting
 use milena_types::{BrokerId, Offset};
 
 use super::*;
+use crate::metadata_cache::MetadataCache;
 
 const VERSION: i16 = 10;
 
@@ -90,11 +91,17 @@ fn a_deposed_leader_names_its_successor_to_waiting_and_new_requests() {
     let waiting = produce(&replicas, -1);
     partition.apply_leadership(&led_by(2, EPOCH + 1, &[1, 2])).unwrap();
     let records = [broker(1, false), broker(2, false)].into_iter().chain(topic_records("t", 1, &[&[1, 2]]));
-    let metadata = MetadataCache::for_test(image(records), &[]);
+    let metadata = GuardedMetadata::new(MetadataCache::for_test(image(records), &[]));
     let (plans, replicas) = ([waiting, produce(&replicas, 1)], GuardedReplicas::new(Arc::new(replicas)));
     for mut plan in plans {
         assert_eq!(outcome(&mut plan, false), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
-        let leaders = LeaderLookup { replicas: &replicas, metadata: &metadata, listener: LISTENER };
+        let leaders = LeaderLookup {
+            replicas: &replicas,
+            metadata: &metadata,
+            caller: &Caller::UNRESTRICTED,
+            operation: Operation::Write,
+            listener: LISTENER,
+        };
         let out = milena_api::frame(|out| reply::put(&plan.requests[0], &plan, leaders, out)).unwrap();
         let response = ProduceResponse::decode(&mut Reader::new(&out.bytes[9..]), VERSION).unwrap();
         let hint = &response.responses[0].partition_responses[0].current_leader;

@@ -4,12 +4,12 @@
 
 use milena_coordinator::transaction::Producer;
 use milena_log::VerificationStart;
-use milena_protocol::{ErrorCode, Str};
+use milena_protocol::ErrorCode;
 use milena_records::Batch;
 
 use super::ProduceState;
 use super::plan::{Plan, ProducePart};
-use crate::coordinators::{Begin, TransactionSupportedOperation, Verification};
+use crate::coordinators::{TransactionSupportedOperation, Verification};
 
 /// First version whose clients know TRANSACTION_ABORTABLE.
 const FIRST_ABORTABLE_VERSION: i16 = 11;
@@ -52,8 +52,8 @@ pub(super) fn verify(
     for (index, request) in requests.iter().enumerate().skip(from) {
         let support = support(request.version);
         let is_verified = always_verify || support == TransactionSupportedOperation::Implicit;
-        let Some(id) = request.transactional_id.as_deref().filter(|_| is_verified) else { continue };
-        let (mut opening, mut partitions, mut producer) = (Vec::new(), Vec::<(Str<'_>, i32)>::new(), None);
+        let Some(id) = request.transactional_id.as_ref().filter(|_| is_verified) else { continue };
+        let (mut opening, mut producer) = (Vec::new(), None);
         for topic in &topics[request.topics.clone()] {
             for at in topic.parts.clone() {
                 let part = &mut parts[at];
@@ -61,12 +61,12 @@ pub(super) fn verify(
                     // The batches of one request are known to have a single producer.
                     producer = Some(own);
                     opening.push(at);
-                    partitions.push((topic.name.as_str().into(), part.index));
                 }
             }
         }
         let Some(producer) = producer else { continue };
-        match state.coordinators.verify(&Begin { id, producer, support }, &partitions) {
+        let partitions = opening.iter().map(|&at| parts[at].partition.as_deref().expect("`begin` has found it"));
+        match state.coordinators.verify(&id.get(), producer, support, partitions) {
             Verification::Now(errors) => apply(&opening, errors, support, parts),
             verification => return Some(PendingVerification { request: index, opening, support, verification }),
         }

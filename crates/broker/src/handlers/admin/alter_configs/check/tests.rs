@@ -2,6 +2,7 @@ use milena_protocol::messages::ConfigRecord;
 use milena_replica::testing::image::image;
 
 use super::*;
+use crate::metadata_cache::MetadataCache;
 
 /// Edits as `(key, operation, value)`.
 type Edits<'e> = &'e [(&'e str, i8, Option<&'e str>)];
@@ -25,7 +26,7 @@ fn outcomes(alterations: &[Alteration<'_>]) -> Vec<Option<(i16, String)>> {
     let outcomes = check_all(
         alterations,
         &Caller::UNRESTRICTED,
-        &MetadataCache::for_test(image([stored.into()]), &[]),
+        &GuardedMetadata::new(MetadataCache::for_test(image([stored.into()]), &[])),
         &Env::real(),
         true,
     );

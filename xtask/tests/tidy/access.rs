@@ -1,0 +1,43 @@
+//! The ways around the proofs of `milena-acl` are confined to a few files, so that a review can cover them.
+
+use crate::sources;
+
+/// Each expression, and the path prefixes under `crates/` that may use it outside tests.
+const EXEMPTIONS: &[(&str, &[&str])] = &[
+    ("::UNRESTRICTED", &["acl/", "api/src/session.rs", "controller/src/request.rs"]),
+    ("Sender::NODE", &["node/src/controller.rs"]),
+    ("Authorizer::new", &["api/src/policies.rs"]),
+    ("FromServices<Services>", &["broker/src/handlers/services.rs"]),
+    (
+        "Guarded for",
+        &[
+            "api/",
+            "broker/src/auto_topics.rs",
+            "broker/src/forwarder.rs",
+            "broker/src/guarded/",
+            "broker/src/handlers/services.rs",
+            "broker/src/isr_changes.rs",
+            "broker/src/share/sessions.rs",
+            "broker/src/telemetry.rs",
+            "node/src/controller_apis/guarded.rs",
+        ],
+    ),
+];
+
+#[test]
+fn only_the_listed_files_can_bypass_the_authorizer() {
+    let mut wrong = Vec::new();
+    for (path, text) in sources() {
+        let is_test = path.contains("/tests/") || path.ends_with("tests.rs") || path.ends_with("testing.rs");
+        let Some(path) = path.strip_prefix("crates/").filter(|_| !is_test && path.contains("/src/")) else { continue };
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        for item in code.split("\n\n").filter(|item| !item.trim_start().starts_with("#[cfg(test)]")) {
+            for (expression, allowed) in EXEMPTIONS {
+                if item.contains(expression) && !allowed.iter().any(|prefix| path.starts_with(prefix)) {
+                    wrong.push(format!("{path} must not use `{expression}`"));
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
