@@ -25,7 +25,7 @@ mod telemetry;
 
 pub use controller_channel::{ControllerTransport, TransportFuture};
 pub use handlers::{api_versions_response, apis, check_api_versions, shared};
-pub use listeners::endpoint;
+pub use listeners::{endpoint, listener_spec};
 pub use monitor::BrokerMonitor;
 pub use server::{Broker, BrokerError, BrokerSetup, StoppedBroker};
 pub use settings::net_config;

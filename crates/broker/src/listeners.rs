@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use milena_config::BrokerConfig;
-use milena_config::broker::Listener;
+use milena_config::broker::{Listener, SecurityProtocol};
 use milena_metadata::Endpoint;
 use milena_net::address::canonical_host_name;
 use milena_net::{BoundServer, ListenerSet, NetConfig, NetError};
@@ -48,7 +48,7 @@ impl Listeners {
         for (removed, _) in open.extract_if(.., |(listener, _)| !config.listeners().contains(listener)) {
             self.sockets.remove(&removed.name);
             // Connections to other brokers must not fall back to plaintext.
-            if !is_inter_broker(&removed, config) {
+            if !is_inter_broker(&removed.name, config) {
                 self.security.remove(&removed.name);
             }
             tracing::info!("closed listener {}", removed.name);
@@ -89,18 +89,26 @@ pub(crate) fn check_added(old: &BrokerConfig, new: &BrokerConfig, env: &Env) -> 
 }
 
 fn secure(security: &NodeSecurity, listener: &Listener, config: &BrokerConfig) -> Result<(), NetError> {
-    let spec = ListenerSpec {
-        name: listener.name.clone(),
-        protocol: Protocol { tls: listener.protocol.has_tls(), sasl: listener.protocol.has_sasl() },
-        accepts: true,
-        target: is_inter_broker(listener, config).then_some(Target::Broker),
-    };
+    let spec = listener_spec(config, &listener.name, listener.protocol);
     let inserted = security.insert(spec, &config.effective().iter().collect());
     inserted.map_err(|error| NetError::Security { listener: listener.name.as_str().into(), error })
 }
 
-fn is_inter_broker(listener: &Listener, config: &BrokerConfig) -> bool {
-    listener.name.eq_ignore_ascii_case(config.inter_broker_listener_name())
+/// How a node uses a listener: for its clients, for its own connections, or both.
+pub fn listener_spec(config: &BrokerConfig, name: &str, protocol: SecurityProtocol) -> ListenerSpec {
+    let controller = config.list("controller.listener.names").first();
+    let to_controllers = controller.is_some_and(|controller| controller.eq_ignore_ascii_case(name));
+    let to_brokers = config.is_broker() && is_inter_broker(name, config);
+    ListenerSpec {
+        name: name.to_owned(),
+        protocol: Protocol { tls: protocol.has_tls(), sasl: protocol.has_sasl() },
+        accepts: config.listeners().iter().any(|listener| listener.name == name),
+        target: to_controllers.then_some(Target::Controller).or(to_brokers.then_some(Target::Broker)),
+    }
+}
+
+fn is_inter_broker(name: &str, config: &BrokerConfig) -> bool {
+    name.eq_ignore_ascii_case(config.inter_broker_listener_name())
 }
 
 /// A listener as it is advertised. A wildcard becomes the name of this machine.

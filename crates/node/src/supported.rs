@@ -1,10 +1,10 @@
 //! Which configurations a node can run with.
 
+use milena_broker::listener_spec;
 use milena_config::BrokerConfig;
-use milena_config::broker::SecurityProtocol;
 use milena_config::effect::{STANDARD_AUTHORIZER, UNSUPPORTED_KEYS};
 use milena_net::NetError;
-use milena_security::{ListenerSpec, NodeSecurity, Protocol, SecurityError, Target};
+use milena_security::{ListenerSpec, NodeSecurity, SecurityError};
 
 use crate::error::NodeError;
 
@@ -19,7 +19,8 @@ pub fn check_supported(config: &BrokerConfig) -> Result<NodeSecurity, NodeError>
         return Err(NodeError::Unsupported { name });
     }
     check_authorizer(config)?;
-    let security = NodeSecurity::new(listeners(config), &config.effective().iter().collect());
+    let specs = config.used_listeners().map(|(name, protocol)| listener_spec(config, name, protocol));
+    let security = NodeSecurity::new(specs.collect(), &config.effective().iter().collect());
     for listener in config.broker_listeners() {
         security.listener(&listener.name).map_err(|error| invalid(&listener.name, error))?;
     }
@@ -50,19 +51,4 @@ pub(crate) fn check_cluster_security(security: &NodeSecurity) -> Result<(), Node
 
 fn invalid(listener: &str, error: SecurityError) -> NodeError {
     NetError::Security { listener: listener.into(), error }.into()
-}
-
-fn listeners(config: &BrokerConfig) -> Vec<ListenerSpec> {
-    let controller = config.list("controller.listener.names").first();
-    let spec = |(name, protocol): (&str, SecurityProtocol)| {
-        let to_controllers = controller.is_some_and(|controller| controller.eq_ignore_ascii_case(name));
-        let to_brokers = config.is_broker() && config.inter_broker_listener_name().eq_ignore_ascii_case(name);
-        ListenerSpec {
-            name: name.to_owned(),
-            protocol: Protocol { tls: protocol.has_tls(), sasl: protocol.has_sasl() },
-            accepts: config.listeners().iter().any(|listener| listener.name == name),
-            target: to_controllers.then_some(Target::Controller).or(to_brokers.then_some(Target::Broker)),
-        }
-    };
-    config.used_listeners().map(spec).collect()
 }
