@@ -35,7 +35,7 @@ mod tests {
             groups::partition_lags(admin, &groups::describe(admin, "").await?).await?;
             groups::alter_offsets(admin, "", "", &groups::committed(admin, "", "").await?).await?;
             offsets::topic_totals(admin, &[]).await;
-            reset::plan_from(admin, &std::collections::BTreeMap::new(), Vec::new(), &reset::ResetTarget::Current).await
+            reset::plan(admin, &std::collections::BTreeMap::new(), Vec::new(), &reset::ResetTarget::Current).await
         }
     }
 

@@ -56,7 +56,7 @@ pub enum PlanError {
 }
 
 /// Computes the new offsets of a group of any type from its `committed` offsets.
-pub async fn plan_from(
+pub async fn plan(
     admin: &Admin,
     committed: &BTreeMap<TopicPartition, i64>,
     partitions: Vec<TopicPartition>,

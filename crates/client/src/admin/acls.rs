@@ -83,7 +83,7 @@ pub struct Acl {
     pub principal: String,
     /// An address, a CIDR block or `*`.
     pub host: String,
-    /// What is allowed or denied.
+    /// The operation that the ACL allows or denies.
     pub operation: AclOperation,
     /// A Deny overrides every Allow.
     pub permission: AclPermission,

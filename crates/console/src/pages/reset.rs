@@ -67,7 +67,7 @@ async fn plan(cx: &Context, committed: &PerPartition, to: &str) -> Result<Vec<Of
     if partitions.is_empty() {
         return Err(PageError::invalid("Select at least one topic."));
     }
-    let planned = reset::plan_from(cx.admin(), committed, partitions, &target).await.map_err(PageError::invalid)?;
+    let planned = reset::plan(cx.admin(), committed, partitions, &target).await.map_err(PageError::invalid)?;
     let change = |(partition, new)| OffsetChange { current: committed.get(&partition).copied(), partition, new };
     Ok(planned.offsets.into_iter().map(change).collect())
 }

@@ -323,7 +323,7 @@ impl Reset {
                 [] => committed.keys().cloned().collect(),
                 topics => partitions(admin, topics).await?,
             };
-            let plan = reset::plan_from(admin, &committed, partitions, &target).await;
+            let plan = reset::plan(admin, &committed, partitions, &target).await;
             let offsets = plan.map_err(anyhow::Error::from).with_context(|| format!("group {group}"))?.offsets;
             for (partition, new) in &offsets {
                 let old = committed.get(partition);

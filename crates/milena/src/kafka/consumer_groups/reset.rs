@@ -130,7 +130,7 @@ pub async fn plan_offsets(
     target: &ResetTarget,
 ) -> Result<BTreeMap<TopicPartition, i64>, ToolError> {
     check_exist(admin, &partitions).await?;
-    let outcome = reset::plan_from(admin, current, partitions, target).await.map_err(|error| match error {
+    let outcome = reset::plan(admin, current, partitions, target).await.map_err(|error| match error {
         reset::PlanError::NeverCommitted(partition) => ToolError::from(JavaException::argument(format!(
             "Cannot shift offset for partition {partition} since there is no current committed offset"
         ))),
