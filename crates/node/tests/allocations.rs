@@ -35,6 +35,8 @@ const ALL_ITERATIONS: usize = WARM_UP + ROUNDS * ITERATIONS;
 const MAX_BYTES: usize = 600;
 /// A checkpoint allocates, and on a slow machine every round would have one.
 const NO_CHECKPOINTS: &str = "replica.high.watermark.checkpoint.interval.ms=3600000";
+/// So does a broker's heartbeat, some 40 times.
+const NO_HEARTBEATS: [&str; 2] = ["broker.heartbeat.interval.ms=600000", "broker.session.timeout.ms=3600000"];
 const TIME: i64 = 1_700_000_000_000;
 
 /// The allocation counters are process-wide, so tests run one at a time.
@@ -58,7 +60,7 @@ impl Line {
     /// Connects to a new node that has the topic `t` with ten partitions.
     fn new() -> Self {
         let alone = alone();
-        let node = Node::start_with(&["num.network.threads=1", NO_CHECKPOINTS]);
+        let node = Node::start_with(&[["num.network.threads=1", NO_CHECKPOINTS], NO_HEARTBEATS].concat());
         create_topic(&mut node.client(), "t", 10, &[]);
         let stream = TcpStream::connect(node.address()).unwrap();
         stream.set_nodelay(true).unwrap();
