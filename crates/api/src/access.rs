@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use milena_acl::{Caller, Operation};
 use milena_protocol::ErrorCode;
-use milena_runtime::{Env, ThreadPool};
+use milena_runtime::ThreadPool;
 
 /// An API's access rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,4 +45,3 @@ pub trait Guarded {}
 
 impl<T: Guarded> Guarded for Arc<T> {}
 impl Guarded for ThreadPool {}
-impl Guarded for Env {}

@@ -204,7 +204,7 @@ impl Coordinators {
 
     /// The level of `share.version`. Share groups are disabled at 0.
     pub(crate) fn share_version(&self) -> i16 {
-        self.shared.metadata.image().features().level("share.version")
+        self.shared.metadata.image().features().share_version()
     }
 
     /// Groups come first, because transaction markers are written to their partitions.

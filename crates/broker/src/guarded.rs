@@ -4,11 +4,13 @@
 //! id has to be resolved first.
 
 mod coordinators;
+mod env;
 mod metadata;
 mod replicas;
 mod rules;
 
 pub(crate) use coordinators::GuardedCoordinators;
+pub(crate) use env::GuardedEnv;
 pub use metadata::GuardedImage;
 pub(crate) use metadata::{CoordinatorKey, GuardedMetadata};
 pub(crate) use replicas::{GuardedReplicas, GuardedTopics};

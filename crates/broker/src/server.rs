@@ -30,7 +30,7 @@ use crate::auto_topics::AutoTopics;
 use crate::controller_channel::{ControllerChannel, ControllerTransport};
 use crate::coordinators::Coordinators;
 use crate::forwarder::Forwarder;
-use crate::guarded::{GuardedCoordinators, GuardedMetadata, GuardedReplicas};
+use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedReplicas};
 use crate::handlers::{self, Checkpoints, Readers, Services};
 use crate::isr_changes::IsrChanges;
 use crate::lifecycle::{LifecycleDriver, LifecycleHandle, Registration, explain};
@@ -335,7 +335,7 @@ impl Components {
             readers: Readers(self.readers.clone()),
             telemetry: Telemetry::new(&self.env, Arc::clone(&self.metadata)),
             workers: self.workers.clone(),
-            env: self.env.clone(),
+            env: GuardedEnv::new(self.env.clone()),
         };
         let (unstable, fatal) = (config.unstable_api_versions_enable(), self.env.fatal().clone());
         let dispatch =

@@ -191,6 +191,11 @@ impl Features {
         self.level(ELR_VERSION) > 0 && self.metadata_version().supports_elr()
     }
 
+    /// The level of `share.version`. Share groups are disabled at 0.
+    pub fn share_version(&self) -> i16 {
+        self.level(SHARE_VERSION)
+    }
+
     pub(crate) fn set(&mut self, name: &str, level: i16) -> Result<(), MetadataVersionError> {
         if name == METADATA_VERSION {
             self.metadata_version = Some(MetadataVersion::from_level(level)?);

@@ -13,7 +13,14 @@ pub(crate) enum CoordinatorResponse<R> {
     /// Delivered later.
     Later(oneshot::Receiver<Result<R, ErrorCode>>),
     /// Delivered later, and reduced to the part that a client may see.
-    Filtered(oneshot::Receiver<Result<R, ErrorCode>>, Caller, fn(R, &Caller) -> R),
+    Filtered(Filtered<R>),
+}
+
+/// The fields are private, so that no handler gets the reply without the filter.
+pub(crate) struct Filtered<R> {
+    response: oneshot::Receiver<Result<R, ErrorCode>>,
+    caller: Caller,
+    visible: fn(R, &Caller) -> R,
 }
 
 impl<R> CoordinatorResponse<R> {
@@ -22,7 +29,7 @@ impl<R> CoordinatorResponse<R> {
         match self {
             _ if !caller.is_restricted() => self,
             Self::Now(response) => Self::Now(response.map(|reply| visible(reply, caller))),
-            Self::Later(response) => Self::Filtered(response, caller.clone(), visible),
+            Self::Later(response) => Self::Filtered(Filtered { response, caller: caller.clone(), visible }),
             Self::Filtered(..) => unreachable!("a response belongs to one client"),
         }
     }
@@ -35,7 +42,7 @@ impl<R> CoordinatorResponse<R> {
         match self {
             Self::Now(response) => response,
             Self::Later(response) => response.await.unwrap_or(Err(ErrorCode::NOT_COORDINATOR)),
-            Self::Filtered(response, caller, visible) => {
+            Self::Filtered(Filtered { response, caller, visible }) => {
                 response.await.unwrap_or(Err(ErrorCode::NOT_COORDINATOR)).map(|reply| visible(reply, &caller))
             }
         }

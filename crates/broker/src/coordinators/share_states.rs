@@ -50,7 +50,6 @@ impl CoordinatorEngine for ShareStates {
         }
     }
 
-    /// This coordinator has no listing.
     fn summary(&self) -> String {
         format!("{} share partitions", self.count())
     }

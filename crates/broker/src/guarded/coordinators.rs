@@ -1,4 +1,5 @@
-//! The coordinators. A request needs the proof for its group or transactional id, and passes its engine's [`AccessRules`].
+//! The coordinators. A request needs the proof for its group or transactional id. One that a handler builds itself also
+//! passes its engine's [`AccessRules`].
 
 use std::sync::Arc;
 
@@ -157,7 +158,7 @@ impl<E: AccessRules> GuardedCoordinator<'_, E> {
         assert_eq!(E::key(&request), Some(key.name()), "the proof is for another resource");
         let caller = key.caller();
         if caller.is_restricted()
-            && let Err(denial) = E::check_topics(&request, &self.metadata.image(caller))
+            && let Err(denial) = E::check_topics(&request, caller, self.metadata)
         {
             return CoordinatorResponse::Now(Err(denial));
         }

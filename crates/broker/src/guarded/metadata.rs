@@ -1,4 +1,4 @@
-//! The cluster's metadata. A `Topic` in a handler's hands is the proof that it was authorized.
+//! The cluster's metadata. Handlers get a `Topic` only here, so code that takes one needs no further proof.
 
 use std::sync::Arc;
 
@@ -37,7 +37,8 @@ impl GuardedMetadata {
         GuardedImage { image: self.0.image(), caller }
     }
 
-    /// Waits until a topic that the controller has created is visible. The zero id matches any.
+    /// Waits until a topic that the controller has created is visible. The zero id matches any. This returns nothing
+    /// and checks nothing, because Create does not imply Describe.
     pub(crate) async fn await_topic(&self, name: &str, id: Uuid) {
         self.0.wait_until(|image| image.topics().get(name).is_some_and(|it| [it.id, Uuid::ZERO].contains(&id))).await;
     }

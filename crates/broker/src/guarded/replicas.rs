@@ -1,9 +1,9 @@
-//! This broker's partitions. A `Partition` in a handler's hands is the proof that its topic was authorized.
+//! This broker's partitions. Handlers get a `Partition` only here, so code that takes one needs no further proof.
 
 use std::sync::Arc;
 
 use arc_swap::Guard;
-use milena_acl::{Caller, Operation};
+use milena_acl::{Authorized, Caller, Operation, kind};
 use milena_api::Guarded;
 use milena_metadata::Topic;
 use milena_protocol::{ErrorCode, Uuid};
@@ -28,10 +28,10 @@ impl GuardedReplicas {
         GuardedTopics { topics: self.0.topics(), scope }
     }
 
-    /// All topics if `caller` may act as a broker, and otherwise none.
+    /// All topics with the proof of ClusterAction, and otherwise none.
     #[inline]
-    pub(crate) fn for_follower(&self, caller: &Caller) -> GuardedTopics<'static> {
-        let scope = if caller.as_broker().is_ok() { Scope::All } else { Scope::Nothing };
+    pub(crate) fn for_follower(&self, broker: Option<&Authorized<'_, kind::Cluster>>) -> GuardedTopics<'static> {
+        let scope = if broker.is_some() { Scope::All } else { Scope::Nothing };
         GuardedTopics { topics: self.0.topics(), scope }
     }
 

@@ -6,7 +6,7 @@ use milena_coordinator::group::{self, GroupError, Groups};
 use milena_coordinator::transaction::{self, Transactions};
 use milena_protocol::{ErrorCode, Uuid};
 
-use super::GuardedImage;
+use super::GuardedMetadata;
 use crate::coordinators::CoordinatorEngine;
 
 /// The access rules of an engine that serves clients.
@@ -21,7 +21,7 @@ pub(crate) trait AccessRules: CoordinatorEngine {
     fn key<'r>(request: &'r Self::Request<'_>) -> Option<&'r str>;
 
     /// Fails with TOPIC_AUTHORIZATION_FAILED if a request names a denied topic.
-    fn check_topics(request: &Self::Request<'_>, image: &GuardedImage<'_>) -> Result<(), ErrorCode>;
+    fn check_topics(request: &Self::Request<'_>, caller: &Caller, metadata: &GuardedMetadata) -> Result<(), ErrorCode>;
 
     /// A reply without the keys and topics that `caller` may not see.
     fn visible(reply: Self::Reply, caller: &Caller) -> Self::Reply;
@@ -63,11 +63,19 @@ impl AccessRules for Groups {
         })
     }
 
-    fn check_topics(request: &group::Request<'_>, image: &GuardedImage<'_>) -> Result<(), ErrorCode> {
+    fn check_topics(
+        request: &group::Request<'_>,
+        caller: &Caller,
+        metadata: &GuardedMetadata,
+    ) -> Result<(), ErrorCode> {
         use group::Request::*;
-        let caller = image.caller;
-        let read = |id: Uuid| image.topic_by_id(Operation::Read, id).map(drop);
+        let read = |id: Uuid| match metadata.image(caller).topic_by_id(Operation::Read, id) {
+            // A topic that has just been deleted must not fail the others.
+            Ok(_) | Err(ErrorCode::UNKNOWN_TOPIC_ID) => Ok(()),
+            Err(denial) => Err(denial),
+        };
         match request {
+            // The engine resolves a regex subscription with the `Caller` in the request.
             ConsumerHeartbeat(it) => {
                 require(caller, Operation::Describe, it.request.subscribed_topic_names.iter().flatten())
             }
@@ -160,11 +168,11 @@ impl AccessRules for Transactions {
         }
     }
 
-    fn check_topics(request: &transaction::Request<'_>, image: &GuardedImage<'_>) -> Result<(), ErrorCode> {
+    fn check_topics(request: &transaction::Request<'_>, caller: &Caller, _: &GuardedMetadata) -> Result<(), ErrorCode> {
         use transaction::Request::*;
         match request {
             Add { partitions, .. } | Verify { partitions, .. } => {
-                require(image.caller, Operation::Write, partitions.iter().map(|(topic, _)| topic))
+                require(caller, Operation::Write, partitions.iter().map(|(topic, _)| topic))
             }
             Init(_) | End(_) | Describe(_) | List(_) | Abort { .. } | Marked { .. } | MarkersFailed { .. } => Ok(()),
         }

@@ -6,12 +6,12 @@ use milena_api::{ApiSpec, FromServices, Guarded};
 use milena_replica::maintenance::Maintenance;
 use milena_replica::replicas::Replicas;
 use milena_replica::storage::Storage;
-use milena_runtime::{Env, ThreadPool};
+use milena_runtime::ThreadPool;
 
 use crate::auto_topics::AutoTopics;
 use crate::coordinators::Coordinators;
 use crate::forwarder::Forwarder;
-use crate::guarded::{GuardedCoordinators, GuardedMetadata, GuardedReplicas};
+use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedReplicas};
 use crate::isr_changes::IsrChanges;
 use crate::metadata_cache::MetadataCache;
 use crate::publisher::PublisherHandle;
@@ -62,7 +62,7 @@ services! {
     // Threads for computations that would stall a reactor's other connections.
     workers: ThreadPool,
     telemetry: Arc<Telemetry>,
-    env: Env,
+    env: GuardedEnv,
     apis: Arc<[ApiSpec]>,
 }
 

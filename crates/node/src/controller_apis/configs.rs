@@ -17,7 +17,8 @@ pub(super) const DESCRIBE: Api<GuardedController> = Api::per_resource(
 );
 
 fn describe(call: &Call<'_>, controller: &GuardedController, out: &mut Outgoing) -> Result<(), RequestError> {
-    describe_configs(call, &controller.image(call), &controller.load_config(), out)
+    let (image, config) = controller.image_and_config(call);
+    describe_configs(call, &image, &config, out)
 }
 
 /// Handles AlterConfigs and IncrementalAlterConfigs that no broker has checked.

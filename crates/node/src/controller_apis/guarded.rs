@@ -32,9 +32,11 @@ impl GuardedController {
         &self.0.config
     }
 
-    /// The config with the dynamic settings. This reads the files that they refer to.
-    pub(super) fn load_config(&self) -> BrokerConfig {
-        with_overrides(&self.0.config, &self.0.controller.committed().image)
+    /// The committed metadata, and the config with its dynamic settings. This reads the files that they refer to.
+    pub(super) fn image_and_config<'c>(&self, call: &Call<'c>) -> (GuardedImage<'c>, BrokerConfig) {
+        let image = self.0.controller.committed().image;
+        let config = with_overrides(&self.0.config, &image);
+        (GuardedImage::new(image, &call.session.caller), config)
     }
 
     pub(super) fn workers(&self) -> &ThreadPool {

@@ -56,13 +56,14 @@ fn a_request_with_a_denied_topic_does_not_reach_its_coordinator() {
         for (caller, error) in [(denied_on("t"), Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED)), (denied_on("u"), None)] {
             assert_eq!(cluster.partition(OFFSETS, 0).high_watermark().0, 0);
             let topics = vec![OffsetDeleteRequestTopic { name: "t".into(), ..Default::default() }];
+            let deleted = id(99);
             let change = PartitionChange { topic: id(T), partition: 0, start_offset: 0, error: ErrorCode::NONE };
             for request in [
                 commit(),
                 fetch(Some("t")),
                 group::Request::DeleteOffsets(OffsetDeleteRequest { group_id: "g".into(), topics }),
                 group::Request::AlterShareOffsets("g", vec![change]),
-                group::Request::DeleteShareOffsets("g", [id(T)].into()),
+                group::Request::DeleteShareOffsets("g", [id(T), deleted].into()),
             ] {
                 assert_eq!(send(&cluster, &caller, request).get().await.err(), error);
             }

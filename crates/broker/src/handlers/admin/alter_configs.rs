@@ -17,15 +17,14 @@ use milena_protocol::messages::{
     alter_configs_response, incremental_alter_configs_response,
 };
 use milena_protocol::{ApiKey, ErrorCode, Message, Reader, Writer};
-use milena_runtime::Env;
 use milena_types::BrokerId;
 
 use crate::forwarder::{Forwarder, RequestKind};
-use crate::guarded::{GuardedImage, GuardedMetadata};
+use crate::guarded::{GuardedEnv, GuardedImage, GuardedMetadata};
 use crate::handlers::services::Readers;
 use check::{Alteration, Outcomes, RawEdit};
 
-type State = (GuardedMetadata, Arc<Forwarder>, Readers, Env);
+type State = (GuardedMetadata, Arc<Forwarder>, Readers, GuardedEnv);
 
 /// Replaces the configs of resources.
 pub(in crate::handlers) const API: Api<State> = Api::forwarded(ApiKey::ALTER_CONFIGS, 0..=2, Handler::Later(serve));

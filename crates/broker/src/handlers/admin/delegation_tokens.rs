@@ -102,6 +102,7 @@ fn reject_creation(call: &Call<'_>) -> Result<Option<Outgoing>, RequestError> {
         && let Err(denial) =
             call.session.caller.check(Operation::CreateTokens, ResourceType::User, &[owner.0, owner.1].join(":"))
     {
+        // The engine checks this too. Here, as in Kafka, it takes precedence over an invalid renewer.
         denial
     } else if request.renewers.iter().any(|renewer| renewer.principal_type != "User") {
         ErrorCode::INVALID_PRINCIPAL_TYPE

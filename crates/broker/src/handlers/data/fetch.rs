@@ -21,14 +21,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use milena_api::{Api, Call, Handler, ListenerKind, OwnedRequest, RequestError, later};
-use milena_io::{Clock, Rng};
+use milena_io::Clock;
 use milena_metrics::{Collector, Exposition};
 use milena_net::{Outgoing, Replies, Reply};
 use milena_protocol::ApiKey;
 use milena_replication::ReplicationQuota;
-use milena_runtime::{Env, ThreadPool};
+use milena_runtime::ThreadPool;
 
-use crate::guarded::{GuardedMetadata, GuardedReplicas};
+use crate::guarded::{GuardedEnv, GuardedMetadata, GuardedReplicas};
 use crate::handlers::services::{Readers, guarded_state};
 use crate::isr_changes::IsrChanges;
 use context::Fetch;
@@ -54,17 +54,16 @@ pub(in crate::handlers) struct FetchState {
     workers: ThreadPool,
 }
 
-type Components = (GuardedReplicas, GuardedMetadata, Arc<IsrChanges>, Readers, ThreadPool, Env);
+type Components = (GuardedReplicas, GuardedMetadata, Arc<IsrChanges>, Readers, ThreadPool, GuardedEnv);
 
 guarded_state!(FetchState, Components);
 
 impl FetchState {
     fn new((replicas, metadata, isr_changes, Readers(readers), workers, env): Components) -> Arc<Self> {
         let slots = usize::try_from(metadata.config().max_incremental_fetch_session_cache_slots()).unwrap_or(0);
-        let sessions = FetchSessions::new(slots, SESSION_EVICTION, env.rng().next_u64());
-        let (quota, clock) = (ReplicationQuota::default(), Arc::clone(env.clock()));
-        let state = Self { replicas, metadata, sessions, isr_changes, quota, clock, readers, workers };
-        env.metrics().register(Arc::new(state))
+        let sessions = FetchSessions::new(slots, SESSION_EVICTION, env.random_seed());
+        let (quota, clock) = (ReplicationQuota::default(), env.clock());
+        env.register(Self { replicas, metadata, sessions, isr_changes, quota, clock, readers, workers })
     }
 }
 

@@ -30,7 +30,7 @@ fn handle(call: &Call<'_>, replicas: &GuardedReplicas, out: &mut Outgoing) -> Re
     let request: OffsetForLeaderEpochRequest<'_> = call.request()?;
     let caller = &call.session.caller;
     let topics = if caller.may_on_cluster(Operation::ClusterAction) {
-        replicas.for_follower(caller)
+        replicas.for_follower(caller.cluster(Operation::ClusterAction).ok().as_ref())
     } else {
         replicas.topics(caller, Operation::Describe)
     };

@@ -26,9 +26,9 @@ use milena_api::{Api, Handler, Header, ListenerKind, RequestError, Session, requ
 use milena_io::Clock;
 use milena_net::Replies;
 use milena_protocol::ApiKey;
-use milena_runtime::{Env, ThreadPool};
+use milena_runtime::ThreadPool;
 
-use crate::guarded::{GuardedCoordinators, GuardedMetadata, GuardedReplicas, GuardedTopics};
+use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedReplicas, GuardedTopics};
 use crate::handlers::data::leader_hints::LeaderLookup;
 use crate::handlers::services::guarded_state;
 use plan::Plan;
@@ -47,13 +47,13 @@ pub(in crate::handlers) struct ProduceState {
     clock: Arc<dyn Clock>,
 }
 
-type Components = (GuardedReplicas, GuardedMetadata, Arc<GuardedCoordinators>, ThreadPool, Env);
+type Components = (GuardedReplicas, GuardedMetadata, Arc<GuardedCoordinators>, ThreadPool, GuardedEnv);
 
 guarded_state!(ProduceState, Components);
 
 impl ProduceState {
     fn new((replicas, metadata, coordinators, workers, env): Components) -> Arc<Self> {
-        Arc::new(Self { replicas, metadata, coordinators, workers, clock: Arc::clone(env.clock()) })
+        Arc::new(Self { replicas, metadata, coordinators, workers, clock: env.clock() })
     }
 
     fn leaders<'s>(&'s self, session: &'s Session) -> LeaderLookup<'s> {

@@ -20,8 +20,15 @@ use crate::coordinators::{GroupProtocol, PersisterResponse};
 use crate::guarded::{GuardedCoordinators, GuardedMetadata};
 
 type State = (Arc<GuardedCoordinators>, GuardedMetadata);
-/// A group, and the metadata of each topic in its result.
-type AuthorizedGroup<'r> = (Authorized<'r, kind::Group>, Vec<Option<Arc<Topic>>>);
+
+/// A group's result, with the data to look up its partitions.
+struct PendingGroup<'r> {
+    result: GroupResult<'r>,
+    /// `None` after an error.
+    group: Option<Authorized<'r, kind::Group>>,
+    /// The metadata of each topic in the result.
+    topics: Vec<Option<Arc<Topic>>>,
+}
 
 /// Returns the start offset and the lag of share partitions.
 pub(in crate::handlers) const API: Api<State> =
@@ -35,22 +42,19 @@ fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
         let call = request.call();
         let mut request: DescribeShareGroupOffsetsRequest<'_> = call.request()?;
         let (mut groups, mut budget, mut yields) = (Vec::new(), ResponseBudget::default(), YieldBudget::default());
-        let (caller, mut authorized) = (&call.session.caller, Vec::new());
+        let caller = &call.session.caller;
         for requested in &mut request.groups {
             yields.tick().await;
             let mut result = GroupResult { group_id: requested.group_id.clone(), ..Default::default() };
             let found = async {
                 let group =
                     authorize(&state.0, GroupProtocol::Share, caller, Operation::Describe, &requested.group_id)?;
-                Ok((requested_topics(&group, requested.topics.take(), &state).await?, group))
+                Ok((requested_topics(&group, requested.topics.take(), &state).await?, Some(group)))
             };
-            let (topics, group) = match found.await {
-                Ok(found) => found,
-                Err(GroupError { code, .. }) => {
-                    groups.push(GroupResult { error_code: code.0, ..result });
-                    continue;
-                }
-            };
+            let (topics, group) = found.await.unwrap_or_else(|error: GroupError| {
+                result.error_code = error.code.0;
+                (Vec::new(), None)
+            });
             let mut existing = Vec::new();
             for topic in topics {
                 let partitions = topic.partitions.len() * size_of::<PartitionResult<'_>>();
@@ -59,10 +63,10 @@ fn handle(request: OwnedRequest, state: State) -> HandlerFuture {
                 result.topics.push(without_state(topic, &found));
                 existing.push(found.ok());
             }
-            groups.push(result);
-            authorized.push((group, existing));
+            groups.push(PendingGroup { result, group, topics: existing });
         }
-        fill_all(&mut groups, &authorized, &state.0).await;
+        fill_all(&mut groups, &state.0).await;
+        let groups = groups.into_iter().map(|pending| pending.result).collect();
         frame(|out| call.respond(out, &DescribeShareGroupOffsetsResponse { groups, ..Default::default() }))
     })
 }
@@ -103,16 +107,12 @@ fn without_state<'r>(requested: RequestedTopic<'r>, topic: &Result<Arc<Topic>, E
     TopicResult { topic_name: requested.topic_name, topic_id, partitions: partitions.collect() }
 }
 
-/// Looks up the partitions that exist. `authorized` has an entry for each group without an error.
-async fn fill_all(
-    groups: &mut [GroupResult<'_>],
-    authorized: &[AuthorizedGroup<'_>],
-    coordinators: &GuardedCoordinators,
-) {
+/// Looks up the partitions that exist.
+async fn fill_all(groups: &mut [PendingGroup<'_>], coordinators: &GuardedCoordinators) {
     let mut batch = Vec::new();
-    for (group, (id, topics)) in groups.iter_mut().filter(|group| group.error_code == 0).zip(authorized) {
-        for (results, topic) in group.topics.iter_mut().zip(topics) {
-            let Some(topic) = topic else { continue };
+    for pending in groups {
+        for (results, topic) in pending.result.topics.iter_mut().zip(&pending.topics) {
+            let (Some(id), Some(topic)) = (&pending.group, topic) else { continue };
             for result in results.partitions.iter_mut().filter(|it| topic.partition(it.partition_index).is_some()) {
                 batch.push((coordinators.share_summary(id, topic, result.partition_index), topic, result));
                 if batch.len() == MAX_IN_FLIGHT {

@@ -52,7 +52,7 @@ pub(super) fn admit<'r>(
     epoch: i32,
     partitions: usize,
 ) -> Result<SessionRequest<'r>, ErrorCode> {
-    if metadata.image(&call.session.caller).features().level("share.version") == 0 {
+    if metadata.image(&call.session.caller).features().share_version() == 0 {
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
     let group = call.session.caller.group(Operation::Read, group.as_deref().ok_or(ErrorCode::INVALID_REQUEST)?)?;

@@ -9,11 +9,10 @@ use milena_config::alter::{self, Edit, Operation, Resource};
 use milena_config::{AlterError, BrokerConfig, Overrides, dynamic, effect, logger};
 use milena_metadata::{ApiError, ConfigResource, ConfigResourceType};
 use milena_protocol::ErrorCode;
-use milena_runtime::Env;
 use milena_types::BrokerId;
 
-use crate::guarded::{GuardedImage, GuardedMetadata};
-use crate::{listeners, log_levels};
+use crate::guarded::{GuardedEnv, GuardedImage, GuardedMetadata};
+use crate::log_levels;
 
 /// The controller's limit on a value, in bytes.
 const MAX_VALUE_BYTES: usize = 32_767;
@@ -44,7 +43,7 @@ pub(super) fn check_all(
     alterations: &[Alteration<'_>],
     caller: &Caller,
     metadata: &GuardedMetadata,
-    env: &Env,
+    env: &GuardedEnv,
     validate_only: bool,
 ) -> Outcomes {
     let check_broker = |alteration: &Alteration<'_>, edits: &[Edit<'_>]| {
@@ -158,7 +157,7 @@ fn check_dynamic(
     edits: &[Edit<'_>],
     existing: &Overrides,
     config: &BrokerConfig,
-    env: &Env,
+    env: &GuardedEnv,
 ) -> Result<(), ApiError> {
     // Reject an oversized value before its config provider references are resolved.
     let added = edits.iter().filter(|edit| matches!(edit.operation, Operation::Set | Operation::Append));
@@ -176,7 +175,7 @@ fn check_changes(
     edits: &[Edit<'_>],
     config: &BrokerConfig,
     existing: &Overrides,
-    env: &Env,
+    env: &GuardedEnv,
 ) -> Result<(), AlterError> {
     let per_broker = !alteration.name.is_empty();
     let (new_config, changes) = if alteration.replaces {
@@ -186,11 +185,9 @@ fn check_changes(
         (dynamic::check_alter(config, per_broker, edits)?, alter::incremental(Resource::Broker, existing, edits)?)
     };
     effect::check_changes(config, existing, &changes)?;
-    listeners::check_added(config, &new_config, env).map_err(|error| AlterError::InvalidRequest(error.to_string()))?;
     // Setting a store's path again reloads the file.
     let names: Vec<_> = edits.iter().map(|edit| edit.name).chain(changes.iter().map(|it| &*it.name)).collect();
-    let stores = env.security().validate(&new_config.effective().iter().collect(), &names);
-    stores.map_err(|error| AlterError::InvalidRequest(error.to_string()))
+    env.check_listeners(config, &new_config, &names).map_err(AlterError::InvalidRequest)
 }
 
 fn invalid_request(message: impl Into<Cow<'static, str>>) -> ApiError {

@@ -141,8 +141,12 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, Request
     let replica =
         if version >= FIRST_REPLICA_STATE_VERSION { request.replica_state.replica_id } else { request.replica_id };
     let caller = &call.session.caller;
-    let topics =
-        if replica < 0 { state.replicas.topics(caller, Operation::Read) } else { state.replicas.for_follower(caller) };
+    let broker = if replica < 0 { None } else { caller.cluster(Operation::ClusterAction).ok() };
+    let topics = if replica < 0 {
+        state.replicas.topics(caller, Operation::Read)
+    } else {
+        state.replicas.for_follower(broker.as_ref())
+    };
     let (partitions, session) = open_session(&mut request, call, &topics, &state.sessions);
     let max_bytes = request.max_bytes.min(state.metadata.config().fetch_max_bytes()).min(MAX_BYTES);
     let mut fetch = Fetch {
@@ -154,8 +158,8 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, Request
         max_bytes: i64::from(max_bytes),
         isolation: request.isolation_level,
         follower: BrokerId::from_wire(replica)
-            .filter(|_| !topics.is_restricted())
-            .map(|id| Follower::new(id, BrokerEpoch::from_wire(request.replica_state.replica_epoch))),
+            .zip(broker)
+            .map(|(id, broker)| Follower::new(broker, id, BrokerEpoch::from_wire(request.replica_state.replica_epoch))),
         allows_follower: replica == DEBUGGING || (replica < 0 && version >= FIRST_RACK_VERSION),
         closer_brokers: if replica < 0 && !request.rack_id.is_empty() {
             closer_brokers(&request.rack_id, call.session, &state.metadata)
@@ -217,8 +221,8 @@ fn open_session(
         }
         return full(if epoch == INITIAL_EPOCH && may_be_cached { SessionUse::Begin } else { SessionUse::None });
     }
-    match sessions.resume(id, client, epoch, by_id, Instant::now()) {
-        Ok(partitions) if must_restart(&partitions, unknown, topics) => {
+    match sessions.resume(id, client, topics, epoch, by_id, Instant::now()) {
+        Ok(partitions) if unknown > 0 && unknown + cached_unknown_bytes(&partitions) > MAX_UNKNOWN_BYTES => {
             sessions.end(id);
             (Arc::default(), SessionUse::Rejected(ErrorCode::FETCH_SESSION_ID_NOT_FOUND))
         }
@@ -234,12 +238,6 @@ fn open_session(
 fn unknown_bytes((requested, found): RequestedTopic<'_>) -> usize {
     let is_unknown = |it: &&FetchPartition| found.ok().is_none_or(|topic| topic.replica(it.partition).is_err());
     requested.partitions.iter().filter(is_unknown).count() * (size_of::<Slot>() + requested.topic.len())
-}
-
-/// Whether a session would hold too many unknown partitions, or has parked ones, whose access is not checked again.
-fn must_restart(partitions: &Mutex<FetchPartitions>, unknown_bytes: usize, topics: &GuardedTopics<'_>) -> bool {
-    (unknown_bytes > 0 && unknown_bytes + cached_unknown_bytes(partitions) > MAX_UNKNOWN_BYTES)
-        || (topics.is_restricted() && partitions.lock().woken().is_some())
 }
 
 /// Memory used by the unknown partitions that are already in a session.
@@ -276,21 +274,7 @@ fn apply_incremental_fetch(
     for slot in partitions.slots() {
         refresh(slot, by_id, topics);
     }
-    if topics.is_restricted() {
-        authorize_again(partitions.slots(), topics);
-    }
     Some(SessionUse::Incremental { id: request.session_id, request: partitions.begin_request() })
-}
-
-/// The ACLs may have changed since the session's partitions were resolved.
-fn authorize_again(slots: &mut [Slot], topics: &GuardedTopics<'_>) {
-    for slots in slots.chunk_by_mut(|slot, next| Arc::ptr_eq(&slot.topic, &next.topic)) {
-        if slots.iter().any(|slot| slot.partition.is_ok())
-            && let Err(error) = topics.check(&slots[0].topic.name)
-        {
-            slots.iter_mut().for_each(|slot| slot.partition = Err(error));
-        }
-    }
 }
 
 fn key(id: Uuid, name: &str, by_id: bool) -> TopicKey {

@@ -1,5 +1,6 @@
 //! What a leader does for a follower's Fetch besides reading: it records the follower's progress, and throttles it.
 
+use milena_acl::{Authorized, kind};
 use milena_protocol::ErrorCode;
 use milena_replica::partition::Partition;
 use milena_replication::FollowerFetch;
@@ -24,7 +25,7 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    pub(super) fn new(id: BrokerId, broker_epoch: Option<BrokerEpoch>) -> Self {
+    pub(super) fn new(_: Authorized<'_, kind::Cluster>, id: BrokerId, broker_epoch: Option<BrokerEpoch>) -> Self {
         Self { id, broker_epoch }
     }
 }

@@ -16,6 +16,7 @@ use milena_protocol::{ErrorCode, Uuid, reused};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
+use crate::guarded::GuardedTopics;
 use milena_replica::partition::{FetchEpochs, Partition, TopicIdentity};
 use milena_types::{LeaderEpoch, Offset};
 use parked::ParkedSlots;
@@ -246,6 +247,19 @@ impl FetchPartitions {
         }
     }
 
+    /// The ACLs may have changed since the partitions were resolved. Returns false if the session must end, because it
+    /// has parked partitions, which are not checked.
+    fn authorize_again(&mut self, topics: &GuardedTopics<'_>) -> bool {
+        for slots in self.slots.chunk_by_mut(|slot, next| Arc::ptr_eq(&slot.topic, &next.topic)) {
+            if slots.iter().any(|slot| slot.partition.is_ok())
+                && let Err(error) = topics.check(&slots[0].topic.name)
+            {
+                slots.iter_mut().for_each(|slot| slot.partition = Err(error));
+            }
+        }
+        self.woken().is_none()
+    }
+
     fn update_positions(&mut self, new_positions: &[usize]) {
         for at in self.positions.values_mut() {
             *at = new_positions[*at];
@@ -411,7 +425,7 @@ impl FetchSessions {
         self.sessions.lock().remove(&id);
     }
 
-    /// Continues a session and returns its partitions.
+    /// Continues a session and returns its partitions. Those that are now denied have an error.
     ///
     /// # Errors
     /// FETCH_SESSION_ID_NOT_FOUND, FETCH_SESSION_TOPIC_ID_ERROR or INVALID_FETCH_SESSION_EPOCH, in Kafka's order.
@@ -419,6 +433,7 @@ impl FetchSessions {
         &self,
         id: i32,
         client: &Arc<Session>,
+        topics: &GuardedTopics<'_>,
         epoch: i32,
         uses_topic_ids: bool,
         now: Instant,
@@ -434,7 +449,13 @@ impl FetchSessions {
         }
         session.epoch = epoch.checked_add(1).unwrap_or(1);
         session.used = now;
-        Ok(Arc::clone(&session.partitions))
+        let partitions = Arc::clone(&session.partitions);
+        drop(sessions);
+        if topics.is_restricted() && !partitions.lock().authorize_again(topics) {
+            self.end(id);
+            return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+        }
+        Ok(partitions)
     }
 
     /// Evicts a session in favour of a new one with `size` partitions. Returns false if none may be evicted.

@@ -24,6 +24,9 @@ pub(super) const FIRST_TOPIC_ID_VERSION: i16 = 13;
 
 /// An error for every partition of a request, with its message.
 type WholeRequestError = (ErrorCode, Option<&'static str>);
+type TransactionalId<'r> = Authorized<'r, kind::TransactionalId>;
+
+const TRANSACTION_DENIED: WholeRequestError = (ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, None);
 
 /// Validates one request and adds it to the plan.
 ///
@@ -50,9 +53,7 @@ pub(super) fn request(
     let parts = &mut plan.parts[first..];
     let checked = match check_leading_headers(parts, frame, body.transactional_id.as_deref(), caller) {
         Ok(_) if has_null_records => Err((ErrorCode::INVALID_RECORD, None)),
-        Ok(id) => {
-            check_parts(parts, frame, header.version, body.acks).map(|is_transactional| id.filter(|_| is_transactional))
-        }
+        Ok(id) => check_parts(parts, frame, header.version, body.acks, id),
         Err(error) => Err(error),
     };
     let transactional_id = checked.unwrap_or_else(|(error, message)| {
@@ -107,11 +108,17 @@ fn range_in_frame(frame: &[u8], records: Option<&Records<'_>>) -> Range<usize> {
     records.filter(|records| !records.is_empty()).and_then(|records| records.range_in(frame)).unwrap_or(0..0)
 }
 
-/// Checks the partitions of a request; true when one has a transactional batch.
+/// Checks the partitions of a request. If one has a transactional batch, `id` is required and returned.
 ///
 /// # Errors
 /// An error that fails the whole request.
-fn check_parts(parts: &mut [ProducePart], frame: &[u8], version: i16, acks: i16) -> Result<bool, WholeRequestError> {
+fn check_parts<'r>(
+    parts: &mut [ProducePart],
+    frame: &[u8],
+    version: i16,
+    acks: i16,
+    id: Option<TransactionalId<'r>>,
+) -> Result<Option<TransactionalId<'r>>, WholeRequestError> {
     let (mut is_transactional, mut producer) = (false, None);
     for part in parts {
         let Some(batch) = check_part(part, frame, version, acks)?.filter(Batch::is_transactional) else { continue };
@@ -122,7 +129,7 @@ fn check_parts(parts: &mut [ProducePart], frame: &[u8], version: i16, acks: i16)
             return Err((ErrorCode::INVALID_PRODUCER_ID_MAPPING, Some(message)));
         }
     }
-    Ok(is_transactional)
+    if is_transactional { id.map(Some).ok_or(TRANSACTION_DENIED) } else { Ok(None) }
 }
 
 /// Kafka reads the first header of each partition until one is transactional. Returns the transactional id if one is.
@@ -134,7 +141,7 @@ fn check_leading_headers<'r>(
     frame: &[u8],
     transactional_id: Option<&'r str>,
     caller: &'r Caller,
-) -> Result<Option<Authorized<'r, kind::TransactionalId>>, WholeRequestError> {
+) -> Result<Option<TransactionalId<'r>>, WholeRequestError> {
     for part in parts {
         let bytes = &frame[part.batch.clone()];
         let is_transactional = match batches(bytes).next() {
@@ -147,7 +154,7 @@ fn check_leading_headers<'r>(
         };
         if is_transactional {
             let id = transactional_id.and_then(|id| caller.transactional_id(Operation::Write, id).ok());
-            return id.map(Some).ok_or((ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, None));
+            return id.map(Some).ok_or(TRANSACTION_DENIED);
         }
     }
     Ok(None)

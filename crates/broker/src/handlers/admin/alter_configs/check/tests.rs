@@ -27,7 +27,7 @@ fn outcomes(alterations: &[Alteration<'_>]) -> Vec<Option<(i16, String)>> {
         alterations,
         &Caller::UNRESTRICTED,
         &GuardedMetadata::new(MetadataCache::for_test(image([stored.into()]), &[])),
-        &Env::real(),
+        &GuardedEnv::new(milena_runtime::Env::real()),
         true,
     );
     let text = |error: ApiError| (error.code.0, error.message.unwrap_or_default().into_owned());

@@ -5,6 +5,10 @@ fn slot(index: i32) -> Slot {
     Slot::new(topic, index, Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
 }
 
+fn topics() -> GuardedTopics<'static> {
+    GuardedTopics::all(&Default::default())
+}
+
 fn key() -> TopicKey {
     TopicKey::Name("t".into())
 }
@@ -68,15 +72,21 @@ fn a_session_requires_its_next_epoch_and_its_use_of_topic_ids() {
     let now = Instant::now();
     let id = sessions.begin(&Arc::default(), &Arc::default(), 1, true, false, now);
     assert_ne!(id, 0);
-    assert_eq!(sessions.resume(id, &Arc::default(), 2, true, now).err(), Some(ErrorCode::INVALID_FETCH_SESSION_EPOCH));
     assert_eq!(
-        sessions.resume(id, &Arc::default(), 1, false, now).err(),
+        sessions.resume(id, &Arc::default(), &topics(), 2, true, now).err(),
+        Some(ErrorCode::INVALID_FETCH_SESSION_EPOCH)
+    );
+    assert_eq!(
+        sessions.resume(id, &Arc::default(), &topics(), 1, false, now).err(),
         Some(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR)
     );
-    assert!(sessions.resume(id, &Arc::default(), 1, true, now).is_ok());
-    assert!(sessions.resume(id, &Arc::default(), 2, true, now).is_ok());
+    assert!(sessions.resume(id, &Arc::default(), &topics(), 1, true, now).is_ok());
+    assert!(sessions.resume(id, &Arc::default(), &topics(), 2, true, now).is_ok());
     sessions.end(id);
-    assert_eq!(sessions.resume(id, &Arc::default(), 3, true, now).err(), Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
+    assert_eq!(
+        sessions.resume(id, &Arc::default(), &topics(), 3, true, now).err(),
+        Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)
+    );
 }
 
 #[test]
@@ -85,8 +95,8 @@ fn the_epoch_wraps_to_one() {
     let now = Instant::now();
     let id = sessions.begin(&Arc::default(), &Arc::default(), 1, true, false, now);
     sessions.sessions.lock().get_mut(&id).unwrap().epoch = i32::MAX;
-    assert!(sessions.resume(id, &Arc::default(), i32::MAX, true, now).is_ok());
-    assert!(sessions.resume(id, &Arc::default(), 1, true, now).is_ok());
+    assert!(sessions.resume(id, &Arc::default(), &topics(), i32::MAX, true, now).is_ok());
+    assert!(sessions.resume(id, &Arc::default(), &topics(), 1, true, now).is_ok());
 }
 
 #[test]
@@ -98,7 +108,7 @@ fn a_full_cache_evicts_only_idle_sessions() {
     let second = sessions.begin(&Arc::default(), &Arc::default(), 1, true, false, now + Duration::from_secs(121));
     assert_ne!(second, 0);
     assert_eq!(
-        sessions.resume(first, &Arc::default(), 1, true, now).err(),
+        sessions.resume(first, &Arc::default(), &topics(), 1, true, now).err(),
         Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)
     );
     assert_eq!(sessions.sessions.lock().len(), 1);
@@ -113,11 +123,11 @@ fn an_old_session_is_evicted_for_a_larger_one() {
     sessions.resized(first, 2);
     assert_eq!(begin(3, now), 0);
     let later = now + Duration::from_secs(121);
-    sessions.resume(first, &Arc::default(), 1, true, later).unwrap();
+    sessions.resume(first, &Arc::default(), &topics(), 1, true, later).unwrap();
     assert_eq!(begin(2, later), 0);
     assert_ne!(begin(3, later), 0);
     assert_eq!(
-        sessions.resume(first, &Arc::default(), 2, true, later).err(),
+        sessions.resume(first, &Arc::default(), &topics(), 2, true, later).err(),
         Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)
     );
 }
@@ -147,6 +157,6 @@ fn a_follower_evicts_a_consumer_but_no_consumer_evicts_a_follower() {
     sessions.begin(&Arc::default(), &Arc::default(), 9, true, false, now);
     let follower = sessions.begin(&Arc::default(), &Arc::default(), 1, true, true, now);
     let later = now + Duration::from_secs(121);
-    assert!(sessions.resume(follower, &Arc::default(), 1, true, later).is_ok());
+    assert!(sessions.resume(follower, &Arc::default(), &topics(), 1, true, later).is_ok());
     assert_eq!(sessions.begin(&Arc::default(), &Arc::default(), 9, true, false, later), 0);
 }

@@ -1,0 +1,46 @@
+//! The node's environment without its disk and its own connections.
+
+use std::sync::Arc;
+
+use milena_api::Guarded;
+use milena_config::BrokerConfig;
+use milena_io::{Clock, Rng};
+use milena_metrics::Collector;
+use milena_runtime::Env;
+
+use crate::listeners;
+
+#[derive(Clone)]
+pub(crate) struct GuardedEnv(Env);
+
+impl Guarded for GuardedEnv {}
+
+impl GuardedEnv {
+    pub(crate) fn new(env: Env) -> Self {
+        Self(env)
+    }
+
+    pub(crate) fn clock(&self) -> Arc<dyn Clock> {
+        Arc::clone(self.0.clock())
+    }
+
+    pub(crate) fn random_seed(&self) -> u64 {
+        self.0.rng().next_u64()
+    }
+
+    /// Exports a collector's metrics for as long as it lives.
+    pub(crate) fn register<T: Collector>(&self, collector: T) -> Arc<T> {
+        self.0.metrics().register(Arc::new(collector))
+    }
+
+    /// Checks that the listeners which `new` adds can be opened, and that the stores of the `changed` keys can be loaded.
+    pub(crate) fn check_listeners(
+        &self,
+        old: &BrokerConfig,
+        new: &BrokerConfig,
+        changed: &[&str],
+    ) -> Result<(), String> {
+        listeners::check_added(old, new, &self.0).map_err(|error| error.to_string())?;
+        self.0.security().validate(&new.effective().iter().collect(), changed).map_err(|error| error.to_string())
+    }
+}
