@@ -55,6 +55,14 @@ const NOT_FOUND_CODES: [ErrorCode; 7] = [
     E::CONTROLLER_ID_NOT_REGISTERED,
 ];
 
+/// The error codes for a missing ACL.
+const DENIAL_CODES: [ErrorCode; 4] = [
+    E::TOPIC_AUTHORIZATION_FAILED,
+    E::GROUP_AUTHORIZATION_FAILED,
+    E::CLUSTER_AUTHORIZATION_FAILED,
+    E::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+];
+
 /// The exit code for an error of the client.
 pub fn client_error_code(error: &Error) -> u8 {
     match error {
@@ -171,6 +179,9 @@ fn advice(error: &Error) -> Option<&'static str> {
             return Some("This cluster does not support an API version that the command needs.");
         }
         Error::Broker { code, .. } => *code,
+        Error::Partition { cause, .. } | Error::Transaction { cause, .. } => {
+            cause.code().filter(|code| DENIAL_CODES.contains(code))?
+        }
         _ => return None,
     };
     Some(match code {
@@ -185,10 +196,9 @@ fn advice(error: &Error) -> Option<&'static str> {
         }
         E::TRANSACTIONAL_ID_NOT_FOUND => "`milena txn list` shows the existing transactional ids.",
         E::SECURITY_DISABLED => "ACLs need authorizer.class.name in the settings of every node.",
-        E::TOPIC_AUTHORIZATION_FAILED
-        | E::GROUP_AUTHORIZATION_FAILED
-        | E::CLUSTER_AUTHORIZATION_FAILED
-        | E::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => "An administrator can see why with `milena acl explain`.",
+        _ if DENIAL_CODES.contains(&code) => {
+            "The nodes log the denied operation, and an administrator can see why with `milena acl explain`."
+        }
         E::OFFSET_OUT_OF_RANGE => "`milena offsets` shows the start and end offsets of partitions.",
         E::INVALID_CONFIG => "`milena config describe TYPE NAME --all` shows the config names and their values.",
         _ => return None,

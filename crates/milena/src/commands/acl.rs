@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
-use milena_acl::{Acls, CLUSTER_NAME, Decision, Identity};
+use milena_acl::{Acls, CLUSTER_NAME, Decision, Identity, Operation, ResourceType};
 use milena_client::Admin;
 use milena_client::admin::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType};
 use milena_protocol::ErrorCode;
@@ -243,13 +243,20 @@ async fn explain(admin: &Admin, output: Output, question: &Question) -> Result<E
     let operation = *operation.ok_or_else(|| usage!("all: expected a single operation"))?;
     let client = Identity { principal: question.principal.clone(), host: question.host.to_canonical() };
 
-    let acls = admin.describe_acls(&question.resource.filter()).await.context("listing ACLs")?;
+    let mut acls = admin.describe_acls(&question.resource.filter()).await.context("listing ACLs")?;
+    let cluster_suffices = kind == ResourceType::Topic && matches!(operation, Operation::Create | Operation::Delete);
+    if cluster_suffices {
+        let filter = AclFilter { resource_type: AclResourceType::CLUSTER, ..AclFilter::default() };
+        acls.extend(admin.describe_acls(&filter).await.context("listing ACLs")?);
+    }
     let index: Acls = acls.iter().map(for_authorizer).collect();
-    let (allowed, deciding, reason) = match index.decide(&client, operation, kind, name) {
-        Decision::Allowed(acl) => (true, Some(acl), "an ACL allows it, and none denies it"),
-        Decision::Denied(acl) => (false, Some(acl), "an ACL denies it; only super.users are exempt"),
-        Decision::NoMatch => (false, None, "none of the resource's ACLs allows it; only super.users are exempt"),
-        Decision::NoAcls => {
+    let on_cluster = cluster_suffices.then(|| index.decide(&client, operation, ResourceType::Cluster, CLUSTER_NAME));
+    let (allowed, deciding, reason) = match (index.decide(&client, operation, kind, name), on_cluster) {
+        (Decision::Allowed(acl), _) => (true, Some(acl), "an ACL allows it, and none denies it"),
+        (_, Some(Decision::Allowed(acl))) => (true, Some(acl), "an ACL on the cluster allows it for every topic"),
+        (Decision::Denied(acl), _) => (false, Some(acl), "an ACL denies it; only super.users are exempt"),
+        (Decision::NoMatch, _) => (false, None, "none of the resource's ACLs allows it; only super.users are exempt"),
+        (Decision::NoAcls, _) => {
             (false, None, "the resource has no ACLs; only super.users or allow.everyone.if.no.acl.found allow it")
         }
     };

@@ -7,9 +7,11 @@ use anyhow::{Context, Result};
 use milena_client::Admin;
 use milena_client::admin::{ListedOffset, OffsetSpec, Outcomes, TopicPartition};
 use milena_inspect::{offsets, time};
+use milena_protocol::ErrorCode;
 use serde_json::json;
 
 use super::ItemResults;
+use super::topic::has_error_code;
 use crate::failure::usage;
 use crate::output::{Output, Table};
 use crate::{connect, patterns};
@@ -63,8 +65,12 @@ async fn partitions(admin: &Admin, topics: &[String]) -> Result<Vec<TopicPartiti
     }
     match missing.first() {
         Some(topic) => {
-            let unknown = milena_client::Error::from(milena_protocol::ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
-            Err(anyhow::Error::from(unknown).context(format!("topic {topic}")))
+            // A listing also omits the topics that the client may not see.
+            let described = admin.describe_topics(&[topic.to_string()]).await?;
+            let is_denied = described.iter().any(|(_, it)| has_error_code(it, ErrorCode::TOPIC_AUTHORIZATION_FAILED));
+            let code =
+                if is_denied { ErrorCode::TOPIC_AUTHORIZATION_FAILED } else { ErrorCode::UNKNOWN_TOPIC_OR_PARTITION };
+            Err(anyhow::Error::from(milena_client::Error::from(code)).context(format!("topic {topic}")))
         }
         None => Ok(partitions.into_iter().collect()),
     }

@@ -126,7 +126,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     })
 }
 
-fn has_error_code<T>(outcome: &Result<T, milena_client::Error>, code: ErrorCode) -> bool {
+pub(super) fn has_error_code<T>(outcome: &Result<T, milena_client::Error>, code: ErrorCode) -> bool {
     outcome.as_ref().is_err_and(|error| error.code() == Some(code))
 }
 
@@ -163,7 +163,7 @@ async fn describe(admin: &Admin, output: Output, names: &[String]) -> Result<Exi
     let configs = admin.describe_configs(resources, false).await?;
     let mut values = Vec::new();
     for (topic, (_, configs)) in topics.iter().zip(configs) {
-        let mut configs = configs?;
+        let mut configs = configs.with_context(|| format!("the configs of topic {}", topic.name))?;
         configs.retain(|entry| !entry.is_default());
         if output.is_table() {
             show(output, topic, &configs);

@@ -20,7 +20,7 @@ fn acls_take_effect_as_explained() {
     run(&server, "acl add User:bob all --topic * --host ::1");
     expect(&server, explain, 0, "denied from 127.0.0.1: none of the resource's ACLs");
     expect(&server, "acl explain User:bob write --topic orders --host ::1", 0, "allowed from ::1");
-    expect(&server, "offsets orders", 4, "UNKNOWN_TOPIC_OR_PARTITION");
+    expect(&server, "offsets orders", 1, "TOPIC_AUTHORIZATION_FAILED");
 
     run(&server, "acl add User:* read,alter-configs --topic ord --prefix");
     expect(&server, "offsets orders", 0, "PARTITION");
@@ -35,13 +35,38 @@ fn acls_take_effect_as_explained() {
 
     let deny = "User:ANONYMOUS all --topic orders --host 127.0.0.1 --deny";
     run(&server, &format!("acl add {deny}"));
-    expect(&server, "offsets orders", 4, "UNKNOWN_TOPIC_OR_PARTITION");
+    expect(&server, "offsets orders", 1, "TOPIC_AUTHORIZATION_FAILED");
     let answer = run_json(&server, explain);
     assert_eq!((&answer["allowed"], &answer["acl"]["permission"]), (&json!(false), &json!("deny")));
     run(&server, &format!("acl delete {deny}"));
     expect(&server, "offsets orders", 0, "PARTITION");
     expect(&server, &format!("acl delete {deny}"), 4, "RESOURCE_NOT_FOUND");
     assert_eq!(run_json(&server, "acl list").as_array().unwrap().len(), 3);
+}
+
+#[test]
+fn a_right_on_the_cluster_explains_creating_and_deleting_a_denied_topic() {
+    let server = with_authorizer().start().unwrap();
+    run(&server, "acl add User:ANONYMOUS all --cluster");
+    run(&server, "acl add User:* create,delete,write --topic t --deny");
+    for operation in ["create", "delete"] {
+        let answer = run_json(&server, &format!("acl explain User:ANONYMOUS {operation} --topic t"));
+        assert_eq!((&answer["allowed"], &answer["acl"]["resource"]), (&json!(true), &json!("cluster")));
+        run(&server, &format!("topic {operation} t"));
+        expect(&server, &format!("acl explain User:bob {operation} --topic t"), 0, "an ACL denies it");
+    }
+    expect(&server, "acl explain User:ANONYMOUS write --topic t", 0, "an ACL denies it");
+}
+
+#[test]
+fn a_denial_leads_to_the_missing_right() {
+    let server = with_authorizer().start().unwrap();
+    topic(&server, "t", 1, "v\n");
+    run(&server, "acl add User:* describe --topic t");
+    expect(&server, "topic describe t", 1, "the configs of topic t: TOPIC_AUTHORIZATION_FAILED");
+    expect(&server, "consume t --from beginning -e", 1, "milena acl explain");
+    run(&server, "acl add User:bob write --transactional-id x");
+    expect(&server, "produce t -X transactional.id=x", 1, "milena acl explain");
 }
 
 #[test]
