@@ -205,7 +205,7 @@ impl Dispatch {
                 taken.extend(frames.take().inspect(|frame| throttle_ms = charge(frame)));
             }
             let metrics = metrics.of(api.spec.key, session);
-            let started = metrics.begin();
+            let started = metrics.begin(taken.len() as u64);
             let mut serve = || api.handler.serve_batch(&mut taken, session, throttle_ms, replies);
             if HAS_QUOTAS {
                 session.throttle.timed(serve)?
@@ -233,7 +233,7 @@ impl Dispatch {
             self.charge(&header, frame, session);
         }
         let call = Call { header, body: &frame[body_at..], session, claim: None };
-        let started = metrics.of(call.header.key, session).begin();
+        let started = metrics.of(call.header.key, session).begin(1);
         match admitted.expect("a header has a key and a version") {
             Ok(api) if call.header.throttle_ms.is_some() => {
                 session.throttle.timed(|| api.handler.serve(&call, &self.workers, replies))

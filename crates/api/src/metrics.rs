@@ -75,10 +75,10 @@ impl ReactorMetrics {
 }
 
 impl ApiMetrics {
-    /// The time, if the next request is a sample.
+    /// The time, if the next `requests`, which are served together, are a sample.
     #[inline]
-    pub(crate) fn begin(&self) -> Option<Instant> {
-        (self.skipped.load(Relaxed) >= self.to_skip.load(Relaxed)).then(Instant::now)
+    pub(crate) fn begin(&self, requests: u64) -> Option<Instant> {
+        (self.skipped.load(Relaxed) + requests > self.to_skip.load(Relaxed)).then(Instant::now)
     }
 
     /// Counts requests that a handler has served together.
@@ -182,6 +182,12 @@ fn is_routine(code: ErrorCode) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pipelined_requests_do_not_exceed_the_limit_between_samples() {
+        let metrics = ApiMetrics { skipped: 2.into(), to_skip: MAX_SKIPPED.into(), ..Default::default() };
+        assert_eq!([1, 10, 11, 64].map(|requests| metrics.begin(requests).is_some()), [false, false, true, true]);
+    }
 
     #[test]
     fn every_api_and_version_has_a_counter() {
