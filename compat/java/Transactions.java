@@ -41,6 +41,7 @@ public class Transactions {
                 failure[0] = thrown;
             }
         });
+        copier.setDaemon(true);
         copier.start();
         produce(bootstrap);
         copier.join();
@@ -90,8 +91,9 @@ public class Transactions {
                     int number = transaction * RECORDS + record;
                     producer.send(new ProducerRecord<>(SOURCE, number, number));
                 }
+                // Also before a commit: if its sender thread is delayed, the 4.4.0 client can send EndTxn ahead of the records.
+                producer.flush();
                 if (isAborted(transaction)) {
-                    producer.flush();
                     producer.abortTransaction();
                 } else {
                     producer.commitTransaction();
