@@ -20,6 +20,8 @@ use crate::records::{Records, decode, versioned};
 const SNAPSHOT: i16 = 0;
 const UPDATE: i16 = 1;
 const VALUE_VERSION: i16 = 0;
+/// For how long, at least, the reader of a replaced state is fenced. Leaders check for a reset far more often.
+const FENCE_MS: i64 = 600_000;
 
 /// The share coordinator's settings.
 pub struct StateSettings {
@@ -64,6 +66,9 @@ pub enum AfterCommit {
 #[derive(Default)]
 pub struct ShareStates {
     all: BTreeMap<ShareKey, StoredState>,
+    /// The states that were reset or deleted since their last read, with the time in ticks. A write to one is based on
+    /// the old state. The state epoch may not show that, because a group that is created again repeats its epochs.
+    replaced: BTreeMap<ShareKey, i64>,
     /// The offset after the last record.
     end_offset: Offset,
 }
@@ -76,6 +81,8 @@ struct StoredState {
     updates: i64,
     /// Unlike the epoch in `value`, an initialization does not reset it.
     max_leader_epoch: i32,
+    /// Whether a leader may have the state in memory.
+    has_reader: bool,
 }
 
 impl StoredState {
@@ -192,6 +199,9 @@ impl ShareStates {
                 }
                 return Ok(ShareState { batches: stored.value.state_batches.clone(), ..summary });
             }
+            (StateOperation::Write(_), Some(_)) if self.replaced.contains_key(key) => {
+                return Err(ErrorCode::FENCED_STATE_EPOCH.into());
+            }
             (StateOperation::Write(change), Some(stored)) => {
                 stored.record(
                     key,
@@ -204,6 +214,20 @@ impl ShareStates {
             (StateOperation::Summary, Some(stored)) => return Ok(stored.summary()),
         }
         Ok(ShareState::default())
+    }
+
+    /// Fences the reader of a state that a valid operation replaces, until the next read.
+    fn track_reader(&mut self, key: &ShareKey, operation: &StateOperation, now_ms: i64) {
+        match (operation, self.all.get_mut(key)) {
+            (StateOperation::Read { .. }, Some(stored)) => {
+                stored.has_reader = true;
+                self.replaced.remove(key);
+            }
+            (StateOperation::Initialize { .. } | StateOperation::Delete, Some(stored)) if stored.has_reader => {
+                self.replaced.insert(key.clone(), now_ms);
+            }
+            _ => {}
+        }
     }
 
     fn remove_deleted_topics(&self, cx: &mut Cx<'_, '_, Self>) {
@@ -269,6 +293,7 @@ impl Engine for ShareStates {
     fn replay_end_of_transaction(&mut self, _: i64, _: bool) {}
 
     fn loaded(&mut self, cx: &mut Cx<'_, '_, Self>) {
+        self.all.values_mut().for_each(|stored| stored.has_reader = true);
         self.remove_deleted_topics(cx);
         Self::schedule(cx);
     }
@@ -279,7 +304,11 @@ impl Engine for ShareStates {
             return cx.reply(ticket, Ok(ShareState::default()));
         };
         let mut records = cx.records();
-        match self.apply(key, operation, &mut records, cx) {
+        let result = self.apply(key, operation, &mut records, cx);
+        if result.is_ok() {
+            self.track_reader(key, operation, cx.now().ticks_ms);
+        }
+        match result {
             Ok(state) if !records.is_empty() => cx.write(records, AfterCommit::Reply(ticket, state)),
             result => cx.reply_when_committed(ticket, result),
         }
@@ -289,6 +318,7 @@ impl Engine for ShareStates {
         match timer {
             StateTimer::ColdSnapshots => self.snapshot_cold_partitions(cx),
             StateTimer::Prune => {
+                self.replaced.retain(|_, replaced_ms| cx.now().ticks_ms - *replaced_ms < FENCE_MS);
                 // An earlier write of the tombstones may have failed.
                 self.remove_deleted_topics(cx);
                 let oldest = self.all.values().map(|stored| stored.snapshot_offset).min();

@@ -264,6 +264,23 @@ fn a_reset_takes_effect_although_an_old_session_is_open_and_the_state_epoch_is_t
 }
 
 #[test]
+fn a_late_acknowledgement_does_not_undo_a_reset_with_the_same_state_epoch() {
+    let queue = Queue::start(&[]);
+    queue.produce(3, 0);
+    let mut old = queue.member("old");
+    for is_deleted in [false, true] {
+        assert_eq!(acquired(&old.fetch()), [[0, 2, 1]]);
+        assert_eq!(old.acknowledge(0, 1, ACCEPT), 0);
+        if is_deleted {
+            call_coordinator(&mut old.client, "DeleteShareGroupState", &queue.topic_id, &json!({}));
+        }
+        initialize(&mut old.client, &queue.topic_id, 0);
+        assert_ne!(old.acknowledge(2, 2, ACCEPT), 0);
+    }
+    assert_eq!(acquired(&queue.member("new").fetch()), [[0, 2, 1]]);
+}
+
+#[test]
 fn the_stored_start_offset_follows_the_log_start_offset_without_acknowledgements() {
     let queue = Queue::start(&[]);
     queue.produce(3, 0);

@@ -71,6 +71,26 @@ fn a_read_fences_earlier_leaders_also_after_a_restart() {
 }
 
 #[test]
+fn a_reset_fences_the_reader_of_the_previous_coordinator_until_the_next_read() {
+    let mut harness = coordinator().restart();
+    call(&mut harness, 0, &StateOperation::Initialize { state_epoch: 0, start_offset: 0 }).unwrap().unwrap();
+    harness.advance(FENCE_MS - 1);
+    assert_eq!(call(&mut harness, 0, &accept(0)), Some(Err(ErrorCode::FENCED_STATE_EPOCH.into())));
+    call(&mut harness, 1, &accept(0)).unwrap().unwrap();
+    assert_eq!(read_all(&mut harness).map(|state| state.unwrap().batches.len()), [0, 1]);
+    call(&mut harness, 0, &accept(0)).unwrap().unwrap();
+}
+
+#[test]
+fn the_fence_of_a_deleted_state_expires() {
+    let mut harness = coordinator().restart();
+    call(&mut harness, 0, &StateOperation::Delete).unwrap().unwrap();
+    assert_eq!(harness.runtime.engine().replaced.len(), 1);
+    harness.advance(FENCE_MS);
+    assert!(harness.runtime.engine().replaced.is_empty());
+}
+
+#[test]
 fn the_state_of_a_deleted_topic_is_removed_at_once_or_at_the_next_load() {
     let mut harness = coordinator();
     harness.settings.exists = Box::new(|_, partition| partition == 0);
