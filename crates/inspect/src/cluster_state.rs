@@ -178,11 +178,12 @@ pub fn is_static(quorum: &QuorumDescription) -> bool {
 }
 
 /// The quorum's leader. `advertised`, the controller id in a broker's metadata, is in KRaft only a broker that forwards
-/// requests. It is used if the cluster rejects DescribeQuorum.
+/// requests. It is used for a cluster without DescribeQuorum.
 pub fn active_controller(quorum: &Result<QuorumDescription, Error>, advertised: Option<i32>) -> Option<i32> {
     match quorum {
         Ok(quorum) => Some(quorum.leader),
         Err(Error::Timeout { .. }) => None,
+        Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => None,
         Err(_) => advertised,
     }
 }
@@ -250,7 +251,8 @@ mod tests {
         let timeout = Error::Timeout { what: "DescribeQuorum".to_owned(), after: Duration::ZERO, last: None };
         assert_eq!(active_controller(&Ok(quorum), Some(2)), Some(100));
         assert_eq!(active_controller(&Err(timeout), Some(2)), None);
-        assert_eq!(active_controller(&Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED.into()), Some(2)), Some(2));
+        assert_eq!(active_controller(&Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED.into()), Some(2)), None);
+        assert_eq!(active_controller(&Err(ErrorCode::UNSUPPORTED_VERSION.into()), Some(2)), Some(2));
     }
 
     #[test]

@@ -13,6 +13,7 @@ use anyhow::{Context, Result};
 use milena_client::admin::OffsetSpec;
 use milena_client::{Client, Consumer, Error, SeekTo, TopicPartition};
 use milena_inspect::time::Position;
+use milena_protocol::ErrorCode;
 
 use crate::connect::{self, Connection, Properties, run_client};
 use crate::failure::usage;
@@ -152,7 +153,12 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
             _ = Signal::shutdown_requested() => Ok(()),
         };
         let closed = consumer.close(CLOSE_TIMEOUT).await;
-        outcome.and(closed.map_err(Into::into))
+        outcome.and(closed.map_err(Into::into)).map_err(|error| {
+            match (&arguments.group, error.downcast_ref().and_then(Error::code)) {
+                (Some(group), Some(ErrorCode::GROUP_AUTHORIZATION_FAILED)) => error.context(format!("group {group}")),
+                _ => error,
+            }
+        })
     })?;
     sink.finish()
 }

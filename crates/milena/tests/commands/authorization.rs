@@ -70,6 +70,25 @@ fn a_denial_leads_to_the_missing_right() {
 }
 
 #[test]
+fn a_denied_group_is_named() {
+    let server = with_authorizer().start().unwrap();
+    topic(&server, "t", 1, "v\n");
+    for acl in ["User:bob read", "User:* describe"] {
+        run(&server, &format!("acl add {acl} --group billing"));
+        for flag in ["", "-e", "--share"] {
+            expect(&server, format!("consume t -g billing {flag}").trim_end(), 1, "group billing: ");
+        }
+    }
+}
+
+#[test]
+fn a_client_that_may_not_describe_the_quorum_does_not_guess_the_controller() {
+    let server = with_authorizer().start().unwrap();
+    run(&server, "acl add User:bob describe --cluster");
+    expect(&server, "cluster describe", 0, "controller unknown");
+}
+
+#[test]
 fn invalid_acls_and_quotas_are_rejected() {
     let server = server();
     for (line, code, text) in [
