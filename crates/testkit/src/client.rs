@@ -95,6 +95,21 @@ impl RawClient {
         }
     }
 
+    /// The reaction to a request that may have no response. This sends ApiVersions, and returns [`Event::Silent`] if that
+    /// is answered first. The server has then processed the request.
+    ///
+    /// # Errors
+    /// When neither a response nor the end of the connection arrives within the request timeout.
+    pub fn reaction(&mut self) -> Result<Event> {
+        // This fails if the server has closed the connection.
+        let _ = self.send("ApiVersions", 0, &serde_json::json!({}));
+        match self.next_event(self.timeout)? {
+            Event::Frame(frame) if frame.starts_with(&self.correlation.to_be_bytes()) => Ok(Event::Silent),
+            Event::Silent => bail!("no response within {:?}", self.timeout),
+            event => Ok(event),
+        }
+    }
+
     /// Reads the next frame within the request timeout.
     ///
     /// # Errors
@@ -147,14 +162,16 @@ impl RawClient {
         let mut at = 0;
         while at < buffer.len() {
             let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                return Ok(Filled::Late(at));
-            }
-            self.stream.set_read_timeout(Some(left))?;
+            // What has arrived is read even after the deadline, which this thread may have slept through.
+            self.stream.set_read_timeout(Some(left.max(Duration::from_micros(1))))?;
             match self.stream.read(&mut buffer[at..]) {
                 Ok(0) => return Ok(Filled::Closed(at)),
                 Ok(n) => at += n,
-                Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted) => {}
+                Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted) => {
+                    if left.is_zero() {
+                        return Ok(Filled::Late(at));
+                    }
+                }
                 Err(e) if matches!(e.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe) => {
                     return Ok(Filled::Closed(at));
                 }
@@ -170,4 +187,20 @@ enum Filled {
     Whole,
     Closed(usize),
     Late(usize),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_frame_that_has_arrived_needs_no_wait() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut client = RawClient::connect(listener.local_addr().unwrap()).unwrap();
+        assert_eq!(client.next_event(Duration::ZERO).unwrap(), Event::Silent);
+        listener.accept().unwrap().0.write_all(&wire::framed(b"x")).unwrap();
+        client.stream.set_read_timeout(None).unwrap();
+        client.stream.peek(&mut [0]).unwrap();
+        assert_eq!(client.next_event(Duration::ZERO).unwrap(), Event::Frame(b"x".into()));
+    }
 }

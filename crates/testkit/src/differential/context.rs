@@ -60,12 +60,14 @@ pub(super) struct Context<'a> {
     client: Option<RawClient>,
     /// Number of topics that [`Self::catch_up`] has created.
     later_topics: usize,
+    /// Whether the recorded outcome has a request without a reaction.
+    expects_silence: bool,
 }
 
 impl<'a> Context<'a> {
     /// `number` is unique to the case, so two cases never share a topic name. The prefix has ten characters, like the
     /// one the outcomes were recorded with.
-    pub(super) fn new(server: &'a Server, info: &'a ServerInfo, number: usize) -> Self {
+    pub(super) fn new(server: &'a Server, info: &'a ServerInfo, number: usize, recorded: &Value) -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_millis() as i64);
         let names = Names {
             prefix: format!("case{number:06}"),
@@ -76,7 +78,14 @@ impl<'a> Context<'a> {
             node: info.node,
             ..Names::default()
         };
-        Self { server, info, names, client: None, later_topics: 0 }
+        let recorded = recorded.to_string();
+        let expects_silence = recorded.contains(r#""open""#) || recorded.contains("NO_REPLY");
+        Self { server, info, names, client: None, later_topics: 0, expects_silence }
+    }
+
+    /// Waits for `silence` if the case expects no reaction, and otherwise for the whole request timeout.
+    pub(super) fn next_event(&self, client: &mut RawClient, silence: Duration) -> Result<Event> {
+        client.next_event(if self.expects_silence { silence } else { client.timeout })
     }
 
     /// Prefixes a short topic, group or other name so that it is unique to the case.
@@ -134,7 +143,7 @@ impl<'a> Context<'a> {
     pub(super) fn request_or_silence(&mut self, api: &str, version: i16, body: Value) -> Result<Value> {
         let mut client = self.connect()?;
         let correlation = client.send(api, version, &body)?;
-        match client.next_event(SILENCE * 2)? {
+        match self.next_event(&mut client, SILENCE * 2)? {
             Event::Silent => Ok("NO_REPLY".into()),
             Event::Closed => Ok("CONNECTION_CLOSED".into()),
             Event::Frame(frame) => {
@@ -151,7 +160,7 @@ impl<'a> Context<'a> {
     pub(super) fn after(&self, bytes: &[u8]) -> Result<Value> {
         let mut client = self.connect()?;
         client.send_bytes(bytes)?;
-        let after = match client.next_event(SILENCE)? {
+        let after = match self.next_event(&mut client, SILENCE)? {
             Event::Frame(_) => "reply",
             Event::Closed => "closed",
             Event::Silent => "open",

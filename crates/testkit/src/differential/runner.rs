@@ -137,7 +137,7 @@ pub fn record(
 
 /// Runs a case and returns its outcome.
 fn outcome(server: &Server, info: &ServerInfo, number: usize, case: &cases::Case) -> Result<Option<Value>> {
-    let cx = &mut Context::new(server, info, number);
+    let cx = &mut Context::new(server, info, number, &case.outcome);
     if case.data["steps"].is_array() { steps::run(cx, &case.data).map(Some) } else { areas::run(cx, &case.id) }
 }
 

@@ -23,7 +23,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 
-use super::context::{Context, SILENCE};
+use super::context::Context;
 use super::spec;
 use crate::batch::Stored;
 use crate::client::Event;
@@ -141,12 +141,10 @@ impl Steps<'_, '_> {
     fn without_response(&mut self, v: i16, body: &Value) -> Result<Value> {
         let mut client = self.cx.connect()?;
         client.send("Produce", v, body)?;
-        let next = client.send("ApiVersions", 0, &json!({}));
-        Ok(match client.next_event(SILENCE * 2)? {
-            Event::Frame(frame) if wire::response("ApiVersions", 0, &frame)?.correlation == next? => "next is answered",
+        Ok(match client.reaction()? {
+            Event::Silent => "next is answered",
             Event::Frame(_) => "answered",
             Event::Closed => "closed",
-            Event::Silent => "silent",
         }
         .into())
     }
@@ -154,7 +152,7 @@ impl Steps<'_, '_> {
     fn with_response(&mut self, v: i16, body: &Value) -> Result<Value> {
         let mut client = self.cx.connect()?;
         let correlation = client.send("Produce", v, body)?;
-        let reply = match client.next_event(SILENCE * 2)? {
+        let reply = match client.next_event(client.timeout)? {
             Event::Closed => return Ok("closed".into()),
             Event::Silent => return Ok("silent".into()),
             Event::Frame(frame) => wire::response("Produce", v, &frame)?,

@@ -35,7 +35,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
             let mut cut = 18i16.to_be_bytes().to_vec();
             cut.extend_from_slice(&[0, 127, 0, 0, 0, 41, 0, 1, b'x']);
             client.send_frame(&cut)?;
-            match client.next_event(crate::differential::context::SILENCE)? {
+            match client.next_event(client.timeout)? {
                 crate::client::Event::Closed => "CONNECTION_CLOSED".into(),
                 other => format!("{other:?}").into(),
             }

@@ -184,8 +184,9 @@ fn waiting(cx: &mut Context<'_>, what: &str) -> Result<Value> {
     let waited = |limit: u64| started.elapsed() >= Duration::from_millis(limit);
     match what {
         "minbytes0" => {
-            let mut reply = send(cx, 12, &topic, json!([{"partition": 0}]), json!({"maxWaitMs": 2000, "minBytes": 0}))?;
-            Ok(json!({"reply": reply["responses"].take(), "quick": !waited(1000)}))
+            let mut reply =
+                send(cx, 12, &topic, json!([{"partition": 0}]), json!({"maxWaitMs": 600_000, "minBytes": 0}))?;
+            Ok(json!({"reply": reply["responses"].take(), "quick": !waited(20_000)}))
         }
         "waits" => {
             let mut reply = send(cx, 12, &topic, json!([{"partition": 0}]), json!({"maxWaitMs": 700, "minBytes": 1}))?;

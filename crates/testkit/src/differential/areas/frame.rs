@@ -152,7 +152,7 @@ fn pipelined(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
             client.send_bytes(&[wire::framed(&metadata(1)?), wire::framed(&header(-1, 0))].concat())?;
             let mut seen = Vec::new();
             for _ in 0..2 {
-                seen.push(match client.next_event(Duration::from_secs(5))? {
+                seen.push(match client.next_event(client.timeout)? {
                     Event::Frame(_) => "reply",
                     Event::Closed => "closed",
                     Event::Silent => "silent",

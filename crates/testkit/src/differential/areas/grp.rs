@@ -208,7 +208,7 @@ fn protocol_twice(cx: &mut Context<'_>) -> Result<Value> {
     joining.protocols.push(joining.protocols[0].clone());
     let mut member = Member::new(cx, joining)?;
     member.send_join()?;
-    Ok(match member.client.next_event(SILENCE * 2)? {
+    Ok(match cx.next_event(&mut member.client, SILENCE * 2)? {
         Event::Silent => "NO_REPLY".into(),
         Event::Closed => "CONNECTION_CLOSED".into(),
         Event::Frame(frame) => cx.names.normal(&wire::response("JoinGroup", 3, &frame)?.body),

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::prod_entries;
 use crate::batch::{Batch, Record};
 use crate::client::Event;
-use crate::differential::context::{Context, SILENCE, number, one_partition, produce_body, version};
+use crate::differential::context::{Context, number, one_partition, produce_body, version};
 use crate::wire;
 
 const UNKNOWN_ID: &str = "dGhpc2lzbm90YXRvcGljIQ";
@@ -89,8 +89,8 @@ fn body(cx: &Context<'_>, v: i16, topic: &str, partition: i32, acks: i16, batch:
 fn send(cx: &mut Context<'_>, v: i16, body: &Value) -> Result<Value> {
     let mut client = cx.connect()?;
     client.send("Produce", v, body)?;
-    let wait = if body["acks"] == 0 { SILENCE / 3 } else { SILENCE * 4 };
-    Ok(match client.next_event(wait)? {
+    let event = if body["acks"] == 0 { client.reaction() } else { client.next_event(client.timeout) };
+    Ok(match event? {
         Event::Closed => "closed".into(),
         Event::Silent => "silent".into(),
         Event::Frame(frame) => {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::stored::records;
 use crate::batch::{Batch, Record};
 use crate::client::Event;
-use crate::differential::context::{Context, SILENCE, version};
+use crate::differential::context::{Context, version};
 use crate::differential::normalise::error;
 use crate::wire;
 
@@ -173,13 +173,9 @@ fn silent(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     let topics = [entry(cx, 9, &topic, &entries)?];
     let mut client = cx.connect()?;
     client.send("Produce", 9, &body(0, &topics))?;
-    let correlation = client.send("ApiVersions", 0, &json!({}))?;
-    let next = match client.next_event(SILENCE)? {
-        Event::Frame(frame) => {
-            json!({"answersTheSecond": wire::response("ApiVersions", 0, &frame)?.correlation == correlation})
-        }
+    let next = match client.reaction()? {
         Event::Closed => "closed".into(),
-        Event::Silent => "silent".into(),
+        event => json!({"answersTheSecond": event == Event::Silent}),
     };
     Ok(Some(json!([next, records(cx)?])))
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::stored::{records, reply_and_batches, reply_batches_and_records, response};
 use crate::batch::{Batch, Codec, Record, Stored, crc};
 use crate::client::Event;
-use crate::differential::context::{Context, SILENCE, fetch_body, produce_body, tries};
+use crate::differential::context::{Context, fetch_body, produce_body, tries};
 use crate::differential::normalise::error;
 
 pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
@@ -141,7 +141,7 @@ fn rejected_without_response(cx: &mut Context<'_>, good: &Batch) -> Result<Value
         let body = produce_body(&topic, 0, acks, &sent);
         if acks == 0 {
             client.send("Produce", 9, &body)?;
-            replies.push(match client.next_event(SILENCE / 3)? {
+            replies.push(match client.reaction()? {
                 Event::Silent => "silent".to_owned(),
                 _ => "an answer".to_owned(),
             });
