@@ -16,6 +16,8 @@ fn without_descriptors_open_connections_are_served_and_new_ones_wait() {
     // This client connects before the descriptors run out.
     let mut second = Client::connect(running.address());
     second.echo(b"r0");
+    // `accept` holds a descriptor even if it finds no connection. This response comes after its last call.
+    first.echo(b"r0");
     let old = getrlimit(Resource::Nofile);
     let lowest_free = File::open("/dev/null").unwrap().as_raw_fd() as u64;
     // The client's socket takes the last descriptor.

@@ -42,8 +42,7 @@ fn share_group(server: &Server) {
     assert_eq!(run(server, "consume t -g queue --share -c 1"), "a\n");
     expect(server, "group describe queue", 0, "  2 records behind");
     // Records that cannot be written go to the next member.
-    let (_, closed) = std::io::pipe().unwrap();
-    outputs(command(server, "consume t -g queue --share").stdout(closed), 0);
+    outputs(command(server, "consume t -g queue --share").stdout(closed_pipe()), 0);
     let mut consumer = command(server, "consume t* -g queue --share").spawn().unwrap();
     assert_eq!(lines(&mut consumer, 2), ["b", "c"]);
     expect(server, "group describe queue --members", 0, "(share): Stable, 1 member");

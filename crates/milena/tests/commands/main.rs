@@ -49,6 +49,13 @@ fn eventually(mut is_true: impl FnMut() -> bool) -> bool {
     true
 }
 
+/// A pipe without a reader. A child that another test spawns can hold the reading end until `exec`.
+fn closed_pipe() -> std::io::PipeWriter {
+    let (_, mut writer) = std::io::pipe().expect("a pipe");
+    assert!(eventually(|| writer.write(b"x").is_err()));
+    writer
+}
+
 fn server() -> Server {
     Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).start().expect("a broker")
 }
@@ -165,9 +172,7 @@ fn records_written_to_a_closed_pipe_are_not_committed() {
         ("g", "consume t -g g --from beginning"),
         ("h", "kafka-console-consumer {at} --topic t --group h --from-beginning"),
     ] {
-        let (reader, writer) = std::io::pipe().expect("a pipe");
-        drop(reader);
-        let status = command(&server, line).stdout(writer).status().expect("milena runs");
+        let status = command(&server, line).stdout(closed_pipe()).status().expect("milena runs");
         assert!(status.success());
         assert_eq!(group(&server, name), (0.into(), 0), "{line}");
     }

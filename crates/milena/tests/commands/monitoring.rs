@@ -126,8 +126,7 @@ fn a_local_cluster_has_one_console_and_reports_the_lag_on_all_leaders() {
         assert!(sum(&metrics, &format!("kafka_server_{name}")) > Some(0.0), "{name}");
     }
     assert_eq!(sum(&metrics, "kafka_network_requestmetrics_requests_total request=FetchConsumer"), None);
-    let (status, page) = get(&address, "/groups").unwrap();
-    assert!(status == 200 && page.contains(">g<"), "{page}");
+    assert!(eventually(|| get(&address, "/groups").is_ok_and(|(status, page)| status == 200 && page.contains(">g<"))));
     cluster.stop();
 }
 

@@ -9,6 +9,7 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use milena_testkit::client::RawClient;
 
 const DIRECTORY: &str = "MILENA_TEST_SERVES";
+const SETTING: &str = "MILENA_TEST_SETTING";
 /// The test that [`serve_if_requested`] is called from.
 const ENTRY: &str = "process::serves_when_started_by_another_test";
 const READY: &str = "serving on ";
@@ -18,7 +19,9 @@ pub fn serve_if_requested() {
     let Some(dir) = std::env::var_os(DIRECTORY) else { return };
     let dir = Path::new(&dir);
     let may_format = !dir.join("meta.properties").exists();
-    let broker = super::start(dir, "127.0.0.1:0", super::SETTINGS, may_format).unwrap();
+    let setting = std::env::var(SETTING).ok();
+    let settings = [super::SETTINGS, setting.as_deref().as_slice()].concat();
+    let broker = super::start(dir, "127.0.0.1:0", &settings, may_format).unwrap();
     println!("\n{READY}{}", broker.addresses().next().unwrap().1);
     let _ = std::io::stdin().read(&mut [0]);
     broker.stop_blocking().unwrap();
@@ -41,6 +44,13 @@ impl Process {
     /// Starts a node on a directory, which it formats if it is empty.
     pub fn start(data_dir: &Path) -> Self {
         Self::run(Command::new(std::env::current_exe().unwrap()), data_dir)
+    }
+
+    /// Starts a node with one more setting.
+    pub fn start_with(data_dir: &Path, setting: &str) -> Self {
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        command.env(SETTING, setting);
+        Self::run(command, data_dir)
     }
 
     /// Starts a node on a tmpfs of `mib` MiB, mounted at `data_dir` and visible only to that process.

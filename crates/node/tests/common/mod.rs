@@ -182,6 +182,9 @@ fn format_directories(dirs: &[PathBuf]) {
     format(&disk, &options, &mut RealRng, 1_700_000_000_000).unwrap();
 }
 
+/// The setting that keeps a running node from replacing a file that a test copies or compares.
+pub const NO_CHECKPOINTS: &str = "replica.high.watermark.checkpoint.interval.ms=3600000";
+
 /// A field of a process's status file, in bytes.
 pub fn memory(status: &str, line: &str) -> u64 {
     let status = std::fs::read_to_string(status).unwrap();

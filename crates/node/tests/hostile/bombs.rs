@@ -1,6 +1,7 @@
 //! Small batches that are enormous when decompressed.
 
 use std::io::Write;
+use std::time::Duration;
 
 use milena_testkit::batch::{Batch, Codec, varint};
 use milena_testkit::wire;
@@ -15,6 +16,8 @@ use crate::{alone, memory};
 const LARGE: usize = 400 << 20;
 /// Memory limit for validating these batches.
 const LITTLE: u64 = 64 << 20;
+/// A timeout that only a hang reaches. These requests take seconds of CPU time in a debug build.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The records of a batch with one record of `large` bytes, written piece by piece.
 fn write_record(large: usize, out: &mut impl Write) {
@@ -52,6 +55,7 @@ fn a_decompression_bomb_takes_little_memory() {
     let _alone = alone();
     let node = Node::start();
     let mut client = node.client();
+    client.timeout = TIMEOUT;
     create_topic(&mut client, "t", 1, &[]);
     for codec in [Codec::Zstd, Codec::Gzip] {
         let batch = bomb(codec, LARGE);
@@ -89,6 +93,7 @@ fn lists_of_rejected_records_take_little_memory() {
     let _alone = alone();
     let node = Node::start();
     let mut client = node.client();
+    client.timeout = TIMEOUT;
     create_topic(&mut client, "t", 500, &[]);
     let future = 4_000_000_000_000;
     let records = wire::base64(&Batch::of(10_000, future).with(Codec::Zstd).build());
@@ -110,6 +115,7 @@ fn requests_that_take_long_together_are_all_stored_and_nothing_overtakes_them() 
     let _alone = alone();
     let node = Node::start();
     let mut client = node.client();
+    client.timeout = TIMEOUT;
     create_topic(&mut client, "t", 1, &[]);
     let framed = |api, body: Value| wire::framed(&wire::request(api, 7, 1, None, &body).unwrap());
     let produce = |batch: Vec<u8>| {

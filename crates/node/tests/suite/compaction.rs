@@ -159,9 +159,10 @@ fn the_cleaners_settings_and_thread_count_are_dynamic() {
     let mut client = node.client();
     create_topic(&mut client, "t", 1, &[&SMALL[..1], &SMALL[2..]].concat());
     fill(&mut client, "t");
-    alter(&mut client, 4, "", "log.cleaner.threads", "2");
     alter(&mut client, 4, "", "log.cleaner.dedupe.buffer.size", "4194304");
     assert_eq!(records(&mut client, "t").len(), 9);
+    // A new thread cleans before its first backoff.
+    alter(&mut client, 4, "", "log.cleaner.threads", "2");
     alter(&mut client, 4, "", "log.cleaner.backoff.ms", "20");
     settles(&mut client, "t", CLEAN);
     alter(&mut client, 4, "", "log.cleaner.threads", "1");

@@ -127,7 +127,7 @@ fn after_a_kill_everything_acknowledged_is_there() {
 
 #[test]
 fn a_copy_taken_under_load_has_all_earlier_acknowledged_records_intact() {
-    let node = Node::start();
+    let node = Node::start_with(&[crate::common::NO_CHECKPOINTS]);
     create_topic(&mut node.client(), "t", PARTITIONS, &[]);
     let enough = AtomicBool::new(false);
     for seed in 3..6 {

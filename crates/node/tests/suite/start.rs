@@ -8,7 +8,7 @@ use milena_testkit::batch::{Batch, Stored};
 
 use crate::common::child::Process;
 use crate::common::requests::{create_topic, fetch, produce};
-use crate::common::{Node, TempDir, format_directory, start};
+use crate::common::{NO_CHECKPOINTS, Node, TempDir, format_directory, start};
 
 const ANYWHERE: &str = "127.0.0.1:0";
 
@@ -123,7 +123,7 @@ fn a_port_in_use_is_named_before_anything_is_formatted() {
 fn a_directory_that_another_process_serves_is_rejected_and_still_served() {
     let (root, data) = dir_path();
     format_directory(&data);
-    let process = Process::start(&data);
+    let process = Process::start_with(&data, NO_CHECKPOINTS);
     let mut client = process.client();
     create_topic(&mut client, "t", 1, &[]);
     produce(&mut client, "t", 0, &Batch::of(3, 1_700_000_000_000).build());

@@ -15,7 +15,7 @@ fn topics_groups_users_and_quotas_are_administered() {
 }
 
 pub(super) fn topics(site: &Site) {
-    site.expect("/", "The Kafka API has no byte rates").assert(200, "1 leader");
+    site.expect("/", "1 leader").assert(200, "The Kafka API has no byte rates");
     site.expect("/doctor", "accepts connections");
     site.expect("/reassignments", "No partition is moving");
     site.expect(&site.submit("/topics", "topic=shop&partitions=51&configs=retention.ms%3D2d"), "1 to 50 of 51");
@@ -100,7 +100,9 @@ pub(super) fn users_and_quotas(site: &Site) {
 
 #[test]
 fn a_stalled_reassignment_and_an_offline_partition_are_shown() {
-    let mut cluster = Cluster::start(milena(), vec![milena(), milena()]).unwrap();
+    // A slow broker must stay in the ISR of the group's partition.
+    let node = || milena().set("replica.lag.time.max.ms", "60000").set("broker.session.timeout.ms", "60000");
+    let mut cluster = Cluster::start(node(), vec![node(), node()]).unwrap();
     nodes::create_t(cluster.node(1), "--replica-assignment 1,2", "kept\n");
     nodes::expect(cluster.node(1), "group reset g --topic t --to-earliest --execute", 0, "");
     cluster.node_mut(2).stop().unwrap();
@@ -110,7 +112,8 @@ fn a_stalled_reassignment_and_an_offline_partition_are_shown() {
     });
     let site = Site::standalone(cluster.node(1), "");
     site.expect("/reassignments", "t-0 2 1 2 1 0 B of 72 B");
-    site.expect("/", "1 offline").assert(200, "fenced");
+    site.expect("/", "fenced");
+    site.expect("/", "1 offline");
     site.expect("/topics", "g 1 Tail").assert(200, "offsets of 1 of 1 groups are unavailable");
     site.expect("/messages?topic=t", "offline partitions are missing").assert(200, "kept");
     site.get("/export?topic=t").assert(400, "t-1 is offline");

@@ -141,6 +141,7 @@ fn another_broker_replicates_and_forwards_with_only_cluster_action() {
     assert_eq!(clients[0].call("CreateTopics", 7, &denied).unwrap()["topics"][0]["errorCode"], 29);
     clients[0].call("Metadata", 12, &json!({"topics": [{"name": "t"}]})).unwrap();
     wait_for("a replicated write", || clients.iter_mut().any(|client| write(client, "t") == 0));
+    wait_for("the topic", || metadata(&mut first.admin(), "t")["errorCode"] == 0);
     assert_eq!(metadata(&mut first.admin(), "t")["partitions"][0]["isrNodes"].as_array().unwrap().len(), 2);
     broker.stop_blocking().unwrap();
     controller.stop_blocking().unwrap();
