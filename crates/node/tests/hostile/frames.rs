@@ -106,9 +106,8 @@ fn ten_thousand_malformed_frames_leave_memory_and_other_connections_as_they_were
     produce(&mut client, "t", 0, &three_records());
     // One connection waits for records, and one is in the middle of a frame.
     let (mut waiting, mut halfway) = (node.client(), node.client());
-    let mut fetch = fetch_request("t", &topic_id, 0, 1_000_000);
-    fetch["topics"][0]["partitions"][0]["partition"] = 1.into();
-    fetch["topics"][0]["partitions"][0]["fetchOffset"] = 0.into();
+    // Some corrupted requests are still valid writes to `t`.
+    let mut fetch = fetch_request("idle", &create_topic(&mut client, "idle", 1, &[]), 0, 0);
     fetch["maxWaitMs"] = 600_000.into();
     fetch["minBytes"] = 1.into();
     let fetch = wire::fit("FetchRequest", 16, &fetch).unwrap();
@@ -134,7 +133,7 @@ fn ten_thousand_malformed_frames_leave_memory_and_other_connections_as_they_were
     halfway.send_bytes(&whole[9..]).unwrap();
     assert_eq!(wire::response("Metadata", 9, &halfway.next_frame().unwrap()).unwrap().correlation, 77);
     assert_eq!(waiting.next_event(Duration::ZERO).unwrap(), Event::Silent);
-    assert_eq!(produce(&mut client, "t", 1, &three_records())["errorCode"], 0);
+    assert_eq!(produce(&mut client, "idle", 0, &three_records())["errorCode"], 0);
     let result = waiting.receive("Fetch", 16, waits).unwrap();
     assert_eq!(result["responses"][0]["partitions"][0]["errorCode"], 0, "{result}");
 }
