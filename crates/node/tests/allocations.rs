@@ -19,8 +19,8 @@ use milena_testkit::wire;
 use serde_json::{Value, json};
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
-use common::Node;
 use common::requests::create_topic;
+use common::{NO_CHECKPOINTS, Node};
 
 #[global_allocator]
 static MEMORY: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
@@ -33,9 +33,7 @@ const ITERATIONS: usize = 100;
 const ALL_ITERATIONS: usize = WARM_UP + ROUNDS * ITERATIONS;
 /// Maximum average size of an allocation, in bytes.
 const MAX_BYTES: usize = 600;
-/// A checkpoint allocates, and on a slow machine every round would have one.
-const NO_CHECKPOINTS: &str = "replica.high.watermark.checkpoint.interval.ms=3600000";
-/// So does a broker's heartbeat, some 40 times.
+/// A broker's heartbeat allocates some 40 times, and on a slow machine every round would have one.
 const NO_HEARTBEATS: [&str; 2] = ["broker.heartbeat.interval.ms=600000", "broker.session.timeout.ms=3600000"];
 const TIME: i64 = 1_700_000_000_000;
 

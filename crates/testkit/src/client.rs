@@ -162,7 +162,7 @@ impl RawClient {
         let mut at = 0;
         while at < buffer.len() {
             let left = until.saturating_duration_since(Instant::now());
-            // What has arrived is read even after the deadline, which this thread may have slept through.
+            // Buffered bytes are read even after the deadline, because this thread may have been descheduled.
             self.stream.set_read_timeout(Some(left.max(Duration::from_micros(1))))?;
             match self.stream.read(&mut buffer[at..]) {
                 Ok(0) => return Ok(Filled::Closed(at)),

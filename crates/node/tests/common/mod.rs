@@ -182,7 +182,7 @@ fn format_directories(dirs: &[PathBuf]) {
     format(&disk, &options, &mut RealRng, 1_700_000_000_000).unwrap();
 }
 
-/// The setting that keeps a running node from replacing a file that a test copies or compares.
+/// A checkpoint allocates and replaces a file, which disturbs tests that count allocations or read a live directory.
 pub const NO_CHECKPOINTS: &str = "replica.high.watermark.checkpoint.interval.ms=3600000";
 
 /// A field of a process's status file, in bytes.
