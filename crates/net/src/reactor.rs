@@ -105,6 +105,8 @@ impl<S: Service> ReactorSetup<S> {
             }
         };
         acceptors.shutdown().await;
+        // Dropping the set would count as the removal of its listeners, and a sweep would close their connections.
+        let _all_listeners = Arc::clone(&self.all_listeners);
         drop((self, handshakes));
         state.drain(timeout).await;
         loops.shutdown().await;

@@ -35,6 +35,23 @@ fn requests_in_flight_finish_and_idle_connections_end_at_once() {
 }
 
 #[test]
+fn a_sweep_during_the_shutdown_keeps_requests_in_flight() {
+    let stalled_frame_timeout = Duration::from_millis(40);
+    let running = Running::start(NetConfig { reactors: Some(1), stalled_frame_timeout, ..config() });
+    let (mut idle, mut busy) = (running.connect(), running.connect());
+    idle.echo(b"r0");
+    busy.send(&[b"l1"]);
+    running.service.wait_for(&Event::Served(b"l1".to_vec()), 1);
+    let stopping = std::thread::spawn(move || block_on(|| running.server.shutdown(TIMEOUT)));
+    idle.assert_finished();
+    // The reactor sweeps several times per timeout.
+    std::thread::sleep(5 * stalled_frame_timeout);
+    running.service.open(b'1');
+    assert_eq!(busy.receive(), b"l1");
+    stopping.join().unwrap();
+}
+
+#[test]
 fn requests_in_flight_are_dropped_after_the_timeout() {
     let running = Running::start(config());
     let mut busy = running.connect();
