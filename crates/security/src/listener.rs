@@ -13,6 +13,9 @@ use crate::sasl::{Login, SaslServer, ScramLookup};
 use crate::store::{KEYSTORE, STORE_KEYS, Stores, TRUSTSTORE};
 use crate::tls::{ServerTls, client_config, trusts_itself};
 
+/// The one reason to reject stores that can end without a change: a certificate may not be valid yet.
+const UNTRUSTED: &str = "the trust store rejects the certificate, so nodes could not connect to each other";
+
 /// The kind of node that a connection goes to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target {
@@ -52,10 +55,11 @@ struct Tls {
     trusts_itself: bool,
 }
 
-/// The input of the last attempt to load the stores.
+/// The last attempt to load the stores.
 struct Source {
     properties: Properties,
     fingerprint: Vec<u8>,
+    should_retry: bool,
 }
 
 impl ListenerSpec {
@@ -101,7 +105,8 @@ impl SecuredListener {
         let sasl = (spec.protocol.sasl && spec.accepts).then(|| SaslServer::new(&properties, &spec.name, credentials));
         let sasl = sasl.transpose()?.map(Arc::new);
         let login = spec.login(&properties, sasl.as_deref());
-        Ok(Self { spec, sasl, login, tls: Mutex::new(tls), source: Mutex::new(Source { properties, fingerprint }) })
+        let source = Mutex::new(Source { properties, fingerprint, should_retry: false });
+        Ok(Self { spec, sasl, login, tls: Mutex::new(tls), source })
     }
 
     /// The TLS configuration for the next accepted connection.
@@ -128,7 +133,7 @@ impl SecuredListener {
         self.load_replacement(&properties).map(drop)
     }
 
-    /// Loads the stores if their settings or files have changed since the last attempt.
+    /// Loads the stores if their settings or files have changed since the last attempt. A retry reports only success.
     pub(crate) fn reload(&self, node: Option<&Properties>) -> Option<Result<(), SecurityError>> {
         let mut source = self.source.lock();
         if let Some(node) = node {
@@ -136,7 +141,12 @@ impl SecuredListener {
         }
         let fingerprint = fingerprint(&source.properties);
         let has_changed = std::mem::replace(&mut source.fingerprint, fingerprint) != source.fingerprint;
-        has_changed.then(|| self.load_replacement(&source.properties).map(|tls| *self.tls.lock() = tls))
+        if !has_changed && !source.should_retry {
+            return None;
+        }
+        let outcome = self.load_replacement(&source.properties).map(|tls| *self.tls.lock() = tls);
+        source.should_retry = outcome.as_ref().is_err_and(|error| error.reason == UNTRUSTED);
+        (has_changed || outcome.is_ok()).then_some(outcome)
     }
 
     /// As in Kafka, new stores must not lock out clients or other nodes.
@@ -152,7 +162,7 @@ impl SecuredListener {
         } else if let Some(name) = lost.filter(|_| !properties.is_true("ssl.allow.san.changes")) {
             format!("the new certificate lacks the name {name} (ssl.allow.san.changes)")
         } else if old.trusts_itself && !new.trusts_itself {
-            "the trust store rejects the certificate, so nodes could not connect to each other".to_owned()
+            UNTRUSTED.to_owned()
         } else {
             return Ok(new);
         };

@@ -16,6 +16,8 @@ type Entry = (ListenerSpec, Result<Arc<SecuredListener>, SecurityError>);
 pub struct NodeSecurity {
     listeners: Mutex<Vec<Entry>>,
     credentials: Arc<Mutex<Option<Box<ScramLookup>>>>,
+    /// The newest settings of a reload, because a listener may be inserted later with older ones. Locked during a reload.
+    latest: Mutex<Option<Properties>>,
 }
 
 impl NodeSecurity {
@@ -102,7 +104,11 @@ impl NodeSecurity {
     /// Loads the stores whose files have changed, or whose settings differ in `properties`. Returns the outcome by
     /// listener. After an error, the listener keeps its stores.
     pub fn reload(&self, properties: Option<&Properties>) -> Vec<(String, Result<(), SecurityError>)> {
-        self.with_tls().filter_map(|(name, listener)| Some((name, listener.reload(properties)?))).collect()
+        let mut latest = self.latest.lock();
+        if properties.is_some() {
+            *latest = properties.cloned();
+        }
+        self.with_tls().filter_map(|(name, listener)| Some((name, listener.reload(latest.as_ref())?))).collect()
     }
 
     /// Fetches the keys for OAUTHBEARER that are due, and returns the failures. It blocks.
