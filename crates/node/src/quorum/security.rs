@@ -7,9 +7,9 @@ use std::time::Duration;
 use milena_config::BrokerConfig;
 use milena_config::dynamic::{is_security, listener_base};
 use milena_controller::with_overrides;
-use milena_metadata::{ConfigResource, Image, Update};
+use milena_metadata::{ConfigMap, ConfigResource, Image, Update};
 use milena_quorum::MetadataLog;
-use milena_runtime::{Env, Task};
+use milena_runtime::{Env, Fatal, Task};
 use milena_security::Properties;
 use milena_security::sasl::{ScramAccount, ScramCredential, ScramName, TokenSecret};
 
@@ -23,7 +23,8 @@ pub(super) struct SecurityUpdater {
     /// The static config.
     config: BrokerConfig,
     has_caught_up: bool,
-    has_dynamic_stores: bool,
+    /// The dynamic TLS and SASL settings that were applied last.
+    dynamic: ConfigMap,
     /// `None` while all listeners are PLAINTEXT. Ends when it is dropped.
     watcher: Option<Task>,
 }
@@ -34,7 +35,7 @@ impl SecurityUpdater {
             env: env.clone(),
             config: config.clone(),
             has_caught_up: false,
-            has_dynamic_stores: false,
+            dynamic: ConfigMap::new(),
             watcher: None,
         };
         if env.security().specs().next().is_none() {
@@ -44,11 +45,14 @@ impl SecurityUpdater {
         let image = log.unconfirmed_image();
         // Nodes must authenticate to each other before they can learn what is committed.
         updater.set_credentials(&image);
-        if let Some(settings) = updater.store_settings(&image) {
-            env.security().restore(&settings).map_err(ControllerTaskError::Stores)?;
-        }
+        updater.restore(&image)?;
         log_warnings(env);
         Ok(updater)
+    }
+
+    fn restore(&mut self, image: &Image) -> Result<(), ControllerTaskError> {
+        let Some(settings) = self.store_settings(image) else { return Ok(()) };
+        self.env.security().restore(&settings).map_err(ControllerTaskError::Stores)
     }
 
     fn watch(&mut self) -> io::Result<()> {
@@ -82,7 +86,12 @@ impl SecurityUpdater {
             }
         }
         self.set_credentials(log.image());
-        if (is_first || updates.iter().any(|it| it.loaded.delta.configs.contains(&own)))
+        // The local log that the node started with may have been empty or behind.
+        if is_first && updates.is_empty() && self.dynamic != self.dynamic_in(log.image()) {
+            if let Err(error) = self.restore(log.image()) {
+                self.env.fatal().report(Fatal::Quorum { reason: error.to_string() });
+            }
+        } else if (is_first || updates.iter().any(|it| it.loaded.delta.configs.contains(&own)))
             && let Some(settings) = self.store_settings(log.image())
         {
             self.env.reload_stores(Some(&settings));
@@ -91,10 +100,17 @@ impl SecurityUpdater {
 
     /// The node's settings, if dynamic ones concern TLS or SASL now or did before. Otherwise this thread reads no store.
     fn store_settings(&mut self, image: &Image) -> Option<Properties> {
+        let had_before = !self.dynamic.is_empty();
+        self.dynamic = self.dynamic_in(image);
+        (had_before || !self.dynamic.is_empty())
+            .then(|| with_overrides(&self.config, image).effective().iter().collect())
+    }
+
+    fn dynamic_in(&self, image: &Image) -> ConfigMap {
         let own = image.configs().get(&ConfigResource::broker(self.config.node_id()));
-        let has_now = own.is_some_and(|own| own.keys().any(|key| is_security(listener_base(key).unwrap_or(key))));
-        let had_before = std::mem::replace(&mut self.has_dynamic_stores, has_now);
-        (has_now || had_before).then(|| with_overrides(&self.config, image).effective().iter().collect())
+        let mut own = own.map(|own| ConfigMap::clone(own)).unwrap_or_default();
+        own.retain(|key, _| is_security(listener_base(key).unwrap_or(key)));
+        own
     }
 
     fn set_credentials(&self, image: &Image) {

@@ -1,8 +1,10 @@
-//! Listeners that are added and removed by the dynamic config.
+//! Listeners that are added, changed and removed by the dynamic config.
 
 use std::io::Read;
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
+
+use serde_json::json;
 
 use super::*;
 
@@ -49,4 +51,32 @@ fn a_secured_listener_is_added_to_a_plaintext_node_and_removed() {
     connection.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
     assert_eq!(connection.read(&mut [0]).unwrap(), 0);
     node.stop();
+}
+
+#[test]
+fn a_start_applies_the_settings_that_its_local_metadata_log_lacks() {
+    let files = Files::new();
+    let [own, controller] = [0; 2].map(|_| format!("127.0.0.1:{}", ports::free()));
+    let shared = format!("controller.quorum.voters=1@{controller}\nlistener.security.protocol.map=L:SSL,C:PLAINTEXT");
+    files.format(1, &format!("{shared}\nprocess.roles=controller\nlisteners=C://{controller}"));
+    files.format(2, &format!("{shared}\nprocess.roles=broker\nlisteners=L://{own}"));
+    let (_controller, broker) = (files.spawn(1), files.spawn(2).ready());
+    let (server, list) = (at(&own), format!("user list {}", files.client("anonymous", "")));
+    let set = |key, value| {
+        let config = json!({"name": format!("listener.name.l.ssl.{key}"), "configOperation": 0, "value": value});
+        let body = json!({"resources": [{"resourceType": 4, "resourceName": "2", "configs": [config]}]});
+        let mut client = RawClient::connect(controller.parse().unwrap()).unwrap();
+        let response = client.call("IncrementalAlterConfigs", 1, &body).unwrap();
+        assert_eq!(response["responses"][0]["errorCode"], 0, "{response}");
+    };
+    expect(&server, &list, 0, "admin");
+    broker.stop();
+
+    set("client.auth", "required");
+    let broker = files.spawn(2).ready();
+    expect(&server, &list, 1, "CertificateRequired");
+    broker.stop();
+
+    set("truststore.location", "missing");
+    files.spawn(2).exits(1, "the dynamic config of this node is invalid: listener.name.l.ssl.truststore.location");
 }
