@@ -1,5 +1,6 @@
 //! Limits shared by connections: total count, count per address, memory and idle time.
 
+use std::io::{ErrorKind, Read};
 use std::time::{Duration, Instant};
 
 use crate::common::{Client, Event, Running, TIMEOUT, bind, config, framed};
@@ -106,18 +107,25 @@ fn idle_connections_are_closed_even_with_a_pending_reply() {
     let running = Running::start(NetConfig { max_idle: Some(Duration::from_millis(40)), ..config() });
     let mut silent = running.connect();
     silent.assert_finished();
-    let mut stalled = running.connect();
-    stalled.send_raw(&framed(b"request")[..6]);
-    stalled.assert_finished();
+    let assert_closed = |frame: &[u8], rest: &[u8], is_half_closed| {
+        let (mut client, served) = (running.connect(), running.service.served());
+        client.send_raw(&[&framed(frame), rest].concat());
+        if is_half_closed {
+            // It may have been closed already.
+            let _ = client.0.shutdown(std::net::Shutdown::Write);
+        }
+        match client.0.read(&mut [0]).map_err(|error| error.kind()) {
+            // Bytes that arrive during the close cause a reset.
+            Err(ErrorKind::ConnectionReset) => assert_eq!(running.service.served(), served),
+            end => assert_eq!(end, Ok(0)),
+        }
+    };
+    assert_closed(b"n", &framed(b"request")[..6], false);
     for request in [b"l1", b"h1"] {
-        let mut waiting = running.connect();
-        waiting.send(&[request]);
-        waiting.assert_finished();
-        let mut half_closed = running.connect();
-        half_closed.send(&[request]);
-        // It may have been closed already.
-        let _ = half_closed.0.shutdown(std::net::Shutdown::Write);
-        half_closed.assert_finished();
+        assert_closed(request, &[], false);
+        assert_closed(request, &[], true);
+    }
+    for request in [b"l1", b"h1"] {
         let mut gone = running.connect();
         gone.send(&[request]);
         drop(gone);
@@ -196,7 +204,7 @@ fn at_the_memory_limit_a_large_unread_reply_closes_its_connection() {
         other.echo(b"r1");
     }
     let mut reply = Vec::new();
-    let _reset_or_end = std::io::Read::read_to_end(&mut holders[0].0, &mut reply);
+    let _reset_or_end = holders[0].0.read_to_end(&mut reply);
     assert!(reply.len() < 64 << 20, "the whole reply came");
 }
 

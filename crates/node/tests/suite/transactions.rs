@@ -223,13 +223,19 @@ fn a_topic_that_is_deleted_holds_up_no_transaction_also_when_there_is_a_new_one_
 
 #[test]
 fn a_timed_out_transaction_is_aborted_and_its_producer_fenced() {
-    let node = Node::start_with(&["transaction.abort.timed.out.transaction.cleanup.interval.ms=20"]);
-    let mut client = node.client();
-    create_topic(&mut client, "t", 1, &[]);
-    init(&mut client);
-    let body = json!({"transactionalId": "x", "transactionTimeoutMs": 500, "producerId": -1, "producerEpoch": -1});
-    let producer = producer(&call_with_retries(&mut client, "InitProducerId", 4, &body));
-    assert_eq!(send(&mut client, 12, producer, 0, 0), 0);
+    let begin = |ms: u64| {
+        let node = Node::start_with(&["transaction.abort.timed.out.transaction.cleanup.interval.ms=20"]);
+        let mut client = node.client();
+        create_topic(&mut client, "t", 1, &[]);
+        init(&mut client);
+        let body = json!({"transactionalId": "x", "transactionTimeoutMs": ms, "producerId": -1, "producerEpoch": -1});
+        let producer = producer(&call_with_retries(&mut client, "InitProducerId", 4, &body));
+        let (sent, error) = (std::time::Instant::now(), send(&mut client, 12, producer, 0, 0));
+        // On a busy machine, the transaction can time out before its record is appended.
+        (sent.elapsed().as_millis() < ms.into()).then_some((node, client, producer, error))
+    };
+    let (_node, mut client, producer, error) = [500, 5000, 50_000].into_iter().find_map(begin).unwrap();
+    assert_eq!(error, 0);
     assert_eq!(wait_complete(&mut client), "CompleteAbort");
     assert_eq!(view(&mut client, 0, 0), (2, 2, vec![0], true));
     assert_eq!(

@@ -207,7 +207,12 @@ fn waiting(cx: &mut Context<'_>, what: &str) -> Result<Value> {
             let correlation = reader.send("Fetch", 12, &body)?;
             let batch = Batch::of(1, cx.t0());
             cx.produce_ok(&topic, 0, &batch)?;
-            let reply = reader.receive("Fetch", 12, correlation)?;
+            let is_late = waited(1000);
+            let mut reply = reader.receive("Fetch", 12, correlation)?;
+            // The fetch may have expired before the record arrived.
+            if is_late {
+                reply = reader.call("Fetch", 12, &body)?;
+            }
             Ok(json!({"reply": cx.names.normal(&reply), "waited": waited(900)}))
         }
     }
