@@ -13,7 +13,7 @@ use crate::sasl::{Login, SaslServer, ScramLookup};
 use crate::store::{KEYSTORE, STORE_KEYS, Stores, TRUSTSTORE};
 use crate::tls::{ServerTls, client_config, trusts_itself};
 
-/// The one reason to reject stores that can end without a change: a certificate may not be valid yet.
+/// The only rejection that is retried, because the certificate may not be valid yet.
 const UNTRUSTED: &str = "the trust store rejects the certificate, so nodes could not connect to each other";
 
 /// The kind of node that a connection goes to.

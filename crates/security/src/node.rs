@@ -35,7 +35,7 @@ impl NodeSecurity {
         SecuredListener::new(spec, properties, lookup).map(Arc::new)
     }
 
-    /// Loads a listener that accepts no connections yet, in place of one with its name.
+    /// Loads a listener in place of one with its name. Open connections keep the old one.
     ///
     /// # Errors
     /// When its settings are invalid. Nothing has changed then.

@@ -107,6 +107,9 @@ fn idle_connections_are_closed_even_with_a_pending_reply() {
     let running = Running::start(NetConfig { max_idle: Some(Duration::from_millis(40)), ..config() });
     let mut silent = running.connect();
     silent.assert_finished();
+    let mut stalled = running.connect();
+    stalled.send_raw(&framed(b"request")[..6]);
+    stalled.assert_gone();
     let assert_closed = |frame: &[u8], rest: &[u8], is_half_closed| {
         let (mut client, served) = (running.connect(), running.service.served());
         client.send_raw(&[&framed(frame), rest].concat());

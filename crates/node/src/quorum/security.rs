@@ -22,6 +22,8 @@ pub(super) struct SecurityUpdater {
     env: Env,
     /// The static config.
     config: BrokerConfig,
+    /// False for the only voter, whose log is complete and whose broker may open listeners before the first round.
+    may_start_behind: bool,
     has_caught_up: bool,
     /// The dynamic TLS and SASL settings that were applied last.
     dynamic: ConfigMap,
@@ -34,6 +36,7 @@ impl SecurityUpdater {
         let mut updater = Self {
             env: env.clone(),
             config: config.clone(),
+            may_start_behind: !log.is_only_voter(),
             has_caught_up: false,
             dynamic: ConfigMap::new(),
             watcher: None,
@@ -86,8 +89,7 @@ impl SecurityUpdater {
             }
         }
         self.set_credentials(log.image());
-        // The local log that the node started with may have been empty or behind.
-        if is_first && updates.is_empty() && self.dynamic != self.dynamic_in(log.image()) {
+        if is_first && self.may_start_behind && self.dynamic != self.dynamic_in(log.image()) {
             if let Err(error) = self.restore(log.image()) {
                 self.env.fatal().report(Fatal::Quorum { reason: error.to_string() });
             }

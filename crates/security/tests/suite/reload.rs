@@ -55,7 +55,8 @@ fn a_renewed_certificate_is_loaded_once_it_is_valid() {
     let (node, delay) = (node("SSL", Some(Target::Broker), &old), Duration::from_secs(2));
     // The signature of a certificate that is itself in the trust store is not checked.
     let mut der = CertificateDer::from_pem_file(format!("{DATA}ec.crt")).unwrap().to_vec();
-    let not_before = (jiff::Timestamp::now() + delay).strftime("%y%m%d%H%M%SZ").to_string();
+    let valid_from = jiff::Timestamp::now() + delay;
+    let not_before = valid_from.strftime("%y%m%d%H%M%SZ").to_string();
     let at = der.windows(not_before.len()).position(|time| time == b"200101000000Z").unwrap();
     der[at..][..not_before.len()].copy_from_slice(not_before.as_bytes());
     let pem = format!("-----BEGIN CERTIFICATE----- {} -----END CERTIFICATE-----", BASE64_STANDARD.encode(der));
@@ -63,6 +64,7 @@ fn a_renewed_certificate_is_loaded_once_it_is_valid() {
         format!("ssl.keystore.key=<ec.key|ssl.keystore.certificate.chain={pem}|ssl.truststore.certificates={pem}");
 
     let mut outcomes = node.reload(Some(&properties(&new)));
+    assert!(outcomes[0].1.is_err() || jiff::Timestamp::now().as_second() >= valid_from.as_second());
     std::thread::sleep(delay);
     outcomes.extend(node.reload(None));
     assert_eq!(outcomes.last(), Some(&("L".to_owned(), Ok(()))));
