@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_config::BrokerConfig;
+use milena_isr::{AlterPartitionOutcome, IsrProposal};
 use milena_metadata::LeaderRecoveryState;
 use milena_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use milena_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse, alter_partition_response};
@@ -13,7 +14,6 @@ use milena_protocol::{ErrorCode, Uuid};
 use milena_replica::millis::millis;
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Replicas;
-use milena_replication::{AlterPartitionOutcome, IsrProposal};
 use milena_runtime::{Env, Task};
 use milena_types::{BrokerEpoch, BrokerId, PartitionEpoch};
 use parking_lot::Mutex;

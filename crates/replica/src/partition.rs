@@ -19,11 +19,11 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicUsize,
 
 use arc_swap::{ArcSwap, Guard};
 use milena_io::FileOwner;
+use milena_isr::ReplicaState;
+pub use milena_isr::{CommitTicket, Leadership};
 use milena_log::{Appended, Checkpoint, Log, LogError, ProducerAppendError, TxnMarker};
 use milena_log::{VerificationGuard, VerificationStart};
 use milena_protocol::{ErrorCode, Uuid};
-use milena_replication::ReplicaState;
-pub use milena_replication::{CommitTicket, Leadership};
 use milena_types::{AtomicOffset, BrokerId, LeaderEpoch, Offset};
 use parking_lot::{Mutex, MutexGuard};
 

@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicI16, Ordering};
 use std::time::Duration;
 
 use milena_config::BrokerConfig;
+use milena_isr::ReplicationQuota;
 use milena_metadata::{Endpoint, MetadataVersion};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::fetch_request::ReplicaState;
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use milena_protocol::messages::{FetchRequest, ListOffsetsRequest};
-use milena_replication::ReplicationQuota;
 use milena_rpc::{Peer, Response, RpcError};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 use tokio::time::{Instant, sleep, timeout_at};

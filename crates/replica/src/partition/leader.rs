@@ -1,11 +1,11 @@
-//! A leader's followers and ISR. `milena_replication` decides; this module moves the high watermark accordingly.
+//! A leader's followers and ISR. `milena_isr` decides; this module moves the high watermark accordingly.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use milena_isr::{AlterPartitionOutcome, FollowerFetch, IsrProposal, Leader, LogOffsets};
 use milena_log::{EpochEnd, Log};
 use milena_protocol::ErrorCode;
-use milena_replication::{AlterPartitionOutcome, FollowerFetch, IsrProposal, Leader, LogOffsets};
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 
 use super::{Interest, Partition};

@@ -1,11 +1,11 @@
-//! Whether this broker leads a partition, and in which epoch. `milena_replication` decides; this module applies the
+//! Whether this broker leads a partition, and in which epoch. `milena_isr` decides; this module applies the
 //! decision to the log and publishes it to readers.
 
 use std::sync::atomic::Ordering;
 
+use milena_isr::{CommitTicket, Leadership, Transition};
 use milena_log::{EpochEnd, Log, LogError};
 use milena_protocol::ErrorCode;
-use milena_replication::{CommitTicket, Leadership, Transition};
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 
 use super::Partition;

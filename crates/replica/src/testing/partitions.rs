@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use milena_config::{BrokerConfig, Settings};
 use milena_io::SimDisk;
+use milena_isr::FollowerFetch;
 use milena_log::{Log, LogDirectory, OpenParams};
 use milena_records::BatchBuilder;
-use milena_replication::FollowerFetch;
 use milena_runtime::{Env, FatalErrors};
 use milena_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 

@@ -22,10 +22,10 @@ use std::time::Duration;
 
 use milena_api::{Api, Call, Handler, ListenerKind, OwnedRequest, RequestError, later};
 use milena_io::Clock;
+use milena_isr::ReplicationQuota;
 use milena_metrics::{Collector, Exposition};
 use milena_net::{Outgoing, Replies, Reply};
 use milena_protocol::ApiKey;
-use milena_replication::ReplicationQuota;
 use milena_runtime::ThreadPool;
 
 use crate::guarded::{GuardedEnv, GuardedMetadata, GuardedReplicas};

@@ -1,9 +1,9 @@
 //! What a leader does for a follower's Fetch besides reading: it records the follower's progress, and throttles it.
 
 use milena_acl::{Authorized, kind};
+use milena_isr::FollowerFetch;
 use milena_protocol::ErrorCode;
 use milena_replica::partition::Partition;
-use milena_replication::FollowerFetch;
 use milena_types::{BrokerEpoch, BrokerId};
 
 use super::FetchState;

@@ -5,6 +5,7 @@ use std::task::{Context, Waker};
 
 use milena_api::Session;
 use milena_config::effect::RACK_AWARE_SELECTOR;
+use milena_isr::Leadership;
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use milena_protocol::messages::fetch_response::FetchResponse;
 use milena_protocol::{ErrorCode, Message, MetadataRecord, Reader, Request, Writer};
@@ -12,7 +13,6 @@ use milena_replica::partition::Partition;
 use milena_replica::replicas::Replicas;
 use milena_replica::testing::image::{self, LISTENER};
 use milena_replica::testing::partitions::{EPOCH, append, led_by, settings, topic};
-use milena_replication::Leadership;
 use milena_runtime::Env;
 use milena_types::{BrokerId, Offset};
 
