@@ -9,9 +9,9 @@ use futures_util::{StreamExt, stream};
 use milena_client::admin::{GroupListing, OffsetSpec};
 use milena_client::{Admin, Topic, TopicPartition};
 use milena_http::StatusCode;
-use milena_inspect::doctor::{self, Findings};
-use milena_inspect::groups::{self, PartitionLag};
-use milena_inspect::offsets;
+use milena_operations::doctor::{self, Findings};
+use milena_operations::groups::{self, PartitionLag};
+use milena_operations::offsets;
 
 use crate::error::{PageError, Result};
 

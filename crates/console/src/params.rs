@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use jiff::Timestamp;
 use jiff::tz::Offset;
-use milena_inspect::time::Position;
+use milena_operations::time::Position;
 
 use crate::error::{PageError, Result};
 

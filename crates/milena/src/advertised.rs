@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use milena_client::ClientBuilder;
-use milena_inspect::{abbreviate, doctor};
+use milena_operations::{abbreviate, doctor};
 
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -108,7 +108,7 @@ fn check_complete(mut incomplete: Vec<String>) -> Result<()> {
     incomplete.sort();
     incomplete.dedup();
     let advice = crate::advertised::diagnosis().unwrap_or_else(|| "`milena offsets TOPIC` shows the cause.".to_owned());
-    let message = format!("some offsets are unavailable in {}", milena_inspect::abbreviate(incomplete));
+    let message = format!("some offsets are unavailable in {}", milena_operations::abbreviate(incomplete));
     Err(failure::Multiple(vec![message, format!("  {advice}")]).into())
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use milena_client::{Admin, Client, ClientBuilder, Error, Target};
 use milena_config::{properties, providers};
-use milena_inspect::units::config_value;
+use milena_operations::units::config_value;
 use milena_schema::Registry;
 
 use crate::failure::usage;

@@ -12,9 +12,9 @@ use std::io;
 
 use milena_client::Error;
 use milena_format::DirectoryError;
-use milena_inspect::cluster_state::UnknownNode;
 use milena_log::LogError;
 use milena_node::NodeError;
+use milena_operations::cluster_state::UnknownNode;
 use milena_protocol::ErrorCode;
 use milena_schema::SchemaError;
 

@@ -4,7 +4,7 @@ use askama::Template;
 use milena_client::Topic;
 use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource};
 use milena_http::Response;
-use milena_inspect::units;
+use milena_operations::units;
 
 use crate::context::{Context, redirect};
 use crate::error::{PageError, Result, single};

@@ -7,7 +7,7 @@ use askama::Template;
 use milena_client::TopicPartition;
 use milena_client::admin::{GroupDescription, GroupListing};
 use milena_http::Response;
-use milena_inspect::groups::{self, PartitionLag};
+use milena_operations::groups::{self, PartitionLag};
 
 use crate::chart::{Chart, Line};
 use crate::cluster::total_lag;

@@ -9,7 +9,7 @@ use askama::Template;
 use milena_client::admin::OffsetSpec;
 use milena_client::{Topic, TopicPartition};
 use milena_http::Response;
-use milena_inspect::time::Position;
+use milena_operations::time::Position;
 
 use super::partition::named_partition;
 use crate::cluster::PerPartition;

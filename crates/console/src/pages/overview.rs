@@ -8,8 +8,8 @@ use askama::Template;
 use milena_client::admin::{AclOperation, BrokerDescription, QuorumDescription};
 use milena_client::{Partition, Target};
 use milena_http::Response;
-use milena_inspect::cluster_state::with_fenced;
-use milena_inspect::doctor::{Finding, Level};
+use milena_operations::cluster_state::with_fenced;
+use milena_operations::doctor::{Finding, Level};
 use milena_protocol::messages::DescribeClusterRequest;
 
 use super::topics::{TopicRow, topic_rows};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use askama::Template;
 use milena_client::{Partition, Target, Topic, TopicPartition, check};
 use milena_http::Response;
-use milena_inspect::groups::PartitionLag;
+use milena_operations::groups::PartitionLag;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 

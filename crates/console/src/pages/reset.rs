@@ -6,8 +6,8 @@ use askama::Template;
 use milena_client::TopicPartition;
 use milena_client::admin::GroupDescription;
 use milena_http::Response;
-use milena_inspect::reset::{self, ResetTarget};
-use milena_inspect::{abbreviate, groups};
+use milena_operations::reset::{self, ResetTarget};
+use milena_operations::{abbreviate, groups};
 
 use super::groups::named_group;
 use crate::cluster::PerPartition;

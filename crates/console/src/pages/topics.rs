@@ -9,7 +9,7 @@ use askama::Template;
 use milena_client::admin::{NewTopic, OffsetSpec};
 use milena_client::{Partition, Topic, TopicPartition};
 use milena_http::Response;
-use milena_inspect::units;
+use milena_operations::units;
 
 use crate::chart::Line;
 use crate::cluster::{GroupOffsets, optional, topic_sum, total_lag};

@@ -3,7 +3,7 @@
 use askama::Template;
 use milena_client::admin::{TransactionDescription, TransactionFilter, TransactionListing};
 use milena_http::Response;
-use milena_inspect::time::now_ms;
+use milena_operations::time::now_ms;
 
 use super::groups::by_topic;
 use crate::context::{Context, Pager, redirect};

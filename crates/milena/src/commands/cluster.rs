@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use milena_client::Admin;
-use milena_inspect::cluster_state::{active_controller, with_fenced};
+use milena_operations::cluster_state::{active_controller, with_fenced};
 use milena_protocol::api_info;
 use serde_json::{Value, json};
 

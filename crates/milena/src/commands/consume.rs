@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use milena_client::admin::OffsetSpec;
 use milena_client::{Client, Consumer, Error, SeekTo, TopicPartition};
-use milena_inspect::time::Position;
+use milena_operations::time::Position;
 use milena_protocol::ErrorCode;
 
 use crate::connect::{self, Connection, Properties, run_client};

@@ -9,8 +9,8 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use console::{Color, style};
-use milena_inspect::cluster_state::ClusterState;
-use milena_inspect::doctor::{self, Finding, Findings, Level};
+use milena_operations::cluster_state::ClusterState;
+use milena_operations::doctor::{self, Finding, Findings, Level};
 use serde_json::json;
 
 use crate::connect;
@@ -89,7 +89,7 @@ fn lines(findings: &Findings, colours: bool) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use milena_inspect::doctor::check_disk_space;
+    use milena_operations::doctor::check_disk_space;
 
     use super::*;
 

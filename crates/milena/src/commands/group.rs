@@ -6,10 +6,10 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use milena_client::Admin;
 use milena_client::admin::{GroupDescription, OffsetSpec, TopicPartition};
-use milena_inspect::groups::{self, PartitionLag, SHARE};
-use milena_inspect::reset::{self, ResetTarget};
-use milena_inspect::time::{self, Position};
 use milena_log::counted;
+use milena_operations::groups::{self, PartitionLag, SHARE};
+use milena_operations::reset::{self, ResetTarget};
+use milena_operations::time::{self, Position};
 use milena_protocol::ErrorCode;
 use serde_json::{Value, json};
 

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use milena_client::Admin;
 use milena_client::admin::{ListedOffset, OffsetSpec, Outcomes, TopicPartition};
-use milena_inspect::{offsets, time};
+use milena_operations::{offsets, time};
 use milena_protocol::ErrorCode;
 use serde_json::json;
 

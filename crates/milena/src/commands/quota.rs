@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use milena_client::Admin;
 use milena_client::admin::QuotaEntity;
-use milena_inspect::units::config_value;
+use milena_operations::units::config_value;
 use serde_json::json;
 
 use super::ItemResults;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use milena_client::Admin;
-use milena_inspect::time;
+use milena_operations::time;
 use serde_json::json;
 
 use self::sample::Sample;

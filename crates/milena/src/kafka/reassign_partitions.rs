@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use milena_client::Admin;
 use milena_client::admin::{Outcomes, Reassignment, TopicPartition};
-use milena_inspect::throttle::Assignment;
+use milena_operations::throttle::Assignment;
 use milena_protocol::ErrorCode;
 
 use self::plan::Plan;

@@ -32,7 +32,7 @@ fn from_and_until_select_a_range() {
 fn until_waits_for_a_future_position() {
     let server = server();
     topic(&server, "t", 1, "a\n");
-    let later = milena_inspect::time::now_ms() + 1_800_000;
+    let later = milena_operations::time::now_ms() + 1_800_000;
     let consumers = ["2".to_owned(), format!("@{later}")].map(|until| {
         let mut consumer = command(&server, &format!("consume t --from 0 --until {until}")).spawn().unwrap();
         assert_eq!(lines(&mut consumer, 1), ["a"]);

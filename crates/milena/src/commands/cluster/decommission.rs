@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use milena_client::{Admin, Error};
-use milena_inspect::cluster_state::{ClusterState, UPGRADE_QUORUM, is_static};
-use milena_inspect::throttle::broker;
+use milena_operations::cluster_state::{ClusterState, UPGRADE_QUORUM, is_static};
+use milena_operations::throttle::broker;
 use milena_protocol::{ErrorCode, Uuid};
 use serde_json::json;
 
@@ -153,7 +153,7 @@ fn ignore(outcome: Result<(), Error>, codes: &[ErrorCode]) -> Result<(), Error> 
 
 #[cfg(test)]
 mod tests {
-    use milena_inspect::cluster_state::fixtures::cluster;
+    use milena_operations::cluster_state::fixtures::cluster;
 
     use super::*;
 

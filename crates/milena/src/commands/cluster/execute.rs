@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use milena_client::admin::{ElectionType, Reassignment, TopicPartition};
 use milena_client::{Admin, Error};
-use milena_inspect::abbreviate;
-use milena_inspect::cluster_state::{partitions, topics, unless_deleted};
-use milena_inspect::throttle::{self, Assignment, Throttled};
+use milena_operations::abbreviate;
+use milena_operations::cluster_state::{partitions, topics, unless_deleted};
+use milena_operations::throttle::{self, Assignment, Throttled};
 use milena_protocol::ErrorCode;
 use tokio::time::sleep;
 

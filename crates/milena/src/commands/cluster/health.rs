@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use milena_client::Admin;
 use milena_client::admin::{Reassignment, TopicPartition};
-use milena_inspect::abbreviate;
-use milena_inspect::cluster_state::ClusterState;
+use milena_operations::abbreviate;
+use milena_operations::cluster_state::ClusterState;
 use serde::Serialize;
 use serde_json::json;
 
@@ -143,7 +143,7 @@ impl Health {
 
 #[cfg(test)]
 mod tests {
-    use milena_inspect::cluster_state::fixtures::{cluster, topic};
+    use milena_operations::cluster_state::fixtures::{cluster, topic};
 
     use super::*;
 

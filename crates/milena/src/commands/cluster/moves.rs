@@ -6,10 +6,10 @@ use anyhow::{Context, Result, ensure};
 use indicatif::HumanBytes;
 use milena_client::Admin;
 use milena_client::admin::{Reassignment, TopicPartition};
-use milena_inspect::abbreviate;
-use milena_inspect::cluster_state::ClusterState;
-use milena_inspect::throttle::Assignment;
 use milena_log::counted;
+use milena_operations::abbreviate;
+use milena_operations::cluster_state::ClusterState;
+use milena_operations::throttle::Assignment;
 use serde_json::{Value, json};
 
 use super::plan::{Brokers, Goal, plan};

@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_client::admin::TopicPartition;
-use milena_inspect::throttle::Assignment;
+use milena_operations::throttle::Assignment;
 
 /// How many partitions are compared for one move.
 const MAX_CANDIDATES: usize = 128;

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use milena_client::{ConsumerRecord, ConsumerRecords};
-use milena_inspect::time;
+use milena_operations::time;
 use serde_json::{Value, json};
 
 use crate::failure::usage;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use milena_client::admin::OffsetSpec;
 use milena_client::{Admin, Consumer, ConsumerRecords, TopicPartition};
-use milena_inspect::time::{Position, now_ms};
+use milena_operations::time::{Position, now_ms};
 
 use super::{Arguments, EndOffsets};
 use crate::settings::warn;

@@ -7,11 +7,11 @@ use anyhow::Result;
 use milena::local_cluster::{node_count, node_dir};
 use milena_config::BrokerConfig;
 use milena_format::Info;
-use milena_inspect::abbreviate;
-use milena_inspect::doctor::{Findings, Level, check_disk_space};
 use milena_io::{Disk, RealDisk};
 use milena_log::{DirKind, PartitionDirName};
 use milena_node::check_supported;
+use milena_operations::abbreviate;
+use milena_operations::doctor::{Findings, Level, check_disk_space};
 use rustix::fs::{Access, access, statvfs};
 use rustix::process::{Resource, getrlimit};
 

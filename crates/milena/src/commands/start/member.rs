@@ -10,8 +10,8 @@ use milena_client::Error;
 use milena_client::admin::QuorumDescription;
 use milena_config::{BrokerConfig, Settings};
 use milena_format::QuorumMode;
-use milena_inspect::cluster_state::{UPGRADE_QUORUM, is_caught_up, is_static};
 use milena_node::{NodeError, controller_listener};
+use milena_operations::cluster_state::{UPGRADE_QUORUM, is_caught_up, is_static};
 use milena_protocol::ErrorCode;
 
 use super::{host_and_port, print_line};

@@ -6,8 +6,8 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use milena_client::admin::{GroupListing, OffsetSpec};
 use milena_client::{Admin, TopicPartition};
-use milena_inspect::groups::{self, PartitionLag};
-use milena_inspect::{offsets, time};
+use milena_operations::groups::{self, PartitionLag};
+use milena_operations::{offsets, time};
 use serde_json::json;
 
 use crate::output::Table;

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use milena_client::Admin;
 use milena_client::admin::{CommittedOffset, OffsetSpec, TopicPartition};
-use milena_inspect::reset::{self, ResetTarget};
-use milena_inspect::{ParseError, time};
+use milena_operations::reset::{self, ResetTarget};
+use milena_operations::{ParseError, time};
 use milena_protocol::ErrorCode;
 
 use super::super::options::Options;
@@ -119,7 +119,7 @@ async fn plan_group(
 
 /// The committed offsets of a consumer or Streams group.
 pub async fn committed(admin: &Admin, group: &str) -> Result<BTreeMap<TopicPartition, i64>, ToolError> {
-    Ok(milena_inspect::groups::committed(admin, group, "consumer").await?)
+    Ok(milena_operations::groups::committed(admin, group, "consumer").await?)
 }
 
 /// The new offsets of partitions in which a group has these `current` offsets.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use milena_client::Admin;
 use milena_client::admin::{ConfigChange, ConfigResource, Reassignment};
-use milena_inspect::throttle::{RATES, REPLICAS, broker, deletions, moves, settings};
+use milena_operations::throttle::{RATES, REPLICAS, broker, deletions, moves, settings};
 
 use super::plan::{Moves, Plan};
 use super::{Assignment, ToolError, commas};
