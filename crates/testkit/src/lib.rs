@@ -11,6 +11,7 @@ pub mod differential;
 pub mod hostile;
 pub mod oracle;
 pub mod ports;
+pub mod requests;
 pub mod scrape;
 pub mod server;
 pub mod wire;
