@@ -14,6 +14,7 @@ pub mod ports;
 pub mod requests;
 pub mod scrape;
 pub mod server;
+pub mod wait;
 pub mod wire;
 
 /// The multiplier for test iterations: `MILENA_ROUNDS`, 1 by default.
