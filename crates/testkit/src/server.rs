@@ -2,7 +2,7 @@
 //! restarted on the same directory. Its output goes to a file that is kept when a test fails.
 
 mod options;
-mod process;
+pub mod process;
 
 use std::fs::File;
 use std::io::Write;
