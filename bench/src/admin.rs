@@ -173,7 +173,7 @@ impl Admin {
         })
     }
 
-    /// Waits until every partition answers a Fetch: Metadata may name a leader before it leads.
+    /// Waits until every partition serves a Fetch: Metadata may name a leader before it leads.
     pub(crate) fn wait_for_leader(&mut self, version: i16, topic: &Topic) -> Result<()> {
         retry(POLL_INTERVAL, || self.end_offsets(version, topic, &[]).map(drop))
     }
@@ -214,7 +214,7 @@ pub(crate) fn retry<T>(interval: Duration, mut attempt: impl FnMut() -> Result<T
     }
 }
 
-/// Whether the server at `addr` answers an ApiVersions request right now.
+/// Whether the server at `addr` responds to an ApiVersions request right now.
 pub(crate) fn is_up(addr: SocketAddr) -> bool {
     Admin::connect(addr).and_then(|mut admin| admin.versions(false)).is_ok()
 }

@@ -39,7 +39,7 @@ impl Caller {
         Self::with(vec![frame], depth, false)
     }
 
-    /// Repeats `frames`, each after the answer to the one before, with a new connection every time.
+    /// Repeats `frames`, each after the response to the previous one, with a new connection every time.
     pub(crate) fn reconnecting(frames: Vec<Vec<u8>>) -> Self {
         Self::with(frames, 1, true)
     }

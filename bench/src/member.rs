@@ -1,5 +1,5 @@
 //! The role of a member of a classic group: it joins, gets its assignment, and is heard of at fixed times. The leader begins
-//! another rebalance now and then. A heartbeat that is not answered before the next one is due ends the run.
+//! another rebalance now and then. A heartbeat that has no response before the next one is due ends the run.
 
 use anyhow::{Result, bail, ensure};
 
@@ -179,7 +179,7 @@ impl Role for Member {
         }
     }
 
-    /// A JoinGroup may wait for members that have stopped; nobody waits for its answer in the end.
+    /// A JoinGroup may wait for members that have stopped; the run ends without its response.
     fn in_flight(&self) -> usize {
         usize::from(self.waits_since.is_some() && self.stage == Stage::Beats)
     }

@@ -126,7 +126,7 @@ pub(crate) fn catch_up(target: &Target, bytes: u64, measured: &Measured) -> Valu
     Value::Object(common(target, measured, &Work { bytes, ..Work::default() }))
 }
 
-/// The report of `recover`: the new process, and how long it took until it answered and until it served everything, ms.
+/// The report of `recover`: the new process, and how long it took until it responded and until it served everything, ms.
 pub(crate) fn recover(
     target: &Target,
     pid: u32,

@@ -15,7 +15,7 @@ use crate::procstat::{self, Sample};
 /// Longest that a server may take to start.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Starts `command`, times it until the server at `addr` answers ApiVersions, and stops it.
+/// Starts `command`, times it until the server at `addr` responds to ApiVersions, and stops it.
 pub(crate) fn time_start(addr: SocketAddr, settle_s: f64, keep: bool, command: &[String]) -> Result<Value> {
     ensure!(!admin::is_up(addr), "a server already listens at {addr}");
     let started = Instant::now();

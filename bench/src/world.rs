@@ -53,7 +53,7 @@ impl World {
 /// Counters of the steady window.
 #[derive(Default)]
 pub(crate) struct Stats {
-    /// Produce requests answered.
+    /// Produce responses.
     pub produce_requests: u64,
     /// Records acknowledged, or sent where acks is 0.
     pub produced_records: u64,
@@ -67,7 +67,7 @@ pub(crate) struct Stats {
     pub readers: [ReaderStats; ReaderKind::COUNT],
     /// From the intended send time of a batch to its arrival at a tail consumer.
     pub end_to_end: Latency,
-    /// Other requests answered (Metadata, ApiVersions, those of groups).
+    /// Other responses (Metadata, ApiVersions, those of groups).
     pub calls: u64,
     /// From sending such a request to its reply.
     pub call_latency: Latency,
@@ -82,7 +82,7 @@ pub(crate) struct Stats {
 pub(crate) struct Stall {
     /// When the first of them was due, in ns since the run began.
     pub begin: u64,
-    /// When the last of them was answered.
+    /// When the last of them got its response.
     pub end: u64,
 }
 
@@ -96,14 +96,14 @@ const STALL: u64 = 10_000_000;
 const LISTED_STALLS: usize = 20;
 
 impl Stalls {
-    /// Takes in a request; their answers come in the order of time.
-    pub(crate) fn note(&mut self, due: u64, answered: u64) {
-        if answered - due < STALL {
+    /// Records a request. Calls must be in the order of the responses.
+    pub(crate) fn note(&mut self, due: u64, responded: u64) {
+        if responded - due < STALL {
             return;
         }
         match self.0.last_mut().filter(|last| due <= last.end) {
-            Some(last) => *last = Stall { begin: last.begin.min(due), end: answered },
-            None => self.0.push(Stall { begin: due, end: answered }),
+            Some(last) => *last = Stall { begin: last.begin.min(due), end: responded },
+            None => self.0.push(Stall { begin: due, end: responded }),
         }
     }
 
@@ -120,7 +120,7 @@ impl Stalls {
 /// Counters of one kind of reader.
 #[derive(Default)]
 pub(crate) struct ReaderStats {
-    /// Fetch requests answered.
+    /// Fetch responses.
     pub requests: u64,
     /// Of them, those that brought no record.
     pub empty: u64,
@@ -257,8 +257,8 @@ mod tests {
     #[test]
     fn requests_that_wait_at_the_same_time_are_one_stall() {
         let mut stalls = Stalls::default();
-        for (due, answered) in [(0, 9), (100, 130), (110, 131), (131, 145), (150, 155), (200, 210)] {
-            stalls.note(due * 1_000_000, answered * 1_000_000);
+        for (due, responded) in [(0, 9), (100, 130), (110, 131), (131, 145), (150, 155), (200, 210)] {
+            stalls.note(due * 1_000_000, responded * 1_000_000);
         }
         let found: Vec<_> = stalls.longest().map(|s| (s.begin / 1_000_000, s.end / 1_000_000)).collect();
         assert_eq!(found, [(100, 145), (200, 210)]);

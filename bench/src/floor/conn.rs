@@ -29,7 +29,7 @@ impl Pool {
 pub(super) struct WaitingFetch {
     /// A copy of the request.
     pub request: Vec<u8>,
-    /// When it's answered even without data, in ns of the server's clock.
+    /// When it completes even without data, in ns of the server's clock.
     pub deadline: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What the floor answers. It reads requests just far enough to keep a true log.
+//! The baseline server's handlers. They read requests just far enough to keep a true log.
 
 use std::ops::Range;
 
@@ -94,7 +94,7 @@ fn seal(out: &mut [u8], at: usize, elsewhere: usize) {
     out[at..at + 4].copy_from_slice(&len.to_be_bytes());
 }
 
-/// What requests are answered from.
+/// The state from which responses are built.
 pub(super) struct Broker {
     /// The log.
     pub log: Log,
@@ -121,7 +121,7 @@ impl Broker {
         result
     }
 
-    /// Answers the request that fills `buffer` from `start` on.
+    /// Responds to the request that fills `buffer` from `start` on.
     fn respond(&mut self, buffer: &[u8], start: usize, conn: &mut Conn, number: usize) -> Result<()> {
         let mut request = Request::open(&buffer[start..])?;
         let out = &mut conn.out;
@@ -149,7 +149,7 @@ impl Broker {
         Ok(())
     }
 
-    /// Answers the waiting fetch of a connection if there is data for it or its time is up; else
+    /// Completes the waiting fetch of a connection if there is data for it or its time is up; else
     /// makes the connection a follower of its partitions.
     pub(super) fn fetch(&mut self, conn: &mut Conn, number: usize) -> Result<()> {
         let Some(waiting) = conn.fetch.take() else { return Ok(()) };
@@ -171,7 +171,7 @@ impl Broker {
     }
 }
 
-/// Gives each batch its offset, notes where it stands in the buffer, and answers; the request ends
+/// Gives each batch its offset, notes where it stands in the buffer, and responds; the request ends
 /// at `end` of that buffer.
 fn produce(
     mut request: Request<'_>,

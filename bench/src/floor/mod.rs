@@ -1,7 +1,7 @@
 //! The practical floor: one thread, epoll, pooled receive buffers, one vectored write a partition
 //! and one send a connection in each wake-up, sendfile for what is read.
 //!
-//! It keeps a true log and answers truly, so that the load tool's checks hold for it; beyond that
+//! It keeps a true log and responds correctly, so that the load tool's checks hold for it; beyond that
 //! it does nothing a real server must do: no CRC check, no replication, no index on disk, no fsync,
 //! no recovery, no quota, no security, no metric. A server can't well use less CPU than this.
 
@@ -34,7 +34,7 @@ struct Server {
     pool: Pool,
     broker: Broker,
     started: Instant,
-    /// Deadlines of waiting fetches: time in ns, connection. Those answered before stay until due.
+    /// Deadlines of waiting fetches: time in ns, connection. Completed ones stay until due.
     deadlines: BinaryHeap<Reverse<(u64, usize)>>,
     /// Connections with work in this wake-up.
     touched: Vec<usize>,
@@ -176,7 +176,7 @@ impl Server {
         }
     }
 
-    /// Answers fetches, sends, and gives buffers back.
+    /// Completes fetches, sends, and gives buffers back.
     fn finish(&mut self) {
         for number in std::mem::take(&mut self.touched) {
             let Some(conn) = &mut self.conns[number] else { continue };
