@@ -5,9 +5,8 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::Result;
+use milena_system_tests::system;
 use milena_testkit::cache;
-
-use crate::tools;
 
 /// The `nice` value of a build that may use only idle CPU time.
 pub(crate) const LOWEST_PRIORITY: u8 = 19;
@@ -45,7 +44,7 @@ pub(crate) fn target_dir() -> PathBuf {
 
 /// The target triple of this machine.
 pub(crate) fn host() -> Result<String> {
-    tools::output(Command::new("rustc").args(["--print", "host-tuple"]))
+    system::output(Command::new("rustc").args(["--print", "host-tuple"]))
 }
 
 #[cfg(test)]

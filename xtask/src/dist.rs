@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::Result;
+use milena_system_tests::system;
 use milena_testkit::cache;
 
 use crate::cargo::{cargo_at, host, target_dir};
-use crate::tools;
 
 /// The files and directories of the repository that go into the archive, beside the binary.
 const CONTENTS: [&str; 6] = ["LICENSE", "README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "deploy", "docs"];
@@ -31,28 +31,28 @@ pub(crate) fn run() -> Result<()> {
 
 /// Builds the archive. The compiler runs with this `nice` value.
 pub(crate) fn build(priority: u8) -> Result<Archive> {
-    tools::run(&mut cargo_at(priority, &["build", "--quiet", "--locked", "--profile", "dist"]))?;
+    system::run(&mut cargo_at(priority, &["build", "--quiet", "--locked", "--profile", "dist"]))?;
     let name = format!("milena-{}-{}", env!("CARGO_PKG_VERSION"), host()?);
     let staging = tempfile::Builder::new().prefix("milena-dist-").tempdir()?;
     let root = staging.path().join(&name);
     fs::create_dir(&root)?;
     // The line tables are four fifths of the binary. The symbols stay, for backtraces.
-    tools::run(
+    system::run(
         Command::new("strip").args(["-S", "-o"]).arg(root.join("milena")).arg(target_dir().join("dist/milena")),
     )?;
-    tools::run(Command::new("cp").arg("-R").args(CONTENTS).arg(&root).current_dir(cache::repository()))?;
+    system::run(Command::new("cp").arg("-R").args(CONTENTS).arg(&root).current_dir(cache::repository()))?;
 
     let (directory, file) = (target_dir().join("archive"), format!("{name}.tar.gz"));
     let (path, checksum) = (directory.join(&file), directory.join(format!("{file}.sha256")));
     fs::create_dir_all(&directory)?;
-    tools::run(Command::new("tar").arg("-czf").arg(&path).arg(&name).current_dir(staging.path()))?;
-    fs::write(&checksum, tools::output(sha256sum().arg(&file).current_dir(&directory))? + "\n")?;
+    system::run(Command::new("tar").arg("-czf").arg(&path).arg(&name).current_dir(staging.path()))?;
+    fs::write(&checksum, system::output(sha256sum().arg(&file).current_dir(&directory))? + "\n")?;
     Ok(Archive { name, path, checksum })
 }
 
 /// The system's command for SHA-256 checksums. macOS has only `shasum`.
 pub(crate) fn sha256sum() -> Command {
-    if tools::exists("sha256sum") {
+    if system::exists("sha256sum") {
         return Command::new("sha256sum");
     }
     let mut command = Command::new("shasum");

@@ -2,27 +2,25 @@
 
 mod bench;
 mod cargo;
-mod cluster;
-mod compat;
 mod console;
 mod differential;
 mod dist;
-mod files;
 mod memory;
 mod optimize;
 mod oracle;
 mod rounds;
 mod scaling;
 mod scrape;
-mod security;
 mod target;
 mod test;
-mod tools;
 
 use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
+use milena_system_tests::{cluster, compat, files, security};
+
+use target::{Binary, Target};
 
 /// Development commands of Milena.
 #[derive(Parser)]
@@ -37,9 +35,19 @@ enum Command {
     /// Compares CPU time, latency and memory of Milena, Apache Kafka and the baseline server (floor)
     Bench(bench::Args),
     /// Runs a cluster of Kafka and Milena nodes, or test scenarios on it
-    Cluster(cluster::Args),
+    Cluster {
+        #[command(flatten)]
+        args: cluster::Args,
+        #[command(flatten)]
+        binary: Binary,
+    },
     /// Writes and reads with real clients: Java, Python, C, Go, JavaScript
-    Compat(compat::Args),
+    Compat {
+        #[command(flatten)]
+        args: compat::Args,
+        #[command(flatten)]
+        server: Target,
+    },
     /// Measures the web console's list pages with 10,000 topics
     Console(console::Args),
     /// Runs the recorded cases against a server and compares its responses with Apache Kafka's
@@ -47,7 +55,12 @@ enum Command {
     /// Builds the release archive and its checksum in target/archive
     Dist,
     /// Compares the files of Milena and Apache Kafka, and tests crashes and disk failures
-    Files(files::Args),
+    Files {
+        #[command(flatten)]
+        args: files::Args,
+        #[command(flatten)]
+        server: Target,
+    },
     /// Measures Milena's memory per connection, partition, session, member and byte in flight
     Memory,
     /// Builds target/optimized/milena: the dist build, profile-guided by the benchmark loads
@@ -61,7 +74,12 @@ enum Command {
     /// Measures Milena's CPU time per request with one reactor and with several
     Scaling(scaling::Args),
     /// Tests TLS, SASL, ACLs and quotas: recorded cases, real clients, or a cluster with Apache Kafka
-    Security(security::Args),
+    Security {
+        #[command(flatten)]
+        args: security::Args,
+        #[command(flatten)]
+        binary: Binary,
+    },
     /// Measures Milena's CPU time for a scrape of /metrics with 10,000 partitions
     Scrape(scrape::Args),
     /// Runs every kind of test: format, lints, unit tests, comparisons with Apache Kafka, real clients
@@ -81,19 +99,19 @@ fn main() -> ExitCode {
 fn run() -> Result<()> {
     match Cli::parse().command {
         Command::Bench(args) => bench::run(&args),
-        Command::Cluster(args) => cluster::run(&args),
-        Command::Compat(args) => compat::run(&args),
+        Command::Cluster { args, binary } => cluster::run(&args, binary.path()?),
+        Command::Compat { args, server } => compat::run(&args, &server.options()?),
         Command::Console(args) => console::run(&args),
         Command::Differential(args) => differential::run(&args),
         Command::Dist => dist::run(),
-        Command::Files(args) => files::run(&args),
+        Command::Files { args, server } => files::run(&args, &server.options()?),
         Command::Memory => memory::run(),
         Command::Optimize => optimize::run(),
         Command::Oracle(args) => oracle::run(&args),
         Command::Record(args) => differential::record(&args),
         Command::Requests(args) => differential::requests(&args),
         Command::Scaling(args) => scaling::run(&args),
-        Command::Security(args) => security::run(&args),
+        Command::Security { args, binary } => security::run(&args, binary.path()?),
         Command::Scrape(args) => scrape::run(&args),
         Command::Test(args) => test::run(&args),
     }

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use milena_system_tests::system;
 use milena_testkit::server::{Kind, Options};
 
 use crate::bench::{build, figures, load};
 use crate::cargo::{cargo, host, target_dir};
-use crate::tools;
 
 /// The training loads, as kbench arguments. Code that none of them reaches is treated as cold.
 const LOADS: &[&str] = &[
@@ -95,13 +95,13 @@ fn build_with(folder: &Path, flags: &[&str]) -> Result<PathBuf> {
 /// Finds an llvm-profdata of rustc's LLVM version, in the toolchain or on the path. Other versions cannot read the
 /// counts.
 fn profdata() -> Result<PathBuf> {
-    let rustc = tools::output(Command::new("rustc").arg("-vV"))?;
+    let rustc = system::output(Command::new("rustc").arg("-vV"))?;
     let llvm = rustc.split("LLVM version: ").nth(1).and_then(|version| version.split('.').next());
     let version_line = format!("LLVM version {}.", llvm.context("rustc reports no LLVM version")?);
-    let libdir = tools::output(Command::new("rustc").args(["--print", "target-libdir"]))?;
+    let libdir = system::output(Command::new("rustc").args(["--print", "target-libdir"]))?;
     let own = Path::new(&libdir).with_file_name("bin/llvm-profdata");
     let fits = |program: &PathBuf| {
-        tools::output(Command::new(program).arg("--version")).is_ok_and(|text| text.contains(&version_line))
+        system::output(Command::new(program).arg("--version")).is_ok_and(|text| text.contains(&version_line))
     };
     let found = [own, "llvm-profdata".into()].into_iter().find(fits);
     found.with_context(|| format!("no llvm-profdata of {version_line}x: `rustup component add llvm-tools` has it"))

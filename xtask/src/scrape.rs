@@ -5,11 +5,12 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use milena_system_tests::system;
 use milena_testkit::ports;
 use milena_testkit::scrape::{get, sum};
 use milena_testkit::server::{Kind, Options, Server};
 
-use crate::{bench, tools};
+use crate::bench;
 
 const PARTITIONS_PER_TOPIC: usize = 100;
 const SCRAPES: u32 = 20;
@@ -35,7 +36,7 @@ pub(crate) fn start(options: Options) -> Result<(Server, String)> {
 /// Runs one of Milena's commands against its server.
 pub(crate) fn milena(server: &Server, line: &str) -> Result<()> {
     let Kind::Milena(binary) = server.kind() else { unreachable!("only Milena has these metrics") };
-    tools::run(Command::new(binary).args(line.split(' ')).args(["--timeout", "60", "-b", &server.addr().to_string()]))
+    system::run(Command::new(binary).args(line.split(' ')).args(["--timeout", "60", "-b", &server.addr().to_string()]))
 }
 
 /// Prints the figures. Fails above 100 ms.

@@ -19,6 +19,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
+use milena_system_tests::Level;
 use milena_testkit::server::{Kind, Options};
 
 use crate::cargo::target_dir;
@@ -39,17 +40,6 @@ pub(crate) struct Args {
     /// The binary of Milena for the black-box steps, instead of the debug build
     #[arg(long)]
     binary: Option<PathBuf>,
-}
-
-/// How much a run tests. Each level includes the one before.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Level {
-    /// The default, which CI runs.
-    Quick,
-    /// `--full`.
-    Full,
-    /// `MILENA_ROUNDS` above 1.
-    Nightly,
 }
 
 /// The settings that all steps share.

@@ -5,13 +5,13 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
+use milena_system_tests::system;
 use milena_testkit::server::{Options, Server};
 use milena_testkit::{cache, oracle};
 use serde_json::json;
 
 use super::{Args, build_with, milena};
 use crate::rounds::{median, range};
-use crate::tools;
 
 /// A client's name and its command line up to the subcommand.
 type Program = (&'static str, Vec<String>);
@@ -87,12 +87,12 @@ fn programs(repository: &Path) -> Result<Vec<Program>> {
     let example = build_with("dist", &["--package", "milena-client", "--example", "measure"])?.join("examples/measure");
     let sources = repository.join("bench/clients");
     let library = cache::dir().join("measure-librdkafka");
-    tools::need("cc", "gcc")?;
-    tools::need_header("librdkafka/rdkafka.h", "librdkafka-dev")?;
-    tools::run(
+    system::need("cc", "gcc")?;
+    system::need_header("librdkafka/rdkafka.h", "librdkafka-dev")?;
+    system::run(
         Command::new("cc").arg("-O2").arg("-o").arg(&library).arg(sources.join("librdkafka.c")).arg("-lrdkafka"),
     )?;
-    tools::need("java", "openjdk-17-jdk-headless")?;
+    system::need("java", "openjdk-17-jdk-headless")?;
     let class_path = format!("{}/*", oracle::ensure_jars()?.display());
     let java = ["java", "-Xms512m", "-Xmx512m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", &class_path];
     let java = java.iter().map(|text| (*text).to_owned()).chain([sources.join("Measure.java").display().to_string()]);

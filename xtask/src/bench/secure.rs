@@ -1,15 +1,15 @@
 //! `cargo xtask bench --secure`: the cells with TLS, SCRAM, ACLs and a quota.
 
 use anyhow::{Context, Result, ensure};
+use milena_system_tests::security::connection::Connection;
+use milena_system_tests::security::fixtures::Fixtures;
+use milena_system_tests::security::sasl::{SCRAM_512, login};
 use milena_testkit::cache;
 use milena_testkit::cluster::wait_for;
 use milena_testkit::server::{Options, Server};
 use serde_json::json;
 
 use super::{Args, compare_command, kbench, run_comparison, server_options};
-use crate::security::connection::Connection;
-use crate::security::fixtures::Fixtures;
-use crate::security::sasl::{SCRAM_512, login};
 
 /// The prefix of the cells' names, which also names their file in `bench/`, and the listener that they use.
 const GROUPS: [(&str, &str); 2] = [("tls", "TEST"), ("acl", "PLAINTEXT")];

@@ -3,19 +3,19 @@
 use std::process::Command;
 
 use anyhow::Result;
+use milena_system_tests::system;
 use milena_testkit::{cache, oracle};
 
 use super::rust::{cargo_test, count_tests, single};
 use super::{Level, Outcome, Settings, or_skip};
-use crate::tools;
 
 /// Lints and type-checks the scripts.
 pub(super) fn scripts(_: &Settings) -> Result<Outcome> {
-    or_skip(tools::need("node", "nodejs").and_then(|()| tools::need("npm", "npm")))?;
+    or_skip(system::need("node", "nodejs").and_then(|()| system::need("npm", "npm")))?;
     // npm writes next to its package file, so it works on a copy.
     let copy = tempfile::tempdir()?;
-    tools::run(Command::new("cp").arg("-R").arg(cache::repository().join("crates/console/.")).arg(copy.path()))?;
-    or_skip(tools::run(Command::new("npm").args(["ci", "--ignore-scripts"]).current_dir(&copy)))?;
+    system::run(Command::new("cp").arg("-R").arg(cache::repository().join("crates/console/.")).arg(copy.path()))?;
+    or_skip(system::run(Command::new("npm").args(["ci", "--ignore-scripts"]).current_dir(&copy)))?;
     let mut outcome = Outcome::default();
     for tool in ["eslint", "tsc"] {
         outcome.add(single(Command::new(copy.path().join("node_modules/.bin").join(tool)).current_dir(&copy))?);
@@ -25,7 +25,7 @@ pub(super) fn scripts(_: &Settings) -> Result<Outcome> {
 
 /// The console in headless Chromium, and with `--full` against Apache Kafka.
 pub(super) fn run(settings: &Settings) -> Result<Outcome> {
-    or_skip(tools::need("chromedriver", "chromium-driver"))?;
+    or_skip(system::need("chromedriver", "chromium-driver"))?;
     let mut tests = vec!["the_console_works_in_chromium"];
     if settings.level > Level::Quick {
         or_skip(oracle::ensure_jars())?;

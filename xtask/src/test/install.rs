@@ -5,21 +5,22 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
+use milena_system_tests::system;
 use milena_testkit::cache;
 use milena_testkit::server::{Kind, Options};
 
 use super::rust::single;
 use super::{Outcome, Settings, or_skip};
 use crate::cargo::{LOWEST_PRIORITY, cargo_at, target_dir};
-use crate::{dist, tools};
+use crate::dist;
 
 /// Builds the release archive, verifies its checksum, unpacks it outside the repository and runs its binary.
 pub(super) fn dist(_: &Settings) -> Result<Outcome> {
     let archive = dist::build(LOWEST_PRIORITY)?;
     let directory = archive.path.parent().context("the archive is in a directory")?;
-    tools::run(dist::sha256sum().arg("--check").arg(&archive.checksum).current_dir(directory))?;
+    system::run(dist::sha256sum().arg("--check").arg(&archive.checksum).current_dir(directory))?;
     let temp = tempfile::Builder::new().prefix("milena-dist-").tempdir()?;
-    tools::run(Command::new("tar").arg("-xzf").arg(&archive.path).current_dir(temp.path()))?;
+    system::run(Command::new("tar").arg("-xzf").arg(&archive.path).current_dir(temp.path()))?;
     let root = temp.path().join(&archive.name);
     for file in ["LICENSE", "README.md", "docs/install.md"] {
         ensure!(root.join(file).is_file(), "the archive has no {file}");
@@ -29,13 +30,13 @@ pub(super) fn dist(_: &Settings) -> Result<Outcome> {
 
 /// Installs the last commit with `cargo install --git` and runs the binary.
 pub(super) fn from_git(_: &Settings) -> Result<Outcome> {
-    or_skip(tools::run(Command::new("git").args(["rev-parse", "HEAD"]).current_dir(cache::repository())))?;
+    or_skip(system::run(Command::new("git").args(["rev-parse", "HEAD"]).current_dir(cache::repository())))?;
     let temp = tempfile::Builder::new().prefix("milena-install-").tempdir()?;
     let url = format!("file://{}", cache::repository().display());
     let mut command = cargo_at(LOWEST_PRIORITY, &["install", "--quiet", "--locked", "--git", &url, "milena"]);
     // The dependencies of the release build are reused.
     command.arg("--target-dir").arg(target_dir()).arg("--root").arg(temp.path()).current_dir(temp.path());
-    tools::run(&mut command)?;
+    system::run(&mut command)?;
     serve_a_record(&temp.path().join("bin/milena"))
 }
 
@@ -55,11 +56,11 @@ fn serve_a_record(binary: &Path) -> Result<Outcome> {
         command.args(args).args(["--bootstrap-server", &server.addr().to_string()]).current_dir(server.dir());
         command
     };
-    tools::run(&mut milena(&["topic", "create", "greetings"]))?;
+    system::run(&mut milena(&["topic", "create", "greetings"]))?;
     let mut producer = milena(&["produce", "greetings"]).stdin(Stdio::piped()).stdout(Stdio::null()).spawn()?;
     producer.stdin.take().context("standard input is piped")?.write_all(b"hello\n")?;
     ensure!(producer.wait()?.success(), "milena produce failed");
-    let records = tools::output(&mut milena(&["consume", "greetings", "--from", "beginning", "--exit"]))?;
+    let records = system::output(&mut milena(&["consume", "greetings", "--from", "beginning", "--exit"]))?;
     ensure!(records == "hello", "milena consume printed {records:?}");
     ensure!(server.stop()?.success(), "the broker did not shut down cleanly:\n{}", server.log_tail(20));
     Ok(Outcome::passed(1))

@@ -5,11 +5,12 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use milena_system_tests::system;
 use milena_testkit::server::{Kind, Options, Server};
 
 use super::turns::{self, Fixture, LONG, Turn};
 use super::{Outcome, Settings, or_skip};
-use crate::{bench, tools};
+use crate::bench;
 
 /// Number of measured turns.
 const TURNS: u64 = 200;
@@ -63,7 +64,7 @@ pub(super) fn dist(_: &Settings) -> Result<Outcome> {
 }
 
 fn check(profile: &str) -> Result<Outcome> {
-    or_skip(tools::need("valgrind", "valgrind"))?;
+    or_skip(system::need("valgrind", "valgrind"))?;
     let options = Options::new(Kind::Milena(bench::build(profile, "milena")?));
     let mut outcome = Outcome::default();
     for start in turns::FIXTURES {
@@ -113,5 +114,5 @@ fn count(server: &Server, turn: &Turn, dumped: &Path) -> Result<Counted> {
 /// Sends callgrind a command and waits for it to complete.
 fn control(server: &Server, what: &str) -> Result<()> {
     let pid = server.pid().context("the server is running")?.to_string();
-    tools::run(Command::new("callgrind_control").args([what, &pid]))
+    system::run(Command::new("callgrind_control").args([what, &pid]))
 }

@@ -7,13 +7,13 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use milena_system_tests::system;
 use milena_testkit::cluster::Cluster;
 use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options, Server};
 
 use super::servers::kafka_libs;
 use super::{Level, Outcome, Settings, or_skip};
-use crate::tools;
 use kdc::{Kdc, REALMS};
 
 const SERVICE: &str = "kafka/localhost";
@@ -25,7 +25,7 @@ const CREATE: &str = "--create --max-life-time-period -1 --renewer-principal Use
 
 pub(super) fn run(settings: &Settings) -> Result<Outcome> {
     for (program, package) in [("krb5kdc", "krb5-kdc"), ("kadmin.local", "krb5-admin-server"), ("kinit", "krb5-user")] {
-        or_skip(tools::need(program, package))?;
+        or_skip(system::need(program, package))?;
     }
     let suite = Suite { libs: kafka_libs()?, kdc: Kdc::start()?, settings };
     for (name, realm) in [(SERVICE, 0), ("alice", 0), ("carol", 1)] {
@@ -33,7 +33,7 @@ pub(super) fn run(settings: &Settings) -> Result<Outcome> {
     }
     let mut checks = vec![Suite::credentials, Suite::cluster, Suite::handover];
     if settings.level >= Level::Full {
-        or_skip(tools::need("kcat", "kcat").and_then(|()| tools::need_package("libsasl2-modules-gssapi-mit")))?;
+        or_skip(system::need("kcat", "kcat").and_then(|()| system::need_package("libsasl2-modules-gssapi-mit")))?;
         checks.push(Suite::librdkafka);
     }
     let failures: Vec<_> = checks.iter().filter_map(|check| Some(format!("{:#}", check(&suite).err()?))).collect();
@@ -121,7 +121,7 @@ impl Suite<'_> {
     fn java(&self, server: &Server, login: &Login, arguments: &str) -> Result<String> {
         let mut tool = oracle::java(&self.libs, 128);
         tool.args(["-Djava.security.krb5.conf=krb5.conf", "org.apache.kafka.tools.DelegationTokenCommand"]);
-        tools::output(self.connect(tool.args(arguments.split(' ')), server, login)?)
+        system::output(self.connect(tool.args(arguments.split(' ')), server, login)?)
     }
 
     /// Repeats one of Milena's tools, by default `kafka-delegation-tokens`, until its output has `expected`. New keys and

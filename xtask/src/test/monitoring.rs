@@ -6,17 +6,18 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use milena_system_tests::system;
 use milena_testkit::scrape::get;
 use milena_testkit::{cache, ports};
 use serde_json::{Value, json};
 
 use super::{Outcome, Settings, or_skip};
-use crate::{scrape, tools};
+use crate::scrape;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) fn run(settings: &Settings) -> Result<Outcome> {
-    or_skip(tools::need("prometheus", "prometheus").and_then(|()| tools::need("promtool", "promtool")))?;
+    or_skip(system::need("prometheus", "prometheus").and_then(|()| system::need("promtool", "promtool")))?;
     let deploy = cache::repository().join("deploy");
     let (mut server, address) = scrape::start(settings.milena()?)?;
     let prometheus = Prometheus::start(server.dir(), &address, &deploy.join("alerts.yaml"))?;
@@ -86,7 +87,7 @@ impl Prometheus {
             "scrape_configs": [{"job_name": "milena", "static_configs": [{"targets": [target]}]}],
         });
         fs::write(dir.join("prometheus.yml"), config.to_string())?;
-        tools::run(Command::new("promtool").args(["check", "config", "prometheus.yml"]).current_dir(dir))?;
+        system::run(Command::new("promtool").args(["check", "config", "prometheus.yml"]).current_dir(dir))?;
         let address = format!("127.0.0.1:{}", ports::free());
         let child = Command::new("prometheus")
             .args(["--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", "--web.listen-address", &address])

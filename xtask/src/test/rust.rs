@@ -5,12 +5,12 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use anyhow::{Result, ensure};
+use milena_system_tests::system;
 use milena_testkit::cache;
 use serde_json::Value;
 
 use super::{Level, Outcome, Settings, Skip};
 use crate::cargo::{LOWEST_PRIORITY, cargo, cargo_at, target_dir};
-use crate::tools;
 
 /// The `nice` value of the debug build. Most steps wait for it, so it goes before the other builds.
 const DEBUG_BUILD_PRIORITY: u8 = 7;
@@ -80,7 +80,7 @@ fn diagnostics(messages: &str) -> Vec<String> {
 
 /// The build of the README's first command, whose instructions are counted.
 pub(super) fn release(_: &Settings) -> Result<Outcome> {
-    tools::run(&mut cargo_at(LOWEST_PRIORITY, &["build", "--quiet", "--release", "--locked"]))?;
+    system::run(&mut cargo_at(LOWEST_PRIORITY, &["build", "--quiet", "--release", "--locked"]))?;
     let bytes = target_dir().join("release/milena").metadata()?.len();
     ensure!(bytes <= MAX_RELEASE_BYTES, "the binary has {bytes} bytes, the limit is {MAX_RELEASE_BYTES}");
     Ok(Outcome::passed(1))
@@ -115,7 +115,7 @@ pub(super) fn portable(settings: &Settings) -> Result<Outcome> {
 /// Type-checks Milena for macOS, which needs that target's standard library but no linker or SDK.
 pub(super) fn macos(_: &Settings) -> Result<Outcome> {
     const TARGET: &str = "aarch64-apple-darwin";
-    let libdir = tools::output(Command::new("rustc").args(["--print", "target-libdir", "--target", TARGET]))?;
+    let libdir = system::output(Command::new("rustc").args(["--print", "target-libdir", "--target", TARGET]))?;
     if !Path::new(&libdir).exists() {
         return Err(Skip(format!("the target is missing; run `rustup target add {TARGET}`")).into());
     }
@@ -131,7 +131,7 @@ pub(super) fn macos(_: &Settings) -> Result<Outcome> {
 
 /// The reason why the full-disk tests cannot run on this machine, if any.
 pub(super) fn full_disks_unavailable() -> Option<String> {
-    let mounted = tools::run(Command::new("unshare").args(["-Urm", "mount", "-t", "tmpfs", "tmpfs", "/tmp"]));
+    let mounted = system::run(Command::new("unshare").args(["-Urm", "mount", "-t", "tmpfs", "tmpfs", "/tmp"]));
     mounted.err().map(|error| format!("full disks: {error:#}"))
 }
 

@@ -1,13 +1,13 @@
 //! The steps that test TLS, SASL, ACLs and quotas on running servers.
 
 use anyhow::Result;
+use milena_system_tests::cluster::{Implementations, secured};
+use milena_system_tests::security::clients::{self, Client};
+use milena_system_tests::security::{Suite, cases};
 use milena_testkit::differential::runner;
 
 use super::servers::kafka_libs;
 use super::{Level, Outcome, Settings, or_skip};
-use crate::cluster::{Implementations, secured};
-use crate::security::clients::{self, Client};
-use crate::security::{Suite, cases};
 
 /// The recorded security cases, and real clients over SASL_SSL and mutual TLS.
 pub(super) fn single_node(settings: &Settings) -> Result<Outcome> {

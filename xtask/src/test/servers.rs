@@ -4,6 +4,8 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
+use milena_system_tests::cluster::{self, Programs, Summary};
+use milena_system_tests::{compat, files, system};
 use milena_testkit::differential::cases::{self, Case};
 use milena_testkit::differential::{requests, runner};
 use milena_testkit::server::{Kind, Options, Server};
@@ -11,9 +13,6 @@ use milena_testkit::{hostile, oracle};
 
 use super::rust::{cargo_test, count_tests, full_disks_unavailable};
 use super::{Level, Outcome, Settings, or_skip};
-use crate::cluster::scenarios::{self, Plan};
-use crate::cluster::{Implementations, Network, Programs, RUNS};
-use crate::{compat, files, tools};
 
 /// A quick run replays one in this many recorded cases of each area against Apache Kafka.
 const QUICK_CASE_STRIDE: usize = 12;
@@ -24,8 +23,8 @@ const QUICK_CLIENT_TESTS: [&str; 2] = ["cluster::", "consumer::"];
 
 /// The directory of Kafka's jars. The step is skipped if they are unavailable.
 pub(super) fn kafka_libs() -> Result<PathBuf> {
-    let libs = tools::need("java", "openjdk-17-jdk-headless")
-        .and_then(|()| tools::need("mvn", "maven"))
+    let libs = system::need("java", "openjdk-17-jdk-headless")
+        .and_then(|()| system::need("mvn", "maven"))
         .and_then(|()| oracle::ensure_jars());
     or_skip(libs.context("Apache Kafka is unavailable"))
 }
@@ -134,30 +133,8 @@ pub(super) fn cluster(settings: &Settings) -> Result<Outcome> {
     settings.milena()?;
     let programs = or_skip(Programs::install(kafka_libs()?))?;
     programs.build()?;
-    let (mut outcome, level) = (Outcome::default(), settings.level);
-    for run in RUNS.iter().filter(|run| run.level <= level) {
-        let (layout, only) = (run.layout, run.scenarios);
-        if only.contains(&"share")
-            && let Err(error) = tools::need("go", "golang-go")
-        {
-            outcome.skipped.push(format!("share: {error:#}"));
-            continue;
-        }
-        let network = match only.contains(&"partitions").then(|| Network::create(&layout)).transpose() {
-            Ok(network) => network,
-            Err(error) => {
-                outcome.skipped.push(format!("partitions: {error:#}"));
-                continue;
-            }
-        };
-        let kinds = Implementations::new(settings.binary.clone(), run.is_oldest)?;
-        let plan = Plan { kinds: &kinds, layout, network: network.as_ref(), programs: &programs, only, level };
-        outcome.add(match scenarios::run(&plan) {
-            Ok(summary) => Outcome { passed: summary.passed, failures: summary.failures, skipped: Vec::new() },
-            Err(error) => Outcome::failed(format!("{layout:?}: {error:#}")),
-        });
-    }
-    Ok(outcome)
+    let Summary { passed, failures, skipped } = cluster::run_level(&settings.binary, &programs, settings.level)?;
+    Ok(Outcome { passed, failures, skipped })
 }
 
 /// Apache Kafka's tools and broker on the files that Milena wrote, and Milena's on Kafka's.
@@ -165,7 +142,7 @@ pub(super) fn files(settings: &Settings) -> Result<Outcome> {
     let libs = kafka_libs()?;
     let mut parts: Vec<_> = files::PARTS.iter().filter(|part| part.level <= settings.level).collect();
     let mut skipped = Vec::from_iter(full_disks_unavailable());
-    if let Err(error) = tools::need("strace", "strace") {
+    if let Err(error) = system::need("strace", "strace") {
         skipped.extend(parts.extract_if(.., |part| part.needs_strace).map(|part| format!("{}: {error:#}", part.name)));
     }
     Ok(Outcome { passed: files::check(&settings.milena()?, &libs, &parts)?, failures: Vec::new(), skipped })

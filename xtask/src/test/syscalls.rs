@@ -7,12 +7,12 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
+use milena_system_tests::system;
 use milena_testkit::server::Server;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::turns::{self, Fixture, Turn};
 use super::{Outcome, Settings, or_skip};
-use crate::tools;
 
 /// Number of measured turns.
 const TURNS: u64 = 400;
@@ -41,7 +41,7 @@ fn limit(turn: &str) -> u64 {
 
 /// Counts the calls of every turn.
 pub(super) fn run(settings: &Settings) -> Result<Outcome> {
-    or_skip(tools::need("strace", "strace"))?;
+    or_skip(system::need("strace", "strace"))?;
     let mut outcome = Outcome::default();
     for start in turns::FIXTURES {
         outcome.add(check(&start(settings.milena()?)?)?);

@@ -5,10 +5,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use milena_system_tests::system;
 use milena_testkit::ports;
 use tempfile::TempDir;
-
-use crate::tools;
 
 /// The realm of the services, and one whose users it trusts.
 pub(super) const REALMS: [&str; 2] = ["MAIN.TEST", "PARTNER.TEST"];
@@ -67,7 +66,7 @@ impl Kdc {
     }
 
     pub(super) fn run(&self, program: &str, arguments: &str) -> Result<()> {
-        tools::run(self.configure(&mut Command::new(program)).args(arguments.split(' ')))
+        system::run(self.configure(&mut Command::new(program)).args(arguments.split(' ')))
     }
 
     /// Creates a principal that needs pre-authentication, with its keys in the file `keytab`.

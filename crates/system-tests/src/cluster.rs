@@ -1,0 +1,152 @@
+//! `cargo xtask cluster`: runs a cluster of Kafka and Milena nodes, either to operate it by hand or to run test
+//! scenarios on it.
+
+mod checker;
+mod console;
+mod history;
+mod logs;
+mod network;
+mod quorum;
+mod requests;
+mod runs;
+mod scenarios;
+pub mod secured;
+mod workload;
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, ensure};
+use clap::ValueEnum;
+use milena_testkit::cluster::{CONTROLLER_ID, Cluster, Quorum};
+use milena_testkit::oracle;
+use milena_testkit::server::{Kind, Options};
+
+use crate::Level;
+use network::Network;
+pub use runs::run_level;
+use scenarios::Plan;
+pub use scenarios::Summary;
+pub use workload::Programs;
+
+/// Options of `cargo xtask cluster`.
+#[derive(clap::Args)]
+pub struct Args {
+    /// The implementation of each broker. The ids count from 1. Without a value, there is no broker
+    #[arg(long, value_delimiter = ',', num_args = 0..=1, default_value = "kafka,milena,milena")]
+    brokers: Vec<Implementation>,
+    /// The implementation of each controller-only node. The ids count from 100
+    #[arg(long, value_delimiter = ',', default_value = "kafka")]
+    controllers: Vec<Implementation>,
+    /// Give the brokers the controller role, instead of starting controller-only nodes
+    #[arg(long, conflicts_with = "controllers")]
+    combined: bool,
+    /// Format a dynamic quorum instead of a static one
+    #[arg(long)]
+    dynamic: bool,
+    /// Run each node in its own network namespace, for the scenario `partitions`. Needs root and iproute2
+    #[arg(long, requires = "test")]
+    namespaces: bool,
+    /// Use Apache Kafka 3.9 for the Kafka nodes
+    #[arg(long)]
+    oldest_kafka: bool,
+    /// Run these comma-separated scenarios, or all that fit the cluster, and exit
+    #[arg(long, value_name = "SCENARIOS", value_delimiter = ',', num_args = 0..=1, conflicts_with_all = ["dir", "overrides"])]
+    test: Option<Vec<String>>,
+    /// Add random faults to the scenario `faults`
+    #[arg(long, requires = "test")]
+    full: bool,
+    /// Keep the nodes' files in this folder instead of temporary ones
+    #[arg(long)]
+    dir: Option<PathBuf>,
+    /// Settings of all nodes
+    #[arg(long = "override", value_name = "KEY=VALUE")]
+    overrides: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum Implementation {
+    Kafka,
+    Milena,
+}
+
+/// The nodes of a cluster.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Layout<'a> {
+    pub(crate) quorum: Quorum,
+    /// The controller-only nodes. Without any, the brokers are combined nodes.
+    pub(crate) controllers: &'a [Implementation],
+    pub(crate) brokers: &'a [Implementation],
+}
+
+impl Layout<'_> {
+    /// The id and the implementation of each node.
+    fn nodes(&self) -> impl Iterator<Item = (i32, Implementation)> {
+        (1..).zip(self.brokers.iter().copied()).chain((CONTROLLER_ID..).zip(self.controllers.iter().copied()))
+    }
+
+    /// Starts the cluster. `configure` gets the id and the options of each node.
+    fn start(&self, kinds: &Implementations, configure: impl Fn(i32, Options) -> Result<Options>) -> Result<Cluster> {
+        let nodes = self.nodes().map(|(id, implementation)| configure(id, Options::new(kinds.kind(implementation))));
+        let mut brokers = nodes.collect::<Result<Vec<_>>>()?;
+        let controllers = brokers.split_off(self.brokers.len());
+        Cluster::with_quorum(self.quorum, controllers, brokers)
+    }
+}
+
+/// The programs that a node can run.
+pub struct Implementations {
+    kafka: Kind,
+    milena: Kind,
+    /// Whether Kafka has [`oracle::OLDEST_VERSION`].
+    is_oldest: bool,
+}
+
+impl Implementations {
+    /// Fetches Kafka's jars if necessary.
+    pub fn new(binary: PathBuf, is_oldest: bool) -> Result<Self> {
+        let libs = if is_oldest { oracle::ensure_oldest_jars()? } else { oracle::ensure_jars()? };
+        Ok(Self { kafka: Kind::Kafka(libs), milena: Kind::Milena(binary), is_oldest })
+    }
+
+    pub(crate) fn kind(&self, implementation: Implementation) -> Kind {
+        match implementation {
+            Implementation::Kafka => self.kafka.clone(),
+            Implementation::Milena => self.milena.clone(),
+        }
+    }
+}
+
+/// Runs the scenarios, or else commands from standard input until it ends.
+pub fn run(args: &Args, binary: PathBuf) -> Result<()> {
+    let kinds = Implementations::new(binary, args.oldest_kafka)?;
+    let layout = Layout {
+        quorum: if args.dynamic { Quorum::Dynamic } else { Quorum::Static },
+        controllers: if args.combined { &[] } else { &args.controllers },
+        brokers: &args.brokers,
+    };
+    let Some(only) = &args.test else {
+        return console::run(&mut layout.start(&kinds, |id, options| configure(args, id, options))?, &kinds);
+    };
+    let only = &only.iter().map(String::as_str).collect::<Vec<_>>();
+    let network = args.namespaces.then(|| Network::create(&layout)).transpose()?;
+    let programs = Programs::install(oracle::ensure_jars()?)?;
+    if !layout.brokers.is_empty() {
+        programs.build()?;
+    }
+    let level = if args.full { Level::Full } else { Level::Quick };
+    let summary =
+        scenarios::run(&Plan { kinds: &kinds, layout, network: network.as_ref(), programs: &programs, only, level })?;
+    ensure!(summary.failures.is_empty(), "{}", summary.failures.join("\n"));
+    println!("{} passed", summary.passed);
+    Ok(())
+}
+
+fn configure(args: &Args, id: i32, mut options: Options) -> Result<Options> {
+    if let Some(dir) = &args.dir {
+        options = options.dir(&std::path::absolute(dir.join(format!("node-{id}")))?);
+    }
+    args.overrides.iter().try_fold(options, |options, setting| {
+        let (key, value) = setting.split_once('=').with_context(|| format!("{setting} is not KEY=VALUE"))?;
+        Ok(options.set(key, value))
+    })
+}

@@ -1,0 +1,278 @@
+//! Scenarios that run one after the other on one cluster. Brokers 1 and 2 are the two implementations, as are the
+//! controllers 100 and 101, so a scenario compares their responses and replicates in both directions between them.
+
+mod controller_tools;
+mod faults;
+mod leader;
+mod log_dirs;
+mod membership;
+mod metadata_log;
+mod partitions;
+mod reassignment;
+mod recovery;
+mod share;
+mod stage;
+mod streams;
+mod voter_errors;
+mod voters;
+
+use std::time::Instant;
+
+use anyhow::{Result, bail, ensure};
+use milena_testkit::cluster::{CONTROLLER_ID, Cluster, Quorum};
+
+use super::workload::Programs;
+use super::{Implementations, Layout, Network, quorum};
+use crate::Level;
+use stage::{Disturbed, Stage};
+
+/// How often a scenario runs while a stall of the machine breaks its preconditions.
+const MAX_ATTEMPTS: usize = 4;
+
+struct Scenario {
+    name: &'static str,
+    /// Returns a summary, which may be empty.
+    run: fn(&mut Stage) -> Result<String>,
+    /// The brokers that it stops or pauses. If the session of another one expires, a failure is repeated.
+    stops: &'static [i32],
+}
+
+const ALL: &[i32] = &[1, 2, 3];
+
+/// Scenarios that need the same kind of cluster.
+struct Group {
+    needs: &'static str,
+    fits: fn(&Plan<'_>) -> bool,
+    scenarios: &'static [Scenario],
+}
+
+/// All scenarios, in the order in which they run.
+const GROUPS: &[Group] = &[
+    Group {
+        needs: "three brokers and one controller-only node, on loopback",
+        fits: |plan| plan.shape() == (1, 3) && plan.network.is_none(),
+        scenarios: REPLICATION,
+    },
+    Group {
+        needs: "three brokers",
+        fits: |plan| matches!(plan.shape(), (_, 3)),
+        scenarios: &[
+            Scenario { name: "swap", run: faults::swap, stops: ALL },
+            Scenario { name: "faults", run: faults::faults, stops: ALL },
+        ],
+    },
+    // Runs only by name, because it needs Go.
+    Group {
+        needs: "three brokers that support share groups",
+        fits: |plan| matches!(plan.shape(), (_, 3)) && !plan.kinds.is_oldest && plan.only.contains(&"share"),
+        scenarios: &[Scenario { name: "share", run: share::run, stops: ALL }],
+    },
+    Group {
+        needs: "three combined nodes",
+        fits: |plan| plan.shape() == (0, 3),
+        scenarios: &[Scenario { name: "roll", run: faults::roll, stops: ALL }],
+    },
+    // Runs only by name, because it is long.
+    Group {
+        needs: "three brokers that support Streams groups",
+        fits: |plan| matches!(plan.shape(), (_, 3)) && !plan.kinds.is_oldest && plan.only.contains(&"streams"),
+        scenarios: &[Scenario { name: "streams", run: streams::run, stops: ALL }],
+    },
+    Group {
+        needs: "three combined nodes in namespaces",
+        fits: |plan| plan.shape() == (0, 3) && plan.network.is_some(),
+        scenarios: &[Scenario { name: "partitions", run: partitions::run, stops: ALL }],
+    },
+    Group {
+        needs: "three controller-only nodes",
+        fits: |plan| matches!(plan.shape(), (3, _)),
+        scenarios: &[
+            Scenario { name: "voter-errors", run: voter_errors::run, stops: ALL },
+            Scenario { name: "metadata-divergence", run: metadata_log::divergence, stops: ALL },
+        ],
+    },
+    Group {
+        needs: "a static quorum of three controller-only nodes",
+        fits: |plan| matches!(plan.shape(), (3, _)) && plan.layout.quorum == Quorum::Static,
+        scenarios: &[Scenario { name: "kraft-upgrade", run: voters::upgrade, stops: ALL }],
+    },
+    Group {
+        needs: "a dynamic quorum of three controller-only nodes, on loopback",
+        fits: |plan| matches!(plan.shape(), (3, _)) && plan.layout.quorum == Quorum::Dynamic && plan.network.is_none(),
+        scenarios: &[
+            Scenario { name: "voter-changes", run: voters::changes, stops: ALL },
+            Scenario { name: "controller-tools", run: controller_tools::run, stops: ALL },
+            // The scenarios from here on leave changed settings behind.
+            Scenario { name: "auto-join", run: voters::auto_join, stops: ALL },
+            Scenario { name: "update-voter", run: voters::update, stops: ALL },
+            Scenario { name: "metadata-trimming", run: metadata_log::trimming, stops: ALL },
+        ],
+    },
+];
+
+const REPLICATION: &[Scenario] = &[
+    Scenario { name: "leader-hints", run: leader::hints, stops: &[] },
+    Scenario { name: "closest-replica", run: leader::closest_replica, stops: &[] },
+    Scenario { name: "isr", run: leader::isr, stops: &[3] },
+    Scenario { name: "delete-records", run: leader::delete_records, stops: &[3] },
+    Scenario { name: "out-of-range", run: recovery::out_of_range, stops: &[3] },
+    Scenario { name: "compaction", run: recovery::compaction, stops: &[] },
+    Scenario { name: "reassignment", run: reassignment::throttled, stops: &[] },
+    Scenario { name: "divergence", run: recovery::divergence, stops: &[1, 2] },
+    Scenario { name: "controller-restart", run: membership::controller_restart, stops: &[3] },
+    Scenario { name: "log-dir-failure", run: log_dirs::failure, stops: &[2] },
+    Scenario { name: "late-broker", run: membership::late_broker, stops: &[] },
+    Scenario { name: "wrong-cluster-id", run: membership::wrong_cluster_id, stops: &[] },
+    Scenario { name: "duplicate-node-id", run: membership::duplicate_node_id, stops: &[] },
+];
+
+/// The settings of every broker, besides its rack.
+const BROKER_SETTINGS: [(&str, &str); 14] = [
+    ("replica.selector.class", "org.apache.kafka.common.replica.RackAwareReplicaSelector"),
+    ("auto.create.topics.enable", "false"),
+    ("group.consumer.min.heartbeat.interval.ms", "500"),
+    ("group.consumer.heartbeat.interval.ms", "500"),
+    ("group.share.min.heartbeat.interval.ms", "500"),
+    ("group.share.heartbeat.interval.ms", "500"),
+    ("group.share.min.session.timeout.ms", "6000"),
+    ("group.share.session.timeout.ms", "6000"),
+    // Each replica compacts on its own, so the coordinators' topics stay identical only without compaction and pruning.
+    ("log.cleaner.min.compaction.lag.ms", "86400000"),
+    ("share.coordinator.state.topic.prune.interval.ms", "86400000"),
+    ("log.segment.delete.delay.ms", "1000"),
+    ("group.streams.min.heartbeat.interval.ms", "500"),
+    ("group.streams.heartbeat.interval.ms", "500"),
+    (
+        "group.streams.topology.description.plugin.class",
+        "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin",
+    ),
+];
+
+/// What a run of scenarios is made of.
+pub(crate) struct Plan<'a> {
+    pub(crate) kinds: &'a Implementations,
+    pub(crate) layout: Layout<'a>,
+    /// The nodes' namespaces. Without them, the nodes run on loopback.
+    pub(crate) network: Option<&'a Network>,
+    pub(crate) programs: &'a Programs,
+    /// The names of the scenarios; if empty, all that fit the cluster.
+    pub(crate) only: &'a [&'a str],
+    pub(crate) level: Level,
+}
+
+impl Plan<'_> {
+    /// The number of controller-only nodes and of brokers.
+    fn shape(&self) -> (usize, usize) {
+        (self.layout.controllers.len(), self.layout.brokers.len())
+    }
+}
+
+/// The result of a run.
+#[derive(Default)]
+pub struct Summary {
+    /// The number of scenarios that passed.
+    pub passed: usize,
+    /// One message per failure.
+    pub failures: Vec<String>,
+    /// The scenarios that cannot run on this machine, with reasons.
+    pub skipped: Vec<String>,
+}
+
+/// Starts a cluster and runs the scenarios on it.
+pub(crate) fn run(plan: &Plan<'_>) -> Result<Summary> {
+    match plan.network {
+        Some(network) => network.enter(|| run_selected(plan)),
+        None => run_selected(plan),
+    }
+}
+
+fn run_selected(plan: &Plan<'_>) -> Result<Summary> {
+    let scenarios = select(plan)?;
+    println!("        {:?}", plan.layout);
+    let mut stage = Stage { cluster: start_cluster(plan)?, plan, topic: String::new() };
+    let mut summary = Summary::default();
+    for scenario in scenarios {
+        let started = Instant::now();
+        let result = run_undisturbed(scenario, &mut stage);
+        let (name, seconds) = (scenario.name, started.elapsed().as_secs_f64());
+        println!("          {name}: {seconds:.1} s {}", result.as_deref().unwrap_or("FAILED"));
+        match result {
+            Ok(_) => summary.passed += 1,
+            Err(error) => summary.failures.push(format!("{name}: {error:#}")),
+        }
+        summary.failures.extend(stage.crashes().into_iter().map(|crash| format!("{name}: {crash}")));
+        if let Err(error) = stage.restore().and_then(|()| quorum::expect_identical_logs(&stage.cluster)) {
+            summary.failures.push(format!("the cluster did not recover from {name}: {error:#}"));
+            break;
+        }
+    }
+    summary.failures.extend(stage.panics());
+    if !summary.failures.is_empty() {
+        summary.failures.push(stage.cluster.keep());
+    }
+    Ok(summary)
+}
+
+fn select(plan: &Plan<'_>) -> Result<Vec<&'static Scenario>> {
+    let all = || GROUPS.iter().flat_map(|group| group.scenarios.iter().map(move |scenario| (group, scenario)));
+    for name in plan.only {
+        let Some((group, _)) = all().find(|(_, scenario)| scenario.name == *name) else {
+            let names: Vec<_> = all().map(|(_, scenario)| scenario.name).collect();
+            bail!("unknown scenario {name}; the scenarios are {}", names.join(", "));
+        };
+        ensure!((group.fits)(plan), "{name} needs {}", group.needs);
+    }
+    let fitting = all().filter(|(group, _)| (group.fits)(plan)).map(|(_, scenario)| scenario);
+    let selected: Vec<_> =
+        fitting.filter(|scenario| plan.only.is_empty() || plan.only.contains(&scenario.name)).collect();
+    ensure!(!selected.is_empty(), "no scenario fits this cluster; most need three brokers or three controllers");
+    Ok(selected)
+}
+
+fn start_cluster(plan: &Plan<'_>) -> Result<Cluster> {
+    plan.layout.start(plan.kinds, |id, mut options| {
+        // The controller, too, checks group configs against its bounds.
+        options = options.set("group.streams.min.session.timeout.ms", "10000");
+        options = options.set("group.streams.max.session.timeout.ms", "3600000");
+        if id >= CONTROLLER_ID || plan.layout.controllers.is_empty() {
+            // With frequent snapshots, a node that restarts or joins late starts from one.
+            options = options.set("metadata.log.max.record.bytes.between.snapshots", "4096");
+        }
+        if id < CONTROLLER_ID {
+            options = options.log_dirs(2).set("broker.rack", &format!("rack-{id}"));
+            options = BROKER_SETTINGS.into_iter().fold(options, |options, (key, value)| options.set(key, value));
+        }
+        if let Some(network) = plan.network {
+            options = network.place(id, options);
+        }
+        Ok(options)
+    })
+}
+
+/// Runs a scenario, and again on a new topic if it failed because the machine stalled.
+fn run_undisturbed(scenario: &Scenario, stage: &mut Stage<'_>) -> Result<String> {
+    let mut attempt = 1;
+    loop {
+        stage.topic = format!("{}-{attempt}", scenario.name);
+        let expirations = |stage: &Stage<'_>| expired_sessions(&stage.cluster, scenario.stops);
+        let before = expirations(stage);
+        match (scenario.run)(stage) {
+            Err(error) if attempt < MAX_ATTEMPTS && (error.is::<Disturbed>() || expirations(stage) > before) => {
+                let crashes = stage.crashes();
+                ensure!(crashes.is_empty(), "{error:#}\n{}", crashes.join("\n"));
+                println!("          {}: repeated after a stall: {error:#}", scenario.name);
+                stage.restore()?;
+                attempt += 1;
+            }
+            result => return result,
+        }
+    }
+}
+
+/// Counts the expired sessions in the controllers' logs, except for those of the brokers in `stopped`.
+fn expired_sessions(cluster: &Cluster, stopped: &[i32]) -> usize {
+    let log: String = cluster.controller_ids().into_iter().map(|id| cluster.node(id).log()).collect();
+    let names = |line: &str, id| line.contains(&format!("broker {id} ")) || line.contains(&format!("broker={id}"));
+    let is_unplanned = |line: &str| ALL.iter().any(|id| !stopped.contains(id) && names(line, id));
+    log.lines().filter(|line| line.contains("session has timed out") && is_unplanned(line)).count()
+}

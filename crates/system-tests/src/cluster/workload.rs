@@ -1,0 +1,216 @@
+//! Runs the Java and librdkafka clients of `compat/cluster` against a cluster, and collects their history.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{BufRead, BufReader, Write};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use milena_testkit::cluster::{Cluster, wait_for};
+use milena_testkit::{cache, oracle};
+
+use super::checker;
+use super::history::{Entry, Event, RecordId};
+use super::logs;
+use super::requests::Replica;
+use crate::compat::{lint_python, python_with};
+use crate::system;
+
+/// The topics of the coordinators.
+pub(super) const INTERNAL_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
+/// The clients write to three partitions. Each broker leads one.
+const ASSIGNMENT: [&[i32]; 3] = [&[1, 2, 3], &[2, 1, 3], &[3, 2, 1]];
+const LIBRARIES: [&str; 2] = ["java", "librdkafka"];
+/// The producer of the last record of each partition.
+const END_PRODUCER: &str = "end";
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// The client programs, ready to run.
+pub struct Programs {
+    pub(super) libs: PathBuf,
+    classes: tempfile::TempDir,
+    pub(super) python: String,
+}
+
+impl Programs {
+    /// Installs the Python client and its linters.
+    pub fn install(libs: PathBuf) -> Result<Self> {
+        python_with("ruff")?;
+        python_with("mypy")?;
+        Ok(Self { libs, classes: tempfile::tempdir()?, python: python_with("confluent-kafka")? })
+    }
+
+    /// Compiles the Java program with all warnings as errors, and lints and type-checks the Python programs.
+    pub fn build(&self) -> Result<()> {
+        let mut javac = Command::new("javac");
+        javac.args(["-J-XX:TieredStopAtLevel=1", "-Xlint:all", "-Werror", "-cp"]);
+        javac.arg(self.libs.join(format!("kafka-clients-{}.jar", oracle::VERSION)));
+        system::run(javac.arg("-d").arg(self.classes.path()).arg(source("Workload.java")))?;
+        ["workload.py", "share.py"].into_iter().try_for_each(|name| lint_python(&self.python, &source(name)))
+    }
+
+    fn commands(&self) -> [Command; 2] {
+        let mut java = oracle::java(&self.libs, 256);
+        java.arg("-cp").arg(format!("{}/*:{}", self.libs.display(), self.classes.path().display())).arg("Workload");
+        let mut python = Command::new(&self.python);
+        python.arg(source("workload.py"));
+        [java, python]
+    }
+}
+
+pub(super) fn source(name: &str) -> PathBuf {
+    cache::repository().join("compat/cluster").join(name)
+}
+
+/// The running clients. They are killed when this is dropped, and exit when their standard input ends.
+pub(super) struct Workload {
+    topic: String,
+    processes: Vec<Child>,
+    lines: Receiver<String>,
+    history: Vec<Entry>,
+    /// A copy of the history for diagnosis, beside broker 1's log.
+    transcript: File,
+}
+
+impl Workload {
+    /// Creates the topic, starts the clients and waits until all make progress.
+    pub(super) fn start(cluster: &Cluster, programs: &Programs, topic: &str, group_protocol: &str) -> Result<Self> {
+        let configs = [("min.insync.replicas", "2"), ("segment.ms", "10000"), ("retention.ms", "-1")];
+        cluster.create_topic(topic, &ASSIGNMENT, &configs)?;
+        let dir = cluster.node(1).dir();
+        let (sender, lines) = channel();
+        let transcript = File::create(dir.join(format!("{topic}.history")))?;
+        let mut workload =
+            Self { topic: topic.to_owned(), processes: Vec::new(), lines, history: Vec::new(), transcript };
+        for (library, mut command) in LIBRARIES.into_iter().zip(programs.commands()) {
+            command.args([&cluster.bootstrap(), topic, group_protocol]);
+            workload.processes.push(spawn(command, &dir.join(format!("{topic}-{library}.log")), sender.clone())?);
+        }
+        workload.wait_for_progress("at the start")?;
+        Ok(workload)
+    }
+
+    pub(super) fn topic(&self) -> &str {
+        &self.topic
+    }
+
+    /// Waits until each client has completed new work on each partition.
+    pub(super) fn wait_for_progress(&mut self, when: &str) -> Result<()> {
+        while let Ok(line) = self.lines.try_recv() {
+            self.record(&line)?;
+        }
+        // The first event may complete work that began earlier.
+        let goals = per_partition("idempotent").chain(per_partition("consumer")).map(|goal| (goal, 2));
+        // Four commits include an abort.
+        let goals = goals.chain(per_library("transactional").map(|client| ((client, 0), 4)));
+        let waited = self.wait_for_events(goals.collect(), |Entry { client, event }| match event {
+            Event::Ack(at, id) if id.transaction == 0 => Some((client.clone(), at.partition)),
+            Event::CommitOffset(at) if client.ends_with("consumer") => Some((client.clone(), at.partition)),
+            Event::CommitTransaction(_) => Some((client.clone(), 0)),
+            _ => None,
+        });
+        waited.with_context(|| format!("the clients made no progress {when}"))
+    }
+
+    /// Stops the producers, lets the consumers read to the end, and checks the history. Returns a summary.
+    pub(super) fn finish(mut self, cluster: &Cluster) -> Result<String> {
+        for process in &mut self.processes {
+            writeln!(process.stdin.as_mut().context("its input is piped")?, "stop")?;
+        }
+        let producers = per_library("idempotent").chain(per_library("transactional")).map(|client| ((client, 0), 1));
+        self.wait_for_events(producers.collect(), |entry| {
+            (entry.event == Event::Done).then(|| (entry.client.clone(), 0))
+        })
+        .context("the producers did not finish")?;
+        self.write_last_records(cluster)?;
+        let is_last = |Entry { client, event }: &Entry| match event {
+            Event::Read(at, id) if id.producer == END_PRODUCER => Some((client.clone(), at.partition)),
+            _ => None,
+        };
+        self.wait_for_events(per_partition("consumer").map(|goal| (goal, 1)).collect(), is_last)
+            .context("the consumers did not reach the end")?;
+        self.kill();
+        checker::expect_none(&checker::check(&self.history, &logs::settled(cluster, &self.topic)?)?)?;
+        for topic in INTERNAL_TOPICS {
+            checker::expect_none(&checker::check_replicas(&logs::settled(cluster, topic)?, 0)?).context(topic)?;
+        }
+        let count = |is: fn(&Event) -> bool| self.history.iter().filter(|entry| is(&entry.event)).count();
+        let writes = count(|event| matches!(event, Event::Ack(..)));
+        Ok(format!("{writes} writes, {} transactions", count(|event| matches!(event, Event::CommitTransaction(_)))))
+    }
+
+    /// A consumer that reads these records has passed all transactions. A retry writes a new value.
+    fn write_last_records(&self, cluster: &Cluster) -> Result<()> {
+        let mut id = RecordId { producer: END_PRODUCER.to_owned(), transaction: 0, sequence: 0 };
+        (0..ASSIGNMENT.len()).try_for_each(|partition| {
+            wait_for("the last record", || {
+                id.sequence += 1;
+                let broker = cluster.partitions(&self.topic)?[partition].leader;
+                ensure!(broker > 0, "partition {partition} has no leader");
+                Replica { broker, topic: &self.topic, partition }.write(cluster, &id.to_string()).map(drop)
+            })
+        })
+    }
+
+    /// Reads events until each client and partition in `missing` has had that many for which `goal_of` names it.
+    fn wait_for_events(
+        &mut self,
+        mut missing: BTreeMap<(String, usize), u32>,
+        goal_of: impl Fn(&Entry) -> Option<(String, usize)>,
+    ) -> Result<()> {
+        let until = Instant::now() + PROGRESS_TIMEOUT;
+        while !missing.is_empty() {
+            let line = until.checked_duration_since(Instant::now()).and_then(|left| self.lines.recv_timeout(left).ok());
+            let line =
+                line.with_context(|| format!("waiting for these clients and partitions: {:?}", missing.keys()))?;
+            if let Some(count) = goal_of(self.record(&line)?).and_then(|goal| missing.get_mut(&goal)) {
+                *count -= 1;
+                missing.retain(|_, count| *count > 0);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a line to the history. An error of a client ends the run, because the client may not continue.
+    fn record(&mut self, line: &str) -> Result<&Entry> {
+        writeln!(self.transcript, "{line}")?;
+        let entry = Entry::parse(line)?;
+        if let Event::Error(message) = &entry.event {
+            bail!("{} failed: {message}", entry.client);
+        }
+        self.history.push(entry);
+        Ok(&self.history[self.history.len() - 1])
+    }
+
+    fn kill(&mut self) {
+        for mut process in self.processes.drain(..) {
+            let _ = process.kill();
+            let _ = process.wait();
+        }
+    }
+}
+
+impl Drop for Workload {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+fn per_library(role: &str) -> impl Iterator<Item = String> {
+    LIBRARIES.into_iter().map(move |library| format!("{library}-{role}"))
+}
+
+fn per_partition(role: &str) -> impl Iterator<Item = (String, usize)> {
+    per_library(role).flat_map(|client| (0..ASSIGNMENT.len()).map(move |partition| (client.clone(), partition)))
+}
+
+pub(super) fn spawn(mut command: Command, log: &Path, lines: Sender<String>) -> Result<Child> {
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(log)?);
+    let mut child = command.spawn().with_context(|| format!("{command:?}"))?;
+    let output = BufReader::new(child.stdout.take().context("its output is piped")?);
+    std::thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| lines.send(line)));
+    Ok(child)
+}

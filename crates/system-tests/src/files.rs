@@ -1,0 +1,318 @@
+//! On-disk compatibility with Apache Kafka. Its dump tool reads Milena's metadata log, snapshots and partitions, and
+//! its broker starts on Milena's directory and serves the data. The submodules test the reverse direction and compare
+//! compaction.
+
+mod aliases;
+mod broken;
+mod clients;
+mod compacted;
+mod damage;
+mod damaged;
+mod dump;
+mod failing;
+mod groups;
+mod handover;
+mod hanging;
+mod killed;
+mod many;
+mod order;
+mod tools;
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::{iter, thread};
+
+use anyhow::{Context, Result, bail, ensure};
+use milena_testkit::batch::{Batch, Codec, Stored};
+use milena_testkit::client::RawClient;
+use milena_testkit::oracle;
+pub(crate) use milena_testkit::rounds;
+use milena_testkit::server::{Kind, Options, Server};
+use serde_json::json;
+
+use crate::Level;
+use clients::Tools;
+
+const TOPIC: &str = "left-behind";
+const PARTITIONS: i32 = 3;
+/// Timeout for a responding broker to become the leader of its partitions.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Options of `cargo xtask files`.
+#[derive(clap::Args)]
+pub struct Args {
+    /// Only these comma-separated parts
+    #[arg(long, value_delimiter = ',', value_parser = PARTS.map(|part| part.name))]
+    only: Vec<String>,
+}
+
+/// A group of checks with its own servers.
+pub struct Part {
+    /// Its name in `--only`.
+    pub name: &'static str,
+    /// The lowest level of `cargo xtask test` that includes the part.
+    pub level: Level,
+    /// Whether it traces the server.
+    pub needs_strace: bool,
+    /// Takes the server under test and the directory of Kafka's jars. Returns the number of checks.
+    run: fn(&Options, &Path) -> Result<usize>,
+}
+
+impl Part {
+    const fn new(name: &'static str, level: Level, run: fn(&Options, &Path) -> Result<usize>) -> Self {
+        Self { name, level, needs_strace: false, run }
+    }
+
+    const fn with_strace(self) -> Self {
+        Self { needs_strace: true, ..self }
+    }
+}
+
+/// Number of parts that run at the same time.
+const CONCURRENT_PARTS: usize = 2;
+
+/// All parts, the longest first.
+pub const PARTS: [Part; 15] = [
+    Part::new("handover", Level::Full, handover),
+    Part::new("aliases-kafka", Level::Full, aliases::compare_on_kafka),
+    Part::new("damaged", Level::Full, damaged::compare),
+    Part::new("aliases", Level::Quick, aliases::compare),
+    Part::new("dump", Level::Full, dumps),
+    Part::new("tools", Level::Full, tools::compare),
+    Part::new("compacted", Level::Full, compacted::compare),
+    Part::new("group-tools-kafka", Level::Full, aliases::compare_group_tools_on_kafka),
+    Part::new("group-tools", Level::Quick, aliases::compare_group_tools),
+    Part::new("many", Level::Full, |options, _| many::starts(options)),
+    Part::new("kafka-reads", Level::Quick, kafka_reads),
+    Part::new("killed", Level::Quick, |options, _| killed::run(options)),
+    Part::new("broken", Level::Quick, |options, _| broken::starts(options)),
+    Part::new("failing", Level::Quick, |options, _| failing::disks(options)).with_strace(),
+    Part::new("order", Level::Quick, |options, _| order::check(options)).with_strace(),
+];
+
+/// Runs the checks and prints their number.
+pub fn run(args: &Args, options: &Options) -> Result<()> {
+    let is_selected = |part: &&Part| args.only.is_empty() || args.only.iter().any(|name| name == part.name);
+    let parts: Vec<_> = PARTS.iter().filter(is_selected).collect();
+    let checked = check(options, &oracle::ensure_jars()?, &parts)?;
+    println!("{checked} checks passed");
+    Ok(())
+}
+
+/// Runs the parts and returns the number of checks. A part that fails does not keep the others from running.
+pub fn check(options: &Options, libs: &Path, parts: &[&Part]) -> Result<usize> {
+    ensure!(!parts.is_empty(), "no part is selected");
+    let next = AtomicUsize::new(0);
+    let run_part = |part: &&Part| -> Result<usize> {
+        let started = Instant::now();
+        let count = (part.run)(options, libs).context(part.name)?;
+        ensure!(count > 0, "{}: nothing was checked", part.name);
+        println!("          {}: {count} checks, {:.1} s", part.name, started.elapsed().as_secs_f64());
+        Ok(count)
+    };
+    let worker = || Vec::from_iter(iter::from_fn(|| parts.get(next.fetch_add(1, Ordering::Relaxed))).map(run_part));
+    let results: Vec<Result<usize>> = thread::scope(|scope| {
+        let workers = [(); CONCURRENT_PARTS].map(|()| scope.spawn(worker));
+        workers.into_iter().flat_map(|worker| worker.join().expect("a part's thread panicked")).collect()
+    });
+    let errors: Vec<_> = results.iter().filter_map(|result| Some(format!("{:#}", result.as_ref().err()?))).collect();
+    ensure!(errors.is_empty(), "{}", errors.join("\n"));
+    Ok(results.into_iter().flatten().sum())
+}
+
+/// Compares `milena log dump` with Kafka's tool.
+fn dumps(options: &Options, libs: &Path) -> Result<usize> {
+    dump::compare(binary(options)?, libs)
+}
+
+/// Directories that Kafka and Milena serve in turn.
+fn handover(options: &Options, libs: &Path) -> Result<usize> {
+    handover::run(binary(options)?, libs)
+}
+
+fn binary(options: &Options) -> Result<&Path> {
+    match options.kind() {
+        Kind::Milena(binary) => Ok(binary),
+        Kind::Kafka(_) => bail!("this part needs Milena's binary"),
+    }
+}
+
+/// Fills a directory and lets Apache Kafka read it, once after a clean shutdown and once after a kill.
+fn kafka_reads(options: &Options, libs: &Path) -> Result<usize> {
+    let mut checked = 0;
+    let mut tools = Tools::start(libs)?;
+    for kill in [false, true] {
+        let mut server = options.clone().set("metadata.log.max.record.bytes.between.snapshots", "2000").start()?;
+        fill(&server)?;
+        if kill {
+            server.kill()?
+        } else {
+            server.stop()?
+        };
+        checked += check_with_kafka(&mut server, libs, &mut tools).inspect_err(|_| {
+            server.keep();
+            eprintln!("the directory is {}", server.dir().display());
+        })?;
+    }
+    Ok(checked)
+}
+
+fn check_with_kafka(server: &mut Server, libs: &Path, tools: &mut Tools) -> Result<usize> {
+    let data = server.data_dir();
+    let metadata = listed(&data.join("__cluster_metadata-0"))?;
+    let snapshots = metadata.iter().filter(|f| has_suffix(f, "checkpoint")).count();
+    if snapshots < 2 {
+        bail!("there is no snapshot besides the bootstrap snapshot");
+    }
+    let mut checked = 0;
+    for file in metadata.iter().filter(|f| has_suffix(f, "log") || has_suffix(f, "checkpoint")) {
+        dump(tools, file, &["--cluster-metadata-decoder"])?;
+        checked += 1;
+    }
+    for partition in 0..PARTITIONS {
+        for file in listed(&data.join(format!("{TOPIC}-{partition}")))? {
+            if has_suffix(&file, "log") || has_suffix(&file, "snapshot") {
+                dump(tools, &file, &["--deep-iteration"])?;
+                checked += 1;
+            }
+        }
+    }
+    let theirs = Options::new(Kind::Kafka(libs.to_owned())).dir(server.dir()).start()?;
+    verify(&mut theirs.client()?).context("Apache Kafka on Milena's directory")?;
+    Ok(checked + 1)
+}
+
+fn has_suffix(path: &Path, suffix: &str) -> bool {
+    path.extension().is_some_and(|e| e == suffix)
+}
+
+fn listed(dir: &Path) -> Result<Vec<PathBuf>> {
+    let entries = std::fs::read_dir(dir).with_context(|| dir.display().to_string())?;
+    let mut files = entries.map(|e| Ok(e?.path())).collect::<Result<Vec<_>>>()?;
+    files.sort();
+    Ok(files)
+}
+
+/// Copies a directory.
+fn copy(from: &Path, to: &Path) -> Result<()> {
+    std::fs::create_dir_all(to)?;
+    for entry in listed(from)? {
+        let target = to.join(entry.file_name().unwrap_or_default());
+        if entry.is_dir() {
+            copy(&entry, &target)?;
+        } else {
+            std::fs::copy(&entry, &target)?;
+        }
+    }
+    Ok(())
+}
+
+/// Dumps a file. Every batch must be valid and every record must decode.
+fn dump(tools: &mut Tools, file: &Path, more: &[&str]) -> Result<()> {
+    let name = file.display().to_string();
+    let args = ["--files", &name].iter().chain(more).map(|arg| (*arg).to_owned()).collect::<Vec<_>>();
+    let run_output = tools.run("DumpLogSegments", "", &args)?;
+    if run_output.code != 0 {
+        bail!("Kafka's tool on {name} exited with {}: {}{}", run_output.code, run_output.out, run_output.err);
+    }
+    intact(&run_output.out).with_context(|| name.clone())
+}
+
+/// Checks that the dump tool reported no problem.
+fn intact(dumped: &str) -> Result<()> {
+    let bad = ["isvalid: false", "isValid: false", "Error", "Exception", "Could not", "Skipping", "invalid bytes"];
+    for line in dumped.lines() {
+        if let Some(word) = bad.iter().find(|word| line.contains(**word)) {
+            bail!("{word} in {line}");
+        }
+    }
+    Ok(())
+}
+
+/// Writes topics, configs, records in every codec, an idempotent producer's batch, and enough metadata changes for a
+/// snapshot.
+fn fill(server: &Server) -> Result<()> {
+    let mut client = server.client()?;
+    create(&mut client, TOPIC, PARTITIONS)?;
+    for number in 0..20 {
+        create(&mut client, &format!("filler-{number}"), 4)?;
+    }
+    client.call("DeleteTopics", 5, &json!({"topicNames": ["filler-0"], "timeoutMs": 10000}))?;
+    let config = json!({"name": "flush.ms", "configOperation": 0, "value": "1234"});
+    let resource = json!({"resourceType": 2, "resourceName": TOPIC, "configs": [config]});
+    client.call("IncrementalAlterConfigs", 1, &json!({"resources": [resource]}))?;
+    client.call("InitProducerId", 4, &json!({"transactionalId": null, "transactionTimeoutMs": 1000}))?;
+    for partition in 0..PARTITIONS {
+        for codec in Codec::ALL {
+            let batch = Batch::of(10, now()? + i64::from(partition)).with(codec).build();
+            produce(&mut client, partition, &batch)?;
+        }
+        produce(&mut client, partition, &idempotent()?)?;
+    }
+    Ok(())
+}
+
+/// Batches use the current time, because a restart expires producers that have been idle for a day.
+fn now() -> Result<i64> {
+    Ok(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as i64)
+}
+
+/// The batch of an idempotent producer.
+fn idempotent() -> Result<Vec<u8>> {
+    Ok(Batch { producer_id: 77, producer_epoch: 0, base_sequence: 0, ..Batch::of(10, now()?) }.build())
+}
+
+fn create(client: &mut RawClient, name: &str, partitions: i32) -> Result<()> {
+    let configs = json!([{"name": "retention.ms", "value": "-1"}]);
+    let topic = json!({"name": name, "numPartitions": partitions, "replicationFactor": 1, "configs": configs});
+    let reply = client.call("CreateTopics", 7, &json!({"topics": [topic], "timeoutMs": 10000}))?;
+    if reply["topics"][0]["errorCode"] == 0 { Ok(()) } else { bail!("topic {name}: {reply}") }
+}
+
+/// Produces a batch and returns its base offset.
+fn produce(client: &mut RawClient, partition: i32, batch: &[u8]) -> Result<i64> {
+    let records = milena_testkit::wire::base64(batch);
+    let topic = json!({"name": TOPIC, "partitionData": [{"index": partition, "records": records}]});
+    let body = json!({"acks": -1, "timeoutMs": 10000, "topicData": [topic]});
+    let until = Instant::now() + LEADER_TIMEOUT;
+    while Instant::now() < until {
+        let reply = client.call("Produce", 9, &body)?;
+        let response = &reply["responses"][0]["partitionResponses"][0];
+        match response["errorCode"].as_i64() {
+            Some(0) => return response["baseOffset"].as_i64().context("no offset"),
+            // The metadata may show a topic a moment before the broker leads it.
+            Some(3 | 6) => thread::sleep(Duration::from_millis(20)),
+            _ => bail!("produce: {reply}"),
+        }
+    }
+    bail!("partition {partition} has no leader")
+}
+
+/// Checks that the records, the producers and the config of [`fill`] are all present.
+fn verify(client: &mut RawClient) -> Result<()> {
+    let codecs = Codec::ALL.len();
+    for partition in 0..PARTITIONS {
+        let again = produce(client, partition, &idempotent()?)?;
+        if again != 10 * codecs as i64 {
+            bail!("partition {partition}: the duplicate was taken as new, at offset {again}");
+        }
+        let entry = json!([{"partition": partition, "fetchOffset": 0, "partitionMaxBytes": 1 << 20}]);
+        let topics = json!([{"topic": TOPIC, "partitions": entry}]);
+        let body = json!({"maxWaitMs": 500, "minBytes": 1, "maxBytes": 1 << 20, "topics": topics});
+        let reply = client.call("Fetch", 12, &body)?;
+        let records = &reply["responses"][0]["partitions"][0]["records"];
+        let bytes = milena_testkit::wire::from_base64(records.as_str().unwrap_or_default())?;
+        let mut count = 0;
+        for batch in Stored::split(&bytes)? {
+            count += batch.records()?.len();
+        }
+        if count != 10 * (codecs + 1) {
+            bail!("partition {partition} has {count} records: {reply}");
+        }
+    }
+    let resource = json!({"resourceType": 2, "resourceName": TOPIC, "configurationKeys": ["flush.ms"]});
+    let reply = client.call("DescribeConfigs", 4, &json!({"resources": [resource]}))?;
+    let value = &reply["results"][0]["configs"][0]["value"];
+    if *value == "1234" { Ok(()) } else { bail!("flush.ms is {value}") }
+}

@@ -1,0 +1,85 @@
+//! The security cases of `data/security/cases.jsonl`, with outcomes recorded from Apache Kafka.
+//!
+//! | field | meaning |
+//! |---|---|
+//! | `run` | the procedure, which may read further fields |
+//! | `server` | sections of `settings.txt`; cases with the same ones share a node |
+//! | `alone` | the case needs a node of its own, because it changes the node or waits |
+//! | `acls`, `quotas` | created before the procedure runs |
+//! | `user`, `listener`, `topic` | by default `$U`, `TEST` and `$R.t` |
+//!
+//! Each case has its own user `$U` and name prefix `$R`, which an outcome shows as `U` and `R`.
+
+mod acls;
+mod clients;
+mod context;
+mod dialogue;
+mod quotas;
+mod requests;
+mod scram;
+mod tls;
+mod tokens;
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Instant;
+
+use anyhow::{Context as _, Result, ensure};
+use milena_testkit::differential::cases::{self, Case};
+use milena_testkit::differential::runner::{self, CaseResult};
+use serde_json::Value;
+
+use super::node::Node;
+use super::responses::text;
+use super::{Suite, data};
+use context::Context;
+
+/// The number of nodes that run at a time. Most wait for a session or a throttle to end.
+const PARALLEL_NODES: usize = 4;
+
+/// Procedures by name. Each returns the outcome of a case.
+type Procedures = &'static [(&'static str, fn(&mut Context<'_>) -> Result<Value>)];
+
+const PROCEDURES: [Procedures; 8] =
+    [acls::ALL, clients::ALL, dialogue::ALL, quotas::ALL, requests::ALL, scram::ALL, tls::ALL, tokens::ALL];
+
+/// Runs the cases whose ids begin with one of `only`, or all.
+pub fn run(suite: &Suite, only: &[String]) -> Result<Vec<CaseResult>> {
+    let mut all = cases::from_file(&data("cases.jsonl"))?;
+    runner::ensure_selected(only, all.iter().map(|case| &case.id))?;
+    all.retain(|case| only.is_empty() || only.iter().any(|prefix| case.id.starts_with(prefix)));
+    let mut by_node: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for case in all {
+        let own_node = (case.data["alone"] == true).then(|| case.id.clone());
+        by_node.entry((text(&case.data["server"]).to_owned(), own_node)).or_default().push(case);
+    }
+    let queue = Mutex::new(by_node);
+    let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).pop_first();
+    let work =
+        || std::iter::from_fn(next).flat_map(|((sections, _), cases)| run_on_node(suite, &sections, cases)).collect();
+    std::thread::scope(|scope| {
+        let workers = [(); PARALLEL_NODES].map(|()| scope.spawn::<_, Vec<_>>(work));
+        Ok(workers.into_iter().flat_map(|worker| worker.join().expect("a case does not panic")).collect())
+    })
+}
+
+fn run_on_node(suite: &Suite, sections: &str, cases: Vec<Case>) -> Vec<CaseResult> {
+    let mut node = Node::start(suite, sections, (0..cases.len()).map(context::user_name).collect());
+    let run = |(number, case): (usize, Case)| {
+        let started = Instant::now();
+        let node = node.as_mut().map_err(|error| anyhow::anyhow!("{error:#}"));
+        let outcome = node.and_then(|node| outcome(suite, node, number, &case));
+        CaseResult::new(case, outcome, started)
+    };
+    cases.into_iter().enumerate().map(run).collect()
+}
+
+fn outcome(suite: &Suite, node: &mut Node, number: usize, case: &Case) -> Result<Value> {
+    let procedure = PROCEDURES.into_iter().flatten().find(|(name, _)| case.data["run"] == *name);
+    let mut cx = Context::new(suite, node, number, &case.data)?;
+    let outcome = procedure.context("no such procedure")?.1(&mut cx);
+    let cleanup = cx.remove_quotas();
+    ensure!(!cx.node.server.log().contains("panicked"), "the node panicked: {}", cx.node.server.log_tail(10));
+    let outcome = cx.anonymize(&outcome?)?;
+    cleanup.map(|()| outcome)
+}
