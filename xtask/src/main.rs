@@ -18,7 +18,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
-use milena_system_tests::{cluster, compat, files, security};
+use milena_system_tests::{cluster, compat, parts, security};
 
 use target::{Binary, Target};
 
@@ -57,7 +57,7 @@ enum Command {
     /// Compares the files of Milena and Apache Kafka, and tests crashes and disk failures
     Files {
         #[command(flatten)]
-        args: files::Args,
+        args: parts::Args,
         #[command(flatten)]
         server: Target,
     },
@@ -104,7 +104,7 @@ fn run() -> Result<()> {
         Command::Console(args) => console::run(&args),
         Command::Differential(args) => differential::run(&args),
         Command::Dist => dist::run(),
-        Command::Files { args, server } => files::run(&args, &server.options()?),
+        Command::Files { args, server } => parts::run(&args, &server.options()?),
         Command::Memory => memory::run(),
         Command::Optimize => optimize::run(),
         Command::Oracle(args) => oracle::run(&args),

@@ -2,9 +2,11 @@
 
 pub mod cluster;
 pub mod compat;
-pub mod files;
+pub mod parts;
 pub mod security;
+mod storage;
 pub mod system;
+mod tools;
 
 /// How much a run tests. Each level includes the one before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

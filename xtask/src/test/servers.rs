@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use milena_system_tests::cluster::{self, Programs, Summary};
-use milena_system_tests::{compat, files, system};
+use milena_system_tests::{compat, parts, system};
 use milena_testkit::differential::cases::{self, Case};
 use milena_testkit::differential::{requests, runner};
 use milena_testkit::server::{Kind, Options, Server};
@@ -140,10 +140,10 @@ pub(super) fn cluster(settings: &Settings) -> Result<Outcome> {
 /// Apache Kafka's tools and broker on the files that Milena wrote, and Milena's on Kafka's.
 pub(super) fn files(settings: &Settings) -> Result<Outcome> {
     let libs = kafka_libs()?;
-    let mut parts: Vec<_> = files::PARTS.iter().filter(|part| part.level <= settings.level).collect();
+    let mut parts: Vec<_> = parts::PARTS.iter().filter(|part| part.level <= settings.level).collect();
     let mut skipped = Vec::from_iter(full_disks_unavailable());
     if let Err(error) = system::need("strace", "strace") {
         skipped.extend(parts.extract_if(.., |part| part.needs_strace).map(|part| format!("{}: {error:#}", part.name)));
     }
-    Ok(Outcome { passed: files::check(&settings.milena()?, &libs, &parts)?, failures: Vec::new(), skipped })
+    Ok(Outcome { passed: parts::check(&settings.milena()?, &libs, &parts)?, failures: Vec::new(), skipped })
 }

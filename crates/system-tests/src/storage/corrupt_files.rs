@@ -35,7 +35,7 @@ const UNTOUCHED: &str = "untouched";
 const STRIDE: usize = 4;
 
 /// Checks or updates the table. Returns the number of comparisons.
-pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
+pub(crate) fn compare(options: &Options, libs: &Path) -> Result<usize> {
     let path = cache::repository().join(TABLE);
     let mut known = rows::all(&fs::read_to_string(&path)?)?;
     let text = fs::read_to_string(cache::repository().join("docs/differences.md"))?;

@@ -50,7 +50,7 @@ fn java(libs: &Path, program: &str) -> Result<Command> {
 }
 
 /// Runs one of the commands of `Files.java` and returns its output.
-pub(super) fn files(libs: &Path, args: &[&str]) -> Result<String> {
+pub(crate) fn files(libs: &Path, args: &[&str]) -> Result<String> {
     let output = java(libs, "Files")?.args(args).output().context("java cannot be run")?;
     if !output.status.success() {
         bail!("Files.java {args:?} failed: {}", String::from_utf8_lossy(&output.stderr).trim());
@@ -60,14 +60,14 @@ pub(super) fn files(libs: &Path, args: &[&str]) -> Result<String> {
 
 /// The exit code and output of a tool.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct ToolOutput {
-    pub(super) code: i32,
-    pub(super) out: String,
-    pub(super) err: String,
+pub(crate) struct ToolOutput {
+    pub(crate) code: i32,
+    pub(crate) out: String,
+    pub(crate) err: String,
 }
 
 /// Runs a command to completion.
-pub(super) fn run_output(command: &mut Command) -> Result<ToolOutput> {
+pub(crate) fn run_output(command: &mut Command) -> Result<ToolOutput> {
     let output = command.output().with_context(|| format!("{command:?} cannot be run"))?;
     Ok(ToolOutput {
         code: output.status.code().unwrap_or(-1),
@@ -80,7 +80,7 @@ pub(super) fn run_output(command: &mut Command) -> Result<ToolOutput> {
 const SEPARATE_JVM: [&str; 1] = ["VerifiableProducer"];
 
 /// One JVM that runs Apache Kafka's tools repeatedly.
-pub(super) struct Tools {
+pub(crate) struct Tools {
     libs: PathBuf,
     child: Child,
     stdin: ChildStdin,
@@ -89,7 +89,7 @@ pub(super) struct Tools {
 
 impl Tools {
     /// Starts the JVM.
-    pub(super) fn start(libs: &Path) -> Result<Tools> {
+    pub(crate) fn start(libs: &Path) -> Result<Tools> {
         let mut command = java(libs, "Tools")?;
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().context("java cannot be run")?;
@@ -99,7 +99,7 @@ impl Tools {
     }
 
     /// Runs a tool of the package `org.apache.kafka.tools`. `input` is the file for its standard input, or empty.
-    pub(super) fn run(&mut self, tool: &str, input: &str, args: &[String]) -> Result<ToolOutput> {
+    pub(crate) fn run(&mut self, tool: &str, input: &str, args: &[String]) -> Result<ToolOutput> {
         if SEPARATE_JVM.contains(&tool) {
             return run_output(java(&self.libs, &format!("org.apache.kafka.tools.{tool}"))?.args(args));
         }

@@ -1,5 +1,10 @@
 //! Runs Apache Kafka's own tools against Milena and Kafka. Their output and exit codes must match.
 
+pub(crate) mod aliases;
+mod groups;
+mod hanging;
+pub(crate) mod java;
+
 use std::fs;
 use std::path::Path;
 use std::process::Stdio;
@@ -10,14 +15,13 @@ use milena_testkit::server::{Kind, Options, Server};
 use regex_lite::Regex;
 use serde_json::json;
 
-use super::clients::{ToolOutput, Tools};
-use super::hanging;
+use java::{ToolOutput, Tools};
 
 /// The runs, one per line: the tool's class and its arguments. `{at}` is the bootstrap server option, which is appended
 /// unless it or the address `{server}` appears. `{dir}` is a directory with the files below, and `<` names the standard
 /// input. A leading `~` ignores numbers, `?` compares only the exit code, and `+` ignores unsupported APIs. A number in
 /// brackets is an API key that the run requires.
-const RUNS: &str = include_str!("../../data/tools.txt");
+const RUNS: &str = include_str!("../data/tools.txt");
 
 /// Number of retries for a consumer that may have timed out before its records arrived.
 const MAX_RETRIES: u32 = 5;
@@ -30,7 +34,7 @@ static TIMED_OUT: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 /// Runs all tools against both servers. Returns the number of runs.
-pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
+pub(crate) fn compare(options: &Options, libs: &Path) -> Result<usize> {
     let dir = tempfile::Builder::new().prefix("milena-tools-").tempdir()?;
     let files = [
         ("lines", "one\ntwo\nthree\n"),
@@ -77,16 +81,16 @@ pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
 }
 
 /// A line of [`RUNS`].
-pub(super) struct Run {
-    pub(super) flag: Option<char>,
-    pub(super) tool: &'static str,
-    pub(super) args: &'static str,
+struct Run {
+    flag: Option<char>,
+    tool: &'static str,
+    args: &'static str,
     input: Option<&'static str>,
 }
 
 impl Run {
     /// `None` for a comment, and for a run that needs an API that is not `served`.
-    pub(super) fn parse(line: &'static str, served: &[i64]) -> Option<Run> {
+    fn parse(line: &'static str, served: &[i64]) -> Option<Run> {
         let mut text = line.split('#').next()?.trim();
         if let Some((api, rest)) = text.strip_prefix('[').and_then(|text| text.split_once(']')) {
             served.contains(&api.parse().ok()?).then_some(())?;
@@ -101,14 +105,14 @@ impl Run {
     }
 
     /// Whether the run is read-only.
-    pub(super) fn is_read_only(&self) -> bool {
+    fn is_read_only(&self) -> bool {
         self.tool == "GetOffsetShell"
             || ["--describe", "--list", "describe"].iter().any(|word| self.args.contains(word))
     }
 
     /// Returns both outcomes. A single-partition consumer commits nothing and ends on a timeout, so it is retried while
     /// the two are not `alike` and one output is a prefix of the other.
-    pub(super) fn in_time(
+    fn in_time(
         &self,
         mut both: impl FnMut() -> Result<(ToolOutput, ToolOutput)>,
         alike: impl Fn(&ToolOutput, &ToolOutput) -> bool,
@@ -125,7 +129,7 @@ impl Run {
     }
 
     /// The arguments for a server.
-    pub(super) fn arguments(&self, server: &Server, dir: &Path) -> Vec<String> {
+    fn arguments(&self, server: &Server, dir: &Path) -> Vec<String> {
         let names_server =
             ["{at}", "{server}", "{controller}"].iter().any(|placeholder| self.args.contains(placeholder));
         let placeholder = if names_server { "" } else { " {at}" };
@@ -137,7 +141,7 @@ impl Run {
     }
 
     /// The standard input.
-    pub(super) fn input(&self, dir: &Path) -> Result<Stdio> {
+    fn input(&self, dir: &Path) -> Result<Stdio> {
         Ok(match self.input {
             Some(name) => fs::File::open(dir.join(name))?.into(),
             None => Stdio::null(),
@@ -145,14 +149,14 @@ impl Run {
     }
 
     /// Runs Kafka's tool against a server and normalises the output.
-    pub(super) fn run_on(&self, tools: &mut Tools, server: &Server, dir: &Path) -> Result<ToolOutput> {
+    fn run_on(&self, tools: &mut Tools, server: &Server, dir: &Path) -> Result<ToolOutput> {
         let input = self.input.map_or(String::new(), |name| dir.join(name).display().to_string());
         let run_output = tools.run(self.tool, &input, &self.arguments(server, dir))?;
         Ok(self.without_difference(run_output, server))
     }
 
     /// Removes server-specific values from the output.
-    pub(super) fn without_difference(&self, mut run_output: ToolOutput, server: &Server) -> ToolOutput {
+    fn without_difference(&self, mut run_output: ToolOutput, server: &Server) -> ToolOutput {
         for text in [&mut run_output.out, &mut run_output.err] {
             *text = plain(text, server.dir(), server.addr().port(), self.flag == Some('~'));
         }
@@ -238,7 +242,7 @@ fn plain_word(word: &str, numberless: bool) -> String {
     plain.join(":")
 }
 
-pub(super) fn difference(theirs: &ToolOutput, ours: &ToolOutput) -> String {
+fn difference(theirs: &ToolOutput, ours: &ToolOutput) -> String {
     let mut text = String::new();
     if theirs.code != ours.code {
         text += &format!("  exit code {}, Kafka's {}\n", ours.code, theirs.code);

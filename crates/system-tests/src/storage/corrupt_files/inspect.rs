@@ -8,7 +8,7 @@ use milena_testkit::client::RawClient;
 use milena_testkit::wire;
 use serde_json::{Value, json};
 
-use crate::files::LEADER_TIMEOUT;
+use crate::storage::LEADER_TIMEOUT;
 
 /// Records per batch.
 pub(super) const RECORDS: i64 = 3;

@@ -12,13 +12,13 @@ use milena_testkit::cache;
 use milena_testkit::server::{Kind, Options};
 use serde_json::Value;
 
-use super::clients::{self, ToolOutput, Tools};
+use crate::tools::java::{self, ToolOutput, Tools};
 
 /// Corruptions tried per kind of file and round.
 const DAMAGES: u64 = 60;
 
 /// Runs the comparisons and returns their number.
-pub(super) fn compare(milena: &Path, libs: &Path) -> Result<usize> {
+pub(crate) fn compare(milena: &Path, libs: &Path) -> Result<usize> {
     let mut both = DumpTools::start(milena, libs)?;
     let dir = tempfile::Builder::new().prefix("milena-dump-").tempdir()?;
     both.all_records(&dir.path().join("records"))?;
@@ -30,7 +30,7 @@ pub(super) fn compare(milena: &Path, libs: &Path) -> Result<usize> {
         let bootstrap = server.addr().to_string();
         let base = (super::now()? - 3_600_000).to_string();
         let commands = "create,write,transactions,open,classic,consumer,simple,share";
-        clients::files(libs, &[commands, &bootstrap, &base, "1"])?;
+        java::files(libs, &[commands, &bootstrap, &base, "1"])?;
         server.kill()?;
         // After a kill the indexes are still preallocated, as in a running broker.
         both.directory(&server.data_dir()).context("after a kill")?;
@@ -71,7 +71,7 @@ impl<'m> DumpTools<'m> {
         let mut args = vec!["--files".to_owned(), names.join(",")];
         args.extend(flags.iter().map(|flag| (*flag).to_owned()));
         let theirs = self.kafka.run("DumpLogSegments", "", &args)?;
-        let ours = clients::run_output(Command::new(self.milena).arg("kafka-dump-log").args(&args))?;
+        let ours = java::run_output(Command::new(self.milena).arg("kafka-dump-log").args(&args))?;
         self.compared += 1;
         check_same_output(&theirs, &ours).with_context(|| format!("milena kafka-dump-log {}", args.join(" ")))?;
         Ok(theirs)
@@ -81,7 +81,7 @@ impl<'m> DumpTools<'m> {
     fn verified(&mut self, file: &Path, dumped: &ToolOutput) -> Result<()> {
         let words = ["isvalid: false", "invalid bytes"];
         let found = dumped.code != 0 || !dumped.err.is_empty() || words.iter().any(|word| dumped.out.contains(word));
-        let ours = clients::run_output(Command::new(self.milena).args(["log", "verify"]).arg(file))?;
+        let ours = java::run_output(Command::new(self.milena).args(["log", "verify"]).arg(file))?;
         self.compared += 1;
         if found && ours.code != 1 {
             bail!(
@@ -100,7 +100,7 @@ impl<'m> DumpTools<'m> {
     /// rebuilt.
     fn rebuilt_indexes(&mut self, data: &Path) -> Result<()> {
         let mut run = |args: &[&str], expected: i32| -> Result<()> {
-            let run_output = clients::run_output(Command::new(self.milena).arg("log").args(args).arg(data))?;
+            let run_output = java::run_output(Command::new(self.milena).arg("log").args(args).arg(data))?;
             self.compared += 1;
             if run_output.code == expected {
                 Ok(())
@@ -221,7 +221,7 @@ impl<'m> DumpTools<'m> {
             let file = files.max_by_key(|file| file.metadata().map_or(0, |meta| meta.len())).context(suffix)?;
             let intact = fs::read(&file)?;
             for damage in 0..DAMAGES * super::rounds() {
-                let damaged = super::damage::damage(&intact, damage);
+                let damaged = super::corruption::corrupt(&intact, damage);
                 // Snapshots are read-only.
                 fs::remove_file(&file)?;
                 fs::write(&file, &damaged.1)?;

@@ -26,7 +26,7 @@ const PARTITIONS: i32 = 4;
 const KAFKA_STORAGE_ERROR: i64 = 56;
 
 /// Injects each kind of failure once. Returns the number of checks.
-pub(super) fn disks(options: &Options) -> Result<usize> {
+pub(crate) fn run(options: &Options) -> Result<usize> {
     system::need("strace", "strace")?;
     for calls in CALLS {
         let dir = tempfile::Builder::new().prefix("milena-failing-").tempdir()?;

@@ -14,7 +14,7 @@ type Contents = BTreeMap<PathBuf, Vec<u8>>;
 const DAMAGES: u64 = 2;
 
 /// Corrupts every file except partition log segments, one at a time. Returns the number of starts.
-pub(super) fn starts(options: &Options) -> Result<usize> {
+pub(crate) fn starts(options: &Options) -> Result<usize> {
     let mut server = options.clone().set("metadata.log.max.record.bytes.between.snapshots", "2000").start()?;
     super::fill(&server)?;
     server.stop()?;
@@ -25,7 +25,7 @@ pub(super) fn starts(options: &Options) -> Result<usize> {
         let relative = file.strip_prefix(&intact)?;
         let bytes = fs::read(&file)?;
         for number in (at * 2..).take((DAMAGES * super::rounds()) as usize) {
-            let (what, damaged) = super::damage::damage(&bytes, number);
+            let (what, damaged) = super::corruption::corrupt(&bytes, number);
             if is_undetectable(relative, &bytes, &damaged) {
                 continue;
             }

@@ -14,7 +14,7 @@ use milena_testkit::client::RawClient;
 use milena_testkit::server::{Kind, Options};
 use serde_json::{Value, json};
 
-use super::clients::Tools;
+use crate::tools::java::Tools;
 use input::{Input, TOPICS, Topic};
 
 /// Timeout for a cleaning pass.
@@ -28,7 +28,7 @@ const EXPECTED_WARNINGS: [&str; 4] =
     ["Non-consecutive offsets in", " is followed by ", "Found timestamp mismatch in", "log timestamp: -1"];
 
 /// Runs the comparisons and returns their number.
-pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
+pub(crate) fn compare(options: &Options, libs: &Path) -> Result<usize> {
     let (milena, kafka) = (options.kind(), &Kind::Kafka(libs.to_owned()));
     let mut checked = 0;
     for seed in 0..super::rounds() {

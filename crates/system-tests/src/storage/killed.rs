@@ -29,7 +29,7 @@ const RECREATED_TOPIC: &str = "fleeting";
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the kill tests and returns the number of checks.
-pub(super) fn run(options: &Options) -> Result<usize> {
+pub(crate) fn run(options: &Options) -> Result<usize> {
     let given = std::env::var("MILENA_SEED").ok().map(|seed| seed.parse()).transpose().context("MILENA_SEED")?;
     let seed = given.unwrap_or(super::now()?.cast_unsigned());
     let dir = tempfile::Builder::new().prefix("milena-killed-").tempdir()?;

@@ -9,17 +9,17 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use milena_testkit::server::{Kind, Options, Server};
 
-use super::clients::{ToolOutput, Tools, run_output};
-use super::tools::{Run, difference};
-use super::{binary, groups, hanging};
+use super::java::{ToolOutput, Tools, run_output};
+use super::{Run, difference, groups, hanging};
+use crate::storage::binary;
 
 /// The runs, in the format that `tools.rs` describes. After a `?` only the exit code is compared. A tool that Milena
 /// lacks runs as the same Java program on both sides, which checks that the earlier runs had the same effects.
-const RUNS: &str = include_str!("../../data/faces.txt");
+const RUNS: &str = include_str!("../../data/aliases.txt");
 
 /// Runs against two Kafkas. They follow those of [`RUNS`] that are not marked as only for Milena's server (`=`).
 /// `{controller}` is the controller's address.
-const RUNS_OF_KAFKA: &str = include_str!("../../data/faces_kafka.txt");
+const RUNS_OF_KAFKA: &str = include_str!("../../data/aliases_kafka.txt");
 
 /// Runs on the fixtures of [`groups`].
 const GROUP_RUNS: &str = include_str!("../../data/group_tools.txt");
@@ -57,24 +57,24 @@ const ALIASES: &[(&str, &str)] = &[
 ];
 
 /// Runs all tools against two Milenas. Returns the number of comparisons.
-pub(super) fn compare(options: &Options, libs: &Path) -> Result<usize> {
+pub(crate) fn compare(options: &Options, libs: &Path) -> Result<usize> {
     compare_on(options, binary(options)?, libs, hanging::leave, RUNS.lines())
 }
 
 /// The same against two Kafkas.
-pub(super) fn compare_on_kafka(options: &Options, libs: &Path) -> Result<usize> {
+pub(crate) fn compare_on_kafka(options: &Options, libs: &Path) -> Result<usize> {
     let runs = RUNS.lines().filter(|line| !line.starts_with('=')).chain(RUNS_OF_KAFKA.lines());
     compare_on(&Options::new(Kind::Kafka(libs.to_owned())), binary(options)?, libs, hanging::leave, runs)
 }
 
 /// Runs the tools for share groups, Streams groups and client metrics against two Milenas.
-pub(super) fn compare_group_tools(options: &Options, libs: &Path) -> Result<usize> {
+pub(crate) fn compare_group_tools(options: &Options, libs: &Path) -> Result<usize> {
     groups::check_resets_keep_data(options, binary(options)?)?;
     compare_group_tools_on(options.clone(), binary(options)?, libs)
 }
 
 /// The same against two Kafkas.
-pub(super) fn compare_group_tools_on_kafka(options: &Options, libs: &Path) -> Result<usize> {
+pub(crate) fn compare_group_tools_on_kafka(options: &Options, libs: &Path) -> Result<usize> {
     compare_group_tools_on(Options::new(Kind::Kafka(libs.to_owned())), binary(options)?, libs)
 }
 
@@ -89,7 +89,7 @@ fn compare_on(
     prepare: fn(&Server) -> Result<()>,
     runs: impl Iterator<Item = &'static str>,
 ) -> Result<usize> {
-    let dir = tempfile::Builder::new().prefix("milena-faces-").tempdir()?;
+    let dir = tempfile::Builder::new().prefix("milena-aliases-").tempdir()?;
     let files = [
         ("lines", "one\ntwo\nthree\n"),
         ("keyed", "a:1\nb:2\na:3\n"),

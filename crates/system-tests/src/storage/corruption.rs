@@ -1,7 +1,7 @@
 //! Ways to corrupt a file, each selected by a number.
 
 /// Returns a description of the corruption and the corrupted bytes.
-pub(crate) fn damage(intact: &[u8], number: u64) -> (String, Vec<u8>) {
+pub(crate) fn corrupt(intact: &[u8], number: u64) -> (String, Vec<u8>) {
     // A private generator keeps the corruption for a number the same on every platform and version.
     let mut state = number.wrapping_mul(0x9E37_79B9_7F4A_7C15).wrapping_add(0x1234_5678);
     let mut below = |max: usize| {

@@ -2,136 +2,36 @@
 //! its broker starts on Milena's directory and serves the data. The submodules test the reverse direction and compare
 //! compaction.
 
-mod aliases;
-mod broken;
-mod clients;
-mod compacted;
-mod damage;
-mod damaged;
-mod dump;
-mod failing;
-mod groups;
-mod handover;
-mod hanging;
-mod killed;
-mod many;
-mod order;
-mod tools;
+pub(crate) mod compacted;
+pub(crate) mod corrupt_files;
+pub(crate) mod corrupt_metadata;
+mod corruption;
+pub(crate) mod dump;
+pub(crate) mod failed_disk;
+pub(crate) mod handover;
+pub(crate) mod killed;
+pub(crate) mod many;
+pub(crate) mod order;
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use std::{iter, thread};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use milena_testkit::batch::{Batch, Codec, Stored};
 use milena_testkit::client::RawClient;
-use milena_testkit::oracle;
-pub(crate) use milena_testkit::rounds;
+use milena_testkit::rounds;
 use milena_testkit::server::{Kind, Options, Server};
 use serde_json::json;
 
-use crate::Level;
-use clients::Tools;
+use crate::tools::java::Tools;
 
 const TOPIC: &str = "left-behind";
 const PARTITIONS: i32 = 3;
 /// Timeout for a responding broker to become the leader of its partitions.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Options of `cargo xtask files`.
-#[derive(clap::Args)]
-pub struct Args {
-    /// Only these comma-separated parts
-    #[arg(long, value_delimiter = ',', value_parser = PARTS.map(|part| part.name))]
-    only: Vec<String>,
-}
-
-/// A group of checks with its own servers.
-pub struct Part {
-    /// Its name in `--only`.
-    pub name: &'static str,
-    /// The lowest level of `cargo xtask test` that includes the part.
-    pub level: Level,
-    /// Whether it traces the server.
-    pub needs_strace: bool,
-    /// Takes the server under test and the directory of Kafka's jars. Returns the number of checks.
-    run: fn(&Options, &Path) -> Result<usize>,
-}
-
-impl Part {
-    const fn new(name: &'static str, level: Level, run: fn(&Options, &Path) -> Result<usize>) -> Self {
-        Self { name, level, needs_strace: false, run }
-    }
-
-    const fn with_strace(self) -> Self {
-        Self { needs_strace: true, ..self }
-    }
-}
-
-/// Number of parts that run at the same time.
-const CONCURRENT_PARTS: usize = 2;
-
-/// All parts, the longest first.
-pub const PARTS: [Part; 15] = [
-    Part::new("handover", Level::Full, handover),
-    Part::new("aliases-kafka", Level::Full, aliases::compare_on_kafka),
-    Part::new("damaged", Level::Full, damaged::compare),
-    Part::new("aliases", Level::Quick, aliases::compare),
-    Part::new("dump", Level::Full, dumps),
-    Part::new("tools", Level::Full, tools::compare),
-    Part::new("compacted", Level::Full, compacted::compare),
-    Part::new("group-tools-kafka", Level::Full, aliases::compare_group_tools_on_kafka),
-    Part::new("group-tools", Level::Quick, aliases::compare_group_tools),
-    Part::new("many", Level::Full, |options, _| many::starts(options)),
-    Part::new("kafka-reads", Level::Quick, kafka_reads),
-    Part::new("killed", Level::Quick, |options, _| killed::run(options)),
-    Part::new("broken", Level::Quick, |options, _| broken::starts(options)),
-    Part::new("failing", Level::Quick, |options, _| failing::disks(options)).with_strace(),
-    Part::new("order", Level::Quick, |options, _| order::check(options)).with_strace(),
-];
-
-/// Runs the checks and prints their number.
-pub fn run(args: &Args, options: &Options) -> Result<()> {
-    let is_selected = |part: &&Part| args.only.is_empty() || args.only.iter().any(|name| name == part.name);
-    let parts: Vec<_> = PARTS.iter().filter(is_selected).collect();
-    let checked = check(options, &oracle::ensure_jars()?, &parts)?;
-    println!("{checked} checks passed");
-    Ok(())
-}
-
-/// Runs the parts and returns the number of checks. A part that fails does not keep the others from running.
-pub fn check(options: &Options, libs: &Path, parts: &[&Part]) -> Result<usize> {
-    ensure!(!parts.is_empty(), "no part is selected");
-    let next = AtomicUsize::new(0);
-    let run_part = |part: &&Part| -> Result<usize> {
-        let started = Instant::now();
-        let count = (part.run)(options, libs).context(part.name)?;
-        ensure!(count > 0, "{}: nothing was checked", part.name);
-        println!("          {}: {count} checks, {:.1} s", part.name, started.elapsed().as_secs_f64());
-        Ok(count)
-    };
-    let worker = || Vec::from_iter(iter::from_fn(|| parts.get(next.fetch_add(1, Ordering::Relaxed))).map(run_part));
-    let results: Vec<Result<usize>> = thread::scope(|scope| {
-        let workers = [(); CONCURRENT_PARTS].map(|()| scope.spawn(worker));
-        workers.into_iter().flat_map(|worker| worker.join().expect("a part's thread panicked")).collect()
-    });
-    let errors: Vec<_> = results.iter().filter_map(|result| Some(format!("{:#}", result.as_ref().err()?))).collect();
-    ensure!(errors.is_empty(), "{}", errors.join("\n"));
-    Ok(results.into_iter().flatten().sum())
-}
-
-/// Compares `milena log dump` with Kafka's tool.
-fn dumps(options: &Options, libs: &Path) -> Result<usize> {
-    dump::compare(binary(options)?, libs)
-}
-
-/// Directories that Kafka and Milena serve in turn.
-fn handover(options: &Options, libs: &Path) -> Result<usize> {
-    handover::run(binary(options)?, libs)
-}
-
-fn binary(options: &Options) -> Result<&Path> {
+pub(crate) fn binary(options: &Options) -> Result<&Path> {
     match options.kind() {
         Kind::Milena(binary) => Ok(binary),
         Kind::Kafka(_) => bail!("this part needs Milena's binary"),
@@ -139,7 +39,7 @@ fn binary(options: &Options) -> Result<&Path> {
 }
 
 /// Fills a directory and lets Apache Kafka read it, once after a clean shutdown and once after a kill.
-fn kafka_reads(options: &Options, libs: &Path) -> Result<usize> {
+pub(crate) fn kafka_reads(options: &Options, libs: &Path) -> Result<usize> {
     let mut checked = 0;
     let mut tools = Tools::start(libs)?;
     for kill in [false, true] {

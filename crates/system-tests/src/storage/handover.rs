@@ -9,8 +9,8 @@ use anyhow::{Context, Result, bail};
 use milena_testkit::batch::Batch;
 use milena_testkit::server::{Kind, Options, Server};
 
-use super::clients;
 use super::dump::DumpTools;
+use crate::tools::java;
 
 /// Number of server runs per round.
 const HOPS: u64 = 4;
@@ -21,7 +21,7 @@ const SNAPSHOT_ENTRY: usize = 46;
 const DIRECTORIES: [&str; 2] = ["data", "data-b"];
 
 /// Runs the handovers twice, so that each server is stopped in one pass and killed in the other.
-pub(super) fn run(milena: &Path, libs: &Path) -> Result<usize> {
+pub(crate) fn run(milena: &Path, libs: &Path) -> Result<usize> {
     let mut both = DumpTools::start(milena, libs)?;
     let mut checked = 0;
     for first_is_killed in [false, true] {
@@ -76,7 +76,7 @@ impl Handover<'_> {
         }
         self.open_transaction_is_in_snapshots()?;
         for data in self.data() {
-            let run_output = clients::run_output(Command::new(self.milena).args(["log", "verify"]).arg(&data))?;
+            let run_output = java::run_output(Command::new(self.milena).args(["log", "verify"]).arg(&data))?;
             if run_output.code != 0 {
                 bail!(
                     "milena log verify {} exited with {}: {}{}",
@@ -132,7 +132,7 @@ impl Handover<'_> {
         let base = (super::now()? - 3_600_000).to_string();
         let below = 30 * (number + 1);
         let (bootstrap, round) = (server.addr().to_string(), number.to_string());
-        let printed = clients::files(self.libs, &[&commands.join(","), &bootstrap, &base, &round, &below.to_string()])?;
+        let printed = java::files(self.libs, &[&commands.join(","), &bootstrap, &base, &round, &below.to_string()])?;
         self.start_offset_is_written(&format!("deleted 0 {below}"))?;
         Ok(printed)
     }

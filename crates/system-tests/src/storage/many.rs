@@ -14,7 +14,7 @@ const TOPICS: i32 = 50;
 const PARTITIONS: i32 = 200;
 
 /// Returns the number of checks.
-pub(super) fn starts(options: &Options) -> Result<usize> {
+pub(crate) fn starts(options: &Options) -> Result<usize> {
     let mut server = options.clone().set("num.recovery.threads.per.data.dir", "4").start()?;
     let mut client = server.client()?;
     for name in (1..TOPICS).map(|number| format!("empty-{number}")).chain([TOPIC.to_owned()]) {

@@ -21,7 +21,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const CALLS: &str = "pwritev,pwrite64,fsync,fdatasync,syncfs,rename,ftruncate,unlink";
 
 /// Runs the check and returns the number of traced calls.
-pub(super) fn check(options: &Options) -> Result<usize> {
+pub(crate) fn check(options: &Options) -> Result<usize> {
     system::need("strace", "strace")?;
     let dir = tempfile::Builder::new().prefix("milena-order-").tempdir()?;
     let trace = dir.path().join("trace");
