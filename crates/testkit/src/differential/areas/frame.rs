@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
-use super::frame_evil;
+use super::malformed_bodies;
 use crate::batch::Batch;
 use crate::client::Event;
 use crate::differential::context::{Context, fetch_body, number, produce_body};
@@ -42,7 +42,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
             let reply = wire::response("Metadata", 9, &client.next_frame()?)?;
             Ok(Some(json!({"corr": reply.correlation})))
         }
-        ["evil", what] => frame_evil::run(cx, what),
+        ["evil", what] => malformed_bodies::run(cx, what),
         ["pipe", what] => pipelined(cx, what),
         _ => Ok(None),
     }

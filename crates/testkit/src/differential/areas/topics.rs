@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use serde_json::{Map, Value, json};
 
-use super::meta::{bad_name, long_name};
-use super::off;
+use super::committed_offsets;
+use super::metadata::{bad_name, long_name};
 use crate::batch::Batch;
 use crate::differential::context::{Context, number, version};
 
@@ -273,11 +273,11 @@ fn delete_single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
             reply
         }
         "recreate-offsets-gone" => {
-            let topic = off::committed(cx, 5)?;
-            let before = off::offset(cx, &topic, 0)?;
+            let topic = committed_offsets::committed(cx, 5)?;
+            let before = committed_offsets::offset(cx, &topic, 0)?;
             cx.delete(&topic)?;
             cx.create("t", 3, &[])?;
-            json!([before, off::offset(cx, &topic, 0)?])
+            json!([before, committed_offsets::offset(cx, &topic, 0)?])
         }
         "recreate-empty" => {
             let topic = cx.create("t", 1, &[])?;

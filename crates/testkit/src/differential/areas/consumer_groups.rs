@@ -5,8 +5,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
+use super::committed_offsets;
 use super::members::{CLIENT, Joining, Member, leave_body};
-use super::off;
 use crate::client::RawClient;
 use crate::differential::context::{Context, tries, version};
 use crate::differential::normalise::error;
@@ -40,8 +40,8 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
         (["commit", "ok"], _) => {
             let consumer = Consumer::joined(cx, 1)?;
             let body = consumer.commit(cx, consumer.epoch, &consumer.id)?;
-            let committed = off::send_commit(cx, 9, &body)?;
-            Ok(Some(json!([committed, off::fetch(cx, 9, &consumer.topic)?])))
+            let committed = committed_offsets::send_commit(cx, 9, &body)?;
+            Ok(Some(json!([committed, committed_offsets::fetch(cx, 9, &consumer.topic)?])))
         }
         (["delete", "live"], _) => {
             let consumer = Consumer::joined(cx, 1)?;
@@ -49,7 +49,7 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
         }
         (["offset-delete", "subscribed"], _) => {
             let consumer = Consumer::joined(cx, 1)?;
-            off::send_delete(cx, &consumer.group, &consumer.topic).map(Some)
+            committed_offsets::send_delete(cx, &consumer.group, &consumer.topic).map(Some)
         }
         _ => Ok(None),
     }
@@ -132,7 +132,7 @@ impl Consumer {
     }
 
     pub(super) fn commit(&self, cx: &Context<'_>, epoch: i64, id: &str) -> Result<Value> {
-        let mut body = off::commit_body(cx, &self.topic, &[(0, 5)]);
+        let mut body = committed_offsets::commit_body(cx, &self.topic, &[(0, 5)]);
         (body["memberId"], body["generationIdOrMemberEpoch"]) = (id.into(), epoch.into());
         Ok(body)
     }
@@ -217,8 +217,8 @@ fn epochs(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
             json!([first["assignment"], consumer.assigned()?])
         }
         "consumer-joins-empty-classic" => {
-            off::put(cx, &consumer.topic, &[(0, 7)])?;
-            json!([consumer.beat()?["errorCode"].take(), off::offset(cx, &consumer.topic, 0)?])
+            committed_offsets::put(cx, &consumer.topic, &[(0, 7)])?;
+            json!([consumer.beat()?["errorCode"].take(), committed_offsets::offset(cx, &consumer.topic, 0)?])
         }
         "list" => {
             let listed = cx.call("ListGroups", 5, json!({}))?;

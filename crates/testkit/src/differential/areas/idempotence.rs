@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::seed::producer_id;
+use super::produce_examples::producer_id;
 use super::stored::{records, response};
 use crate::batch::{Batch, Codec, Record};
 use crate::client::Event;

@@ -5,9 +5,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
-use super::cgrp::Consumer;
+use super::committed_offsets;
+use super::consumer_groups::Consumer;
 use super::members::{Joining, Member, describe, fields, leave_body};
-use super::off;
 use crate::differential::context::Context;
 use crate::wire;
 
@@ -372,7 +372,7 @@ fn commit(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
     let group = json!({"groupId": member.group, "memberId": member.id, "memberEpoch": generation, "topics": topics});
     let fetched = cx.call("OffsetFetch", 9, json!({"groups": [group]}))?;
     codes.push(code(cx, &fetched["groups"][0]));
-    codes.push(off::offset(cx, &consumer.topic, 0)?);
+    codes.push(committed_offsets::offset(cx, &consumer.topic, 0)?);
     Ok(Some(codes.into()))
 }
 

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use serde_json::{Value, json};
 
-use super::seed::producer_id;
+use super::produce_examples::producer_id;
 use super::stored::{reply_and_batches, reply_batches_and_records, response};
 use crate::batch::{Batch, Codec, Record, Stored};
 use crate::differential::context::{Context, version};

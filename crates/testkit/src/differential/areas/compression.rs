@@ -1,11 +1,11 @@
-//! Batch and topic compression. Invalid or unusual compressed payloads are in [`super::comp_payload`].
+//! Batch and topic compression. Invalid or unusual compressed payloads are in [`super::compressed_payloads`].
 
 use anyhow::Result;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::comp_payload;
+use super::compressed_payloads;
 use super::stored::{records, reply_and_batches, reply_batches_and_records, response};
 use crate::batch::{Batch, Codec, Record, Stored};
 use crate::differential::context::{Context, fetch_body, produce_body, version};
@@ -57,7 +57,7 @@ fn payload(cx: &mut Context<'_>, codec: Codec, what: &str) -> Result<Option<Valu
         Some(split) => split,
         None => what.strip_suffix("-recompressed").map_or((what, "producer"), |what| (what, other)),
     };
-    let Some(payload) = comp_payload::odd(codec, what, &good.plain())? else { return Ok(None) };
+    let Some(payload) = compressed_payloads::odd(codec, what, &good.plain())? else { return Ok(None) };
     let sent = Batch { payload: Some(payload), ..good }.build();
     reply_batches_and_records(cx, 9, &[("compression.type", to)], &sent).map(Some)
 }

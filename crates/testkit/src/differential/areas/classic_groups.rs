@@ -1,10 +1,10 @@
-//! Classic groups with one member at a time. Interactions between members are in `grp_rebalance`.
+//! Classic groups with one member at a time. Interactions between members are in `classic_rebalances`.
 
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
 use super::members::{CLIENT, Joining, Member, describe, fields, leave_body};
-use super::{grp_rebalance, off};
+use super::{classic_rebalances, committed_offsets};
 use crate::client::Event;
 use crate::differential::context::{Context, SILENCE, number, version};
 use crate::wire;
@@ -134,17 +134,17 @@ fn without_version(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
             Ok(Some(cx.names.normal(&reply)))
         }
         ["delete", "offsets-only"] => {
-            let topic = off::committed(cx, 5)?;
+            let topic = committed_offsets::committed(cx, 5)?;
             let group = cx.name("g");
             let deleted = cx.request("DeleteGroups", 2, json!({"groupsNames": [group]}))?;
-            Ok(Some(json!([deleted, off::offset(cx, &topic, 0)?])))
+            Ok(Some(json!([deleted, committed_offsets::offset(cx, &topic, 0)?])))
         }
         ["delete", "twice-in-request"] => {
             let mut member = Member::stable(cx, 5)?;
             member.leave(3)?;
             cx.request("DeleteGroups", 2, json!({"groupsNames": [member.group, member.group]})).map(Some)
         }
-        _ => grp_rebalance::run(cx, id),
+        _ => classic_rebalances::run(cx, id),
     }
 }
 
