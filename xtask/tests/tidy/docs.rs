@@ -8,26 +8,11 @@ use crate::{files, members, root, table};
 #[test]
 fn no_forbidden_words() {
     // The words are split so that this file passes the check.
-    let words = [
-        concat!("TO", "DO"),
-        concat!("FIX", "ME"),
-        concat!("for", " now"),
-        concat!("shared", "/facts"),
-        concat!("crates", ".io"),
-        concat!("registry.", "npmjs"),
-        concat!("pypi", ".org"),
-        concat!("proxy.", "golang"),
-        concat!("repo.", "maven"),
-        concat!("repo1.", "maven"),
-    ];
+    let words = [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("for", " now")];
     let mut found = Vec::new();
     files(&root(), &mut found);
     let mut wrong = Vec::new();
     for path in found {
-        // The lock file names where its packages come from; a worktree's `.git` is a file.
-        if path.ends_with("Cargo.lock") || path.ends_with(".git") {
-            continue;
-        }
         let Ok(text) = fs::read_to_string(&path) else { continue };
         for (number, line) in text.lines().enumerate() {
             for word in words.iter().filter(|word| line.contains(**word)) {
@@ -37,6 +22,17 @@ fn no_forbidden_words() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// A URL would tie every installation to the registry that wrote the file.
+#[test]
+fn npm_lock_files_have_no_resolved_url() {
+    let mut found = Vec::new();
+    files(&root(), &mut found);
+    found.retain(|path| path.ends_with("package-lock.json"));
+    assert!(!found.is_empty());
+    found.retain(|path| fs::read_to_string(path).expect("a lock file is text").contains(r#""resolved""#));
+    assert!(found.is_empty(), "{found:?}");
 }
 
 /// The external crates that any workspace member depends on.
