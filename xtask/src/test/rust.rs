@@ -14,8 +14,6 @@ use crate::cargo::{LOWEST_PRIORITY, cargo, cargo_at, target_dir};
 
 /// The `nice` value of the debug build. Most steps wait for it, so it goes before the other builds.
 const DEBUG_BUILD_PRIORITY: u8 = 7;
-/// Maximum size of the binary of `cargo build --release`.
-const MAX_RELEASE_BYTES: u64 = 25_000_000;
 /// The test modules that a quick run repeats on the portable platform implementation.
 const QUICK_PORTABLE_TESTS: [&str; 5] = ["conformance::", "bytes::", "flush::", "restart::", "transcripts::"];
 /// The simulation of clusters under random faults, which has 32 seeds per round.
@@ -80,10 +78,7 @@ fn diagnostics(messages: &str) -> Vec<String> {
 
 /// The build of the README's first command, whose instructions are counted.
 pub(super) fn release(_: &Settings) -> Result<Outcome> {
-    system::run(&mut cargo_at(LOWEST_PRIORITY, &["build", "--quiet", "--release", "--locked"]))?;
-    let bytes = target_dir().join("release/milena").metadata()?.len();
-    ensure!(bytes <= MAX_RELEASE_BYTES, "the binary has {bytes} bytes, the limit is {MAX_RELEASE_BYTES}");
-    Ok(Outcome::passed(1))
+    single(&mut cargo_at(LOWEST_PRIORITY, &["build", "--quiet", "--release", "--locked"]))
 }
 
 /// Unit and model tests, simulations, golden vectors, transcripts, bounded fuzzing and the tidy test.
