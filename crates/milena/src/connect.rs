@@ -11,7 +11,7 @@ use milena_operations::units::config_value;
 use milena_schema::Registry;
 
 use crate::failure::usage;
-use crate::output::{Format, Output, print_error};
+use crate::output::{Format, Output, print_error, warn};
 use crate::{advertised, profiles, verbose};
 
 /// The environment variable for the bootstrap servers, used if the flag is absent.
@@ -120,7 +120,7 @@ impl Connection {
     fn warn_of_unknown_keys(&self, client: &Client) {
         for key in APPLICATION_KEYS.into_iter().filter(|key| self.property(key).is_none()) {
             if let Some(origin) = self.origins.get(key) {
-                crate::settings::warn(&format!("{key} in {origin} has no effect; to use it, pass it with -X"));
+                warn(&format!("{key} in {origin} has no effect; to use it, pass it with -X"));
             }
         }
         for (key, value) in self.properties() {
@@ -133,7 +133,7 @@ impl Connection {
                 Ok(Registry::reads(key)),
             ];
             if outcomes.iter().all(|known| matches!(known, Ok(false))) && !providers::is_provider_setting(key) {
-                crate::settings::warn(&format!("{key} in {origin} has no effect"));
+                warn(&format!("{key} in {origin} has no effect"));
             }
         }
     }

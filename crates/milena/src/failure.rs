@@ -11,17 +11,14 @@
 use std::io;
 
 use milena_client::Error;
-use milena_format::DirectoryError;
-use milena_log::LogError;
-use milena_node::NodeError;
 use milena_operations::cluster_state::UnknownNode;
 use milena_protocol::ErrorCode;
 use milena_schema::SchemaError;
 
 use ErrorCode as E;
 
+use crate::advertised;
 use crate::output::escape;
-use crate::{advertised, holder};
 
 /// An invalid command line.
 #[derive(Debug, thiserror::Error)]
@@ -113,7 +110,7 @@ pub fn text(error: &anyhow::Error) -> String {
     };
     let client_advice = || client_error(error).and_then(advice).map(str::to_owned);
     let diagnosis = client_error(error).filter(|error| is_unanswered(error)).and_then(|_| advertised::diagnosis());
-    if let Some(advice) = diagnosis.or_else(client_advice).or_else(|| local_advice(error)) {
+    if let Some(advice) = diagnosis.or_else(client_advice) {
         text += &format!("  {}\n", escape(&advice));
     }
     text
@@ -127,28 +124,6 @@ fn is_unanswered(error: &Error) -> bool {
         | Error::Timeout { last: Some(cause), .. } => is_unanswered(cause),
         other => matches!(other, Error::Connect { .. } | Error::Timeout { .. }),
     }
-}
-
-/// A suggested fix for a startup error or a locked log directory.
-fn local_advice(error: &anyhow::Error) -> Option<String> {
-    let start = error.downcast_ref::<NodeError>();
-    if start.is_some_and(NodeError::is_address_in_use) {
-        let advice =
-            "Is a broker already running? Choose another address with --listen HOST:PORT or the listeners setting.";
-        return Some(advice.to_owned());
-    }
-    if let Some(NodeError::Directories(DirectoryError::NoneFormatted { .. } | DirectoryError::NotFormatted { .. })) =
-        start
-    {
-        let advice =
-            "A node of a cluster needs the id of that cluster: `milena storage format --cluster-id ID --config FILE`.";
-        return Some(advice.to_owned());
-    }
-    if let Some(LogError::Locked { dir }) = error.downcast_ref() {
-        return Some(format!("{}.", holder::advice(dir)));
-    }
-    let dir = start.and_then(NodeError::locked_dir)?;
-    Some(format!("{}, or use another directory (--data-dir).", holder::advice(dir)))
 }
 
 /// A suggested fix for a client error.
@@ -253,19 +228,6 @@ mod tests {
         let usage = usage!("`{}`: expected topic:partition", "orders").context("--from");
         assert_eq!((code(&usage), code(&Any::new(NotFound("partition 9".to_owned())))), (2, 4));
         assert_eq!(text(&Any::msg("plain")), "milena: plain\n");
-    }
-
-    #[test]
-    fn a_locked_directory_is_reported_with_a_suggested_fix() {
-        let dir = tempfile::tempdir().unwrap();
-        let locked = || LogError::Locked { dir: dir.path().to_owned() };
-        let advice = "\n  A broker is probably running on it: stop that broker first";
-        assert!(text(&Any::from(locked())).ends_with(&format!("{advice}.\n")));
-        let at_startup = text(&Any::from(NodeError::from(locked())));
-        assert!(at_startup.ends_with(&format!("{advice}, or use another directory (--data-dir).\n")), "{at_startup}");
-        let lock = std::fs::File::create(dir.path().join(".lock")).unwrap();
-        assert_eq!(holder::holder(dir.path()), None);
-        drop(lock);
     }
 
     #[test]

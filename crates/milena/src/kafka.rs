@@ -47,7 +47,6 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use milena_client::{Admin, Error};
-use milena_io::{Clock, RealClock};
 
 use self::options::{Flag, OptionError, Options};
 use crate::connect::{self, Connection, Properties, properties_in};
@@ -328,7 +327,7 @@ fn end(outcome: Result<(), ToolError>, flags: &[Flag], report: impl FnOnce(JavaE
 
 /// The system time in milliseconds since the epoch.
 fn now_ms() -> i64 {
-    RealClock::new().now_ms()
+    jiff::Timestamp::now().as_millisecond()
 }
 
 /// Runs `work` with an admin client configured by `--bootstrap-server` or `--bootstrap-controller`, and

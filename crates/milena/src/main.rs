@@ -14,6 +14,7 @@ mod holder;
 mod input;
 mod java_text;
 mod kafka;
+mod node_failure;
 mod output;
 mod patterns;
 mod perf;
@@ -122,7 +123,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Command::Completion(arguments) => commands::completion::run(&arguments),
     };
     outcome.unwrap_or_else(|error| {
-        output::print_error(&failure::text(&error));
+        output::print_error(&node_failure::text(&error));
         failure::code(&error).into()
     })
 }

@@ -213,6 +213,16 @@ pub fn print_error(text: &str) {
     let _ = io::stderr().lock().write_all(escape_except_layout(text).as_bytes());
 }
 
+/// Prints a warning to standard error, ignoring write errors.
+pub fn warn(message: &str) {
+    print_error(&format!("milena: warning: {}\n", escape(message)));
+}
+
+/// A count with its singular or plural noun.
+pub(crate) fn counted(count: u64, one: &str, many: &str) -> String {
+    format!("{count} {}", if count == 1 { one } else { many })
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

@@ -8,7 +8,7 @@ use milena_config::broker::UnreachableReplicas;
 use milena_config::{BrokerConfig, Settings, properties};
 
 use crate::failure::Multiple;
-use crate::output::{escape, print_error};
+use crate::output::warn;
 
 /// The variable that the image's entry point sets to 1.
 const IN_IMAGE: &str = "MILENA_IN_IMAGE";
@@ -105,9 +105,4 @@ pub fn has_other_controllers(config: &BrokerConfig) -> bool {
 /// The replication factors that a node which is a cluster by itself cannot meet.
 pub fn unreachable_replicas(config: &BrokerConfig) -> Vec<UnreachableReplicas> {
     if config.is_broker() && !has_other_controllers(config) { config.unreachable_replicas(1) } else { Vec::new() }
-}
-
-/// Prints a warning to standard error, ignoring write errors.
-pub fn warn(message: &str) {
-    print_error(&format!("milena: warning: {}\n", escape(message)));
 }

@@ -12,8 +12,7 @@ use milena_schema::{Codec, Registry};
 
 use crate::connect::{self, Connection, Properties};
 use crate::failure::usage;
-use crate::output::print;
-use crate::settings::warn;
+use crate::output::{print, warn};
 use crate::signal::{Signal, Signals};
 
 /// Tried in a login when the client configs name no mechanism.

@@ -6,7 +6,6 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use milena_client::Admin;
 use milena_client::admin::{GroupDescription, OffsetSpec, TopicPartition};
-use milena_log::counted;
 use milena_operations::groups::{self, PartitionLag, SHARE};
 use milena_operations::reset::{self, ResetTarget};
 use milena_operations::time::{self, Position};
@@ -15,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::ItemResults;
 use crate::failure::usage;
-use crate::output::{Output, Table};
+use crate::output::{Output, Table, counted};
 use crate::{connect, patterns};
 
 /// Arguments of `milena group`.

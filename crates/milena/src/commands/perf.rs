@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::builder::RangedU64ValueParser;
-use milena_io::{RealRng, Rng};
 use serde_json::{Value, json};
 
 use crate::connect;
@@ -60,10 +59,8 @@ struct PayloadPool {
 
 impl PayloadPool {
     fn new(size: usize) -> Self {
-        let mut bytes = vec![0; POOL_BYTES + size];
-        RealRng.fill(&mut bytes);
         // Letters, so that payloads compress like random text.
-        bytes.iter_mut().for_each(|byte| *byte = b'A' + *byte % 26);
+        let bytes = (0..POOL_BYTES + size).map(|_| fastrand::u8(b'A'..=b'Z')).collect();
         Self { bytes, size, at: 0 }
     }
 

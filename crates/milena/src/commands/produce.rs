@@ -14,8 +14,8 @@ use crate::failure::usage;
 use crate::input::lines::Layout;
 use crate::input::text::Mode;
 use crate::input::{InputRecord, Sink, max_request_size, unescape};
+use crate::output::warn;
 use crate::schemas;
-use crate::settings::warn;
 use job::{Defaults, Job, LineFormat};
 
 const EXAMPLES: &str = "\

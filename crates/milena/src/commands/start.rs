@@ -24,6 +24,7 @@ use milena_runtime::Env;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::failure::usage;
+use crate::output::warn;
 use crate::settings;
 use crate::signal::{Signal, Signals};
 use http::{DefaultListeners, HttpServers};
@@ -121,10 +122,10 @@ fn configure(arguments: &Arguments, sources: settings::Arguments) -> Result<(Bro
     let defaults = DefaultListeners::apply(arguments.secure || !settings.has_file(), &mut settings);
     let config = settings::validate(&settings)?;
     check_supported(&config)?;
-    settings.without_effect().into_iter().for_each(|warning| settings::warn(&warning.message));
+    settings.without_effect().into_iter().for_each(|warning| warn(&warning.message));
     if arguments.node_id.is_none() {
         for setting in settings::unreachable_replicas(&config) {
-            settings::warn(&format!("{setting}; set it to 1, unless the cluster has more brokers"));
+            warn(&format!("{setting}; set it to 1, unless the cluster has more brokers"));
         }
     }
     let dir = config.metadata_log_dir();

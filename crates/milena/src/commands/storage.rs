@@ -13,7 +13,7 @@ use milena_protocol::Uuid;
 use milena_protocol::messages::UserScramCredentialRecord;
 use milena_raft::VoterEndpoint;
 
-use crate::output::print;
+use crate::output::{print, warn};
 use crate::settings;
 
 /// Subcommands of `milena storage`.
@@ -119,9 +119,9 @@ impl Format {
             || self.no_initial_controllers
             || self.initial_controllers.as_ref().is_some_and(|voters| voters.contains(','));
         if self.cluster_id.is_none() && !config.is_controller() {
-            settings::warn("without --cluster-id the id is random, and the broker can join no existing cluster");
+            warn("without --cluster-id the id is random, and the broker can join no existing cluster");
         } else if self.cluster_id.is_none() && has_peers {
-            settings::warn("without --cluster-id the id is random, but all nodes of a cluster need the same one");
+            warn("without --cluster-id the id is random, but all nodes of a cluster need the same one");
         }
         let cluster_id = self.cluster_id.clone().unwrap_or_else(|| random_id().to_string());
         Ok(FormatOptions {

@@ -13,8 +13,7 @@ use serde_json::json;
 
 use self::sample::Sample;
 use crate::failure::{self, usage};
-use crate::output::{Format, Output, Table, print_raw};
-use crate::settings::warn;
+use crate::output::{Format, Output, Table, print_raw, warn};
 use crate::signal::Signal;
 use crate::{connect, output};
 

@@ -7,13 +7,12 @@ use milena_client::Admin;
 use milena_client::admin::{
     ConfigEntry, ConfigResource, CreatedTopic, NewPartitions, NewTopic, TopicDescription, TopicListing, TopicPartition,
 };
-use milena_log::counted;
 use milena_protocol::ErrorCode;
 use serde_json::{Map, Value, json};
 
 use super::ItemResults;
 use crate::failure::usage;
-use crate::output::{Output, Table};
+use crate::output::{Output, Table, counted};
 use crate::{connect, patterns};
 
 /// Arguments of `milena topic`.

@@ -5,7 +5,6 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use milena_client::Admin;
 use milena_client::admin::TransactionFilter;
-use milena_io::{Clock, RealClock};
 use serde_json::json;
 
 use super::ItemResults;
@@ -96,7 +95,7 @@ async fn describe(admin: &Admin, output: Output, ids: &[String]) -> Result<ExitC
         ["transactional_id", "state", "running_ms", "timeout_ms", "producer_id", "producer_epoch", "partitions"];
     let mut table = Table::new(columns).with_hidden_columns(&["started_ms", "coordinator"]);
     let mut results = ItemResults::new("described");
-    let now = RealClock::new().now_ms();
+    let now = jiff::Timestamp::now().as_millisecond();
     for (id, found) in admin.describe_transactions(ids).await? {
         match found {
             Err(error) => results.add(output, &format!("transactional id {id}"), Err(error)),

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use java::fixed;
 use milena_client::{Consumer, RebalanceListener, SeekTo, TopicPartition};
-use milena_io::{RealRng, Rng};
 use parking_lot::Mutex;
 
 use super::options::{Flag, Options};
@@ -17,7 +17,6 @@ use super::{
 use crate::connect::{Connection, Properties, run_client};
 use crate::output::{print, print_error};
 use dates::DateFormat;
-use java::fixed;
 
 const ABOUT: &str = "This tool is used to verify the consumer performance.";
 
@@ -94,11 +93,7 @@ fn consumer_properties(options: &Options) -> Result<Properties, ToolError> {
     let mut properties = properties(options, &["command-config", "consumer.config"], &["command-property"])?;
     let group = match options.value("group")? {
         Some(group) => group.to_owned(),
-        None => {
-            let mut random = [0; 4];
-            RealRng.fill(&mut random);
-            format!("perf-consumer-{}", u32::from_be_bytes(random) % 100_000)
-        }
+        None => format!("perf-consumer-{}", fastrand::u32(..100_000)),
     };
     let number = |name, default: i32| Ok::<_, ToolError>(options.number(name)?.unwrap_or(default).to_string());
     let reset = if options.has("from-latest") { "latest" } else { "earliest" };

@@ -3,7 +3,6 @@
 use std::process::ExitCode;
 
 use milena_client::Error;
-use milena_io::{RealRng, Rng};
 use milena_protocol::{ErrorCode, Uuid};
 use regex_lite::Regex;
 
@@ -116,7 +115,7 @@ pub fn uncaught(error: ToolError) -> ExitCode {
 
 /// `Uuid.randomUuid()`.
 pub fn random_uuid() -> Uuid {
-    Uuid::random(|bytes| RealRng.fill(bytes))
+    Uuid::random(|bytes| getrandom::fill(bytes).expect("every supported system provides random numbers"))
 }
 
 /// Formats a number like Java's `%.Nf`.

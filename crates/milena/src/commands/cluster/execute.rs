@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::POLL_INTERVAL;
 use super::moves::Moves;
-use crate::output::Progress;
+use crate::output::{Progress, warn};
 use crate::signal::Signal;
 
 /// Partitions that move at one time. This bounds the extra disk space, and keeps a topic's list of throttled replicas
@@ -108,9 +108,7 @@ async fn elect(admin: &Admin, partitions: &[TopicPartition]) -> Result<()> {
             match outcome.as_ref().err().and_then(Error::code) {
                 Some(ErrorCode::ELECTION_NOT_NEEDED) => {}
                 Some(ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE) => {
-                    crate::settings::warn(&format!(
-                        "{name} keeps its leader, because the preferred one is not in sync"
-                    ));
+                    warn(&format!("{name} keeps its leader, because the preferred one is not in sync"));
                 }
                 _ => _ = unless_deleted(outcome).with_context(|| format!("electing the leader of {name}"))?,
             }

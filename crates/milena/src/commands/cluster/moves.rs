@@ -6,15 +6,13 @@ use anyhow::{Context, Result, ensure};
 use indicatif::HumanBytes;
 use milena_client::Admin;
 use milena_client::admin::{Reassignment, TopicPartition};
-use milena_log::counted;
 use milena_operations::abbreviate;
 use milena_operations::cluster_state::ClusterState;
 use milena_operations::throttle::Assignment;
 use serde_json::{Value, json};
 
 use super::plan::{Brokers, Goal, plan};
-use crate::output::{Output, Table};
-use crate::settings::warn;
+use crate::output::{Output, Table, counted, warn};
 
 /// The most moves in the text table.
 const MAX_SHOWN: usize = 20;

@@ -8,7 +8,7 @@ use milena_client::Admin;
 use super::execute::{DRY_RUN, Execution};
 use super::moves::Moves;
 use super::plan::Goal;
-use crate::output::Output;
+use crate::output::{Output, warn};
 
 /// Arguments of `milena cluster rebalance`.
 #[derive(clap::Args)]
@@ -26,7 +26,7 @@ pub async fn run(arguments: &Arguments, admin: &Admin, output: Output) -> Result
     let Arguments { replication_factor, execution } = arguments;
     let moves = Moves::plan(admin, Goal::Balance { min_replicas: replication_factor.unwrap_or(1).into() }).await?;
     if replication_factor.is_some_and(|factor| moves.current.values().any(|ids| ids.len() > usize::from(factor))) {
-        crate::settings::warn("--replication-factor never removes replicas: partitions that have more keep them");
+        warn("--replication-factor never removes replicas: partitions that have more keep them");
     }
     moves.print(output);
     if execution.execute {

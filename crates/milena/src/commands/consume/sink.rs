@@ -6,14 +6,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Error, Result, bail};
 use milena_client::{ConsumerRecord, ConsumerRecords};
-use milena_log::counted;
 use milena_schema::SchemaError;
 use serde_json::Value;
 
 use super::print::Printer;
-use crate::output::{escape, print_error};
+use crate::output::{counted, escape, print_error, warn};
 use crate::schemas::Decoder;
-use crate::settings::warn;
 
 /// How long the output stays empty before the hint appears.
 const HINT_DELAY: Duration = Duration::from_secs(2);

@@ -9,7 +9,7 @@ use milena_client::{Admin, Consumer, ConsumerRecords, TopicPartition};
 use milena_operations::time::{Position, now_ms};
 
 use super::{Arguments, EndOffsets};
-use crate::settings::warn;
+use crate::output::warn;
 
 /// Decides which records are printed, and when the command is done.
 pub struct Stop {

@@ -11,7 +11,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressFinish, ProgressStyle};
 use milena_client::{Error, Producer, Topic};
-use milena_log::counted;
 use rustix::fs::{Access, FileType, SeekFrom};
 use serde_json::{Value, json};
 use tokio::io::Stdin;
@@ -22,8 +21,7 @@ use crate::failure::usage;
 use crate::input::lines::{Layout, LineError};
 use crate::input::text::{self, Block, LineReader, Mode};
 use crate::input::{self, Encoders, InputRecord, Sink};
-use crate::output::{Output, print_error};
-use crate::settings::warn;
+use crate::output::{Output, counted, print_error, warn};
 use crate::signal::Signal;
 
 /// Records between updates of the progress bar.

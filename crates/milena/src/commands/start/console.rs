@@ -17,7 +17,7 @@ use milena_node::{Monitor, Totals};
 use milena_schema::Registry;
 
 use crate::connect::properties_in;
-use crate::settings::warn;
+use crate::output::warn;
 
 const CLIENT_CONFIG: &str = "milena.console.client.config";
 const CLIENT_AUTH: &str = "ssl.client.auth";

@@ -15,7 +15,7 @@ use milena_security::{ListenerSpec, NodeSecurity, Protocol};
 use super::console::PendingConsole;
 use super::print_line;
 use super::routes::Routes;
-use crate::settings::warn;
+use crate::output::warn;
 
 const METRICS: &str = "milena.metrics.listener";
 const CONSOLE: &str = "milena.console.listener";

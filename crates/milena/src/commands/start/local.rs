@@ -10,6 +10,7 @@ use milena::local_cluster::{Layout, LocalCluster, set_defaults};
 
 use super::http::{DefaultListeners, HttpServers};
 use super::{INTERRUPTED, STOPPED, host_and_port, listen_for_signals, print_line, report_signal, systemd};
+use crate::output::warn;
 use crate::settings;
 
 /// Not the directory of a single node, so that both can be tried from one place.
@@ -21,7 +22,7 @@ pub(super) fn run(nodes: u16, mut sources: settings::Arguments, started: Instant
     let (host, port) = host_and_port(listen.as_deref())?;
     let dir = Path::new(dir.as_deref().unwrap_or(DEFAULT_DIR));
     let mut shared = sources.settings()?;
-    shared.warnings().into_iter().chain(shared.without_effect()).for_each(|it| settings::warn(&it.message));
+    shared.warnings().into_iter().chain(shared.without_effect()).for_each(|it| warn(&it.message));
     // After a restart of all nodes, the first one back leads most partitions until this check.
     set_defaults(&mut shared, "--nodes", [("leader.imbalance.check.interval.seconds", "10".to_owned())]);
     let defaults = DefaultListeners::apply(!shared.has_file(), &mut shared);

@@ -15,6 +15,8 @@ use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent};
 use tracing_subscriber::{EnvFilter, Registry};
 
+use crate::output::warn;
+
 /// Whether `MILENA_LOG_FORMAT` is `json`.
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 
@@ -28,9 +30,7 @@ pub(super) fn init(directives: Option<&str>) -> Result<()> {
     let (levels, filter) = filter(directives)?;
     for name in unknown_names(directives.unwrap_or_default()) {
         let levels = "error, warn, info, debug and trace";
-        crate::settings::warn(&format!(
-            "MILENA_LOG: `{name}` is not a level, logger or module; the levels are {levels}"
-        ));
+        warn(&format!("MILENA_LOG: `{name}` is not a level, logger or module; the levels are {levels}"));
     }
     let builder = tracing_subscriber::fmt().log_internal_errors(false).event_format(Format).with_writer(|| LogLine);
     let builder = builder.with_env_filter(filter).with_filter_reloading();

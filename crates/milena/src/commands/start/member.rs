@@ -17,6 +17,7 @@ use milena_protocol::ErrorCode;
 use super::{host_and_port, print_line};
 use crate::connect::{self, Connection};
 use crate::failure::{client_error_code, usage};
+use crate::output::warn;
 use crate::settings;
 
 /// The timeout of one request to the controllers.
@@ -67,7 +68,7 @@ pub(super) fn prepare_to_join(config: &BrokerConfig, controllers: &str) -> Resul
         return Ok(match connect::run(&connection, async |admin| admin.describe_cluster().await) {
             Ok(cluster) if cluster.id == stored => Joined::Same,
             Ok(cluster) => {
-                settings::warn(&format!(
+                warn(&format!(
                     "{controllers} is in cluster {}, and this node in {stored}. If that node has lost its disk, \
                      restart it with an empty directory and --join",
                     cluster.id
@@ -114,7 +115,7 @@ impl Joined {
         if let Self::Other(id) = self {
             bail!("{state}: use an empty --data-dir to join {id}, or omit --join");
         }
-        settings::warn(&format!("--join has no effect: {state}. To join another cluster, use an empty --data-dir"));
+        warn(&format!("--join has no effect: {state}. To join another cluster, use an empty --data-dir"));
         Ok(())
     }
 }

@@ -4,11 +4,13 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
+use crate::output::warn;
+
 /// Sends a state such as `READY=1`, if the service manager has set `NOTIFY_SOCKET`.
 pub(super) fn notify(state: &str) {
     let Some(name) = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else { return };
     if let Err(error) = address(&name).and_then(|to| UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &to)) {
-        crate::settings::warn(&format!("cannot send {state} to NOTIFY_SOCKET={}: {error}", name.display()));
+        warn(&format!("cannot send {state} to NOTIFY_SOCKET={}: {error}", name.display()));
     }
 }
 

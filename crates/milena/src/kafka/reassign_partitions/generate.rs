@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_client::Admin;
 use milena_client::admin::TopicPartition;
-use milena_io::{RealRng, Rng};
 
 use super::super::json::JsonFile;
 use super::plan::{self, duplicates};
@@ -34,7 +33,8 @@ pub async fn generate(admin: &Admin, file: &JsonFile, brokers: &str, racks: bool
         by_topic.entry(&partition.topic).or_default().push(replicas);
     }
     for (topic, partitions) in by_topic {
-        let placed = assign_replicas(&chosen, partitions.len(), partitions[0].len(), &mut RealRng)?;
+        let placed =
+            assign_replicas(&chosen, partitions.len(), partitions[0].len(), |bound| fastrand::usize(..bound.max(1)))?;
         proposed.extend((0..).zip(placed).map(|(index, replicas)| (TopicPartition::new(topic, index), replicas)));
     }
     print(&format!(
@@ -81,7 +81,7 @@ fn assign_replicas(
     brokers: &Brokers,
     partitions: usize,
     replicas: usize,
-    rng: &mut dyn Rng,
+    random_below: fn(usize) -> usize,
 ) -> Result<Vec<Vec<i32>>, JavaException> {
     let ring = alternating(brokers);
     let count = ring.len();
@@ -99,7 +99,8 @@ fn assign_replicas(
     let racks: BTreeSet<&Option<String>> = brokers.values().collect();
     // Without racks, only the brokers have to differ.
     let racks = if racks.iter().any(|rack| rack.is_none()) { 1 } else { racks.len() };
-    let (start, mut shift) = (below(rng, count), below(rng, count));
+    let start = random_below(count);
+    let mut shift = random_below(count);
     let mut placed = Vec::with_capacity(partitions);
     for partition in 0..partitions {
         if partition > 0 && partition % count == 0 {
@@ -137,23 +138,9 @@ fn alternating(brokers: &Brokers) -> Vec<i32> {
     (0..largest_rack).flat_map(|round| racks.values().filter_map(move |rack| rack.get(round).copied())).collect()
 }
 
-fn below(rng: &mut dyn Rng, bound: usize) -> usize {
-    let bound = u64::try_from(bound.max(1)).unwrap_or(u64::MAX);
-    usize::try_from(rng.next_u64() % bound).unwrap_or(0)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// Always returns zero.
-    struct Zeros;
-
-    impl Rng for Zeros {
-        fn next_u64(&mut self) -> u64 {
-            0
-        }
-    }
 
     fn brokers(racks: &[(i32, &str)]) -> Brokers {
         racks.iter().map(|(id, rack)| (*id, (!rack.is_empty()).then(|| (*rack).to_owned()))).collect()
@@ -162,9 +149,9 @@ mod tests {
     #[test]
     fn leaders_are_assigned_round_robin_and_followers_shift() {
         let three = brokers(&[(1, ""), (2, ""), (3, "")]);
-        let placed = assign_replicas(&three, 4, 2, &mut Zeros).unwrap();
+        let placed = assign_replicas(&three, 4, 2, |_| 0).unwrap();
         assert_eq!(placed, [vec![1, 2], vec![2, 3], vec![3, 1], vec![1, 3]]);
-        let message = assign_replicas(&three, 1, 4, &mut Zeros).unwrap_err().message;
+        let message = assign_replicas(&three, 1, 4, |_| 0).unwrap_err().message;
         assert!(message.starts_with("The target replication factor of 4 cannot be reached because only 3 broker(s)"));
     }
 
@@ -172,10 +159,10 @@ mod tests {
     fn a_rack_is_reused_only_after_all_others() {
         let four = brokers(&[(1, "a"), (2, "a"), (3, "b"), (4, "b")]);
         assert_eq!(alternating(&four), [1, 3, 2, 4]);
-        for replicas in assign_replicas(&four, 8, 2, &mut Zeros).unwrap() {
+        for replicas in assign_replicas(&four, 8, 2, |_| 0).unwrap() {
             assert_ne!(four[&replicas[0]], four[&replicas[1]], "{replicas:?}");
         }
-        assert_eq!(assign_replicas(&four, 1, 4, &mut Zeros).unwrap()[0].len(), 4);
+        assert_eq!(assign_replicas(&four, 1, 4, |_| 0).unwrap()[0].len(), 4);
     }
 
     #[test]

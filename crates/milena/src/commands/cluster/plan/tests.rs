@@ -1,5 +1,3 @@
-use milena_io::{Rng, SimRng};
-
 use super::*;
 
 const BALANCE: Goal = Goal::Balance { min_replicas: 1 };
@@ -7,8 +5,8 @@ const SEEDS: u64 = 300;
 
 /// A cluster with one replication factor, at least one spare broker, and replicas crowded on the low ids.
 fn random_cluster(seed: u64, with_racks: bool) -> (Assignment, Brokers) {
-    let mut rng = SimRng::new(seed);
-    let mut below = |bound: i32| rng.below(bound as u64) as i32;
+    let mut rng = fastrand::Rng::with_seed(seed);
+    let mut below = |bound: i32| rng.i32(0..bound);
     let factor = 1 + below(3);
     let used = factor + below(4);
     let available: BTreeSet<i32> = (0..=used + below(3)).collect();
