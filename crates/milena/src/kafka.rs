@@ -46,12 +46,12 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::process::ExitCode;
 
+use milena_cli::connect::{self, Connection, Properties, properties_in};
+use milena_cli::output::{escape, print, print_error};
+use milena_cli::signal::Signal;
 use milena_client::{Admin, Error};
 
 use self::options::{Flag, OptionError, Options};
-use crate::connect::{self, Connection, Properties, properties_in};
-use crate::output::{escape, print, print_error};
-use crate::signal::Signal;
 
 /// The Kafka version whose tools are emulated.
 const VERSION: &str = "4.4.0";

@@ -2,32 +2,28 @@
 
 #![allow(unreachable_pub)] // Nothing is exported; `pub` marks what a module offers to other modules.
 
-mod acl_resources;
-mod advertised;
-mod command_line;
-mod commands;
-mod connect;
-mod coordinator_records;
-mod deliveries;
-mod failure;
+mod commands {
+    pub mod install_aliases;
+    pub mod log;
+    pub mod node_doctor;
+    pub mod start;
+    pub mod storage;
+}
 mod holder;
-mod input;
-mod java_text;
 mod kafka;
 mod node_failure;
-mod output;
-mod patterns;
-mod perf;
-mod profiles;
-mod record_writer;
-mod schemas;
 mod settings;
-mod signal;
-mod verbose;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use milena_cli::commands::{
+    acl, cluster, completion, config, console, consume, doctor, group, offsets, perf, produce, profile, quota, top,
+    topic, txn, user,
+};
+use milena_cli::{command_line, failure, output};
+
+use crate::commands::{install_aliases, log, node_doctor, start, storage};
 
 const NOTES: &str = "\
 Kafka's tools are included: run `milena kafka-topics …`, or create links to them with `milena install-aliases`.
@@ -45,85 +41,102 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     /// Runs a node, or a local cluster, until Ctrl-C or SIGTERM.
-    Start(commands::start::Arguments),
+    Start(start::Arguments),
     /// Lists, describes, creates, alters and deletes topics.
-    Topic(commands::topic::Arguments),
+    Topic(topic::Arguments),
     /// Reads records and prints them.
-    Consume(commands::consume::Arguments),
+    Consume(consume::Arguments),
     /// Writes records: lines, JSON objects or files.
-    Produce(commands::produce::Arguments),
+    Produce(produce::Arguments),
     /// Lists, describes, resets and deletes groups.
-    Group(commands::group::Arguments),
+    Group(group::Arguments),
     /// Shows throughput and lag live.
-    Top(commands::top::Arguments),
+    Top(top::Arguments),
     /// Shows and changes configs.
-    Config(commands::config::Arguments),
+    Config(config::Arguments),
     /// Shows the start and end offsets of partitions.
-    Offsets(commands::offsets::Arguments),
+    Offsets(offsets::Arguments),
     /// Shows and operates the cluster: brokers, health, rebalancing, decommissioning.
-    Cluster(commands::cluster::Arguments),
+    Cluster(cluster::Arguments),
     /// Checks a cluster or a data directory for problems and suggests fixes.
-    Doctor(commands::doctor::Arguments),
+    Doctor(doctor::Arguments),
     /// Serves the web console for any Kafka cluster.
-    Console(commands::console::Arguments),
+    Console(console::Arguments),
     /// Lists, describes and aborts transactions.
-    Txn(commands::txn::Arguments),
+    Txn(txn::Arguments),
     /// Lists, creates and deletes SCRAM users.
-    User(commands::user::Arguments),
+    User(user::Arguments),
     /// Lists, adds, deletes and explains ACLs.
-    Acl(commands::acl::Arguments),
+    Acl(acl::Arguments),
     /// Lists, sets and deletes client quotas.
-    Quota(commands::quota::Arguments),
+    Quota(quota::Arguments),
     /// Measures producer, consumer and end-to-end performance.
-    Perf(commands::perf::Arguments),
+    Perf(perf::Arguments),
     /// Dumps, verifies and repairs the files of a log directory.
     #[command(subcommand)]
-    Log(commands::log::Command),
+    Log(log::Command),
     /// Prepares and inspects data directories.
     #[command(subcommand)]
-    Storage(commands::storage::Command),
+    Storage(storage::Command),
     /// Saves connection settings under a name.
-    Profile(commands::profile::Arguments),
+    Profile(profile::Arguments),
     /// Creates symlinks named after Kafka's tools.
-    InstallAliases(commands::install_aliases::Arguments),
+    InstallAliases(install_aliases::Arguments),
     /// Prints a shell completion script.
-    Completion(commands::completion::Arguments),
+    Completion(completion::Arguments),
 }
 
 fn main() -> ExitCode {
     let line: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    kafka::run_tool(&line)
-        .or_else(|| commands::completion::respond(&line))
-        .unwrap_or_else(|| run(command_line::parse()))
+    kafka::run_tool(&line).or_else(|| completion::respond(&line, definition)).unwrap_or_else(|| run(parse()))
+}
+
+/// All commands, with the leading flags for help and completion.
+fn definition() -> clap::Command {
+    Arguments::command().args(command_line::leading_flags().get_arguments().cloned())
+}
+
+/// Parses the arguments of this process, or exits with a usage message.
+fn parse() -> Arguments {
+    let mut matches = definition().get_matches_from(command_line::command_first(std::env::args_os().collect()));
+    Arguments::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.exit())
 }
 
 /// Runs a command, prints its error if it fails, and returns the exit code.
 fn run(arguments: Arguments) -> ExitCode {
     let outcome = match arguments.command {
-        Command::Start(arguments) => commands::start::run(&arguments),
-        Command::Topic(arguments) => commands::topic::run(&arguments),
-        Command::Consume(arguments) => commands::consume::run(&arguments),
-        Command::Produce(arguments) => commands::produce::run(&arguments),
-        Command::Group(arguments) => commands::group::run(&arguments),
-        Command::Top(arguments) => commands::top::run(&arguments),
-        Command::Config(arguments) => commands::config::run(&arguments),
-        Command::Offsets(arguments) => commands::offsets::run(&arguments),
-        Command::Cluster(arguments) => commands::cluster::run(&arguments),
-        Command::Doctor(arguments) => commands::doctor::run(&arguments),
-        Command::Console(arguments) => commands::console::run(&arguments),
-        Command::Txn(arguments) => commands::txn::run(&arguments),
-        Command::User(arguments) => commands::user::run(&arguments),
-        Command::Acl(arguments) => commands::acl::run(&arguments),
-        Command::Quota(arguments) => commands::quota::run(&arguments),
-        Command::Perf(arguments) => commands::perf::run(&arguments),
-        Command::Log(command) => commands::log::run(&command),
-        Command::Storage(command) => commands::storage::run(&command),
-        Command::Profile(arguments) => commands::profile::run(&arguments),
-        Command::InstallAliases(arguments) => commands::install_aliases::run(&arguments),
-        Command::Completion(arguments) => commands::completion::run(&arguments),
+        Command::Start(arguments) => start::run(&arguments),
+        Command::Topic(arguments) => topic::run(&arguments),
+        Command::Consume(arguments) => consume::run(&arguments),
+        Command::Produce(arguments) => produce::run(&arguments),
+        Command::Group(arguments) => group::run(&arguments),
+        Command::Top(arguments) => top::run(&arguments),
+        Command::Config(arguments) => config::run(&arguments),
+        Command::Offsets(arguments) => offsets::run(&arguments),
+        Command::Cluster(arguments) => cluster::run(&arguments),
+        Command::Doctor(arguments) => doctor::run(&arguments, node_doctor::check),
+        Command::Console(arguments) => console::run(&arguments),
+        Command::Txn(arguments) => txn::run(&arguments),
+        Command::User(arguments) => user::run(&arguments),
+        Command::Acl(arguments) => acl::run(&arguments),
+        Command::Quota(arguments) => quota::run(&arguments),
+        Command::Perf(arguments) => perf::run(&arguments),
+        Command::Log(command) => log::run(&command),
+        Command::Storage(command) => storage::run(&command),
+        Command::Profile(arguments) => profile::run(&arguments),
+        Command::InstallAliases(arguments) => install_aliases::run(&arguments),
+        Command::Completion(arguments) => completion::run(&arguments, definition),
     };
     outcome.unwrap_or_else(|error| {
         output::print_error(&node_failure::text(&error));
         failure::code(&error).into()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn no_flags_conflict() {
+        super::definition().debug_assert();
+    }
 }

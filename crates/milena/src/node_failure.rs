@@ -1,11 +1,12 @@
 //! Error reporting for the commands that run a node or open its files.
 
+use milena_cli::failure;
+use milena_cli::output::escape;
 use milena_format::DirectoryError;
 use milena_log::LogError;
 use milena_node::NodeError;
 
-use crate::output::escape;
-use crate::{failure, holder};
+use crate::holder;
 
 /// As [`failure::text`], with the suggested fixes for a node's errors.
 pub fn text(error: &anyhow::Error) -> String {

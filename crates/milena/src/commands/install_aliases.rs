@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
+use milena_cli::output::print;
 
 use crate::kafka::TOOLS;
-use crate::output::print;
 
 /// Arguments of `milena install-aliases`.
 #[derive(clap::Args)]

@@ -18,15 +18,15 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail};
 use milena::local_cluster::{node_count, stored_cluster_id};
 use milena_broker::BrokerError;
+use milena_cli::failure::usage;
+use milena_cli::output::warn;
+use milena_cli::signal::{Signal, Signals};
 use milena_config::BrokerConfig;
 use milena_node::{Monitor, Node, NodeError, check_supported};
 use milena_runtime::Env;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::failure::usage;
-use crate::output::warn;
 use crate::settings;
-use crate::signal::{Signal, Signals};
 use http::{DefaultListeners, HttpServers};
 
 const INTERRUPTED: &str = "milena: stopped before it was ready";

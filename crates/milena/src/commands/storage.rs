@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Error, Result};
+use milena_cli::output::{print, warn};
 use milena_config::BrokerConfig;
 use milena_format::{FormatOptions, QuorumArguments, QuorumMode};
 use milena_io::{Clock, Disk, RealClock, RealDisk, RealRng, Rng};
@@ -13,7 +14,6 @@ use milena_protocol::Uuid;
 use milena_protocol::messages::UserScramCredentialRecord;
 use milena_raft::VoterEndpoint;
 
-use crate::output::{print, warn};
 use crate::settings;
 
 /// Subcommands of `milena storage`.

@@ -5,13 +5,13 @@ use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
 use milena_acl::CLUSTER_NAME;
+use milena_cli::acl_resources;
+use milena_cli::output::{escape, print};
 use milena_client::Admin;
 use milena_client::admin::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType};
 
 use super::options::{Flag, Options};
 use super::{JavaException, ToolError, end, java, read_with, reject_combination, with_admin};
-use crate::acl_resources;
-use crate::output::{escape, print};
 
 const ABOUT: &str = "This tool helps to manage acls on kafka.";
 

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use clap::error::ErrorKind;
+use milena_cli::output::print;
 
 use super::VERSION;
-use crate::output::print;
 
 /// kafka-dump-log.
 pub fn dump_log(arguments: &[String]) -> ExitCode {

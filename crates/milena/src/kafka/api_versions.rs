@@ -2,13 +2,13 @@
 
 use std::process::ExitCode;
 
+use milena_cli::output::{escape, print, print_error};
 use milena_client::Admin;
 use milena_client::admin::{ApiRange, BrokerDescription};
 use milena_protocol::{api_info, apis};
 
 use super::options::Flag;
 use super::{ToolError, end, java, read, require, with_admin};
-use crate::output::{escape, print, print_error};
 
 const ABOUT: &str = "This tool helps to retrieve broker version information.";
 

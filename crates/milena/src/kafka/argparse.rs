@@ -2,9 +2,10 @@
 
 use std::process::ExitCode;
 
+use milena_cli::output::{print, print_error};
+
 use super::options::{Flag, Options, usage};
 use super::{JavaException, ToolError, VERSION};
-use crate::output::{print, print_error};
 
 /// A subcommand of a tool.
 pub struct Command {

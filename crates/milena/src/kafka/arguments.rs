@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::str::FromStr;
 
-use crate::output::{print, print_error};
+use milena_cli::output::{print, print_error};
 
 /// Line width of the usage text.
 const WIDTH: usize = 75;

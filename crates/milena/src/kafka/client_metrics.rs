@@ -2,12 +2,12 @@
 
 use std::process::ExitCode;
 
+use milena_cli::output::{escape, print, print_error};
 use milena_client::Admin;
 use milena_client::admin::{ConfigChange, ConfigResource, ResourceType};
 
 use super::options::{Flag, Options};
 use super::{JavaException, ToolError, configs, end, java, read_with, reject_combination, with_admin};
-use crate::output::{escape, print, print_error};
 
 const ABOUT: &str = "This tool helps to manipulate and describe client metrics configurations.";
 const KIND: ResourceType = ResourceType::ClientMetrics;

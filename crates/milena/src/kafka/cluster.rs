@@ -3,14 +3,14 @@
 use std::fmt::Write as _;
 use std::process::ExitCode;
 
+use milena_cli::connect;
+use milena_cli::output::{Cell, column_width, escape, print, print_error};
 use milena_client::Error;
 use milena_client::admin::{BrokerDescription, Endpoints};
 
 use super::argparse::{self, Command};
 use super::options::{Flag, Options};
 use super::{JavaException, ToolError, api_versions, connection};
-use crate::connect;
-use crate::output::{Cell, column_width, escape, print, print_error};
 
 const SERVER: Flag =
     Flag::value("bootstrap-server", "A list of host/port pairs to use for establishing the connection.").short("b");

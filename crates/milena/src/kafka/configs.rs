@@ -6,12 +6,12 @@ mod users;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
+use milena_cli::output::{escape, print, print_error};
 use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ResourceType};
 use milena_client::{Admin, Error};
 
 use super::options::{Flag, Options};
 use super::{JavaException, ToolError, end, java, literal_properties, read, reject_combination, with_admin};
-use crate::output::{escape, print, print_error};
 
 const ABOUT: &str = "This tool helps to manipulate and describe entity config for a topic, client, user, broker, ip, \
                      client-metrics or group";

@@ -7,11 +7,12 @@ pub mod share;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use milena_cli::connect::{Connection, Properties, run_client};
+use milena_cli::output::{escape, print, print_error};
+use milena_cli::signal::Signal;
+
 use super::options::{Flag, Options};
 use super::{JavaException, ToolError, end, java, literal_properties, one_of, pairs, properties, read_with, require};
-use crate::connect::{Connection, Properties, run_client};
-use crate::output::{escape, print, print_error};
-use crate::signal::Signal;
 use formatter::Formatter;
 use reader::{ConsumeOptions, Reader};
 

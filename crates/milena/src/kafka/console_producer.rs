@@ -4,18 +4,18 @@ use std::io::{IsTerminal, stdin, stdout};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use milena_cli::connect::{Connection, Properties, run_client};
+use milena_cli::deliveries::{Deliveries, Outcome};
+use milena_cli::input::lines::Layout;
+use milena_cli::input::text::{self, LineReader, Mode};
+use milena_cli::input::{InputRecord, Sink, max_request_size};
+use milena_cli::output::{print, print_error};
+use milena_cli::signal::Signal;
 use milena_client::{Error, Producer};
 
 use super::line_reader;
 use super::options::{Flag, Options};
 use super::{JavaException, ToolError, check_servers, end, java, literal_properties, properties, read_with, require};
-use crate::connect::{Connection, Properties, run_client};
-use crate::deliveries::{Deliveries, Outcome};
-use crate::input::lines::Layout;
-use crate::input::text::{self, LineReader, Mode};
-use crate::input::{InputRecord, Sink, max_request_size};
-use crate::output::{print, print_error};
-use crate::signal::Signal;
 
 const ABOUT: &str = "This tool helps to read data from standard input and publish it to Kafka.";
 

@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::process::ExitCode;
 
+use milena_cli::connect;
+use milena_cli::output::{Cell, column_width, escape, print};
 use milena_client::admin::{GroupListing, TopicPartition};
 use milena_client::{Admin, Error};
 use milena_protocol::ErrorCode;
@@ -15,8 +17,6 @@ use milena_protocol::ErrorCode;
 use super::group_tools::{self, check_rule, count, takes_one_of, words};
 use super::options::{Flag, Options};
 use super::{ToolError, java, read, reject_combination, require};
-use crate::connect;
-use crate::output::{Cell, column_width, escape, print};
 
 const ABOUT: &str = "This tool helps to list all consumer groups, describe a consumer group, delete consumer group info, \
                      or reset consumer group offsets.";

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use java::fixed;
+use milena_cli::connect::{Connection, Properties, run_client};
+use milena_cli::output::{print, print_error};
 use milena_client::{Consumer, RebalanceListener, SeekTo, TopicPartition};
 use parking_lot::Mutex;
 
@@ -14,8 +16,6 @@ use super::options::{Flag, Options};
 use super::{
     JavaException, ToolError, end, java, metrics, now_ms, one_of, properties, read_with, reject_combination, require,
 };
-use crate::connect::{Connection, Properties, run_client};
-use crate::output::{print, print_error};
 use dates::DateFormat;
 
 const ABOUT: &str = "This tool is used to verify the consumer performance.";

@@ -7,12 +7,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use milena_cli::output::{escape, print, print_error};
 use milena_client::Admin;
 use milena_client::admin::DelegationToken;
 
 use super::options::{Flag, Options};
 use super::{JavaException, ToolError, end, read, reject_combination, require, with_admin};
-use crate::output::{escape, print, print_error};
 
 const ABOUT: &str = "This tool helps to create, renew, expire, or describe delegation tokens.";
 const OWNER: &str = "owner-principal";

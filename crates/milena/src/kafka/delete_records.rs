@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
+use milena_cli::output::{print, print_error};
 use milena_client::admin::TopicPartition;
 
 use super::json::JsonFile;
 use super::options::Flag;
 use super::{JavaException, ToolError, end, java, read, require, with_admin};
-use crate::output::{print, print_error};
 
 const ABOUT: &str = "This tool helps to delete records of the given partitions down to the specified offset.";
 

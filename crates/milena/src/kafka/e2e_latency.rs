@@ -3,16 +3,16 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use milena_cli::connect::{Connection, run_client};
+use milena_cli::java_text;
+use milena_cli::output::{print, print_error};
+use milena_cli::perf::RoundTrips;
 use milena_client::admin::NewTopic;
 use milena_client::{Client, ConsumerRecord, ConsumerRecords, Error, Header, Record};
 
 use super::options::{Flag, Options};
 use super::random::SplittableRandom;
 use super::{JavaException, ToolError, end, java, now_ms, properties, read_with, require};
-use crate::connect::{Connection, run_client};
-use crate::java_text;
-use crate::output::{print, print_error};
-use crate::perf::RoundTrips;
 
 const ABOUT: &str = "This tool measures end-to-end latency in Kafka by sending messages and timing their reception.";
 

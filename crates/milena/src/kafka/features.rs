@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
+use milena_cli::output::{print, print_error};
 use milena_client::Admin;
 use milena_client::admin::{FeatureUpdate, UpgradeType};
 use milena_format::DependencyError;
@@ -11,7 +12,6 @@ use milena_metadata::{FeatureError, METADATA_VERSION, MetadataVersion, features}
 use super::argparse::{self, Command};
 use super::options::{Flag, Options};
 use super::{JavaException, ToolError, java, with_admin};
-use crate::output::{print, print_error};
 
 const COMMON: &[Flag] = &[
     Flag::value("bootstrap-server", "A comma-separated list of host:port pairs to connect to."),

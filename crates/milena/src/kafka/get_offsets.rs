@@ -3,13 +3,13 @@
 use std::fmt::Write as _;
 use std::process::ExitCode;
 
+use milena_cli::output::{print, print_error};
 use milena_client::Admin;
 use milena_client::admin::{OffsetSpec, TopicPartition};
 use regex_lite::Regex;
 
 use super::options::{Flag, Options};
 use super::{JavaException, ToolError, end, java, read, require, with_admin};
-use crate::output::{print, print_error};
 
 const ABOUT: &str = "An interactive shell for getting topic-partition offsets.";
 

@@ -5,14 +5,14 @@ use std::fmt::Write as _;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use milena_cli::connect::Connection;
+use milena_cli::output::{Cell, column_width, escape, print, print_error};
 use milena_client::admin::GroupListing;
 use milena_client::{Admin, Error};
 use milena_protocol::ErrorCode;
 
 use super::options::{Flag, OptionError, Options, usage};
 use super::{JavaException, ToolError, end, java, reject_combination};
-use crate::connect::Connection;
-use crate::output::{Cell, column_width, escape, print, print_error};
 
 /// The actions of the share and Streams tools.
 pub const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "delete-offsets"];

@@ -3,11 +3,11 @@
 use std::fmt::Write as _;
 use std::process::ExitCode;
 
+use milena_cli::output::{Cell, column_width, print, print_error};
 use milena_client::admin::GroupListing;
 
 use super::options::{Flag, Options};
 use super::{JavaException, ToolError, end, java, read_with, reject_combination, with_admin};
-use crate::output::{Cell, column_width, print, print_error};
 
 const ABOUT: &str = "This tool helps to list groups of all types.";
 const TYPES: [&str; 4] = ["classic", "consumer", "share", "streams"];

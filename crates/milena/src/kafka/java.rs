@@ -2,12 +2,12 @@
 
 use std::process::ExitCode;
 
+use milena_cli::output::print_error;
 use milena_client::Error;
 use milena_protocol::{ErrorCode, Uuid};
 use regex_lite::Regex;
 
 use super::{JavaException, ToolError};
-use crate::output::print_error;
 
 pub const ADMIN_COMMAND_FAILED: &str = "org.apache.kafka.server.common.AdminCommandFailedException";
 pub const ADMIN_OPERATION: &str = "org.apache.kafka.server.common.AdminOperationException";

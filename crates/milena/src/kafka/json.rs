@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use milena_cli::input::json::Fields;
+use milena_cli::input::text;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::{JavaException, java};
-use crate::input::json::Fields;
-use crate::input::text;
 
 /// The text of a JSON file.
 #[derive(Debug)]
@@ -53,7 +53,7 @@ impl JsonFile {
     /// The top-level value. `invalid` gives the tool's message for a syntax error.
     pub fn root(&self, invalid: impl FnOnce(&serde_json::Error) -> String) -> Result<Json<'_>, JavaException> {
         let raw: &RawValue = serde_json::from_str(&self.text).map_err(|error| {
-            let cause = crate::input::json::describe(&error);
+            let cause = milena_cli::input::json::describe(&error);
             JavaException::new(java::TOOL_OPERATION, invalid(&error)).at(format!(
                 "{}: line {}: {cause}",
                 self.name,

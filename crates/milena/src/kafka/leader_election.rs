@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
+use milena_cli::output::{print, print_error};
 use milena_client::admin::{ElectionType, TopicPartition};
 use milena_client::{Admin, Error};
 use milena_protocol::ErrorCode;
@@ -10,7 +11,6 @@ use milena_protocol::ErrorCode;
 use super::json::{Json, JsonFile};
 use super::options::{Flag, Options};
 use super::{JavaException, ToolError, end, java, read, reject_combination, with_admin};
-use crate::output::{print, print_error};
 
 const ABOUT: &str = "This tool attempts to elect a new leader for a set of topic partitions. The type of elections \
     supported are preferred replicas and unclean replicas.";

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use milena_cli::connect::Properties;
+use milena_cli::input::lines::{Layout, LineError};
 use regex_lite::Regex;
 
 use super::{JavaException, java};
-use crate::connect::Properties;
-use crate::input::lines::{Layout, LineError};
 
 /// The default line reader class.
 pub const CLASS: &str = "org.apache.kafka.tools.LineMessageReader";

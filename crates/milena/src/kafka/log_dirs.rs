@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
+use milena_cli::output::{print, print_error};
 use milena_client::Admin;
 use milena_client::admin::{LogDir, ReplicaInfo, TopicPartition};
 use serde_json::{Value, json};
 
 use super::options::{Flag, Options};
 use super::{JavaException, ToolError, end, java, read, require, with_admin};
-use crate::output::{print, print_error};
 
 const ABOUT: &str = "This tool helps to query log directory usage on the specified brokers.";
 

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::process::ExitCode;
 
+use milena_cli::output::{print, print_error};
 use milena_client::admin::{QuorumDescription, QuorumReplica, VoterEndpoint};
 use milena_client::{Admin, Error};
 use milena_config::{properties, providers};
@@ -14,7 +15,6 @@ use super::argparse::{self, Command};
 use super::options::{Flag, Options};
 use super::table::table;
 use super::{JavaException, ToolError, java, now_ms, with_admin};
-use crate::output::{print, print_error};
 
 const COMMON: &[Flag] = &[
     Flag::value("bootstrap-controller", "A comma-separated list of host:port pairs of the KRaft controllers."),

@@ -8,6 +8,11 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use milena_cli::connect::{Connection, Properties, properties_in, run_client};
+use milena_cli::deliveries::{Deliveries, Outcome};
+use milena_cli::input::{Sink, text};
+use milena_cli::output::{print, print_error};
+use milena_cli::perf::Throttle;
 use milena_client::{Error, Producer, Record};
 use regex_lite::Regex;
 use tokio::time::Instant;
@@ -15,12 +20,6 @@ use tokio::time::Instant;
 use super::arguments::{Argument, Kind, ParseExit, Parser, Values};
 use super::random::SplittableRandom;
 use super::{JavaException, ToolError, java, metrics};
-use crate::connect::{Connection, Properties, properties_in, run_client};
-use crate::deliveries::{Deliveries, Outcome};
-use crate::input::Sink;
-use crate::input::text;
-use crate::output::{print, print_error};
-use crate::perf::Throttle;
 use stats::Stats;
 
 const PARSER: Parser = Parser {

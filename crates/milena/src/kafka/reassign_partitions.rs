@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use milena_cli::output::print;
 use milena_client::Admin;
 use milena_client::admin::{Outcomes, Reassignment, TopicPartition};
 use milena_operations::throttle::Assignment;
@@ -19,7 +20,6 @@ use self::plan::Plan;
 use super::json::JsonFile;
 use super::options::{Flag, Options};
 use super::{JavaException, ToolError, end, java, read, require, with_admin};
-use crate::output::print;
 
 const ABOUT: &str = "This tool helps to move topic partitions between replicas.";
 

@@ -5,6 +5,8 @@ mod describe;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
+use milena_cli::connect;
+use milena_cli::output::{escape, print};
 use milena_client::Admin;
 use milena_protocol::ErrorCode;
 
@@ -13,8 +15,6 @@ use super::consumer_groups::reset;
 use super::group_tools::{self, ACTIONS, Column, check_exclusive, check_rule, count, print_failure, takes_one_of};
 use super::options::{Flag, Options};
 use super::{JavaException, ToolError, java, read, reject_combination, require};
-use crate::connect;
-use crate::output::{escape, print};
 
 const KIND: &str = "share";
 const ABOUT: &str = "This tool helps to list, describe, delete and manage the offsets of share groups.";

@@ -6,11 +6,12 @@ mod topology;
 
 use std::process::ExitCode;
 
+use milena_cli::connect;
+
 use super::consumer_groups::reset;
 use super::group_tools::{self, ACTIONS, check_rule, count, takes_one_of};
 use super::options::{Flag, Options};
 use super::{ToolError, read_with, reject_combination, require};
-use crate::connect;
 
 const KIND: &str = "streams";
 const STATES: [&str; 6] = ["Stable", "Dead", "Empty", "Assigning", "Reconciling", "NotReady"];
@@ -73,7 +74,7 @@ fn check(options: &Options) -> Result<(), ToolError> {
     let rule = "takes the [group] and one of these options: [all-input-topics], [input-topic]";
     check_rule(options, "delete-offsets", groups.is_empty() || !has_topics, rule)?;
     let rule = format!("supports only one [group] at a time, but found: [{}]", groups.join(", "));
-    check_rule(options, "delete-offsets", groups.len() > 1, &crate::output::escape(&rule))?;
+    check_rule(options, "delete-offsets", groups.len() > 1, &milena_cli::output::escape(&rule))?;
     let (resets, executes) = (options.has("reset-offsets"), options.has("execute"));
     if resets {
         group_tools::check_execution(options)?;

@@ -1,6 +1,6 @@
 //! The table that most of Kafka's tools print.
 
-use crate::output::{Cell, column_width};
+use milena_cli::output::{Cell, column_width};
 
 /// Pads each column to its widest cell and follows it with a tab.
 pub fn table(headers: &[&str], rows: Vec<Vec<String>>) -> String {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::process::ExitCode;
 
+use milena_cli::output::{escape, print, print_error};
 use milena_client::Admin;
 use milena_client::admin::{
     ConfigEntry, ConfigResource, NewPartitions, NewTopic, PartitionDescription, Reassignment, TopicDescription,
@@ -12,7 +13,6 @@ use milena_protocol::{ErrorCode, Uuid};
 
 use super::options::{Flag, Options};
 use super::{JavaException, ToolError, end, java, read, reject_combination, require, with_admin};
-use crate::output::{escape, print, print_error};
 
 const ABOUT: &str = "This tool helps to create, delete, describe, or change a topic.";
 const ACTIONS: [&str; 5] = ["list", "describe", "create", "alter", "delete"];

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
+use milena_cli::output::{print, print_error};
 use milena_client::Admin;
 use milena_client::admin::{ProducerState, TopicPartition, TransactionFilter};
 use milena_protocol::ErrorCode;
@@ -11,7 +12,6 @@ use super::argparse::{self, Command};
 use super::options::{Flag, Options};
 use super::table::table;
 use super::{JavaException, ToolError, java, now_ms, with_admin};
-use crate::output::{print, print_error};
 
 const COMMON: &[Flag] = &[
     Flag::value("bootstrap-server", "hostname and port for the broker to connect to"),

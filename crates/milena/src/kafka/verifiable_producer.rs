@@ -5,17 +5,17 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use milena_cli::connect::{Connection, Properties, properties_in, run_client};
+use milena_cli::deliveries::{Deliveries, Outcome};
+use milena_cli::output::print;
+use milena_cli::perf::Throttle;
+use milena_cli::signal::Signal;
 use milena_client::{Error, Producer, Record};
 use serde::Serialize;
 use tokio::time::Instant;
 
 use super::arguments::{Argument, Kind, ParseExit, Parser, Values};
 use super::{ToolError, java, now_ms};
-use crate::connect::{Connection, Properties, properties_in, run_client};
-use crate::deliveries::{Deliveries, Outcome};
-use crate::output::print;
-use crate::perf::Throttle;
-use crate::signal::Signal;
 
 const PARSER: Parser = Parser {
     name: "verifiable-producer",

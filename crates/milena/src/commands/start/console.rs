@@ -6,6 +6,8 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result};
+use milena_cli::connect::properties_in;
+use milena_cli::output::warn;
 use milena_client::Client;
 use milena_config::BrokerConfig;
 use milena_config::broker::Listener;
@@ -15,9 +17,6 @@ use milena_http::Handler;
 use milena_metadata::Endpoint;
 use milena_node::{Monitor, Totals};
 use milena_schema::Registry;
-
-use crate::connect::properties_in;
-use crate::output::warn;
 
 const CLIENT_CONFIG: &str = "milena.console.client.config";
 const CLIENT_AUTH: &str = "ssl.client.auth";

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use milena::local_cluster::set_defaults;
+use milena_cli::output::warn;
 use milena_config::{BrokerConfig, Settings};
 use milena_http::{Handler, Options, Server, TlsSource};
 use milena_node::Monitor;
@@ -15,7 +16,6 @@ use milena_security::{ListenerSpec, NodeSecurity, Protocol};
 use super::console::PendingConsole;
 use super::print_line;
 use super::routes::Routes;
-use crate::output::warn;
 
 const METRICS: &str = "milena.metrics.listener";
 const CONSOLE: &str = "milena.console.listener";

@@ -8,14 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result, bail};
 use milena_broker::log_levels::{self, LogLevels};
+use milena_cli::output::warn;
 use milena_config::logger;
 use tracing::{Event, Level};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent};
 use tracing_subscriber::{EnvFilter, Registry};
-
-use crate::output::warn;
 
 /// Whether `MILENA_LOG_FORMAT` is `json`.
 static IS_JSON: AtomicBool = AtomicBool::new(false);
@@ -130,7 +129,7 @@ mod tests {
             assert!(filter(good).is_ok(), "{good:?}");
         }
         for bad in ["foo=bar=x", "milena_net=loud"] {
-            let error = crate::failure::message(&filter(Some(bad)).unwrap_err());
+            let error = milena_cli::failure::message(&filter(Some(bad)).unwrap_err());
             assert!(error.starts_with(&format!("MILENA_LOG={bad}: expected a level")), "{error}");
         }
     }

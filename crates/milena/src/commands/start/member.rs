@@ -6,6 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use milena::local_cluster::{format, is_empty, replication_defaults, set_defaults, stored_cluster_id};
+use milena_cli::connect::{self, Connection};
+use milena_cli::failure::{client_error_code, usage};
+use milena_cli::output::warn;
 use milena_client::Error;
 use milena_client::admin::QuorumDescription;
 use milena_config::{BrokerConfig, Settings};
@@ -15,9 +18,6 @@ use milena_operations::cluster_state::{UPGRADE_QUORUM, is_caught_up, is_static};
 use milena_protocol::ErrorCode;
 
 use super::{host_and_port, print_line};
-use crate::connect::{self, Connection};
-use crate::failure::{client_error_code, usage};
-use crate::output::warn;
 use crate::settings;
 
 /// The timeout of one request to the controllers.

@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
 use milena::local_cluster::{format, is_empty, replication_defaults};
+use milena_cli::failure::usage;
 use milena_config::BrokerConfig;
 use milena_config::effect::STANDARD_AUTHORIZER;
 use milena_format::{QuorumMode, parse_scram};
@@ -20,7 +21,6 @@ use milena_raft::VoterEndpoint;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, KeyUsagePurpose};
 
 use super::{host_and_port, print_line};
-use crate::failure::usage;
 use crate::settings;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-use crate::output::warn;
+use milena_cli::output::warn;
 
 /// Sends a state such as `READY=1`, if the service manager has set `NOTIFY_SOCKET`.
 pub(super) fn notify(state: &str) {

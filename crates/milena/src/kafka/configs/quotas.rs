@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use milena_cli::java_text;
+use milena_cli::output::{escape, print};
 use milena_client::Admin;
 use milena_client::admin::{QuotaEntity, ScramMechanism};
 
 use super::{Entity, JavaException, Options, ToolError, added, java, users, with_admin};
-use crate::java_text;
-use crate::output::{escape, print};
 
 /// Each entity type as an option's value, in the protocol, and in the output.
 const TYPES: [[&str; 3]; 3] =

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use milena_cli::output::{escape, print};
 use milena_client::Admin;
 use milena_client::admin::ScramMechanism;
 
 use super::{JavaException, Options, ToolError, with_admin};
-use crate::output::{escape, print};
 
 pub(super) fn alter(
     options: &Options,

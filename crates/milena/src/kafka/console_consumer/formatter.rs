@@ -6,15 +6,15 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io::Write as _;
 
+use milena_cli::connect::Properties;
+use milena_cli::coordinator_records::{Undecodable, decode};
+use milena_cli::java_text;
+use milena_cli::output::print_error;
 use milena_client::{ConsumerRecord, ConsumerRecords, TimestampType};
 use milena_protocol::coordinator_record::Coordinator;
 use serde_json::{Value, json};
 
-use crate::connect::Properties;
-use crate::coordinator_records::{Undecodable, decode};
-use crate::java_text;
 use crate::kafka::{JavaException, java};
-use crate::output::print_error;
 
 /// The default formatter.
 pub const CLASS: &str = "org.apache.kafka.tools.consumer.DefaultMessageFormatter";

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_cli::output::print_error;
+use milena_cli::record_writer::{RecordWriter, WriteOutcome};
 use milena_client::{Client, Consumer, ConsumerRecords, Error, SeekTo, Topic, TopicPartition};
 use regex_lite::Regex;
 use tokio::time::{Instant, timeout};
@@ -10,8 +12,6 @@ use tokio::time::{Instant, timeout};
 use super::formatter::Formatter;
 use crate::kafka::options::Options;
 use crate::kafka::{JavaException, ToolError, java};
-use crate::output::print_error;
-use crate::record_writer::{RecordWriter, WriteOutcome};
 
 /// Backoff before looking up a missing topic again.
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);

@@ -3,16 +3,16 @@
 use std::io::{Write, stdout};
 use std::process::ExitCode;
 
+use milena_cli::connect::{Connection, run_client};
+use milena_cli::output::print_error;
+use milena_cli::signal::Signal;
 use milena_client::{AcknowledgeType, AcknowledgementMode, ShareConsumer, ShareRecords};
 
 use super::formatter::Formatter;
 use super::reader::{ConsumeOptions, terminate};
 use super::{CLOSE_TIMEOUT, client_settings, formatter, print_total, report};
-use crate::connect::{Connection, run_client};
 use crate::kafka::options::Flag;
 use crate::kafka::{ToolError, end, java, read_with, require};
-use crate::output::print_error;
-use crate::signal::Signal;
 
 const ABOUT: &str =
     "This tool helps to read data from Kafka topics using share groups and outputs it to standard output.";

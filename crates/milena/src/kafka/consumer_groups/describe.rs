@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
+use milena_cli::output::{Cell, column_width, escape, print, print_error};
 use milena_client::admin::{CommittedOffset, GroupDescription, GroupMember, OffsetSpec, TopicPartition};
 use milena_client::{Admin, CoordinatorKind};
 
 use super::super::options::Options;
 use super::super::{JavaException, ToolError, java};
-use crate::output::{Cell, column_width, escape, print, print_error};
 
 /// Runs the action.
 pub async fn run(admin: &Admin, options: &Options) -> Result<(), ToolError> {

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
 
+use milena_cli::input::text;
+use milena_cli::output::{Cell, column_width, escape, print, print_data, print_error};
 use milena_client::Admin;
 use milena_client::admin::{CommittedOffset, OffsetSpec, TopicPartition};
 use milena_operations::reset::{self, ResetTarget};
@@ -13,8 +15,6 @@ use milena_protocol::ErrorCode;
 use super::super::options::Options;
 use super::super::{JavaException, ToolError, group_tools, java};
 use super::offsets_csv::{self, Plan, Row};
-use crate::input::text;
-use crate::output::{Cell, column_width, escape, print, print_data, print_error};
 
 /// The mutually exclusive options that select the new offsets.
 pub const SCENARIOS: [&str; 8] =

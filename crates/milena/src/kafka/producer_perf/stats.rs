@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use milena_cli::output::print;
+use milena_cli::perf::Latencies;
 use tokio::time::Instant;
 
 use crate::kafka::java::fixed;
-use crate::output::print;
-use crate::perf::Latencies;
 
 const MIB: f64 = 1024.0 * 1024.0;
 

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use milena_cli::output::print;
 use milena_client::Admin;
 use milena_client::admin::TopicPartition;
 
 use super::super::json::JsonFile;
 use super::plan::{self, duplicates};
 use super::{Assignment, JavaException, ToolError, assignment_of, java, log_dirs};
-use crate::output::print;
 
 /// The rack of each broker, sorted by broker id.
 type Brokers = BTreeMap<i32, Option<String>>;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use milena_cli::output::{escape, print};
 use milena_client::Admin;
 use milena_client::admin::{LogDir, ReplicaMove, TopicPartition};
 use milena_protocol::ErrorCode;
@@ -10,7 +11,6 @@ use tokio::time::{Instant, sleep};
 
 use super::plan::Moves;
 use super::{Assignment, JavaException, ToolError, commas, java, plural, terse};
-use crate::output::{escape, print};
 
 /// Backoff before retrying a move that could not start.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);

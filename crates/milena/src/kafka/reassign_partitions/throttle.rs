@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use milena_cli::output::print;
 use milena_client::Admin;
 use milena_client::admin::{ConfigChange, ConfigResource, Reassignment};
 use milena_operations::throttle::{RATES, REPLICAS, broker, deletions, moves, settings};
 
 use super::plan::{Moves, Plan};
 use super::{Assignment, ToolError, commas};
-use crate::output::print;
 
 const DIRS_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 

@@ -1,5 +1,6 @@
 //! `--describe`: start offsets and lag, members, or states of share groups.
 
+use milena_cli::output::{escape, print, print_error};
 use milena_client::admin::{GroupDescription, GroupMember};
 use milena_client::{Admin, CoordinatorKind, Error};
 
@@ -7,7 +8,6 @@ use crate::kafka::ToolError;
 use crate::kafka::consumer_groups::describe::{assignment, number};
 use crate::kafka::group_tools::{self, Column};
 use crate::kafka::options::Options;
-use crate::output::{escape, print, print_error};
 
 const OFFSETS: &[Column] = &[
     Column::new("GROUP", 15),

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
+use milena_cli::output::print;
 use milena_client::admin::{OffsetSpec, StreamsGroupDescription, StreamsMember, TaskAssignment, TopicPartition};
 use milena_client::{Admin, CoordinatorKind, Error};
 
@@ -10,7 +11,6 @@ use crate::kafka::ToolError;
 use crate::kafka::consumer_groups::describe::number;
 use crate::kafka::group_tools::{self, Column, print_failure, table};
 use crate::kafka::options::Options;
-use crate::output::print;
 
 const MEMBERS: &[Column] = &[
     Column::new("GROUP", 15),

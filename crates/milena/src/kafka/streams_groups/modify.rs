@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
+use milena_cli::output::{escape, print};
 use milena_client::admin::{StreamsGroupDescription, TopicPartition};
 use milena_client::{Admin, Error};
 use milena_protocol::ErrorCode;
@@ -14,7 +15,6 @@ use crate::kafka::consumer_groups::{self, reset};
 use crate::kafka::group_tools::{self, print_failure};
 use crate::kafka::options::Options;
 use crate::kafka::{JavaException, ToolError, java};
-use crate::output::{escape, print};
 
 /// The endings of the names that Kafka Streams gives to internal topics.
 const INTERNAL_SUFFIX: &str = concat!(

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use milena_cli::output::{escape, print};
 use milena_client::{Admin, CoordinatorKind, Target, check};
 use milena_protocol::messages::StreamsGroupDescribeRequest;
 use milena_protocol::messages::streams_group_describe_response::{
@@ -12,7 +13,6 @@ use milena_protocol::{ErrorCode, Str};
 use crate::kafka::ToolError;
 use crate::kafka::group_tools::{self, print_failure};
 use crate::kafka::options::Options;
-use crate::output::{escape, print};
 
 const STATUS_ERROR: i8 = 2;
 const SOURCE: i8 = 1;

@@ -3,6 +3,8 @@
 use anyhow::{Context, Result, bail};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use milena_cli::coordinator_records::{Decoded, Undecodable, decode};
+use milena_cli::java_text;
 use milena_protocol::coordinator_record::Coordinator;
 use milena_protocol::json::ToJson;
 use milena_protocol::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
@@ -11,8 +13,6 @@ use serde_json::{Value, json};
 
 use super::records::FormattedRecord;
 use super::remote;
-use crate::coordinator_records::{Decoded, Undecodable, decode};
-use crate::java_text;
 
 /// Record type of a classic group's metadata.
 const GROUP_METADATA: i16 = 2;

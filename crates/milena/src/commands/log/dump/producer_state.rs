@@ -4,10 +4,9 @@ use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
+use milena_cli::java_text::optional_long;
 use milena_protocol::messages::ProducerSnapshot;
 use milena_protocol::{Message, Reader};
-
-use crate::java_text::optional_long;
 
 /// Position of the first byte that a snapshot's CRC covers.
 const CRC_START: usize = 6;

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail};
+use milena_cli::java_text;
 use milena_protocol::json::ToJson;
 use milena_protocol::messages::{
     KRaftVersionRecord, LeaderChangeMessage, SnapshotFooterRecord, SnapshotHeaderRecord, VotersRecord,
@@ -17,7 +18,6 @@ use milena_records::{
 use super::batches::{Entry, LogFile, view};
 use super::decoders::Parser;
 use super::{Findings, base_offset, entry_for, legacy};
-use crate::java_text;
 
 /// What is printed.
 pub(super) struct Options {

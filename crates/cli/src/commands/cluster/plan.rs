@@ -1,0 +1,259 @@
+//! Plans replica assignments. In order of priority, a plan spreads each partition evenly over the racks, evens out the
+//! brokers' replica counts, and evens out their preferred leaders. Among equal moves it picks one that spreads a topic.
+
+mod leaders;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use milena_client::admin::TopicPartition;
+use milena_operations::throttle::Assignment;
+
+/// How many partitions are compared for one move.
+const MAX_CANDIDATES: usize = 128;
+
+/// The brokers of a cluster.
+#[derive(Debug, Default)]
+pub(crate) struct Brokers {
+    /// The brokers that can take replicas. The others keep theirs, unless they are drained.
+    pub available: BTreeSet<i32>,
+    /// The fenced and cordoned brokers, except one that is drained.
+    pub unavailable: BTreeSet<i32>,
+    /// The racks. Brokers without one count as one rack, as for the controller.
+    pub racks: BTreeMap<i32, String>,
+}
+
+/// The purpose of a plan.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Goal {
+    /// Balances the cluster, and gives each partition at least `min_replicas`.
+    Balance { min_replicas: usize },
+    /// Moves the replicas of `broker` and no others. With `may_reduce`, one that all other brokers have is dropped.
+    Drain { broker: i32, may_reduce: bool },
+}
+
+/// A partition needs more brokers than are available.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "too few brokers for {partition}: it needs {needed}, and would have {found}{}",
+    unavailable.map(|id| format!(" while broker {id} is fenced or cordoned")).unwrap_or_default()
+)]
+pub(crate) struct TooFewBrokers {
+    partition: TopicPartition,
+    needed: usize,
+    found: usize,
+    /// A broker that could take the replica if it were available.
+    pub unavailable: Option<i32>,
+}
+
+/// Returns the new replicas of the partitions that change.
+pub(crate) fn plan(current: &Assignment, brokers: &Brokers, goal: Goal) -> Result<Assignment, TooFewBrokers> {
+    let mut planner = Planner::new(current, brokers, goal);
+    for index in 0..planner.partitions.len() {
+        planner.fill(index)?;
+        while let Some((from, to)) = planner.rack_repair(index) {
+            planner.relocate(index, from, to);
+        }
+    }
+    while planner.balance() {}
+    let Planner { mut partitions, available, .. } = planner;
+    leaders::balance(&mut partitions, &available, goal);
+    Ok(partitions.into_iter().filter(Partition::is_changed).map(|it| (it.name.clone(), it.replicas)).collect())
+}
+
+struct Partition<'a> {
+    name: &'a TopicPartition,
+    topic: usize,
+    original: &'a [i32],
+    replicas: Vec<i32>,
+}
+
+impl Partition<'_> {
+    fn is_changed(&self) -> bool {
+        self.replicas != self.original
+    }
+}
+
+/// Counts replicas or leaders by broker.
+#[derive(Default)]
+struct Load {
+    total: BTreeMap<i32, i64>,
+    by_topic: BTreeMap<(usize, i32), i64>,
+}
+
+impl Load {
+    fn add(&mut self, topic: usize, broker: i32, count: i64) {
+        *self.total.entry(broker).or_default() += count;
+        *self.by_topic.entry((topic, broker)).or_default() += count;
+    }
+
+    fn of(&self, broker: i32) -> i64 {
+        self.total.get(&broker).copied().unwrap_or(0)
+    }
+
+    fn of_topic(&self, topic: usize, broker: i32) -> i64 {
+        self.by_topic.get(&(topic, broker)).copied().unwrap_or(0)
+    }
+
+    /// Lowest for the topic that a move between these brokers spreads most.
+    fn skew(&self, topic: usize, from: i32, to: i32) -> i64 {
+        self.of_topic(topic, to) - self.of_topic(topic, from)
+    }
+
+    fn ascending(&self, brokers: &BTreeSet<i32>) -> Vec<i32> {
+        let mut sorted: Vec<i32> = brokers.iter().copied().collect();
+        sorted.sort_by_key(|&broker| self.of(broker));
+        sorted
+    }
+}
+
+/// The search for moves between two brokers, which visits each entry of `Planner::movable` once.
+#[derive(Default)]
+struct Scan {
+    candidates: Vec<(bool, usize)>,
+    next: (bool, usize),
+}
+
+struct Planner<'a> {
+    goal: Goal,
+    available: BTreeSet<i32>,
+    unavailable: &'a BTreeSet<i32>,
+    racks: &'a BTreeMap<i32, String>,
+    partitions: Vec<Partition<'a>>,
+    load: Load,
+    /// The replicas that may leave each broker, as whether the data is there already and the partition's index. Those
+    /// that are only planned come first, because moving them again costs nothing.
+    movable: BTreeMap<i32, BTreeSet<(bool, usize)>>,
+}
+
+impl<'a> Planner<'a> {
+    fn new(current: &'a Assignment, brokers: &'a Brokers, goal: Goal) -> Self {
+        let stays = |id: &i32| !matches!(goal, Goal::Drain { broker, .. } if broker == *id);
+        // Interleave the topics in proportion to their sizes, so that any run of candidates is a fair sample.
+        let all: Vec<_> = current.iter().collect();
+        let mut ranked = Vec::new();
+        for (topic, chunk) in all.chunk_by(|one, other| one.0.topic == other.0.topic).enumerate() {
+            ranked.extend(chunk.iter().enumerate().map(|(at, &(name, original))| {
+                ((at as f64 + 0.5) / chunk.len() as f64, Partition { name, topic, original, replicas: Vec::new() })
+            }));
+        }
+        ranked.sort_by(|one, other| one.0.total_cmp(&other.0));
+        let mut planner = Self {
+            goal,
+            available: brokers.available.iter().copied().filter(stays).collect(),
+            unavailable: &brokers.unavailable,
+            racks: &brokers.racks,
+            partitions: ranked.into_iter().map(|(_, partition)| partition).collect(),
+            load: Load::default(),
+            movable: BTreeMap::new(),
+        };
+        for index in 0..planner.partitions.len() {
+            planner.partitions[index].original.iter().copied().filter(stays).for_each(|id| planner.add(index, id));
+        }
+        planner
+    }
+
+    fn add(&mut self, index: usize, broker: i32) {
+        let partition = &mut self.partitions[index];
+        partition.replicas.push(broker);
+        self.load.add(partition.topic, broker, 1);
+        let has_data = partition.original.contains(&broker);
+        if !has_data || matches!(self.goal, Goal::Balance { .. }) {
+            self.movable.entry(broker).or_default().insert((has_data, index));
+        }
+    }
+
+    fn relocate(&mut self, index: usize, from: i32, to: i32) {
+        self.add(index, to);
+        let partition = &mut self.partitions[index];
+        let at = partition.replicas.iter().position(|&id| id == from).expect("only a replica is relocated");
+        partition.replicas.swap_remove(at);
+        self.load.add(partition.topic, from, -1);
+        self.movable.entry(from).or_default().remove(&(partition.original.contains(&from), index));
+    }
+
+    /// The number of a partition's replicas in the rack of `broker`.
+    fn in_rack(&self, index: usize, broker: i32) -> usize {
+        let rack = self.racks.get(&broker);
+        self.partitions[index].replicas.iter().filter(|id| self.racks.get(id) == rack).count()
+    }
+
+    /// The best broker for another replica.
+    fn destination(&self, index: usize) -> Option<i32> {
+        let Partition { topic, replicas, .. } = &self.partitions[index];
+        let free = self.available.iter().copied().filter(|id| !replicas.contains(id));
+        free.min_by_key(|&id| (self.in_rack(index, id), self.load.of_topic(*topic, id), self.load.of(id)))
+    }
+
+    /// Adds the replicas that a partition lacks.
+    fn fill(&mut self, index: usize) -> Result<(), TooFewBrokers> {
+        let Partition { name, original, .. } = self.partitions[index];
+        let (needed, may_reduce) = match self.goal {
+            Goal::Balance { min_replicas } => (original.len().max(min_replicas), false),
+            Goal::Drain { may_reduce, .. } => (original.len(), may_reduce),
+        };
+        let unavailable = self.unavailable.iter().copied().find(|id| !original.contains(id));
+        for found in self.partitions[index].replicas.len()..needed {
+            match self.destination(index) {
+                Some(broker) => self.add(index, broker),
+                None if may_reduce && found > 0 && unavailable.is_none() => break,
+                None => return Err(TooFewBrokers { partition: name.clone(), needed, found, unavailable }),
+            }
+        }
+        Ok(())
+    }
+
+    /// A move that spreads a partition more evenly over the racks.
+    fn rack_repair(&self, index: usize) -> Option<(i32, i32)> {
+        if self.racks.is_empty() || matches!(self.goal, Goal::Drain { .. }) {
+            return None;
+        }
+        let sources = self.partitions[index].replicas.iter().copied().filter(|id| self.available.contains(id));
+        let from = sources.max_by_key(|&id| (self.in_rack(index, id), self.load.of(id)))?;
+        let to = self.destination(index)?;
+        (self.in_rack(index, to) + 1 < self.in_rack(index, from)).then_some((from, to))
+    }
+
+    /// Moves replicas from the fullest brokers to the emptiest, and returns whether any moved. A pair of brokers without
+    /// a candidate is not scanned again in this pass.
+    fn balance(&mut self) -> bool {
+        let (mut exhausted, mut moved) = (BTreeSet::new(), false);
+        let mut scans = BTreeMap::new();
+        loop {
+            let order = self.load.ascending(&self.available);
+            let pairs = order.iter().rev().filter_map(|&from| {
+                let to = *order.iter().find(|&&to| !exhausted.contains(&(from, to)))?;
+                Some((self.load.of(from) - self.load.of(to), from, to))
+            });
+            let Some((2.., from, to)) = pairs.min_by_key(|&(gap, ..)| Reverse(gap)) else { return moved };
+            match self.candidate(from, to, scans.entry((from, to)).or_default()) {
+                Some(index) => {
+                    self.relocate(index, from, to);
+                    moved = true;
+                }
+                None => _ = exhausted.insert((from, to)),
+            }
+        }
+    }
+
+    /// The best partition to move between two brokers without narrowing its spread over the racks.
+    fn candidate(&self, from: i32, to: i32, scan: &mut Scan) -> Option<usize> {
+        let same_rack = self.racks.get(&from) == self.racks.get(&to);
+        let is_allowed = |&(_, index): &(bool, usize)| {
+            let replicas = &self.partitions[index].replicas;
+            replicas.contains(&from)
+                && !replicas.contains(&to)
+                && (same_rack || self.in_rack(index, to) < self.in_rack(index, from))
+        };
+        scan.candidates.retain(is_allowed);
+        let unseen = self.movable.get(&from)?.range(scan.next..).copied();
+        let unseen = unseen.inspect(|&(has_data, index)| scan.next = (has_data, index + 1));
+        let room = MAX_CANDIDATES - scan.candidates.len();
+        scan.candidates.extend(unseen.filter(is_allowed).take(room));
+        let cost =
+            |&&(has_data, index): &&(bool, usize)| (has_data, self.load.skew(self.partitions[index].topic, from, to));
+        scan.candidates.iter().min_by_key(cost).map(|&(_, index)| index)
+    }
+}

@@ -1,0 +1,40 @@
+//! `milena cluster rebalance`.
+
+use std::process::ExitCode;
+
+use anyhow::Result;
+use milena_client::Admin;
+
+use super::execute::{DRY_RUN, Execution};
+use super::moves::Moves;
+use super::plan::Goal;
+use crate::output::{Output, warn};
+
+/// Arguments of `milena cluster rebalance`.
+#[derive(clap::Args)]
+#[group(skip)]
+pub(crate) struct Arguments {
+    /// Adds replicas to every partition that has fewer, including those of internal topics.
+    #[arg(long, short, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
+    replication_factor: Option<u16>,
+    #[command(flatten)]
+    execution: Execution,
+}
+
+/// Prints the plan, and applies it on request.
+pub(crate) async fn run(arguments: &Arguments, admin: &Admin, output: Output) -> Result<ExitCode> {
+    let Arguments { replication_factor, execution } = arguments;
+    let moves = Moves::plan(admin, Goal::Balance { min_replicas: replication_factor.unwrap_or(1).into() }).await?;
+    if replication_factor.is_some_and(|factor| moves.current.values().any(|ids| ids.len() > usize::from(factor))) {
+        warn("--replication-factor never removes replicas: partitions that have more keep them");
+    }
+    moves.print(output);
+    if execution.execute {
+        execution.run(admin, &moves).await?;
+    }
+    output.note(if execution.execute || moves.is_empty() { "the cluster is balanced" } else { DRY_RUN });
+    if !output.is_table() {
+        output.value(&moves.value(execution.execute));
+    }
+    Ok(ExitCode::SUCCESS)
+}

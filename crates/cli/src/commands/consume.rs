@@ -1,0 +1,339 @@
+//! `milena consume`.
+
+mod end_offsets;
+mod print;
+mod share;
+mod sink;
+mod stop;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use milena_client::admin::OffsetSpec;
+use milena_client::{Client, Consumer, Error, SeekTo, TopicPartition};
+use milena_operations::time::Position;
+use milena_protocol::ErrorCode;
+
+use crate::connect::{self, Connection, Properties, run_client};
+use crate::failure::usage;
+use crate::output::{Format, print_error};
+use crate::signal::Signal;
+use crate::{patterns, schemas};
+pub(crate) use end_offsets::EndOffsets;
+use print::Printer;
+use sink::Sink;
+use stop::Stop;
+
+const EXAMPLES: &str = "\
+Examples:
+  milena consume orders                             new records as they arrive
+  milena consume orders --from beginning -e         all existing records
+  milena consume orders --from 1h --until 15m       from an hour ago until 15 minutes ago
+  milena consume 'orders-*'                         all topics that match
+  milena consume orders:0 --from 1000 -c 10         ten records from an offset
+  milena consume orders -n 5 -e                     the last five offsets of each partition
+  milena consume orders -g billing                  as a member of a consumer group
+  milena consume orders -g workers --share          as a member of a share group
+  milena consume orders --schema-registry URL       Avro, Protobuf and JSON Schema values as JSON
+  milena consume orders -J | jq .value              JSON objects, which `milena produce --format json` reads
+  milena consume orders -f '%t[%p]@%o %k = %s\\n'
+
+In the format, %t is the topic, %p the partition, %o the offset, %T the time in milliseconds, %k the key, %s the value, %h the
+headers, %K and %S the lengths of key and value (-1 for null), %R the value's length in 4 bytes, %% a percent sign; \\n, \\t, \\0
+and \\x1f are escape sequences. %{k:hex}, %{s:hex} and %{h:hex} print bytes in hex, and %{T:utc} and %{T:local} a readable time.";
+
+/// The config for a consumer's start position.
+const AUTO_OFFSET_RESET: &str = "auto.offset.reset";
+/// Poll timeout between checks of the end offsets.
+const POLL_TIMEOUT: Duration = Duration::from_millis(100);
+/// Timeout for committing offsets and leaving the group.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Arguments of `milena consume`.
+#[derive(clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Arguments {
+    #[command(flatten)]
+    at: connect::Arguments,
+    /// Topics, patterns such as 'orders-*' or '^(orders|returns)', or topic:partition
+    #[arg(required = true, value_name = "TOPIC[:PARTITION]")]
+    topics: Vec<String>,
+    /// Start position: earliest (beginning), latest (end), an offset, a date or time such as 2026-12-01T10:15:30Z, a
+    /// duration ago such as 15m, or @ and epoch milliseconds. Defaults to auto.offset.reset if set, otherwise to latest
+    #[arg(long, value_name = "WHERE", conflicts_with = "last")]
+    from: Option<String>,
+    /// Exits before this position, which has the forms of --from. A future position is waited for, except with -e
+    #[arg(long, value_name = "WHERE")]
+    until: Option<String>,
+    /// Starts this many offsets before the end of each partition. There may be fewer records, because transaction
+    /// markers use offsets and compaction leaves gaps
+    #[arg(long, short = 'n', value_name = "COUNT")]
+    last: Option<i64>,
+    /// Joins this consumer group, resumes from its committed offsets, and commits offsets; not with -n or
+    /// topic:partition
+    #[arg(long, short, value_name = "GROUP", conflicts_with = "last")]
+    group: Option<String>,
+    /// Joins -g as a share group, and accepts each record that is printed
+    #[arg(long, requires = "group", conflicts_with_all = ["exit", "until", "last"])]
+    share: bool,
+    /// Exits on reaching the end offsets seen at startup; in a group, those of its own partitions
+    #[arg(long, short)]
+    exit: bool,
+    /// Exits after this many records
+    #[arg(long, short, value_name = "COUNT")]
+    count: Option<u64>,
+    /// Output format of each record
+    #[arg(long, short, value_name = "FORMAT", default_value = "%s\\n", conflicts_with = "json")]
+    format: String,
+    /// Prints one JSON object per record and line, like -o json; -o yaml is not supported
+    #[arg(long, short = 'J')]
+    json: bool,
+    /// Skips records of open or aborted transactions, which are printed by default
+    #[arg(long)]
+    committed: bool,
+    /// A Kafka consumer config; can be repeated
+    #[arg(long, short = 'X', value_name = "NAME=VALUE")]
+    property: Vec<String>,
+    #[command(flatten)]
+    schemas: schemas::Arguments,
+}
+
+/// The start position.
+enum StartPosition {
+    Seek(SeekTo),
+    /// This many offsets before the end.
+    Last(i64),
+}
+
+/// Reads records.
+pub fn run(arguments: &Arguments) -> Result<ExitCode> {
+    if let Some(group) = arguments.group.as_ref().filter(|_| arguments.share) {
+        return share::run(arguments, group);
+    }
+    let (from, properties) = arguments.start()?;
+    let until = arguments.until.as_deref().map(str::parse).transpose().map_err(|reason| usage!("--until {reason}"))?;
+    let connection = arguments.at.connection(properties.clone())?;
+    let mut sink = arguments.sink(&connection)?;
+    run_client(&connection, async |client| {
+        // Consuming must not recreate a deleted topic.
+        let consumer = client.consumer().set("allow.auto.create.topics", "false")?;
+        let consumer = consumer.properties(connection.properties())?;
+        let mut known = client.consumer();
+        super::check_known(&connection, &properties, "a consumer", |key, value| known.property(key, value))?;
+        let mut consumer = consumer.build()?;
+        // `--from latest` needs no hint.
+        let at_end = arguments.from.is_none() && matches!(from, StartPosition::Seek(SeekTo::End));
+        let ends = if let Some(group) = &arguments.group {
+            // The consumer retries the coordinator lookup forever, so detect a timeout here. It reports other errors
+            // itself.
+            match client.admin().committed_offsets(group).await {
+                Err(error @ Error::Timeout { .. }) => {
+                    return Err(error).context(format!("the coordinator of group {group}"));
+                }
+                Ok(offsets) if at_end && offsets.is_empty() => {
+                    sink.start_at_end(&format!("`milena group reset {group} --to earliest --execute`"))
+                }
+                _ => {}
+            }
+            join(client, &mut consumer, arguments).await?
+        } else {
+            let partitions = partitions(client, &arguments.topics).await?;
+            let ends = EndOffsets::fetch(&mut consumer, &partitions).await?;
+            consumer.assign(partitions);
+            seek_to_start(client, &mut consumer, &from, &ends).await?;
+            if at_end {
+                sink.start_at_end("--from beginning");
+            }
+            ends
+        };
+        let stop = arguments.has_end().then(|| Stop::new(client.admin(), arguments, until, &ends)).transpose()?;
+        let outcome = tokio::select! {
+            outcome = read(&mut consumer, &mut sink, stop) => outcome,
+            _ = Signal::shutdown_requested() => Ok(()),
+        };
+        let closed = consumer.close(CLOSE_TIMEOUT).await;
+        outcome.and(closed.map_err(Into::into)).map_err(|error| {
+            match (&arguments.group, error.downcast_ref().and_then(Error::code)) {
+                (Some(group), Some(ErrorCode::GROUP_AUTHORIZATION_FAILED)) => error.context(format!("group {group}")),
+                _ => error,
+            }
+        })
+    })?;
+    sink.finish()
+}
+
+impl Arguments {
+    fn has_end(&self) -> bool {
+        self.exit || self.until.is_some()
+    }
+
+    fn sink(&self, connection: &Connection) -> Result<Sink> {
+        let printer = match self.at.format() {
+            Format::Yaml => {
+                return Err(usage!(
+                    "-o yaml: not supported; use -f for a format string, or -o json for one object per line"
+                ));
+            }
+            Format::Table if !self.json => Printer::new(&self.format)?,
+            _ => Printer::json(),
+        };
+        Ok(Sink::new(printer, self.schemas.decoders(connection)?, self.count))
+    }
+
+    /// The start position, and the consumer configs that the flags set.
+    fn start(&self) -> Result<(StartPosition, Properties)> {
+        let mut properties = super::assignments(&self.property)?;
+        let reset = properties.iter().find(|(key, _)| key == AUTO_OFFSET_RESET).map(|(_, value)| value.clone());
+        if self.from.is_some() && reset.is_some() {
+            return Err(usage!("--from and {AUTO_OFFSET_RESET}: both set the start position; use only one"));
+        }
+        let reset = match reset {
+            None if self.from.is_none() => {
+                self.at.connection(properties.clone())?.property(AUTO_OFFSET_RESET).map(str::to_owned)
+            }
+            given => given,
+        };
+        let from = self.from(reset.as_deref())?;
+        if self.committed {
+            properties.push(("isolation.level".to_owned(), "read_committed".to_owned()));
+        }
+        if let Some(group) = &self.group {
+            let position = match from {
+                _ if reset.is_some() => None,
+                StartPosition::Seek(SeekTo::Beginning) => Some("earliest"),
+                StartPosition::Seek(SeekTo::End) => Some("latest"),
+                _ => {
+                    return Err(usage!(
+                        "--group: --from must be beginning or end, and applies only without committed offsets; use \
+                     `milena group reset` for other positions"
+                    ));
+                }
+            };
+            properties.extend(position.map(|position| (AUTO_OFFSET_RESET.to_owned(), position.to_owned())));
+            properties.push(("group.id".to_owned(), group.clone()));
+        }
+        Ok((from, properties))
+    }
+
+    /// The start position if no offset is committed. `reset` is the value of `auto.offset.reset`.
+    fn from(&self, reset: Option<&str>) -> Result<StartPosition> {
+        if let Some(last) = self.last {
+            return if last < 0 {
+                Err(usage!("--last {last}: must not be negative"))
+            } else {
+                Ok(StartPosition::Last(last))
+            };
+        }
+        let from_config = || match reset {
+            Some("earliest") => "beginning",
+            Some(text) => text.strip_prefix("by_duration:").unwrap_or("end"),
+            None => "end",
+        };
+        let position = self.from.as_deref().unwrap_or_else(from_config).parse();
+        Ok(StartPosition::Seek(match position.map_err(|reason| usage!("--from {reason}"))? {
+            Position::Earliest => SeekTo::Beginning,
+            Position::Latest => SeekTo::End,
+            Position::Offset(offset) => SeekTo::Offset(offset),
+            Position::Time(time) => SeekTo::Time(time),
+        }))
+    }
+}
+
+/// Joins the group, and returns the end offsets if the range needs them.
+async fn join(client: &Client, consumer: &mut Consumer, arguments: &Arguments) -> Result<EndOffsets> {
+    if arguments.has_end() {
+        let topics = patterns::expand(&client.admin(), &arguments.topics).await?;
+        let ends = EndOffsets::fetch(consumer, &partitions(client, &topics).await?).await?;
+        consumer.subscribe(topics)?;
+        return Ok(ends);
+    }
+    match arguments.topics.iter().any(|text| patterns::is_pattern(text)) {
+        true => consumer.subscribe_pattern(patterns::regex(&arguments.topics)?.as_str())?,
+        false => consumer.subscribe(&arguments.topics)?,
+    }
+    Ok(EndOffsets::default())
+}
+
+/// Expands topics, patterns and `topic:partition` arguments to partitions, without duplicates.
+pub(super) async fn partitions(client: &Client, topics: &[String]) -> Result<Vec<TopicPartition>> {
+    let mut partitions = Vec::new();
+    for text in &patterns::expand(&client.admin(), topics).await? {
+        let one = super::partition(text).ok();
+        let name = one.as_ref().map_or(text.as_str(), |partition| &*partition.topic);
+        let topic = super::find_topic(client, name, false).await.with_context(|| format!("topic {name}"))?;
+        match one {
+            Some(one) => {
+                super::check_partition(&topic, one.partition)?;
+                partitions.push(one);
+            }
+            None => partitions.extend(topic.partitions.iter().map(|each| TopicPartition::new(name, each.index))),
+        }
+    }
+    partitions.sort();
+    partitions.dedup();
+    Ok(partitions)
+}
+
+/// Seeks to the start position.
+async fn seek_to_start(
+    client: &Client,
+    consumer: &mut Consumer,
+    from: &StartPosition,
+    ends: &EndOffsets,
+) -> Result<()> {
+    let partitions = ends.partitions();
+    match from {
+        StartPosition::Seek(SeekTo::Offset(requested)) => {
+            // With `read_committed`, `ends` holds last stable offsets, and valid offsets exist beyond them.
+            let latest = partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
+            let latest = client.admin().list_offsets(latest).await;
+            for ((partition, start), (_, end)) in consumer.beginning_offsets(&partitions).await.into_iter().zip(latest)
+            {
+                let start = start.with_context(|| format!("partition {partition}"))?;
+                let end = end.with_context(|| format!("partition {partition}"))?.offset;
+                let offset = end.unwrap_or(i64::MAX).min(*requested).max(start);
+                if offset != *requested {
+                    let edge = if offset > *requested { "start" } else { "end" };
+                    print_error(&format!(
+                        "milena: partition {partition} has no offset {requested}; reading from its {edge}, {offset}\n"
+                    ));
+                }
+                consumer.seek(&partition, SeekTo::Offset(offset))?;
+            }
+        }
+        StartPosition::Seek(position) => {
+            partitions.iter().try_for_each(|partition| consumer.seek(partition, *position))?
+        }
+        StartPosition::Last(last) => {
+            for (partition, start) in consumer.beginning_offsets(&partitions).await {
+                let start = start.with_context(|| format!("partition {partition}"))?;
+                let offset = ends.get(&partition).saturating_sub(*last).max(start);
+                consumer.seek(&partition, SeekTo::Offset(offset))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Prints records until the sink closes or the range ends.
+async fn read(consumer: &mut Consumer, sink: &mut Sink, mut stop: Option<Stop>) -> Result<()> {
+    while sink.is_open() {
+        if let Some(stop) = &mut stop
+            && stop.is_reached(consumer).await?
+        {
+            break;
+        }
+        let Some(records) = consumer.poll(POLL_TIMEOUT).await? else {
+            sink.idle();
+            continue;
+        };
+        let limit = stop.as_mut().map_or(records.len(), |stop| stop.admit(&records));
+        if let Some(unprinted) = records.get(sink.write(&records, limit)) {
+            // The group must not commit these records.
+            consumer.seek(records.topic_partition(), SeekTo::Offset(unprinted.offset))?;
+            consumer.pause([records.topic_partition()])?;
+        }
+    }
+    Ok(())
+}

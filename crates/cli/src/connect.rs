@@ -1,0 +1,352 @@
+//! Connects to a cluster using flags, the environment, a profile and a properties file.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use milena_client::{Admin, Client, ClientBuilder, Error, Target};
+use milena_config::{properties, providers};
+use milena_operations::units::config_value;
+use milena_schema::Registry;
+
+use crate::failure::usage;
+use crate::output::{Format, Output, print_error, warn};
+use crate::{advertised, profiles, verbose};
+
+/// The environment variable for the bootstrap servers, used if the flag is absent.
+pub(crate) const SERVERS_VARIABLE: &str = "MILENA_BOOTSTRAP_SERVERS";
+/// The environment variable for the profile, used if the flag is absent.
+const PROFILE_VARIABLE: &str = "MILENA_PROFILE";
+/// The config for the bootstrap servers.
+pub(crate) const SERVERS_KEY: &str = "bootstrap.servers";
+const REGISTRY_KEY: &str = "schema.registry.url";
+/// Ignored in a profile, which may be a copy of an application's file. They would move its offsets or fence it.
+const APPLICATION_KEYS: [&str; 4] = ["group.id", "group.instance.id", "enable.auto.commit", "transactional.id"];
+const HEADING: &str = "Connection options";
+/// The default bootstrap server.
+const DEFAULT_SERVER: &str = "localhost:9092";
+/// Timeout for closing connections when a command exits.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// Connection and output flags. Flags override the environment, which overrides the file.
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub struct Arguments {
+    /// Bootstrap servers [default: $MILENA_BOOTSTRAP_SERVERS, or localhost:9092]
+    #[arg(long, short = 'b', value_name = "HOST:PORT", global = true, alias = "bootstrap-servers", help_heading = HEADING)]
+    bootstrap_server: Option<String>,
+    /// Connection settings saved with `milena profile` [default: $MILENA_PROFILE]
+    #[arg(long, value_name = "NAME", global = true, help_heading = HEADING)]
+    profile: Option<String>,
+    /// A properties file with Kafka client configs
+    #[arg(long, value_name = "FILE", global = true, help_heading = HEADING)]
+    command_config: Option<PathBuf>,
+    /// How long to wait for the cluster, in seconds
+    #[arg(long, value_name = "SECONDS", global = true, default_value_t = 15.0, help_heading = HEADING)]
+    timeout: f64,
+    /// A Confluent-compatible schema registry (schema.registry.url)
+    #[arg(long, value_name = "URL", global = true, help_heading = HEADING)]
+    schema_registry: Option<String>,
+    /// Logs connections, requests and retries to standard error
+    #[arg(long, short, global = true, help_heading = HEADING)]
+    verbose: bool,
+    /// Output format
+    #[arg(long, short, value_enum, global = true, default_value_t)]
+    output: Format,
+}
+
+/// Kafka configs. A later entry overrides an earlier one.
+pub type Properties = Vec<(String, String)>;
+
+/// The configuration for connecting to a cluster.
+#[derive(Debug)]
+pub struct Connection {
+    builder: ClientBuilder,
+    /// All given configs, including producer and consumer configs.
+    properties: Properties,
+    /// For Milena's own commands, the keys that come from a file, and that file's name in warnings.
+    origins: BTreeMap<String, String>,
+    has_registry_flag: bool,
+    /// Whether to keep retrying an unreachable cluster instead of failing at once.
+    retries_connect: bool,
+}
+
+impl Connection {
+    /// Connects like Kafka's tools: `bootstrap` (servers or controllers) overrides the file, and an unreachable cluster
+    /// is retried.
+    ///
+    /// # Errors
+    /// The servers or the file are invalid.
+    pub fn for_tool(bootstrap: (&str, &str), file: Option<&Path>) -> Result<Self> {
+        let mut properties = file.map(properties_in).transpose()?.unwrap_or_default();
+        properties.push((bootstrap.0.to_owned(), bootstrap.1.to_owned()));
+        Self::from_properties("milena-tool", properties)
+    }
+
+    /// Connects like the Kafka tools that take client properties.
+    ///
+    /// # Errors
+    /// A property has an invalid value.
+    pub fn from_properties(client_id: &str, mut properties: Properties) -> Result<Self> {
+        providers::resolve_all(&mut properties)?;
+        let builder = Client::builder().client_id(client_id).properties(pairs(&properties))?;
+        Ok(Self { builder, properties, origins: BTreeMap::new(), has_registry_flag: false, retries_connect: true })
+    }
+
+    /// Sets the timeout of each call, overriding the configs.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { builder: self.builder.default_api_timeout(timeout), ..self }
+    }
+
+    /// Fails at once if the cluster refuses connections.
+    #[must_use]
+    pub fn without_connect_retries(self) -> Self {
+        Self { retries_connect: false, ..self }
+    }
+
+    /// The last value of a setting, without surrounding blanks.
+    pub fn property(&self, name: &str) -> Option<&str> {
+        last(&self.properties, name)
+    }
+
+    /// Whether `--schema-registry` was given.
+    pub(crate) fn has_registry_flag(&self) -> bool {
+        self.has_registry_flag
+    }
+
+    /// Warns of the keys in files that have no effect on any client.
+    fn warn_of_unknown_keys(&self, client: &Client) {
+        for key in APPLICATION_KEYS.into_iter().filter(|key| self.property(key).is_none()) {
+            if let Some(origin) = self.origins.get(key) {
+                warn(&format!("{key} in {origin} has no effect; to use it, pass it with -X"));
+            }
+        }
+        for (key, value) in self.properties() {
+            let Some(origin) = self.origins.get(key) else { continue };
+            let outcomes = [
+                Client::builder().property(key, value),
+                client.producer().property(key, value),
+                client.consumer().property(key, value),
+                client.share_consumer().property(key, value),
+                Ok(Registry::reads(key)),
+            ];
+            if outcomes.iter().all(|known| matches!(known, Ok(false))) && !providers::is_provider_setting(key) {
+                warn(&format!("{key} in {origin} has no effect"));
+            }
+        }
+    }
+
+    /// The builder of a client with these configs.
+    pub fn builder(&self) -> ClientBuilder {
+        self.builder.clone()
+    }
+
+    /// All given configs, in order.
+    pub fn properties(&self) -> impl Iterator<Item = (&str, &str)> {
+        pairs(&self.properties)
+    }
+}
+
+impl Arguments {
+    /// The printer for results.
+    pub fn output(&self) -> Output {
+        Output::new(self.output)
+    }
+
+    /// The `--output` format.
+    pub fn format(&self) -> Format {
+        self.output
+    }
+
+    /// The `--timeout` value.
+    ///
+    /// # Errors
+    /// The value is not a valid duration.
+    pub fn timeout(&self) -> Result<Duration> {
+        let Ok(timeout) = Duration::try_from_secs_f64(self.timeout) else {
+            return Err(usage!("--timeout {}: not a valid duration", self.timeout));
+        };
+        Ok(timeout)
+    }
+
+    /// Builds the connection config. `overrides` overrides the file.
+    ///
+    /// # Errors
+    /// A flag, the file or a config is invalid.
+    pub fn connection(&self, mut overrides: Properties) -> Result<Connection> {
+        let builder = Client::builder().bootstrap_servers(DEFAULT_SERVER).client_id("milena");
+        let mut builder = builder.default_api_timeout(self.timeout()?);
+        overrides.extend(self.schema_registry.clone().map(|url| (REGISTRY_KEY.to_owned(), url)));
+        let named = self.profile.clone().or_else(|| variable(PROFILE_VARIABLE));
+        // The default profile's credentials must not go to another cluster or registry.
+        let uses_default = named.is_none() && !self.names_cluster(&overrides);
+        let profile = if uses_default { profiles::current()? } else { named };
+        let files =
+            [(profile.as_deref().map(profiles::find).transpose()?, &profile), (self.command_config.clone(), &None)];
+        let (mut properties, mut origins) = (Properties::new(), BTreeMap::new());
+        for (path, profile) in files {
+            let Some(path) = path else { continue };
+            let origin = profile.as_ref().map_or("--command-config".to_owned(), |name| format!("profile {name}"));
+            let context = || path.display().to_string();
+            let mut read = without_units(properties_in(&path)?).with_context(context)?;
+            if uses_default && last(&overrides, REGISTRY_KEY).is_some_and(|url| Some(url) != last(&read, REGISTRY_KEY))
+            {
+                read.retain(|(key, _)| !Registry::reads(key));
+            }
+            builder = builder.properties(pairs(&read)).with_context(context)?;
+            origins.extend(read.iter().map(|(key, _)| (key.clone(), origin.clone())));
+            read.retain(|(key, _)| profile.is_none() || !APPLICATION_KEYS.contains(&key.as_str()));
+            properties.extend(read);
+        }
+        // A flag may refer to a provider of a file.
+        properties.extend(without_units(overrides)?);
+        providers::resolve_all(&mut properties)?;
+        let servers = self.servers(profile.as_deref(), &properties)?;
+        if self.verbose {
+            let servers = servers.as_deref().unwrap_or(DEFAULT_SERVER);
+            verbose::enable(&format!("connecting to {servers}, profile: {}", profile.as_deref().unwrap_or("none")));
+        }
+        builder = builder.properties(pairs(&properties))?;
+        if let Some(servers) = &servers {
+            builder = builder.bootstrap_servers(servers);
+        }
+        Ok(Connection {
+            builder,
+            properties,
+            origins,
+            has_registry_flag: self.schema_registry.is_some(),
+            retries_connect: false,
+        })
+    }
+
+    /// As [`connection`](Self::connection), without logs and warnings.
+    pub(crate) fn quiet_connection(self) -> Result<Connection> {
+        Ok(Connection { origins: BTreeMap::new(), ..Self { verbose: false, ..self }.connection(Properties::new())? })
+    }
+
+    fn names_cluster(&self, overrides: &Properties) -> bool {
+        self.bootstrap_server.is_some()
+            || self.command_config.is_some()
+            || variable(SERVERS_VARIABLE).is_some()
+            || overrides.iter().any(|(key, _)| key == SERVERS_KEY || key == "bootstrap.controllers")
+    }
+
+    fn servers(&self, profile: Option<&str>, properties: &Properties) -> Result<Option<String>> {
+        let configured = last(properties, SERVERS_KEY).map(str::to_owned);
+        let (flag, variable) = (self.bootstrap_server.clone(), variable(SERVERS_VARIABLE));
+        match profile {
+            Some(name) => {
+                flag.or(configured).or(variable).map(Some).ok_or_else(|| usage!("profile {name} has no {SERVERS_KEY}"))
+            }
+            None => Ok(flag.or(variable).or(configured)),
+        }
+    }
+
+    /// Runs `work` with an admin client.
+    ///
+    /// # Errors
+    /// `work` fails, or the cluster is unreachable.
+    pub fn with_admin<T>(&self, work: impl AsyncFnOnce(&Admin) -> Result<T>) -> Result<T> {
+        run(&self.connection(Properties::new())?, work)
+    }
+}
+
+/// The client settings in a file, with the references to its `config.providers` resolved.
+///
+/// # Errors
+/// The file cannot be read, or a provider fails.
+pub fn properties_in(path: &Path) -> Result<Properties> {
+    let context = || format!("reading {}", path.display());
+    let read = properties::read(path).with_context(context)?;
+    let mut properties: Properties = read.into_iter().map(|property| (property.name, property.value)).collect();
+    providers::resolve_all(&mut properties).with_context(context)?;
+    Ok(properties)
+}
+
+/// Converts config values such as `7d` and `100MiB` to numbers.
+///
+/// # Errors
+/// A unit does not fit its config.
+pub(crate) fn without_units(mut properties: Properties) -> Result<Properties> {
+    for (key, value) in &mut properties {
+        *value = config_value(key, value).map_err(|error| usage!("{error}"))?;
+    }
+    Ok(properties)
+}
+
+fn last<'p>(properties: &'p Properties, name: &str) -> Option<&'p str> {
+    properties.iter().rfind(|(key, _)| key == name).map(|(_, value)| value.trim())
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+fn pairs(properties: &Properties) -> impl Iterator<Item = (&str, &str)> {
+    properties.iter().map(|(key, value)| (&**key, &**value))
+}
+
+/// Warns that the cluster is unreachable, as Kafka's tools do in their log.
+async fn warn_if_unreachable(client: Client) {
+    if let Err(error @ Error::Connect { .. }) = client.connection(Target::Any).await {
+        print_error(&format!("WARN {error}. Node may not be available; retrying.\n"));
+    }
+}
+
+/// Runs `work` with an admin client, then closes the connections.
+///
+/// # Errors
+/// `work` fails, or the cluster is unreachable.
+pub fn run<T, E: From<Error>>(connection: &Connection, work: impl AsyncFnOnce(&Admin) -> Result<T, E>) -> Result<T, E> {
+    run_client(connection, async |client| work(&client.admin()).await)
+}
+
+/// Runs `work` with a client, then closes the connections.
+///
+/// # Errors
+/// `work` fails, or the cluster is unreachable.
+pub fn run_client<T, E: From<Error>>(
+    connection: &Connection,
+    work: impl AsyncFnOnce(&Client) -> Result<T, E>,
+) -> Result<T, E> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.expect("a current-thread runtime needs only a few file descriptors");
+    let outcome = runtime.block_on(async {
+        let client = connection.builder.clone().build()?;
+        connection.warn_of_unknown_keys(&client);
+        if connection.retries_connect {
+            tokio::spawn(warn_if_unreachable(client.clone()));
+        } else {
+            // Fail fast: an interactive user can retry.
+            client.connection(Target::Any).await?;
+            advertised::remember(&connection.builder);
+        }
+        let outcome = work(&client).await;
+        client.close(CLOSE_TIMEOUT).await;
+        outcome
+    });
+    // A read of standard input may block forever, so do not wait for it.
+    runtime.shutdown_background();
+    outcome
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_latin1_client_file_and_flags_use_the_providers_of_the_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = b"client.id=caf\xe9-${env:CARGO_PKG_NAME}\nconfig.providers=env\n\
+                     config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider";
+        std::fs::write(&file, text).unwrap();
+        let mut properties = properties_in(file.path()).unwrap();
+        assert_eq!(properties[0].1, "café-milena-cli");
+        properties.push(("client.id".to_owned(), "${env:CARGO_PKG_NAME}".to_owned()));
+        let connection = Connection::from_properties("tool", properties).unwrap();
+        let ids: Vec<_> = connection.properties().filter(|(name, _)| *name == "client.id").collect();
+        assert_eq!(ids, [("client.id", "milena-cli")]);
+    }
+}

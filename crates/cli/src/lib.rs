@@ -1,0 +1,23 @@
+//! The commands of `milena` that talk to a cluster, and the input, output and error handling of all commands. This is not
+//! a stable API.
+//!
+//! Generic and async functions are compiled in the crate that calls them, so a command's `run` is neither.
+
+pub mod acl_resources;
+mod advertised;
+pub mod command_line;
+pub mod commands;
+pub mod connect;
+pub mod coordinator_records;
+pub mod deliveries;
+pub mod failure;
+pub mod input;
+pub mod java_text;
+pub mod output;
+mod patterns;
+pub mod perf;
+mod profiles;
+pub mod record_writer;
+mod schemas;
+pub mod signal;
+mod verbose;

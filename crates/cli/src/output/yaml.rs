@@ -1,0 +1,61 @@
+//! YAML output.
+
+use serde::{Serialize, Serializer};
+use serde_json::Value;
+use serde_saphyr::DoubleQuoted;
+
+/// The value as a YAML document, with each scalar on one line.
+pub(crate) fn yaml(value: &Value) -> String {
+    let options = serde_saphyr::ser_options! { compact_list_indent: false, prefer_block_scalars: false };
+    serde_saphyr::to_string_with_options(&Quoted(value), options).expect("every JSON value is valid YAML")
+}
+
+/// Double-quotes every string that is not a simple name or path, whichever YAML version reads it.
+struct Quoted<'v>(&'v Value);
+
+impl Serialize for Quoted<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.0 {
+            Value::String(text) if !is_simple(text) => DoubleQuoted(text).serialize(serializer),
+            Value::Array(items) => serializer.collect_seq(items.iter().map(Quoted)),
+            Value::Object(fields) => serializer.collect_map(fields.iter().map(|(name, value)| (name, Quoted(value)))),
+            other => other.serialize(serializer),
+        }
+    }
+}
+
+/// The library quotes the simple names that YAML reserves, such as `yes` and `null`.
+fn is_simple(text: &str) -> bool {
+    text.starts_with(|c: char| c.is_ascii_alphabetic() || matches!(c, '_' | '/'))
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.' | '/'))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use yaml_rust2::YamlLoader;
+
+    use super::*;
+    use crate::output::escape::escape_except_layout;
+
+    #[test]
+    fn ambiguous_strings_are_quoted() {
+        let value = json!([{ "name": "a.b-c", "n": 1, "nested": { "x": [1, "no", "1.5", ""], "y": [] } }, "z: \n", {}]);
+        let expected = "- name: a.b-c\n  \"n\": 1\n  nested:\n    x:\n      - 1\n      - \"no\"\n      - \"1.5\"\n      - \"\"\n    \
+            \"y\": []\n- \"z: \\n\"\n- {}\n";
+        assert_eq!(yaml(&value), expected);
+        assert_eq!(yaml(&json!([])), "[]\n");
+    }
+
+    #[test]
+    fn another_parser_reads_every_string_back() {
+        let ordinary = ["yes", "1e3", "~", ": #", "- a", "null", "0x1F", "12:30", " a ", "\\u001b", "\"'", "注文 😀"];
+        let controls = ('\0'..='\u{a0}').chain("\u{2028}\u{2029}\u{202e}\u{feff}\u{ffff}".chars());
+        for text in ordinary.map(str::to_owned).into_iter().chain(controls.map(|c| format!("a\\{c} b"))) {
+            let document = yaml(&json!([{ "value": text }]));
+            let printed = escape_except_layout(&document);
+            assert_eq!(printed.lines().count(), 1, "{printed}");
+            assert_eq!(YamlLoader::load_from_str(&printed).unwrap()[0][0]["value"].as_str(), Some(&*text), "{printed}");
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Topic patterns: a glob with `*` and `?`, or as in librdkafka a regular expression that starts with `^`. No topic name
+//! has these characters.
+
+use anyhow::{Context, Result};
+use milena_client::Admin;
+use milena_client::admin::TopicListing;
+use regex_lite::Regex;
+
+use crate::failure::{NotFound, usage};
+
+/// Whether an argument is a pattern rather than a name.
+pub(crate) fn is_pattern(text: &str) -> bool {
+    text.starts_with('^') || text.contains(['*', '?'])
+}
+
+/// One expression for the whole names that match any of these names and patterns.
+pub(crate) fn regex(texts: &[String]) -> Result<Regex> {
+    let alternatives = texts.iter().map(|text| match text.starts_with('^') {
+        true => format!("(?:{text}).*"),
+        false => regex_lite::escape(text).replace("\\*", ".*").replace("\\?", "."),
+    });
+    Regex::new(&format!("^(?:{})$", Vec::from_iter(alternatives).join("|")))
+        .map_err(|error| usage!("`{}`: {error}", texts.join(" ")))
+}
+
+/// The topics that match, or all without `texts`, sorted. Internal topics need `internal` or their exact name.
+pub(crate) async fn list(admin: &Admin, texts: &[String], internal: bool) -> Result<Vec<TopicListing>> {
+    let regex = regex(texts)?;
+    let mut topics = admin.list_topics().await.context("listing topics")?;
+    topics.retain(|it| {
+        texts.contains(&it.name) || (internal || !it.internal) && (texts.is_empty() || regex.is_match(&it.name))
+    });
+    topics.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(topics)
+}
+
+/// Replaces each pattern with the names that it matches. Other arguments stay.
+///
+/// # Errors
+/// A pattern is invalid or matches nothing.
+pub(crate) async fn expand(admin: &Admin, texts: &[String]) -> Result<Vec<String>> {
+    expand_or_skip(admin, texts, false).await
+}
+
+/// As [`expand`]. With `skip_unmatched`, a pattern may match nothing.
+pub(crate) async fn expand_or_skip(admin: &Admin, texts: &[String], skip_unmatched: bool) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for text in texts {
+        if !is_pattern(text) {
+            names.push(text.clone());
+            continue;
+        }
+        let mut matches = list(admin, std::slice::from_ref(text), false).await?;
+        if matches.is_empty() && !skip_unmatched {
+            return Err(NotFound(format!("no topic matches `{text}`; a regular expression must start with ^")).into());
+        }
+        matches.retain(|topic| !texts.contains(&topic.name) && !names.contains(&topic.name));
+        names.extend(matches.into_iter().map(|topic| topic.name));
+    }
+    Ok(names)
+}
