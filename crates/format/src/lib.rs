@@ -3,13 +3,11 @@
 mod directories;
 mod format;
 mod info;
-mod mapping;
 mod quorum_mode;
 mod scram;
 
 pub use directories::{Directories, DirectoryError};
 pub use format::{FormatError, FormatOptions, Formatted, format};
 pub use info::{Info, info};
-pub use mapping::{DependencyError, feature_dependencies, parse_feature, parse_features, version_mapping};
 pub use quorum_mode::{InitialController, QuorumArguments, QuorumMode, QuorumModeError};
 pub use scram::{ScramError, parse_scram};

@@ -10,9 +10,9 @@ mod commands {
     pub mod storage;
 }
 mod holder;
-mod kafka;
 mod node_failure;
 mod settings;
+mod tools;
 
 use std::process::ExitCode;
 
@@ -88,7 +88,7 @@ enum Command {
 
 fn main() -> ExitCode {
     let line: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    kafka::run_tool(&line).or_else(|| completion::respond(&line, definition)).unwrap_or_else(|| run(parse()))
+    tools::run_tool(&line).or_else(|| completion::respond(&line, definition)).unwrap_or_else(|| run(parse()))
 }
 
 /// All commands, with the leading flags for help and completion.

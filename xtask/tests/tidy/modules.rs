@@ -10,7 +10,8 @@ use syn::{Attribute, ImplItem, Item, UseTree};
 use crate::graph::{Graph, shortest_path};
 use crate::sources;
 
-const NOT_SERVER_CRATES: [&str; 7] = ["cli", "client", "milena", "protocol", "records", "system-tests", "testkit"];
+const NOT_SERVER_CRATES: [&str; 8] =
+    ["cli", "client", "kafka-tools", "milena", "protocol", "records", "system-tests", "testkit"];
 
 /// A path from the crate root, by segment.
 type ModulePath = Vec<String>;

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use milena_cli::output::print;
 
-use crate::kafka::TOOLS;
+use crate::tools;
 
 /// Arguments of `milena install-aliases`.
 #[derive(clap::Args)]
@@ -25,12 +25,12 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let binary = std::env::current_exe().context("finding this program")?;
     let dir = &arguments.dir;
     fs::create_dir_all(dir).with_context(|| format!("creating {}", dir.display()))?;
-    for tool in TOOLS {
+    for tool in tools::all() {
         for name in [tool.name.to_owned(), format!("{}.sh", tool.name)] {
             link(&binary, &dir.join(name), arguments.force)?;
         }
     }
-    print(&format!("{} tools in {}\n", TOOLS.len(), dir.display()));
+    print(&format!("{} tools in {}\n", tools::all().count(), dir.display()));
     Ok(ExitCode::SUCCESS)
 }
 

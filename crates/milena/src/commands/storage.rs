@@ -9,6 +9,7 @@ use milena_cli::output::{print, warn};
 use milena_config::BrokerConfig;
 use milena_format::{FormatOptions, QuorumArguments, QuorumMode};
 use milena_io::{Clock, Disk, RealClock, RealDisk, RealRng, Rng};
+use milena_kafka_tools::feature_tables;
 use milena_metadata::MetadataVersion;
 use milena_protocol::Uuid;
 use milena_protocol::messages::UserScramCredentialRecord;
@@ -80,13 +81,13 @@ pub fn run(command: &Command) -> Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
         Command::VersionMapping { release_version } => {
-            print(&milena_format::version_mapping(release_version.as_deref())?);
+            print(&feature_tables::version_mapping(release_version.as_deref())?);
             Ok(ExitCode::SUCCESS)
         }
         Command::FeatureDependencies { feature } => {
-            let levels = feature.iter().map(|text| milena_format::parse_feature(text));
+            let levels = feature.iter().map(|text| feature_tables::parse_feature(text));
             let levels = levels.collect::<Result<Vec<_>, _>>().map_err(Error::msg)?;
-            print(&milena_format::feature_dependencies(&levels)?);
+            print(&feature_tables::feature_dependencies(&levels)?);
             Ok(ExitCode::SUCCESS)
         }
     }
@@ -132,7 +133,7 @@ impl Format {
             is_controller: config.is_controller(),
             mode: self.mode(config)?,
             release,
-            features: milena_format::parse_features(&self.feature).map_err(Error::msg)?,
+            features: feature_tables::parse_features(&self.feature).map_err(Error::msg)?,
             ignore_formatted: self.ignore_formatted,
             scram: self.credentials()?,
         })

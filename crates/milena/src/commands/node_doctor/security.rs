@@ -6,9 +6,8 @@ use std::ops::RangeInclusive;
 use milena_config::BrokerConfig;
 use milena_config::broker::Listener;
 use milena_io::{Clock, RealClock};
+use milena_operations::doctor::{Findings, Level};
 use milena_security::NodeSecurity;
-
-use super::{Findings, Level};
 
 const DAY_SECONDS: i64 = 24 * 60 * 60;
 /// A certificate is reported when it has less than this, and less than a quarter of its lifetime, left. Automatic

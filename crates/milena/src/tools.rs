@@ -1,0 +1,88 @@
+//! Selects one of Kafka's tools by the program name, with or without `.sh`, or by the first argument.
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::Parser;
+use clap::error::ErrorKind;
+use milena_cli::output::print;
+use milena_kafka_tools::{TOOLS, Tool, VERSION};
+
+/// Aliases of `milena log dump` and `milena storage`. Failures use Kafka's exit code.
+const FILE_TOOLS: &[Tool] =
+    &[Tool { name: "kafka-dump-log", run: dump_log }, Tool { name: "kafka-storage", run: storage }];
+
+/// All tools.
+pub fn all() -> impl Iterator<Item = &'static Tool> {
+    TOOLS.iter().chain(FILE_TOOLS)
+}
+
+/// Runs the tool named in a full command line, program name included. Returns `None` if it names no tool.
+pub fn run_tool(line: &[String]) -> Option<ExitCode> {
+    let find = |name: &str| {
+        let name = Path::new(name).file_name()?.to_str()?;
+        let name = name.strip_suffix(".sh").unwrap_or(name);
+        all().find(|tool| tool.name == name)
+    };
+    let by_name = line.first().and_then(|program| find(program)).map(|tool| (tool, 1));
+    let (tool, skipped) = by_name.or_else(|| Some((find(line.get(1)?)?, 2)))?;
+    Some((tool.run)(&line[skipped..]))
+}
+
+fn dump_log(arguments: &[String]) -> ExitCode {
+    if arguments.iter().any(|argument| argument == "--version") {
+        print(&format!("{VERSION}\n"));
+        return ExitCode::SUCCESS;
+    }
+    // Kafka's tool exits with 1 after printing its help.
+    run(&["log", "dump"], arguments, 1)
+}
+
+fn storage(arguments: &[String]) -> ExitCode {
+    run(&["storage"], arguments, 0)
+}
+
+fn run(command: &[&str], arguments: &[String], help: u8) -> ExitCode {
+    let line = ["milena"].iter().chain(command).map(|word| (*word).to_owned()).chain(arguments.iter().cloned());
+    match crate::Arguments::try_parse_from(line) {
+        Ok(arguments) => {
+            if crate::run(arguments) == ExitCode::SUCCESS {
+                ExitCode::SUCCESS
+            } else {
+                ExitCode::FAILURE
+            }
+        }
+        Err(error) => {
+            let _ = error.print();
+            let is_help = matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
+            if is_help { help.into() } else { ExitCode::FAILURE }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tools_have_the_names_of_kafkas_scripts_in_order() {
+        assert!(TOOLS.is_sorted_by_key(|tool| tool.name));
+        assert!(all().all(|tool| tool.name.starts_with("kafka-")));
+    }
+
+    #[test]
+    fn the_cli_page_lists_every_tool() {
+        let page = include_str!("../../../docs/cli.md");
+        for Tool { name, .. } in all() {
+            assert!(page.contains(&format!("`{name}`")), "{name}");
+        }
+    }
+
+    #[test]
+    fn other_names_select_no_tool() {
+        for line in [vec![], vec!["milena"], vec!["milena", "start"], vec!["/usr/bin/milena", "topic", "kafka-topics"]]
+        {
+            assert_eq!(run_tool(&line.into_iter().map(str::to_owned).collect::<Vec<_>>()), None);
+        }
+    }
+}
