@@ -10,7 +10,7 @@ use milena_cli::output::{escape, print};
 use milena_client::Admin;
 use milena_client::admin::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType};
 
-use super::options::{Flag, Options};
+use super::jopt_simple::{Flag, Options};
 use super::{JavaException, ToolError, end, java, read_with, reject_combination, with_admin};
 
 const ABOUT: &str = "This tool helps to manage acls on kafka.";

@@ -7,7 +7,7 @@ use milena_client::Admin;
 use milena_client::admin::{ApiRange, BrokerDescription};
 use milena_protocol::{api_info, apis};
 
-use super::options::Flag;
+use super::jopt_simple::Flag;
 use super::{ToolError, end, java, read, require, with_admin};
 
 const ABOUT: &str = "This tool helps to retrieve broker version information.";

@@ -6,7 +6,7 @@ use milena_cli::output::{escape, print, print_error};
 use milena_client::Admin;
 use milena_client::admin::{ConfigChange, ConfigResource, ResourceType};
 
-use super::options::{Flag, Options};
+use super::jopt_simple::{Flag, Options};
 use super::{JavaException, ToolError, configs, end, java, read_with, reject_combination, with_admin};
 
 const ABOUT: &str = "This tool helps to manipulate and describe client metrics configurations.";

@@ -8,8 +8,8 @@ use milena_cli::output::{Cell, column_width, escape, print, print_error};
 use milena_client::Error;
 use milena_client::admin::{BrokerDescription, Endpoints};
 
-use super::argparse::{self, Command};
-use super::options::{Flag, Options};
+use super::jopt_simple::{Flag, Options};
+use super::subcommands::{self, Command};
 use super::{JavaException, ToolError, api_versions, connection};
 
 const SERVER: Flag =
@@ -44,13 +44,13 @@ const COMMANDS: &[Command] = &[
 
 /// Runs the tool.
 pub(crate) fn run(arguments: &[String]) -> ExitCode {
-    argparse::run("kafka-cluster", &[HELP], COMMANDS, arguments, execute, |exception| {
+    subcommands::run("kafka-cluster", &[HELP], COMMANDS, arguments, execute, |exception| {
         print_error(&format!("{}\n", exception.caught().0));
     })
 }
 
 fn execute(command: &str, options: &Options) -> Result<(), ToolError> {
-    argparse::check_bootstrap(options, ["--bootstrap-server/-b", "--bootstrap-controller/-C"])
+    subcommands::check_bootstrap(options, ["--bootstrap-server/-b", "--bootstrap-controller/-C"])
         .map_err(ToolError::Usage)?;
     if options.has("config") && options.has("command-config") {
         return Err(JavaException::argument("--config and --command-config cannot be specified together.").into());

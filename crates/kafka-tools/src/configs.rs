@@ -10,7 +10,7 @@ use milena_cli::output::{escape, print, print_error};
 use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ResourceType};
 use milena_client::{Admin, Error};
 
-use super::options::{Flag, Options};
+use super::jopt_simple::{Flag, Options};
 use super::{JavaException, ToolError, end, java, literal_properties, read, reject_combination, with_admin};
 
 const ABOUT: &str = "This tool helps to manipulate and describe entity config for a topic, client, user, broker, ip, \

@@ -11,7 +11,7 @@ use milena_cli::connect::{Connection, Properties, run_client};
 use milena_cli::output::{escape, print, print_error};
 use milena_cli::signal::Signal;
 
-use super::options::{Flag, Options};
+use super::jopt_simple::{Flag, Options};
 use super::{JavaException, ToolError, end, java, literal_properties, one_of, pairs, properties, read_with, require};
 use formatter::Formatter;
 use reader::{ConsumeOptions, Reader};

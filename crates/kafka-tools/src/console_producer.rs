@@ -13,8 +13,8 @@ use milena_cli::output::{print, print_error};
 use milena_cli::signal::Signal;
 use milena_client::{Error, Producer};
 
+use super::jopt_simple::{Flag, Options};
 use super::line_reader;
-use super::options::{Flag, Options};
 use super::{JavaException, ToolError, check_servers, end, java, literal_properties, properties, read_with, require};
 
 const ABOUT: &str = "This tool helps to read data from standard input and publish it to Kafka.";

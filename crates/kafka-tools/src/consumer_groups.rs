@@ -15,7 +15,7 @@ use milena_client::{Admin, Error};
 use milena_protocol::ErrorCode;
 
 use super::group_tools::{self, check_rule, count, takes_one_of, words};
-use super::options::{Flag, Options};
+use super::jopt_simple::{Flag, Options};
 use super::{ToolError, java, read, reject_combination, require};
 
 const ABOUT: &str = "This tool helps to list all consumer groups, describe a consumer group, delete consumer group info, \

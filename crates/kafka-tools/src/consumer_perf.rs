@@ -12,7 +12,7 @@ use milena_cli::output::{print, print_error};
 use milena_client::{Consumer, RebalanceListener, SeekTo, TopicPartition};
 use parking_lot::Mutex;
 
-use super::options::{Flag, Options};
+use super::jopt_simple::{Flag, Options};
 use super::{
     JavaException, ToolError, end, java, metrics, now_ms, one_of, properties, read_with, reject_combination, require,
 };

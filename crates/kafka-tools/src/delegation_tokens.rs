@@ -11,7 +11,7 @@ use milena_cli::output::{escape, print, print_error};
 use milena_client::Admin;
 use milena_client::admin::DelegationToken;
 
-use super::options::{Flag, Options};
+use super::jopt_simple::{Flag, Options};
 use super::{JavaException, ToolError, end, read, reject_combination, require, with_admin};
 
 const ABOUT: &str = "This tool helps to create, renew, expire, or describe delegation tokens.";

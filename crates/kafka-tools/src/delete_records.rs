@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use milena_cli::output::{print, print_error};
 use milena_client::admin::TopicPartition;
 
+use super::jopt_simple::Flag;
 use super::json::JsonFile;
-use super::options::Flag;
 use super::{JavaException, ToolError, end, java, read, require, with_admin};
 
 const ABOUT: &str = "This tool helps to delete records of the given partitions down to the specified offset.";

@@ -10,7 +10,7 @@ use milena_cli::perf::RoundTrips;
 use milena_client::admin::NewTopic;
 use milena_client::{Client, ConsumerRecord, ConsumerRecords, Error, Header, Record};
 
-use super::options::{Flag, Options};
+use super::jopt_simple::{Flag, Options};
 use super::random::SplittableRandom;
 use super::{JavaException, ToolError, end, java, now_ms, properties, read_with, require};
 

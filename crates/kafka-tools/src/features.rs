@@ -8,9 +8,9 @@ use milena_client::Admin;
 use milena_client::admin::{FeatureUpdate, UpgradeType};
 use milena_metadata::{FeatureError, METADATA_VERSION, MetadataVersion, features};
 
-use super::argparse::{self, Command};
 use super::feature_tables::{self, DependencyError};
-use super::options::{Flag, Options};
+use super::jopt_simple::{Flag, Options};
+use super::subcommands::{self, Command};
 use super::{JavaException, ToolError, java, with_admin};
 
 const COMMON: &[Flag] = &[
@@ -69,7 +69,7 @@ const COMMANDS: &[Command] = &[
 
 /// Runs the tool.
 pub(crate) fn run(arguments: &[String]) -> ExitCode {
-    argparse::run("kafka-features", COMMON, COMMANDS, arguments, execute, |exception| {
+    subcommands::run("kafka-features", COMMON, COMMANDS, arguments, execute, |exception| {
         print_error(&format!("{}\n", exception.caught().0));
     })
 }
@@ -85,7 +85,7 @@ fn execute(command: &str, options: &Options) -> Result<(), ToolError> {
         return Err(usage_error("You must specify either --bootstrap-controller or --bootstrap-server."));
     }
     let names = ["--bootstrap-server", "--bootstrap-controller"];
-    argparse::check_bootstrap(options, names).map_err(|message| usage_error(&message))?;
+    subcommands::check_bootstrap(options, names).map_err(|message| usage_error(&message))?;
     let down = if options.has("unsafe") { UpgradeType::UnsafeDowngrade } else { UpgradeType::SafeDowngrade };
     let updates = match command {
         "version-mapping" => {

@@ -8,7 +8,7 @@ use milena_client::Admin;
 use milena_client::admin::{OffsetSpec, TopicPartition};
 use regex_lite::Regex;
 
-use super::options::{Flag, Options};
+use super::jopt_simple::{Flag, Options};
 use super::{JavaException, ToolError, end, java, read, require, with_admin};
 
 const ABOUT: &str = "An interactive shell for getting topic-partition offsets.";

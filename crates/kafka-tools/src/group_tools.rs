@@ -11,7 +11,7 @@ use milena_client::admin::GroupListing;
 use milena_client::{Admin, Error};
 use milena_protocol::ErrorCode;
 
-use super::options::{Flag, OptionError, Options, usage};
+use super::jopt_simple::{Flag, OptionError, Options, usage};
 use super::{JavaException, ToolError, end, java, reject_combination};
 
 /// The actions of the share and Streams tools.

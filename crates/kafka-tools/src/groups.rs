@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use milena_cli::output::{Cell, column_width, print, print_error};
 use milena_client::admin::GroupListing;
 
-use super::options::{Flag, Options};
+use super::jopt_simple::{Flag, Options};
 use super::{JavaException, ToolError, end, java, read_with, reject_combination, with_admin};
 
 const ABOUT: &str = "This tool helps to list groups of all types.";

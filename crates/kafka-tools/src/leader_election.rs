@@ -8,8 +8,8 @@ use milena_client::admin::{ElectionType, TopicPartition};
 use milena_client::{Admin, Error};
 use milena_protocol::ErrorCode;
 
+use super::jopt_simple::{Flag, Options};
 use super::json::{Json, JsonFile};
-use super::options::{Flag, Options};
 use super::{JavaException, ToolError, end, java, read, reject_combination, with_admin};
 
 const ABOUT: &str = "This tool attempts to elect a new leader for a set of topic partitions. The type of elections \

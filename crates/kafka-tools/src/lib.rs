@@ -6,8 +6,7 @@
 
 mod acls;
 mod api_versions;
-mod argparse;
-mod arguments;
+mod argparse4j;
 mod client_metrics;
 mod cluster;
 mod configs;
@@ -24,18 +23,19 @@ mod get_offsets;
 mod group_tools;
 mod groups;
 mod java;
+mod jopt_simple;
 mod json;
 mod leader_election;
 mod line_reader;
 mod log_dirs;
 mod metadata_quorum;
 mod metrics;
-mod options;
 mod producer_perf;
 mod random;
 mod reassign_partitions;
 mod share_groups;
 mod streams_groups;
+mod subcommands;
 mod table;
 mod topics;
 mod transactions;
@@ -51,7 +51,7 @@ use milena_cli::output::{escape, print, print_error};
 use milena_cli::signal::Signal;
 use milena_client::{Admin, Error};
 
-use self::options::{Flag, OptionError, Options};
+use self::jopt_simple::{Flag, OptionError, Options};
 
 /// The Kafka version whose tools are emulated.
 pub const VERSION: &str = "4.4.0";
@@ -285,7 +285,7 @@ fn end(outcome: Result<(), ToolError>, flags: &[Flag], report: impl FnOnce(JavaE
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(ToolError::Usage(message)) => {
-            print_error(&format!("{message}\n{}", options::usage(flags)));
+            print_error(&format!("{message}\n{}", jopt_simple::usage(flags)));
             ExitCode::FAILURE
         }
         Err(ToolError::Failed(message)) => {

@@ -8,7 +8,7 @@ use milena_client::Admin;
 use milena_client::admin::{LogDir, ReplicaInfo, TopicPartition};
 use serde_json::{Value, json};
 
-use super::options::{Flag, Options};
+use super::jopt_simple::{Flag, Options};
 use super::{JavaException, ToolError, end, java, read, require, with_admin};
 
 const ABOUT: &str = "This tool helps to query log directory usage on the specified brokers.";

@@ -11,8 +11,8 @@ use milena_client::{Admin, Error};
 use milena_config::{properties, providers};
 use milena_protocol::{ErrorCode, Uuid};
 
-use super::argparse::{self, Command};
-use super::options::{Flag, Options};
+use super::jopt_simple::{Flag, Options};
+use super::subcommands::{self, Command};
 use super::table::table;
 use super::{JavaException, ToolError, java, now_ms, with_admin};
 
@@ -64,7 +64,7 @@ const COMMANDS: &[Command] = &[
 
 /// Runs the tool.
 pub(crate) fn run(arguments: &[String]) -> ExitCode {
-    argparse::run("kafka-metadata-quorum", COMMON, COMMANDS, arguments, execute, |exception| {
+    subcommands::run("kafka-metadata-quorum", COMMON, COMMANDS, arguments, execute, |exception| {
         print_error(&format!("{}\n", exception.caught().0));
     })
 }
@@ -76,7 +76,7 @@ fn terse(message: impl Into<String>) -> ToolError {
 
 fn execute(command: &str, options: &Options) -> Result<(), ToolError> {
     let names = ["--bootstrap-server", "--bootstrap-controller"];
-    argparse::check_bootstrap(options, names).map_err(ToolError::Usage)?;
+    subcommands::check_bootstrap(options, names).map_err(ToolError::Usage)?;
     match command {
         "describe" => describe(options),
         "add-controller" => add(options),

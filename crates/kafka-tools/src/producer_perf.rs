@@ -17,7 +17,7 @@ use milena_client::{Error, Producer, Record};
 use regex_lite::Regex;
 use tokio::time::Instant;
 
-use super::arguments::{Argument, Kind, ParseExit, Parser, Values};
+use super::argparse4j::{Argument, Kind, ParseExit, Parser, Values};
 use super::random::SplittableRandom;
 use super::{JavaException, ToolError, java, metrics};
 use stats::Stats;

@@ -17,8 +17,8 @@ use milena_operations::throttle::Assignment;
 use milena_protocol::ErrorCode;
 
 use self::plan::Plan;
+use super::jopt_simple::{Flag, Options};
 use super::json::JsonFile;
-use super::options::{Flag, Options};
 use super::{JavaException, ToolError, end, java, read, require, with_admin};
 
 const ABOUT: &str = "This tool helps to move topic partitions between replicas.";

@@ -13,7 +13,7 @@ use milena_protocol::ErrorCode;
 use super::consumer_groups::offsets_csv::Plan;
 use super::consumer_groups::reset;
 use super::group_tools::{self, ACTIONS, Column, check_exclusive, check_rule, count, print_failure, takes_one_of};
-use super::options::{Flag, Options};
+use super::jopt_simple::{Flag, Options};
 use super::{JavaException, ToolError, java, read, reject_combination, require};
 
 const KIND: &str = "share";

@@ -10,7 +10,7 @@ use milena_cli::connect;
 
 use super::consumer_groups::reset;
 use super::group_tools::{self, ACTIONS, check_rule, count, takes_one_of};
-use super::options::{Flag, Options};
+use super::jopt_simple::{Flag, Options};
 use super::{ToolError, read_with, reject_combination, require};
 
 const KIND: &str = "streams";

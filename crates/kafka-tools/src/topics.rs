@@ -11,7 +11,7 @@ use milena_client::admin::{
 };
 use milena_protocol::{ErrorCode, Uuid};
 
-use super::options::{Flag, Options};
+use super::jopt_simple::{Flag, Options};
 use super::{JavaException, ToolError, end, java, read, reject_combination, require, with_admin};
 
 const ABOUT: &str = "This tool helps to create, delete, describe, or change a topic.";

@@ -8,8 +8,8 @@ use milena_client::Admin;
 use milena_client::admin::{ProducerState, TopicPartition, TransactionFilter};
 use milena_protocol::ErrorCode;
 
-use super::argparse::{self, Command};
-use super::options::{Flag, Options};
+use super::jopt_simple::{Flag, Options};
+use super::subcommands::{self, Command};
 use super::table::table;
 use super::{JavaException, ToolError, java, now_ms, with_admin};
 
@@ -84,7 +84,7 @@ const COMMANDS: &[Command] = &[
 
 /// Runs the tool.
 pub(crate) fn run(arguments: &[String]) -> ExitCode {
-    argparse::run("kafka-transactions.sh", COMMON, COMMANDS, arguments, execute, |exception| {
+    subcommands::run("kafka-transactions.sh", COMMON, COMMANDS, arguments, execute, |exception| {
         print_error(&format!("{}\n", exception.message));
     })
 }

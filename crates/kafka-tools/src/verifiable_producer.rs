@@ -14,7 +14,7 @@ use milena_client::{Error, Producer, Record};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::arguments::{Argument, Kind, ParseExit, Parser, Values};
+use super::argparse4j::{Argument, Kind, ParseExit, Parser, Values};
 use super::{ToolError, java, now_ms};
 
 const PARSER: Parser = Parser {

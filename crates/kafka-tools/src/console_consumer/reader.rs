@@ -10,7 +10,7 @@ use regex_lite::Regex;
 use tokio::time::{Instant, timeout};
 
 use super::formatter::Formatter;
-use crate::options::Options;
+use crate::jopt_simple::Options;
 use crate::{JavaException, ToolError, java};
 
 /// Backoff before looking up a missing topic again.

@@ -11,7 +11,7 @@ use milena_client::{AcknowledgeType, AcknowledgementMode, ShareConsumer, ShareRe
 use super::formatter::Formatter;
 use super::reader::{ConsumeOptions, terminate};
 use super::{CLOSE_TIMEOUT, client_settings, formatter, print_total, report};
-use crate::options::Flag;
+use crate::jopt_simple::Flag;
 use crate::{ToolError, end, java, read_with, require};
 
 const ABOUT: &str =

@@ -7,7 +7,7 @@ use milena_cli::output::{Cell, column_width, escape, print, print_error};
 use milena_client::admin::{CommittedOffset, GroupDescription, GroupMember, OffsetSpec, TopicPartition};
 use milena_client::{Admin, CoordinatorKind};
 
-use super::super::options::Options;
+use super::super::jopt_simple::Options;
 use super::super::{JavaException, ToolError, java};
 
 /// Runs the action.

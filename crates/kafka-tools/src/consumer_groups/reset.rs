@@ -12,7 +12,7 @@ use milena_operations::reset::{self, ResetTarget};
 use milena_operations::{ParseError, time};
 use milena_protocol::ErrorCode;
 
-use super::super::options::Options;
+use super::super::jopt_simple::Options;
 use super::super::{JavaException, ToolError, group_tools, java};
 use super::offsets_csv::{self, Plan, Row};
 

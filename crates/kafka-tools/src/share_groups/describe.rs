@@ -7,7 +7,7 @@ use milena_client::{Admin, CoordinatorKind, Error};
 use crate::ToolError;
 use crate::consumer_groups::describe::{assignment, number};
 use crate::group_tools::{self, Column};
-use crate::options::Options;
+use crate::jopt_simple::Options;
 
 const OFFSETS: &[Column] = &[
     Column::new("GROUP", 15),

@@ -10,7 +10,7 @@ use milena_client::{Admin, CoordinatorKind, Error};
 use crate::ToolError;
 use crate::consumer_groups::describe::number;
 use crate::group_tools::{self, Column, print_failure, table};
-use crate::options::Options;
+use crate::jopt_simple::Options;
 
 const MEMBERS: &[Column] = &[
     Column::new("GROUP", 15),

@@ -13,7 +13,7 @@ use super::KIND;
 use crate::consumer_groups::offsets_csv::Plan;
 use crate::consumer_groups::{self, reset};
 use crate::group_tools::{self, print_failure};
-use crate::options::Options;
+use crate::jopt_simple::Options;
 use crate::{JavaException, ToolError, java};
 
 /// The endings of the names that Kafka Streams gives to internal topics.

@@ -12,7 +12,7 @@ use milena_protocol::{ErrorCode, Str};
 
 use crate::ToolError;
 use crate::group_tools::{self, print_failure};
-use crate::options::Options;
+use crate::jopt_simple::Options;
 
 const STATUS_ERROR: i8 = 2;
 const SOURCE: i8 = 1;

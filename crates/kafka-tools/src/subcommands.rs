@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use milena_cli::output::{print, print_error};
 
-use super::options::{Flag, Options, usage};
+use super::jopt_simple::{Flag, Options, usage};
 use super::{JavaException, ToolError, VERSION};
 
 /// A subcommand of a tool.
