@@ -1,5 +1,8 @@
 //! Dependencies between the workspace's crates.
 
+use std::collections::BTreeSet;
+use std::process::Command;
+
 use crate::graph::{Graph, shortest_path};
 use crate::{members, table};
 
@@ -37,19 +40,49 @@ fn crates_depend_only_on_the_layers_below_them() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-#[test]
-fn broker_and_replica_do_not_depend_on_the_controller_side() {
+/// Fails if a crate of `from` depends on one of `to`, also indirectly, other than for its tests.
+fn assert_independent(from: &[&str], to: &[&str]) {
     let dependencies =
         |manifest| ["dependencies", "build-dependencies"].map(|section| named(manifest, section)).concat();
     let members = members();
     let graph: Graph =
         members.iter().map(|(name, manifest)| (name.clone(), dependencies(manifest).into_iter().collect())).collect();
-    for from in ["broker", "replica"] {
-        for to in ["quorum", "raft", "controller"] {
+    for &from in from {
+        for &to in to {
             assert!(graph.contains_key(from) && graph.contains_key(to), "{from} or {to} is not a crate");
             if let Some(path) = shortest_path(&graph, from, to) {
                 panic!("{from} must not depend on {to}: {}", path.join(" -> "));
             }
         }
     }
+}
+
+#[test]
+fn broker_and_replica_do_not_depend_on_the_controller_side() {
+    assert_independent(&["broker", "replica"], &["quorum", "raft", "controller"]);
+}
+
+#[test]
+fn the_client_commands_do_not_depend_on_the_server() {
+    let server = ["node", "broker", "replica", "controller", "coordinator", "isr", "raft", "log", "io"];
+    assert_independent(&["cli", "kafka-tools"], &server);
+}
+
+/// The packages that a user of `package` builds with `default-features = false`.
+fn packages_without_features(package: &str) -> BTreeSet<String> {
+    let arguments = "tree --locked --no-default-features --edges no-dev --prefix none --package".split(' ');
+    let output = Command::new(env!("CARGO")).args(arguments).arg(package).output().expect("cargo runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout)
+        .lines()
+        .filter_map(|line| Some(line.split_once(' ')?.0.to_owned()))
+        .collect()
+}
+
+#[test]
+fn the_test_broker_builds_without_the_command_line() {
+    let node = packages_without_features("milena-node");
+    let mut added = packages_without_features("milena");
+    added.retain(|name| !node.contains(name) && !["anyhow", "fastrand", "tempfile"].contains(&name.as_str()));
+    assert_eq!(Vec::from_iter(added), ["milena"], "a dependency of the binary belongs to the feature `cli`");
 }
