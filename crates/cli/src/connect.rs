@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use futures_util::future::LocalBoxFuture;
 use milena_client::{Admin, Client, ClientBuilder, Error, Target};
 use milena_config::{properties, providers};
 use milena_operations::units::config_value;
@@ -311,6 +312,17 @@ pub fn run_client<T, E: From<Error>>(
     connection: &Connection,
     work: impl AsyncFnOnce(&Client) -> Result<T, E>,
 ) -> Result<T, E> {
+    let mut outcome = None;
+    let slot = &mut outcome;
+    run_boxed(connection, Box::new(move |client| Box::pin(async move { *slot = Some(work(&client).await) })))?;
+    outcome.expect("the work has completed")
+}
+
+/// Not generic, so that the runtime and the connecting are compiled once for all commands.
+fn run_boxed<'w>(
+    connection: &Connection,
+    work: Box<dyn FnOnce(Client) -> LocalBoxFuture<'w, ()> + 'w>,
+) -> Result<(), Error> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.expect("a current-thread runtime needs only a few file descriptors");
     let outcome = runtime.block_on(async {
@@ -323,9 +335,9 @@ pub fn run_client<T, E: From<Error>>(
             client.connection(Target::Any).await?;
             advertised::remember(&connection.builder);
         }
-        let outcome = work(&client).await;
+        work(client.clone()).await;
         client.close(CLOSE_TIMEOUT).await;
-        outcome
+        Ok(())
     });
     // A read of standard input may block forever, so do not wait for it.
     runtime.shutdown_background();
