@@ -5,6 +5,7 @@ pub mod cluster_state;
 pub mod doctor;
 pub mod groups;
 pub mod offsets;
+pub mod record_json;
 pub mod reset;
 pub mod throttle;
 pub mod time;

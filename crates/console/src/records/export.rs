@@ -3,11 +3,11 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use milena_client::{Client, TopicPartition};
 use milena_http::{Body, StatusCode};
+use milena_operations::record_json::JsonRecord;
+use milena_records::Record;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::Sender;
@@ -67,25 +67,9 @@ async fn write(client: &Client, query: &Arc<RecordQuery>, spans: Spans, sender: 
 }
 
 fn line(query: &RecordQuery, at: &TopicPartition, stored: &StoredRecord<'_>) -> Result<Value> {
-    let mut line = json!({ "topic": &*at.topic, "partition": at.partition, "offset": stored.offset, "timestamp": stored.timestamp });
-    let headers = stored.record.headers.iter().map(|header| {
-        let mut object = json!({ "key": String::from_utf8_lossy(header.key) });
-        put(&mut object, "value", header.value);
-        object
-    });
-    line["headers"] = headers.collect();
-    for part in [RecordPart::Key, RecordPart::Value] {
-        match query.json(&stored.record, part)? {
-            Some(value) => line[part.name()] = value,
-            None => put(&mut line, part.name(), part.of(&stored.record)),
-        }
-    }
-    Ok(line)
-}
-
-fn put(object: &mut Value, name: &str, bytes: Option<&[u8]>) {
-    match bytes.map(std::str::from_utf8).transpose() {
-        Ok(text) => object[name] = text.into(),
-        Err(_) => object[format!("{name}_base64")] = STANDARD.encode(bytes.unwrap_or_default()).into(),
-    }
+    let StoredRecord { offset, timestamp, ref record, .. } = *stored;
+    let Record { headers, key, value, .. } = *record;
+    let decoded = [query.json(record, RecordPart::Key)?, query.json(record, RecordPart::Value)?];
+    Ok(JsonRecord { topic: &at.topic, partition: at.partition, offset, timestamp, headers, key, value }
+        .to_json(decoded))
 }

@@ -3,13 +3,12 @@
 use std::io::Write as _;
 
 use anyhow::Result;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use milena_client::{ConsumerRecord, ConsumerRecords};
+use milena_operations::record_json::JsonRecord;
 use milena_operations::time;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::failure::usage;
 use crate::input::unescape;
@@ -182,34 +181,10 @@ fn print_headers(record: &ConsumerRecord<'_>, print_value: fn(&mut Vec<u8>, &[u8
 }
 
 fn print_json(records: &ConsumerRecords, record: &ConsumerRecord<'_>, decoded: [Option<Value>; 2], out: &mut Vec<u8>) {
-    let mut object = json!({
-        "topic": records.topic(),
-        "partition": records.partition(),
-        "offset": record.offset,
-        "timestamp": record.timestamp,
-    });
-    let headers = record.headers.iter().map(|header| {
-        let mut object = json!({ "key": String::from_utf8_lossy(header.key) });
-        put(&mut object, "value", header.value);
-        object
-    });
-    object["headers"] = headers.collect();
-    for ((name, bytes), decoded) in [("key", record.key), ("value", record.value)].into_iter().zip(decoded) {
-        match decoded {
-            Some(json) => object[name] = json,
-            None => put(&mut object, name, bytes),
-        }
-    }
-    let _ = writeln!(out, "{object}");
-}
-
-/// Stores valid UTF-8 as a string under `name`, and other bytes as base64 under `{name}_base64`.
-fn put(object: &mut Value, name: &str, bytes: Option<&[u8]>) {
-    match bytes.map(std::str::from_utf8) {
-        None => object[name] = Value::Null,
-        Some(Ok(text)) => object[name] = text.into(),
-        Some(Err(_)) => object[format!("{name}_base64")] = STANDARD.encode(bytes.unwrap_or_default()).into(),
-    }
+    let ConsumerRecord { offset, timestamp, key, value, headers, .. } = *record;
+    let record =
+        JsonRecord { topic: records.topic(), partition: records.partition(), offset, timestamp, headers, key, value };
+    let _ = writeln!(out, "{}", record.to_json(decoded));
 }
 
 #[cfg(test)]
@@ -236,13 +211,5 @@ mod tests {
     fn unknown_and_missing_placeholders_are_rejected() {
         assert!(pieces("%x").unwrap_err().contains("unknown placeholder %x"));
         assert!(pieces("a%").unwrap_err().contains("missing placeholder after the last %"));
-    }
-
-    #[test]
-    fn non_utf8_bytes_use_base64() {
-        let mut object = json!({});
-        put(&mut object, "key", None);
-        put(&mut object, "value", Some(b"\xff"));
-        assert_eq!(object, json!({ "key": null, "value_base64": "/w==" }));
     }
 }
