@@ -1,7 +1,5 @@
 //! Protects visitors from other web sites: DNS rebinding, forged requests, framing and injected content.
 
-use std::net::IpAddr;
-
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use milena_http::header::{self, HeaderValue};
@@ -36,19 +34,12 @@ pub(crate) fn header_text<'r>(request: &'r Request, name: &str) -> Option<&'r st
     request.headers().get(name).map(|value| value.to_str().unwrap_or_default())
 }
 
-/// The name and the port of the `Host` header.
-pub(crate) fn host(request: &Request) -> (&str, Option<u16>) {
-    let host = header_text(request, "host").unwrap_or_default();
-    host.rsplit_once(':').and_then(|(name, port)| Some((name, Some(port.parse().ok()?)))).unwrap_or((host, None))
-}
-
 /// Rejects unknown host names, because another site can point its own name at the console's address.
 pub(crate) fn check_host(request: &Request, allowed: &[String]) -> Result<()> {
-    let (name, _) = host(request);
-    let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-    if is_address || allowed.iter().map(String::as_str).chain(["localhost"]).any(|it| it.eq_ignore_ascii_case(name)) {
+    if milena_http::is_allowed_host(request, allowed) {
         return Ok(());
     }
+    let (name, _) = milena_http::host(request);
     Err(PageError::forbidden(format!(
         "The host name `{name}` is not allowed. Add it with --allowed-host or milena.console.allowed.hosts."
     )))
@@ -85,17 +76,6 @@ pub(crate) fn add_headers(response: &mut Response) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_addresses_and_listed_names_are_hosts() {
-        let is_allowed = |host| {
-            let mut request = Request::default();
-            request.headers_mut().insert("host", HeaderValue::from_static(host));
-            check_host(&request, &["ui.test".to_owned()]).is_ok()
-        };
-        assert_eq!(["localhost", "127.0.0.1:80", "[::1]", "[::1]:80", "UI.test:1"].map(is_allowed), [true; 5]);
-        assert_eq!(["", "localhost.test", "127.0.0.1.test:80", "a.ui.test", "localhost:x"].map(is_allowed), [false; 5]);
-    }
 
     #[test]
     fn a_login_never_redirects_to_another_site() {

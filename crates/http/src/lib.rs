@@ -2,6 +2,7 @@
 //! leaves routing to its handler.
 
 mod body;
+mod host;
 mod server;
 mod socket;
 
@@ -11,8 +12,9 @@ use std::sync::Arc;
 
 pub use body::Body;
 use bytes::Bytes;
+pub use host::{host, is_allowed_host};
 use hyper::header::HeaderValue;
-pub use hyper::{HeaderMap, Method, StatusCode, Uri, header};
+pub use hyper::{HeaderMap, Method, StatusCode, header};
 pub use server::{Options, Server, TlsSource};
 
 /// A request with its whole body. Its extensions hold a [`Peer`].

@@ -50,7 +50,7 @@ async fn log_in(options: &Options, sessions: &Sessions, request: &Request, param
 
 /// The name has the port, because the consoles of one host share their cookies.
 fn cookie_prefix(request: &Request) -> String {
-    format!("milena{}=", guard::host(request).1.unwrap_or_default())
+    format!("milena{}=", milena_http::host(request).1.unwrap_or_default())
 }
 
 /// The value of the session cookie, or an empty text.

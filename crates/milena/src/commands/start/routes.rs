@@ -1,12 +1,11 @@
 //! The paths of an HTTP listener: `/metrics`, `/livez`, `/readyz`, and the console on all others.
 
 use std::io;
-use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use bytes::Bytes;
-use milena_http::{Handler, Method, Request, Response, StatusCode, Uri, header, response, text};
+use milena_http::{Handler, Method, Request, Response, StatusCode, header, response, text};
 use milena_metrics::{CONTENT_TYPE, Exposition, Labels};
 use milena_node::Monitor;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -82,11 +81,9 @@ impl Routes {
     }
 
     fn allows_host(&self, request: &Request) -> bool {
-        let Some((allowed, host)) = self.hosts.as_ref().zip(request.headers().get(header::HOST)) else { return true };
-        let uri = Uri::try_from(host.as_bytes()).unwrap_or_default();
-        let name = uri.host().unwrap_or_default();
-        name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-            || allowed.iter().any(|it| it.eq_ignore_ascii_case(name))
+        // Browsers always send the header.
+        !request.headers().contains_key(header::HOST)
+            || self.hosts.as_ref().is_none_or(|allowed| milena_http::is_allowed_host(request, allowed))
     }
 
     fn readiness(&self, in_sync: bool) -> Response {
