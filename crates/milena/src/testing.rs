@@ -24,8 +24,7 @@ use std::path::{Path, PathBuf};
 
 use milena_config::{BrokerConfig, Settings};
 use milena_format::QuorumMode;
-use milena_node::{Node, controller_listener};
-use milena_raft::VoterEndpoint;
+use milena_node::{Node, standalone_voter};
 use tempfile::TempDir;
 
 pub use self::cluster::Cluster;
@@ -157,15 +156,9 @@ impl Broker {
     }
 
     fn format(&self, features: BTreeMap<String, i16>) {
-        let controller = controller_listener(&self.config());
-        let endpoint = VoterEndpoint { name: controller.name, host: controller.host, port: controller.port };
-        let formatted = local_cluster::format(
-            &self.config(),
-            "milena-testing",
-            QuorumMode::Standalone { endpoint },
-            features,
-            Vec::new(),
-        );
+        let config = self.config();
+        let mode = QuorumMode::Standalone { endpoint: standalone_voter(&config) };
+        let formatted = local_cluster::format(&config, "milena-testing", mode, features, Vec::new());
         formatted.unwrap_or_else(|error| panic!("the data directory can't be formatted: {error}"));
     }
 

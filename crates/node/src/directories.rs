@@ -7,9 +7,7 @@ use milena_format::Directories;
 use milena_format::{DirectoryError, FormatOptions, QuorumMode, format};
 use milena_io::{Disk, Rng};
 use milena_log::LogError;
-use milena_metadata::Endpoint;
 use milena_protocol::Uuid;
-use milena_raft::VoterEndpoint;
 use milena_runtime::Env;
 
 use crate::endpoints;
@@ -61,9 +59,8 @@ fn is_empty(disk: &dyn Disk, dir: &Path) -> bool {
 
 /// The options for automatic formatting: a new cluster with a quorum of one.
 fn format_options(config: &BrokerConfig, env: &Env) -> FormatOptions {
-    let Endpoint { name, host, port, .. } = endpoints::controller_listener(config);
     let mode = if config.quorum_voters().is_empty() {
-        QuorumMode::Standalone { endpoint: VoterEndpoint { name, host, port } }
+        QuorumMode::Standalone { endpoint: endpoints::standalone_voter(config) }
     } else {
         QuorumMode::StaticVoters
     };

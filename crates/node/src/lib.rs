@@ -14,7 +14,7 @@ mod supported;
 mod transport;
 
 pub use controller::ControllerTaskError;
-pub use endpoints::controller_listener;
+pub use endpoints::{controller_listener, standalone_voter};
 pub use error::NodeError;
 pub use monitor::{Monitor, Totals};
 pub use node::{Node, StartReport};

@@ -13,7 +13,6 @@ use milena_kafka_tools::feature_tables;
 use milena_metadata::MetadataVersion;
 use milena_protocol::Uuid;
 use milena_protocol::messages::UserScramCredentialRecord;
-use milena_raft::VoterEndpoint;
 
 use crate::settings;
 
@@ -140,15 +139,14 @@ impl Format {
     }
 
     fn mode(&self, config: &BrokerConfig) -> Result<QuorumMode> {
-        let listener = milena_node::controller_listener(config);
-        let endpoint = VoterEndpoint { name: listener.name.clone(), host: listener.host, port: listener.port };
+        let endpoint = milena_node::standalone_voter(config);
         let arguments = QuorumArguments {
             is_controller: config.is_controller(),
             static_voters: !config.quorum_voters().is_empty(),
-            standalone: self.standalone.then_some(endpoint),
+            standalone: self.standalone.then(|| endpoint.clone()),
             initial_controllers: self.initial_controllers.as_deref(),
             no_initial_controllers: self.no_initial_controllers,
-            controller_listener: &listener.name,
+            controller_listener: &endpoint.name,
         };
         Ok(QuorumMode::choose(arguments)?)
     }

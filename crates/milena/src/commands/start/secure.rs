@@ -15,9 +15,7 @@ use milena_config::BrokerConfig;
 use milena_config::effect::STANDARD_AUTHORIZER;
 use milena_format::{QuorumMode, parse_scram};
 use milena_io::{RealRng, Rng};
-use milena_metadata::Endpoint;
 use milena_protocol::Uuid;
-use milena_raft::VoterEndpoint;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, KeyUsagePurpose};
 
 use super::{host_and_port, print_line};
@@ -81,8 +79,7 @@ sasl.jaas.config={LOGIN_MODULE} username=\"admin\" password=\"{password}\";
     );
     write(&dir.join("admin.properties"), &admin)?;
     let user = parse_scram(&format!("SCRAM-SHA-512=[name=admin,password={password}]"), &mut RealRng)?;
-    let Endpoint { name, host, port, .. } = milena_node::controller_listener(&config);
-    let mode = QuorumMode::Standalone { endpoint: VoterEndpoint { name, host, port } };
+    let mode = QuorumMode::Standalone { endpoint: milena_node::standalone_voter(&config) };
     format(&config, &cluster_id, mode, BTreeMap::new(), vec![user])?;
     fs::rename(draft, dir.join("server.properties"))?;
     Ok(File::open(dir)?.sync_all()?)
