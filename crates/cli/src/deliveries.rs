@@ -20,12 +20,13 @@ pub struct Deliveries<T> {
     has_new: Cell<bool>,
 }
 
-impl<T> Deliveries<T> {
-    /// Creates an empty tracker.
-    pub fn new() -> Self {
+impl<T> Default for Deliveries<T> {
+    fn default() -> Self {
         Self { partitions: RefCell::default(), has_new: Cell::new(false) }
     }
+}
 
+impl<T> Deliveries<T> {
     /// Tracks a record. `context` is passed back with its outcome.
     pub fn add(&self, delivery: Delivery, context: T) {
         let partition = usize::try_from(delivery.partition().1).expect("a sent record has a non-negative partition");

@@ -54,7 +54,7 @@ impl InputRecord<'_> {
     }
 
     /// Total size of the key, value and headers in bytes.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         let length = |bytes: &Option<Cow<'_, [u8]>>| bytes.as_ref().map_or(0, |bytes| bytes.len());
         let headers = self.headers.iter().map(|(key, value)| key.len() + length(value));
         length(&self.key) + length(&self.value) + headers.sum::<usize>()

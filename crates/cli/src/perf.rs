@@ -43,19 +43,20 @@ impl Throttle {
 #[derive(Debug, Clone)]
 pub struct Latencies(Histogram<u64>);
 
-impl Latencies {
-    /// Creates an empty histogram.
-    pub fn new() -> Self {
+impl Default for Latencies {
+    fn default() -> Self {
         Self(Histogram::new_with_bounds(1, MAX_LATENCY_MICROS, 3).expect("the bounds are valid"))
     }
+}
 
+impl Latencies {
     /// Records one latency.
     pub fn add(&mut self, latency: Duration) {
         self.0.saturating_record(u64::try_from(latency.as_micros()).unwrap_or(MAX_LATENCY_MICROS));
     }
 
     /// The number of recorded latencies.
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.0.len()
     }
 
@@ -164,7 +165,7 @@ mod tests {
 
     #[test]
     fn latencies_are_reported_in_milliseconds() {
-        let mut latencies = Latencies::new();
+        let mut latencies = Latencies::default();
         (1..=100).for_each(|number| latencies.add(Duration::from_millis(number)));
         assert_eq!(latencies.len(), 100);
         for (percent, expected) in [(50.0, 50.0), (99.0, 99.0)] {

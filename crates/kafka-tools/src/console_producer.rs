@@ -106,7 +106,7 @@ fn execute(arguments: &[String]) -> Result<(), ToolError> {
         let sink = Sink::Producer(producer.clone());
         let max_line = text::MAX_BYTES.max(max_request_size(connection.properties()));
         let console =
-            Console { sink, topic, layout, max_line, sync: options.has("sync"), deliveries: Deliveries::new() };
+            Console { sink, topic, layout, max_line, sync: options.has("sync"), deliveries: Deliveries::default() };
         let outcome = console.all_lines(&producer).await;
         producer.close(CLOSE_TIMEOUT).await;
         outcome

@@ -311,7 +311,7 @@ struct Run<'r> {
 impl Run<'_> {
     /// Sends all records and waits for their outcomes.
     async fn send_all(&self) -> Result<(), ToolError> {
-        let deliveries = Deliveries::new();
+        let deliveries = Deliveries::default();
         let mut on_delivery = |sent, outcome| self.on_delivery(sent, outcome);
         let outcome = deliveries.during(self.send(&deliveries), &mut on_delivery).await;
         deliveries.flush(self.producer, &mut on_delivery).await;

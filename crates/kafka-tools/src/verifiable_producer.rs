@@ -189,7 +189,7 @@ impl<'r> Run<'r> {
     /// Sends all messages, or stops early on a signal, and waits for their outcomes.
     async fn send_all(&self) -> Result<(), ToolError> {
         print_event("startup_complete", ());
-        let deliveries = Deliveries::new();
+        let deliveries = Deliveries::default();
         let mut on_delivery = |sent, outcome| self.on_delivery(sent, outcome);
         let work = async {
             tokio::select! {

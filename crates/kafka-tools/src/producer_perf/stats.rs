@@ -56,7 +56,7 @@ impl Stats {
     pub(crate) fn new(interval: Duration, steady: bool) -> Self {
         let start = Instant::now();
         let (total, window) = (Count::default(), Count::default());
-        let latencies = Latencies::new();
+        let latencies = Latencies::default();
         Self { start, steady, interval, reports: true, latencies, total, window, window_start: start }
     }
 

@@ -66,7 +66,7 @@ pub(crate) fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<Exit
         partitions.iter().try_for_each(|partition| consumer.seek(partition, SeekTo::Beginning))?;
         let limit = arguments.records.unwrap_or(u64::MAX);
         let progress = Progress::new(available.min(limit), "records");
-        let mut measurements = Measurements { records: 0, bytes: 0, waits: Latencies::new(), progress };
+        let mut measurements = Measurements { records: 0, bytes: 0, waits: Latencies::default(), progress };
         let start = Instant::now();
         let outcome = tokio::select! {
             outcome = measure(&mut consumer, &mut ends, limit, &mut measurements) => outcome,

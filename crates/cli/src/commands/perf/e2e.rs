@@ -60,7 +60,7 @@ pub(crate) fn run(at: &connect::Arguments, arguments: &Arguments) -> Result<Exit
         let trips = RoundTrips::begin(client, producer, consumer, &arguments.topic).await;
         let mut trips = trips.with_context(|| format!("topic {}", arguments.topic))?;
         let mut measurements =
-            Measurements { latencies: Latencies::new(), progress: Progress::new(arguments.records, "records") };
+            Measurements { latencies: Latencies::default(), progress: Progress::new(arguments.records, "records") };
         let start = Instant::now();
         let outcome = tokio::select! {
             outcome = measure(arguments, throttle, timeout, &mut trips, &mut measurements) => outcome,

@@ -92,14 +92,14 @@ struct Run<'r> {
 impl<'r> Run<'r> {
     fn new(arguments: &'r Arguments, producer: &'r Producer) -> Self {
         let progress = Progress::new(arguments.records, "records");
-        let measurements = Measurements { latencies: Latencies::new(), bytes: 0, progress, failed: None };
+        let measurements = Measurements { latencies: Latencies::default(), bytes: 0, progress, failed: None };
         Self { arguments, producer, measurements: RefCell::new(measurements) }
     }
 
     /// Sends all records, or stops early on a signal, and waits for their outcomes. Returns the elapsed time.
     async fn send_all(&self) -> Result<Duration> {
         let start = Instant::now();
-        let deliveries = Deliveries::new();
+        let deliveries = Deliveries::default();
         let mut on_delivery = |sent, outcome| self.on_delivery(sent, outcome);
         let work = async {
             tokio::select! {

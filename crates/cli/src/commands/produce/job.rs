@@ -128,7 +128,8 @@ impl<'j> Job<'j> {
         max_request_size: usize,
         sink: Sink,
     ) -> Result<Self> {
-        let (deliveries, totals) = (Deliveries::new(), RefCell::default());
+        let deliveries = Deliveries::default();
+        let totals = RefCell::default();
         let job = Self { topic, defaults, producer, max_request_size, sink, bar: bar(), deliveries, totals };
         job.check(defaults.partition)?;
         Ok(job)
