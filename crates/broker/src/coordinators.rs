@@ -15,21 +15,15 @@
 //! | `verify` | whether a transaction may write to partitions |
 //! | `share_states` | the share coordinator's settings and effects |
 //! | `persister` | takes share state to its coordinator, here or on another broker |
-//! | `produce` | the broker's own Produce requests |
-//! | `end_offsets` | high watermarks for the lag of share groups |
-//! | `sender` | a queue and a connection for each other broker |
 
 mod alarm;
 mod coordinator;
-mod end_offsets;
 mod groups;
 mod load;
 mod markers;
 mod metrics;
 mod persister;
-mod produce;
 mod response;
-mod sender;
 mod shard;
 mod share_states;
 #[cfg(test)]
@@ -45,7 +39,7 @@ use milena_coordinator::group::Groups;
 use milena_coordinator::share::ShareStates;
 use milena_coordinator::transaction::{Request, Transactions};
 use milena_log::ProducerAppendError;
-use milena_metadata::Image;
+use milena_metadata::{Image, Topic};
 use milena_protocol::ErrorCode;
 use milena_replica::millis::millis;
 use milena_replica::replicas::{Replicas, Topics};
@@ -60,11 +54,11 @@ pub(crate) use response::CoordinatorResponse;
 pub(crate) use verify::{Begin, TransactionSupportedOperation, Verification, partition_errors};
 
 use crate::metadata_cache::MetadataCache;
+use crate::peers::end_offsets::EndOffsets;
+use crate::peers::produce::PendingProduce;
+use crate::peers::sender::BrokerQueues;
 use crate::producer_ids::ProducerIds;
 use alarm::Alarm;
-use end_offsets::EndOffsets;
-use produce::PendingProduce;
-use sender::BrokerQueues;
 use transactions::PendingAborts;
 use verify::RemoteVerification;
 
@@ -112,11 +106,6 @@ impl Shared {
     fn ticks_ms(&self) -> i64 {
         i64::try_from(self.env.monotonic().as_millis()).unwrap_or(i64::MAX)
     }
-
-    /// `request.timeout.ms`.
-    fn request_timeout(&self) -> Duration {
-        millis(self.metadata.config().request_timeout_ms())
-    }
 }
 
 /// All coordinators.
@@ -143,11 +132,12 @@ impl Coordinators {
         create_topic: persister::CreateInternalTopic,
     ) -> Arc<Self> {
         let shared = Shared::new(metadata, env.clone());
-        let (persister, produces) = (Persister::new(Arc::clone(&shared), create_topic), BrokerQueues::new());
+        let persister = Persister::new(Arc::clone(&shared), create_topic);
         let groups = Arc::new(Coordinator::new(Arc::clone(&shared), groups::perform(Arc::clone(&persister))));
-        let end_offsets = EndOffsets { replicas: Arc::clone(&replicas), queues: BrokerQueues::new() };
+        let end_offsets =
+            EndOffsets { local: shared.metadata.node.id, replicas: Arc::clone(&replicas), queues: BrokerQueues::new() };
         let markers = Arc::new(MarkerWriter::new(Arc::clone(&shared), replicas, Arc::clone(&groups)));
-        let (aborts, verifications) = (Arc::<PendingAborts>::default(), BrokerQueues::new());
+        let aborts = Arc::<PendingAborts>::default();
         let perform = transactions::perform(Arc::clone(&markers), Arc::clone(&aborts));
         let transactions = Coordinator::new(Arc::clone(&shared), perform);
         Arc::new(Self {
@@ -155,11 +145,11 @@ impl Coordinators {
             groups,
             markers,
             transactions,
-            verifications,
+            verifications: BrokerQueues::new(),
             aborts,
             persister,
             end_offsets,
-            produces,
+            produces: BrokerQueues::new(),
             producer_ids,
         })
     }
@@ -171,7 +161,7 @@ impl Coordinators {
 
     /// How long WriteTxnMarkers waits for a commit: `request.timeout.ms`.
     pub(crate) fn marker_timeout(&self) -> Duration {
-        self.shared.request_timeout()
+        millis(self.shared.metadata.config().request_timeout_ms())
     }
 
     /// Returns an unused producer id.
@@ -200,6 +190,16 @@ impl Coordinators {
     /// The way to the share coordinators.
     pub(crate) fn persister(&self) -> &Arc<Persister> {
         &self.persister
+    }
+
+    /// The queues of the broker's own Produce requests.
+    pub(crate) fn producer(&self) -> &BrokerQueues<PendingProduce> {
+        &self.produces
+    }
+
+    /// See [`EndOffsets::get`].
+    pub(crate) fn end_offset(&self, topic: &Arc<Topic>, index: i32) -> CoordinatorResponse<i64> {
+        CoordinatorResponse::Later(self.end_offsets.get(topic, index))
     }
 
     /// The level of `share.version`. Share groups are disabled at 0.
@@ -259,14 +259,15 @@ impl Coordinators {
             let coordinators = Arc::clone(self);
             let started = self.shared.env.spawn_networked("txn-sender", |shutdown| async move {
                 let Self { shared, markers, verifications, persister, produces, end_offsets, .. } = &*coordinators;
+                let Shared { env, metadata, .. } = &**shared;
                 let all = async {
                     tokio::join!(
                         biased;
-                        markers.queues.serve(shared),
-                        verifications.serve(shared),
-                        persister.queues.serve(shared),
-                        produces.serve(shared),
-                        end_offsets.queues.serve(shared),
+                        markers.queues.serve(env, metadata),
+                        verifications.serve(env, metadata),
+                        persister.queues.serve(env, metadata),
+                        produces.serve(env, metadata),
+                        end_offsets.queues.serve(env, metadata),
                     )
                 };
                 shutdown.unless_requested(all).await;

@@ -15,6 +15,7 @@ mod listeners;
 pub mod log_levels;
 mod metadata_cache;
 mod monitor;
+mod peers;
 mod producer_ids;
 mod publisher;
 mod purgatory;

@@ -42,7 +42,10 @@ pub const LOGGERS: &[(&str, &[&str])] = &[
         &["milena_broker::handlers::data::produce", "milena_broker::handlers::data::fetch"],
     ),
     ("org.apache.kafka.controller.QuorumController", CONTROLLER),
-    ("org.apache.kafka.coordinator.common.runtime.CoordinatorRuntime", &["milena_broker::coordinators"]),
+    (
+        "org.apache.kafka.coordinator.common.runtime.CoordinatorRuntime",
+        &["milena_broker::coordinators", "milena_broker::peers"],
+    ),
     ("org.apache.kafka.coordinator.group.GroupMetadataManager", GROUPS),
     ("org.apache.kafka.raft.KafkaRaftClient", &["milena_raft", "milena_quorum"]),
     ("org.apache.kafka.storage.internals.log.LogCleaner", &["milena_replica::cleaner"]),

@@ -17,9 +17,9 @@ use milena_replica::replicas::Replicas;
 use milena_types::BrokerId;
 
 use super::coordinator::{Coordinator, CoordinatorEngine};
-use super::sender::BrokerQueues;
 use super::shard::Shard;
 use super::{Shared, marker_error};
+use crate::peers::sender::BrokerQueues;
 use remote::RemoteMarkers;
 
 /// Writes the markers that end transactions.

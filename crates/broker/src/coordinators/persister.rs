@@ -15,8 +15,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::coordinator::CoordinatorEngine;
-use super::sender::BrokerQueues;
 use super::{Coordinator, CoordinatorResponse, GROUPS_TOPIC, Shared, share_states};
+use crate::peers::sender::BrokerQueues;
 
 /// For how long an operation is retried: half of a client's default request timeout.
 const RETRY_TIMEOUT_MS: i64 = 15_000;

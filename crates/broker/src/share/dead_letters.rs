@@ -95,7 +95,7 @@ async fn write(share: &Arc<HostedShare>, letters: &[DeadLetter]) -> Result<usize
     // The pool ends with the broker. The error is retriable, so the letters stay for the next leader.
     let builder = context.readers.call(move || batch.fill(copies)).await.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
     let (count, batch) = (builder.count() as usize, builder.build().map_err(|_| ErrorCode::MESSAGE_TOO_LARGE)?);
-    match context.coordinators.produce(leader, &name, index, batch.into()).await {
+    match context.coordinators.producer().produce(leader, &name, index, batch.into()).await {
         ErrorCode::NONE => Ok(count),
         code => Err(code.into()),
     }

@@ -14,7 +14,7 @@ use milena_protocol::{ErrorCode, Uuid};
 use milena_rpc::RpcError;
 
 use super::PendingOperation;
-use crate::coordinators::sender::{BrokerLink, RequestEntry};
+use crate::peers::sender::{BrokerLink, RequestEntry};
 
 /// The connections to one broker. A request has one group and waits for a commit, so groups are spread over several.
 const LANES: i32 = 16;

@@ -11,7 +11,7 @@ use milena_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnRes
 use milena_rpc::{RpcError, decode_response};
 use tokio::sync::oneshot;
 
-use crate::coordinators::sender::{BrokerLink, RequestEntry, by_topic};
+use crate::peers::sender::{BrokerLink, RequestEntry, by_topic};
 
 const MAX_VERSION: i16 = 5;
 

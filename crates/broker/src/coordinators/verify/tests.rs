@@ -8,8 +8,8 @@ use milena_replica::testing::partitions::settings;
 
 use super::TransactionSupportedOperation::{Abortable, Implicit, Plain};
 use super::*;
-use crate::coordinators::sender::MAX_QUEUED;
 use crate::coordinators::testing::{ReceivedRequest, T, TRANSACTIONS, TestCluster, elect, of_t, producer, set_isr};
+use crate::peers::sender::MAX_QUEUED;
 
 const NONE: ErrorCode = ErrorCode::NONE;
 const CONCURRENT: ErrorCode = ErrorCode::CONCURRENT_TRANSACTIONS;

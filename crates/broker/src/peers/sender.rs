@@ -7,17 +7,19 @@ use std::time::Duration;
 
 use milena_metadata::Endpoint;
 use milena_protocol::{ErrorCode, Request};
+use milena_replica::millis::millis;
 use milena_rpc::{Peer, Response, RpcError};
+use milena_runtime::Env;
 use milena_types::BrokerId;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, SetOnce, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior};
 
-use super::Shared;
+use crate::metadata_cache::MetadataCache;
 
 /// Limit on the entries queued for one broker. Further ones fail with a retriable error.
-pub(super) const MAX_QUEUED: usize = 10_000;
+pub(crate) const MAX_QUEUED: usize = 10_000;
 /// Limit on the entries of one request.
 const MAX_BATCH: usize = 500;
 /// Backoff after a failed request: Kafka's default `reconnect.backoff.ms`.
@@ -26,7 +28,7 @@ const RECONNECT_BACKOFF: Duration = Duration::from_millis(50);
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// One transaction's or partition's part of a request.
-pub(super) trait RequestEntry: Send + Sized + 'static {
+pub(crate) trait RequestEntry: Send + Sized + 'static {
     /// The purpose of the requests, for the client id and the log.
     const PURPOSE: &'static str;
 
@@ -46,7 +48,7 @@ pub(super) trait RequestEntry: Send + Sized + 'static {
 }
 
 /// The queues of one kind of request.
-pub(super) struct BrokerQueues<T> {
+pub(crate) struct BrokerQueues<T> {
     queues: Mutex<Queues<T>>,
     queue_added: Notify,
     used: SetOnce<()>,
@@ -60,13 +62,13 @@ struct Queues<T> {
 }
 
 impl<T: RequestEntry> BrokerQueues<T> {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let queues = Mutex::new(Queues { by_broker: BTreeMap::new(), unserved: Vec::new() });
         Self { queues, queue_added: Notify::new(), used: SetOnce::new() }
     }
 
     /// Queues an entry for a broker, or fails it if the queue is full.
-    pub(super) fn push(&self, broker: BrokerId, entry: T) {
+    pub(crate) fn push(&self, broker: BrokerId, entry: T) {
         let mut queues = self.queues.lock();
         let Queues { by_broker, unserved } = &mut *queues;
         let queue = by_broker.entry((broker, entry.lane())).or_insert_with(|| {
@@ -85,17 +87,17 @@ impl<T: RequestEntry> BrokerQueues<T> {
     }
 
     /// Returns once there has been an entry.
-    pub(super) async fn used(&self) {
+    pub(crate) async fn used(&self) {
         self.used.wait().await;
     }
 
     /// Sends the entries of all queues. Needs a runtime with sockets.
-    pub(super) async fn serve(&self, shared: &Arc<Shared>) {
+    pub(crate) async fn serve(&self, env: &Env, metadata: &Arc<MetadataCache>) {
         let mut tasks = JoinSet::new();
         loop {
             let unserved = std::mem::take(&mut self.queues.lock().unserved);
             for (broker, queue) in unserved {
-                tasks.spawn_local(send_all(queue, BrokerLink::new(Arc::clone(shared), broker, T::PURPOSE)));
+                tasks.spawn_local(send_all(queue, BrokerLink::new(env, Arc::clone(metadata), broker, T::PURPOSE)));
             }
             tokio::select! {
                 biased;
@@ -107,8 +109,10 @@ impl<T: RequestEntry> BrokerQueues<T> {
 }
 
 async fn send_all<T: RequestEntry>(mut queue: mpsc::Receiver<T>, mut link: BrokerLink) {
-    let (mut batch, mut is_failing) = (Vec::new(), false);
-    let (broker, purpose) = (link.broker.0, T::PURPOSE);
+    let mut batch = Vec::new();
+    let mut is_failing = false;
+    let broker = link.broker.0;
+    let purpose = T::PURPOSE;
     while !batch.is_empty() || queue.recv_many(&mut batch, MAX_BATCH).await > 0 {
         let result = T::send(&mut batch, &mut link).await;
         match (&result, std::mem::replace(&mut is_failing, result.is_err())) {
@@ -128,32 +132,33 @@ async fn send_all<T: RequestEntry>(mut queue: mpsc::Receiver<T>, mut link: Broke
 }
 
 /// The connection to one broker.
-pub(super) struct BrokerLink {
-    shared: Arc<Shared>,
+pub(crate) struct BrokerLink {
+    metadata: Arc<MetadataCache>,
     broker: BrokerId,
     peer: Peer,
     liveness: Interval,
 }
 
 impl BrokerLink {
-    fn new(shared: Arc<Shared>, broker: BrokerId, purpose: &str) -> Self {
-        let client_id = format!("broker-{}-{purpose}", shared.metadata.node.id);
-        let peer = Peer::new(shared.env.broker_connector(Default::default()), client_id, shared.request_timeout());
+    fn new(env: &Env, metadata: Arc<MetadataCache>, broker: BrokerId, purpose: &str) -> Self {
+        let client_id = format!("broker-{}-{purpose}", metadata.node.id);
+        let timeout = millis(metadata.config().request_timeout_ms());
+        let peer = Peer::new(env.broker_connector(Default::default()), client_id, timeout);
         let mut liveness = tokio::time::interval(LIVENESS_INTERVAL);
         liveness.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { shared, broker, peer, liveness }
+        Self { metadata, broker, peer, liveness }
     }
 
     /// Sends a request in the highest common version up to `max_version`.
     ///
     /// # Errors
     /// When there is no response. The call ends early if the broker is fenced, because its partitions have new leaders.
-    pub(super) async fn call<R: Request>(&mut self, request: &R, max_version: i16) -> Result<Response<R>, RpcError> {
-        let Self { shared, broker, peer, liveness } = self;
-        let endpoint = live_endpoint(shared, *broker).ok_or(ErrorCode::BROKER_NOT_AVAILABLE)?;
+    pub(crate) async fn call<R: Request>(&mut self, request: &R, max_version: i16) -> Result<Response<R>, RpcError> {
+        let Self { metadata, broker, peer, liveness } = self;
+        let endpoint = live_endpoint(metadata, *broker).ok_or(ErrorCode::BROKER_NOT_AVAILABLE)?;
         let gone = async {
             liveness.tick().await;
-            while live_endpoint(shared, *broker).as_ref() == Some(&endpoint) {
+            while live_endpoint(metadata, *broker).as_ref() == Some(&endpoint) {
                 liveness.tick().await;
             }
         };
@@ -165,13 +170,13 @@ impl BrokerLink {
     }
 }
 
-fn live_endpoint(shared: &Shared, id: BrokerId) -> Option<Endpoint> {
-    let is_alive = shared.metadata.image().cluster().broker(id).is_some_and(|broker| !broker.fenced);
-    shared.metadata.inter_broker_endpoint(id).filter(|_| is_alive)
+fn live_endpoint(metadata: &MetadataCache, id: BrokerId) -> Option<Endpoint> {
+    let is_alive = metadata.image().cluster().broker(id).is_some_and(|broker| !broker.fenced);
+    metadata.inter_broker_endpoint(id).filter(|_| is_alive)
 }
 
 /// Groups partitions by topic. A request has each topic once per transaction.
-pub(super) fn by_topic(partitions: &[(String, i32)]) -> BTreeMap<&str, Vec<i32>> {
+pub(crate) fn by_topic(partitions: &[(String, i32)]) -> BTreeMap<&str, Vec<i32>> {
     let mut topics = BTreeMap::<_, Vec<_>>::new();
     partitions.iter().for_each(|(topic, index)| topics.entry(topic.as_str()).or_default().push(*index));
     topics

@@ -8,53 +8,53 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use milena_replica::replicas::Replicas;
 use milena_rpc::{RpcError, decode_response};
+use milena_types::BrokerId;
 use tokio::sync::oneshot;
 
 use super::sender::{BrokerLink, BrokerQueues, RequestEntry};
-use super::{CoordinatorResponse, Coordinators};
 
 const MAX_VERSION: i16 = 7;
 const LATEST_TIMESTAMP: i64 = -1;
 const CONSUMER_REPLICA_ID: i32 = -1;
 
-pub(super) struct EndOffsets {
-    pub(super) replicas: Arc<Replicas>,
-    pub(super) queues: BrokerQueues<RemoteEndOffset>,
+pub(crate) struct EndOffsets {
+    pub(crate) local: BrokerId,
+    pub(crate) replicas: Arc<Replicas>,
+    pub(crate) queues: BrokerQueues<PendingEndOffset>,
 }
 
-pub(super) struct RemoteEndOffset {
+pub(crate) struct PendingEndOffset {
     topic: Arc<Topic>,
     index: i32,
     response: oneshot::Sender<Result<i64, ErrorCode>>,
 }
 
-impl Coordinators {
+impl EndOffsets {
     /// Starts to get a partition's high watermark from its leader.
-    pub(crate) fn end_offset(&self, topic: &Arc<Topic>, index: i32) -> CoordinatorResponse<i64> {
+    pub(crate) fn get(&self, topic: &Arc<Topic>, index: i32) -> oneshot::Receiver<Result<i64, ErrorCode>> {
+        let (response, receiver) = oneshot::channel();
+        let pending = PendingEndOffset { topic: Arc::clone(topic), index, response };
         match topic.partition(index).and_then(|partition| partition.leader) {
-            None => CoordinatorResponse::Now(Err(ErrorCode::LEADER_NOT_AVAILABLE)),
-            Some(leader) if leader == self.shared.metadata.node.id => {
-                let topics = self.end_offsets.replicas.topics();
+            None => pending.complete(Err(ErrorCode::LEADER_NOT_AVAILABLE)),
+            Some(leader) if leader == self.local => {
+                let topics = self.replicas.topics();
                 let hosted = topics.by_id(topic.id).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
-                CoordinatorResponse::Now(hosted.and_then(|topic| Ok(topic.leader(index)?.high_watermark().0)))
+                pending.complete(hosted.and_then(|topic| Ok(topic.leader(index)?.high_watermark().0)));
             }
-            Some(leader) => {
-                let (response, receiver) = oneshot::channel();
-                self.end_offsets.queues.push(leader, RemoteEndOffset { topic: Arc::clone(topic), index, response });
-                CoordinatorResponse::Later(receiver)
-            }
+            Some(leader) => self.queues.push(leader, pending),
         }
+        receiver
     }
 }
 
-impl RemoteEndOffset {
+impl PendingEndOffset {
     fn complete(self, result: Result<i64, ErrorCode>) {
         // The client's connection may have closed.
         let _ = self.response.send(result);
     }
 }
 
-impl RequestEntry for RemoteEndOffset {
+impl RequestEntry for PendingEndOffset {
     const PURPOSE: &'static str = "share-lag";
 
     async fn send(batch: &mut Vec<Self>, link: &mut BrokerLink) -> Result<(), RpcError> {

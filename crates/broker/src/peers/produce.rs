@@ -9,8 +9,7 @@ use milena_rpc::RpcError;
 use milena_types::BrokerId;
 use tokio::sync::oneshot;
 
-use super::Coordinators;
-use super::sender::{BrokerLink, RequestEntry};
+use super::sender::{BrokerLink, BrokerQueues, RequestEntry};
 
 /// The last version that names topics.
 const MAX_VERSION: i16 = 12;
@@ -18,7 +17,7 @@ const MAX_VERSION: i16 = 12;
 const TIMEOUT_MS: i32 = 10_000;
 
 /// One batch for one partition.
-pub(super) struct PendingProduce {
+pub(crate) struct PendingProduce {
     topic: String,
     index: i32,
     batch: Arc<[u8]>,
@@ -49,11 +48,11 @@ impl RequestEntry for PendingProduce {
     }
 }
 
-impl Coordinators {
+impl BrokerQueues<PendingProduce> {
     /// Sends a batch to a partition's leader once, with acks=all, and returns the error code.
     pub(crate) async fn produce(&self, leader: BrokerId, topic: &str, index: i32, batch: Arc<[u8]>) -> ErrorCode {
         let (response, receive) = oneshot::channel();
-        self.produces.push(leader, PendingProduce { topic: topic.to_owned(), index, batch, response });
+        self.push(leader, PendingProduce { topic: topic.to_owned(), index, batch, response });
         receive.await.unwrap_or(ErrorCode::NETWORK_EXCEPTION)
     }
 }
