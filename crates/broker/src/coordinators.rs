@@ -51,7 +51,7 @@ pub(crate) use groups::GroupProtocol;
 pub(crate) use markers::MarkerWriter;
 pub(crate) use persister::{Persister, PersisterResponse};
 pub(crate) use response::CoordinatorResponse;
-pub(crate) use verify::{Begin, TransactionSupportedOperation, Verification, partition_errors};
+pub(crate) use verify::{TransactionSupportedOperation, Verification, VerificationRequest, partition_errors};
 
 use crate::metadata_cache::MetadataCache;
 use crate::peers::end_offsets::EndOffsets;

@@ -85,7 +85,7 @@ impl Quorum {
         metrics.update(driver.log(), &[]);
         let is_killed = Arc::<AtomicBool>::default();
         let is_probing = is_listening && driver.log().options().raft.fast_failover;
-        let replica = Replica {
+        let task = QuorumTask {
             probes: Probes::new(is_probing.then(|| env.connector()), listener, controller.connections().clone()),
             snapshots: Snapshots::new(env),
             calls: JoinSet::new(),
@@ -99,7 +99,7 @@ impl Quorum {
             publisher,
             security,
         };
-        let run = move |shutdown| replica.run(shutdown);
+        let run = move |shutdown| task.run(shutdown);
         let task = if is_alone { env.spawn(name, run) } else { env.spawn_networked(name, run) };
         Ok((
             Self { task: task.map_err(ControllerTaskError::Thread)?, controller, policies, leader, is_killed },
@@ -137,7 +137,7 @@ impl Quorum {
     }
 }
 
-struct Replica {
+struct QuorumTask {
     driver: Driver,
     queues: RequestQueues,
     network: Network,
@@ -153,7 +153,7 @@ struct Replica {
     leader: LeaderHandle,
 }
 
-impl Replica {
+impl QuorumTask {
     async fn run(mut self, shutdown: Shutdown) -> Result<(), QuorumError> {
         let serve = async {
             while !shutdown.is_requested() {

@@ -30,7 +30,7 @@ pub(crate) enum TransactionSupportedOperation {
 
 /// The transaction that wants to write.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Begin<'r> {
+pub(crate) struct VerificationRequest<'r> {
     /// The transactional id.
     pub id: &'r str,
     /// The producer id and epoch.
@@ -63,9 +63,13 @@ impl Verification {
 impl Coordinators {
     /// Verifies that a transaction may write to `partitions`. The caller maps the errors for its client; see
     /// [`TransactionSupportedOperation`].
-    pub(crate) fn verify(self: &Arc<Self>, begin: &Begin<'_>, partitions: &[(Str<'_>, i32)]) -> Verification {
-        let Begin { producer, support, .. } = *begin;
-        let mut response = self.request_verification(begin, partitions);
+    pub(crate) fn verify(
+        self: &Arc<Self>,
+        request: &VerificationRequest<'_>,
+        partitions: &[(Str<'_>, i32)],
+    ) -> Verification {
+        let VerificationRequest { producer, support, .. } = *request;
+        let mut response = self.request_verification(request, partitions);
         if let CoordinatorResponse::Now(reply) = response {
             let errors = partition_errors(reply, partitions.len());
             if !support.retries(&errors) {
@@ -73,7 +77,7 @@ impl Coordinators {
             }
             response = CoordinatorResponse::Now(Ok(Reply::Verified(errors)));
         }
-        let (coordinators, id, started) = (Arc::clone(self), begin.id.to_owned(), Instant::now());
+        let (coordinators, id, started) = (Arc::clone(self), request.id.to_owned(), Instant::now());
         let partitions: Vec<_> = partitions.iter().map(|(topic, index)| (topic.to_string().into(), *index)).collect();
         Verification::Later(Box::pin(async move {
             loop {
@@ -81,7 +85,8 @@ impl Coordinators {
                 let backoff = support.retries(&errors).then(|| coordinators.retry_backoff(started.elapsed()));
                 let Some(backoff) = backoff.flatten() else { return errors };
                 tokio::time::sleep(backoff).await;
-                response = coordinators.request_verification(&Begin { id: &id, producer, support }, &partitions);
+                response =
+                    coordinators.request_verification(&VerificationRequest { id: &id, producer, support }, &partitions);
             }
         }))
     }
@@ -94,8 +99,12 @@ impl Coordinators {
         (waited < millis(busy_wait_ms(&config))).then(|| millis(backoff_ms))
     }
 
-    fn request_verification(&self, begin: &Begin<'_>, partitions: &[(Str<'_>, i32)]) -> CoordinatorResponse<Reply> {
-        let Begin { id, producer, support } = *begin;
+    fn request_verification(
+        &self,
+        request: &VerificationRequest<'_>,
+        partitions: &[(Str<'_>, i32)],
+    ) -> CoordinatorResponse<Reply> {
+        let VerificationRequest { id, producer, support } = *request;
         let verify_only = support != TransactionSupportedOperation::Implicit;
         if id.is_empty() {
             return CoordinatorResponse::Now(Err(ErrorCode::INVALID_REQUEST));

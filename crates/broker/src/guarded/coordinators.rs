@@ -18,8 +18,8 @@ use milena_replica::partition::Partition;
 use super::GuardedMetadata;
 use super::rules::AccessRules;
 use crate::coordinators::{
-    Begin, Coordinator, CoordinatorResponse, Coordinators, GROUPS_TOPIC, GroupProtocol, PersisterResponse,
-    TransactionSupportedOperation, Verification,
+    Coordinator, CoordinatorResponse, Coordinators, GROUPS_TOPIC, GroupProtocol, PersisterResponse,
+    TransactionSupportedOperation, Verification, VerificationRequest,
 };
 
 /// Batches written by a coordinator have no sequence number.
@@ -65,7 +65,7 @@ impl GuardedCoordinators {
         partitions: impl IntoIterator<Item = &'p Partition>,
     ) -> Verification {
         let partitions: Vec<_> = partitions.into_iter().map(|it| ((&*it.topic.name).into(), it.index)).collect();
-        self.all.verify(&Begin { id: id.name(), producer, support }, &partitions)
+        self.all.verify(&VerificationRequest { id: id.name(), producer, support }, &partitions)
     }
 
     /// Adds a group's partition to a transaction.

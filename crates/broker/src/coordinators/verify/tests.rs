@@ -16,7 +16,7 @@ const CONCURRENT: ErrorCode = ErrorCode::CONCURRENT_TRANSACTIONS;
 
 /// Verifies partitions of `t` for a producer in epoch 1.
 fn verify(cluster: &TestCluster, id: &str, support: TransactionSupportedOperation, partitions: &[i32]) -> Verification {
-    cluster.coordinators.verify(&Begin { id, producer: producer(id, 1), support }, &of_t(partitions))
+    cluster.coordinators.verify(&VerificationRequest { id, producer: producer(id, 1), support }, &of_t(partitions))
 }
 
 /// The id, `verify_only` and the partitions of each transaction.

@@ -92,7 +92,7 @@ fn serve(call: &Call<'_>, state: &Arc<FetchState>, replies: &mut Replies<'_>) ->
     if fetch.has_invalid_isolation() {
         return replies.try_ready(|out| reply::reject_isolation(call, out));
     }
-    let mut read = read::read(&fetch, read::Reach::Memory);
+    let mut read = read::read(&fetch, read::ReadSource::Memory);
     if read.is_complete(&fetch) {
         replies.try_ready(|out| reply::respond(&fetch, &mut read, state, out))?;
         fetch.recycle();

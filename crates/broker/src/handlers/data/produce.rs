@@ -32,7 +32,7 @@ use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedRe
 use crate::handlers::data::leader_hints::LeaderLookup;
 use crate::handlers::services::guarded_state;
 use plan::Plan;
-use records::Effort;
+use records::ValidationBudget;
 
 /// Appends record batches to partitions.
 pub(in crate::handlers) const API: Api<Arc<ProduceState>> =
@@ -98,7 +98,7 @@ fn serve(
         }
         check::transactional(frames, &mut plan);
     }
-    if !append::append(frames, &mut plan, Effort::Short, now_ms) {
+    if !append::append(frames, &mut plan, ValidationBudget::Short, now_ms) {
         wait::for_worker(frames, plan, session, state, replies);
         return checked;
     }

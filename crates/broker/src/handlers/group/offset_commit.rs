@@ -72,7 +72,7 @@ pub(super) fn sort<'r>(
     image: &GuardedImage<'_>,
     by_id: bool,
 ) -> (Vec<OffsetCommitRequestTopic<'r>>, TopicResults) {
-    let (mut good, mut rejected) = (Vec::with_capacity(requested.len()), Gathered::default());
+    let (mut good, mut rejected) = (Vec::with_capacity(requested.len()), MergedTopics::default());
     for mut topic in requested {
         let (known, rejection) = match find(&topic, image, by_id) {
             Ok(found) => {
@@ -100,12 +100,12 @@ pub(super) fn sort<'r>(
 
 /// Response topics, merged so that each topic appears once.
 #[derive(Default)]
-struct Gathered {
+struct MergedTopics {
     topics: TopicResults,
     positions: HashMap<(Uuid, String), usize>,
 }
 
-impl Gathered {
+impl MergedTopics {
     fn add(&mut self, topic: OffsetCommitResponseTopic<'static>) {
         match self.positions.entry((topic.topic_id, topic.name.to_string())) {
             Entry::Occupied(place) => self.topics[*place.get()].partitions.extend(topic.partitions),
@@ -168,7 +168,7 @@ pub(super) fn merge_results(
     if rejected.is_empty() {
         return results;
     }
-    let mut merge_results = Gathered::default();
+    let mut merge_results = MergedTopics::default();
     rejected.into_iter().chain(results).for_each(|topic| merge_results.add(topic));
     merge_results.topics
 }

@@ -69,7 +69,7 @@ impl PartitionRead {
 
 /// Whether a read may block on the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reach {
+pub(super) enum ReadSource {
     /// Only recent records. Returns immediately.
     Memory,
     /// Any records. May block on the disk.
@@ -83,7 +83,7 @@ pub(super) struct Read {
     bytes: i64,
     ends_wait: bool,
     nothing_to_wait_for: bool,
-    /// Some records are not in memory. This result is unusable, and the read must be repeated with [`Reach::Disk`].
+    /// Some records are not in memory. This result is unusable, and the read must be repeated with [`ReadSource::Disk`].
     pub wants_disk: bool,
 }
 
@@ -107,24 +107,24 @@ impl Read {
 }
 
 /// Reads all partitions within the limits of the request.
-pub(super) fn read(fetch: &Fetch, reach: Reach) -> Read {
+pub(super) fn read(fetch: &Fetch, source: ReadSource) -> Read {
     let mut partitions = fetch.partitions.lock();
     let has_parked = partitions.len() > partitions.slots().len();
-    let mut read = match reach {
-        Reach::Memory => read_slots(partitions.slots(), fetch, reach),
-        Reach::Disk => {
+    let mut read = match source {
+        ReadSource::Memory => read_slots(partitions.slots(), fetch, source),
+        ReadSource::Disk => {
             // Release the lock, so that the session's next request does not wait for the disk. Building the response
             // detects such a request.
             let slots = partitions.slots().to_vec();
             drop(partitions);
-            read_slots(&slots, fetch, reach)
+            read_slots(&slots, fetch, source)
         }
     };
     read.nothing_to_wait_for &= !has_parked;
     read
 }
 
-fn read_slots(slots: &[Slot], fetch: &Fetch, reach: Reach) -> Read {
+fn read_slots(slots: &[Slot], fetch: &Fetch, source: ReadSource) -> Read {
     let mut read = Read {
         partitions: reused!(PartitionRead),
         bytes: 0,
@@ -140,7 +140,7 @@ fn read_slots(slots: &[Slot], fetch: &Fetch, reach: Reach) -> Read {
                 && slot.offset < partition.readable_to(fetch.isolation())
                 && !slot.is_throttled
         };
-        if reach == Reach::Memory && slot.partition.as_ref().is_ok_and(is_on_disk) {
+        if source == ReadSource::Memory && slot.partition.as_ref().is_ok_and(is_on_disk) {
             read.wants_disk = true;
             break;
         }
@@ -300,9 +300,9 @@ mod tests {
         );
         for (offset, is_far) in [(0, true), (2, true), (3, false)] {
             let fetch = fetch(&partition, offset);
-            let at_once = read(&fetch, Reach::Memory);
+            let at_once = read(&fetch, ReadSource::Memory);
             assert_eq!((at_once.wants_disk, at_once.is_complete(&fetch)), (is_far, !is_far));
-            let read = read(&fetch, Reach::Disk);
+            let read = read(&fetch, ReadSource::Disk);
             assert!(read.is_complete(&fetch));
             let slice = read.partitions[0].slice.as_ref().unwrap();
             assert_eq!((slice.cold, slice.position > 0), (is_far, offset > 1));
@@ -312,7 +312,7 @@ mod tests {
     #[test]
     fn the_end_of_a_log_that_was_not_written_for_long_is_left_to_the_disk() {
         let partition = partition(&Arc::new(SimDisk::new(0)));
-        let wants_disk = |offset| read(&fetch(&partition, offset), Reach::Memory).wants_disk;
+        let wants_disk = |offset| read(&fetch(&partition, offset), ReadSource::Memory).wants_disk;
         partition.age_recent();
         assert!(!wants_disk(3));
         partition.age_recent();
@@ -328,7 +328,7 @@ mod tests {
         let fetch = fetch(&partition, 0);
         disk.hold(StepKind::Read);
         let read = std::thread::scope(|scope| {
-            let reading = scope.spawn(|| read(&fetch, Reach::Disk));
+            let reading = scope.spawn(|| read(&fetch, ReadSource::Disk));
             while disk.held(StepKind::Read) == 0 {
                 std::thread::yield_now();
             }
@@ -387,7 +387,7 @@ mod tests {
         let fetch = Fetch { isolation: 1, ..fetch(&partition, 0) };
         disk.hold_where(StepKind::Read, ".txnindex");
         let read = std::thread::scope(|scope| {
-            let reading = scope.spawn(|| read(&fetch, Reach::Disk));
+            let reading = scope.spawn(|| read(&fetch, ReadSource::Disk));
             while disk.held(StepKind::Read) == 0 {
                 std::thread::yield_now();
             }
@@ -419,7 +419,7 @@ mod tests {
             })
         };
         let found = Mutex::new(None);
-        assert!(while_held(&|| *found.lock() = Some(read(&fetch, Reach::Disk))));
+        assert!(while_held(&|| *found.lock() = Some(read(&fetch, ReadSource::Disk))));
         // The records are copied into the response.
         assert!(while_held(&|| {
             let (state, mut out) = (super::super::tests::state(Replicas::default(), &[]), Outgoing::new());

@@ -362,7 +362,7 @@ mod tests {
             session: SessionUse::Incremental { id: 7, request },
             ..Default::default()
         };
-        let mut read = read::read(&fetch, read::Reach::Memory);
+        let mut read = read::read(&fetch, read::ReadSource::Memory);
         add(&partitions, 1);
         partitions.lock().begin_request();
         let mut out = Outgoing::new();

@@ -85,7 +85,7 @@ fn opened(state: &FetchState, request: &FetchRequest<'_>) -> Fetch {
 /// The response as it is now, without waiting.
 fn respond(state: &FetchState, fetch: &Fetch) -> FetchResponse<'static> {
     let mut out = Outgoing::new();
-    reply::respond(fetch, &mut read::read(fetch, read::Reach::Disk), state, &mut out).unwrap();
+    reply::respond(fetch, &mut read::read(fetch, read::ReadSource::Disk), state, &mut out).unwrap();
     FetchResponse::decode(&mut Reader::new(&out.bytes.to_vec().leak()[9..]), VERSION).unwrap()
 }
 
@@ -162,7 +162,7 @@ fn the_rack_aware_selector_sends_a_consumer_to_the_in_sync_follower_in_its_rack(
         send(&state, &request(3, &[0]));
         let preferred = |rack: &'static str| {
             let fetch = opened(&state, &FetchRequest { rack_id: rack.into(), ..request(-1, &[0]) });
-            assert!(read::read(&fetch, read::Reach::Memory).is_complete(&fetch));
+            assert!(read::read(&fetch, read::ReadSource::Memory).is_complete(&fetch));
             respond(&state, &fetch).responses[0].partitions[0].preferred_read_replica
         };
         assert_eq!(["1", "2", "3", ""].map(preferred), expected);

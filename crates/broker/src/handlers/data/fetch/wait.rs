@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::FetchState;
 use super::context::{Fetch, SessionUse};
-use super::read::{Reach, read};
+use super::read::{ReadSource, read};
 use super::reply;
 use crate::purgatory::Waiting;
 use milena_api::RequestError;
@@ -20,7 +20,7 @@ pub(super) async fn respond_later(mut fetch: Fetch, state: Arc<FetchState>) -> R
     let (mut waiting, woken) = (join(&fetch), fetch.partitions.lock().woken());
     let mut is_late = false;
     loop {
-        let mut read = read(&fetch, Reach::Memory);
+        let mut read = read(&fetch, ReadSource::Memory);
         let wants_disk = read.wants_disk;
         if !wants_disk && (is_late || read.is_complete(&fetch)) {
             return Ok(Reply::write(move |out| {
@@ -76,7 +76,7 @@ pub(super) fn respond_from_disk(
     state: &FetchState,
     is_late: bool,
 ) -> Result<Option<Outgoing>, RequestError> {
-    let mut read = read(fetch, Reach::Disk);
+    let mut read = read(fetch, ReadSource::Disk);
     if !is_late && !read.is_complete(fetch) {
         return Ok(None);
     }

@@ -6,23 +6,23 @@ use milena_protocol::reuse::Reused;
 use milena_protocol::{ErrorCode, reused};
 
 use super::plan::{Plan, ProducePart};
-use super::records::{self, Accepted, Effort, Validator};
+use super::records::{self, Accepted, ValidationBudget, Validator};
 use super::trace::AppendTrace;
 
-/// Appends the pending batches and records their offsets. Returns false if that exceeds the budget of `effort`, in which
+/// Appends the pending batches and records their offsets. Returns false if that exceeds `budget`, in which
 /// case the last batches of some partitions are still pending.
-pub(super) fn append(frames: &mut [&mut [u8]], plan: &mut Plan, effort: Effort, now_ms: i64) -> bool {
+pub(super) fn append(frames: &mut [&mut [u8]], plan: &mut Plan, budget: ValidationBudget, now_ms: i64) -> bool {
     let parts = &mut plan.parts;
     // Whether a batch is rejected must not depend on which requests arrived together.
     let Some(first) = parts.iter().find(|part| part.is_pending()).map(|part| part.frame) else { return true };
-    let is_due = |part: &ProducePart| part.is_pending() && (effort == Effort::Short || part.frame == first);
+    let is_due = |part: &ProducePart| part.is_pending() && (budget == ValidationBudget::Short || part.frame == first);
     let due = parts.iter().enumerate().filter(|(_, part)| is_due(part));
     let mut order = reused!(usize).with(due.map(|(at, _)| at));
     order.sort_unstable_by_key(|&at| (parts[at].partition_key(), at));
     let received = frames[first].len();
     let mut batches = batch_slices(frames, parts);
     Validator::with(|validator| {
-        validator.begin(effort, received, parts.iter().map(|part| part.rejected.len()).sum());
+        validator.begin(budget, received, parts.iter().map(|part| part.rejected.len()).sum());
         let mut rest = &order[..];
         while let Some(&first) = rest.first() {
             let key = parts[first].partition_key();
@@ -173,7 +173,7 @@ mod tests {
         builder.push(0, None, Some(b"value"), &[]);
         let (mut frame, mut plan, arrival) = (builder.build().unwrap(), Plan::default(), 7);
         plan.parts.push(ProducePart::new(0, 0..frame.len(), 0, Ok(partition)));
-        append(&mut [&mut frame], &mut plan, Effort::Long, arrival);
+        append(&mut [&mut frame], &mut plan, ValidationBudget::Long, arrival);
         let stored = milena_records::Batch::parse(&frame).unwrap();
         assert!(stored.max_timestamp() > arrival && stored.verify_crc().is_ok());
         assert_eq!(plan.parts[0].append_time, stored.max_timestamp());
@@ -191,10 +191,12 @@ mod tests {
             plan.parts.push(ProducePart::new(plan.parts.len(), 0..frame.len(), 0, Ok(partition.clone())));
             frame
         });
-        for (effort, is_done, offsets) in
-            [(Effort::Short, false, [0, -1, -1]), (Effort::Long, false, [0, 1, -1]), (Effort::Long, true, [0, 1, 2])]
-        {
-            assert_eq!(append(&mut frames.each_mut().map(Vec::as_mut_slice), &mut plan, effort, 0), is_done);
+        for (budget, is_done, offsets) in [
+            (ValidationBudget::Short, false, [0, -1, -1]),
+            (ValidationBudget::Long, false, [0, 1, -1]),
+            (ValidationBudget::Long, true, [0, 1, 2]),
+        ] {
+            assert_eq!(append(&mut frames.each_mut().map(Vec::as_mut_slice), &mut plan, budget, 0), is_done);
             let outcomes: Vec<_> = plan.parts.iter().map(|part| (part.error, part.base_offset)).collect();
             assert_eq!(outcomes, offsets.map(|offset| (ErrorCode::NONE, offset)));
         }
@@ -210,7 +212,7 @@ mod tests {
         let mut plan = Plan::default();
         plan.parts.push(ProducePart::new(0, 0..frame.len(), 0, Ok(partition.clone())));
         partition.retire();
-        append(&mut [&mut frame], &mut plan, Effort::Short, 0);
+        append(&mut [&mut frame], &mut plan, ValidationBudget::Short, 0);
         assert_eq!(plan.parts[0].error, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     }
 }

@@ -28,10 +28,10 @@ const RECORDS_REJECTED: &str = "Some records were rejected; the batch is not sto
 
 /// How much work the validating thread may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Effort {
-    /// On a reactor. Effort beyond the budget is handed to a worker.
+pub(super) enum ValidationBudget {
+    /// On a reactor. Work beyond the budget is handed to a worker.
     Short,
-    /// On a worker, one request at a time. Effort beyond the budget is rejected.
+    /// On a worker, one request at a time. Work beyond the budget is rejected.
     Long,
 }
 
@@ -40,9 +40,9 @@ pub(super) enum Effort {
 pub(super) struct Validator {
     decompressor: Decompressor,
     compressor: Compressor,
-    effort: Effort,
+    budget: ValidationBudget,
     /// Limit on decompressed bytes.
-    budget: u64,
+    max_bytes: u64,
     /// The decompressor's output count when the budget was reset.
     produced_before: u64,
     /// How many more record errors may be listed.
@@ -54,8 +54,8 @@ impl Validator {
         Self {
             decompressor: Decompressor::new(0),
             compressor: Compressor::new(),
-            effort: Effort::Long,
-            budget: MAX_DECOMPRESSED_BYTES as u64,
+            budget: ValidationBudget::Long,
+            max_bytes: MAX_DECOMPRESSED_BYTES as u64,
             produced_before: 0,
             listed_left: MAX_REJECTED_RECORDS,
         }
@@ -63,11 +63,11 @@ impl Validator {
 
     /// Resets the budget for new requests. `bytes` is their total size, and `listed` is the number of record errors
     /// they already have.
-    pub(super) fn begin(&mut self, effort: Effort, bytes: usize, listed: usize) {
-        self.effort = effort;
-        self.budget = match effort {
-            Effort::Short => MAX_INLINE_DECOMPRESSED_BYTES,
-            Effort::Long => MAX_DECOMPRESSED_BYTES.max(bytes.saturating_mul(MAX_RATIO)) as u64,
+    pub(super) fn begin(&mut self, budget: ValidationBudget, bytes: usize, listed: usize) {
+        self.budget = budget;
+        self.max_bytes = match budget {
+            ValidationBudget::Short => MAX_INLINE_DECOMPRESSED_BYTES,
+            ValidationBudget::Long => MAX_DECOMPRESSED_BYTES.max(bytes.saturating_mul(MAX_RATIO)) as u64,
         };
         self.produced_before = self.decompressor.produced();
         self.listed_left = MAX_REJECTED_RECORDS - listed;
@@ -75,7 +75,7 @@ impl Validator {
 
     /// Whether a worker, with its larger budget, might accept the rejected batch.
     pub(super) fn is_budget_exhausted(&self, rejection: &Rejection) -> bool {
-        self.effort == Effort::Short && rejection.error == ErrorCode::MESSAGE_TOO_LARGE
+        self.budget == ValidationBudget::Short && rejection.error == ErrorCode::MESSAGE_TOO_LARGE
     }
 
     fn produced(&self) -> u64 {
@@ -87,15 +87,17 @@ impl Validator {
     fn limit(&self, rules: &RecordRules) -> usize {
         let limit_bytes = rules.max_decompressed_bytes();
         match self.produced() {
-            0 if self.effort == Effort::Long => limit_bytes,
-            produced => limit_bytes.min(usize::try_from(self.budget.saturating_sub(produced)).unwrap_or(limit_bytes)),
+            0 if self.budget == ValidationBudget::Long => limit_bytes,
+            produced => {
+                limit_bytes.min(usize::try_from(self.max_bytes.saturating_sub(produced)).unwrap_or(limit_bytes))
+            }
         }
     }
 
-    /// Runs `effort` with this thread's tools.
-    pub(super) fn with<R>(effort: impl FnOnce(&mut Self) -> R) -> R {
+    /// Runs `work` with this thread's tools.
+    pub(super) fn with<R>(work: impl FnOnce(&mut Self) -> R) -> R {
         thread_local!(static VALIDATOR: RefCell<Validator> = RefCell::new(Validator::new()));
-        VALIDATOR.with_borrow_mut(effort)
+        VALIDATOR.with_borrow_mut(work)
     }
 }
 

@@ -290,7 +290,7 @@ fn pipelined_batches_share_one_decompression_budget() {
     let bytes = builder.build().unwrap();
     let mut validator = Validator::new();
     let mut of = |received: usize, count: usize| {
-        validator.begin(Effort::Long, received, 0);
+        validator.begin(ValidationBudget::Long, received, 0);
         let errors =
             (0..count).map(|_| accept(&mut bytes.clone(), &rules(), NOW, &mut validator).err().map(|why| why.error));
         errors.collect::<Vec<_>>()
@@ -310,7 +310,7 @@ fn the_first_batch_is_limited_only_by_the_topic_config() {
     assert_eq!(rejection(bytes.clone(), &rules()).0, ErrorCode::MESSAGE_TOO_LARGE);
     let rules = RecordRules { max_batch_bytes: MAX_DECOMPRESSED_BYTES + 1000, ..rules() };
     let mut validator = Validator::new();
-    validator.begin(Effort::Long, bytes.len(), 0);
+    validator.begin(ValidationBudget::Long, bytes.len(), 0);
     assert!(accept(&mut bytes.clone(), &rules, NOW, &mut validator).is_ok());
     assert!(accept(&mut good(Compression::Zstd), &rules, NOW, &mut validator).is_err());
 }
@@ -332,7 +332,7 @@ fn the_record_errors_of_pipelined_batches_are_bounded() {
         rejection.records.len()
     };
     assert_eq!([listed(), listed(), listed()], [MAX_REJECTED_RECORDS - 3000, 3000, 0]);
-    validator.begin(Effort::Long, bytes.len(), 0);
+    validator.begin(ValidationBudget::Long, bytes.len(), 0);
     assert_eq!(
         accept(&mut bytes, &keyed(), NOW, &mut validator).unwrap_err().records.len(),
         MAX_REJECTED_RECORDS - 3000

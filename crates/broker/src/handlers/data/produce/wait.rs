@@ -10,7 +10,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 
 use super::plan::Plan;
-use super::records::Effort;
+use super::records::ValidationBudget;
 use super::verify::{self, PendingVerification};
 use super::{ProduceState, append, check, reply};
 use crate::purgatory::Waiting;
@@ -85,7 +85,7 @@ impl Job {
         }
         let mut frames = slices(&mut self.frames);
         check::transactional(&frames, &mut self.plan);
-        if !append::append(&mut frames, &mut self.plan, Effort::Short, self.state.clock.now_ms()) {
+        if !append::append(&mut frames, &mut self.plan, ValidationBudget::Short, self.state.clock.now_ms()) {
             self.queue();
         }
     }
@@ -97,7 +97,8 @@ impl Job {
     /// Appends one request, then requeues so that other jobs can run.
     fn append_next(mut self) {
         let now_ms = self.state.clock.now_ms();
-        if !self.is_abandoned() && !append::append(&mut slices(&mut self.frames), &mut self.plan, Effort::Long, now_ms)
+        if !self.is_abandoned()
+            && !append::append(&mut slices(&mut self.frames), &mut self.plan, ValidationBudget::Long, now_ms)
         {
             self.queue();
         }
