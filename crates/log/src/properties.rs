@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use jiff::Timestamp;
 use milena_config::properties;
 use milena_types::BrokerId;
 
@@ -95,26 +96,8 @@ fn escape(value: &str) -> String {
 
 /// A moment as Java's `Date` prints it in UTC: `Mon Nov 30 19:53:30 UTC 2026`.
 fn java_date(ms: i64) -> String {
-    const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
-    const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let seconds = ms.div_euclid(1000);
-    let (day, second) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
-    let (year, month, date) = civil(day);
-    let weekday = DAYS[day.rem_euclid(7) as usize];
-    let month = MONTHS[month];
-    format!("{weekday} {month} {date:02} {:02}:{:02}:{:02} UTC {year}", second / 3600, second / 60 % 60, second % 60)
-}
-
-/// Year, month (0 to 11) and day of the month of a day since 1970-01-01, in the Gregorian calendar: counted in eras of 400 years from a March.
-fn civil(day: i64) -> (i64, usize, i64) {
-    let shifted = day + 719_468;
-    let (era, of_era) = (shifted.div_euclid(146_097), shifted.rem_euclid(146_097));
-    let year_of_era = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let from_march = (5 * of_year + 2) / 153;
-    let date = of_year - (153 * from_march + 2) / 5 + 1;
-    let month = (from_march + 2) % 12;
-    (year_of_era + era * 400 + i64::from(month < 2), month as usize, date)
+    // The date is only a comment, so a clock beyond the year 9999 is no error.
+    Timestamp::from_millisecond(ms).unwrap_or_default().strftime("%a %b %d %H:%M:%S UTC %Y").to_string()
 }
 
 #[cfg(test)]
