@@ -117,12 +117,6 @@ impl Partition {
         self.directories.get(at).copied()
     }
 
-    /// Returns the directory list with the entry for `broker` replaced by `directory`.
-    pub fn directories_with(&self, broker: BrokerId, directory: Uuid) -> Vec<Uuid> {
-        let pairs = self.replicas.iter().zip(&self.directories);
-        pairs.map(|(id, before)| if *id == broker { directory } else { *before }).collect()
-    }
-
     /// Applies a change record. Absent lists are unchanged. Increments the partition epoch, and also the leader epoch
     /// if the record sets a leader.
     pub(crate) fn merge(&mut self, change: &PartitionChangeRecord<'_>) -> Result<(), ReplayError> {
