@@ -34,7 +34,6 @@ impl Collector for Policies {
 impl Policies {
     /// Policies that wait for their first metadata.
     pub fn new(config: &BrokerConfig) -> Arc<Self> {
-        const EARLY: &str = "early.start.listeners";
         let super_users = config.super_users().map(str::to_owned).collect();
         Arc::new(Self {
             authorizer: config
@@ -42,9 +41,7 @@ impl Policies {
                 .then(|| Authorizer::new(super_users, config.allows_everyone_without_acls())),
             is_loaded: AtomicBool::new(false),
             has_warned: AtomicBool::new(false),
-            early_listeners: config
-                .list(if config.text(EARLY).is_some() { EARLY } else { "controller.listener.names" })
-                .to_vec(),
+            early_listeners: config.early_start_listeners().to_vec(),
             quotas: Quotas::new(config),
             requests: RequestMetrics::default(),
         })

@@ -53,9 +53,7 @@ struct Accounts {
 
 impl Quotas {
     pub(crate) fn new(config: &BrokerConfig) -> Self {
-        let number = |key| config.integer(key).and_then(|value| u32::try_from(value).ok()).unwrap_or(1);
-        let size = Duration::from_secs(number("quota.window.size.seconds").into());
-        let windows = Windows { count: number("quota.window.num"), size };
+        let windows = Windows { count: config.quota_window_num().unsigned_abs(), size: config.quota_window_size() };
         Self { is_any_set: false.into(), table: ArcSwap::default(), windows, accounts: Mutex::default() }
     }
 

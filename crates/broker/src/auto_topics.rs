@@ -145,7 +145,7 @@ fn requests<'n>(names: &'n BTreeSet<String>, config: &BrokerConfig) -> Vec<Vec<C
     let others = names.iter().filter(|name| !milena_metadata::is_internal(name)).take(fitting);
     let with_defaults = |name: &'n String| CreatableTopic {
         name: name.as_str().into(),
-        num_partitions: i32::try_from(own_default(config, "num.partitions")).unwrap_or(i32::MAX),
+        num_partitions: config.explicit_num_partitions().unwrap_or(CONTROLLER_DEFAULT),
         replication_factor: default_replication_factor(config),
         ..Default::default()
     };
@@ -154,13 +154,11 @@ fn requests<'n>(names: &'n BTreeSet<String>, config: &BrokerConfig) -> Vec<Vec<C
     requests
 }
 
-/// The controller's default applies (-1), unless this broker has its own.
-fn own_default(config: &BrokerConfig, key: &str) -> i64 {
-    config.integer(key).filter(|_| config.effective().contains_key(key)).unwrap_or(-1)
-}
+/// Leaves the partition count or the replication factor to the controller, if this broker has no setting for it.
+const CONTROLLER_DEFAULT: i32 = -1;
 
 fn default_replication_factor(config: &BrokerConfig) -> i16 {
-    i16::try_from(own_default(config, "default.replication.factor")).unwrap_or(i16::MAX)
+    i16::try_from(config.explicit_default_replication_factor().unwrap_or(CONTROLLER_DEFAULT)).unwrap_or(i16::MAX)
 }
 
 /// When each creation error was logged, by topic name and error code.

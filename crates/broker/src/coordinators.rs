@@ -41,7 +41,6 @@ use milena_coordinator::transaction::{Request, Transactions};
 use milena_log::ProducerAppendError;
 use milena_metadata::{Image, Topic};
 use milena_protocol::ErrorCode;
-use milena_replica::millis::millis;
 use milena_replica::replicas::{Replicas, Topics};
 use milena_runtime::{Env, Shutdown, Task};
 use milena_types::Offset;
@@ -161,7 +160,7 @@ impl Coordinators {
 
     /// How long WriteTxnMarkers waits for a commit: `request.timeout.ms`.
     pub(crate) fn marker_timeout(&self) -> Duration {
-        millis(self.shared.metadata.config().request_timeout_ms())
+        self.shared.metadata.config().request_timeout()
     }
 
     /// Returns an unused producer id.

@@ -5,13 +5,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_config::BrokerConfig;
 use milena_isr::{AlterPartitionOutcome, IsrProposal};
 use milena_metadata::LeaderRecoveryState;
 use milena_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use milena_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse, alter_partition_response};
 use milena_protocol::{ErrorCode, Uuid};
-use milena_replica::millis::millis;
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Replicas;
 use milena_runtime::{Env, Task};
@@ -34,11 +32,6 @@ const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 type PartitionId = (Uuid, i32);
 /// A proposal with its partition and the ISR that it would replace.
 type Submitted = (Arc<Partition>, Vec<BrokerId>, IsrProposal);
-
-/// `replica.lag.time.max.ms`.
-pub(crate) fn max_lag(config: &BrokerConfig) -> Duration {
-    millis(config.replica_lag_time_max_ms())
-}
 
 /// The partitions whose proposals have to be sent. Each is queued at most once.
 #[derive(Default)]
@@ -82,7 +75,8 @@ impl IsrChanges {
 
     async fn check_lag(&self, env: &Env, metadata: &MetadataCache, replicas: &Replicas) {
         loop {
-            let (image, max_lag) = (metadata.image().clone(), max_lag(&metadata.config()));
+            let image = metadata.image().clone();
+            let max_lag = metadata.config().replica_lag_time_max();
             let (now, is_active) = (env.monotonic(), |id| image.cluster().is_active(id));
             for partition in replicas.topics().partitions().filter(|partition| partition.is_leader()) {
                 if partition.check_follower_lag(now, max_lag, is_active) {

@@ -11,9 +11,9 @@ use std::cell::Cell;
 use std::future::pending;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use milena_protocol::ErrorCode;
-use milena_replica::millis::millis;
 use milena_replica::storage::Storage;
 use milena_runtime::Fatal;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -144,10 +144,10 @@ impl LifecycleDriver {
     fn timeouts(&self) -> Timeouts {
         let config = self.metadata.config();
         Timeouts {
-            heartbeat_interval: millis(config.broker_heartbeat_interval_ms().max(1)),
-            session: millis(config.integer("broker.session.timeout.ms").unwrap_or(0)),
-            registration: millis(config.initial_broker_registration_timeout_ms()),
-            log_dir_failure: millis(config.log_dir_failure_timeout_ms()),
+            heartbeat_interval: config.broker_heartbeat_interval().max(Duration::from_millis(1)),
+            session: config.broker_session_timeout(),
+            registration: config.initial_broker_registration_timeout(),
+            log_dir_failure: config.log_dir_failure_timeout(),
         }
     }
 

@@ -96,7 +96,7 @@ fn secure(security: &NodeSecurity, listener: &Listener, config: &BrokerConfig) -
 
 /// How a node uses a listener: for its clients, for its own connections, or both.
 pub fn listener_spec(config: &BrokerConfig, name: &str, protocol: SecurityProtocol) -> ListenerSpec {
-    let controller = config.list("controller.listener.names").first();
+    let controller = config.controller_listener_names().first();
     let to_controllers = controller.is_some_and(|controller| controller.eq_ignore_ascii_case(name));
     let to_brokers = config.is_broker() && is_inter_broker(name, config);
     ListenerSpec {

@@ -107,7 +107,7 @@ impl Publisher {
         if before.listeners() != config.listeners() {
             self.listeners.follow(&config);
         }
-        self.storage.cordon(config.list("cordoned.log.dirs"));
+        self.storage.cordon(config.cordoned_log_dirs());
         self.metadata.live_config().store(Arc::new(config));
         for topic in self.replicas.topics().iter() {
             self.configure(image, &topic.identity.name);
@@ -119,7 +119,7 @@ impl Publisher {
         let threads = usize::try_from(config.num_io_threads()).unwrap_or(1);
         self.storage.flusher().set_threads(threads);
         self.readers.set_max_threads(threads);
-        let movers = config.value("num.replica.alter.log.dirs.threads").text().and_then(|text| text.parse().ok());
+        let movers = config.explicit_num_replica_alter_log_dirs_threads().and_then(|count| count.try_into().ok());
         let movers = movers.unwrap_or(self.storage.directories().len());
         self.storage.mover().configure(movers, config.replica_alter_log_dirs_io_max_bytes_per_second());
     }

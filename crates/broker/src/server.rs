@@ -149,7 +149,8 @@ impl Broker {
     /// [`BrokerError`]. Nothing is left running then.
     pub async fn start(setup: BrokerSetup, interrupt: impl Future<Output = ()>) -> Result<Self, BrokerError> {
         let BrokerSetup { config, cluster_id, incarnation_id, bound, storage, transport, updates, .. } = setup;
-        let (env, rack) = (storage.env().clone(), config.str("broker.rack").map(str::to_owned));
+        let env = storage.env().clone();
+        let rack = config.broker_rack().map(str::to_owned);
         let previous_epoch = storage.previous_broker_epoch();
         let listeners = Listeners::new(&config, &bound);
         let registration = Registration {
@@ -306,8 +307,8 @@ impl Components {
         self.env.fatal().check()?;
 
         storage.resume_moves(replicas);
-        let (delay_ms, interval_ms) = (config.log_initial_task_delay_ms(), config.log_flush_scheduler_interval_ms());
-        self.log_tasks.extend(storage.flusher().start_timer(delay_ms, interval_ms)?);
+        let flush_interval_ms = config.log_flush_scheduler_interval_ms();
+        self.log_tasks.extend(storage.flusher().start_timer(config.log_initial_task_delay(), flush_interval_ms)?);
         self.log_tasks.push(self.coordinators.start()?);
         let live = self.metadata.live_config();
         let (maintenance, task) = Maintenance::start(Arc::clone(storage), Arc::clone(replicas), Arc::clone(live))?;
@@ -380,7 +381,7 @@ impl Components {
 
     /// Has the controller move the leaderships away. Returns at once if that is disabled or has happened.
     async fn hand_over(&self) -> Result<(), ErrorCode> {
-        let is_enabled = self.metadata.config().text("controlled.shutdown.enable").as_deref() != Some("false");
+        let is_enabled = self.metadata.config().controlled_shutdown_enable();
         if is_enabled { self.lifecycle.shut_down().await } else { Ok(()) }
     }
 

@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use milena_config::BrokerConfig;
 use milena_config::broker::Listener;
@@ -15,16 +14,16 @@ use milena_net::{ConnectionLimits, ListenerConfig, ListenerLimits, NetConfig, ad
 pub fn net_config(config: &BrokerConfig) -> NetConfig {
     let limit = |limit: i32| usize::try_from(limit).unwrap_or(0);
     let receive_memory = u64::try_from(config.queued_max_request_bytes()).ok();
-    let given = |key: &str| config.statics().get(key).and_then(|value| value.trim().parse::<usize>().ok());
+    let given = |value: Option<i32>| usize::try_from(value?).ok();
     let defaults = NetConfig::default();
     NetConfig {
         listeners: config.broker_listeners().map(listener_config).collect(),
-        reactors: given("num.network.threads"),
+        reactors: given(config.explicit_num_network_threads()),
         max_frame_bytes: limit(config.socket_request_max_bytes()),
-        max_idle: u64::try_from(config.connections_max_idle_ms()).ok().map(Duration::from_millis),
+        max_idle: config.connections_max_idle(),
         connections: connection_limits(config),
-        send_buffer_bytes: given("socket.send.buffer.bytes"),
-        receive_buffer_bytes: given("socket.receive.buffer.bytes"),
+        send_buffer_bytes: given(config.explicit_socket_send_buffer_bytes()),
+        receive_buffer_bytes: given(config.explicit_socket_receive_buffer_bytes()),
         backlog: u32::try_from(config.socket_listen_backlog_size()).unwrap_or(50),
         max_receive_memory_bytes: receive_memory.unwrap_or(defaults.max_receive_memory_bytes),
         inter_broker_listener: Some(config.inter_broker_listener_name().to_uppercase().into()),

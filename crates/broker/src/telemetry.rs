@@ -25,7 +25,7 @@ const CODECS: [Compression; 4] = [Compression::Zstd, Compression::Lz4, Compressi
 
 /// Whether the node serves its metrics.
 pub(crate) fn is_exported(config: &BrokerConfig) -> bool {
-    config.str("milena.metrics.listener").is_some_and(|address| !address.is_empty())
+    config.milena_metrics_listener().is_some_and(|address| !address.is_empty())
 }
 
 /// The subscriptions and the clients that use them.
@@ -44,7 +44,7 @@ impl Guarded for Telemetry {}
 
 impl Telemetry {
     pub(crate) fn new(env: &Env, metadata: Arc<MetadataCache>) -> Arc<Self> {
-        let max_bytes = metadata.config().integer("telemetry.max.bytes").expect("the key has a default") as i32;
+        let max_bytes = metadata.config().telemetry_max_bytes();
         let (thread, (subscriptions, instances, dropped)) = (env.pool("telemetry", 1), Default::default());
         let telemetry = Self { thread, env: env.clone(), metadata, max_bytes, subscriptions, instances, dropped };
         env.metrics().register(Arc::new(telemetry))

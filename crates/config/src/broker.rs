@@ -18,7 +18,7 @@ use crate::broker_key;
 use crate::definition::{self, Definition};
 use crate::error::ConfigError;
 use crate::settings::{Origin, Settings, StartError, built_in_assignor};
-use crate::value::Value;
+use crate::value::{FromValue, Value};
 
 /// Dynamic broker configuration as stored in the metadata image.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -139,13 +139,13 @@ impl BrokerConfig {
         Ok(config)
     }
 
-    /// Effective value of a known key; `Null` for one that is unset or unknown.
-    pub fn value(&self, name: &str) -> &Value {
-        self.values.get(name).unwrap_or(&Value::Null)
+    /// Effective value of a key; `Null` if it is unset. Panics for an unknown name.
+    pub(crate) fn value(&self, name: &str) -> &Value {
+        self.values.get(name).unwrap_or_else(|| panic!("no broker key {name}"))
     }
 
-    /// Kafka's text of the effective value: `None` for null, for passwords and for unknown names.
-    pub fn text(&self, name: &str) -> Option<String> {
+    /// Kafka's text of the effective value: `None` for null and for passwords.
+    pub(crate) fn text(&self, name: &str) -> Option<String> {
         self.value(name).text()
     }
 
@@ -187,7 +187,7 @@ impl BrokerConfig {
 
     /// Whether the listener of that name serves the controller quorum.
     pub fn is_controller_listener(&self, name: &str) -> bool {
-        self.list("controller.listener.names").iter().any(|n| n == name)
+        self.controller_listener_names().iter().any(|n| n == name)
     }
 
     /// The listeners for clients and brokers.
@@ -202,12 +202,19 @@ impl BrokerConfig {
 
     /// The names and protocols of the node's listeners, and of the one at which a broker reaches the controllers.
     pub fn used_listeners(&self) -> impl Iterator<Item = (&str, SecurityProtocol)> {
-        let remote =
-            self.list("controller.listener.names").first().filter(|_| !self.is_controller()).and_then(|name| {
-                let mut map = listeners::protocol_map(self).ok()?.into_iter();
-                map.find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, protocol)| (name.as_str(), protocol))
-            });
+        let remote = self.controller_listener_names().first().filter(|_| !self.is_controller()).and_then(|name| {
+            let mut map = listeners::protocol_map(self).ok()?.into_iter();
+            map.find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, protocol)| (name.as_str(), protocol))
+        });
         self.listeners.iter().map(|listener| (listener.name.as_str(), listener.protocol)).chain(remote)
+    }
+
+    /// `early.start.listeners`, or the controller listeners when it is not set.
+    pub fn early_start_listeners(&self) -> &[String] {
+        match self.value("early.start.listeners") {
+            Value::List(names) => names,
+            _ => self.controller_listener_names(),
+        }
     }
 
     /// Name of the inter-broker listener.
@@ -230,7 +237,7 @@ impl BrokerConfig {
 
     /// Whether ACLs are enforced.
     pub fn has_authorizer(&self) -> bool {
-        self.str("authorizer.class.name").is_some_and(|class| !class.is_empty())
+        self.authorizer_class_name().is_some_and(|class| !class.is_empty())
     }
 
     /// The principals in `super.users`. Semicolons separate them, because certificate subjects contain commas.
@@ -319,6 +326,9 @@ impl BrokerConfig {
     }
 
     /// Value of a listener's setting: `listener.name.{name}.{key}`, else `key` itself.
+    ///
+    /// # Panics
+    /// If `key` is no broker key.
     pub fn for_listener(&self, listener: &str, key: &str) -> Value {
         let prefixed = format!("listener.name.{}.{key}", listener.to_lowercase());
         let own = self.effective.get(&prefixed).zip(definition::broker().get(key));
@@ -348,7 +358,7 @@ impl BrokerConfig {
     }
 
     /// Entries of a LIST key; empty for null and for other types.
-    pub fn list(&self, name: &str) -> &[String] {
+    pub(crate) fn list(&self, name: &str) -> &[String] {
         match self.value(name) {
             Value::List(entries) => entries,
             _ => &[],
@@ -356,7 +366,7 @@ impl BrokerConfig {
     }
 
     /// Text of a STRING, CLASS or PASSWORD key.
-    pub fn str(&self, name: &str) -> Option<&str> {
+    pub(crate) fn str(&self, name: &str) -> Option<&str> {
         match self.value(name) {
             Value::String(text) | Value::Password(text) => Some(text),
             _ => None,
@@ -364,8 +374,13 @@ impl BrokerConfig {
     }
 
     /// Number of an INT, SHORT or LONG key.
-    pub fn integer(&self, name: &str) -> Option<i64> {
+    pub(crate) fn integer(&self, name: &str) -> Option<i64> {
         self.value(name).integer()
+    }
+
+    /// Number of an INT key, unless it is left at its default.
+    fn explicit(&self, name: &str) -> Option<i32> {
+        self.effective.contains_key(name).then(|| i32::from_value(Some(self.value(name))))
     }
 }
 

@@ -34,6 +34,11 @@ const PER_LISTENER: [&str; 2] = ["max.connection.creation.rate", "max.connection
 const NOT_APPLICABLE: [&str; 6] =
     ["follower.fetch.last.tiered.", "log.local.", "log.remote.", "remote.", "sasl.", "ssl."];
 
+/// The first of the [`UNSUPPORTED_KEYS`] that is turned on.
+pub fn unsupported_key(config: &BrokerConfig) -> Option<&'static str> {
+    UNSUPPORTED_KEYS.into_iter().find(|name| !matches!(config.text(name).as_deref(), None | Some("" | "false")))
+}
+
 impl Settings {
     /// A startup warning that lists the settings whose values have no effect.
     pub fn without_effect(&self) -> Option<Warning> {

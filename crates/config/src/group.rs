@@ -6,16 +6,6 @@ use crate::definition::{self, Definition};
 use crate::error::AlterError;
 use crate::value::Value;
 
-/// Effective value of a group key.
-///
-/// # Errors
-/// None: an override that does not parse has no effect, an unknown key is `Null`.
-pub fn value(broker: &BrokerConfig, overrides: &Overrides, name: &str) -> Value {
-    let Some(definition) = definition::group().get(name) else { return Value::Null };
-    let overridden = overrides.get(name).and_then(|text| definition.parse(text).ok());
-    overridden.unwrap_or_else(|| default_value(broker, definition))
-}
-
 /// The broker's value for a group key, or the key's own default.
 pub(crate) fn default_value(broker: &BrokerConfig, definition: &Definition) -> Value {
     match definition.broker_key.map(|key| broker.value(key)) {

@@ -9,7 +9,7 @@
 //! | [`broker`] | the node's effective configuration with typed getters and its cross-checks |
 //! | [`dynamic`] | which broker keys may change at runtime, and to which values |
 //! | [`effect`] | which settings have no effect, and which dynamic changes are rejected for that reason |
-//! | [`topic`], [`group`], [`client_metrics`], [`quota`], [`logger`] | the other resources' configurations |
+//! | [`topic`], [`group`], [`group_key`], [`client_metrics`], [`quota`], [`logger`] | the other resources' configurations |
 //! | [`alter`] | SET, DELETE, APPEND, SUBTRACT as pure functions, for the controller |
 //! | [`describe`] | DescribeConfigs entries, independent of the wire format |
 //! | [`documentation`] | one line per key, and the page `docs/configuration.md` |
@@ -26,6 +26,7 @@ pub mod effect;
 pub mod environment;
 mod error;
 pub mod group;
+pub mod group_key;
 pub mod logger;
 pub mod properties;
 pub mod providers;

@@ -142,6 +142,7 @@ topic_config! {
     compression_lz4_level: i32 = "compression.lz4.level";
     compression_zstd_level: i32 = "compression.zstd.level";
     delete_retention_ms: i64 = "delete.retention.ms";
+    errors_deadletterqueue_group_enable: bool = "errors.deadletterqueue.group.enable";
     file_delete_delay_ms: i64 = "file.delete.delay.ms";
     flush_messages: i64 = "flush.messages";
     flush_ms: i64 = "flush.ms";
@@ -164,7 +165,6 @@ topic_config! {
     segment_index_bytes: i32 = "segment.index.bytes";
     segment_jitter_ms: i64 = "segment.jitter.ms";
     segment_ms: i64 = "segment.ms";
-    unclean_leader_election_enable: bool = "unclean.leader.election.enable";
 }
 
 impl TopicConfig {
@@ -176,9 +176,9 @@ impl TopicConfig {
         Self::from_values(definition::topic().iter().map(|d| (d.name, value(d))).collect())
     }
 
-    /// Effective value of a topic key; `Null` for an unknown one.
-    pub fn value(&self, name: &str) -> &Value {
-        self.values.get(name).unwrap_or(&Value::Null)
+    /// Effective value of a topic key.
+    pub(crate) fn value(&self, name: &str) -> &Value {
+        self.values.get(name).unwrap_or_else(|| panic!("no topic key {name}"))
     }
 }
 
@@ -237,7 +237,7 @@ pub fn validate(broker: &BrokerConfig, overrides: &Overrides, existing: &Overrid
 
 fn validate_remote_storage(broker: &BrokerConfig, config: &TopicConfig) -> Result<(), AlterError> {
     let reject = |message: &str| Err(AlterError::InvalidConfig(message.to_owned()));
-    if !broker.remote_log_storage_system_enable() {
+    if broker.value("remote.log.storage.system.enable") != &Value::Boolean(true) {
         return reject(
             "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log \
              storage.",

@@ -1,6 +1,7 @@
 //! Converts between text and typed values, like Kafka's ConfigDef. Validation is in `validator`.
 
 use std::fmt;
+use std::time::Duration;
 
 use milena_types::BrokerId;
 
@@ -262,6 +263,26 @@ impl FromValue for BrokerId {
 impl FromValue for i16 {
     fn from_value(value: Option<&Value>) -> Self {
         if let Some(Value::Short(v)) = value { *v } else { 0 }
+    }
+}
+
+/// From milliseconds; `None` if they are negative.
+impl FromValue for Option<Duration> {
+    fn from_value(value: Option<&Value>) -> Self {
+        u64::try_from(value?.integer()?).ok().map(Duration::from_millis)
+    }
+}
+
+/// From milliseconds; zero if they are negative.
+impl FromValue for Duration {
+    fn from_value(value: Option<&Value>) -> Self {
+        Option::<Self>::from_value(value).unwrap_or_default()
+    }
+}
+
+impl FromValue for String {
+    fn from_value(value: Option<&Value>) -> Self {
+        value.and_then(Value::text).unwrap_or_default()
     }
 }
 

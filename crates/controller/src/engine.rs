@@ -170,10 +170,9 @@ impl Engine {
             Event::Committed(committed) => self.on_committed(*committed, effects),
             Event::LeadershipGained => {
                 assert!(self.active.is_none(), "the controller is already active");
-                let timeout_ms = u64::try_from(self.static_config.broker_session_timeout_ms()).unwrap_or(0);
+                let timeout = self.static_config.broker_session_timeout();
                 let local = (self.static_config.node_id(), self.incarnation_id);
-                let sessions =
-                    BrokerSessions::new(local, Duration::from_millis(timeout_ms), &self.committed.image, now);
+                let sessions = BrokerSessions::new(local, timeout, &self.committed.image, now);
                 let pending = Pending::new(&self.committed, &self.static_config, now);
                 self.active = Some(Active { pending, sessions, deferred: VecDeque::new() });
             }
@@ -268,9 +267,7 @@ impl Engine {
             None if self.token_check_at <= now && !image.delegation_tokens().is_empty() => {
                 let removals = tokens::remove_expired(view, self.wall_ms);
                 if removals.is_empty() {
-                    let interval =
-                        config.integer("delegation.token.expiry.check.interval.ms").map_or(0, i64::unsigned_abs);
-                    self.token_check_at = now + Duration::from_millis(interval);
+                    self.token_check_at = now + config.delegation_token_expiry_check_interval();
                 }
                 removals
             }

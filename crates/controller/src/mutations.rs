@@ -62,9 +62,9 @@ impl MutationBuckets {
         let fits = self.0.len() < MAX_BUCKETS || self.0.contains_key(&quota.account);
         let bucket = self.0.entry(if fits { quota.account } else { 0 }).or_default();
         *bucket = Bucket { used: bucket.used_at(now).into(), updated: now, rate: quota.limit };
-        let seconds =
-            config.integer("controller.quota.window.num")? * config.integer("controller.quota.window.size.seconds")?;
-        let (capacity, is_strict) = (quota.limit * seconds as f64, request.version >= first_strict_version);
+        let window = config.controller_quota_window_size() * config.controller_quota_window_num().unsigned_abs();
+        let capacity = quota.limit * window.as_secs_f64();
+        let is_strict = request.version >= first_strict_version;
         Some(MutationQuota { bucket, capacity, is_strict, throttle_ms: Cell::new(0) })
     }
 }

@@ -97,8 +97,8 @@ pub fn validate(settings: &Settings) -> Result<BrokerConfig> {
 pub fn has_other_controllers(config: &BrokerConfig) -> bool {
     !config.is_controller()
         || config.quorum_voters().len() > 1
-        || config.list("controller.quorum.bootstrap.servers").len() > 1
-        || config.text("controller.quorum.auto.join.enable").as_deref() == Some("true")
+        || config.controller_quorum_bootstrap_servers().len() > 1
+        || config.controller_quorum_auto_join_enable()
 }
 
 /// The replication factors that a node which is a cluster by itself cannot meet.

@@ -50,7 +50,7 @@ pub(crate) fn in_order(config: &BrokerConfig, directories: &mut Directories) -> 
 
 /// Such a node must not become a cluster of its own when it has lost its disk.
 fn names_several_controllers(config: &BrokerConfig) -> bool {
-    config.quorum_voters().len() > 1 || config.list("controller.quorum.bootstrap.servers").len() > 1
+    config.quorum_voters().len() > 1 || config.controller_quorum_bootstrap_servers().len() > 1
 }
 
 fn is_empty(disk: &dyn Disk, dir: &Path) -> bool {

@@ -16,7 +16,6 @@ use milena_log::LogDirectory;
 use milena_metadata::Update;
 use milena_net::BoundServer;
 use milena_quorum::{MetadataLog, MetadataLogOptions};
-use milena_replica::millis::millis;
 use milena_replica::storage::{OpenReport, Storage};
 use milena_runtime::{Env, Fatal, block_on};
 use milena_types::BrokerId;
@@ -264,7 +263,7 @@ async fn first_image(
     updates: &mut mpsc::Receiver<Update>,
     interrupt: impl Future<Output = ()>,
 ) -> Result<Update, NodeError> {
-    let timeout = millis(config.initial_broker_registration_timeout_ms());
+    let timeout = config.initial_broker_registration_timeout();
     let leader = member.quorum.leader();
     tokio::select! {
         biased;

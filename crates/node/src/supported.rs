@@ -2,7 +2,7 @@
 
 use milena_broker::listener_spec;
 use milena_config::BrokerConfig;
-use milena_config::effect::{STANDARD_AUTHORIZER, UNSUPPORTED_KEYS};
+use milena_config::effect::{STANDARD_AUTHORIZER, unsupported_key};
 use milena_net::NetError;
 use milena_security::{ListenerSpec, NodeSecurity, SecurityError};
 
@@ -14,8 +14,7 @@ use crate::error::NodeError;
 /// # Errors
 /// [`NodeError::Unsupported`], or [`NetError::Security`].
 pub fn check_supported(config: &BrokerConfig) -> Result<NodeSecurity, NodeError> {
-    let is_enabled = |name: &&str| !matches!(config.text(name).as_deref(), None | Some("" | "false"));
-    if let Some(name) = UNSUPPORTED_KEYS.into_iter().find(is_enabled) {
+    if let Some(name) = unsupported_key(config) {
         return Err(NodeError::Unsupported { name });
     }
     check_authorizer(config)?;
@@ -31,7 +30,7 @@ pub fn check_supported(config: &BrokerConfig) -> Result<NodeSecurity, NodeError>
 }
 
 fn check_authorizer(config: &BrokerConfig) -> Result<(), NodeError> {
-    match config.str("authorizer.class.name") {
+    match config.authorizer_class_name() {
         None | Some("") => Ok(()),
         Some(STANDARD_AUTHORIZER) => config
             .super_users()

@@ -16,7 +16,6 @@ use milena_runtime::{Shutdown, Task};
 use milena_types::Offset;
 use parking_lot::{Condvar, Mutex};
 
-use crate::millis::millis;
 use crate::partition::Partition;
 use crate::replicas::Replicas;
 use crate::retention;
@@ -140,7 +139,7 @@ impl Shared {
     async fn run(self: Arc<Self>, number: usize, shutdown: Shutdown) {
         let mut idle_since = None;
         while self.should_run(number) {
-            let backoff = MIN_BACKOFF.max(millis(self.config.load().log_cleaner_backoff_ms()));
+            let backoff = MIN_BACKOFF.max(self.config.load().log_cleaner_backoff());
             let now = self.storage.env().monotonic();
             if idle_since.is_some_and(|since| now.saturating_sub(since) < backoff) {
                 shutdown.sleep(POLL_INTERVAL.min(backoff)).await;

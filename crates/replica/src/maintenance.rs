@@ -8,7 +8,6 @@ use milena_log::Checkpoint;
 use milena_runtime::{Shutdown, Task};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::millis::millis;
 use crate::replicas::Replicas;
 use crate::retention;
 use crate::settings::LiveConfig;
@@ -16,11 +15,11 @@ use crate::storage::Storage;
 
 /// How often the thread checks for due tasks.
 const TICK: Duration = Duration::from_secs(1);
-/// The shortest interval between two high watermark checkpoints, ms. Without one they would keep the disk busy.
-const MIN_INTERVAL_MS: i64 = 10;
-/// Records are assumed to stay in the page cache for one to two times this long, in ms. Linux writes a page back after
+/// The shortest interval between two high watermark checkpoints. Without one they would keep the disk busy.
+const MIN_INTERVAL: Duration = Duration::from_millis(10);
+/// Records are assumed to stay in the page cache for one to two times this long. Linux writes a page back after
 /// 30 s and may then evict it.
-const RECENT_MS: i64 = 30_000;
+const RECENT_PERIOD: Duration = Duration::from_secs(30);
 
 /// Limit on the callers that share one checkpoint. Further ones wait for the next.
 const MAX_WAITING: usize = 1024;
@@ -71,9 +70,8 @@ struct Timer {
 }
 
 impl Timer {
-    /// Due `ms` milliseconds after `now`.
-    fn after(now: Duration, ms: i64) -> Self {
-        Self { due: now.saturating_add(millis(ms)) }
+    fn after(now: Duration, delay: Duration) -> Self {
+        Self { due: now.saturating_add(delay) }
     }
 
     /// The time until the timer is due.
@@ -81,11 +79,11 @@ impl Timer {
         self.due.saturating_sub(now)
     }
 
-    /// Whether the timer is due. If so, it is rescheduled `again_ms` from now.
-    fn is_due(&mut self, now: Duration, again_ms: i64) -> bool {
+    /// Whether the timer is due. If so, it is rescheduled `interval` from now.
+    fn is_due(&mut self, now: Duration, interval: Duration) -> bool {
         let due = self.left(now).is_zero();
         if due {
-            *self = Self::after(now, again_ms);
+            *self = Self::after(now, interval);
         }
         due
     }
@@ -94,11 +92,11 @@ impl Timer {
 impl Scheduler {
     fn new(storage: Arc<Storage>, replicas: Arc<Replicas>, live: LiveConfig) -> Self {
         let (config, now) = (live.load(), storage.env().monotonic());
-        let delay_ms = config.log_initial_task_delay_ms();
-        let high_watermark = Timer::after(now, config.replica_high_watermark_checkpoint_interval_ms());
-        let expiry = Timer::after(now, config.producer_id_expiration_check_interval_ms().into());
+        let delay = config.log_initial_task_delay();
+        let high_watermark = Timer::after(now, config.replica_high_watermark_checkpoint_interval());
+        let expiry = Timer::after(now, config.producer_id_expiration_check_interval());
         drop(config);
-        let [recovery_point, log_start, retention, aging] = [delay_ms; 4].map(|ms| Timer::after(now, ms));
+        let [recovery_point, log_start, retention, aging] = [delay; 4].map(|delay| Timer::after(now, delay));
         let checkpoints = [high_watermark, recovery_point, log_start];
         let tick = Timer { due: now + TICK };
         Self { storage, replicas, config: live, tick, checkpoints, expiry, retention, aging }
@@ -142,30 +140,30 @@ impl Scheduler {
         self.storage.retry_stale_checkpoints(&self.replicas);
         self.storage.mover().retry_stalled();
         self.storage.flusher().retry();
-        if self.retention.is_due(now, self.config.load().log_retention_check_interval_ms()) {
+        if self.retention.is_due(now, self.config.load().log_retention_check_interval()) {
             self.delete_old_segments();
         }
         let config = self.config.load();
         let every = [
-            (Checkpoint::HighWatermark, config.replica_high_watermark_checkpoint_interval_ms().max(MIN_INTERVAL_MS)),
-            (Checkpoint::RecoveryPoint, i64::from(config.log_flush_offset_checkpoint_interval_ms())),
-            (Checkpoint::LogStart, i64::from(config.log_flush_start_offset_checkpoint_interval_ms())),
+            (Checkpoint::HighWatermark, config.replica_high_watermark_checkpoint_interval().max(MIN_INTERVAL)),
+            (Checkpoint::RecoveryPoint, config.log_flush_offset_checkpoint_interval()),
+            (Checkpoint::LogStart, config.log_flush_start_offset_checkpoint_interval()),
         ];
-        let expiry_ms = config.producer_id_expiration_check_interval_ms();
+        let expiry_interval = config.producer_id_expiration_check_interval();
         drop(config);
-        for (at, (which, interval_ms)) in every.into_iter().enumerate() {
-            if self.checkpoints[at].is_due(now, interval_ms) {
+        for (at, (which, interval)) in every.into_iter().enumerate() {
+            if self.checkpoints[at].is_due(now, interval) {
                 self.checkpoint(which);
                 if which == Checkpoint::RecoveryPoint {
                     self.storage.forget_deleted(&self.replicas);
                 }
             }
         }
-        if self.expiry.is_due(now, expiry_ms.into()) {
+        if self.expiry.is_due(now, expiry_interval) {
             let now_ms = self.storage.env().now_ms();
             self.replicas.topics().partitions().for_each(|partition| partition.log().expire_producers(now_ms));
         }
-        if self.aging.is_due(now, RECENT_MS) {
+        if self.aging.is_due(now, RECENT_PERIOD) {
             self.replicas.topics().partitions().for_each(|partition| partition.age_recent());
         }
     }

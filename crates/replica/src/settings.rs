@@ -9,8 +9,6 @@ use milena_log::LogConfig;
 use milena_metadata::Image;
 use milena_records::{Compression, TimestampType};
 
-/// Whether the records of every produced batch are validated.
-const PRODUCE_VALIDATION: &str = "milena.produce.validation";
 /// Limit on the decompressed size of a batch, unless `max.message.bytes` is larger.
 pub const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
 
@@ -123,7 +121,7 @@ fn record_rules(broker: &BrokerConfig, config: &TopicConfig) -> RecordRules {
         level,
         max_batch_bytes: usize::try_from(config.max_message_bytes).unwrap_or(0),
         max_record_bytes: config.max_decompressed_message_bytes,
-        trust_headers: broker.value(PRODUCE_VALIDATION).text().as_deref() == Some("headers"),
+        trust_headers: broker.milena_produce_validation() == Some("headers"),
     }
 }
 

@@ -5,54 +5,54 @@ use std::borrow::Cow;
 use milena_config::BrokerConfig;
 use milena_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 
-/// An internal topic: the broker config keys that set its size, and its topic configs.
+/// An internal topic: the getters of its size, and its topic configs.
 struct Internal {
     name: &'static str,
-    partitions: &'static str,
-    replication_factor: &'static str,
+    partitions: fn(&BrokerConfig) -> i32,
+    replication_factor: fn(&BrokerConfig) -> i16,
     configs: &'static [(&'static str, Value)],
 }
 
 /// Value of an internal topic's configuration.
 enum Value {
     Is(&'static str),
-    /// The value of this broker config key.
-    Of(&'static str),
+    /// The value of a broker config.
+    Of(fn(&BrokerConfig) -> i32),
 }
 
 /// The coordinators' topics, with their configurations in the order of Kafka's records.
 const INTERNAL: [Internal; 3] = [
     Internal {
         name: "__consumer_offsets",
-        partitions: "offsets.topic.num.partitions",
-        replication_factor: "offsets.topic.replication.factor",
+        partitions: BrokerConfig::offsets_topic_num_partitions,
+        replication_factor: BrokerConfig::offsets_topic_replication_factor,
         configs: &[
             ("compression.type", Value::Is("producer")),
             ("cleanup.policy", Value::Is("compact")),
-            ("segment.bytes", Value::Of("offsets.topic.segment.bytes")),
+            ("segment.bytes", Value::Of(BrokerConfig::offsets_topic_segment_bytes)),
         ],
     },
     Internal {
         name: "__transaction_state",
-        partitions: "transaction.state.log.num.partitions",
-        replication_factor: "transaction.state.log.replication.factor",
+        partitions: BrokerConfig::transaction_state_log_num_partitions,
+        replication_factor: BrokerConfig::transaction_state_log_replication_factor,
         configs: &[
             ("compression.type", Value::Is("uncompressed")),
             ("cleanup.policy", Value::Is("compact")),
-            ("min.insync.replicas", Value::Of("transaction.state.log.min.isr")),
-            ("segment.bytes", Value::Of("transaction.state.log.segment.bytes")),
+            ("min.insync.replicas", Value::Of(BrokerConfig::transaction_state_log_min_isr)),
+            ("segment.bytes", Value::Of(BrokerConfig::transaction_state_log_segment_bytes)),
             ("unclean.leader.election.enable", Value::Is("false")),
         ],
     },
     Internal {
         name: "__share_group_state",
-        partitions: "share.coordinator.state.topic.num.partitions",
-        replication_factor: "share.coordinator.state.topic.replication.factor",
+        partitions: BrokerConfig::share_coordinator_state_topic_num_partitions,
+        replication_factor: BrokerConfig::share_coordinator_state_topic_replication_factor,
         configs: &[
             ("compression.type", Value::Is("producer")),
             ("cleanup.policy", Value::Is("delete")),
-            ("min.insync.replicas", Value::Of("share.coordinator.state.topic.min.isr")),
-            ("segment.bytes", Value::Of("share.coordinator.state.topic.segment.bytes")),
+            ("min.insync.replicas", Value::Of(|it| it.share_coordinator_state_topic_min_isr().into())),
+            ("segment.bytes", Value::Of(BrokerConfig::share_coordinator_state_topic_segment_bytes)),
             ("retention.ms", Value::Is("-1")),
         ],
     },
@@ -61,19 +61,17 @@ const INTERNAL: [Internal; 3] = [
 /// The request for an internal topic; `None` for any other name.
 pub(super) fn topic(name: &str, broker: &BrokerConfig) -> Option<CreatableTopic<'static>> {
     let internal = INTERNAL.iter().find(|topic| topic.name == name)?;
-    // These keys are integers with defaults. The fallback 0 would be rejected like any value below 1.
-    let number = |key: &str| broker.integer(key).unwrap_or(0);
     let config = |(name, value): &(&'static str, Value)| CreatableTopicConfig {
         name: Cow::Borrowed(*name),
         value: Some(match value {
             Value::Is(text) => Cow::Borrowed(*text),
-            Value::Of(key) => Cow::Owned(number(key).to_string()),
+            Value::Of(get) => Cow::Owned(get(broker).to_string()),
         }),
     };
     Some(CreatableTopic {
         name: Cow::Borrowed(internal.name),
-        num_partitions: i32::try_from(number(internal.partitions)).unwrap_or(i32::MAX),
-        replication_factor: i16::try_from(number(internal.replication_factor)).unwrap_or(i16::MAX),
+        num_partitions: (internal.partitions)(broker),
+        replication_factor: (internal.replication_factor)(broker),
         assignments: Vec::new(),
         configs: internal.configs.iter().map(config).collect(),
     })

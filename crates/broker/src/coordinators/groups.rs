@@ -4,9 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use milena_config::BrokerConfig;
 use milena_config::effect::IN_MEMORY_DESCRIPTIONS;
-use milena_config::value::Value;
-use milena_config::{BrokerConfig, Overrides, group};
+use milena_config::group_key::GroupKey;
 use milena_coordinator::group::{GroupSettings, Groups, Metadata, Migration, Request, TopicInfo};
 use milena_coordinator::share::ShareKey;
 use milena_metadata::{ConfigResource, Image, Partition, Topic};
@@ -39,6 +39,9 @@ impl CoordinatorEngine for Groups {
             offsets_retention_ms: i64::from(config.offsets_retention_minutes()) * 60_000,
             offsets_retention_check_interval_ms: config.offsets_retention_check_interval_ms(),
             consumer_max_size: limit(config.group_consumer_max_size()),
+            share_max_size: limit(config.group_share_max_size()),
+            streams_max_size: limit(config.group_streams_max_size()),
+            share_retry_interval_ms: config.group_share_initialize_retry_interval_ms().into(),
             migration: migration(&config),
             metadata: Arc::new(Cluster { image, config, version }),
         }
@@ -90,11 +93,7 @@ impl Coordinators {
         };
         let metadata = &self.shared.metadata;
         metadata.image().features().level(feature) >= 1
-            && metadata
-                .config()
-                .list("group.coordinator.rebalance.protocols")
-                .iter()
-                .any(|it| it.eq_ignore_ascii_case(name))
+            && metadata.config().group_coordinator_rebalance_protocols().iter().any(|it| it.eq_ignore_ascii_case(name))
     }
 }
 
@@ -122,7 +121,7 @@ pub(super) fn perform(persister: Arc<Persister>) -> Perform<Groups> {
 
 /// The directions in which non-empty groups may migrate between protocols.
 fn migration(config: &BrokerConfig) -> Migration {
-    let policy = config.str("group.consumer.migration.policy").unwrap_or_default();
+    let policy = config.group_consumer_migration_policy().unwrap_or_default();
     let is = |name: &str| policy.eq_ignore_ascii_case(name);
     Migration { upgrades: is("upgrade") || is("bidirectional"), downgrades: is("downgrade") || is("bidirectional") }
 }
@@ -164,35 +163,30 @@ impl Metadata for Cluster {
     }
 
     fn regex_refresh_interval_ms(&self) -> Option<i64> {
-        self.config.integer("group.consumer.regex.refresh.interval.ms").filter(|_| self.config.has_authorizer())
+        self.config.has_authorizer().then(|| self.config.group_consumer_regex_refresh_interval_ms().into())
     }
 
     fn assignors(&self) -> Vec<String> {
         self.config.consumer_assignors()
     }
 
-    fn group_config(&self, id: &str, name: &str) -> i64 {
-        self.group_value(id, name).integer().unwrap_or(0)
+    fn group_config(&self, id: &str, key: GroupKey<i64>) -> i64 {
+        self.group_value(id, key)
     }
 
-    fn group_config_text(&self, id: &str, name: &str) -> String {
-        self.group_value(id, name).text().unwrap_or_default()
-    }
-
-    fn broker_config(&self, name: &str) -> i64 {
-        self.config.integer(name).unwrap_or(0)
+    fn group_config_text(&self, id: &str, key: GroupKey<String>) -> String {
+        self.group_value(id, key)
     }
 
     fn stores_topology_descriptions(&self) -> bool {
-        self.config.str("group.streams.topology.description.plugin.class") == Some(IN_MEMORY_DESCRIPTIONS)
+        self.config.group_streams_topology_description_plugin_class() == Some(IN_MEMORY_DESCRIPTIONS)
     }
 }
 
 impl Cluster {
-    fn group_value(&self, id: &str, name: &str) -> Value {
-        static NONE: Overrides = Overrides::new();
+    fn group_value<T>(&self, id: &str, key: GroupKey<T>) -> T {
         let overrides = self.image.configs().get(&ConfigResource::group(id));
-        group::value(&self.config, overrides.map_or(&NONE, |overrides| &**overrides), name)
+        key.get(&self.config, overrides.map(|overrides| &**overrides))
     }
 }
 

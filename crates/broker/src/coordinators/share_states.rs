@@ -10,11 +10,6 @@ use super::Shared;
 use super::coordinator::{CommitTimeout, CoordinatorEngine};
 use super::shard::Shard;
 
-/// The value of an INT key that has a default.
-fn int(config: &BrokerConfig, name: &str) -> i32 {
-    config.integer(name).and_then(|value| value.try_into().ok()).expect("the key is an INT with a default")
-}
-
 impl CoordinatorEngine for ShareStates {
     const TOPIC: &'static str = "__share_group_state";
 
@@ -25,9 +20,9 @@ impl CoordinatorEngine for ShareStates {
     fn settings(Shared { metadata, .. }: &Shared) -> StateSettings {
         let (config, image) = (metadata.config(), metadata.image());
         StateSettings {
-            updates_per_snapshot: int(&config, "share.coordinator.snapshot.update.records.per.snapshot").into(),
-            cold_snapshot_interval_ms: int(&config, "share.coordinator.cold.partition.snapshot.interval.ms").into(),
-            prune_interval_ms: int(&config, "share.coordinator.state.topic.prune.interval.ms").into(),
+            updates_per_snapshot: config.share_coordinator_snapshot_update_records_per_snapshot().into(),
+            cold_snapshot_interval_ms: config.share_coordinator_cold_partition_snapshot_interval_ms().into(),
+            prune_interval_ms: config.share_coordinator_state_topic_prune_interval_ms().into(),
             exists: Box::new(move |id, index| {
                 image.topics().get_by_id(id).is_some_and(|it| it.partition(index).is_some())
             }),
@@ -35,19 +30,16 @@ impl CoordinatorEngine for ShareStates {
     }
 
     fn compression(config: &BrokerConfig) -> Compression {
-        let id = i16::try_from(int(config, "share.coordinator.state.topic.compression.codec")).ok();
+        let id = i16::try_from(config.share_coordinator_state_topic_compression_codec()).ok();
         id.and_then(Compression::from_id).unwrap_or(Compression::None)
     }
 
     fn load_buffer_bytes(config: &BrokerConfig) -> i32 {
-        int(config, "share.coordinator.load.buffer.size")
+        config.share_coordinator_load_buffer_size()
     }
 
     fn commit_timeout(&self, _: &StateRequest<'_>, config: &BrokerConfig) -> CommitTimeout {
-        CommitTimeout {
-            ms: int(config, "share.coordinator.write.timeout.ms"),
-            error: ErrorCode::COORDINATOR_NOT_AVAILABLE,
-        }
+        CommitTimeout { ms: config.share_coordinator_write_timeout_ms(), error: ErrorCode::COORDINATOR_NOT_AVAILABLE }
     }
 
     fn summary(&self) -> String {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use milena_config::BrokerConfig;
 use milena_coordinator::transaction::{Effect, Request, TransactionSettings, Transactions};
@@ -32,7 +33,7 @@ impl CoordinatorEngine for Transactions {
             timeouts_interval_ms: config.transaction_abort_timed_out_cleanup_interval_ms(),
             id_expiration_ms: config.transactional_id_expiration_ms(),
             expiry_interval_ms: config.transaction_remove_expired_cleanup_interval_ms(),
-            busy_wait_ms: busy_wait_ms(&config),
+            busy_wait_ms: busy_wait(&config).as_millis() as i64,
         }
     }
 
@@ -58,10 +59,9 @@ impl CoordinatorEngine for Transactions {
     }
 }
 
-/// For how long adding a partition may wait for a busy transactional id, in ms.
-pub(super) fn busy_wait_ms(config: &BrokerConfig) -> i64 {
-    let max_ms = config.integer("add.partitions.to.txn.retry.backoff.max.ms").unwrap_or(0);
-    max_ms.min(config.request_timeout_ms().into())
+/// For how long adding a partition may wait for a busy transactional id.
+pub(super) fn busy_wait(config: &BrokerConfig) -> Duration {
+    config.add_partitions_to_txn_retry_backoff_max().min(config.request_timeout())
 }
 
 /// The transactional ids whose abort needs a new producer id.

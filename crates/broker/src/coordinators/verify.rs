@@ -9,11 +9,10 @@ use std::time::Duration;
 
 use milena_coordinator::transaction::{Producer, Reply, Request};
 use milena_protocol::{ErrorCode, Str};
-use milena_replica::millis::millis;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::transactions::busy_wait_ms;
+use super::transactions::busy_wait;
 use super::{CoordinatorResponse, Coordinators};
 pub(super) use remote::RemoteVerification;
 
@@ -95,8 +94,7 @@ impl Coordinators {
     /// coordinators wait for the previous transaction themselves, but Kafka's fail at once.
     fn retry_backoff(&self, waited: Duration) -> Option<Duration> {
         let config = self.shared.metadata.config();
-        let backoff_ms = config.integer("add.partitions.to.txn.retry.backoff.ms")?;
-        (waited < millis(busy_wait_ms(&config))).then(|| millis(backoff_ms))
+        (waited < busy_wait(&config)).then(|| config.add_partitions_to_txn_retry_backoff())
     }
 
     fn request_verification(

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use milena_metadata::Endpoint;
 use milena_protocol::{ErrorCode, Request};
-use milena_replica::millis::millis;
 use milena_rpc::{Peer, Response, RpcError};
 use milena_runtime::Env;
 use milena_types::BrokerId;
@@ -142,7 +141,7 @@ pub(crate) struct BrokerLink {
 impl BrokerLink {
     fn new(env: &Env, metadata: Arc<MetadataCache>, broker: BrokerId, purpose: &str) -> Self {
         let client_id = format!("broker-{}-{purpose}", metadata.node.id);
-        let timeout = millis(metadata.config().request_timeout_ms());
+        let timeout = metadata.config().request_timeout();
         let peer = Peer::new(env.broker_connector(Default::default()), client_id, timeout);
         let mut liveness = tokio::time::interval(LIVENESS_INTERVAL);
         liveness.set_missed_tick_behavior(MissedTickBehavior::Delay);

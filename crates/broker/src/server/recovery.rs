@@ -40,7 +40,7 @@ pub(super) fn open_logs(
     let (image, node_id) = (Arc::clone(&metadata.image()), metadata.node.id);
     let config = Arc::new(with_dynamic(&metadata.config(), &image, node_id));
     metadata.live_config().store(Arc::clone(&config));
-    storage.cordon(config.list("cordoned.log.dirs"));
+    storage.cordon(config.cordoned_log_dirs());
     let (mut assigned, mut remote) = (Vec::new(), Vec::new());
     for topic in image.topics().iter() {
         let identity = Arc::new(TopicIdentity { name: topic.name.to_string(), id: topic.id });

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use milena_config::value::Value;
-use milena_config::{Overrides, group};
+use milena_config::group_key::{self, GroupKey};
+use milena_config::{BrokerConfig, Overrides};
 use milena_coordinator::share::DeliveryRules;
 use milena_metadata::ConfigResource;
 use milena_replica::partition::Isolation;
@@ -37,6 +37,18 @@ pub(crate) struct ShareGroupConfig {
     pub isolation: Isolation,
 }
 
+/// A snapshot of a group's effective configs.
+pub(super) struct GroupValues {
+    broker: Arc<BrokerConfig>,
+    overrides: Option<Arc<Overrides>>,
+}
+
+impl GroupValues {
+    pub(super) fn get<T>(&self, key: GroupKey<T>) -> T {
+        key.get(&self.broker, self.overrides.as_deref())
+    }
+}
+
 impl ShareContext {
     /// The monotonic clock of acquisition locks, in ms.
     pub(super) fn ticks_ms(&self) -> i64 {
@@ -53,26 +65,22 @@ impl ShareContext {
         is_due
     }
 
-    /// Returns a function that looks up the effective configs of a group.
-    pub(super) fn group_values(&self, id: &str) -> impl Fn(&str) -> Value + use<> {
+    pub(super) fn group_values(&self, id: &str) -> GroupValues {
         let overrides = self.metadata.image().configs().get(&ConfigResource::group(id)).cloned();
-        let config = Arc::clone(&self.metadata.config());
-        move |name| group::value(&config, overrides.as_deref().unwrap_or(&Overrides::new()), name)
+        GroupValues { broker: Arc::clone(&self.metadata.config()), overrides }
     }
 
     pub(crate) fn group_config(&self, id: &str) -> ShareGroupConfig {
-        let value = self.group_values(id);
-        let number = |name| value(name).integer().expect("the key is an INT with a default");
-        let is = |name, expected: &str| matches!(value(name), Value::String(text) if text == expected);
+        let group = self.group_values(id);
         let rules = DeliveryRules {
-            delivery_limit: number("share.delivery.count.limit").try_into().unwrap_or(i16::MAX),
-            max_in_flight: number("share.partition.max.record.locks"),
-            lock_duration_ms: number("share.record.lock.duration.ms").try_into().unwrap_or(i32::MAX),
-            may_renew: value("share.renew.acknowledge.enable") == Value::Boolean(true),
-            has_dead_letter_queue: !is("errors.deadletterqueue.topic.name", "")
+            delivery_limit: group.get(group_key::SHARE_DELIVERY_COUNT_LIMIT).try_into().unwrap_or(i16::MAX),
+            max_in_flight: group.get(group_key::SHARE_PARTITION_MAX_RECORD_LOCKS),
+            lock_duration_ms: group.get(group_key::SHARE_RECORD_LOCK_DURATION_MS),
+            may_renew: group.get(group_key::SHARE_RENEW_ACKNOWLEDGE_ENABLE),
+            has_dead_letter_queue: !group.get(group_key::ERRORS_DEADLETTERQUEUE_TOPIC_NAME).is_empty()
                 && self.coordinators.share_version() >= DEAD_LETTER_VERSION,
         };
-        let is_committed = is("share.isolation.level", "read_committed");
+        let is_committed = group.get(group_key::SHARE_ISOLATION_LEVEL) == "read_committed";
         ShareGroupConfig { rules, isolation: if is_committed { Isolation::Committed } else { Isolation::Uncommitted } }
     }
 }

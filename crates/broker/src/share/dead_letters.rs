@@ -5,8 +5,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_config::value::Value;
-use milena_config::{Overrides, TopicConfig};
+use milena_config::{Overrides, TopicConfig, group_key};
 use milena_coordinator::share::{DeadLetter, ShareError, SharePartition};
 use milena_io::FileExt;
 use milena_metadata::ConfigResource;
@@ -67,10 +66,12 @@ fn misconfigured(message: String) -> ShareError {
 
 /// Writes one batch, and returns how many of the letters it had.
 async fn write(share: &Arc<HostedShare>, letters: &[DeadLetter]) -> Result<usize, ShareError> {
-    let (context, group) = (&share.context, share.context.group_values(&share.key.group));
-    let (broker, image) = (Arc::clone(&context.metadata.config()), Arc::clone(&context.metadata.image()));
-    let name = group("errors.deadletterqueue.topic.name").text().unwrap_or_default();
-    let prefix = broker.str("errors.deadletterqueue.topic.name.prefix").unwrap_or_default();
+    let context = &share.context;
+    let group = context.group_values(&share.key.group);
+    let broker = Arc::clone(&context.metadata.config());
+    let image = Arc::clone(&context.metadata.image());
+    let name = group.get(group_key::ERRORS_DEADLETTERQUEUE_TOPIC_NAME);
+    let prefix = broker.errors_deadletterqueue_topic_name_prefix().unwrap_or_default();
     if !name.starts_with(prefix) || name.starts_with("__") {
         return Err(misconfigured(format!("the topic name {name:?} must begin with {prefix:?}, and not with \"__\"")));
     }
@@ -80,7 +81,7 @@ async fn write(share: &Arc<HostedShare>, letters: &[DeadLetter]) -> Result<usize
     };
     let overrides = image.configs().get(&ConfigResource::topic(&name));
     let config = TopicConfig::new(&broker, overrides.map_or(&Overrides::new(), |overrides| &**overrides));
-    if *config.value(ENABLE_KEY) != Value::Boolean(true) {
+    if !config.errors_deadletterqueue_group_enable {
         return Err(misconfigured(format!("the topic {name:?} needs {ENABLE_KEY}=true")));
     }
     let index = share.key.partition % topic.partitions.len().max(1) as i32;
@@ -89,9 +90,9 @@ async fn write(share: &Arc<HostedShare>, letters: &[DeadLetter]) -> Result<usize
         share: Arc::clone(share),
         letters: letters.to_vec(),
         builder: BatchBuilder::new(),
-        max_bytes: config.value("max.message.bytes").integer().map_or(MAX_BATCH_BYTES, |bytes| bytes as usize),
+        max_bytes: config.max_message_bytes as usize,
     };
-    let copies = group("errors.deadletterqueue.copy.record.enable") == Value::Boolean(true);
+    let copies = group.get(group_key::ERRORS_DEADLETTERQUEUE_COPY_RECORD_ENABLE);
     // The pool ends with the broker. The error is retriable, so the letters stay for the next leader.
     let builder = context.readers.call(move || batch.fill(copies)).await.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
     let (count, batch) = (builder.count() as usize, builder.build().map_err(|_| ErrorCode::MESSAGE_TOO_LARGE)?);
@@ -103,7 +104,7 @@ async fn write(share: &Arc<HostedShare>, letters: &[DeadLetter]) -> Result<usize
 
 async fn create_topic(context: &ShareContext, name: &str) -> Result<(), ShareError> {
     const KEY: &str = "errors.deadletterqueue.auto.create.topics.enable";
-    if *context.metadata.config().value(KEY) != Value::Boolean(true) {
+    if !context.metadata.config().errors_deadletterqueue_auto_create_topics_enable() {
         return Err(misconfigured(format!("the topic {name:?} does not exist; create it, or set {KEY}=true")));
     }
     let configs = [(ENABLE_KEY, "true"), ("message.timestamp.type", "CreateTime")];

@@ -156,10 +156,10 @@ impl ShareSessions {
     ) -> Result<Arc<SessionMember>, ErrorCode> {
         let mut cache = self.cache.lock();
         let (sessions, free) = (cache.by_connection.len() as i64, MAX_SESSION_PARTITIONS - cache.partitions);
-        let max_sessions = || self.context.metadata.config().integer("group.share.max.share.sessions");
+        let max_sessions = || i64::from(self.context.metadata.config().group_share_max_share_sessions());
         let none = BTreeSet::new();
         let kept = match (cache.session(request), request.epoch) {
-            (None, INITIAL_EPOCH) if Some(sessions) >= max_sessions() => {
+            (None, INITIAL_EPOCH) if sessions >= max_sessions() => {
                 return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
             }
             (_, INITIAL_EPOCH) => &none,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use milena_config::group_key::SHARE_AUTO_OFFSET_RESET;
 use milena_config::validator::offset_reset_duration_ms;
 use milena_coordinator::share::{ShareError, SharePartition, ShareState, StateOperation};
 use milena_protocol::ErrorCode;
@@ -99,7 +100,7 @@ async fn load(share: &HostedShare) -> Result<SharePartition, ShareError> {
 
 /// Applies `share.auto.offset.reset`.
 async fn initial_offset(HostedShare { key, partition, context, .. }: &HostedShare) -> Result<Offset, ShareError> {
-    let strategy = context.group_values(&key.group)("share.auto.offset.reset").text().unwrap_or_default();
+    let strategy = context.group_values(&key.group).get(SHARE_AUTO_OFFSET_RESET);
     let latest = partition.high_watermark();
     let Some(age_ms) = offset_reset_duration_ms(&strategy) else {
         return Ok(if strategy == "earliest" { partition.log_start_offset() } else { latest });

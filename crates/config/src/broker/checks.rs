@@ -189,7 +189,7 @@ fn log_times(config: &BrokerConfig) -> Result<(), ConfigError> {
         "log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread.".to_owned()
     })?;
     require(
-        config.replica_fetch_wait_max_ms() <= config.replica_socket_timeout_ms(),
+        config.integer("replica.fetch.wait.max.ms") <= config.integer("replica.socket.timeout.ms"),
         "replica.fetch.wait.max.ms",
         || {
             "replica.socket.timeout.ms should always be at least replica.fetch.wait.max.ms to prevent unnecessary \

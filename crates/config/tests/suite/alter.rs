@@ -5,7 +5,9 @@ use std::path::Path;
 
 use milena_config::alter::{self, Edit, Operation, Resource};
 use milena_config::broker::DynamicConfig;
-use milena_config::{AlterError, BrokerConfig, Overrides, Settings, client_metrics, dynamic, effect, group, topic};
+use milena_config::{
+    AlterError, BrokerConfig, Overrides, Settings, TopicConfig, client_metrics, dynamic, effect, group, topic,
+};
 
 const STATICS: &str = "process.roles=broker,controller
 node.id=1
@@ -115,7 +117,8 @@ fn dynamic_values_are_resolved_without_revealing_text() {
     assert!(node.alter_broker("config.providers=f;config.providers.f.class=Vault").is_err());
     node.alter_broker(&format!("config.providers=f;config.providers.f.class={class};{retention}")).unwrap();
     node.alter_broker(&format!("log.cleanup.policy={}", reference("policy"))).unwrap();
-    assert_eq!((node.config.log_retention_ms(), &*node.config.list("log.cleanup.policy")[0]), (77, "compact"));
+    assert_eq!(node.config.log_retention_ms(), 77);
+    assert!(TopicConfig::new(&node.config, &Overrides::new()).cleanup_policy.compact);
     assert_eq!(node.config.dynamic().broker["log.retention.ms"], reference("ms"));
 
     let secret = reference("password");

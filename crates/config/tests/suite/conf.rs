@@ -105,13 +105,14 @@ fn dynamic_values_win_over_static_ones_and_invalid_ones_are_ignored() {
     settings.override_flag("message.max.bytes=2000").unwrap();
     settings.override_flag("log.retention.hours=1").unwrap();
     let config = BrokerConfig::load(&settings).unwrap();
-    assert_eq!((config.message_max_bytes(), config.log_retention_ms()), (2000, 3_600_000));
+    let max_message_bytes = |config: &BrokerConfig| TopicConfig::new(config, &Default::default()).max_message_bytes;
+    assert_eq!((max_message_bytes(&config), config.log_retention_ms()), (2000, 3_600_000));
     let dynamic = DynamicConfig {
         default: overrides(&[("message.max.bytes", "3000"), ("log.retention.ms", "5")]),
         broker: overrides(&[("message.max.bytes", "4000"), ("num.io.threads", "none")]),
     };
     let (config, ignored) = config.with_dynamic(dynamic);
-    assert_eq!((config.message_max_bytes(), config.log_retention_ms(), config.num_io_threads()), (4000, 5, 8));
+    assert_eq!((max_message_bytes(&config), config.log_retention_ms(), config.num_io_threads()), (4000, 5, 8));
     assert_eq!(ignored.len(), 1);
     let topic = TopicConfig::new(&config, &overrides(&[("max.message.bytes", "1"), ("segment.bytes", "x")]));
     assert_eq!((topic.max_message_bytes, topic.retention_ms, topic.segment_bytes), (1, 5, 1 << 30));

@@ -61,7 +61,7 @@ fn references_are_resolved_in_files_variables_and_flags() {
     settings.environment([("KAFKA_LOG_DIRS".to_owned(), format!("/{reference}"))]);
     settings.listen_flag(&format!("{reference}:1")).unwrap();
     let config = BrokerConfig::load(&settings).unwrap();
-    assert_eq!((config.str("broker.rack"), &config.log_dirs()[0][1..]), (Some(value), value));
+    assert_eq!((config.broker_rack(), &config.log_dirs()[0][1..]), (Some(value), value));
     assert_eq!(config.advertised_listeners()[0].host, value);
     assert_eq!(warnings(settings), [""; 0]);
 }
@@ -118,7 +118,7 @@ fn a_log_directory_under_kafkas_reading_of_its_name_is_found() {
     let lines = format!("log.dirs=/other, {meant}\nmetadata.log.dir={meant}\ncordoned.log.dirs={meant}\nbroker.rack=é");
     let used = || {
         let config = BrokerConfig::load(&settings(&lines)).unwrap();
-        assert_eq!((config.metadata_log_dir(), config.str("broker.rack")), (&*config.log_dirs()[1], Some("é")));
+        assert_eq!((config.metadata_log_dir(), config.broker_rack()), (&*config.log_dirs()[1], Some("é")));
         config.log_dirs()[1].clone()
     };
     assert_eq!(used(), meant);

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use milena_config::BrokerConfig;
-use milena_config::value::Value;
 use milena_metadata::{Delta, Image, PartitionId, PartitionSet};
 
 use super::change::{Election, PartitionChangeBuilder};
@@ -25,12 +24,10 @@ struct Timer {
 
 impl PeriodicElections {
     pub(crate) fn new(config: &BrokerConfig, image: &Image, now: Duration) -> Self {
-        let number = |key| config.integer(key).map_or(0, i64::unsigned_abs);
         let timer = |election, interval| Timer { election, interval, due_at: None, resume_at: PartitionId::default() };
-        let rebalances = *config.value("auto.leader.rebalance.enable") == Value::Boolean(true);
-        let unclean = timer(Election::Online, Duration::from_millis(number("unclean.leader.election.interval.ms")));
-        let preferred =
-            timer(Election::Preferred, Duration::from_secs(number("leader.imbalance.check.interval.seconds")));
+        let rebalances = config.auto_leader_rebalance_enable();
+        let unclean = timer(Election::Online, config.unclean_leader_election_interval());
+        let preferred = timer(Election::Preferred, config.leader_imbalance_check_interval());
         let mut elections = Self([unclean].into_iter().chain(rebalances.then_some(preferred)).collect());
         elections.0.iter_mut().for_each(|timer| timer.watch(image, now));
         elections

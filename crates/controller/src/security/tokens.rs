@@ -15,8 +15,6 @@ use crate::guarded::{GuardedRecords, GuardedView, KnownToken};
 use crate::request::principal_text;
 use crate::view::{Records, View};
 
-const MAX_LIFETIME: &str = "delegation.token.max.lifetime.ms";
-const RENEWAL_PERIOD: &str = "delegation.token.expiry.time.ms";
 /// Limit on all principals of a token together. It is that of one string in a record.
 const MAX_PRINCIPAL_BYTES: usize = i16::MAX as usize;
 /// Limit on the removals of one step, so that requests are served in between.
@@ -39,8 +37,8 @@ impl<'a> Tokens<'a> {
         let name = request.owner_principal_name.as_deref().filter(|name| !name.is_empty());
         let owner = request.owner_principal_type.as_deref().zip(name).unwrap_or(sender);
         let mut response = DelegationToken::empty_response(version, owner, sender);
-        let max_timestamp = self.after(request.max_lifetime_ms, MAX_LIFETIME);
-        let expiration_timestamp = self.after(0, RENEWAL_PERIOD).min(max_timestamp);
+        let max_timestamp = self.after(request.max_lifetime_ms, self.view.config.delegation_token_max_lifetime_ms());
+        let expiration_timestamp = self.after(0, self.view.config.delegation_token_expiry_time_ms()).min(max_timestamp);
         let token = DelegationToken {
             owner: principal_text(owner),
             requester: principal_text(sender),
@@ -73,7 +71,7 @@ impl<'a> Tokens<'a> {
     ) -> Result<(GuardedRecords, RenewDelegationTokenResponse), ErrorCode> {
         let (token, mut records) = (self.view.token(&self.secret()?, &request.hmac)?, GuardedRecords::default());
         self.check_unexpired(token)?;
-        let at_ms = self.after(request.renew_period_ms, RENEWAL_PERIOD);
+        let at_ms = self.after(request.renew_period_ms, self.view.config.delegation_token_expiry_time_ms());
         let expiry_timestamp_ms = records.set_token_expiry(self.view.renewable(token)?, at_ms);
         Ok((records, RenewDelegationTokenResponse { expiry_timestamp_ms, ..Default::default() }))
     }
@@ -95,16 +93,15 @@ impl<'a> Tokens<'a> {
     }
 
     fn secret(&self) -> Result<TokenSecret, ErrorCode> {
-        let secret = TokenSecret::new(self.view.config.str(TokenSecret::SETTING));
+        let secret = TokenSecret::new(self.view.config.delegation_token_secret_key());
         let secret = secret.ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)?;
         let is_supported = self.view.features().metadata_version().supports_delegation_tokens();
         is_supported.then_some(secret).ok_or(ErrorCode::UNSUPPORTED_VERSION)
     }
 
-    /// The time after a period. The setting `limit` caps it, and replaces one that is not positive.
-    fn after(&self, period_ms: i64, limit: &str) -> i64 {
-        let limit = self.view.config.integer(limit).expect("the setting has a default");
-        self.now_ms.saturating_add(if period_ms > 0 { period_ms.min(limit) } else { limit })
+    /// The time after a period. `limit_ms` caps it, and replaces one that is not positive.
+    fn after(&self, period_ms: i64, limit_ms: i64) -> i64 {
+        self.now_ms.saturating_add(if period_ms > 0 { period_ms.min(limit_ms) } else { limit_ms })
     }
 
     fn check_unexpired(&self, token: KnownToken<'_>) -> Result<(), ErrorCode> {
@@ -132,9 +129,9 @@ mod tests {
 
     #[test]
     fn a_token_lives_within_the_limits_and_is_then_removed() {
-        let settings = format!("{}=k\n{RENEWAL_PERIOD}=100\n{MAX_LIFETIME}=700", TokenSecret::SETTING);
-        let (mut node, mut rng) =
-            (TestNode { config: config(&settings), ..TestNode::new() }, milena_io::SimRng::new(1));
+        let settings =
+            "delegation.token.secret.key=k\ndelegation.token.expiry.time.ms=100\ndelegation.token.max.lifetime.ms=700";
+        let (mut node, mut rng) = (TestNode { config: config(settings), ..TestNode::new() }, milena_io::SimRng::new(1));
         let mut create = |max_lifetime_ms, owner: &str| {
             let request = CreateDelegationTokenRequest {
                 max_lifetime_ms,

@@ -87,6 +87,12 @@ pub struct GroupSettings {
     pub offsets_retention_check_interval_ms: i64,
     /// Maximum number of members in a consumer group (`group.consumer.max.size`).
     pub consumer_max_size: usize,
+    /// Maximum number of members in a share group (`group.share.max.size`).
+    pub share_max_size: usize,
+    /// Maximum number of members in a Streams group (`group.streams.max.size`).
+    pub streams_max_size: usize,
+    /// The time after which a change of share state counts as failed (`group.share.initialize.retry.interval.ms`).
+    pub share_retry_interval_ms: i64,
     /// Allowed directions of online protocol migration.
     pub migration: Migration,
     /// The cluster metadata.

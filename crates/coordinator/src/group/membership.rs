@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milena_config::group_key::GroupKey;
 use milena_protocol::{DecodeError, ErrorCode, Str, Uuid};
 
 use super::events::Timeout;
@@ -31,10 +32,10 @@ pub type Partitions = BTreeMap<Uuid, BTreeSet<i32>>;
 /// A group type whose assignment the coordinator computes.
 pub(super) trait Protocol: GroupType + Default {
     const RECORDS: RecordTypes;
-    /// The names of the type's group configs.
-    const SESSION_TIMEOUT: &'static str;
-    const HEARTBEAT_INTERVAL: &'static str;
-    const ASSIGNMENT_INTERVAL: &'static str;
+    /// The type's group configs.
+    const SESSION_TIMEOUT: GroupKey<i64>;
+    const HEARTBEAT_INTERVAL: GroupKey<i64>;
+    const ASSIGNMENT_INTERVAL: GroupKey<i64>;
 
     fn epochs_mut(&mut self) -> &mut Epochs;
 

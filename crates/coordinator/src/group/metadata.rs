@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 
+use milena_config::group_key::GroupKey;
 use milena_protocol::Uuid;
 use twox_hash::XxHash3_64;
 
@@ -34,18 +35,10 @@ pub trait Metadata: Debug + Send + Sync {
     fn assignors(&self) -> Vec<String>;
 
     /// The value of a numeric group config.
-    fn group_config(&self, group: &str, name: &str) -> i64;
+    fn group_config(&self, group: &str, key: GroupKey<i64>) -> i64;
 
-    /// The value of a group config as text. A list is joined with commas.
-    fn group_config_text(&self, group: &str, name: &str) -> String;
-
-    /// The value of a numeric broker config.
-    fn broker_config(&self, name: &str) -> i64;
-
-    /// The value of a broker config that limits a count.
-    fn limit(&self, name: &str) -> usize {
-        usize::try_from(self.broker_config(name)).unwrap_or(0)
-    }
+    /// The value of a group config that is a string or a list.
+    fn group_config_text(&self, group: &str, key: GroupKey<String>) -> String;
 
     /// Whether Streams groups collect topology descriptions.
     fn stores_topology_descriptions(&self) -> bool {
@@ -133,13 +126,10 @@ mod tests {
         fn assignors(&self) -> Vec<String> {
             Vec::new()
         }
-        fn group_config_text(&self, _: &str, _: &str) -> String {
+        fn group_config_text(&self, _: &str, _: GroupKey<String>) -> String {
             String::new()
         }
-        fn broker_config(&self, _: &str) -> i64 {
-            0
-        }
-        fn group_config(&self, _: &str, _: &str) -> i64 {
+        fn group_config(&self, _: &str, _: GroupKey<i64>) -> i64 {
             0
         }
     }

@@ -15,6 +15,7 @@ mod streams;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use milena_config::group_key::GroupKey;
 use milena_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use milena_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use milena_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
@@ -72,20 +73,16 @@ impl Metadata for Cluster {
         ["uniform", "range"].map(str::to_owned).to_vec()
     }
 
-    fn broker_config(&self, name: &str) -> i64 {
-        if name.ends_with("max.size") { 6 } else { 30_000 }
-    }
-
     fn stores_topology_descriptions(&self) -> bool {
         true
     }
 
-    fn group_config_text(&self, group: &str, name: &str) -> String {
-        if name.ends_with("tags") { String::new() } else { self.group_config(group, name).to_string() }
+    fn group_config_text(&self, _: &str, _: GroupKey<String>) -> String {
+        String::new()
     }
 
-    fn group_config(&self, _: &str, name: &str) -> i64 {
-        match name.split_once('.').unwrap().1 {
+    fn group_config(&self, _: &str, key: GroupKey<i64>) -> i64 {
+        match key.name.split_once('.').unwrap().1 {
             "session.timeout.ms" => 45_000,
             "heartbeat.interval.ms" | "task.offset.interval.ms" | "acceptable.recovery.lag" => 5_000,
             "assignment.interval.ms" => 1_000,
@@ -106,6 +103,9 @@ pub(crate) fn settings() -> GroupSettings {
         offsets_retention_ms: 1_000_000,
         offsets_retention_check_interval_ms: 600_000,
         consumer_max_size: 3,
+        share_max_size: 6,
+        streams_max_size: 6,
+        share_retry_interval_ms: 30_000,
         migration: Migration { upgrades: true, downgrades: true },
         metadata: Arc::new(Cluster::default()),
     }

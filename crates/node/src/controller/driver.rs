@@ -11,7 +11,6 @@ use milena_metadata::{Image, Update};
 use milena_protocol::{ApiKey, ErrorCode, Uuid};
 use milena_quorum::{MetadataLog, Now, Outgoing, QuorumError};
 use milena_raft::Address;
-use milena_replica::millis::millis;
 use milena_rpc::RpcError;
 use milena_runtime::{Env, Fatal};
 use milena_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
@@ -78,7 +77,7 @@ impl Driver {
             connections: HeartbeatConnections::default(),
             membership: Membership::new(&config, incarnation_id),
             voter_changes: VoterChanges::new(is_listening),
-            max_idle: config.integer("metadata.max.idle.interval.ms").filter(|ms| *ms > 0).map(millis),
+            max_idle: Some(config.metadata_max_idle_interval()).filter(|interval| !interval.is_zero()),
             engine: Engine::new(config, cluster_id.clone(), incarnation_id, Box::new(env.rng())),
             env,
             log,

@@ -48,7 +48,7 @@ pub(super) struct Membership {
 impl Membership {
     pub(super) fn new(config: &BrokerConfig, incarnation_id: Uuid) -> Self {
         let local = LocalController::new(config, incarnation_id);
-        let wants_to_join = config.text("controller.quorum.auto.join.enable").as_deref() == Some("true");
+        let wants_to_join = config.controller_quorum_auto_join_enable();
         Self { local, wants_to_join, in_flight: None, retry_at: None, failures: 0, reported_in: None }
     }
 

@@ -15,8 +15,6 @@ use milena_rpc::{Peer, RpcError};
 use milena_runtime::Env;
 use tokio::task::JoinSet;
 
-use super::options::millis;
-
 /// Limit on the connections without a request in flight. It is reached only if controllers keep changing addresses.
 const MAX_IDLE_CONNECTIONS: usize = 64;
 
@@ -50,8 +48,8 @@ impl Network {
             env: env.clone(),
             client_id: format!("raft-client-{}", config.node_id()),
             cluster_id: cluster_id.to_owned(),
-            request_timeout: millis(config, "controller.quorum.request.timeout.ms"),
-            fetch_timeout: millis(config, "controller.quorum.fetch.timeout.ms"),
+            request_timeout: config.controller_quorum_request_timeout(),
+            fetch_timeout: config.controller_quorum_fetch_timeout(),
             next_correlation_id: 0,
             idle: BTreeMap::new(),
             in_flight: JoinSet::new(),

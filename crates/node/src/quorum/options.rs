@@ -1,7 +1,6 @@
 //! The settings of the metadata log and its quorum.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use milena_broker::endpoint;
 use milena_config::BrokerConfig;
@@ -41,9 +40,8 @@ fn raft_config(config: &BrokerConfig) -> RaftConfig {
     if endpoints.is_empty() && config.is_controller() {
         endpoints.push(controller_listener(config));
     }
-    let first_name = config.list("controller.listener.names").first().cloned();
-    let servers = config.list("controller.quorum.bootstrap.servers").iter().filter_map(|server| host_and_port(server));
-    let bytes = |key| config.integer(key).and_then(|bytes| bytes.try_into().ok()).unwrap_or(1);
+    let first_name = config.controller_listener_names().first().cloned();
+    let servers = config.controller_quorum_bootstrap_servers().iter().filter_map(|server| host_and_port(server));
     RaftConfig {
         is_controller: config.is_controller(),
         listener_name: first_name.unwrap_or_else(|| controller_listener(config).name),
@@ -52,18 +50,14 @@ fn raft_config(config: &BrokerConfig) -> RaftConfig {
             .map(|Endpoint { name, host, port, .. }| VoterEndpoint { name, host, port })
             .collect(),
         bootstrap_servers: servers.map(|(host, port)| Address { host: host.to_owned(), port }).collect(),
-        election_timeout: millis(config, "controller.quorum.election.timeout.ms"),
-        election_backoff_max: millis(config, "controller.quorum.election.backoff.max.ms"),
-        fetch_timeout: millis(config, "controller.quorum.fetch.timeout.ms"),
-        retry_backoff: millis(config, "controller.quorum.retry.backoff.ms"),
-        fetch_max_bytes: bytes("controller.quorum.fetch.max.bytes"),
-        fetch_snapshot_max_bytes: bytes("controller.quorum.fetch.snapshot.max.bytes"),
-        fast_failover: config.text("milena.fast.failover.enable").as_deref() == Some("true"),
+        election_timeout: config.controller_quorum_election_timeout(),
+        election_backoff_max: config.controller_quorum_election_backoff_max(),
+        fetch_timeout: config.controller_quorum_fetch_timeout(),
+        retry_backoff: config.controller_quorum_retry_backoff(),
+        fetch_max_bytes: config.controller_quorum_fetch_max_bytes().try_into().unwrap_or(1),
+        fetch_snapshot_max_bytes: config.controller_quorum_fetch_snapshot_max_bytes().try_into().unwrap_or(1),
+        fast_failover: config.milena_fast_failover_enable(),
     }
-}
-
-pub(super) fn millis(config: &BrokerConfig, key: &str) -> Duration {
-    Duration::from_millis(config.integer(key).and_then(|ms| ms.try_into().ok()).unwrap_or(0))
 }
 
 /// The voters of `controller.quorum.voters`, each with one endpoint of this name.

@@ -117,7 +117,7 @@ impl SecurityUpdater {
 
     fn set_credentials(&self, image: &Image) {
         let (credentials, tokens) = (image.scram().clone(), image.delegation_tokens().clone());
-        let secret = TokenSecret::new(self.config.str(TokenSecret::SETTING));
+        let secret = TokenSecret::new(self.config.delegation_token_secret_key());
         self.env.security().set_credentials(Box::new(move |mechanism, name| match name {
             ScramName::User(user) => {
                 let milena_metadata::ScramCredential { salt, stored_key, server_key, iterations } =

@@ -73,10 +73,9 @@ struct Connections {
 
 impl RemoteController {
     pub(super) fn new(env: &Env, config: &BrokerConfig) -> Self {
-        let ms = |key| Duration::from_millis(config.integer(key).and_then(|ms| ms.try_into().ok()).unwrap_or(0));
-        let request_timeout = ms("controller.socket.timeout.ms");
+        let request_timeout = config.controller_socket_timeout();
         // After a lost heartbeat there must be time for another before the session expires.
-        let heartbeat_timeout = ms("broker.heartbeat.interval.ms").max(ms("broker.session.timeout.ms") / 2);
+        let heartbeat_timeout = config.broker_heartbeat_interval().max(config.broker_session_timeout() / 2);
         Self {
             env: env.clone(),
             node_id: config.node_id(),

@@ -7,13 +7,10 @@ use milena_metadata::MetadataVersion;
 use milena_rpc::TcpConnector;
 use tokio::time::Instant;
 
-use crate::millis::millis;
-
 /// The first backoff. Most failures mean that the leader applies a metadata change a moment later than this broker.
 const MIN_BACKOFF: Duration = Duration::from_millis(5);
 /// A failure that a metadata change explains is logged only if it lasts this long.
 const QUIET_PERIOD: Duration = Duration::from_secs(10);
-const RECEIVE_BUFFER: &str = "replica.socket.receive.buffer.bytes";
 
 /// The settings that can't change while the broker runs.
 pub(super) struct FetchSettings {
@@ -29,15 +26,14 @@ pub(super) struct FetchSettings {
 impl FetchSettings {
     pub(super) fn new(config: &BrokerConfig) -> Self {
         // Kafka's default of 64 KiB would turn off the kernel's tuning of the buffer.
-        let is_set = config.effective().contains_key(RECEIVE_BUFFER);
-        let receive_buffer = u32::try_from(config.replica_socket_receive_buffer_bytes()).ok().filter(|_| is_set);
+        let receive_buffer = config.explicit_replica_socket_receive_buffer_bytes().and_then(|it| it.try_into().ok());
         Self {
-            max_wait: millis(config.replica_fetch_wait_max_ms()),
+            max_wait: config.replica_fetch_wait_max(),
             min_bytes: config.replica_fetch_min_bytes(),
             partition_max_bytes: config.replica_fetch_max_bytes(),
             response_max_bytes: config.replica_fetch_response_max_bytes(),
-            max_backoff: millis(config.replica_fetch_backoff_ms()).max(MIN_BACKOFF),
-            timeout: millis(config.replica_socket_timeout_ms()),
+            max_backoff: config.replica_fetch_backoff().max(MIN_BACKOFF),
+            timeout: config.replica_socket_timeout(),
             socket: TcpConnector { receive_buffer, ..TcpConnector::default() },
         }
     }

@@ -61,7 +61,7 @@ impl Context {
 
     pub(super) fn configure(&self, config: &BrokerConfig, metadata_version: MetadataVersion) {
         self.fetch_version.store(fetch_version(metadata_version), Ordering::Relaxed);
-        self.quota.set_rate(config.integer("follower.replication.throttled.rate").unwrap_or(i64::MAX));
+        self.quota.set_rate(config.follower_replication_throttled_rate());
     }
 }
 

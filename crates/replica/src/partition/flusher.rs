@@ -2,6 +2,7 @@
 //! everything appended before it starts. The partition decides when a flush is due and what waits for it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use milena_protocol::Uuid;
 use milena_runtime::{Env, Task, ThreadPool};
@@ -115,20 +116,21 @@ impl Flusher {
         self.watched.lock().push(partition);
     }
 
-    /// Starts the `flush.ms` timer: it ticks first after `delay_ms`, then every `interval_ms`. Without an interval
+    /// Starts the `flush.ms` timer: it ticks first after `delay`, then every `interval_ms`. Without an interval
     /// there is no timer, as in Kafka.
     ///
     /// # Errors
     /// When no thread can be started.
-    pub fn start_timer(self: &Arc<Self>, delay_ms: i64, interval_ms: i64) -> std::io::Result<Option<Task>> {
+    pub fn start_timer(self: &Arc<Self>, delay: Duration, interval_ms: i64) -> std::io::Result<Option<Task>> {
         if interval_ms <= 0 || interval_ms == i64::MAX {
             return Ok(None);
         }
-        let (flusher, mut wait, every) = (Arc::clone(self), millis(delay_ms), millis(interval_ms));
+        let flusher = Arc::clone(self);
+        let mut wait = delay;
         let timer = self.env.spawn("flush-timer", move |shutdown| async move {
             while shutdown.sleep(wait).await {
                 flusher.tick();
-                wait = every;
+                wait = millis(interval_ms);
             }
         });
         timer.map(Some)

@@ -18,10 +18,7 @@ const MAX_CACHED_KEYS: usize = 4096;
 pub struct TokenSecret(hmac::Key);
 
 impl TokenSecret {
-    /// The setting that holds it.
-    pub const SETTING: &str = "delegation.token.secret.key";
-
-    /// Takes the setting's value. `None` if that disables tokens.
+    /// Takes the value of `delegation.token.secret.key`. `None` if that disables tokens.
     pub fn new(value: Option<&str>) -> Option<Self> {
         value.filter(|it| !it.is_empty()).map(|it| Self(hmac::Key::new(hmac::HMAC_SHA512, it.as_bytes())))
     }

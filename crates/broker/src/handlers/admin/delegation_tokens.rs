@@ -134,7 +134,7 @@ pub fn describe_tokens(
     let (mut response, mut budget) = (DescribeDelegationTokenResponse::default(), ResponseBudget::default());
     let owners: Option<BTreeSet<_>> =
         request.owners.as_ref().map(|all| all.iter().map(|it| (&*it.principal_type, &*it.principal_name)).collect());
-    match (allowed_principal(call), TokenSecret::new(config.str(TokenSecret::SETTING))) {
+    match (allowed_principal(call), TokenSecret::new(config.delegation_token_secret_key())) {
         (None, _) => response.error_code = NOT_ALLOWED.0,
         (_, None) => response.error_code = ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED.0,
         (Some(principal), Some(secret)) => {

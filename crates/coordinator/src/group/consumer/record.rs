@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use milena_config::group_key::{self, GroupKey};
 use milena_protocol::messages::consumer_group_current_member_assignment_value::TopicPartitions;
 use milena_protocol::messages::consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol};
 use milena_protocol::messages::{
@@ -142,9 +143,9 @@ impl Protocol for ConsumerGroup {
         current: CURRENT,
         own: REGEX,
     };
-    const SESSION_TIMEOUT: &'static str = "consumer.session.timeout.ms";
-    const HEARTBEAT_INTERVAL: &'static str = "consumer.heartbeat.interval.ms";
-    const ASSIGNMENT_INTERVAL: &'static str = "consumer.assignment.interval.ms";
+    const SESSION_TIMEOUT: GroupKey<i64> = group_key::CONSUMER_SESSION_TIMEOUT_MS;
+    const HEARTBEAT_INTERVAL: GroupKey<i64> = group_key::CONSUMER_HEARTBEAT_INTERVAL_MS;
+    const ASSIGNMENT_INTERVAL: GroupKey<i64> = group_key::CONSUMER_ASSIGNMENT_INTERVAL_MS;
 
     fn epochs_mut(&mut self) -> &mut Epochs {
         &mut self.epochs

@@ -91,7 +91,7 @@ impl Groups {
         let creates = request.member_epoch == JOIN && self.groups.any(&id).is_none();
         let group = if creates { &new_group } else { self.groups.require::<ShareGroup>(&id)? };
         let metadata = Arc::clone(&cx.settings().metadata);
-        let before = group.check_member(request, metadata.limit("group.share.max.size"))?.unwrap_or(&new_member);
+        let before = group.check_member(request, cx.settings().share_max_size)?.unwrap_or(&new_member);
         let mut response = ShareGroupHeartbeatResponse {
             member_id: Some(owned_str(&member_id)),
             member_epoch: LEAVE,

@@ -1,5 +1,6 @@
 //! The records of a share group.
 
+use milena_config::group_key::{self, GroupKey};
 use milena_protocol::DecodeError;
 use milena_protocol::messages::share_group_current_member_assignment_value::TopicPartitions;
 use milena_protocol::messages::share_group_state_partition_metadata_value::{TopicInfo, TopicPartitionsInfo};
@@ -83,9 +84,9 @@ impl Protocol for ShareGroup {
         current: CURRENT,
         own: STATE_PARTITIONS,
     };
-    const SESSION_TIMEOUT: &'static str = "share.session.timeout.ms";
-    const HEARTBEAT_INTERVAL: &'static str = "share.heartbeat.interval.ms";
-    const ASSIGNMENT_INTERVAL: &'static str = "share.assignment.interval.ms";
+    const SESSION_TIMEOUT: GroupKey<i64> = group_key::SHARE_SESSION_TIMEOUT_MS;
+    const HEARTBEAT_INTERVAL: GroupKey<i64> = group_key::SHARE_HEARTBEAT_INTERVAL_MS;
+    const ASSIGNMENT_INTERVAL: GroupKey<i64> = group_key::SHARE_ASSIGNMENT_INTERVAL_MS;
 
     fn epochs_mut(&mut self) -> &mut Epochs {
         &mut self.epochs

@@ -15,8 +15,6 @@ use crate::records::Records;
 
 /// The start offset that leaves the choice to `share.auto.offset.reset`.
 const NO_START_OFFSET: i64 = -1;
-/// The broker config for the time after which a change in flight counts as failed.
-const RETRY_INTERVAL: &str = "group.share.initialize.retry.interval.ms";
 
 /// The partitions that may have state in the share coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -143,7 +141,7 @@ impl ShareGroup {
         if partitions != self.partitions {
             GroupWriter::new(&change.group, &mut records).state_partitions(&partitions, metadata);
         }
-        let retry_ms = metadata.broker_config(RETRY_INTERVAL);
+        let retry_ms = cx.settings().share_retry_interval_ms;
         change.timers().for_each(|timer| cx.set_timer(timer, retry_ms));
         let after = reply.map_or(After::Nothing, |(ticket, reply)| After::Reply(ticket, reply));
         cx.write(records, After::ShareState(change, Box::new(after)));
@@ -160,7 +158,7 @@ impl ShareGroup {
 
     /// Waits for the deletions that the previous coordinator may still be retrying.
     pub(super) fn await_deletions(&self, id: &Arc<str>, cx: &mut GroupCx<'_, '_>) {
-        let retry_ms = cx.settings().metadata.broker_config(RETRY_INTERVAL);
+        let retry_ms = cx.settings().share_retry_interval_ms;
         self.partitions.deleting.iter().for_each(|topic| cx.set_timer(state_timer(id, *topic), retry_ms));
     }
 

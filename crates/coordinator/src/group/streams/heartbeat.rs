@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use milena_config::group_key::{
+    STREAMS_INITIAL_REBALANCE_DELAY_MS, STREAMS_NUM_STANDBY_REPLICAS, STREAMS_RACK_AWARE_ASSIGNMENT_TAGS,
+};
 use milena_protocol::messages::StreamsGroupMetadataValue;
 use milena_protocol::messages::streams_group_metadata_value::LastAssignmentConfig;
 
@@ -14,9 +17,6 @@ use crate::group::expire::group_key;
 use crate::group::map::Group;
 use crate::group::membership::{JOIN, LEAVE_TEMPORARILY, Protocol, check_size, unreleased_instance};
 use crate::group::{After, GroupCx, GroupError, Groups, Metadata, Reply, Timer, events};
-
-const STANDBY_REPLICAS: &str = "streams.num.standby.replicas";
-pub(super) const RACK_AWARE_TAGS: &str = "streams.rack.aware.assignment.tags";
 
 /// The state of one heartbeat's processing.
 pub(super) struct Step<'s> {
@@ -56,7 +56,7 @@ impl Groups {
         }
         let metadata = Arc::clone(&cx.settings().metadata);
         let (metadata, mut writer) = (&*metadata, GroupWriter::new(id, &mut records));
-        let (known_id, before) = group.admit(heartbeat, metadata, &mut writer)?;
+        let (known_id, before) = group.admit(heartbeat, cx.settings().streams_max_size, &mut writer)?;
         let topology = group.agree_on_topology(heartbeat)?;
         let layout = match &group.layout {
             Some(layout) if layout.version == metadata.version() => Arc::clone(layout),
@@ -83,7 +83,7 @@ impl StreamsGroup {
     fn admit(
         &self,
         heartbeat: &StreamsHeartbeat<'_>,
-        metadata: &dyn Metadata,
+        max_size: usize,
         writer: &mut GroupWriter<'_>,
     ) -> Result<(Arc<str>, Member), GroupError> {
         let request = heartbeat.request;
@@ -95,7 +95,7 @@ impl StreamsGroup {
         let known = self.members.get(id);
         let Some((old_id, old)) = instance.and_then(|instance| self.static_member(instance)) else {
             if known.is_none() {
-                check_size::<Self>(self.members.len(), metadata.limit("group.streams.max.size"))?;
+                check_size::<Self>(self.members.len(), max_size)?;
             }
             return Ok((id.into(), known.cloned().unwrap_or_default()));
         };
@@ -165,9 +165,12 @@ impl Step<'_> {
         if self.group.topology.is_none() {
             self.writer.topology(&self.topology);
         }
-        let configs = [STANDBY_REPLICAS, RACK_AWARE_TAGS].into_iter().map(|name| LastAssignmentConfig {
+        let standbys = self.metadata.group_config(&self.id, STREAMS_NUM_STANDBY_REPLICAS).to_string();
+        let tags = self.metadata.group_config_text(&self.id, STREAMS_RACK_AWARE_ASSIGNMENT_TAGS);
+        let configs = [(STREAMS_NUM_STANDBY_REPLICAS.name, standbys), (STREAMS_RACK_AWARE_ASSIGNMENT_TAGS.name, tags)];
+        let configs = configs.into_iter().map(|(name, value)| LastAssignmentConfig {
             key: name.trim_start_matches("streams.").into(),
-            value: self.metadata.group_config_text(&self.id, name).into(),
+            value: value.into(),
         });
         let mut inputs = StreamsGroupMetadataValue {
             epoch: self.group.epochs.group,
@@ -219,19 +222,18 @@ impl Step<'_> {
 
     /// The group config that delays the assignment for `epoch`, if any. The first member starts the initial delay.
     fn delay(&self, epoch: i32, cx: &mut GroupCx<'_, '_>) -> Option<&'static str> {
-        const INITIAL_DELAY: &str = "streams.initial.rebalance.delay.ms";
         let (timer, epochs) = (Timer::InitialDelay(Arc::clone(&self.id)), &self.group.epochs);
         if self.group.is_empty() {
-            match self.metadata.group_config(&self.id, INITIAL_DELAY) {
+            match self.metadata.group_config(&self.id, STREAMS_INITIAL_REBALANCE_DELAY_MS) {
                 0 => cx.cancel_timer(&timer),
                 delay_ms => cx.set_timer_if_absent(timer.clone(), delay_ms),
             }
         }
         if cx.has_timer(&timer) {
-            return Some(INITIAL_DELAY);
+            return Some(STREAMS_INITIAL_REBALANCE_DELAY_MS.name);
         }
         let is_due = epochs.is_assignment_due::<StreamsGroup>(&self.id, epoch, self.metadata, cx.now().wall_ms);
-        (epoch > epochs.target && !is_due).then_some(StreamsGroup::ASSIGNMENT_INTERVAL)
+        (epoch > epochs.target && !is_due).then_some(StreamsGroup::ASSIGNMENT_INTERVAL.name)
     }
 
     /// Writes a new target assignment, and returns the sender's part.
@@ -244,7 +246,7 @@ impl Step<'_> {
             assigned: &member.assigned,
             offsets: group.offsets.get(id).map(|offsets| &offsets.restored),
         });
-        let standbys = usize::try_from(self.metadata.group_config(&self.id, STANDBY_REPLICAS)).unwrap_or(0);
+        let standbys = usize::try_from(self.metadata.group_config(&self.id, STREAMS_NUM_STANDBY_REPLICAS)).unwrap_or(0);
         let mut targets = assign(members.collect(), self.layout.tasks(standbys));
         for (id, target) in targets.iter().filter(|(id, target)| group.targets.get(**id) != Some(target)) {
             self.writer.target_tasks(id, target);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use milena_config::group_key::{self, GroupKey};
 use milena_protocol::DecodeError;
 use milena_protocol::messages::streams_group_member_metadata_value::{Endpoint, KeyValue};
 use milena_protocol::messages::streams_group_metadata_value::LastAssignmentConfig;
@@ -104,9 +105,9 @@ impl Protocol for StreamsGroup {
         current: CURRENT,
         own: TOPOLOGY,
     };
-    const SESSION_TIMEOUT: &'static str = "streams.session.timeout.ms";
-    const HEARTBEAT_INTERVAL: &'static str = "streams.heartbeat.interval.ms";
-    const ASSIGNMENT_INTERVAL: &'static str = "streams.assignment.interval.ms";
+    const SESSION_TIMEOUT: GroupKey<i64> = group_key::STREAMS_SESSION_TIMEOUT_MS;
+    const HEARTBEAT_INTERVAL: GroupKey<i64> = group_key::STREAMS_HEARTBEAT_INTERVAL_MS;
+    const ASSIGNMENT_INTERVAL: GroupKey<i64> = group_key::STREAMS_ASSIGNMENT_INTERVAL_MS;
 
     fn epochs_mut(&mut self) -> &mut Epochs {
         &mut self.epochs

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use milena_config::group_key;
 use milena_protocol::messages::StreamsGroupHeartbeatResponse;
 use milena_protocol::messages::create_topics_request::CreatableTopic;
 use milena_protocol::messages::streams_group_heartbeat_response::{
@@ -9,7 +10,7 @@ use milena_protocol::messages::streams_group_heartbeat_response::{
 };
 
 use super::StreamsGroup;
-use super::heartbeat::{RACK_AWARE_TAGS, Step};
+use super::heartbeat::Step;
 use super::member::{Member, by_role};
 use super::topology::inputs;
 use crate::group::GroupCx;
@@ -76,15 +77,16 @@ impl Step<'_> {
         {
             self.group.endpoint_epoch = stored_epoch.wrapping_add(1);
         }
-        let config = |name| self.metadata.group_config(&self.id, name);
+        let config = |key| self.metadata.group_config(&self.id, key);
         let may_describe = self.heartbeat.version >= FIRST_DESCRIPTION_VERSION
             && member.metadata.topology_epoch == self.topology.epoch();
         let mut response = StreamsGroupHeartbeatResponse {
             member_id: owned_str(&self.member_id),
             member_epoch: member.epoch,
             heartbeat_interval_ms: StreamsGroup::heartbeat_interval_ms(&self.id, self.metadata),
-            task_offset_interval_ms: i32::try_from(config("streams.task.offset.interval.ms")).unwrap_or(i32::MAX),
-            acceptable_recovery_lag: config("streams.acceptable.recovery.lag"),
+            task_offset_interval_ms: i32::try_from(config(group_key::STREAMS_TASK_OFFSET_INTERVAL_MS))
+                .unwrap_or(i32::MAX),
+            acceptable_recovery_lag: config(group_key::STREAMS_ACCEPTABLE_RECOVERY_LAG),
             status: Some(self.statuses(member)),
             topology_description_required: may_describe && self.group.description.request(&self.id, cx),
             // A new group is created from its records, which do not have this epoch.
@@ -108,7 +110,7 @@ impl Step<'_> {
 
     fn statuses(&self, member: &Member) -> Vec<Status<'static>> {
         let (own, current) = (member.metadata.topology_epoch, self.topology.epoch());
-        let tags = self.metadata.group_config_text(&self.id, RACK_AWARE_TAGS);
+        let tags = self.metadata.group_config_text(&self.id, group_key::STREAMS_RACK_AWARE_ASSIGNMENT_TAGS);
         let missing_tags = summary(tags.split_terminator(',').filter(|tag| !member.metadata.tags.contains_key(*tag)));
         let lacks_tags = !missing_tags.is_empty() && self.heartbeat.version >= FIRST_DESCRIPTION_VERSION;
         let shutdown = self.group.shutdown_requester.as_ref();

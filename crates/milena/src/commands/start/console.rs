@@ -41,7 +41,7 @@ pub(super) struct PendingConsole {
 impl PendingConsole {
     /// `host` is that of the console's own address.
     pub(super) fn new(config: &BrokerConfig, monitor: &Monitor, host: &str) -> Result<Self> {
-        let file = config.str(CLIENT_CONFIG).filter(|path| !path.is_empty()).map(Path::new);
+        let file = config.milena_console_client_config().filter(|path| !path.is_empty()).map(Path::new);
         let mut properties = BTreeMap::from_iter(file.map(properties_in).transpose()?.unwrap_or_default());
         let (mut endpoint, mut mechanisms) = (None, properties.get("sasl.mechanism").cloned());
         if !properties.contains_key("bootstrap.servers") {
@@ -69,8 +69,8 @@ impl PendingConsole {
         if has_sasl && !properties.contains_key("sasl.jaas.config") {
             options.login = parse_list(mechanisms.as_deref().unwrap_or(PASSWORD_MECHANISMS));
         }
-        options.read_only = config.text("milena.console.read.only").as_deref() == Some("true");
-        options.hosts = config.list("milena.console.allowed.hosts").to_vec();
+        options.read_only = config.milena_console_read_only();
+        options.hosts = config.milena_console_allowed_hosts().to_vec();
         let own = config.advertised_listeners().iter().map(|listener| milena_broker::endpoint(listener).host);
         options.hosts.extend(own.chain([host.to_owned()]).filter(|host| !host.is_empty()));
         options.registry = Registry::from_properties(pairs())?;

@@ -56,10 +56,10 @@ struct Address<'a> {
 }
 
 impl<'a> Address<'a> {
-    fn of(config: &'a BrokerConfig, key: &str) -> Result<Option<Self>> {
+    fn of(key: &str, value: Option<&'a str>) -> Result<Option<Self>> {
         let parse =
             |text| Self::parse(text).with_context(|| format!("{key}={text}: expected HOST:PORT or https://HOST:PORT"));
-        config.str(key).filter(|text| !text.is_empty()).map(parse).transpose()
+        value.filter(|text| !text.is_empty()).map(parse).transpose()
     }
 
     fn parse(text: &'a str) -> Option<Self> {
@@ -97,8 +97,8 @@ impl HttpServers {
     pub(super) fn start(nodes: &[(&BrokerConfig, &Monitor)], defaults: &DefaultListeners) -> Result<Self> {
         let ((config, monitor), mut http) = (nodes[0], Self::default());
         let monitors = || nodes.iter().map(|(_, monitor)| Monitor::clone(monitor)).collect();
-        let mut metrics = Address::of(config, METRICS)?;
-        if let Some(address) = Address::of(config, CONSOLE)?
+        let mut metrics = Address::of(METRICS, config.milena_metrics_listener())?;
+        if let Some(address) = Address::of(CONSOLE, config.milena_console_listener())?
             && (config.is_broker() || !defaults.0.contains(&CONSOLE))
             && let Some(console) = defaults.tolerate(&[CONSOLE], PendingConsole::new(config, monitor, address.host))?
         {
@@ -132,7 +132,7 @@ impl HttpServers {
         let mut own = nodes.iter().flat_map(|(config, _)| config.listeners());
         ensure!(port == 0 || own.all(|listener| listener.port != port), "a Kafka listener has the port {port}");
         let options = Options { tls: is_tls.then(|| tls(nodes[0].0)).transpose()?, ..Options::default() };
-        let hosts = [nodes[0].0.list("milena.console.allowed.hosts"), &["localhost".into(), host.into()]].concat();
+        let hosts = [nodes[0].0.milena_console_allowed_hosts(), &["localhost".into(), host.into()]].concat();
         let server = address.bind().and_then(|listener| {
             let hosts = listener.local_addr()?.ip().is_loopback().then_some(hosts);
             Server::start(listener, options, routes(hosts))

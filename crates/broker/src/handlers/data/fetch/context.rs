@@ -181,7 +181,7 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, Request
 /// The brokers in a consumer's rack, if the rack-aware replica selector is configured and this broker is in another.
 fn closer_brokers(rack: &str, client: &Session, metadata: &GuardedMetadata) -> Vec<BrokerId> {
     let config = metadata.config();
-    if config.str("replica.selector.class") != Some(RACK_AWARE_SELECTOR) || config.str("broker.rack") == Some(rack) {
+    if config.replica_selector_class() != Some(RACK_AWARE_SELECTOR) || config.broker_rack() == Some(rack) {
         return Vec::new();
     }
     let (image, listener) = (metadata.image(&client.caller), &client.peer.listener);

@@ -10,7 +10,6 @@ use super::FetchState;
 use super::context::Fetch;
 use super::read::PartitionRead;
 use super::sessions::Slot;
-use crate::isr_changes::max_lag;
 
 /// A partition that had nothing to send in this many responses in a row may be parked.
 const IDLE_ROUNDS: u8 = 8;
@@ -35,7 +34,8 @@ pub(super) fn record_progress(fetch: &Fetch, state: &FetchState) {
     let Some(Follower { id, broker_epoch }) = fetch.follower else { return };
     let (image, config, now) =
         (state.metadata.image(&fetch.client.caller), state.metadata.config(), state.clock.monotonic());
-    let (registered, max_lag) = (image.cluster().broker(id), max_lag(&config));
+    let registered = image.cluster().broker(id);
+    let max_lag = config.replica_lag_time_max();
     // A request from before the follower's restart says nothing about its log now.
     let is_stale = registered.zip(broker_epoch).is_some_and(|(broker, epoch)| epoch < broker.epoch);
     let is_eligible = registered.is_some_and(|it| it.is_active() && broker_epoch.is_none_or(|epoch| epoch == it.epoch));
