@@ -138,7 +138,7 @@ pub fn client_metrics() -> &'static Catalog {
     &CATALOG
 }
 
-/// The resource type and name of every key that Milena acts on.
+/// The resource type and name of every key that Milena acts on. `tests/suite/reads.rs` generates the table.
 fn effective_keys() -> impl Iterator<Item = (&'static str, &'static str)> {
     include_str!("../data/effective.tsv").lines().skip(1).filter_map(|line| line.split_once('\t'))
 }

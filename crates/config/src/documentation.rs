@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 use crate::broker::BUILT_IN_DEFAULTS;
 use crate::broker_key::applies_dynamically;
 use crate::definition::{self, Catalog, Definition, UpdateMode};
-use crate::effect::UNSUPPORTED_KEYS;
+use crate::effect::{CLASS_KEYS, UNSUPPORTED_KEYS};
 
 /// One line about a key, never empty.
 pub fn line(definition: &Definition) -> String {
@@ -81,6 +81,12 @@ pub fn page() -> String {
     page.push_str("Milena lacks these features. It refuses to start unless the value is unset, empty or `false`.\n\n");
     page.extend(UNSUPPORTED_KEYS.map(|name| format!("- `{name}`\n")));
     page.push_str(
+        "\nMilena loads no Java plugins. If a listener with TLS or SASL would use one of these keys, a custom class is an error.\n\
+         Kafka's default classes and the [OAUTHBEARER handlers](security.md#oauthbearer) are accepted.\n\n",
+    );
+    page.extend(CLASS_KEYS.map(|name| format!("- `{name}`\n")));
+    let prevents_startup = |name| UNSUPPORTED_KEYS.contains(&name) || CLASS_KEYS.contains(&name);
+    page.push_str(
         "\n## Keys without effect\n\nThese keys are parsed, validated and described as in Kafka, but have no effect.\n",
     );
     let catalogs = [
@@ -90,8 +96,7 @@ pub fn page() -> String {
         ("Client metrics", definition::client_metrics()),
     ];
     for (title, catalog) in catalogs {
-        let inert =
-            catalog.iter().filter(|d| !d.effective && !d.internal && !own(d) && !UNSUPPORTED_KEYS.contains(&d.name));
+        let inert = catalog.iter().filter(|d| !d.effective && !d.internal && !own(d) && !prevents_startup(d.name));
         let names: Vec<String> = inert.map(|d| format!("`{}`", d.name)).collect();
         if !names.is_empty() {
             let _ = write!(page, "\n{title}: {}\n", names.join(", "));
@@ -159,7 +164,7 @@ mod tests {
     fn keys_that_prevent_startup_are_not_listed_as_without_effect() {
         let page = page();
         let (before, without_effect) = page.split_once("## Keys without effect").unwrap();
-        for key in UNSUPPORTED_KEYS {
+        for key in UNSUPPORTED_KEYS.into_iter().chain(CLASS_KEYS) {
             assert!(before.contains(&format!("- `{key}`")) && !without_effect.contains(key), "{key}");
         }
     }

@@ -18,6 +18,18 @@ use crate::settings::{Setting, Settings, Warning, is_known};
 pub const UNSUPPORTED_KEYS: [&str; 3] =
     ["alter.config.policy.class.name", "create.topic.policy.class.name", "remote.log.storage.system.enable"];
 
+/// Keys that name a Java plugin for TLS or SASL. A listener that would use the plugin accepts only Kafka's built-in classes.
+pub const CLASS_KEYS: [&str; 8] = [
+    "principal.builder.class",
+    "sasl.client.callback.handler.class",
+    "sasl.login.callback.handler.class",
+    "sasl.login.class",
+    "sasl.oauthbearer.jwt.retriever.class",
+    "sasl.oauthbearer.jwt.validator.class",
+    "security.providers",
+    "ssl.engine.factory.class",
+];
+
 /// The only supported value of `authorizer.class.name`.
 pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 

@@ -3,5 +3,6 @@
 mod alter;
 mod conf;
 mod describe;
+mod reads;
 mod start;
 mod validation;

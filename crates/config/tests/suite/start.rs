@@ -186,3 +186,13 @@ fn an_assignor_may_be_named_by_its_class() {
     assert_eq!(BrokerConfig::load(&settings).unwrap().consumer_assignors(), ["range", "a.B"]);
     assert_eq!(warnings(settings), ["group.consumer.assignors: a.B is not available; using uniform instead"]);
 }
+
+#[test]
+fn times_have_their_keys_unit_and_are_never_negative() {
+    let lines = "quota.window.size.seconds=2\nrequest.timeout.ms=-1\nconnections.max.idle.ms=-1";
+    let config = BrokerConfig::load(&settings(lines)).unwrap();
+    assert_eq!(config.broker_session_timeout().as_millis(), 9000);
+    assert_eq!(config.quota_window_size().as_millis(), 2000);
+    assert!(config.request_timeout().is_zero());
+    assert_eq!(config.connections_max_idle(), None);
+}

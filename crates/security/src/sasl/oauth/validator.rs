@@ -14,6 +14,9 @@ use super::keys::{self, Key};
 use crate::properties::{Properties, SecurityError};
 
 pub(super) const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
+/// The key of a claim's expected value, and the key that waives it.
+const ISSUER_KEYS: [&str; 2] = ["sasl.oauthbearer.expected.issuer", "sasl.oauthbearer.allow.unverified.issuer"];
+const AUDIENCE_KEYS: [&str; 2] = ["sasl.oauthbearer.expected.audience", "sasl.oauthbearer.allow.unverified.audience"];
 /// The header is parsed before anything is verified.
 const MAX_HEADER_BYTES: usize = 16 << 10;
 
@@ -47,11 +50,10 @@ impl Validator {
             let reason = format!("the default ignores the keys; use org.apache.kafka.common.security.{VALIDATING}");
             return Err(properties.error(HANDLER, reason));
         }
-        let expected = |claim: &str| {
-            let [key, waiver] = ["expected", "allow.unverified"].map(|it| format!("sasl.oauthbearer.{it}.{claim}"));
-            let is_missing = properties.list(&key).is_empty() && !properties.is_true(&waiver);
+        let expected = |[key, waiver]: [&'static str; 2]| {
+            let is_missing = properties.list(key).is_empty() && !properties.is_true(waiver);
             if is_missing {
-                Err(properties.error(&key, format!("it is needed unless {waiver} is true")))
+                Err(properties.error(key, format!("it is needed unless {waiver} is true")))
             } else {
                 Ok(key)
             }
@@ -60,8 +62,8 @@ impl Validator {
         let validator = Self {
             properties: properties.clone(),
             endpoint: Endpoint::new(properties, URL, options)?,
-            issuer: properties.get(&expected("issuer")?).map(str::to_owned),
-            audiences: properties.list(&expected("audience")?).into_iter().map(str::to_owned).collect(),
+            issuer: properties.get(expected(ISSUER_KEYS)?).map(str::to_owned),
+            audiences: properties.list(expected(AUDIENCE_KEYS)?).into_iter().map(str::to_owned).collect(),
             skew_seconds: properties.number("sasl.oauthbearer.clock.skew.seconds", 30_u32)?.into(),
             interval: millis("sasl.oauthbearer.jwks.endpoint.refresh.ms", 3_600_000)?,
             short_interval: millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", 10_000)?,
