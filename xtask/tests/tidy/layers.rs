@@ -71,7 +71,10 @@ fn the_client_commands_do_not_depend_on_the_server() {
 /// The packages that a user of `package` builds with `default-features = false`.
 fn packages_without_features(package: &str) -> BTreeSet<String> {
     let arguments = "tree --locked --no-default-features --edges no-dev --prefix none --package".split(' ');
-    let output = Command::new(env!("CARGO")).args(arguments).arg(package).output().expect("cargo runs");
+    let mut cargo = Command::new(env!("CARGO"));
+    // With `workspace`, every package would get the features of all members.
+    cargo.env("CARGO_RESOLVER_FEATURE_UNIFICATION", "selected");
+    let output = cargo.args(arguments).arg(package).output().expect("cargo runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout)
         .lines()
