@@ -1,9 +1,7 @@
 //! `cargo xtask cluster`: runs a cluster of Kafka and Milena nodes, either to operate it by hand or to run test
 //! scenarios on it.
 
-mod checker;
 mod console;
-mod history;
 mod logs;
 mod network;
 mod quorum;

@@ -8,6 +8,7 @@ pub mod cache;
 pub mod client;
 pub mod cluster;
 pub mod differential;
+pub mod history;
 pub mod hostile;
 pub mod oracle;
 pub mod ports;

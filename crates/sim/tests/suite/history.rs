@@ -1,9 +1,10 @@
 //! The records that the clients sent and read, and their checks against the final logs.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use milena_testkit::history::{self, Entry, Event, Records};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -75,6 +76,16 @@ impl RecordId {
         let (host, sequence) = str::from_utf8(key).unwrap().split_once('-').unwrap();
         Self { host: host.parse().unwrap(), sequence: sequence.parse().unwrap() }
     }
+
+    /// The checker's id. Transaction 0 is none.
+    fn in_transaction(self, transaction: u64) -> history::RecordId {
+        history::RecordId { producer: self.host.to_string(), transaction, sequence: self.sequence }
+    }
+
+    /// An event of this record's producer.
+    fn entry(self, event: Event) -> Entry {
+        Entry { client: self.host.to_string(), event }
+    }
 }
 
 impl History {
@@ -92,43 +103,58 @@ impl History {
     }
 
     pub(crate) fn check(&self, logs: &Logs) {
-        let (orders, payments) = (index(logs, ORDERS), index(logs, PAYMENTS));
-        for (id, partition, offset) in &self.acknowledged {
-            let Some(stored) = orders.get(id) else { panic!("the acknowledged {id:?} is lost") };
-            assert_eq!(*stored, (*partition, offset.unwrap_or(stored.1)), "the acknowledged {id:?} has moved");
+        let [orders, payments, invoices] = [ORDERS, PAYMENTS, INVOICES].map(|topic| self.records(logs, topic));
+        let mut violations = Vec::new();
+        for (topic, records, mut entries) in
+            [(ORDERS, &orders, self.order_writes()), (PAYMENTS, &payments, self.payment_writes())]
+        {
+            for (consumer, read) in [("audit", &self.audited), ("tail", &self.tailed), ("last", logs)] {
+                let reads = self.records(read, topic).into_iter().map(|(at, id)| Event::Read(at, id));
+                entries.extend(reads.map(|event| Entry { client: consumer.to_owned(), event }));
+            }
+            violations.extend(history::check(&entries, records));
         }
-        for (id, error) in &self.rejected {
-            assert!(!orders.contains_key(id), "{id:?} was written, but reported as failed: {error}");
-        }
-        for (ids, outcome) in &self.transactions {
-            let visible = ids.iter().filter(|id| payments.contains_key(id)).count();
-            let allowed = match outcome {
-                Outcome::Committed => visible == ids.len(),
-                Outcome::Aborted => visible == 0,
-                Outcome::Unknown => visible == 0 || visible == ids.len(),
-            };
-            assert!(allowed, "{visible} records are visible of {ids:?}, whose outcome was {outcome:?}");
-        }
+        violations.extend(history::check_copy(&orders, &invoices));
+        history::expect_none(violations).unwrap();
         assert!(!orders.is_empty() && !payments.is_empty(), "the run wrote nothing");
-        for (position, id) in self.audited.iter().chain(&self.tailed) {
-            assert_eq!(logs.get(position), Some(id), "a consumer read a lost or aborted record at {position:?}");
+    }
+
+    /// The records of one topic, with the checker's ids. Transactions are numbered from 1.
+    fn records(&self, logs: &Logs, topic: &str) -> Records {
+        let numbered = (1..).zip(&self.transactions).filter(|_| topic == PAYMENTS);
+        let numbers: BTreeMap<_, _> =
+            numbered.flat_map(|(number, (ids, _))| ids.iter().map(move |id| (id, number))).collect();
+        let mut records = Records::new();
+        for ((_, partition, offset), id) in logs.iter().filter(|(position, _)| position.0 == topic) {
+            records.insert(position(*partition, *offset), id.in_transaction(numbers.get(id).copied().unwrap_or(0)));
         }
-        let (orders, invoices): (BTreeSet<_>, BTreeSet<_>) =
-            (orders.into_keys().collect(), index(logs, INVOICES).into_keys().collect());
-        let different: Vec<_> = orders.symmetric_difference(&invoices).collect();
-        assert!(different.is_empty(), "the invoices and the orders differ in {different:?}");
+        records
+    }
+
+    fn order_writes(&self) -> Vec<Entry> {
+        let acks = self.acknowledged.iter().map(|&(id, partition, offset)| match offset {
+            Some(offset) => id.entry(Event::Ack(position(partition, offset), id.in_transaction(0))),
+            None => id.entry(Event::ImplicitAck(partition as usize, id.in_transaction(0))),
+        });
+        let rejections =
+            self.rejected.iter().map(|(id, error)| id.entry(Event::Reject(id.in_transaction(0), error.clone())));
+        acks.chain(rejections).collect()
+    }
+
+    fn payment_writes(&self) -> Vec<Entry> {
+        let mut entries = Vec::new();
+        for (number, (ids, outcome)) in (1..).zip(&self.transactions) {
+            entries.extend(ids.iter().map(|id| id.entry(Event::Send(id.in_transaction(number)))));
+            match outcome {
+                Outcome::Committed => entries.push(ids[0].entry(Event::CommitTransaction(number))),
+                Outcome::Unknown => entries.push(ids[0].entry(Event::UnknownCommit(number))),
+                Outcome::Aborted => {}
+            }
+        }
+        entries
     }
 }
 
-/// The partition and offset of each record of a topic. Asserts that none is duplicated, and that each partition has a
-/// producer's records in the order in which they were sent.
-fn index(logs: &Logs, topic: &str) -> BTreeMap<RecordId, (i32, i64)> {
-    let (mut index, mut last) = (BTreeMap::new(), BTreeMap::new());
-    for ((_, partition, offset), id) in logs.iter().filter(|(position, _)| position.0 == topic) {
-        let first = index.insert(*id, (*partition, *offset));
-        assert_eq!(first, None, "{id:?} is duplicated at offset {offset} of {topic}-{partition}");
-        let previous = last.insert((partition, id.host), id.sequence);
-        assert!(previous < Some(id.sequence), "{id:?} follows sequence {previous:?} in {topic}-{partition}");
-    }
-    index
+fn position(partition: i32, offset: i64) -> history::Position {
+    history::Position { partition: partition as usize, offset }
 }

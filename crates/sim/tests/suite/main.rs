@@ -51,7 +51,7 @@ fn the_checks_detect_records_that_were_lost_without_fsync() {
     let scenario = Scenario { fsync: false, crash: Crash::PowerLoss, faults: 0 };
     // Some power losses keep everything.
     let mut failures = (0..20).filter_map(|seed| catch_unwind(|| run(seed, |sim| scenario.run(sim))).err());
-    assert!(failures.any(|panic| panic.downcast_ref::<String>().is_some_and(|message| message.ends_with("is lost"))));
+    assert!(failures.any(|panic| panic.downcast_ref::<String>().is_some_and(|message| message.contains("LostWrite"))));
 }
 
 #[test]

@@ -1,11 +1,13 @@
-//! Reads the replicas of a partition from the brokers' log directories.
+//! Reads the replicas of a partition from the brokers' log directories, and compares them.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use milena_testkit::batch::Stored;
 use milena_testkit::cluster::{Cluster, wait_for};
+use milena_testkit::history::{self, Anomaly, Entry, Position, RecordId, Records, Violation};
 use milena_testkit::server::Server;
 
 /// The attribute bit of a batch that holds a transaction marker.
@@ -67,6 +69,43 @@ pub(super) fn settled(cluster: &Cluster, topic: &str) -> Result<Vec<Vec<ReplicaL
     })
 }
 
+/// All violations in the history of a topic, and between its replicas.
+pub(super) fn check_history(cluster: &Cluster, topic: &str, history: &[Entry]) -> Result<Vec<Violation>> {
+    let partitions = settled(cluster, topic)?;
+    let mut records = Records::new();
+    for (partition, replicas) in partitions.iter().enumerate() {
+        for (offset, value) in replicas[0].records()? {
+            records.insert(Position { partition, offset }, RecordId::parse(&value)?);
+        }
+    }
+    Ok([check_replicas(&partitions, 0)?, history::check(history, &records)].concat())
+}
+
+/// Checks that the replicas of each partition hold the same batches from this offset on.
+pub(super) fn expect_identical(cluster: &Cluster, topic: &str, from: i64) -> Result<()> {
+    history::expect_none(check_replicas(&settled(cluster, topic)?, from)?)
+}
+
+/// Compares the replicas of each partition byte for byte, from the batch at offset `from` on.
+pub(super) fn check_replicas(partitions: &[Vec<ReplicaLog>], from: i64) -> Result<Vec<Violation>> {
+    fn batches(log: &ReplicaLog, from: i64) -> Result<BTreeSet<(i64, &[u8])>> {
+        let all = log.batches()?.into_iter().map(|batch| (batch.base_offset(), batch.bytes()));
+        Ok(all.filter(|(offset, _)| *offset >= from).collect())
+    }
+    let mut violations = Vec::new();
+    for (partition, replicas) in partitions.iter().enumerate() {
+        let first = &replicas[0];
+        for other in &replicas[1..] {
+            if let Some((offset, _)) = batches(first, from)?.symmetric_difference(&batches(other, from)?).next() {
+                let position = Position { partition, offset: *offset };
+                let detail = format!("brokers {} and {} differ at {position}", first.broker, other.broker);
+                violations.push((Anomaly::DivergentReplicas, detail));
+            }
+        }
+    }
+    Ok(violations)
+}
+
 /// The directory of a broker's current replica, in whichever log directory it is.
 pub(super) fn partition_dir(broker: &Server, topic: &str, partition: usize) -> Option<PathBuf> {
     broker.log_dirs().into_iter().map(|dir| dir.join(format!("{topic}-{partition}"))).find(|dir| dir.exists())
@@ -78,4 +117,27 @@ pub(super) fn files(dir: &Path, extension: &str) -> Result<Vec<PathBuf>> {
     paths.retain(|path| path.extension().is_some_and(|found| found == extension));
     paths.sort();
     Ok(paths)
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_testkit::batch::{Batch, Record};
+
+    use super::*;
+
+    fn replica(broker: i32, values: &[&str], leader_epoch: i32) -> ReplicaLog {
+        let batch = |(base_offset, value): (i64, &&str)| {
+            Batch { base_offset, leader_epoch, ..Batch::new(0, vec![Record::text(0, 0, "", value)]) }.build()
+        };
+        ReplicaLog { broker, bytes: (0..).zip(values).flat_map(batch).collect() }
+    }
+
+    #[test]
+    fn replicas_must_hold_the_same_bytes() {
+        let check = |other| check_replicas(&[vec![replica(1, &["a", "b"], 0), other]], 0).unwrap();
+        assert_eq!(check(replica(2, &["a", "b"], 0)), []);
+        for other in [replica(2, &["a"], 0), replica(2, &["a", "b"], 1), replica(2, &["a", "b", "c"], 0)] {
+            assert!(matches!(check(other)[..], [(Anomaly::DivergentReplicas, _)]));
+        }
+    }
 }

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use anyhow::{Context, Result, bail, ensure};
 use milena_testkit::client::RawClient;
 use milena_testkit::cluster::{Cluster, METADATA_TOPIC, QuorumState, wait_for};
+use milena_testkit::history;
 use milena_testkit::server::{CLUSTER_ID, Server};
 use serde_json::{Value, json};
 
-use super::checker;
 use super::logs::{self, ReplicaLog};
 use super::requests::{NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT};
 
@@ -193,7 +193,7 @@ pub(super) fn expect_identical_logs(cluster: &Cluster) -> Result<()> {
     cluster.node_ids().into_iter().filter(|id| *id != leader).try_for_each(|id| {
         wait_for("identical metadata logs", || {
             let from = log_start(cluster.node(id))?.max(log_start(cluster.node(leader))?);
-            checker::expect_none(&checker::check_replicas(&[vec![committed(leader)?, committed(id)?]], from)?)
+            history::expect_none(logs::check_replicas(&[vec![committed(leader)?, committed(id)?]], from)?)
         })
     })
 }

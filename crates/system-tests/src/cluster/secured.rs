@@ -7,7 +7,7 @@ use milena_testkit::ports;
 use serde_json::{Value, json};
 
 use super::Implementation::{Kafka, Milena};
-use super::{Implementations, Layout, checker, logs, quorum};
+use super::{Implementations, Layout, logs, quorum};
 use crate::security::connection::Connection;
 use crate::security::fixtures::Fixtures;
 use crate::security::responses::{error, int};
@@ -127,7 +127,7 @@ impl Scenario {
         }
         // These ids belong to the three partitions of the transaction log.
         ["a", "b", "c"].into_iter().try_for_each(|id| self.commit_transaction(id))?;
-        checker::expect_none(&checker::check_replicas(&logs::settled(&self.cluster, TOPIC)?, 0)?)?;
+        logs::expect_identical(&self.cluster, TOPIC, 0)?;
         quorum::expect_identical_logs(&self.cluster)
     }
 

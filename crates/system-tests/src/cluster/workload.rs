@@ -10,10 +10,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use milena_testkit::cluster::{Cluster, wait_for};
+use milena_testkit::history::{self, Entry, Event, RecordId};
 use milena_testkit::{cache, oracle};
 
-use super::checker;
-use super::history::{Entry, Event, RecordId};
 use super::logs;
 use super::requests::Replica;
 use crate::compat::{lint_python, python_with};
@@ -133,9 +132,9 @@ impl Workload {
         self.wait_for_events(per_partition("consumer").map(|goal| (goal, 1)).collect(), is_last)
             .context("the consumers did not reach the end")?;
         self.kill();
-        checker::expect_none(&checker::check(&self.history, &logs::settled(cluster, &self.topic)?)?)?;
+        history::expect_none(logs::check_history(cluster, &self.topic, &self.history)?)?;
         for topic in INTERNAL_TOPICS {
-            checker::expect_none(&checker::check_replicas(&logs::settled(cluster, topic)?, 0)?).context(topic)?;
+            logs::expect_identical(cluster, topic, 0).context(topic)?;
         }
         let count = |is: fn(&Event) -> bool| self.history.iter().filter(|entry| is(&entry.event)).count();
         let writes = count(|event| matches!(event, Event::Ack(..)));

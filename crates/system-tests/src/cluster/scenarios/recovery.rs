@@ -3,10 +3,9 @@
 use anyhow::{Result, ensure};
 use milena_testkit::batch::{Batch, Record};
 use milena_testkit::cluster::wait_for;
+use milena_testkit::history::{Anomaly, Entry};
 
 use super::stage::{Stage, leaders};
-use crate::cluster::checker::{self, Anomaly};
-use crate::cluster::history::Entry;
 use crate::cluster::logs::{self, ReplicaLog};
 use crate::cluster::requests::{self, EARLIEST, Replica, TIMESTAMP};
 
@@ -93,7 +92,7 @@ pub(super) fn divergence(stage: &mut Stage<'_>) -> Result<String> {
         wait_for("the new leader to recover", || write(stage, new))?;
         stage.cluster.node_mut(old).resume()?;
 
-        let violations = checker::check(&history, &logs::settled(&stage.cluster, topic)?)?;
+        let violations = logs::check_history(&stage.cluster, topic, &history)?;
         let are_lost_writes = violations.iter().all(|(anomaly, _)| *anomaly == Anomaly::LostWrite);
         ensure!(are_lost_writes && (3..=4).contains(&violations.len()), "the checker found {violations:?}");
         stage.cluster.wait_for_brokers()?;

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::Plan;
 use crate::cluster::requests::{LATEST, Replica};
-use crate::cluster::{checker, logs, quorum};
+use crate::cluster::{logs, quorum};
 
 /// The error of a scenario whose precondition a timeout broke, which proves nothing about the brokers.
 #[derive(Debug, Clone, Copy)]
@@ -60,7 +60,7 @@ impl Stage<'_> {
 
     /// Checks that the replicas of each partition hold the same batches from this offset on.
     pub(super) fn expect_identical_replicas(&self, topic: &str, from: i64) -> Result<()> {
-        checker::expect_none(&checker::check_replicas(&logs::settled(&self.cluster, topic)?, from)?)
+        logs::expect_identical(&self.cluster, topic, from)
     }
 
     /// Sends the same request to two replicas, and returns the response if both give the same.

@@ -1,7 +1,5 @@
 //! Plants each kind of fault in a correct history.
 
-use milena_testkit::batch::{Batch, Record};
-
 use super::*;
 
 /// Two plain records, a committed transaction and an aborted one.
@@ -20,22 +18,19 @@ reader fetch-offset 0 2
 reader read 0 2 txn:1:0
 plain done";
 
-fn replica(broker: i32, values: &[&str], leader_epoch: i32) -> ReplicaLog {
-    let batch = |(base_offset, value): (i64, &&str)| {
-        Batch { base_offset, leader_epoch, ..Batch::new(0, vec![Record::text(0, 0, "", value)]) }.build()
-    };
-    ReplicaLog { broker, bytes: (0..).zip(values).flat_map(batch).collect() }
+fn records(values: &[&str]) -> Records {
+    let ids = values.iter().map(|value| RecordId::parse(value).unwrap());
+    (0..).map(|offset| Position { partition: 0, offset }).zip(ids).collect()
 }
 
-fn anomalies_of(history: &str, replicas: Vec<ReplicaLog>) -> Vec<Anomaly> {
-    let history: Vec<_> = history.lines().map(|line| Entry::parse(line).unwrap()).collect();
-    let violations = check(&history, &[replicas]).unwrap();
-    assert_eq!(expect_none(&violations).is_ok(), violations.is_empty());
+fn kinds(violations: Vec<Violation>) -> Vec<Anomaly> {
+    assert_eq!(expect_none(violations.clone()).is_ok(), violations.is_empty());
     violations.into_iter().map(|(anomaly, _)| anomaly).collect()
 }
 
 fn anomalies(history: &str, log: &[&str]) -> Vec<Anomaly> {
-    anomalies_of(history, vec![replica(1, log, 0), replica(2, log, 0)])
+    let history: Vec<_> = history.lines().map(|line| Entry::parse(line).unwrap()).collect();
+    kinds(check(&history, &records(log)))
 }
 
 fn with_event(line: &str) -> Vec<Anomaly> {
@@ -95,8 +90,30 @@ fn a_group_must_stay_at_its_last_commit() {
 }
 
 #[test]
-fn replicas_must_hold_the_same_bytes() {
-    for other in [replica(2, &LOG[..3], 0), replica(2, &LOG, 1), replica(2, &[&LOG[..], &["plain:0:2"]].concat(), 0)] {
-        assert_eq!(anomalies_of(HISTORY, vec![replica(1, &LOG, 0), other]), [Anomaly::DivergentReplicas]);
-    }
+fn a_rejected_write_must_not_be_stored() {
+    assert_eq!(with_event("plain reject plain:0:2 too large"), []);
+    assert_eq!(with_event("plain reject plain:0:1 too large"), [Anomaly::RejectedWrite]);
+}
+
+#[test]
+fn a_commit_acknowledges_all_records_of_its_transaction() {
+    assert_eq!(with_event("txn send txn:1:5"), [Anomaly::MissedRead]);
+    assert_eq!(with_event("txn send txn:2:5"), []);
+}
+
+#[test]
+fn a_transaction_with_an_unknown_outcome_is_read_whole_or_not_at_all() {
+    assert_eq!(with_event("txn unknown-commit 2"), []);
+    let read = "txn unknown-commit 2\nreader read 0 3 txn:2:1";
+    assert_eq!(with_event(read), []);
+    assert_eq!(with_event(&format!("txn send txn:2:2\n{read}")), [Anomaly::PartialTransaction]);
+}
+
+#[test]
+fn a_copy_has_each_record_of_its_source_once() {
+    let copy = |values: &[&str]| kinds(check_copy(&records(&LOG[..2]), &records(values)));
+    assert_eq!(copy(&LOG[..2]), []);
+    assert_eq!(copy(&LOG[..1]), [Anomaly::InexactCopy]);
+    assert_eq!(copy(&LOG[..3]), [Anomaly::InexactCopy]);
+    assert_eq!(copy(&[LOG[0], LOG[1], LOG[1]]), [Anomaly::DuplicateWrite]);
 }

@@ -4,16 +4,18 @@ use anyhow::{Context, Result, bail};
 
 /// The value of a record, which is unique in its topic.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct RecordId {
-    pub(super) producer: String,
+pub struct RecordId {
+    /// The client that sent it.
+    pub producer: String,
     /// 0 outside a transaction.
-    pub(super) transaction: u64,
+    pub transaction: u64,
     /// Increases in the order in which the producer sent its records.
-    pub(super) sequence: u64,
+    pub sequence: u64,
 }
 
 impl RecordId {
-    pub(super) fn parse(text: &str) -> Result<Self> {
+    /// Parses `PRODUCER:TRANSACTION:SEQUENCE`.
+    pub fn parse(text: &str) -> Result<Self> {
         let [producer, transaction, sequence] = text.split(':').collect::<Vec<_>>()[..] else {
             bail!("no client wrote the value {text:?}");
         };
@@ -29,9 +31,11 @@ impl std::fmt::Display for RecordId {
 
 /// A partition and an offset in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Position {
-    pub(super) partition: usize,
-    pub(super) offset: i64,
+pub struct Position {
+    /// The index of the partition.
+    pub partition: usize,
+    /// The offset.
+    pub offset: i64,
 }
 
 impl std::fmt::Display for Position {
@@ -40,16 +44,25 @@ impl std::fmt::Display for Position {
     }
 }
 
+/// An observation of a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Event {
+pub enum Event {
+    /// A record was sent in a transaction, whose commit acknowledges it.
+    Send(RecordId),
     /// A write was acknowledged.
     Ack(Position, RecordId),
     /// A write to this partition was acknowledged without an offset. librdkafka does so when a batch timed out and a
     /// later one of the same producer succeeded.
     ImplicitAck(usize, RecordId),
+    /// A write failed with this error, which says that it was not written.
+    Reject(RecordId, String),
     /// A `read_committed` consumer received a record.
     Read(Position, RecordId),
+    /// The client's transaction with this number was committed. One without a commit event was aborted.
     CommitTransaction(u64),
+    /// A commit ended with an error that leaves its outcome open.
+    UnknownCommit(u64),
+    /// The client's group has committed an offset.
     CommitOffset(Position),
     /// The coordinator returned the group's committed offset, -1 for none.
     FetchOffset(Position),
@@ -61,13 +74,16 @@ pub(super) enum Event {
 
 /// An event of one producer or consumer. A client's events are in the order in which it observed them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Entry {
-    pub(super) client: String,
-    pub(super) event: Event,
+pub struct Entry {
+    /// The name of the client.
+    pub client: String,
+    /// Its observation.
+    pub event: Event,
 }
 
 impl Entry {
-    pub(super) fn parse(line: &str) -> Result<Self> {
+    /// Parses a line that starts with the name of the client.
+    pub fn parse(line: &str) -> Result<Self> {
         let (client, event) = line.split_once(' ').with_context(|| format!("no event in {line:?}"))?;
         Ok(Self { client: client.to_owned(), event: parse_event(event).with_context(|| format!("{line:?}"))? })
     }
@@ -80,6 +96,9 @@ fn parse_event(text: &str) -> Result<Event> {
         ["ack", partition, "None", value] => Event::ImplicitAck(partition.parse()?, RecordId::parse(value)?),
         ["ack", partition, offset, value] => Event::Ack(position(partition, offset)?, RecordId::parse(value)?),
         ["read", partition, offset, value] => Event::Read(position(partition, offset)?, RecordId::parse(value)?),
+        ["send", value] => Event::Send(RecordId::parse(value)?),
+        ["reject", value, ref words @ ..] => Event::Reject(RecordId::parse(value)?, words.join(" ")),
+        ["unknown-commit", number] => Event::UnknownCommit(number.parse()?),
         ["commit-transaction", number] => Event::CommitTransaction(number.parse()?),
         ["commit-offset", partition, offset] => Event::CommitOffset(position(partition, offset)?),
         ["fetch-offset", partition, offset] => Event::FetchOffset(position(partition, offset)?),

@@ -1,22 +1,24 @@
-//! Checks the clients' history against the logs that the replicas hold at the end.
+//! Checks the clients' history of one topic against its records at the end, for real and simulated clusters.
+
+mod events;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Result, ensure};
-
-use super::history::{Entry, Event, Position, RecordId};
-use super::logs::ReplicaLog;
+pub use events::{Entry, Event, Position, RecordId};
 
 /// The number of violations that an error message lists.
 const MAX_REPORTED: usize = 10;
 
 /// A broken guarantee.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Anomaly {
+pub enum Anomaly {
     /// Two replicas of a partition hold different batches.
     DivergentReplicas,
     /// An acknowledged record is not at its offset.
     LostWrite,
+    /// The topic holds a record whose write was reported as failed.
+    RejectedWrite,
+    /// The topic holds a record twice.
     DuplicateWrite,
     /// A partition holds a producer's records in another order than they were sent.
     ReorderedWrite,
@@ -28,57 +30,61 @@ pub(super) enum Anomaly {
     MissedRead,
     /// A group's offset is not the one that it committed last, or it read below that offset.
     ForgottenCommit,
+    /// A consumer received only a part of a transaction whose outcome is unknown.
+    PartialTransaction,
+    /// An exactly-once copy has other records than its source.
+    InexactCopy,
 }
 
-pub(super) type Violation = (Anomaly, String);
+/// An anomaly with its details.
+pub type Violation = (Anomaly, String);
 
-/// The records of a topic.
-type Records = BTreeMap<Position, RecordId>;
+/// The records of a topic. Those of aborted transactions are needed only if the history acknowledges them.
+pub type Records = BTreeMap<Position, RecordId>;
 
-/// All violations in a history. `partitions` has the replicas of each partition of the topic.
-pub(super) fn check(history: &[Entry], partitions: &[Vec<ReplicaLog>]) -> Result<Vec<Violation>> {
-    let mut records = Records::new();
-    for (partition, replicas) in partitions.iter().enumerate() {
-        for (offset, value) in replicas[0].records()? {
-            records.insert(Position { partition, offset }, RecordId::parse(&value)?);
-        }
+/// The error of a check that found violations.
+#[derive(Debug)]
+pub struct Violations(pub Vec<Violation>);
+
+impl std::fmt::Display for Violations {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} violations:", self.0.len())?;
+        self.0.iter().take(MAX_REPORTED).try_for_each(|(anomaly, detail)| write!(f, "\n  {anomaly:?}: {detail}"))
     }
-    let mut violations = check_replicas(partitions, 0)?;
-    check_order(&records, &mut violations);
-    check_events(history, &records, &mut violations);
-    check_visibility(history, &mut violations);
-    Ok(violations)
 }
 
-/// Turns violations into an error.
-pub(super) fn expect_none(violations: &[Violation]) -> Result<()> {
-    let lines = violations.iter().take(MAX_REPORTED).map(|(anomaly, detail)| format!("\n  {anomaly:?}: {detail}"));
-    ensure!(violations.is_empty(), "{} violations:{}", violations.len(), lines.collect::<String>());
+impl std::error::Error for Violations {}
+
+/// Turns violations into an error of the type [`Violations`].
+pub fn expect_none(violations: Vec<Violation>) -> anyhow::Result<()> {
+    anyhow::ensure!(violations.is_empty(), Violations(violations));
     Ok(())
 }
 
-/// Compares the replicas of each partition byte for byte, from the batch at offset `from` on.
-pub(super) fn check_replicas(partitions: &[Vec<ReplicaLog>], from: i64) -> Result<Vec<Violation>> {
-    fn batches(log: &ReplicaLog, from: i64) -> Result<BTreeSet<(i64, &[u8])>> {
-        let all = log.batches()?.into_iter().map(|batch| (batch.base_offset(), batch.bytes()));
-        Ok(all.filter(|(offset, _)| *offset >= from).collect())
-    }
+/// All violations in a history whose consumers have read to the end.
+#[must_use]
+pub fn check(history: &[Entry], records: &Records) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for (partition, replicas) in partitions.iter().enumerate() {
-        let first = &replicas[0];
-        for other in &replicas[1..] {
-            if let Some((offset, _)) = batches(first, from)?.symmetric_difference(&batches(other, from)?).next() {
-                let position = Position { partition, offset: *offset };
-                let detail = format!("brokers {} and {} differ at {position}", first.broker, other.broker);
-                violations.push((Anomaly::DivergentReplicas, detail));
-            }
-        }
+    check_order(records, &mut violations);
+    check_events(history, records, &mut violations);
+    check_visibility(history, &mut violations);
+    violations
+}
+
+/// All violations in the committed records of a topic that is an exactly-once copy of another.
+#[must_use]
+pub fn check_copy(source: &Records, copy: &Records) -> Vec<Violation> {
+    let mut violations = Vec::new();
+    check_order(copy, &mut violations);
+    for id in BTreeSet::from_iter(source.values()).symmetric_difference(&copy.values().collect()) {
+        violations.push((Anomaly::InexactCopy, format!("{id} is in only one of the topics")));
     }
-    Ok(violations)
+    violations
 }
 
 fn check_order(records: &Records, violations: &mut Vec<Violation>) {
-    let (mut seen, mut last_sequences) = (BTreeSet::new(), BTreeMap::new());
+    let mut seen = BTreeSet::new();
+    let mut last_sequences = BTreeMap::new();
     for (position, id) in records {
         if !seen.insert(id) {
             violations.push((Anomaly::DuplicateWrite, format!("{id} is again at {position}")));
@@ -106,6 +112,9 @@ fn check_events(history: &[Entry], records: &Records, violations: &mut Vec<Viola
                 violations
                     .push((Anomaly::LostWrite, format!("{id} was acknowledged, but partition {partition} lacks it")));
             }
+            Event::Reject(id, error) if records.values().any(|held| held == id) => {
+                violations.push((Anomaly::RejectedWrite, format!("{id} was written, but failed with: {error}")));
+            }
             Event::Read(at, id) if records.get(at) != Some(id) => {
                 violations.push((Anomaly::PhantomRead, format!("{client} read {id}, but {at} holds {}", stored(at))));
             }
@@ -127,23 +136,32 @@ fn check_events(history: &[Entry], records: &Records, violations: &mut Vec<Viola
 
 /// Checks that each consumer received all committed records, and no other.
 fn check_visibility(history: &[Entry], violations: &mut Vec<Violation>) {
-    let (mut transactions, mut acknowledged) = (BTreeSet::new(), BTreeSet::new());
+    let mut committed = BTreeSet::new();
+    let mut unknown = BTreeSet::new();
+    let mut written = BTreeSet::new();
     let mut reads: BTreeMap<&String, BTreeSet<&RecordId>> = BTreeMap::new();
     for Entry { client, event } in history {
         match event {
-            Event::CommitTransaction(number) => transactions.insert((client, *number)),
-            Event::Ack(_, id) | Event::ImplicitAck(_, id) => acknowledged.insert(id),
+            Event::CommitTransaction(number) => committed.insert((client, *number)),
+            Event::UnknownCommit(number) => unknown.insert((client, *number)),
+            Event::Ack(_, id) | Event::ImplicitAck(_, id) | Event::Send(id) => written.insert(id),
             Event::Read(_, id) => reads.entry(client).or_default().insert(id),
             _ => continue,
         };
     }
-    let is_committed = |id: &RecordId| id.transaction == 0 || transactions.contains(&(&id.producer, id.transaction));
+    let is_committed = |id: &RecordId| id.transaction == 0 || committed.contains(&(&id.producer, id.transaction));
+    let is_unknown = |id: &RecordId| unknown.contains(&(&id.producer, id.transaction));
     for (consumer, read) in &reads {
-        for id in read.iter().filter(|id| !is_committed(id)) {
+        for id in read.iter().filter(|id| !is_committed(id) && !is_unknown(id)) {
             violations.push((Anomaly::AbortedRead, format!("{consumer} read {id}")));
         }
-        for id in acknowledged.difference(read).filter(|id| is_committed(id)) {
-            violations.push((Anomaly::MissedRead, format!("{consumer} never read {id}")));
+        let visible: BTreeSet<_> = read.iter().map(|id| (&id.producer, id.transaction)).collect();
+        for id in written.difference(read) {
+            if is_committed(id) {
+                violations.push((Anomaly::MissedRead, format!("{consumer} never read {id}")));
+            } else if is_unknown(id) && visible.contains(&(&id.producer, id.transaction)) {
+                violations.push((Anomaly::PartialTransaction, format!("{consumer} read a transaction without {id}")));
+            }
         }
     }
 }
