@@ -9,10 +9,10 @@ mod secure;
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use milena_testkit::server::{Kind, Options, Server};
+use milena_testkit::wait::wait_for;
 use milena_testkit::{cache, oracle, ports};
 use serde_json::Value;
 
@@ -240,12 +240,6 @@ fn floor(kbench: &Path, dir: &Path, cpu: usize) -> Result<Running> {
         .spawn()
         .context("taskset cannot be run")?;
     let running = Running::Floor { child, addr, dir: dir.to_owned() };
-    let until = Instant::now() + Duration::from_secs(10);
-    while TcpStream::connect(addr).is_err() {
-        if Instant::now() > until {
-            bail!("the floor does not listen on {addr}");
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait_for("the baseline server", || Ok(TcpStream::connect(addr)?))?;
     Ok(running)
 }

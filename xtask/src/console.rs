@@ -4,10 +4,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use milena_testkit::cluster::wait_for;
-use milena_testkit::ports;
 use milena_testkit::scrape::get;
 use milena_testkit::server::{Kind, Options, Server};
+use milena_testkit::{ports, ready};
 use serde_json::{Value, json};
 
 use crate::bench::build;
@@ -73,12 +72,9 @@ fn populate(server: &Server, topics: usize) -> Result<()> {
         ensure!(created["topics"].as_array().is_some_and(|all| all.iter().all(|it| it["errorCode"] == 0)), "{created}");
         let group = format!("group-{group}");
         let commit = json!({"groupId": group, "topics": [{"name": names[0], "partitions": [{"committedOffset": 0}]}]});
-        wait_for("an offset commit", || {
-            client.call("FindCoordinator", 3, &json!({"key": group}))?;
-            let committed = client.call("OffsetCommit", 8, &commit)?;
-            ensure!(committed["topics"][0]["partitions"][0]["errorCode"] == 0, "{committed}");
-            Ok(())
-        })?;
+        ready::group_coordinator(&mut client, &group)?;
+        let committed = client.call("OffsetCommit", 8, &commit)?;
+        ensure!(committed["topics"][0]["partitions"][0]["errorCode"] == 0, "{committed}");
     }
     Ok(())
 }

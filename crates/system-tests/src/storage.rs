@@ -14,12 +14,13 @@ pub(crate) mod many;
 pub(crate) mod order;
 
 use std::path::{Path, PathBuf};
-use std::thread;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use milena_testkit::batch::{Batch, Codec, Stored};
 use milena_testkit::client::RawClient;
+use milena_testkit::ready;
+use milena_testkit::requests::{Fetch, Produce, create_topic};
 use milena_testkit::rounds;
 use milena_testkit::server::{Kind, Options, Server};
 use serde_json::json;
@@ -28,8 +29,6 @@ use crate::tools::java::Tools;
 
 const TOPIC: &str = "left-behind";
 const PARTITIONS: i32 = 3;
-/// Timeout for a responding broker to become the leader of its partitions.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn binary(options: &Options) -> Result<&Path> {
     match options.kind() {
@@ -164,29 +163,15 @@ fn idempotent() -> Result<Vec<u8>> {
 }
 
 fn create(client: &mut RawClient, name: &str, partitions: i32) -> Result<()> {
-    let configs = json!([{"name": "retention.ms", "value": "-1"}]);
-    let topic = json!({"name": name, "numPartitions": partitions, "replicationFactor": 1, "configs": configs});
-    let reply = client.call("CreateTopics", 7, &json!({"topics": [topic], "timeoutMs": 10000}))?;
-    if reply["topics"][0]["errorCode"] == 0 { Ok(()) } else { bail!("topic {name}: {reply}") }
+    create_topic(client, name, partitions, &[("retention.ms", "-1")]).map(drop)
 }
 
 /// Produces a batch and returns its base offset.
 fn produce(client: &mut RawClient, partition: i32, batch: &[u8]) -> Result<i64> {
-    let records = milena_testkit::wire::base64(batch);
-    let topic = json!({"name": TOPIC, "partitionData": [{"index": partition, "records": records}]});
-    let body = json!({"acks": -1, "timeoutMs": 10000, "topicData": [topic]});
-    let until = Instant::now() + LEADER_TIMEOUT;
-    while Instant::now() < until {
-        let reply = client.call("Produce", 9, &body)?;
-        let response = &reply["responses"][0]["partitionResponses"][0];
-        match response["errorCode"].as_i64() {
-            Some(0) => return response["baseOffset"].as_i64().context("no offset"),
-            // The metadata may show a topic a moment before the broker leads it.
-            Some(3 | 6) => thread::sleep(Duration::from_millis(20)),
-            _ => bail!("produce: {reply}"),
-        }
-    }
-    bail!("partition {partition} has no leader")
+    ready::leader(client, TOPIC, [partition])?;
+    let response = Produce::new(TOPIC, partition, batch).call(client, 9)?;
+    ensure!(response["errorCode"] == 0, "produce: {response}");
+    response["baseOffset"].as_i64().context("no offset")
 }
 
 /// Checks that the records, the producers and the config of [`fill`] are all present.
@@ -197,11 +182,8 @@ fn verify(client: &mut RawClient) -> Result<()> {
         if again != 10 * codecs as i64 {
             bail!("partition {partition}: the duplicate was taken as new, at offset {again}");
         }
-        let entry = json!([{"partition": partition, "fetchOffset": 0, "partitionMaxBytes": 1 << 20}]);
-        let topics = json!([{"topic": TOPIC, "partitions": entry}]);
-        let body = json!({"maxWaitMs": 500, "minBytes": 1, "maxBytes": 1 << 20, "topics": topics});
-        let reply = client.call("Fetch", 12, &body)?;
-        let records = &reply["responses"][0]["partitions"][0]["records"];
+        let reply = Fetch::new(TOPIC, partition, 0).call(client, 12)?;
+        let records = &reply["records"];
         let bytes = milena_testkit::wire::from_base64(records.as_str().unwrap_or_default())?;
         let mut count = 0;
         for batch in Stored::split(&bytes)? {

@@ -6,9 +6,8 @@ mod quorum;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 
 use crate::server::{Options, Server};
 pub use admin::{PartitionState, Resource};
@@ -16,8 +15,6 @@ pub use quorum::{METADATA_TOPIC, QuorumReplica, QuorumState};
 
 /// The node id of the first controller-only node. Brokers are numbered from 1.
 pub const CONTROLLER_ID: i32 = 100;
-/// The deadline of [`wait_for`].
-const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The settings of nodes that do not run as in production: short timeouts, and small internal topics.
 const QUICK: [(&str, &str); 10] = [
@@ -197,20 +194,5 @@ impl Cluster {
         self.nodes_mut().for_each(Server::keep);
         let dirs: Vec<_> = self.nodes.iter().map(|(id, node)| format!("{id}: {}", node.dir().display())).collect();
         format!("the nodes' directories are {}", dirs.join(", "))
-    }
-}
-
-/// Repeats `attempt` until it succeeds.
-///
-/// # Errors
-/// When it still fails after two minutes. The error includes the last failure.
-pub fn wait_for<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
-    let until = Instant::now() + WAIT_TIMEOUT;
-    loop {
-        match attempt() {
-            Ok(value) => return Ok(value),
-            Err(error) if Instant::now() > until => bail!("timed out waiting for {what}: {error:#}"),
-            Err(_) => std::thread::sleep(Duration::from_millis(100)),
-        }
     }
 }

@@ -6,12 +6,13 @@ mod storm;
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
 use crate::client::RawClient;
+use crate::requests::{Fetch, Produce};
 use crate::server::{Options, Server};
-use crate::{batch, wire};
+use crate::{batch, ready, wire};
 
 /// Allowed growth of resident memory during a check, in MiB. Includes buffers kept for reuse.
 const GROWTH_MIB: u64 = 64;
@@ -99,38 +100,19 @@ fn create(client: &mut RawClient, name: &str, partitions: i32) -> Result<()> {
     Ok(())
 }
 
-/// Waits until the broker leads a partition.
-fn wait_for_leader(client: &mut RawClient, topic: &str, partition: i32) -> Result<()> {
-    let partitions = json!([{"partitionIndex": partition, "timestamp": -1}]);
-    let body = json!({"replicaId": -1, "topics": [{"name": topic, "partitions": partitions}]});
-    for _ in 0..2000 {
-        if client.call("ListOffsets", 7, &body)?["topics"][0]["partitions"][0]["errorCode"] == 0 {
-            return Ok(());
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    bail!("{topic}-{partition} has no leader")
-}
-
 /// Fetches many partitions whose limits add up to gigabytes. The response must respect the request's overall limit.
 fn wide_fetch(server: &Server) -> Result<()> {
     let mut client = server.client()?;
     client.timeout = Duration::from_secs(120);
     create(&mut client, "wide", 2000)?;
-    wait_for_leader(&mut client, "wide", 1999)?;
+    ready::leader(&mut client, "wide", [1999])?;
     for partition in 0..20 {
         let record = batch::Record::text(0, 0, "k", &"x".repeat(900_000));
-        let records = wire::base64(&batch::Batch::new(1_700_000_000_000, vec![record]).build());
-        let topic = json!({"name": "wide", "partitionData": [{"index": partition, "records": records}]});
-        let body = json!({"acks": -1, "timeoutMs": 30000, "topicData": [topic]});
-        let reply = client.call("Produce", 9, &body)?;
-        let code = &reply["responses"][0]["partitionResponses"][0]["errorCode"];
-        ensure!(*code == 0, "produce: {code}");
+        let batch = batch::Batch::new(1_700_000_000_000, vec![record]).build();
+        let response = Produce::new("wide", partition, &batch).call(&mut client, 9)?;
+        ensure!(response["errorCode"] == 0, "produce: {response}");
     }
-    let partitions: Vec<_> =
-        (0..2000).map(|p| json!({"partition": p, "fetchOffset": 0, "partitionMaxBytes": 1 << 20})).collect();
-    let topics = json!([{"topic": "wide", "partitions": partitions}]);
-    let body = json!({"maxWaitMs": 0, "minBytes": 0, "maxBytes": 4 << 20, "topics": topics});
+    let body = Fetch::each("wide", 0..2000, 0).set("maxBytes", 4 << 20).body();
     within_bounds(server, || {
         let reply = client.call("Fetch", 12, &body)?;
         let returned = reply["responses"][0]["partitions"].as_array().map_or(0, Vec::len);
@@ -152,7 +134,7 @@ fn wide_metadata(server: &Server) -> Result<()> {
     for number in 0..4 {
         let name = format!("many-{number}");
         create(&mut client, &name, 1000)?;
-        wait_for_leader(&mut client, &name, 999)?;
+        ready::leader(&mut client, &name, [999])?;
     }
     let request = wire::framed(&wire::request("Metadata", 9, 1, None, &json!({"topics": null}))?);
     let mut flooder = server.client()?;

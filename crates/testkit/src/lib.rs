@@ -12,6 +12,7 @@ pub mod history;
 pub mod hostile;
 pub mod oracle;
 pub mod ports;
+pub mod ready;
 pub mod requests;
 pub mod scrape;
 pub mod server;

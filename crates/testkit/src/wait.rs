@@ -1,5 +1,6 @@
 //! Polling for a state. An attempt must only read: repeating an action would hide that it failed the first time.
 
+use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -16,9 +17,20 @@ pub fn wait_for<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result
     loop {
         match attempt() {
             Ok(value) => return Ok(value),
-            Err(error) => std::thread::sleep(backoff(what, start.elapsed(), &error)?),
+            Err(error) => std::thread::sleep(backoff(what, start.elapsed(), error)?),
         }
     }
+}
+
+/// Repeats `read` until its value is final.
+///
+/// # Errors
+/// With the first error of `read`, or with its last value after two minutes.
+pub fn poll<T: Debug>(what: &str, mut read: impl FnMut() -> Result<T>, is_final: impl Fn(&T) -> bool) -> Result<T> {
+    wait_for(what, || match read() {
+        Ok(value) if !is_final(&value) => bail!("{value:?}"),
+        result => Ok(result),
+    })?
 }
 
 /// [`wait_for`] on tokio's clock.
@@ -30,7 +42,7 @@ pub async fn wait_for_async<T>(what: &str, mut attempt: impl AsyncFnMut() -> Res
     loop {
         match attempt().await {
             Ok(value) => return Ok(value),
-            Err(error) => tokio::time::sleep(backoff(what, start.elapsed(), &error)?).await,
+            Err(error) => tokio::time::sleep(backoff(what, start.elapsed(), error)?).await,
         }
     }
 }
@@ -42,14 +54,14 @@ pub async fn wait_for_async<T>(what: &str, mut attempt: impl AsyncFnMut() -> Res
 #[track_caller]
 pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     if let Err(error) = wait_for(what, || condition().then_some(()).context("the condition is false")) {
-        panic!("{error}");
+        panic!("{error:#}");
     }
 }
 
 /// The delay grows with the wait, so that short waits end soon and long ones cost little CPU.
-fn backoff(what: &str, waited: Duration, error: &anyhow::Error) -> Result<Duration> {
+fn backoff(what: &str, waited: Duration, error: anyhow::Error) -> Result<Duration> {
     if waited > TIMEOUT {
-        bail!("timed out waiting for {what}: {error:#}");
+        return Err(error.context(format!("timed out waiting for {what}")));
     }
     Ok((waited / 4).clamp(Duration::from_millis(1), Duration::from_millis(100)))
 }

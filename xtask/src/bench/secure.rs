@@ -5,8 +5,8 @@ use milena_system_tests::security::connection::Connection;
 use milena_system_tests::security::fixtures::Fixtures;
 use milena_system_tests::security::sasl::{SCRAM_512, login};
 use milena_testkit::cache;
-use milena_testkit::cluster::wait_for;
 use milena_testkit::server::{Options, Server};
+use milena_testkit::wait::wait_for;
 use serde_json::json;
 
 use super::{Args, compare_command, kbench, run_comparison, server_options};

@@ -4,13 +4,13 @@ mod kdc;
 
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use milena_system_tests::system;
 use milena_testkit::cluster::Cluster;
 use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options, Server};
+use milena_testkit::wait::poll;
 
 use super::servers::kafka_libs;
 use super::{Level, Outcome, Settings, or_skip};
@@ -124,22 +124,30 @@ impl Suite<'_> {
         system::output(self.connect(tool.args(arguments.split(' ')), server, login)?)
     }
 
-    /// Repeats one of Milena's tools, by default `kafka-delegation-tokens`, until its output has `expected`. New keys and
-    /// metadata reach a server with a delay.
+    /// Runs one of Milena's tools, by default `kafka-delegation-tokens`. Its output must have `expected`.
     fn expect(&self, server: &Server, login: &Login, line: &str, expected: &str) -> Result<String> {
-        let (mut tool, started) = (Command::new(&self.settings.binary), Instant::now());
+        let text = self.output(server, login, line)?;
+        let name = server.kind().name();
+        ensure!(
+            text.contains(expected),
+            "{name}, {login:?}, {line}: no `{expected}` in {text}\n{}",
+            server.log_tail(5)
+        );
+        Ok(text)
+    }
+
+    /// Repeats a read-only tool until its output has `expected`. New keys and metadata reach a server with a delay.
+    fn await_output(&self, server: &Server, login: &Login, line: &str, expected: &str) -> Result<String> {
+        poll(&format!("`{expected}` from {line}"), || self.output(server, login, line), |text| text.contains(expected))
+    }
+
+    fn output(&self, server: &Server, login: &Login, line: &str) -> Result<String> {
+        let mut tool = Command::new(&self.settings.binary);
         tool.args(line.starts_with('-').then_some("kafka-delegation-tokens")).args(line.split(' '));
-        self.connect(&mut tool, server, login)?;
-        loop {
-            let output = tool.output()?;
-            let text = String::from_utf8([output.stdout, output.stderr].concat())?;
-            if text.contains(expected) {
-                return Ok(text.trim().to_owned());
-            }
-            let (name, is_in_time) = (server.kind().name(), started.elapsed() < Duration::from_secs(60));
-            ensure!(is_in_time, "{name}, {login:?}, {line}: no `{expected}` in {text}\n{}", server.log_tail(5));
-            std::thread::sleep(Duration::from_millis(250));
-        }
+        let output = self.connect(&mut tool, server, login)?.output()?;
+        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+        ensure!(!text.contains("panicked"), "{line}: {text}");
+        Ok(text.trim().to_owned())
     }
 
     /// Keytabs of each encryption type, a ticket cache, and another realm.
@@ -159,6 +167,7 @@ impl Suite<'_> {
         ensure!(self.kdc.log().lines().any(is_renewal), "no ticket was renewed: {}", self.kdc.log());
         for encryption in ENCRYPTION_TYPES {
             [SERVICE, "alice", "krbtgt/MAIN.TEST"].iter().try_for_each(|name| self.kdc.rotate(name, encryption))?;
+            self.await_output(&server, &keytab("alice"), "--describe", "Total")?;
             self.expect(&server, &keytab("alice"), CREATE, "User:alice")?;
         }
         self.java(&server, &keytab("alice"), CREATE)?;
@@ -182,13 +191,9 @@ impl Suite<'_> {
         };
         list("alice", 60)?;
         self.kdc.add("a/b/c", REALMS[0])?;
-        for seconds in [1, 5, 60] {
-            ensure!(list("a/b/c", seconds).is_err(), "a principal without a user name has logged in");
-            if server.log().contains("gives no user for a/b/c@MAIN.TEST") {
-                return Ok(());
-            }
-        }
-        bail!("the principal is not logged: {}", server.log_tail(5))
+        ensure!(list("a/b/c", 15).is_err(), "a principal without a user name has logged in");
+        ensure!(server.log().contains("gives no user for a/b/c@MAIN.TEST"), "it is not logged: {}", server.log_tail(5));
+        Ok(())
     }
 
     /// Two brokers reach their controller and each other, and share a token.
@@ -197,8 +202,12 @@ impl Suite<'_> {
         let mut brokers = [cluster.create_broker(1, self.node()?)?, cluster.create_broker(2, self.node()?)?];
         brokers.iter_mut().try_for_each(Server::start)?;
         let token = Token::parse(&self.expect(&brokers[0], &keytab("alice"), CREATE, "User:alice")?)?;
+        self.await_output(&brokers[1], &keytab("alice"), "--describe", &token.hmac)?;
         let create = "kafka-topics --create --topic t --replication-factor 2 --config min.insync.replicas=2";
         self.expect(&brokers[1], &token.login(), create, "Created topic")?;
+        for broker in &brokers {
+            self.await_output(broker, &keytab("alice"), "kafka-get-offsets --topic t", "t:0:0")?;
+        }
         let produce = "kafka-verifiable-producer --topic t --max-messages 1 --acks -1";
         self.expect(&brokers[0], &keytab("alice"), produce, "producer_send_success").map(drop)
     }
@@ -245,6 +254,10 @@ impl Suite<'_> {
             (unsigned("bob"), renew, "DelegationTokenNotFound"),
             (token.login(), describe, "invalid credentials"),
         ];
-        steps.iter().try_for_each(|(login, line, expected)| self.expect(server, login, line, expected).map(drop))
+        for (login, line, expected) in &steps {
+            let run = if line.starts_with("--describe") { Self::await_output } else { Self::expect };
+            run(self, server, login, line, expected)?;
+        }
+        Ok(())
     }
 }

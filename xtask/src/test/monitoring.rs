@@ -3,18 +3,16 @@
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use milena_system_tests::system;
 use milena_testkit::scrape::get;
+use milena_testkit::wait::wait_for;
 use milena_testkit::{cache, ports};
 use serde_json::{Value, json};
 
 use super::{Outcome, Settings, or_skip};
 use crate::scrape;
-
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) fn run(settings: &Settings) -> Result<Outcome> {
     or_skip(system::need("prometheus", "prometheus").and_then(|()| system::need("promtool", "promtool")))?;
@@ -105,14 +103,7 @@ impl Prometheus {
     }
 
     fn await_result(&self, query: &str) -> Result<()> {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            match self.query(query) {
-                Ok(series) if !series.is_empty() => return Ok(()),
-                other => ensure!(Instant::now() < deadline, "{query} has no result: {other:?}"),
-            }
-            std::thread::sleep(Duration::from_millis(200));
-        }
+        wait_for(query, || self.query(query)?.pop().context("no result")).map(drop)
     }
 }
 

@@ -6,6 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use anyhow::Result;
 use milena_testkit::batch::{Batch, Codec, Record};
 use milena_testkit::cluster::Cluster;
+use milena_testkit::requests::{Fetch, Produce};
 use milena_testkit::server::{Options, Server};
 use milena_testkit::wire;
 use serde_json::{Value, json};
@@ -100,16 +101,13 @@ fn request(api: &str, version: i16, body: &Value) -> Result<Vec<u8>> {
 
 /// A Produce request with a batch for each of the first `partitions` partitions of a topic.
 fn produce(topic: &str, partitions: i32, batch: &[u8]) -> Result<Vec<u8>> {
-    let data = |index| json!({"index": index, "records": wire::base64(batch)});
-    let topics = json!([{"name": topic, "partitionData": (0..partitions).map(data).collect::<Vec<_>>()}]);
-    request("Produce", 9, &json!({"acks": -1, "timeoutMs": 30000, "topicData": topics}))
+    request("Produce", 9, &Produce::each(topic, 0..partitions, batch).body())
 }
 
 /// A fetch of the first batch of a topic of one partition: `1` has small batches, `2` long ones.
 fn fetch(topic: u8) -> Result<Vec<u8>> {
-    let partitions = json!([{"partition": 0, "fetchOffset": 0, "partitionMaxBytes": 1}]);
-    let topics = json!([{"topic": topic.to_string(), "partitions": partitions}]);
-    request("Fetch", 12, &json!({"maxWaitMs": 0, "minBytes": 0, "maxBytes": 1, "sessionEpoch": -1, "topics": topics}))
+    let fetch = Fetch::new(&topic.to_string(), 0, 0).set("maxBytes", 1).set_per_partition("partitionMaxBytes", 1);
+    request("Fetch", 12, &fetch.body())
 }
 
 fn batch(records: i64, value: usize) -> Vec<u8> {
@@ -131,9 +129,7 @@ fn single_node(options: Options) -> Result<Fixture> {
         client.call("CreateTopics", 7, &json!({"topics": [topic]}))?;
     }
     for (name, value) in [("1", 100), ("2", LONG)] {
-        let data = json!({"index": 0, "records": wire::base64(&batch(1, value))});
-        let topics = json!([{"name": name, "partitionData": [data]}]);
-        client.call("Produce", 9, &json!({"acks": -1, "timeoutMs": 30000, "topicData": topics}))?;
+        Produce::new(name, 0, &batch(1, value)).call(&mut client, 9)?;
     }
     Ok(Fixture { turns: single_node_turns(server.addr())?, nodes: Nodes::Single(Box::new(server)) })
 }

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use milena_testkit::batch::Stored;
-use milena_testkit::cluster::{Cluster, wait_for};
+use milena_testkit::cluster::Cluster;
 use milena_testkit::history::{self, Anomaly, Entry, Position, RecordId, Records, Violation};
 use milena_testkit::server::Server;
+use milena_testkit::wait::wait_for;
 
 /// The attribute bit of a batch that holds a transaction marker.
 const CONTROL_BATCH: i16 = 1 << 5;

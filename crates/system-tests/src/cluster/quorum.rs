@@ -4,9 +4,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context, Result, bail, ensure};
 use milena_testkit::client::RawClient;
-use milena_testkit::cluster::{Cluster, METADATA_TOPIC, QuorumState, wait_for};
+use milena_testkit::cluster::{Cluster, METADATA_TOPIC, QuorumState};
 use milena_testkit::history;
 use milena_testkit::server::{CLUSTER_ID, Server};
+use milena_testkit::wait::wait_for;
 use serde_json::{Value, json};
 
 use super::logs::{self, ReplicaLog};

@@ -2,8 +2,9 @@
 //! forwards security changes to a controller of the other. Then every node's directory goes to the other one.
 
 use anyhow::{Context, Result, ensure};
-use milena_testkit::cluster::{Cluster, Quorum, wait_for};
+use milena_testkit::cluster::{Cluster, Quorum};
 use milena_testkit::ports;
+use milena_testkit::wait::wait_for;
 use serde_json::{Value, json};
 
 use super::Implementation::{Kafka, Milena};

@@ -9,8 +9,9 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use milena_testkit::cluster::{Cluster, wait_for};
+use milena_testkit::cluster::Cluster;
 use milena_testkit::history::{self, Entry, Event, RecordId};
+use milena_testkit::wait::wait_for;
 use milena_testkit::{cache, oracle};
 
 use super::logs;

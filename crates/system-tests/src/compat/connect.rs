@@ -5,10 +5,11 @@ use std::fmt::Write as _;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use milena_testkit::server::Server;
+use milena_testkit::wait::{poll, wait_for};
 use milena_testkit::{oracle, ports};
 
 use super::apps::java;
@@ -60,15 +61,8 @@ fn append(path: &Path, text: &str) -> Result<()> {
 
 /// Waits until a file has at least `count` lines.
 fn wait_for_lines(path: &Path, count: usize) -> Result<()> {
-    let (until, mut seen) = (Instant::now() + WAIT_TIMEOUT, 0);
-    while Instant::now() < until {
-        seen = std::fs::read(path).unwrap_or_default().iter().filter(|byte| **byte == b'\n').count();
-        if seen >= count {
-            return Ok(());
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    bail!("{} has {seen} lines of {count}", path.display())
+    let lines = || Ok(std::fs::read(path).unwrap_or_default().iter().filter(|byte| **byte == b'\n').count());
+    poll(&format!("{count} lines in {}", path.display()), lines, |lines| *lines >= count).map(drop)
 }
 
 /// Stops source and sink gracefully while lines are being copied. Each line must arrive exactly once and in order.
@@ -202,26 +196,25 @@ impl Reader {
     }
 }
 
-/// Sends a JSON PUT to a worker and retries until it succeeds.
+/// Sends a JSON PUT to a worker, once that has started.
 fn put(port: u16, path: &str, body: &str) -> Result<()> {
-    let until = Instant::now() + WAIT_TIMEOUT;
-    let mut response = String::new();
-    while Instant::now() < until {
-        response = put_once(port, path, body).unwrap_or_else(|error| error.to_string());
-        if response.starts_with("HTTP/1.1 20") {
-            return Ok(());
-        }
-        std::thread::sleep(Duration::from_millis(200));
-    }
-    bail!("PUT {path}: {response}")
+    wait_for("the worker", || expect_success(&request(port, "GET", "/health", "")?))?;
+    // A worker rejects a change with 409 during a rebalance, which no read shows.
+    let is_accepted = |response: &String| !response.starts_with("HTTP/1.1 409");
+    expect_success(&poll(path, || request(port, "PUT", path, body), is_accepted)?)
 }
 
-fn put_once(port: u16, path: &str, body: &str) -> Result<String> {
+fn expect_success(response: &str) -> Result<()> {
+    ensure!(response.starts_with("HTTP/1.1 20"), "{response}");
+    Ok(())
+}
+
+fn request(port: u16, method: &str, path: &str, body: &str) -> Result<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
     write!(
         stream,
-        "PUT {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nContent-Type: application/json\r\n\
+        "{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nContent-Type: application/json\r\n\
          Content-Length: {}\r\n\r\n{body}",
         body.len()
     )?;

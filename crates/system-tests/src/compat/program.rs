@@ -8,6 +8,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use milena_testkit::wait::wait_for;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Timeout for a program's output or exit.
@@ -60,7 +61,7 @@ impl Program {
         while let Ok(line) = self.lines.recv_timeout(until.saturating_duration_since(Instant::now())) {
             rest.push(line);
         }
-        let status = self.end(until)?;
+        let status = self.end()?;
         if status { Ok(rest) } else { bail!("{} failed: {}{}", self.name, rest.join("\n"), self.errors()) }
     }
 
@@ -77,19 +78,14 @@ impl Program {
     /// Sends SIGTERM, waits for the exit and returns the unread output lines.
     pub(super) fn stop(mut self) -> Result<Vec<String>> {
         kill_process(Pid::from_child(&self.child), Signal::TERM)?;
-        self.end(Instant::now() + WAIT_TIMEOUT)?;
+        self.end()?;
         Ok(self.lines.iter().collect())
     }
 
     /// Waits for the exit and returns whether it was successful.
-    fn end(&mut self, until: Instant) -> Result<bool> {
-        while Instant::now() < until {
-            if let Some(status) = self.child.try_wait()? {
-                return Ok(status.success());
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        bail!("{} did not exit in time{}", self.name, self.errors())
+    fn end(&mut self) -> Result<bool> {
+        let status = wait_for("the exit", || self.child.try_wait()?.context("it is running"));
+        Ok(status.with_context(|| format!("{}{}", self.name, self.errors()))?.success())
     }
 
     /// The last lines of its standard error.

@@ -4,6 +4,7 @@ use std::time::UNIX_EPOCH;
 
 use anyhow::{Context, Result, bail};
 use milena_testkit::batch::{Batch, Record};
+use milena_testkit::requests::Produce;
 use milena_testkit::wire;
 use serde_json::{Value, json};
 
@@ -91,8 +92,6 @@ impl Connection {
 
     /// Sends one record of this size with acks=all, and returns the response.
     pub(crate) fn produce(&mut self, topic: &str, partition: i32, bytes: usize) -> Result<Value> {
-        let data = json!([{"index": partition, "records": wire::base64(&batch(bytes)?.build())}]);
-        let topics = json!([{"name": topic, "partitionData": data}]);
-        self.call("Produce", 12, &json!({"acks": -1, "timeoutMs": 30_000, "topicData": topics}))
+        self.call("Produce", 12, &Produce::new(topic, partition, &batch(bytes)?.build()).body())
     }
 }

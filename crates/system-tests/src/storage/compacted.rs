@@ -6,19 +6,17 @@ mod input;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use milena_testkit::batch::Stored;
-use milena_testkit::client::RawClient;
+use milena_testkit::ready;
 use milena_testkit::server::{Kind, Options};
+use milena_testkit::wait::wait_for;
 use serde_json::{Value, json};
 
 use crate::tools::java::Tools;
 use input::{Input, TOPICS, Topic};
 
-/// Timeout for a cleaning pass.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The cleaner checkpoint file of both servers.
 const CLEANED_TO: &str = "cleaner-offset-checkpoint";
 
@@ -99,7 +97,7 @@ impl Round<'_> {
             }
             let mut server = without_cleaner(kind, &dir).start()?;
             for topic in TOPICS {
-                wait_for_leader(&mut server.client()?, topic.name)?;
+                ready::leader(&mut server.client()?, topic.name, [0])?;
             }
             server.kill()?;
             for topic in TOPICS {
@@ -173,33 +171,14 @@ fn clean(kind: &Kind, dir: &Path) -> Result<()> {
         targets.insert(format!("{} 0", topic.name), offset_of(last)?);
     }
     let server = Options::new(kind.clone()).dir(dir).set("log.cleaner.backoff.ms", "100").start()?;
-    let started = Instant::now();
-    loop {
+    wait_for("compaction", || {
         let lines = fs::read_to_string(dir.join("data").join(CLEANED_TO)).unwrap_or_default();
         let cleaned_to = |log: &str| lines.lines().find_map(|line| line.strip_prefix(log)?.trim().parse::<i64>().ok());
-        if targets.iter().all(|(log, offset)| cleaned_to(log) == Some(*offset)) {
-            return stop(server);
-        }
-        if started.elapsed() > WAIT_TIMEOUT {
-            bail!("{} has not cleaned all of {targets:?}:\n{lines}\n{}", kind.name(), server.log_tail(30));
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
-/// Waits until the broker leads the topic's partition, which means that its log is open.
-fn wait_for_leader(client: &mut RawClient, topic: &str) -> Result<()> {
-    let requested = json!([{"partitionIndex": 0, "timestamp": -1}]);
-    let body = json!({"replicaId": -1, "topics": [{"name": topic, "partitions": requested}]});
-    let started = Instant::now();
-    loop {
-        let response = client.call("ListOffsets", 7, &body)?;
-        match response["topics"][0]["partitions"][0]["errorCode"].as_i64() {
-            Some(0) => return Ok(()),
-            _ if started.elapsed() > WAIT_TIMEOUT => bail!("{topic} has no leader: {response}"),
-            _ => std::thread::sleep(Duration::from_millis(20)),
-        }
-    }
+        ensure!(targets.iter().all(|(log, offset)| cleaned_to(log) == Some(*offset)), "{lines}");
+        Ok(())
+    })
+    .with_context(|| format!("{} has not cleaned all of {targets:?}:\n{}", kind.name(), server.log_tail(30)))?;
+    stop(server)
 }
 
 /// Checks that Kafka's tool finds no problem in any file.

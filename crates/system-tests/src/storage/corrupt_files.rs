@@ -9,13 +9,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use milena_testkit::batch::Batch;
-use milena_testkit::cache;
 use milena_testkit::client::RawClient;
+use milena_testkit::requests::{Produce, create_topic};
 use milena_testkit::server::{Kind, Options};
-use milena_testkit::wire;
-use serde_json::{Value, json};
+use milena_testkit::wait::poll;
+use milena_testkit::{cache, ready};
+use serde_json::json;
 
 use inspect::{Intact, RECORDS};
 use rows::{After, Known, Row};
@@ -187,9 +188,8 @@ impl Base {
 
 /// Creates a topic with four segments. If `transaction` is set, the last one ends with an aborted transaction.
 fn partition(client: &mut RawClient, name: &str, now: i64, transaction: bool) -> Result<Intact> {
-    let configs = json!([{"name": "segment.ms", "value": HOUR.to_string()}]);
-    let topic = json!({"name": name, "numPartitions": 1, "replicationFactor": 1, "configs": configs});
-    client.call("CreateTopics", 7, &json!({"topics": [topic], "timeoutMs": 30000}))?;
+    create_topic(client, name, 1, &[("segment.ms", &HOUR.to_string())])?;
+    ready::leader(client, name, [0])?;
     let batch = |number: i64| {
         let sequence = i32::try_from(number * RECORDS).unwrap_or(i32::MAX);
         let segments_to_come = ALL_BATCHES / BATCHES - 1 - number / BATCHES;
@@ -197,7 +197,7 @@ fn partition(client: &mut RawClient, name: &str, now: i64, transaction: bool) ->
         Batch { producer_id: 77, producer_epoch: 0, base_sequence: sequence, ..batch }.build()
     };
     for number in 0..ALL_BATCHES {
-        taken(client, name, &Value::Null, &batch(number))?;
+        produce(client, name, None, &batch(number))?;
     }
     if transaction {
         abort(client, name, now)?;
@@ -210,52 +210,26 @@ fn partition(client: &mut RawClient, name: &str, now: i64, transaction: bool) ->
     })
 }
 
-/// Produces with retries, because a partition gets its leader slightly after the topic is created.
-fn taken(client: &mut RawClient, topic: &str, transactional_id: &Value, batch: &[u8]) -> Result<()> {
-    let data = json!([{"index": 0, "records": wire::base64(batch)}]);
-    let topics = json!([{"name": topic, "partitionData": data}]);
-    let body = json!({"transactionalId": transactional_id, "acks": -1, "timeoutMs": 10000, "topicData": topics});
-    let mut reply = Value::Null;
-    for _ in 0..500 {
-        reply = client.call("Produce", 12, &body)?;
-        if reply["responses"][0]["partitionResponses"][0]["errorCode"] == 0 {
-            return Ok(());
-        }
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
-    bail!("{topic}: {reply}")
+fn produce(client: &mut RawClient, topic: &str, transactional_id: Option<&str>, batch: &[u8]) -> Result<()> {
+    let response = Produce::new(topic, 0, batch).set("transactionalId", transactional_id).call(client, 12)?;
+    ensure!(response["errorCode"] == 0, "{topic}: {response}");
+    Ok(())
 }
 
 /// Writes a transaction and aborts it.
 fn abort(client: &mut RawClient, topic: &str, now: i64) -> Result<()> {
     let init = json!({"transactionalId": topic, "transactionTimeoutMs": 60000, "producerId": -1, "producerEpoch": -1});
-    let mut given = Value::Null;
-    for _ in 0..500 {
-        // The first lookup creates the transaction state topic.
-        client.call("FindCoordinator", 4, &json!({"keyType": 1, "coordinatorKeys": [topic]}))?;
-        given = client.call("InitProducerId", 4, &init)?;
-        if given["errorCode"] == 0 {
-            break;
-        }
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
+    let given = ready::producer(client, 4, &init)?;
     let producer_id = given["producerId"].as_i64().context("a producer id")?;
     let producer_epoch = i16::try_from(given["producerEpoch"].as_i64().context("an epoch")?)?;
     let batch = Batch::of(RECORDS as usize, now + AHEAD);
     let batch = Batch { attributes: 0x10, producer_id, producer_epoch, base_sequence: 0, ..batch };
-    taken(client, topic, &json!(topic), &batch.build())?;
+    produce(client, topic, Some(topic), &batch.build())?;
     let end = json!({"transactionalId": topic, "producerId": producer_id, "producerEpoch": producer_epoch, "committed": false});
     let ended = client.call("EndTxn", 5, &end)?;
     if ended["errorCode"] != 0 {
         bail!("EndTxn: {ended}");
     }
-    for _ in 0..500 {
-        // Wait until the marker is written.
-        let partition = inspect::fetch(client, topic, 0)?;
-        if partition["lastStableOffset"].as_i64() == Some((ALL_BATCHES + 1) * RECORDS + 1) {
-            return Ok(());
-        }
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
-    bail!("the transaction in {topic} does not end")
+    let end = (ALL_BATCHES + 1) * RECORDS + 1;
+    poll("the marker", || inspect::fetch(client, topic, 0), |partition| partition["lastStableOffset"] == end).map(drop)
 }

@@ -5,14 +5,14 @@
 use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use milena_testkit::batch::{Batch, Record, Stored};
 use milena_testkit::client::RawClient;
+use milena_testkit::requests::{Fetch, Produce};
 use milena_testkit::server::{Options, Server};
+use milena_testkit::wait::poll;
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::json;
 
 use crate::system;
 
@@ -93,17 +93,11 @@ fn inject(server: &Server, partition: &Path, calls: &str) -> Result<Child> {
         strace.arg("-P").arg(file);
     }
     let mut child = strace.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().context("strace cannot be run")?;
-    for _ in 0..500 {
-        if child.try_wait()?.is_some() {
-            let output = child.wait_with_output()?;
-            bail!("strace exited: {}", String::from_utf8_lossy(&output.stderr));
-        }
-        if is_traced(&pid)? {
-            return Ok(child);
-        }
-        std::thread::sleep(Duration::from_millis(10));
+    poll("strace to attach", || Ok(child.try_wait()?.is_some() || is_traced(&pid)?), |is_done| *is_done)?;
+    if child.try_wait()?.is_some() {
+        bail!("strace exited: {}", String::from_utf8_lossy(&child.wait_with_output()?.stderr));
     }
-    bail!("strace does not attach")
+    Ok(child)
 }
 
 /// Whether every thread of the process is traced.
@@ -125,10 +119,8 @@ fn detach(mut strace: Child) -> Result<()> {
 
 /// Writes a batch and returns the error code.
 fn write(client: &mut RawClient, partition: i32) -> Result<i64> {
-    let records = milena_testkit::wire::base64(&batch("")?);
-    let topic = json!({"name": super::TOPIC, "partitionData": [{"index": partition, "records": records}]});
-    let reply = client.call("Produce", 9, &json!({"acks": -1, "timeoutMs": 10000, "topicData": [topic]}))?;
-    reply["responses"][0]["partitionResponses"][0]["errorCode"].as_i64().with_context(|| reply.to_string())
+    let response = Produce::new(super::TOPIC, partition, &batch("")?).call(client, 9)?;
+    response["errorCode"].as_i64().with_context(|| response.to_string())
 }
 
 /// Returns the error code of a second fetch. The first is truncated, because the response length is already sent when
@@ -142,11 +134,7 @@ fn fetch_after_a_cut(server: &Server, partition: i32) -> Result<i64> {
 
 /// Fetches a partition and returns the error code and the number of batches.
 fn fetch(client: &mut RawClient, partition: i32) -> Result<(i64, usize)> {
-    let entry = json!([{"partition": partition, "fetchOffset": 0, "partitionMaxBytes": 1 << 20}]);
-    let topics = json!([{"topic": super::TOPIC, "partitions": entry}]);
-    let body = json!({"maxWaitMs": 500, "minBytes": 1, "maxBytes": 1 << 20, "topics": topics});
-    let reply = client.call("Fetch", 12, &body)?;
-    let response = &reply["responses"][0]["partitions"][0];
+    let response = Fetch::new(super::TOPIC, partition, 0).call(client, 12)?;
     let records = milena_testkit::wire::from_base64(response["records"].as_str().unwrap_or_default())?;
-    Ok((response["errorCode"].as_i64().with_context(|| reply.to_string())?, Stored::split(&records)?.len()))
+    Ok((response["errorCode"].as_i64().with_context(|| response.to_string())?, Stored::split(&records)?.len()))
 }

@@ -8,6 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use milena_testkit::batch::Batch;
 use milena_testkit::server::{Kind, Options, Server};
+use milena_testkit::wait::poll;
 
 use super::dump::DumpTools;
 use crate::tools::java;
@@ -157,16 +158,9 @@ impl Handover<'_> {
 
     /// Waits for the checkpoint, because a killed Kafka loses a log start offset that is not checkpointed yet.
     fn start_offset_is_written(&self, line: &str) -> Result<()> {
-        for _ in 0..600 {
-            for data in self.data() {
-                let text = fs::read_to_string(data.join("log-start-offset-checkpoint")).unwrap_or_default();
-                if text.lines().any(|known| known == line) {
-                    return Ok(());
-                }
-            }
-            std::thread::sleep(std::time::Duration::from_millis(50));
-        }
-        bail!("no log-start-offset-checkpoint contains {line}")
+        let read = |data: PathBuf| fs::read_to_string(data.join("log-start-offset-checkpoint")).unwrap_or_default();
+        let has_line = |text: &String| text.lines().any(|known| known == line);
+        poll(&format!("the checkpoint {line}"), || Ok(self.data().map(read).concat()), has_line).map(drop)
     }
 
     /// Checks a producer that outlives the servers: its previous batch is detected as a duplicate, and the next

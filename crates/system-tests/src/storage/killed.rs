@@ -9,11 +9,13 @@ mod small;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use milena_testkit::client::RawClient;
+use milena_testkit::ready;
 use milena_testkit::server::{Options, Server};
+use milena_testkit::wait::wait_for;
 use serde_json::{Value, json};
 
 use partition::{Kind, Partition};
@@ -25,8 +27,6 @@ const KILLS: u64 = 4;
 const PARTITIONS_PER_KIND: usize = 2;
 /// The topic that is deleted and re-created.
 const RECREATED_TOPIC: &str = "fleeting";
-/// Timeout for every partition to have a leader after a start.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the kill tests and returns the number of checks.
 pub(crate) fn run(options: &Options) -> Result<usize> {
@@ -69,7 +69,7 @@ fn storm(options: &Options, dir: &Path, small: Option<&SmallDisk>, seed: u64) ->
         }
         let mut client = server.client()?;
         for partition in &mut partitions {
-            wait_for_leader(&mut client, partition)?;
+            wait_for("the leader", || partition.offset(&mut client, -1))?;
             partition.check(&mut client).with_context(|| format!("{}, after kill {kill}", partition.topic()))?;
             checked += 1;
         }
@@ -84,7 +84,7 @@ fn storm(options: &Options, dir: &Path, small: Option<&SmallDisk>, seed: u64) ->
     server.start()?;
     let mut client = server.client()?;
     for partition in &mut partitions {
-        wait_for_leader(&mut client, partition)?;
+        wait_for("the leader", || partition.offset(&mut client, -1))?;
         partition.check(&mut client).with_context(|| format!("{}, after a stop", partition.topic()))?;
     }
     Ok(checked + partitions.len())
@@ -113,23 +113,11 @@ fn create(client: &mut RawClient, may_be_full: bool) -> Result<Vec<Partition>> {
         }
         for index in 0..PARTITIONS_PER_KIND {
             let init = json!({"transactionalId": null, "transactionTimeoutMs": 1000});
-            let given = client.call("InitProducerId", 4, &init)?;
+            let given = ready::producer(client, 4, &init)?;
             partitions.push(Partition::new(kind, index, given["producerId"].as_i64().context("an id")?, may_be_full)?);
         }
     }
     Ok(partitions)
-}
-
-/// Waits until the broker leads the partition.
-fn wait_for_leader(client: &mut RawClient, partition: &Partition) -> Result<()> {
-    let started = Instant::now();
-    while partition.offset(client, -1).is_err() {
-        if started.elapsed() > WAIT_TIMEOUT {
-            partition.offset(client, -1).with_context(|| format!("{} has no leader", partition.topic()))?;
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    Ok(())
 }
 
 /// Runs all workloads until `target` batches are acknowledged, then kills the process.

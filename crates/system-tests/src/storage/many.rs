@@ -1,13 +1,12 @@
 //! Startup with ten thousand partitions. After a clean shutdown no log is scanned. After a kill every non-empty log is
 //! recovered and reported.
 
-use std::time::{Duration, Instant};
-
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use milena_testkit::batch::Batch;
 use milena_testkit::server::{Options, Server};
+use milena_testkit::wait::wait_for;
 
-use super::{LEADER_TIMEOUT, TOPIC, create, now, produce};
+use super::{TOPIC, create, now, produce};
 
 const TOPICS: i32 = 50;
 /// Partitions per topic. Only one topic gets records.
@@ -52,13 +51,9 @@ fn append(server: &Server, expected: i64) -> Result<()> {
 fn start(server: &mut Server) -> Result<String> {
     let before = server.log().len();
     server.start()?;
-    let until = Instant::now() + LEADER_TIMEOUT;
-    while Instant::now() < until {
+    wait_for("the recovery summary", || {
         let log = server.log();
-        if let Some(line) = log[before..].split_inclusive('\n').find(|line| line.ends_with(" bytes cut\n")) {
-            return Ok(line.trim_start_matches("milena: ").trim_end().to_owned());
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    bail!("the server did not log its recovery summary")
+        let line = log[before..].split_inclusive('\n').find(|line| line.ends_with(" bytes cut\n"));
+        Ok(line.context("it is not logged")?.trim_start_matches("milena: ").trim_end().to_owned())
+    })
 }

@@ -4,19 +4,17 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use milena_testkit::batch::Batch;
 use milena_testkit::server::{Kind, Options};
+use milena_testkit::wait::{poll, wait_for};
 use serde_json::json;
 
 use crate::system;
 
 /// Batches, each of which rolls a segment.
 const BATCHES: i64 = 20;
-/// Timeout for an effect to become visible.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The traced system calls.
 const CALLS: &str = "pwritev,pwrite64,fsync,fdatasync,syncfs,rename,ftruncate,unlink";
 
@@ -64,13 +62,10 @@ fn work(binary: &Path, dir: &Path) -> Result<()> {
     let topics = json!([{"name": super::TOPIC, "partitions": partitions}]);
     let reply = client.call("DeleteRecords", 2, &json!({"topics": topics, "timeoutMs": 30000}))?;
     ensure!(reply["topics"][0]["partitions"][0]["errorCode"] == 0, "{reply}");
-    let began = Instant::now();
     let path = dir.join("data/recovery-point-offset-checkpoint");
     let line = format!("{} 0 ", super::TOPIC);
-    while !fs::read_to_string(&path)?.lines().any(|it| it.strip_prefix(&line).is_some_and(|offset| offset != "0")) {
-        ensure!(began.elapsed() < WAIT_TIMEOUT, "{} names no recovery point", path.display());
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    let has_offset = |text: &String| text.lines().any(|it| it.strip_prefix(&line).is_some_and(|offset| offset != "0"));
+    poll("a recovery point", || Ok(fs::read_to_string(&path)?), has_offset)?;
     let status = server.stop()?;
     ensure!(status.success(), "the server shut down with {status}");
     Ok(())
@@ -78,15 +73,11 @@ fn work(binary: &Path, dir: &Path) -> Result<()> {
 
 /// Waits until the trace is complete and returns it.
 fn whole(trace: &Path) -> Result<String> {
-    let began = Instant::now();
-    loop {
+    wait_for("the end of the trace", || {
         let text = fs::read_to_string(trace)?;
-        if text.trim_end().ends_with("+++ exited with 0 +++") {
-            return Ok(text);
-        }
-        ensure!(began.elapsed() < WAIT_TIMEOUT, "the trace does not end");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        ensure!(text.trim_end().ends_with("+++ exited with 0 +++"), "its last line is {:?}", text.lines().last());
+        Ok(text)
+    })
 }
 
 /// A system call and the file it operates on.

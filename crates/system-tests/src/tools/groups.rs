@@ -6,9 +6,10 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use milena_testkit::batch::Batch;
 use milena_testkit::client::RawClient;
-use milena_testkit::cluster::wait_for;
+use milena_testkit::requests::Produce;
 use milena_testkit::server::{Options, Server};
-use milena_testkit::wire;
+use milena_testkit::wait::poll;
+use milena_testkit::{ready, requests};
 use serde_json::{Value, json};
 
 /// Members outlive a run without heartbeats, and get their assignments without delay.
@@ -64,10 +65,9 @@ pub(super) fn check_resets_keep_data(options: &Options, binary: &Path) -> Result
 pub(super) fn prepare(server: &Server) -> Result<()> {
     let client = &mut server.client()?;
     create_topic(client, TOPIC)?;
-    let data = json!([{"index": 0, "records": wire::base64(&Batch::of(3, 1_700_000_000_000).build())}]);
-    let produce = json!({"acks": -1, "timeoutMs": 30000, "topicData": [{"name": TOPIC, "partitionData": data}]});
+    let produce = Produce::new(TOPIC, 0, &Batch::of(3, 1_700_000_000_000).build()).body();
     succeed(client, ("Produce", 9), &produce, "/responses/0/partitionResponses/0")?;
-    succeed(client, ("FindCoordinator", 3), &json!({"key": "busy"}), "")?;
+    ready::group_coordinator(client, "busy")?;
     let heartbeat = json!({"groupId": "busy", "memberId": MEMBER, "memberEpoch": 0, "subscribedTopicNames": [TOPIC]});
     join(client, "ShareGroupHeartbeat", heartbeat, "/assignment/topicPartitions/0/partitions/1")?;
     for group in ["app", "idle", "old"] {
@@ -80,29 +80,26 @@ pub(super) fn prepare(server: &Server) -> Result<()> {
     describe_topology(client, "app")
 }
 
-/// Repeats a request until the error code under the JSON pointer `at` is 0.
+/// Sends a request, and checks that the error code under the JSON pointer `at` is 0.
 fn succeed(client: &mut RawClient, (api, version): (&str, i16), body: &Value, at: &str) -> Result<Value> {
-    wait_for(api, || {
-        let response = client.call(api, version, body)?;
-        ensure!(response.pointer(at).is_some_and(|part| part["errorCode"] == 0), "{response}");
-        Ok(response)
-    })
+    let response = client.call(api, version, body)?;
+    ensure!(response.pointer(at).is_some_and(|part| part["errorCode"] == 0), "{api}: {response}");
+    Ok(response)
 }
 
 fn create_topic(client: &mut RawClient, name: &str) -> Result<()> {
-    let configs = json!([{"name": "retention.ms", "value": "-1"}]);
-    let topic = json!({"name": name, "numPartitions": 2, "replicationFactor": 1, "configs": configs});
-    succeed(client, ("CreateTopics", 7), &json!({"topics": [topic], "timeoutMs": 30000}), "/topics/0").map(drop)
+    requests::create_topic(client, name, 2, &[("retention.ms", "-1")])?;
+    ready::leader(client, name, 0..2)
 }
 
 /// Heartbeats until a response has the JSON pointer `assigned`. Returns the member epoch.
 fn join(client: &mut RawClient, api: &str, mut body: Value, assigned: &str) -> Result<Value> {
-    wait_for("an assignment", || {
+    let heartbeat = || {
         let response = succeed(client, (api, 1), &body, "")?;
         body = json!({"groupId": body["groupId"], "memberId": MEMBER, "memberEpoch": response["memberEpoch"]});
-        ensure!(response.pointer(assigned).is_some(), "{response}");
-        Ok(response["memberEpoch"].clone())
-    })
+        Ok(response)
+    };
+    Ok(poll("an assignment", heartbeat, |response| response.pointer(assigned).is_some())?["memberEpoch"].take())
 }
 
 /// Joins with two subtopologies and commits offsets. One changelog has a name that Kafka Streams would not choose.

@@ -3,8 +3,9 @@
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 
-use super::{Cluster, wait_for};
+use super::Cluster;
 use crate::server::Server;
+use crate::wait::wait_for;
 
 const REQUEST_TIMED_OUT: i64 = 7;
 const TOPIC_ALREADY_EXISTS: i64 = 36;

@@ -3,9 +3,10 @@
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
+use super::Cluster;
 use super::admin::items;
-use super::{Cluster, wait_for};
 use crate::client::RawClient;
+use crate::wait::wait_for;
 
 /// The topic of the metadata log.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";

@@ -1,6 +1,6 @@
 //! The context of a case: a server, a connection, unique resource names, and shared helpers.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail};
 use base64::Engine;
@@ -10,18 +10,13 @@ use serde_json::{Value, json};
 use super::normalise::{Names, error};
 use crate::batch::{Batch, Record, Stored};
 use crate::client::{Event, RawClient};
+use crate::requests::{Fetch, Produce};
 use crate::server::{Kind, Server};
-use crate::wire;
+use crate::wait::poll;
+use crate::{ready, wire};
 
 /// How long a test waits before it concludes that no response is coming.
 pub(super) const SILENCE: Duration = Duration::from_millis(1500);
-
-/// Retry attempts for an operation that must eventually succeed: 10 ms apart, for up to a minute.
-pub(super) fn tries() -> impl Iterator<Item = ()> {
-    let until = Instant::now() + Duration::from_secs(60);
-    let later = move || (Instant::now() < until).then(|| std::thread::sleep(Duration::from_millis(10)));
-    std::iter::once(()).chain(std::iter::from_fn(later))
-}
 
 /// Server properties that are the same for all cases.
 #[derive(Debug, Clone)]
@@ -191,32 +186,19 @@ impl<'a> Context<'a> {
 
     /// Waits until the broker leads every partition. Metadata may report the leader slightly earlier.
     pub(super) fn wait_for_leader(&mut self, name: &str, partitions: i32) -> Result<()> {
-        let entries: Vec<_> = (0..partitions).map(|p| json!({"partitionIndex": p, "timestamp": -1})).collect();
-        let body = json!({"replicaId": -1, "topics": [{"name": name, "partitions": entries}]});
-        for () in tries() {
-            let reply = self.call("ListOffsets", 7, body.clone())?;
-            let is_ready = reply["topics"][0]["partitions"].as_array().map_or(&[][..], Vec::as_slice);
-            if is_ready.iter().all(|p| p["errorCode"] == 0) {
-                return Ok(());
-            }
-        }
-        bail!("topic {name} has no leader")
+        ready::leader(self.client()?, name, 0..partitions)
     }
 
     /// Waits until the topic shows in the metadata with a leader for each partition, and remembers its id.
     pub(super) fn learn_id(&mut self, name: &str) -> Result<String> {
-        let until = Instant::now() + Duration::from_secs(10);
-        while Instant::now() < until {
-            let topic = self.metadata(name)?;
+        let has_leaders = |topic: &Value| {
             let partitions = topic["partitions"].as_array().map_or(&[][..], Vec::as_slice);
-            if topic["errorCode"] == 0 && !partitions.is_empty() && partitions.iter().all(|p| p["errorCode"] == 0) {
-                let id = topic["topicId"].as_str().context("no topic id")?.to_owned();
-                self.names.topics.insert(id.clone(), name.to_owned());
-                return Ok(id);
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        bail!("topic {name} is missing from the metadata")
+            topic["errorCode"] == 0 && !partitions.is_empty() && partitions.iter().all(|p| p["errorCode"] == 0)
+        };
+        let topic = poll("the topic", || self.metadata(name), has_leaders)?;
+        let id = topic["topicId"].as_str().context("no topic id")?.to_owned();
+        self.names.topics.insert(id.clone(), name.to_owned());
+        Ok(id)
     }
 
     /// The topic's id, known from its creation.
@@ -253,12 +235,7 @@ impl<'a> Context<'a> {
 
     /// Waits until Metadata reports the topic as unknown.
     pub(super) fn wait_gone(&mut self, name: &str) -> Result<()> {
-        for () in tries() {
-            if self.metadata(name)?["errorCode"] == 3 {
-                return Ok(());
-            }
-        }
-        bail!("topic {name} still exists")
+        poll("the deletion", || self.metadata(name), |topic| topic["errorCode"] == 3).map(drop)
     }
 
     /// Produces one batch by topic name with acks=all and returns the partition response without its index.
@@ -289,9 +266,7 @@ impl<'a> Context<'a> {
 
     /// The stored bytes of a partition from its start.
     pub(super) fn stored(&mut self, topic: &str, partition: i32) -> Result<Vec<u8>> {
-        let body =
-            fetch_body(&json!({"topic": topic}), &json!([{"partition": partition, "partitionMaxBytes": 1 << 20}]));
-        let reply = self.call("Fetch", 12, body)?;
+        let reply = self.call("Fetch", 12, Fetch::new(topic, partition, 0).body())?;
         let records = reply["responses"][0]["partitions"][0]["records"].as_str().unwrap_or_default();
         Ok(STANDARD.decode(records)?)
     }
@@ -326,50 +301,16 @@ impl<'a> Context<'a> {
         if code == 0 { Ok(()) } else { bail!("DeleteRecords: {}", error(code)) }
     }
 
-    /// Retries for up to ten seconds until the response is `good`. Returns the last response.
-    pub(super) fn until(
-        &mut self,
-        mut request: impl FnMut(&mut Self) -> Result<Value>,
-        good: impl Fn(&Value) -> bool,
-    ) -> Result<Value> {
-        let until = Instant::now() + Duration::from_secs(10);
-        loop {
-            let response = request(self)?;
-            if good(&response) || Instant::now() > until {
-                return Ok(response);
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
-    }
-
     /// Waits until the coordinators of the case's groups are available.
     pub(super) fn coordinated(&mut self) -> Result<()> {
-        let mut keys: Vec<_> = ["g", "no", "a", "b"].iter().map(|short| self.name(short)).collect();
-        // Kafka's default group id.
-        keys.push(String::new());
-        let find = json!({"keyType": 0, "coordinatorKeys": keys});
-        let fetch: Vec<_> = keys.iter().map(|group| json!({"groupId": group, "topics": []})).collect();
-        let fetch = json!({"groups": fetch, "requireStable": false});
-        let fine = |all: &Value| all.as_array().into_iter().flatten().all(|one| one["errorCode"] == 0);
-        self.until(|cx| cx.call("FindCoordinator", 4, find.clone()), |found| fine(&found["coordinators"]))?;
-        self.until(|cx| cx.call("OffsetFetch", 8, fetch.clone()), |fetched| fine(&fetched["groups"])).map(drop)
+        // The empty name is Kafka's default group id.
+        let groups = [self.name("g"), self.name("no"), self.name("a"), self.name("b"), String::new()];
+        groups.iter().try_for_each(|group| ready::group_coordinator(self.client()?, group))
     }
 
     /// Waits until the coordinator of a transactional id is available.
     pub(super) fn transactional(&mut self, id: &str) -> Result<()> {
-        /// `COORDINATOR_LOAD_IN_PROGRESS`, `COORDINATOR_NOT_AVAILABLE`, `NOT_COORDINATOR`.
-        const TRANSIENT_ERRORS: [i64; 3] = [14, 15, 16];
-        let (find, describe) = (json!({"keyType": 1, "coordinatorKeys": [id]}), json!({"transactionalIds": [id]}));
-        self.until(
-            |cx| cx.call("FindCoordinator", 4, find.clone()),
-            |found| found["coordinators"][0]["errorCode"] == 0,
-        )?;
-        let is_ready = |described: &Value| {
-            described["transactionStates"][0]["errorCode"]
-                .as_i64()
-                .is_some_and(|code| !TRANSIENT_ERRORS.contains(&code))
-        };
-        self.until(|cx| cx.call("DescribeTransactions", 0, describe.clone()), is_ready).map(drop)
+        ready::transaction_coordinator(self.client()?, id)
     }
 
     /// Ensures that an internal topic exists, as it would after the first use of a coordinator.
@@ -384,9 +325,7 @@ impl<'a> Context<'a> {
 
 /// A Produce body of one batch, for versions with topic names.
 pub(super) fn produce_body(topic: &str, partition: i32, acks: i16, batch: &[u8]) -> Value {
-    json!({"acks": acks, "timeoutMs": 10000, "topicData": [{
-        "name": topic, "partitionData": [{"index": partition, "records": STANDARD.encode(batch)}],
-    }]})
+    Produce::new(topic, partition, batch).set("acks", acks).body()
 }
 
 /// A sessionless Fetch body for one topic, with no wait.

@@ -10,24 +10,23 @@
 mod producers;
 
 use std::fmt;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
-use super::context::{SILENCE, ServerInfo, tries};
+use super::context::{SILENCE, ServerInfo};
 use super::differences::{self, Difference};
 use super::normalise::Names;
 use crate::batch::{Batch, Record};
 use crate::client::{Event, RawClient};
+use crate::requests::Produce;
 use crate::server::Server;
-use crate::wire;
+use crate::wait::poll;
+use crate::{ready, wire};
 use producers::Producers;
 
 const TABLE: &str = concat!(include_str!("../../data/requests.jsonl"), include_str!("../../data/transactions.jsonl"));
 const T0: i64 = 1_700_000_000_000;
-/// Timeout for the server's background work.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Fields that hold timestamps.
 const TIMES: [&str; 2] = ["transactionStartTimeMs", "lastTimestamp"];
 
@@ -196,47 +195,26 @@ impl<'a> Side<'a> {
         side.create("alpha", 2, &keep)?;
         side.create("beta", 1, &json!([{"name": "cleanup.policy", "value": "compact"}]))?;
         side.create("empty", 1, &keep)?;
-        side.wait_for_producer_ids()?;
+        ready::producer(&mut side.client, 4, &json!({"transactionalId": null, "transactionTimeoutMs": 1000}))?;
         side.wait_for_groups()?;
         producers::wait_for_coordinator(&mut side.client)?;
         for count in [3, 2, 1] {
-            let batch = wire::base64(&Batch::of(count, T0).build());
-            let topic = json!({"name": "alpha", "partitionData": [{"index": 0, "records": batch}]});
-            side.client.call("Produce", 9, &json!({"acks": -1, "timeoutMs": 10000, "topicData": [topic]}))?;
+            Produce::new("alpha", 0, &Batch::of(count, T0).build()).call(&mut side.client, 9)?;
         }
         Ok(side)
     }
 
-    /// A broker may have to fetch its first block of producer ids.
-    fn wait_for_producer_ids(&mut self) -> Result<()> {
-        let body = json!({"transactionalId": null, "transactionTimeoutMs": 1000});
-        for () in tries() {
-            if self.client.call("InitProducerId", 4, &body)?["errorCode"] == 0 {
-                return Ok(());
-            }
-        }
-        anyhow::bail!("InitProducerId keeps failing")
-    }
-
     /// The offsets topic is created by the first coordinator lookup. `grp` is a group with a committed offset.
     fn wait_for_groups(&mut self) -> Result<()> {
-        let find =
-            json!({"keyType": 0, "coordinatorKeys": ["grp", "none", "new", "other", "cg", "cg0", "cg1", "cgs0", ""]});
+        for group in ["grp", "none", "new", "other", "cg", "cg0", "cg1", "cgs0", ""] {
+            ready::group_coordinator(&mut self.client, group)?;
+        }
         let partition = json!({"partitionIndex": 1, "committedOffset": 2, "committedMetadata": "md"});
         let topics = json!([{"name": "alpha", "partitions": [partition]}]);
         let commit = json!({"groupId": "grp", "generationIdOrMemberEpoch": -1, "memberId": "", "topics": topics});
-        let groups: Vec<_> =
-            ["none", "new", "other", ""].iter().map(|id| json!({"groupId": id, "topics": []})).collect();
-        for () in tries() {
-            let found = self.client.call("FindCoordinator", 4, &find)?;
-            let committed = self.client.call("OffsetCommit", 8, &commit)?;
-            let fetched = self.client.call("OffsetFetch", 8, &json!({"groups": groups}))?;
-            let all = [&found["coordinators"], &committed["topics"][0]["partitions"], &fetched["groups"]];
-            if all.iter().filter_map(|all| all.as_array()).flatten().all(|one| one["errorCode"] == 0) {
-                return Ok(());
-            }
-        }
-        anyhow::bail!("groups have no coordinator")
+        let response = self.client.call("OffsetCommit", 8, &commit)?;
+        anyhow::ensure!(response["topics"][0]["partitions"][0]["errorCode"] == 0, "{response}");
+        Ok(())
     }
 
     /// Creates a topic and waits until the broker leads it. By then the broker has applied all earlier metadata
@@ -246,28 +224,13 @@ impl<'a> Side<'a> {
         let reply = self.client.call("CreateTopics", 7, &json!({"topics": [topic], "timeoutMs": 30000}))?;
         anyhow::ensure!(reply["topics"][0]["errorCode"] == 0, "topic {name} was not created: {reply}");
         self.remember(&reply);
-        let entries: Vec<_> = (0..partitions).map(|p| json!({"partitionIndex": p, "timestamp": -1})).collect();
-        let body = json!({"replicaId": -1, "topics": [{"name": name, "partitions": entries}]});
-        for () in tries() {
-            let offsets = self.client.call("ListOffsets", 7, &body)?;
-            if offsets["topics"][0]["partitions"].as_array().into_iter().flatten().all(|p| p["errorCode"] == 0) {
-                return Ok(());
-            }
-        }
-        anyhow::bail!("topic {name} has no leader")
+        ready::leader(&mut self.client, name, 0..partitions)
     }
 
     /// Returns the normalised response to a request, or `"silent"` or `"closed"`.
     fn send(&mut self, api: &str, version: i16, body: &Value) -> Result<Value> {
         let body = self.filled(version, body)?;
-        let until = Instant::now() + WAIT_TIMEOUT;
-        loop {
-            let response = self.request_once(api, version, &body)?;
-            if !producers::is_busy(api, &response) || Instant::now() > until {
-                return Ok(response);
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        poll(api, || self.request_once(api, version, &body), |response| !producers::is_busy(api, response))
     }
 
     fn request_once(&mut self, api: &str, version: i16, body: &Value) -> Result<Value> {

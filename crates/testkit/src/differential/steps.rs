@@ -27,6 +27,7 @@ use super::context::Context;
 use super::spec;
 use crate::batch::Stored;
 use crate::client::Event;
+use crate::wait::poll;
 use crate::wire;
 
 /// The id of a nonexistent topic.
@@ -259,7 +260,7 @@ impl Steps<'_, '_> {
         let resource = json!({"resourceType": 2, "resourceName": topic, "configurationKeys": [key]});
         let body = json!({"resources": [resource]});
         let shown = |response: &Value| response["results"][0]["configs"][0]["value"] == *value;
-        self.cx.until(|cx| cx.call("DescribeConfigs", 4, body.clone()), shown)?;
+        poll("DescribeConfigs", || self.cx.call("DescribeConfigs", 4, body.clone()), shown)?;
         self.cx.catch_up()
     }
 }

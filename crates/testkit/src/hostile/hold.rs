@@ -6,10 +6,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
-use super::{LARGEST_FRAME, create, wait_for_leader, within_bounds};
+use super::{LARGEST_FRAME, create, within_bounds};
 use crate::client::{Event, RawClient};
+use crate::requests::Produce;
 use crate::server::Server;
-use crate::{batch, wire};
+use crate::{batch, ready};
 
 /// Number of connections that start a maximum-size frame. Each sends `INITIAL_BYTES` bytes of it at once.
 const TRICKLING: usize = 64;
@@ -80,16 +81,14 @@ pub(super) fn busy_maintenance(server: &Server) -> Result<()> {
     let mut client = server.client()?;
     client.timeout = WAIT_TIMEOUT;
     create(&mut client, "shrinking", 1)?;
-    wait_for_leader(&mut client, "shrinking", 0)?;
-    let records =
-        wire::base64(&batch::Batch::new(1_700_000_000_000, vec![batch::Record::text(0, 0, "k", "v")]).build());
-    let topic = json!({"name": "shrinking", "partitionData": [{"index": 0, "records": records}]});
-    client.call("Produce", 9, &json!({"acks": -1, "timeoutMs": 30000, "topicData": [topic]}))?;
+    ready::leader(&mut client, "shrinking", [0])?;
+    let batch = batch::Batch::new(1_700_000_000_000, vec![batch::Record::text(0, 0, "k", "v")]).build();
+    Produce::new("shrinking", 0, &batch).call(&mut client, 9)?;
     let mut vanishing = json!({"name": "vanishing", "numPartitions": 1, "replicationFactor": 1});
     vanishing["configs"] = json!([{"name": "file.delete.delay.ms", "value": "0"}]);
     let created = client.call("CreateTopics", 7, &json!({"topics": [vanishing], "timeoutMs": 60000}))?;
     ensure!(created["topics"][0]["errorCode"] == 0, "{created}");
-    wait_for_leader(&mut client, "vanishing", 0)?;
+    ready::leader(&mut client, "vanishing", [0])?;
     within_bounds(server, || {
         client.call("DeleteTopics", 4, &json!({"topicNames": ["vanishing"], "timeoutMs": 60000}))?;
         let partitions = json!([{"partitionIndex": 0, "offset": 1}]);

@@ -2,11 +2,11 @@
 
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use milena_system_tests::system;
 use milena_testkit::ports;
+use milena_testkit::wait::wait_for;
 use tempfile::TempDir;
 
 /// The realm of the services, and one whose users it trusts.
@@ -42,11 +42,7 @@ impl Kdc {
         let mut command = Command::new("krb5kdc");
         kdc.process =
             Some(kdc.configure(&mut command).args(["-n", "-r", main, "-r", partner]).stderr(Stdio::null()).spawn()?);
-        let started = Instant::now();
-        while TcpStream::connect(&tcp).is_err() {
-            ensure!(started.elapsed() < Duration::from_secs(60), "the KDC does not listen: {}", kdc.log());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        wait_for("the KDC", || TcpStream::connect(&tcp).map_err(|error| anyhow::anyhow!("{error}: {}", kdc.log())))?;
         Ok(kdc)
     }
 

@@ -1,9 +1,10 @@
 //! Apache Kafka's tools with `--bootstrap-controller`, against each implementation as the active controller.
 
 use anyhow::{Result, ensure};
-use milena_testkit::cluster::{Cluster, wait_for};
+use milena_testkit::cluster::Cluster;
 use milena_testkit::oracle;
 use milena_testkit::server::CLUSTER_ID;
+use milena_testkit::wait::wait_for;
 
 use super::stage::Stage;
 use crate::system;

@@ -1,7 +1,7 @@
 //! The responses of a leader, compared between the implementations.
 
 use anyhow::{Context, Result, ensure};
-use milena_testkit::cluster::wait_for;
+use milena_testkit::wait::wait_for;
 use serde_json::json;
 
 use super::stage::{Disturbed, Stage, expect, leaders};

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
-use milena_testkit::cluster::wait_for;
+use milena_testkit::wait::wait_for;
 use serde_json::json;
 
 use super::stage::Stage;

@@ -1,8 +1,9 @@
 //! Brokers that join the cluster, or must not, and a controller that goes away. Further brokers are of broker 2's kind.
 
 use anyhow::{Context, Result, ensure};
-use milena_testkit::cluster::{CONTROLLER_ID, wait_for};
+use milena_testkit::cluster::CONTROLLER_ID;
 use milena_testkit::server::{Kind, Options};
+use milena_testkit::wait::wait_for;
 use serde_json::json;
 
 use super::stage::{Disturbed, Stage, expect, leaders};

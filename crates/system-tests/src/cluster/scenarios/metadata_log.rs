@@ -1,7 +1,8 @@
 //! Voters whose metadata log does not simply continue in the leader's.
 
 use anyhow::{Context, Result, ensure};
-use milena_testkit::cluster::{Cluster, wait_for};
+use milena_testkit::cluster::Cluster;
+use milena_testkit::wait::wait_for;
 
 use super::stage::{Disturbed, Stage};
 use crate::cluster::quorum::{self, Marker};

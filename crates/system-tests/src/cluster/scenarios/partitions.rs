@@ -1,7 +1,8 @@
 //! Cuts a combined node off under the load of real clients, and checks their history.
 
 use anyhow::{Context, Result, ensure};
-use milena_testkit::cluster::{Cluster, wait_for};
+use milena_testkit::cluster::Cluster;
+use milena_testkit::wait::wait_for;
 
 use super::ALL;
 use super::faults::{lead, start_workload};

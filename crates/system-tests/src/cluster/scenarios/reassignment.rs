@@ -5,7 +5,8 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use milena_testkit::batch::{Batch, Record};
-use milena_testkit::cluster::{Resource, wait_for};
+use milena_testkit::cluster::Resource;
+use milena_testkit::wait::wait_for;
 
 use super::log_dirs;
 use super::stage::{Disturbed, Stage, leaders};

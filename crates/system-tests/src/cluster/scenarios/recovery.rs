@@ -2,8 +2,8 @@
 
 use anyhow::{Result, ensure};
 use milena_testkit::batch::{Batch, Record};
-use milena_testkit::cluster::wait_for;
 use milena_testkit::history::{Anomaly, Entry};
+use milena_testkit::wait::wait_for;
 
 use super::stage::{Stage, leaders};
 use crate::cluster::logs::{self, ReplicaLog};

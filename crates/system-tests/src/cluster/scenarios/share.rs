@@ -4,7 +4,8 @@ mod history;
 mod members;
 
 use anyhow::{Context, Result, ensure};
-use milena_testkit::cluster::{Cluster, Resource, wait_for};
+use milena_testkit::cluster::{Cluster, Resource};
+use milena_testkit::wait::wait_for;
 use serde_json::{Value, json};
 
 use super::stage::Stage;

@@ -1,8 +1,9 @@
 //! The running cluster and the steps that scenarios share.
 
 use anyhow::{Context, Result, ensure};
-use milena_testkit::cluster::{CONTROLLER_ID, Cluster, wait_for};
+use milena_testkit::cluster::{CONTROLLER_ID, Cluster};
 use milena_testkit::server::{Kind, Server};
+use milena_testkit::wait::wait_for;
 use serde_json::Value;
 
 use super::Plan;

@@ -1,7 +1,7 @@
 //! Kafka Streams with `group.protocol=streams` and exactly-once processing, while instances and coordinators are killed.
 
 use anyhow::{Context, Result, ensure};
-use milena_testkit::cluster::wait_for;
+use milena_testkit::wait::wait_for;
 use serde_json::{Value, json};
 
 use super::stage::Stage;

@@ -1,7 +1,8 @@
 //! Changes of the voter set (KIP-853), with each implementation as the leader and the other as the changed voter.
 
 use anyhow::{Result, ensure};
-use milena_testkit::cluster::{CONTROLLER_ID, Cluster, wait_for};
+use milena_testkit::cluster::{CONTROLLER_ID, Cluster};
+use milena_testkit::wait::wait_for;
 use serde_json::json;
 
 use super::stage::{Stage, expect};

@@ -1,7 +1,7 @@
 //! How ACLs match, what they hide, and the APIs that manage them.
 
 use anyhow::{Result, ensure};
-use milena_testkit::cluster::wait_for;
+use milena_testkit::wait::wait_for;
 use serde_json::{Value, json};
 
 use super::Procedures;

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use milena_testkit::batch::Batch;
-use milena_testkit::cluster::wait_for;
 use milena_testkit::server::CLUSTER_ID;
+use milena_testkit::wait::poll;
 use milena_testkit::wire;
 use serde_json::{Value, json};
 
@@ -145,10 +145,7 @@ impl<'a> Context<'a> {
     /// Sends a request as the super user, again while its coordinator is not ready.
     pub(super) fn as_admin(&mut self, name: &str) -> Result<Value> {
         let request = self.request(name)?;
-        wait_for(name, || match request.send(&mut self.admin) {
-            Ok(response) if error(&response).contains("COORDINATOR") => bail!("{response}"),
-            result => Ok(result),
-        })?
+        poll(name, || request.send(&mut self.admin), |response| !error(response).contains("COORDINATOR"))
     }
 
     /// Sends a request that must succeed as the super user, and keeps the fields of the response as variables.
@@ -211,13 +208,10 @@ impl<'a> Context<'a> {
 
 /// Joins a group with this heartbeat, and returns the member's first assigned topics.
 pub(super) fn assignment(mut heartbeat: Request, member: &mut Connection) -> Result<Value> {
-    wait_for("an assignment", || {
-        let mut response = match heartbeat.send(member) {
-            Ok(response) => response,
-            failure => return Ok(failure),
-        };
+    let send = || {
+        let mut response = heartbeat.send(member)?;
         heartbeat.body["memberEpoch"] = response["memberEpoch"].clone();
-        ensure!(!items(&response["assignment"]["topicPartitions"]).is_empty(), "{response}");
-        Ok(Ok(response["assignment"]["topicPartitions"].take()))
-    })?
+        Ok(response["assignment"]["topicPartitions"].take())
+    };
+    poll("an assignment", send, |topics| !items(topics).is_empty())
 }

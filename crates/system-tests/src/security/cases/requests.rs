@@ -1,7 +1,7 @@
 //! The permission matrix: requests of `requests.txt` from a user with the case's ACLs.
 
 use anyhow::{Result, bail, ensure};
-use milena_testkit::cluster::wait_for;
+use milena_testkit::wait::wait_for;
 use serde_json::{Value, json};
 
 use super::Procedures;

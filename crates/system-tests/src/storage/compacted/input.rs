@@ -1,13 +1,12 @@
 //! Input for the compared logs: random batches in every codec with few keys, tombstones and headers, from producers
 //! with and without a producer id, and committed and aborted transactions.
 
-use std::time::Duration;
-
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 use milena_testkit::batch::{Batch, Codec, Record};
 use milena_testkit::client::RawClient;
-use milena_testkit::wire;
-use serde_json::{Value, json};
+use milena_testkit::ready;
+use milena_testkit::requests::{Produce, create_topic};
+use serde_json::json;
 
 /// A topic with one partition.
 pub(super) struct Topic {
@@ -48,8 +47,6 @@ const CONFIGS: [(&str, &str); 5] = [
 const STEPS: usize = 150;
 /// The attribute bit of a transactional batch.
 const TRANSACTIONAL: i16 = 1 << 4;
-/// Retriable errors: CONCURRENT_TRANSACTIONS, and those returned while a leader or coordinator is not ready.
-const RETRIABLE_ERRORS: [i64; 6] = [3, 6, 14, 15, 16, 51];
 
 struct Producer {
     /// `None` for a producer that is only idempotent.
@@ -70,11 +67,11 @@ pub(super) struct Sent {
 impl Sent {
     /// Sends the batch to a server.
     pub(super) fn produce(&self, client: &mut RawClient) -> Result<()> {
-        let records = wire::base64(&self.bytes);
-        let data = json!([{"name": self.topic, "partitionData": [{"index": 0, "records": records}]}]);
-        let body = json!({"transactionalId": self.transactional_id, "acks": -1, "timeoutMs": 10000, "topicData": data});
-        let error = |reply: &Value| reply["responses"][0]["partitionResponses"][0]["errorCode"].clone();
-        call(client, "Produce", 9, &body, error).map(drop)
+        ready::leader(client, self.topic, [0])?;
+        let request = Produce::new(self.topic, 0, &self.bytes).set("transactionalId", self.transactional_id.clone());
+        let response = request.call(client, 9)?;
+        ensure!(response["errorCode"] == 0, "Produce: {response}");
+        Ok(())
     }
 }
 
@@ -95,12 +92,8 @@ impl Input {
     /// Creates the topics and initialises the producers.
     pub(super) fn create(&mut self, client: &mut RawClient) -> Result<()> {
         for topic in &TOPICS {
-            let configs =
-                CONFIGS.iter().chain(topic.configs).map(|(name, value)| json!({"name": name, "value": value}));
-            let configs: Vec<Value> = configs.collect();
-            let body = json!({"name": topic.name, "numPartitions": 1, "replicationFactor": 1, "configs": configs});
-            let body = json!({"topics": [body], "timeoutMs": 10000});
-            call(client, "CreateTopics", 7, &body, |reply| reply["topics"][0]["errorCode"].clone())?;
+            create_topic(client, topic.name, 1, &[&CONFIGS, topic.configs].concat())?;
+            ready::leader(client, topic.name, [0])?;
             let mut producers = Vec::new();
             for number in 0..topic.transactional {
                 producers.push(Producer::new(client, Some(format!("{}-{number}", topic.name)))?);
@@ -196,12 +189,8 @@ impl Input {
 
 impl Producer {
     fn new(client: &mut RawClient, transactional_id: Option<String>) -> Result<Self> {
-        if let Some(id) = &transactional_id {
-            let body = json!({"key": id, "keyType": 1});
-            call(client, "FindCoordinator", 3, &body, |reply| reply["errorCode"].clone())?;
-        }
         let body = json!({"transactionalId": transactional_id, "transactionTimeoutMs": 600_000});
-        let reply = call(client, "InitProducerId", 3, &body, |reply| reply["errorCode"].clone())?;
+        let reply = ready::producer(client, 3, &body)?;
         let id = reply["producerId"].as_i64().context("no producer id")?;
         let epoch = reply["producerEpoch"].as_i64().context("no epoch")? as i16;
         Ok(Self { transactional_id, id, epoch, sequence: 0, in_transaction: false })
@@ -215,44 +204,21 @@ impl Producer {
             "v3AndBelowTransactionalId": id, "v3AndBelowProducerId": self.id, "v3AndBelowProducerEpoch": self.epoch,
             "v3AndBelowTopics": topics,
         });
-        let error =
-            |reply: &Value| reply["resultsByTopicV3AndBelow"][0]["resultsByPartition"][0]["partitionErrorCode"].clone();
-        call(client, "AddPartitionsToTxn", 3, &body, error)?;
+        let response = client.call("AddPartitionsToTxn", 3, &body)?;
+        let partition = &response["resultsByTopicV3AndBelow"][0]["resultsByPartition"][0];
+        ensure!(partition["partitionErrorCode"] == 0, "AddPartitionsToTxn: {response}");
         self.in_transaction = true;
         Ok(())
     }
 
     fn end(&mut self, client: &mut RawClient, committed: bool) -> Result<()> {
-        let id = self.transactional_id.as_deref();
+        let id = self.transactional_id.as_deref().context("the producer is transactional")?;
         let body =
             json!({"transactionalId": id, "producerId": self.id, "producerEpoch": self.epoch, "committed": committed});
-        call(client, "EndTxn", 3, &body, |reply| reply["errorCode"].clone())?;
-        // The marker is written after the response. Until then, retry as for CONCURRENT_TRANSACTIONS.
-        let error = |reply: &Value| {
-            let state = reply["transactionStates"][0]["transactionState"].as_str().unwrap_or_default();
-            Value::from(if state.starts_with("Complete") { 0 } else { 51 })
-        };
-        call(client, "DescribeTransactions", 0, &json!({"transactionalIds": [id]}), error)?;
+        let response = client.call("EndTxn", 3, &body)?;
+        ensure!(response["errorCode"] == 0, "EndTxn: {response}");
+        ready::transaction_coordinator(client, id)?;
         self.in_transaction = false;
         Ok(())
     }
-}
-
-/// Sends a request and retries on retriable errors.
-fn call(
-    client: &mut RawClient,
-    api: &str,
-    version: i16,
-    body: &Value,
-    error: impl Fn(&Value) -> Value,
-) -> Result<Value> {
-    for _ in 0..1000 {
-        let reply = client.call(api, version, body)?;
-        match error(&reply).as_i64() {
-            Some(0) => return Ok(reply),
-            Some(code) if RETRIABLE_ERRORS.contains(&code) => std::thread::sleep(Duration::from_millis(10)),
-            _ => bail!("{api}: {reply}"),
-        }
-    }
-    bail!("{api} keeps failing")
 }

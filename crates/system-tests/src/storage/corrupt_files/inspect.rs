@@ -1,14 +1,12 @@
 //! Summarises in one line how a running server serves a partition.
 
-use std::time::{Duration, Instant};
-
 use anyhow::{Context, Result};
 use milena_testkit::batch::Stored;
 use milena_testkit::client::RawClient;
+use milena_testkit::requests::{Fetch, Produce};
+use milena_testkit::wait::poll;
 use milena_testkit::wire;
 use serde_json::{Value, json};
-
-use crate::storage::LEADER_TIMEOUT;
 
 /// Records per batch.
 pub(super) const RECORDS: i64 = 3;
@@ -30,21 +28,13 @@ pub(super) struct Intact {
 /// retry of the last batch, and the offset of a new batch.
 pub(super) fn at(client: &mut RawClient, intact: &Intact) -> Result<String> {
     let topic = &intact.topic;
-    wait_for_leader(client, topic)?;
+    // A broker responds slightly before it leads its partitions.
+    poll("the leader", || offset(client, topic, -1), |end| end != "error 6")?;
     let (start, end) = (offset(client, topic, -2)?, offset(client, topic, -1)?);
     let read = read(client, intact)?;
     let again = produce(client, topic, &intact.last)?;
     let new = produce(client, topic, &intact.new)?;
     Ok(format!("{start} to {end}, reads {read}, again {again}, new {new}"))
-}
-
-/// Waits until the broker leads the partition, if it ever does. It starts responding slightly earlier.
-fn wait_for_leader(client: &mut RawClient, topic: &str) -> Result<()> {
-    let until = Instant::now() + LEADER_TIMEOUT;
-    while offset(client, topic, -1)? == "error 6" && Instant::now() < until {
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    Ok(())
 }
 
 /// An offset or an error.
@@ -64,17 +54,11 @@ fn or_error(response: &Value, field: &str) -> String {
 }
 
 fn produce(client: &mut RawClient, topic: &str, batch: &[u8]) -> Result<String> {
-    let partition = json!([{"index": 0, "records": wire::base64(batch)}]);
-    let body = json!({"acks": -1, "timeoutMs": 10000, "topicData": [{"name": topic, "partitionData": partition}]});
-    let reply = client.call("Produce", 9, &body)?;
-    Ok(or_error(&reply["responses"][0]["partitionResponses"][0], "baseOffset"))
+    Ok(or_error(&Produce::new(topic, 0, batch).call(client, 9)?, "baseOffset"))
 }
 
 pub(super) fn fetch(client: &mut RawClient, topic: &str, offset: i64) -> Result<Value> {
-    let partition = json!([{"partition": 0, "fetchOffset": offset, "partitionMaxBytes": 1 << 20}]);
-    let topics = json!([{"topic": topic, "partitions": partition}]);
-    let body = json!({"maxWaitMs": 0, "minBytes": 0, "maxBytes": 1 << 20, "isolationLevel": 1, "topics": topics});
-    Ok(client.call("Fetch", 12, &body)?["responses"][0]["partitions"][0].take())
+    Fetch::new(topic, 0, offset).set("isolationLevel", 1).call(client, 12)
 }
 
 /// Base offset, number of offsets, and bytes of each batch of an intact partition.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use milena_testkit::batch::{Batch, Codec, Record, Stored};
 use milena_testkit::client::RawClient;
+use milena_testkit::requests::{Fetch, Produce};
 use milena_testkit::wire;
 use serde_json::{Value, json};
 
@@ -40,11 +41,11 @@ pub(super) enum Kind {
     /// Records are deleted by a client.
     Shrunk,
     /// Compaction and size-based retention.
-    DumpTools,
+    Both,
 }
 
 impl Kind {
-    pub(super) const ALL: [Self; 5] = [Self::Kept, Self::Compacted, Self::Short, Self::Shrunk, Self::DumpTools];
+    pub(super) const ALL: [Self; 5] = [Self::Kept, Self::Compacted, Self::Short, Self::Shrunk, Self::Both];
 
     pub(super) fn topic(self) -> &'static str {
         ["kept", "compacted", "short", "shrunk", "both"][self as usize]
@@ -58,21 +59,21 @@ impl Kind {
             Self::Compacted => ("cleanup.policy", "compact"),
             Self::Short => ("retention.bytes", "20000"),
             Self::Shrunk => ("preallocate", "true"),
-            Self::DumpTools => ("cleanup.policy", "compact,delete"),
+            Self::Both => ("cleanup.policy", "compact,delete"),
         });
-        if self == Self::DumpTools {
+        if self == Self::Both {
             settings.push(("retention.bytes", "5000"));
         }
         settings
     }
 
     fn is_compacted(self) -> bool {
-        matches!(self, Self::Compacted | Self::DumpTools)
+        matches!(self, Self::Compacted | Self::Both)
     }
 
     /// Whether the log start offset advances.
     fn loses_its_beginning(self) -> bool {
-        matches!(self, Self::Short | Self::Shrunk | Self::DumpTools)
+        matches!(self, Self::Short | Self::Shrunk | Self::Both)
     }
 }
 
@@ -193,7 +194,7 @@ impl Partition {
         let start = match self.view.kind {
             Kind::Kept | Kind::Compacted => 0..=0,
             Kind::Shrunk => deleted..=requested,
-            Kind::Short | Kind::DumpTools => 0..=last,
+            Kind::Short | Kind::Both => 0..=last,
         };
         if !start.contains(&first) || latest != last {
             bail!("the log spans {first} to {last} and has records up to {latest}; the requested start is {start:?}");
@@ -229,9 +230,8 @@ impl View {
     pub(super) fn read(&self, client: &mut RawClient) -> Result<Option<BTreeMap<i64, String>>> {
         let (mut found, mut next) = (BTreeMap::new(), 0);
         loop {
-            let requested = json!([{"partition": self.index, "fetchOffset": next, "partitionMaxBytes": 30_000}]);
-            let topics = json!([{"topic": self.topic, "partitions": requested}]);
-            let body = json!({"maxWaitMs": 0, "minBytes": 0, "maxBytes": 30_000, "topics": topics});
+            let fetch = Fetch::new(self.topic, self.index as i32, next).set("maxBytes", 30_000);
+            let body = fetch.set_per_partition("partitionMaxBytes", 30_000).body();
             let Some(reply) = super::try_call(client, "Fetch", 12, &body) else { return Ok(None) };
             let response = &reply["responses"][0]["partitions"][0];
             match response["errorCode"].as_i64() {
@@ -286,8 +286,7 @@ impl View {
 }
 
 fn request(topic: &str, index: usize, batch: &[u8]) -> Value {
-    let data = json!([{"index": index, "records": wire::base64(batch)}]);
-    json!({"acks": -1, "timeoutMs": 10000, "topicData": [{"name": topic, "partitionData": data}]})
+    Produce::new(topic, index as i32, batch).body()
 }
 
 /// Returns the partition response, or `None` when the server is gone.

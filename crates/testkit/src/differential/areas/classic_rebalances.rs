@@ -2,12 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use serde_json::{Value, json};
 
 use super::members::{Joining, Member, describe};
-use crate::differential::context::{Context, tries};
+use crate::differential::context::Context;
 use crate::differential::normalise::error;
+use crate::wait::poll;
 use crate::wire;
 
 const REBALANCE_IN_PROGRESS: i64 = 27;
@@ -29,13 +30,8 @@ pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
 fn second(cx: &mut Context<'_>, first: &mut Member, joining: Joining) -> Result<(Member, Value)> {
     let mut second = Member::new(cx, joining)?;
     second.send_join_with_id()?;
-    for () in tries() {
-        let heard = first.heartbeat(3)?;
-        if heard["errorCode"] == REBALANCE_IN_PROGRESS {
-            return Ok((second, heard));
-        }
-    }
-    bail!("the first member did not get REBALANCE_IN_PROGRESS")
+    let heard = poll("the rebalance", || first.heartbeat(3), |heard| heard["errorCode"] == REBALANCE_IN_PROGRESS)?;
+    Ok((second, heard))
 }
 
 /// Joins a second member. Returns it, the first member's heartbeat response and both JoinGroup responses.

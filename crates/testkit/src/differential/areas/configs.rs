@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::stored::records;
 use crate::batch::{Batch, Record};
 use crate::differential::context::{Context, number, version};
+use crate::wait::poll;
 
 const TOPIC: i64 = 2;
 const BROKER: i64 = 4;
@@ -290,15 +291,8 @@ fn retention(cx: &mut Context<'_>) -> Result<Value> {
     for stamp in [old, old, now] {
         cx.produce_ok(&topic, 0, &Batch::new(stamp, vec![Record::text(0, 0, "k", &big)]))?;
     }
-    let mut start = cx.list_offset(&topic, 0, -2)?["offset"].take();
-    for _ in 0..30 {
-        // A retention check between two appends deletes only the first record.
-        if start.as_i64() >= Some(2) {
-            break;
-        }
-        std::thread::sleep(Duration::from_millis(500));
-        start = cx.list_offset(&topic, 0, -2)?["offset"].take();
-    }
+    // A retention check between two appends deletes only the first record.
+    let start = poll("retention", || Ok(cx.list_offset(&topic, 0, -2)?["offset"].as_i64()), |start| *start >= Some(2))?;
     Ok(json!({"start": start, "next": start}))
 }
 

@@ -8,8 +8,9 @@ use serde_json::{Value, json};
 use super::committed_offsets;
 use super::members::{CLIENT, Joining, Member, leave_body};
 use crate::client::RawClient;
-use crate::differential::context::{Context, tries, version};
+use crate::differential::context::{Context, version};
 use crate::differential::normalise::error;
+use crate::wait::poll;
 use crate::wire;
 
 pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
@@ -121,14 +122,15 @@ impl Consumer {
 
     /// Sends heartbeats until the assignment is not empty, and returns it.
     fn assigned(&mut self) -> Result<Value> {
-        for () in tries() {
-            let reply = self.beat()?;
-            if reply["assignment"]["topicPartitions"].as_array().is_some_and(|all| !all.is_empty()) {
-                return Ok(reply["assignment"].clone());
+        let is_assigned = |assignment: &Value| assignment["topicPartitions"][0].is_object();
+        let beat = || {
+            let assignment = self.beat()?["assignment"].take();
+            if !is_assigned(&assignment) {
+                self.body = json!({});
             }
-            self.body = json!({});
-        }
-        anyhow::bail!("the member got no assignment")
+            Ok(assignment)
+        };
+        poll("an assignment", beat, is_assigned)
     }
 
     pub(super) fn commit(&self, cx: &Context<'_>, epoch: i64, id: &str) -> Result<Value> {

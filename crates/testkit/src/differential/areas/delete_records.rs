@@ -5,7 +5,6 @@ use serde_json::{Value, json};
 
 use crate::batch::{Batch, Record};
 use crate::differential::context::{Context, number, version};
-use crate::differential::normalise::error;
 
 pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     match id {
@@ -112,8 +111,8 @@ fn policy_changed(cx: &mut Context<'_>) -> Result<Value> {
     let config = json!({"name": "cleanup.policy", "configOperation": 0, "value": "delete"});
     let resource = json!({"resourceType": 2, "resourceName": topic, "configs": [config]});
     cx.call("IncrementalAlterConfigs", 1, json!({"resources": [resource]}))?;
-    let is_done = |response: &Value| response[0]["partitions"][0]["errorCode"] == error(0);
-    let after = cx.until(|cx| to(cx, &topic, 2), is_done)?;
+    cx.catch_up()?;
+    let after = to(cx, &topic, 2)?;
     Ok(json!([before, after]))
 }
 

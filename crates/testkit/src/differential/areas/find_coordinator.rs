@@ -4,6 +4,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 
 use crate::differential::context::{Context, number, version};
+use crate::wait::poll;
 
 const GROUP: i64 = 0;
 const SHARE: i64 = 2;
@@ -41,8 +42,9 @@ fn find(cx: &mut Context<'_>, v: i16, kind: i64, keys: &[&str]) -> Result<Value>
         1..=3 => json!({"key": keys[0], "keyType": kind}),
         _ => json!({"keyType": kind, "coordinatorKeys": keys}),
     };
-    cx.until(
-        |cx| cx.request("FindCoordinator", v, body.clone()),
+    poll(
+        "FindCoordinator",
+        || cx.request("FindCoordinator", v, body.clone()),
         |found| !found.to_string().contains("COORDINATOR_NOT_AVAILABLE"),
     )
 }

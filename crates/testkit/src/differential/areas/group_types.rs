@@ -6,7 +6,9 @@ mod streams;
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
-use crate::differential::context::{Context, tries};
+use crate::differential::context::Context;
+use crate::ready;
+use crate::wait::poll;
 
 /// The requests of a case about the group `$g` and the topic `$t`, which has two partitions. A string that starts with
 /// `$` gets the case's prefix.
@@ -76,15 +78,9 @@ impl Script<'_, '_> {
         self.send_until(api, version, body, |_| true)
     }
 
-    /// Repeats a request until its response is final, and adds that one to the outcome.
+    /// Repeats a read until its response is final, and adds that one to the outcome.
     fn send_until(&mut self, api: &str, version: i16, body: Value, is_final: impl Fn(&Value) -> bool) -> Result<Value> {
-        let mut response = Value::Null;
-        for () in tries() {
-            response = self.call(api, version, &body)?;
-            if is_final(&response) {
-                break;
-            }
-        }
+        let response = poll(api, || self.call(api, version, &body), is_final)?;
         let mut normal = self.cx.names.normal(&response);
         condense(&mut normal);
         self.outcome.push(json!({api: normal}));
@@ -108,7 +104,7 @@ impl Script<'_, '_> {
     /// Adds the group's entry in ListGroups to the outcome.
     fn list(&mut self, filter: Value) -> Result<()> {
         let is_loaded = |response: &Value| response["errorCode"] == 0;
-        let response = self.cx.until(|cx| cx.call("ListGroups", 5, filter.clone()), is_loaded)?;
+        let response = poll("ListGroups", || self.cx.call("ListGroups", 5, filter.clone()), is_loaded)?;
         let own = response["groups"].as_array().into_iter().flatten().find(|it| it["groupId"] == self.cx.name("g"));
         self.outcome.push(json!({"ListGroups": own.map(|group| self.cx.names.normal(group))}));
         Ok(())
@@ -168,7 +164,7 @@ impl Script<'_, '_> {
         let id = self.cx.name("x");
         self.cx.transactional(&id)?;
         let init = json!({"transactionalId": id, "transactionTimeoutMs": 60_000});
-        let producer = self.cx.until(|cx| cx.call("InitProducerId", 4, init.clone()), |it| it["errorCode"] == 0)?;
+        let producer = ready::producer(self.cx.client()?, 4, &init)?;
         let producer = json!({"transactionalId": id, "producerId": producer["producerId"]});
         for (epoch, partitions) in [(3, &[0, 2][..]), (4, &[0]), (2, &[0]), (2, &[0, 2]), (1, &[0])] {
             self.commit(9, "a", epoch, partitions)?;

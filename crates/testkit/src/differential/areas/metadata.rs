@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use crate::batch::Batch;
 use crate::differential::context::{Context, version};
+use crate::wait::poll;
 
 pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     match id {
@@ -113,15 +114,16 @@ pub(super) fn long_name(cx: &Context<'_>, length: usize) -> String {
     format!("{prefix}{}", "x".repeat(length - prefix.len()))
 }
 
-/// Auto-creates fifty topics and counts how many accept a record in time.
+/// Auto-creates fifty topics and counts how many accept a record.
 fn fifty(cx: &mut Context<'_>) -> Result<Value> {
     let mut taken = 0;
     for number in 0..50 {
         let name = cx.name(&format!("auto-{number}"));
         let body = json!({"topics": [{"name": name}], "allowAutoTopicCreation": true});
-        cx.until(|cx| cx.call("Metadata", 12, body.clone()), |found| found["topics"][0]["errorCode"] == 0)?;
+        poll("Metadata", || cx.call("Metadata", 12, body.clone()), |found| found["topics"][0]["errorCode"] == 0)?;
         let batch = Batch::of(1, cx.t0()).build();
-        let response = cx.until(|cx| cx.produce(&name, 0, &batch), |response| response["errorCode"] == 0)?;
+        cx.wait_for_leader(&name, 1)?;
+        let response = cx.produce(&name, 0, &batch)?;
         taken += i32::from(response["errorCode"] == 0);
     }
     Ok(taken.into())

@@ -9,6 +9,7 @@ use super::committed_offsets;
 use super::consumer_groups::Consumer;
 use super::members::{Joining, Member, describe, fields, leave_body};
 use crate::differential::context::Context;
+use crate::wait::poll;
 use crate::wire;
 
 /// Longer than the assignment interval.
@@ -147,7 +148,7 @@ fn code(cx: &mut Context<'_>, reply: &Value) -> Value {
 
 /// Waits until the group is in PreparingRebalance.
 fn awaits_members(cx: &mut Context<'_>, group: &str) -> Result<()> {
-    cx.until(|cx| describe(cx, 0, group), |shown| shown["groupState"] == "PreparingRebalance").map(drop)
+    poll("the rebalance", || describe(cx, 0, group), |shown| shown["groupState"] == "PreparingRebalance").map(drop)
 }
 
 fn upgrade(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::stored::{records, reply_and_batches, reply_batches_and_records};
 use crate::batch::{Batch, Codec, Record, varint};
 use crate::differential::context::{Context, number, version};
+use crate::wait::poll;
 
 /// Twice as far in the future as a timestamp may be.
 const FAR: i64 = 2 * 3_600_000;
@@ -90,7 +91,7 @@ fn compacted(cx: &mut Context<'_>) -> Result<Value> {
     let below = |found: &Value| -> Vec<Value> {
         found.as_array().into_iter().flatten().filter(|record| record["k"] != "last").cloned().collect()
     };
-    let found = cx.until(|cx| records(cx), |found| below(found).len() == 4)?;
+    let found = poll("compaction", || records(cx), |found| below(found).len() == 4)?;
     let left = below(&found);
     Ok(json!({"settled": left.len() == 4, "records": left}))
 }

@@ -10,7 +10,7 @@ use crate::batch::{Batch, Record};
 use crate::client::Event;
 use crate::differential::context::{Context, version};
 use crate::differential::normalise::error;
-use crate::wire;
+use crate::{ready, wire};
 
 /// The attribute bit of a transactional batch.
 const TRANSACTIONAL: i16 = 0x10;
@@ -97,8 +97,9 @@ fn reload_coordinator(cx: &mut Context<'_>) -> Result<()> {
     let commit = json!({
         "groupId": GROUP_OF_PARTITION_0, "generationIdOrMemberEpoch": -1, "memberId": "", "topics": topics,
     });
-    let committed = |response: &Value| response["topics"][0]["partitions"][0]["errorCode"] == 0;
-    cx.until(|cx| cx.call("OffsetCommit", 8, commit.clone()), committed).map(drop)
+    ready::group_coordinator(cx.client()?, GROUP_OF_PARTITION_0)?;
+    cx.call("OffsetCommit", 8, commit)?;
+    ready::group_coordinator(cx.client()?, GROUP_OF_PARTITION_0)
 }
 
 /// Two entries of one topic.

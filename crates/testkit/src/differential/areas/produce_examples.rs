@@ -1,13 +1,14 @@
 //! The examples of an article on the record batch format and the produce path, as requests.
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
 use super::stored::{records, reply_and_batches, reply_batches_and_records, response};
 use crate::batch::{Batch, Codec, Record, Stored, crc};
 use crate::client::Event;
-use crate::differential::context::{Context, fetch_body, produce_body, tries};
+use crate::differential::context::{Context, fetch_body, produce_body};
 use crate::differential::normalise::error;
+use crate::ready;
 
 pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     let [what] = id else { return Ok(None) };
@@ -67,16 +68,10 @@ fn hello(from: i64, count: i64) -> Vec<Record> {
     (0..count).map(record).collect()
 }
 
-/// Gets a new producer id. Retries, because a server that has just started may not have one yet.
+/// Gets a new producer id.
 pub(super) fn producer_id(cx: &mut Context<'_>) -> Result<i64> {
     let body = json!({"transactionalId": null, "transactionTimeoutMs": 60000, "producerId": -1, "producerEpoch": -1});
-    for () in tries() {
-        let given = cx.call("InitProducerId", 4, body.clone())?;
-        if given["errorCode"] == 0 {
-            return given["producerId"].as_i64().context("no producer id");
-        }
-    }
-    bail!("InitProducerId keeps failing")
+    ready::producer(cx.client()?, 4, &body)?["producerId"].as_i64().context("no producer id")
 }
 
 /// Three records and two more of one idempotent producer.

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::stored::{reply_and_batches, response};
 use crate::batch::{Batch, Codec, Record};
-use crate::differential::context::{Context, tries, version};
+use crate::differential::context::{Context, version};
 use crate::differential::normalise::error;
 
 pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
@@ -76,12 +76,7 @@ fn altered(cx: &mut Context<'_>, sent: &[u8]) -> Result<Value> {
     let config = json!({"name": "max.message.bytes", "configOperation": 0, "value": "50"});
     let resource = json!({"resourceType": 2, "resourceName": topic, "configs": [config]});
     cx.call("IncrementalAlterConfigs", 1, json!({"resources": [resource], "validateOnly": false}))?;
-    let mut after = before.clone();
-    for () in tries() {
-        after = code(&response(cx, 9, &topic, sent)?);
-        if after != before {
-            break;
-        }
-    }
+    cx.catch_up()?;
+    let after = code(&response(cx, 9, &topic, sent)?);
     Ok(json!([before, after]))
 }

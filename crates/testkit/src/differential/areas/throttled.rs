@@ -6,8 +6,9 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
 use crate::batch::{Batch, Record};
-use crate::differential::context::{Context, fetch_body, produce_body};
+use crate::differential::context::{Context, produce_body};
 use crate::differential::normalise::error;
+use crate::requests::Fetch;
 
 /// Bytes per second. A broker measures over at least ten seconds.
 const QUOTA: usize = 1000;
@@ -66,9 +67,7 @@ pub(super) fn fetch(cx: &mut Context<'_>) -> Result<Value> {
 /// Only the second fetch has records to return.
 fn fetch_in_session(cx: &mut Context<'_>, topic: &str) -> Result<Value> {
     let mut fetch = |session: &Value, epoch: i32, offset: i64| {
-        let partitions = json!([{"partition": 0, "fetchOffset": offset, "partitionMaxBytes": 1 << 20}]);
-        let mut body = fetch_body(&json!({"topic": topic}), &partitions);
-        (body["sessionId"], body["sessionEpoch"]) = (session.clone(), epoch.into());
+        let body = Fetch::new(topic, 0, offset).set("sessionId", session.clone()).set("sessionEpoch", epoch).body();
         cx.call("Fetch", 12, body)
     };
     let first = fetch(&json!(0), 0, 1)?;

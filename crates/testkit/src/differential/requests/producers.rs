@@ -1,19 +1,17 @@
 //! Tracks one server's transactional producers, so that requests can refer to them.
 
 use std::collections::HashMap;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
-use serde_json::{Value, json};
+use anyhow::{Context as _, Result};
+use serde_json::Value;
 
-use super::WAIT_TIMEOUT;
 use crate::client::RawClient;
+use crate::ready;
 
-/// APIs that may need a retry: while a transaction is completing, the response depends on timing.
+/// APIs that a coordinator rejects while a transaction ends. InitProducerId ends an open one, and must then be sent again.
 const RETRIED_APIS: [&str; 5] =
     ["InitProducerId", "AddPartitionsToTxn", "AddOffsetsToTxn", "EndTxn", "TxnOffsetCommit"];
-/// `COORDINATOR_LOAD_IN_PROGRESS`, `COORDINATOR_NOT_AVAILABLE`, `NOT_COORDINATOR`, `CONCURRENT_TRANSACTIONS`.
-const RETRIABLE_ERRORS: [i64; 4] = [14, 15, 16, 51];
+const CONCURRENT_TRANSACTIONS: i64 = 51;
 
 /// The last returned producer id and epoch, by transactional id.
 #[derive(Debug, Default)]
@@ -49,7 +47,7 @@ impl Producers {
 
 /// Whether the request should be retried.
 pub(super) fn is_busy(api: &str, response: &Value) -> bool {
-    RETRIED_APIS.contains(&api) && has_code(response, &RETRIABLE_ERRORS)
+    RETRIED_APIS.contains(&api) && has_code(response, &[CONCURRENT_TRANSACTIONS])
 }
 
 /// Whether a normalised response contains one of these error codes.
@@ -69,38 +67,11 @@ fn has_code(response: &Value, codes: &[i64]) -> bool {
 
 /// The first coordinator lookup creates the transaction state topic. Its partitions are then loaded one by one.
 pub(super) fn wait_for_coordinator(client: &mut RawClient) -> Result<()> {
-    let until = Instant::now() + 3 * WAIT_TIMEOUT;
     // Enough ids to cover every partition.
-    let ids: Vec<String> = (0..500).map(|number| format!("wait-{number}")).collect();
-    while Instant::now() < until {
-        let found = client.call("FindCoordinator", 4, &json!({"keyType": 1, "coordinatorKeys": [ids[0]]}))?;
-        let described = client.call("DescribeTransactions", 0, &json!({"transactionalIds": ids}))?;
-        if found["coordinators"][0]["errorCode"] == 0 && !has_code(&json!(codes(&described)), &RETRIABLE_ERRORS) {
-            return Ok(());
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    bail!("transactions have no coordinator")
-}
-
-/// The response's error codes, under a key that [`has_code`] matches.
-fn codes(described: &Value) -> Vec<Value> {
-    let states = described["transactionStates"].as_array().into_iter().flatten();
-    states.map(|state| json!({"stateErrorCode": state["errorCode"]})).collect()
+    (0..500).try_for_each(|number| ready::transaction_coordinator(client, &format!("wait-{number}")))
 }
 
 /// Waits until the transaction completes. Markers are written after the EndTxn response.
 pub(super) fn wait_complete(client: &mut RawClient, id: &Value) -> Result<()> {
-    let until = Instant::now() + WAIT_TIMEOUT;
-    loop {
-        let described = client.call("DescribeTransactions", 0, &json!({"transactionalIds": [id]}))?;
-        let state = described["transactionStates"][0]["transactionState"].as_str().unwrap_or_default();
-        if !state.starts_with("Prepare") {
-            return Ok(());
-        }
-        if Instant::now() > until {
-            bail!("the transaction does not end: {described}");
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    ready::transaction_coordinator(client, id.as_str().unwrap_or_default())
 }

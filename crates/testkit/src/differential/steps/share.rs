@@ -14,14 +14,16 @@
 //!
 //! An ACK is `[FIRST, LAST, TYPE…]`. Outcomes omit error messages, and partitions without records or errors.
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, bail};
 use serde_json::{Map, Value, json};
 
 use super::{NO_TOPIC, Steps};
 use crate::batch::{Batch, Stored};
 use crate::client::RawClient;
-use crate::differential::context::{produce_body, tries};
+use crate::differential::context::produce_body;
 use crate::differential::normalise::error;
+use crate::ready;
+use crate::wait::poll;
 
 /// A member's connection and its next session epoch.
 pub(super) type Member = (RawClient, i64);
@@ -48,14 +50,10 @@ impl Steps<'_, '_> {
             "fetch" => self.in_session("ShareFetch", name, step),
             "ack" => self.in_session("ShareAcknowledge", name, step),
             "poll" => {
-                let mut outcome = self.in_session("ShareFetch", name, step)?;
-                for () in tries() {
-                    if outcome != json!({}) {
-                        break;
-                    }
-                    outcome = self.in_session("ShareFetch", name, &merged(step.clone(), &json!({"of": []})))?;
-                }
-                Ok(outcome)
+                let later = merged(step.clone(), &json!({"of": []}));
+                let mut first = Some(step);
+                let fetch = || self.in_session("ShareFetch", name, first.take().unwrap_or(&later));
+                poll("records", fetch, |outcome| *outcome != json!({}))
             }
             "disconnect" => Ok(self.members.remove(name).is_some().into()),
             "transaction" => self.transaction(step),
@@ -83,24 +81,24 @@ impl Steps<'_, '_> {
         let (group, id) = (self.cx.name("g"), self.topic_id(&step["of"][0]));
         let partition = merged(json!({"partition": step["of"][1]}), &step["with"]);
         let body = json!({"groupId": group, "topics": [{"topicId": id, "partitions": [partition]}]});
-        for () in tries() {
-            let mut response = self.cx.call(api, step["v"].as_i64().unwrap_or(0) as i16, body.clone())?;
-            let result = response["results"][0]["partitions"][0].take();
-            match result["errorCode"].as_i64() {
-                // This creates the coordinator's topic.
-                Some(14..=16) => {
-                    self.cx.call(
-                        "FindCoordinator",
-                        6,
-                        json!({"keyType": 2, "coordinatorKeys": [format!("{group}:{id}:0")]}),
-                    )?;
-                }
+        let find = json!({"keyType": 2, "coordinatorKeys": [format!("{group}:{id}:0")]});
+        let summary =
+            json!({"groupId": group, "topics": [{"topicId": id, "partitions": [{"partition": step["of"][1]}]}]});
+        let read = || {
+            // This creates the coordinator's topic.
+            self.cx.call("FindCoordinator", 6, find.clone())?;
+            self.cx.call("ReadShareGroupStateSummary", 1, summary.clone())
+        };
+        poll("the share coordinator", read, |response| {
+            match response["results"][0]["partitions"][0]["errorCode"].as_i64() {
+                Some(14..=16) => false,
                 // Kafka's coordinator learns of a new topic after its broker.
-                Some(3) if id != NO_TOPIC && step["of"][1] == 0 => {}
-                _ => return Ok(self.cx.names.normal(&result)),
+                Some(3) => id == NO_TOPIC || step["of"][1] != 0,
+                _ => true,
             }
-        }
-        bail!("no share coordinator")
+        })?;
+        let response = self.cx.call(api, step["v"].as_i64().unwrap_or(0) as i16, body)?;
+        Ok(self.cx.names.normal(&response["results"][0]["partitions"][0]))
     }
 
     fn configure_group(&mut self, values: &Value) -> Result<Value> {
@@ -142,7 +140,7 @@ impl Steps<'_, '_> {
     fn transaction(&mut self, step: &Value) -> Result<Value> {
         let (id, topic) = (self.cx.name(step["txid"].as_str().context("no txid")?), self.cx.name("t"));
         let init = json!({"transactionalId": id, "transactionTimeoutMs": 600_000});
-        let producer = self.cx.until(|cx| cx.call("InitProducerId", 4, init.clone()), |it| it["errorCode"] == 0)?;
+        let producer = ready::producer(self.cx.client()?, 4, &init)?;
         let producer_id = producer["producerId"].as_i64().context("no producer id")?;
         let plain = Batch::of(step["transaction"].as_u64().context("no count")? as usize, self.cx.t0());
         let batch = Batch { producer_id, producer_epoch: 0, base_sequence: 0, attributes: 0x10, ..plain };
@@ -158,14 +156,14 @@ impl Steps<'_, '_> {
                 5,
                 json!({"transactionalId": id, "producerId": producer_id, "committed": step["commit"]}),
             )?;
-            ensure!(tries().any(|()| self.cx.end(&topic, 0).is_ok_and(|now| now > end)), "no marker");
+            poll("the marker", || self.cx.end(&topic, 0), |now| *now > end)?;
         }
         Ok(end.into())
     }
 
     fn letters(&mut self, count: &Value) -> Result<Value> {
         let name = self.queue_name();
-        ensure!(tries().any(|()| self.cx.end(&name, 0).ok() >= count.as_i64()), "too few dead letters");
+        poll("the dead letters", || Ok(self.cx.end(&name, 0).ok()), |end| *end >= count.as_i64())?;
         let mut letters = Vec::new();
         for batch in Stored::split(&self.cx.stored(&name, 0)?)? {
             letters.extend(batch.records()?.iter().map(|record| json!([record["h"], record["k"], record["v"]])));

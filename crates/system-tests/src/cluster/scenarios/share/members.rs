@@ -9,7 +9,8 @@ use std::sync::mpsc::{Receiver, channel};
 
 use anyhow::{Context, Result, bail, ensure};
 use milena_testkit::batch::{Batch, Record};
-use milena_testkit::cluster::{Cluster, wait_for};
+use milena_testkit::cluster::Cluster;
+use milena_testkit::wait::wait_for;
 use milena_testkit::{cache, oracle};
 
 use super::PARTITIONS;

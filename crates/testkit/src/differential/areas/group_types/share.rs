@@ -4,6 +4,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 
 use super::{Script, with};
+use crate::wait::poll;
 
 fn heartbeat(member: &str, epoch: i32) -> Value {
     json!({"groupId": "$g", "memberId": member, "memberEpoch": epoch, "subscribedTopicNames": (epoch == 0).then_some(["$t"])})
@@ -19,14 +20,19 @@ impl Script<'_, '_> {
         let (group, topic) = (self.cx.name("g"), self.cx.id(&self.cx.name("t"))?);
         for partition in 0..2 {
             let find = json!({"keyType": 2, "coordinatorKeys": [format!("{group}:{topic}:{partition}")]});
-            self.cx.until(
-                |cx| cx.call("FindCoordinator", 6, find.clone()),
+            poll(
+                "FindCoordinator",
+                || self.cx.call("FindCoordinator", 6, find.clone()),
                 |it| it["coordinators"][0]["errorCode"] == 0,
             )?;
             let read =
                 json!({"groupId": group, "topics": [{"topicId": topic, "partitions": [{"partition": partition}]}]});
             let is_loaded = |response: &Value| response["results"][0]["partitions"][0]["errorCode"] == 0;
-            self.cx.until(|cx| cx.call("ReadShareGroupStateSummary", 1, read.clone()), is_loaded)?;
+            poll(
+                "ReadShareGroupStateSummary",
+                || self.cx.call("ReadShareGroupStateSummary", 1, read.clone()),
+                is_loaded,
+            )?;
         }
         Ok(())
     }

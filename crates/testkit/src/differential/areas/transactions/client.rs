@@ -1,18 +1,16 @@
 //! Requests of a transactional producer, whose transactional id is the case's `x`.
 
-use std::time::{Duration, Instant};
-
 use anyhow::{Context as _, Result, bail};
 use serde_json::{Value, json};
 
 use crate::batch::{Batch, Record};
 use crate::differential::context::{Context, one_partition, produce_body};
+use crate::ready;
+use crate::wait::poll;
 
 /// Attribute bit of a transactional batch.
 const TRANSACTIONAL: i16 = 0x10;
 const TIMEOUT_MS: i64 = 60_000;
-/// Timeout for the server's background work.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The API versions that a client uses.
 pub(super) struct Protocol {
@@ -36,22 +34,6 @@ pub(super) fn code(response: &Value) -> i64 {
     response["errorCode"].as_i64().unwrap_or(-1)
 }
 
-/// Retries while the coordinator is unavailable or busy.
-fn with_retries(cx: &mut Context<'_>, api: &str, v: i16, body: &Value) -> Result<Value> {
-    let until = Instant::now() + WAIT_TIMEOUT;
-    loop {
-        let response = cx.call(api, v, body.clone())?;
-        // `COORDINATOR_LOAD_IN_PROGRESS`, `COORDINATOR_NOT_AVAILABLE`, `NOT_COORDINATOR`, `CONCURRENT_TRANSACTIONS`.
-        if ![14, 15, 16, 51].contains(&code(&response)) {
-            return Ok(response);
-        }
-        if Instant::now() > until {
-            bail!("{api}: {response}");
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 fn init_body(cx: &Context<'_>, v: i16, timeout_ms: i64, own: Option<(i64, i16)>) -> Value {
     let mut body = json!({"transactionalId": cx.name("x"), "transactionTimeoutMs": timeout_ms});
     if v >= 3 {
@@ -63,10 +45,9 @@ fn init_body(cx: &Context<'_>, v: i16, timeout_ms: i64, own: Option<(i64, i16)>)
 
 /// Waits until a transaction coordinator is available.
 pub(super) fn ready(cx: &mut Context<'_>) -> Result<()> {
-    with_retries(cx, "FindCoordinator", 3, &json!({"key": cx.name("x"), "keyType": 1}))?;
+    cx.transactional(&cx.name("x"))?;
     let other = json!({"transactionalId": cx.name("ready"), "transactionTimeoutMs": TIMEOUT_MS});
-    let response = with_retries(cx, "InitProducerId", 1, &other)?;
-    if code(&response) == 0 { Ok(()) } else { bail!("InitProducerId: {response}") }
+    ready::producer(cx.client()?, 1, &other).map(drop)
 }
 
 /// Sends InitProducerId and returns the normalised response.
@@ -84,7 +65,7 @@ impl Producer {
     pub(super) fn with_timeout(cx: &mut Context<'_>, timeout_ms: i64) -> Result<Self> {
         ready(cx)?;
         let body = init_body(cx, 4, timeout_ms, None);
-        Self::from(&with_retries(cx, "InitProducerId", 4, &body)?)
+        Self::from(&ready::producer(cx.client()?, 4, &body)?)
     }
 
     /// The producer in an InitProducerId or EndTxn response.
@@ -166,16 +147,8 @@ pub(super) fn produce_as(
 ) -> Result<Value> {
     let mut body = produce_body(topic, partition, -1, &batch.build());
     body["transactionalId"] = id.into();
-    let until = Instant::now() + WAIT_TIMEOUT;
-    loop {
-        let mut reply = cx.call("Produce", v, body.clone())?;
-        let response = one_partition(&mut reply["responses"][0]["partitionResponses"][0]);
-        // CONCURRENT_TRANSACTIONS (51): the previous transaction is still completing.
-        if code(&response) != 51 || Instant::now() > until {
-            return Ok(response);
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    cx.transactional(&cx.name("x"))?;
+    Ok(one_partition(&mut cx.call("Produce", v, body)?["responses"][0]["partitionResponses"][0]))
 }
 
 /// Sends AddPartitionsToTxn and returns the normalised response.
@@ -249,15 +222,9 @@ pub(super) fn describe(cx: &mut Context<'_>) -> Result<Value> {
 
 /// Waits until the transaction is complete and returns its raw state.
 pub(super) fn wait_complete(cx: &mut Context<'_>) -> Result<Value> {
-    let until = Instant::now() + WAIT_TIMEOUT;
-    loop {
-        let described = describe(cx)?;
-        if described["transactionState"].as_str().is_some_and(|state| state.starts_with("Complete")) {
-            return Ok(described);
-        }
-        if Instant::now() > until {
-            bail!("the transaction does not end: {described}");
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    poll(
+        "the end of the transaction",
+        || describe(cx),
+        |described| described["transactionState"].as_str().is_some_and(|state| state.starts_with("Complete")),
+    )
 }

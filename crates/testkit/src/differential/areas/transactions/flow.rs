@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use super::client::{self, Producer, Protocol};
 use super::{named, readers};
 use crate::batch::{Batch, Stored};
-use crate::differential::context::{Context, fetch_body};
+use crate::differential::context::Context;
+use crate::requests::Fetch;
 
 pub(super) fn run(cx: &mut Context<'_>, protocol: &Protocol, what: &str) -> Result<Option<Value>> {
     let partitions = if what == "two-partitions" { 2 } else { 1 };
@@ -129,9 +130,7 @@ fn timeout(cx: &mut Context<'_>, protocol: &Protocol, t: &str) -> Result<Value> 
 
 /// Summarises the Fetch response for an isolation level.
 pub(super) fn view(cx: &mut Context<'_>, t: &str, isolation: i8, offset: i64) -> Result<Value> {
-    let partition = json!([{"partition": 0, "fetchOffset": offset, "partitionMaxBytes": 1 << 20}]);
-    let mut body = fetch_body(&json!({"topic": t}), &partition);
-    body["isolationLevel"] = isolation.into();
+    let body = Fetch::new(t, 0, offset).set("isolationLevel", isolation).body();
     let mut response = cx.call("Fetch", 12, body)?;
     let partition = response["responses"][0]["partitions"][0].take();
     let bytes = STANDARD.decode(partition["records"].as_str().unwrap_or_default())?;

@@ -7,6 +7,7 @@ use super::client::{self, NEW, OLD, Producer, code};
 use super::named;
 use crate::differential::areas::members::Member;
 use crate::differential::context::{Context, version};
+use crate::ready;
 
 pub(super) fn run(cx: &mut Context<'_>, id: &[&str]) -> Result<Option<Value>> {
     match id {
@@ -68,15 +69,8 @@ fn single(cx: &mut Context<'_>, what: &str) -> Result<Option<Value>> {
 
 /// Waits until the group's coordinator is available.
 fn group_is_ready(cx: &mut Context<'_>) -> Result<()> {
-    cx.call("FindCoordinator", 3, json!({"key": cx.name("g"), "keyType": 0}))?;
-    for _ in 0..500 {
-        let response = fetch(cx, 8, &[0], false)?;
-        if response["groups"][0]["errorCode"] == "NONE(0)" {
-            return Ok(());
-        }
-        std::thread::sleep(std::time::Duration::from_millis(20));
-    }
-    anyhow::bail!("the group has no coordinator")
+    let group = cx.name("g");
+    ready::group_coordinator(cx.client()?, &group)
 }
 
 /// Sends AddOffsetsToTxn and returns the normalised response.

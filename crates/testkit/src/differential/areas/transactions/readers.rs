@@ -11,6 +11,8 @@ use super::client::{self, NEW, Producer, Protocol, code};
 use super::flow::{records, view};
 use crate::batch::Stored;
 use crate::differential::context::{Context, fetch_body};
+use crate::ready;
+use crate::wait::poll;
 
 const CONTROL: i16 = 0x20;
 /// The record key of an abort marker.
@@ -30,7 +32,7 @@ pub(super) fn abort(cx: &mut Context<'_>, protocol: &Protocol, t: &str) -> Resul
 pub(super) fn interleaved(cx: &mut Context<'_>, t: &str) -> Result<Value> {
     let (first, other) = (Producer::new(cx)?, cx.name("y"));
     let init = json!({"transactionalId": other, "transactionTimeoutMs": 60_000, "producerId": -1, "producerEpoch": -1});
-    let second = cx.until(|cx| cx.call("InitProducerId", 4, init.clone()), |response| code(response) == 0)?;
+    let second = ready::producer(cx.client()?, 4, &init)?;
     let second = Producer::from(&second)?;
     first.send(cx, &NEW, t, 0, &["x1"])?;
     let batch = second.batch(cx, 0, &["y1"]);
@@ -42,7 +44,7 @@ pub(super) fn interleaved(cx: &mut Context<'_>, t: &str) -> Result<Value> {
     first.finish(cx, &NEW, false)?;
     let mid = view(cx, t, 1, 0)?;
     cx.call("EndTxn", NEW.end, client::end_body(&other, (second.id, second.epoch), true))?;
-    let end = cx.until(|cx| view(cx, t, 1, 0), |view| view["lastStableOffset"] == 5)?;
+    let end = poll("the markers", || view(cx, t, 1, 0), |view| view["lastStableOffset"] == 5)?;
     Ok(json!({"mid": mid, "end": end, "java": seen(cx, t, 1)?}))
 }
 
