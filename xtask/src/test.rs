@@ -62,6 +62,8 @@ impl Settings {
 struct Outcome {
     /// Number of tests, cases or client phases that passed.
     passed: usize,
+    /// Number of cluster scenarios that ran again after a stall of the machine.
+    repeats: usize,
     /// One message per failure.
     failures: Vec<String>,
     /// The skipped checks, with reasons.
@@ -79,6 +81,7 @@ impl Outcome {
 
     fn add(&mut self, other: Self) {
         self.passed += other.passed;
+        self.repeats += other.repeats;
         self.failures.extend(other.failures);
         self.skipped.extend(other.skipped);
     }
@@ -156,7 +159,11 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     let is_ci = std::env::var("CI").is_ok_and(|value| value == "true");
     let (skipped, note) = (total.skipped.len(), if is_ci { " (failures in CI)" } else { "" });
     let failed = total.failures.len() + if is_ci { skipped } else { 0 };
-    println!("{:.0} s, {skipped} skipped{note}", started.elapsed().as_secs_f64());
+    println!(
+        "{:.0} s, {skipped} skipped{note}, {} repeated after a stall",
+        started.elapsed().as_secs_f64(),
+        total.repeats
+    );
     println!("{} passed, {failed} failed", total.passed);
     ensure!(failed == 0, "{failed} failed");
     Ok(())

@@ -9,6 +9,7 @@ mod requests;
 mod runs;
 mod scenarios;
 pub mod secured;
+mod watchdog;
 mod workload;
 
 use std::path::PathBuf;
@@ -135,7 +136,7 @@ pub fn run(args: &Args, binary: PathBuf) -> Result<()> {
     let summary =
         scenarios::run(&Plan { kinds: &kinds, layout, network: network.as_ref(), programs: &programs, only, level })?;
     ensure!(summary.failures.is_empty(), "{}", summary.failures.join("\n"));
-    println!("{} passed", summary.passed);
+    println!("{} passed, {} repeated after a stall", summary.passed, summary.repeats);
     Ok(())
 }
 

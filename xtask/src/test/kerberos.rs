@@ -37,7 +37,7 @@ pub(super) fn run(settings: &Settings) -> Result<Outcome> {
         checks.push(Suite::librdkafka);
     }
     let failures: Vec<_> = checks.iter().filter_map(|check| Some(format!("{:#}", check(&suite).err()?))).collect();
-    Ok(Outcome { passed: checks.len() - failures.len(), failures, skipped: Vec::new() })
+    Ok(Outcome { passed: checks.len() - failures.len(), failures, ..Outcome::default() })
 }
 
 /// A mechanism and a JAAS entry.

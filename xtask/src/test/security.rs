@@ -17,7 +17,7 @@ pub(super) fn single_node(settings: &Settings) -> Result<Outcome> {
     let results = cases::run(&suite, &[])?;
     println!("          security: {}", runner::summary(&results));
     let failures: Vec<_> = results.iter().filter(|result| result.is_bad()).map(ToString::to_string).collect();
-    let mut outcome = Outcome { passed: results.len() - failures.len(), failures, skipped: Vec::new() };
+    let mut outcome = Outcome { passed: results.len() - failures.len(), failures, ..Outcome::default() };
     for name in if settings.level == Level::Quick { &clients::NAMES[..2] } else { &clients::NAMES } {
         match Client::install(name).map(|client| client.check(&suite)) {
             Ok(Ok(runs)) => outcome.passed += runs,

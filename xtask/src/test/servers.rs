@@ -54,7 +54,7 @@ fn replay(options: Options, cases: Vec<Case>) -> Result<Outcome> {
     println!("          {}: {}", server.kind().name(), runner::summary(&results));
     let failures: Vec<_> = results.iter().filter(|result| result.is_bad()).map(ToString::to_string).collect();
     let ran = results.iter().filter(|result| result.status != runner::Status::InCompat).count();
-    Ok(keep_if_failed(&mut server, Outcome { passed: ran - failures.len(), failures, skipped: Vec::new() }))
+    Ok(keep_if_failed(&mut server, Outcome { passed: ran - failures.len(), failures, ..Outcome::default() }))
 }
 
 /// Keeps the server's directory for inspection if the outcome has a failure.
@@ -70,7 +70,7 @@ fn keep_if_failed(server: &mut Server, mut outcome: Outcome) -> Outcome {
 pub(super) fn requests(settings: &Settings) -> Result<Outcome> {
     let compared = requests::compare(&kafka()?.start()?, &settings.milena()?.start()?, &[])?;
     let failures = compared.iter().filter(|c| c.is_bad()).map(ToString::to_string).collect::<Vec<_>>();
-    Ok(Outcome { passed: compared.len() - failures.len(), failures, skipped: Vec::new() })
+    Ok(Outcome { passed: compared.len() - failures.len(), failures, ..Outcome::default() })
 }
 
 /// Replays the broker's transcripts against Apache Kafka byte for byte, and has Kafka read batches that Milena
@@ -125,7 +125,7 @@ pub(super) fn hostile(settings: &Settings) -> Result<Outcome> {
 pub(super) fn compat(settings: &Settings) -> Result<Outcome> {
     let summary = compat::run_level(&settings.milena()?, settings.level)?;
     let skipped = summary.missing.into_iter().map(|client| format!("{}: {}", client.name, client.reason)).collect();
-    Ok(Outcome { passed: summary.phases, failures: Vec::new(), skipped })
+    Ok(Outcome { passed: summary.phases, skipped, ..Outcome::default() })
 }
 
 /// Scenarios on clusters of Milena and Kafka nodes, one cluster at a time.
@@ -133,8 +133,9 @@ pub(super) fn cluster(settings: &Settings) -> Result<Outcome> {
     settings.milena()?;
     let programs = or_skip(Programs::install(kafka_libs()?))?;
     programs.build()?;
-    let Summary { passed, failures, skipped } = cluster::run_level(&settings.binary, &programs, settings.level)?;
-    Ok(Outcome { passed, failures, skipped })
+    let Summary { passed, repeats, failures, skipped } =
+        cluster::run_level(&settings.binary, &programs, settings.level)?;
+    Ok(Outcome { passed, repeats, failures, skipped })
 }
 
 /// Apache Kafka's tools and broker on the files that Milena wrote, and Milena's on Kafka's.
@@ -145,5 +146,5 @@ pub(super) fn files(settings: &Settings) -> Result<Outcome> {
     if let Err(error) = system::need("strace", "strace") {
         skipped.extend(parts.extract_if(.., |part| part.needs_strace).map(|part| format!("{}: {error:#}", part.name)));
     }
-    Ok(Outcome { passed: parts::check(&settings.milena()?, &libs, &parts)?, failures: Vec::new(), skipped })
+    Ok(Outcome { passed: parts::check(&settings.milena()?, &libs, &parts)?, skipped, ..Outcome::default() })
 }

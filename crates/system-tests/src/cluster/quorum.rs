@@ -1,13 +1,14 @@
 //! Steers the metadata quorum and checks its logs, in the same way for both implementations.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use milena_testkit::client::RawClient;
 use milena_testkit::cluster::{Cluster, METADATA_TOPIC, QuorumState};
 use milena_testkit::history;
 use milena_testkit::server::{CLUSTER_ID, Server};
-use milena_testkit::wait::wait_for;
+use milena_testkit::wait::{poll, wait_for};
 use serde_json::{Value, json};
 
 use super::logs::{self, ReplicaLog};
@@ -16,6 +17,8 @@ use super::requests::{NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT};
 /// The cluster-wide config that markers set. No scenario depends on it.
 const MARKER_CONFIG: &str = "log.cleaner.delete.retention.ms";
 const BROKER_RESOURCE: i8 = 4;
+/// The longest time for which a leader holds a voter's fetch.
+const MAX_FETCH_WAIT: Duration = Duration::from_millis(500);
 
 /// A metadata record with a unique value, which was sent to a controller.
 pub(super) struct Marker {
@@ -29,19 +32,16 @@ impl Marker {
     pub(super) fn send(cluster: &Cluster, controller: i32) -> Result<Self> {
         static NEXT: AtomicU64 = AtomicU64::new(987_654_000_000);
         let value = NEXT.fetch_add(1, Ordering::Relaxed).to_string();
-        let configs = json!([{"name": MARKER_CONFIG, "value": value}]);
-        let body = json!({"resources": [{"resourceType": BROKER_RESOURCE, "resourceName": "", "configs": configs}]});
+        let body = marker_request(&value);
         let mut client = cluster.controller_client(controller)?;
         Ok(Self { correlation: client.send("IncrementalAlterConfigs", 1, &body)?, client, value })
     }
 
     /// Commits a marker through any leader.
     pub(super) fn commit(cluster: &Cluster) -> Result<Self> {
-        wait_for("a metadata record to be committed", || {
-            let mut marker = Self::send(cluster, cluster.quorum_of(&cluster.controller_ids())?.leader)?;
-            marker.expect_acknowledged()?;
-            Ok(marker)
-        })
+        let mut marker = Self::send(cluster, wait_for_active_controller(cluster)?.leader)?;
+        marker.expect_acknowledged()?;
+        Ok(marker)
     }
 
     pub(super) fn expect_acknowledged(&mut self) -> Result<()> {
@@ -68,21 +68,36 @@ impl Marker {
     }
 }
 
-/// Makes a voter the leader.
-pub(super) fn elect(cluster: &mut Cluster, id: i32) -> Result<QuorumState> {
-    ensure!(cluster.controller_ids().contains(&id), "node {id} is not a controller");
-    wait_for(&format!("voter {id} to lead"), || {
+fn marker_request(value: &str) -> Value {
+    let configs = json!([{"name": MARKER_CONFIG, "value": value}]);
+    json!({"resources": [{"resourceType": BROKER_RESOURCE, "resourceName": "", "configs": configs}]})
+}
+
+/// Waits until the voters have caught up with a leader that accepts changes, which it does shortly after its election.
+fn wait_for_active_controller(cluster: &Cluster) -> Result<QuorumState> {
+    let mut body = marker_request("1");
+    body["validateOnly"] = true.into();
+    wait_for("an active controller", || {
         let state = cluster.wait_for_voters()?;
-        if state.leader == id {
-            return Ok(state);
-        }
-        hand_over(cluster, state.leader, id, |_| Ok(()))?;
-        bail!("{state:?}")
+        let response = cluster.controller_client(state.leader)?.call("IncrementalAlterConfigs", 1, &body)?;
+        ensure!(response["responses"][0]["errorCode"] == 0, "{response}");
+        Ok(state)
     })
 }
 
+/// Makes a voter the active controller.
+pub(super) fn elect(cluster: &mut Cluster, id: i32) -> Result<QuorumState> {
+    ensure!(cluster.controller_ids().contains(&id), "node {id} is not a controller");
+    let leader = wait_for_active_controller(cluster)?.leader;
+    if leader != id {
+        hand_over(cluster, leader, id, |_| Ok(()))?;
+    }
+    cluster.wait_for_voters()
+}
+
 /// Pauses the leader until another voter leads. In a quorum of three, only `successor` can win, because the third voter
-/// is made to miss a record first. `last_step` runs while that voter is paused and the leader is not.
+/// is made to miss a record first. `last_step` runs while that voter is paused and the leader is not. It may kill
+/// the successor.
 pub(super) fn hand_over<T>(
     cluster: &mut Cluster,
     leader: i32,
@@ -93,16 +108,23 @@ pub(super) fn hand_over<T>(
     followers.retain(|id| *id != leader && cluster.node(*id).is_running());
     let rival = *followers.iter().find(|id| **id != successor).context("a handover needs three running voters")?;
     cluster.node_mut(rival).pause()?;
-    // The response to the rival's last fetch may carry the first record, but not the second.
+    std::thread::sleep(MAX_FETCH_WAIT);
+    // A late response to the rival's last fetch may carry the first record, but not the second.
     let committed = (0..2).try_for_each(|_| Marker::send(cluster, leader)?.expect_acknowledged());
     let result = committed.and_then(|()| last_step(cluster));
     if result.is_ok() {
         cluster.node_mut(leader).pause()?;
     }
-    followers.iter().try_for_each(|id| cluster.node_mut(*id).resume())?;
+    for id in followers {
+        let node = cluster.node_mut(id);
+        if node.pid().is_some() { node.resume()? } else { node.launch()? }
+    }
     let elected = cluster.wait_for_voters();
     cluster.node_mut(leader).resume()?;
-    elected.and(result)
+    let value = elected.and(result)?;
+    let state = wait_for_active_controller(cluster)?;
+    ensure!(state.leader == successor, "voter {successor} did not take over: {state:?}");
+    Ok(value)
 }
 
 /// The fields that name a controller in AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter.
@@ -117,8 +139,16 @@ pub(super) fn voter_with_listener(cluster: &Cluster, id: i32) -> Result<Value> {
     Ok(body)
 }
 
-/// Adds a controller to the voters, unless it is one.
+/// Waits until a controller has caught up as an observer, so that it can become a voter.
+pub(super) fn wait_for_observer(cluster: &Cluster, id: i32) -> Result<()> {
+    let is_ready =
+        |state: &QuorumState| state.observers.iter().any(|observer| observer.id == id && observer.has_caught_up);
+    cluster.wait_for_quorum(&format!("the observer {id}"), is_ready).map(drop)
+}
+
+/// Adds a controller to the voters.
 pub(super) fn add_voter(cluster: &Cluster, id: i32) -> Result<()> {
+    wait_for_observer(cluster, id)?;
     let mut body = voter_with_listener(cluster, id)?;
     body["timeoutMs"] = 10_000.into();
     change_voters(cluster, "AddRaftVoter", &body, |state| state.voter(id).is_some())
@@ -126,27 +156,19 @@ pub(super) fn add_voter(cluster: &Cluster, id: i32) -> Result<()> {
 
 /// Removes a controller from the voters, and waits until another one leads.
 pub(super) fn remove_voter(cluster: &Cluster, id: i32) -> Result<()> {
-    let is_removed = |state: &QuorumState| state.voter(id).is_none();
-    change_voters(cluster, "RemoveRaftVoter", &voter_key(cluster, id)?, is_removed)?;
-    cluster.wait_for_quorum("a leader among the remaining voters", |state| state.leader != id && is_removed(state))?;
-    Ok(())
+    let is_removed = |state: &QuorumState| state.leader != id && state.voter(id).is_none();
+    change_voters(cluster, "RemoveRaftVoter", &voter_key(cluster, id)?, is_removed)
 }
 
-/// Repeats a request until `is_done`, since a leader rejects a change during another one, and a new voter that lags.
+/// Sends a request to the leader, and waits until `is_done`.
 fn change_voters(cluster: &Cluster, api: &str, body: &Value, is_done: impl Fn(&QuorumState) -> bool) -> Result<()> {
-    let mut response = json!({"errorCode": 0});
-    wait_for(&format!("{api} of {}", body["voterId"]), || {
-        let state = cluster.quorum_of(&cluster.controller_ids())?;
-        if !is_done(&state) {
-            response = cluster.controller_client(state.leader)?.call(api, 0, body)?;
-            bail!("{response}");
-        }
-        Ok(())
-    })?;
+    // A leader rejects a change while an earlier one is uncommitted.
+    Marker::commit(cluster)?;
+    let response = cluster.controller_client(cluster.wait_for_voters()?.leader)?.call(api, 0, body)?;
     // These errors leave the outcome open.
     let may_succeed = [0, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT].iter().any(|code| response["errorCode"] == *code);
-    ensure!(may_succeed, "{api} took effect, but its response is {response}");
-    Ok(())
+    ensure!(may_succeed, "{api}: {response}");
+    cluster.wait_for_quorum(&format!("the effect of {api} with {response}"), is_done).map(drop)
 }
 
 fn read_log(cluster: &Cluster, id: i32) -> Result<ReplicaLog> {
@@ -171,14 +193,14 @@ fn file_offsets(node: &Server, extension: &str) -> Result<Vec<i64>> {
     Ok(files.iter().filter_map(|path| path.file_stem()?.to_str()?.split('-').next()?.parse().ok()).collect())
 }
 
-/// Commits records until the leader has taken a snapshot that includes all earlier records.
+/// Commits records until each controller has taken a snapshot that includes all earlier records.
 pub(super) fn force_snapshot(cluster: &Cluster) -> Result<()> {
-    let QuorumState { leader, high_watermark, .. } = cluster.wait_for_voters()?;
-    wait_for("a snapshot of the leader", || {
+    let high_watermark = cluster.wait_for_voters()?.high_watermark;
+    let grow = || {
         (0..10).try_for_each(|_| Marker::commit(cluster).map(drop))?;
-        ensure!(expect_snapshot(cluster.node(leader))? > high_watermark, "none ends above {high_watermark}");
-        Ok(())
-    })
+        Ok(cluster.controller_ids().into_iter().map(|id| expect_snapshot(cluster.node(id)).unwrap_or(0)).min())
+    };
+    poll("a snapshot of each controller", grow, |end| *end > Some(high_watermark)).map(drop)
 }
 
 /// Waits until each node's metadata log has the leader's committed batches, byte for byte, from the start of both on.

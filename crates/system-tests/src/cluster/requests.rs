@@ -4,7 +4,8 @@ use anyhow::{Context, Result, ensure};
 use milena_testkit::batch::{Batch, Record, Stored};
 use milena_testkit::client::RawClient;
 use milena_testkit::cluster::Cluster;
-use milena_testkit::wire;
+use milena_testkit::requests::{Fetch, Produce};
+use milena_testkit::{ready, wire};
 use serde_json::{Value, json};
 
 pub(super) const NOT_LEADER_OR_FOLLOWER: i64 = 6;
@@ -43,6 +44,16 @@ impl PendingProduce {
     }
 }
 
+/// Waits until a running broker serves each partition of a topic, and returns those leaders.
+pub(super) fn serving_leaders<'a>(cluster: &Cluster, topic: &'a str) -> Result<Vec<Replica<'a>>> {
+    let states = cluster.wait_for_partitions(topic, "running leaders", |_, state| {
+        state.leader > 0 && cluster.node(state.leader).is_running()
+    })?;
+    let leaders =
+        states.iter().enumerate().map(|(partition, state)| Replica { broker: state.leader, topic, partition });
+    leaders.map(|leader| leader.wait_until_served(cluster).map(|()| leader)).collect()
+}
+
 /// A batch of one record.
 pub(super) fn batch(value: &str) -> Batch {
     Batch::new(TIMESTAMP, vec![Record::text(0, 0, "key", value)])
@@ -64,10 +75,9 @@ impl Replica<'_> {
     }
 
     pub(super) fn send(&self, cluster: &Cluster, batch: &Batch, acks: i16, timeout_ms: i32) -> Result<PendingProduce> {
-        let data = json!([{"index": self.partition, "records": wire::base64(&batch.build())}]);
-        let topics = json!([{"name": self.topic, "partitionData": data}]);
+        let produce = Produce::new(self.topic, self.partition as i32, &batch.build());
         let mut client = self.client(cluster)?;
-        let body = json!({"acks": acks, "timeoutMs": timeout_ms, "topicData": topics});
+        let body = produce.set("acks", acks).set("timeoutMs", timeout_ms).body();
         Ok(PendingProduce { correlation: client.send("Produce", PRODUCE_VERSION, &body)?, client })
     }
 
@@ -86,19 +96,28 @@ impl Replica<'_> {
         response["baseOffset"].as_i64().context("a response has a base offset")
     }
 
-    /// A consumer's fetch that does not wait.
-    pub(super) fn fetch(&self, cluster: &Cluster, offset: i64) -> Result<Value> {
-        self.fetch_with(cluster, json!({"fetchOffset": offset}), "")
+    /// A broker's metadata names it as the leader shortly before it acts as one.
+    pub(super) fn wait_until_served(&self, cluster: &Cluster) -> Result<()> {
+        ready::leader(&mut self.client(cluster)?, self.topic, [self.partition as i32])
     }
 
-    /// As [`Self::fetch`], with these fields for the partition and from a consumer in this rack.
-    pub(super) fn fetch_with(&self, cluster: &Cluster, mut fields: Value, rack: &str) -> Result<Value> {
+    /// A consumer's fetch that does not wait.
+    pub(super) fn fetch(&self, cluster: &Cluster, offset: i64) -> Result<Value> {
+        self.fetch_with(cluster, offset, |fetch| fetch)
+    }
+
+    /// As [`Self::fetch`], with a change to the request.
+    pub(super) fn fetch_with(
+        &self,
+        cluster: &Cluster,
+        offset: i64,
+        change: impl FnOnce(Fetch) -> Fetch,
+    ) -> Result<Value> {
         let mut client = self.client(cluster)?;
         let metadata = client.call("Metadata", 12, &json!({"topics": [{"name": self.topic}]}))?;
-        fields["partition"] = self.partition.into();
-        fields["partitionMaxBytes"] = (1 << 20).into();
-        let topics = json!([{"topicId": metadata["topics"][0]["topicId"], "partitions": [fields]}]);
-        let mut response = client.call("Fetch", 16, &json!({"topics": topics, "rackId": rack}))?;
+        let id = metadata["topics"][0]["topicId"].as_str().context("a topic has an id")?;
+        let fetch = Fetch::new(self.topic, self.partition as i32, offset).topic_id(id);
+        let mut response = client.call("Fetch", 16, &change(fetch).body())?;
         let partition = response["responses"][0]["partitions"][0].take();
         Ok(with_endpoints(partition, "partitionIndex", &response))
     }

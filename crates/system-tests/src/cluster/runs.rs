@@ -85,6 +85,7 @@ pub fn run_level(binary: &Path, programs: &Programs, level: Level) -> Result<Sum
         match scenarios::run(&plan) {
             Ok(run) => {
                 summary.passed += run.passed;
+                summary.repeats += run.repeats;
                 summary.failures.extend(run.failures);
             }
             Err(error) => summary.failures.push(format!("{layout:?}: {error:#}")),

@@ -18,23 +18,20 @@ mod voters;
 
 use std::time::Instant;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use milena_testkit::cluster::{CONTROLLER_ID, Cluster, Quorum};
 
 use super::workload::Programs;
-use super::{Implementations, Layout, Network, quorum};
+use super::{Implementations, Layout, Network, quorum, watchdog};
 use crate::Level;
-use stage::{Disturbed, Stage};
-
-/// How often a scenario runs while a stall of the machine breaks its preconditions.
-const MAX_ATTEMPTS: usize = 4;
+use stage::Stage;
 
 struct Scenario {
     name: &'static str,
     /// Returns a summary, which may be empty.
     run: fn(&mut Stage) -> Result<String>,
-    /// The brokers that it stops or pauses. If the session of another one expires, a failure is repeated.
-    stops: &'static [i32],
+    /// Whether it may run again after a stall. A scenario under the load of real clients must survive one.
+    is_repeatable: bool,
 }
 
 const ALL: &[i32] = &[1, 2, 3];
@@ -57,73 +54,73 @@ const GROUPS: &[Group] = &[
         needs: "three brokers",
         fits: |plan| matches!(plan.shape(), (_, 3)),
         scenarios: &[
-            Scenario { name: "swap", run: faults::swap, stops: ALL },
-            Scenario { name: "faults", run: faults::faults, stops: ALL },
+            Scenario { name: "swap", run: faults::swap, is_repeatable: false },
+            Scenario { name: "faults", run: faults::faults, is_repeatable: false },
         ],
     },
     // Runs only by name, because it needs Go.
     Group {
         needs: "three brokers that support share groups",
         fits: |plan| matches!(plan.shape(), (_, 3)) && !plan.kinds.is_oldest && plan.only.contains(&"share"),
-        scenarios: &[Scenario { name: "share", run: share::run, stops: ALL }],
+        scenarios: &[Scenario { name: "share", run: share::run, is_repeatable: false }],
     },
     Group {
         needs: "three combined nodes",
         fits: |plan| plan.shape() == (0, 3),
-        scenarios: &[Scenario { name: "roll", run: faults::roll, stops: ALL }],
+        scenarios: &[Scenario { name: "roll", run: faults::roll, is_repeatable: false }],
     },
     // Runs only by name, because it is long.
     Group {
         needs: "three brokers that support Streams groups",
         fits: |plan| matches!(plan.shape(), (_, 3)) && !plan.kinds.is_oldest && plan.only.contains(&"streams"),
-        scenarios: &[Scenario { name: "streams", run: streams::run, stops: ALL }],
+        scenarios: &[Scenario { name: "streams", run: streams::run, is_repeatable: false }],
     },
     Group {
         needs: "three combined nodes in namespaces",
         fits: |plan| plan.shape() == (0, 3) && plan.network.is_some(),
-        scenarios: &[Scenario { name: "partitions", run: partitions::run, stops: ALL }],
+        scenarios: &[Scenario { name: "partitions", run: partitions::run, is_repeatable: false }],
     },
     Group {
         needs: "three controller-only nodes",
         fits: |plan| matches!(plan.shape(), (3, _)),
         scenarios: &[
-            Scenario { name: "voter-errors", run: voter_errors::run, stops: ALL },
-            Scenario { name: "metadata-divergence", run: metadata_log::divergence, stops: ALL },
+            Scenario { name: "voter-errors", run: voter_errors::run, is_repeatable: true },
+            Scenario { name: "metadata-divergence", run: metadata_log::divergence, is_repeatable: true },
         ],
     },
     Group {
         needs: "a static quorum of three controller-only nodes",
         fits: |plan| matches!(plan.shape(), (3, _)) && plan.layout.quorum == Quorum::Static,
-        scenarios: &[Scenario { name: "kraft-upgrade", run: voters::upgrade, stops: ALL }],
+        scenarios: &[Scenario { name: "kraft-upgrade", run: voters::upgrade, is_repeatable: true }],
     },
     Group {
         needs: "a dynamic quorum of three controller-only nodes, on loopback",
         fits: |plan| matches!(plan.shape(), (3, _)) && plan.layout.quorum == Quorum::Dynamic && plan.network.is_none(),
         scenarios: &[
-            Scenario { name: "voter-changes", run: voters::changes, stops: ALL },
-            Scenario { name: "controller-tools", run: controller_tools::run, stops: ALL },
+            Scenario { name: "voter-changes", run: voters::changes, is_repeatable: true },
+            Scenario { name: "controller-tools", run: controller_tools::run, is_repeatable: true },
             // The scenarios from here on leave changed settings behind.
-            Scenario { name: "auto-join", run: voters::auto_join, stops: ALL },
-            Scenario { name: "update-voter", run: voters::update, stops: ALL },
-            Scenario { name: "metadata-trimming", run: metadata_log::trimming, stops: ALL },
+            Scenario { name: "auto-join", run: voters::auto_join, is_repeatable: true },
+            Scenario { name: "update-voter", run: voters::update, is_repeatable: true },
+            Scenario { name: "metadata-trimming", run: metadata_log::trimming, is_repeatable: true },
         ],
     },
 ];
 
 const REPLICATION: &[Scenario] = &[
-    Scenario { name: "leader-hints", run: leader::hints, stops: &[] },
-    Scenario { name: "closest-replica", run: leader::closest_replica, stops: &[] },
-    Scenario { name: "isr", run: leader::isr, stops: &[3] },
-    Scenario { name: "delete-records", run: leader::delete_records, stops: &[3] },
-    Scenario { name: "out-of-range", run: recovery::out_of_range, stops: &[3] },
-    Scenario { name: "compaction", run: recovery::compaction, stops: &[] },
-    Scenario { name: "reassignment", run: reassignment::throttled, stops: &[] },
-    Scenario { name: "divergence", run: recovery::divergence, stops: &[1, 2] },
-    Scenario { name: "controller-restart", run: membership::controller_restart, stops: &[3] },
-    Scenario { name: "log-dir-failure", run: log_dirs::failure, stops: &[2] },
-    Scenario { name: "late-broker", run: membership::late_broker, stops: &[] },
-    Scenario { name: "wrong-cluster-id", run: membership::wrong_cluster_id, stops: &[] },
-    Scenario { name: "duplicate-node-id", run: membership::duplicate_node_id, stops: &[] },
+    Scenario { name: "leader-hints", run: leader::hints, is_repeatable: true },
+    Scenario { name: "closest-replica", run: leader::closest_replica, is_repeatable: true },
+    Scenario { name: "isr", run: leader::isr, is_repeatable: true },
+    Scenario { name: "delete-records", run: leader::delete_records, is_repeatable: true },
+    Scenario { name: "out-of-range", run: recovery::out_of_range, is_repeatable: true },
+    Scenario { name: "compaction", run: recovery::compaction, is_repeatable: true },
+    Scenario { name: "reassignment", run: reassignment::throttled, is_repeatable: true },
+    Scenario { name: "divergence", run: recovery::divergence, is_repeatable: true },
+    Scenario { name: "controller-restart", run: membership::controller_restart, is_repeatable: true },
+    Scenario { name: "log-dir-failure", run: log_dirs::failure, is_repeatable: true },
+    Scenario { name: "late-broker", run: membership::late_broker, is_repeatable: true },
+    Scenario { name: "wrong-cluster-id", run: membership::wrong_cluster_id, is_repeatable: true },
+    Scenario { name: "duplicate-node-id", run: membership::duplicate_node_id, is_repeatable: true },
 ];
 
 /// The settings of every broker, besides its rack.
@@ -172,6 +169,8 @@ impl Plan<'_> {
 pub struct Summary {
     /// The number of scenarios that passed.
     pub passed: usize,
+    /// The number of scenarios that ran again after a stall of the machine.
+    pub repeats: usize,
     /// One message per failure.
     pub failures: Vec<String>,
     /// The scenarios that cannot run on this machine, with reasons.
@@ -193,7 +192,7 @@ fn run_selected(plan: &Plan<'_>) -> Result<Summary> {
     let mut summary = Summary::default();
     for scenario in scenarios {
         let started = Instant::now();
-        let result = run_undisturbed(scenario, &mut stage);
+        let result = run_scenario(scenario, &mut stage, &mut summary.repeats);
         let (name, seconds) = (scenario.name, started.elapsed().as_secs_f64());
         println!("          {name}: {seconds:.1} s {}", result.as_deref().unwrap_or("FAILED"));
         match result {
@@ -249,30 +248,21 @@ fn start_cluster(plan: &Plan<'_>) -> Result<Cluster> {
     })
 }
 
-/// Runs a scenario, and again on a new topic if it failed because the machine stalled.
-fn run_undisturbed(scenario: &Scenario, stage: &mut Stage<'_>) -> Result<String> {
-    let mut attempt = 1;
-    loop {
-        stage.topic = format!("{}-{attempt}", scenario.name);
-        let expirations = |stage: &Stage<'_>| expired_sessions(&stage.cluster, scenario.stops);
-        let before = expirations(stage);
-        match (scenario.run)(stage) {
-            Err(error) if attempt < MAX_ATTEMPTS && (error.is::<Disturbed>() || expirations(stage) > before) => {
-                let crashes = stage.crashes();
-                ensure!(crashes.is_empty(), "{error:#}\n{}", crashes.join("\n"));
-                println!("          {}: repeated after a stall: {error:#}", scenario.name);
-                stage.restore()?;
-                attempt += 1;
-            }
-            result => return result,
+/// Runs a scenario, and once more on a new topic if it failed during a stall of the machine.
+fn run_scenario(scenario: &Scenario, stage: &mut Stage<'_>, repeats: &mut usize) -> Result<String> {
+    let name = scenario.name;
+    stage.topic = format!("{name}-1");
+    let (result, stall) = watchdog::watch(|| (scenario.run)(stage))?;
+    match result {
+        Err(error) if scenario.is_repeatable && watchdog::excuses(stall, &error) => {
+            let crashes = stage.crashes();
+            ensure!(crashes.is_empty(), "{error:#}\n{}", crashes.join("\n"));
+            println!("          {name}: repeated after a stall of {stall:.1?}: {error:#}");
+            *repeats += 1;
+            stage.restore()?;
+            stage.topic = format!("{name}-2");
+            (scenario.run)(stage)
         }
+        result => result.with_context(|| format!("longest stall {stall:.1?}")),
     }
-}
-
-/// Counts the expired sessions in the controllers' logs, except for those of the brokers in `stopped`.
-fn expired_sessions(cluster: &Cluster, stopped: &[i32]) -> usize {
-    let log: String = cluster.controller_ids().into_iter().map(|id| cluster.node(id).log()).collect();
-    let names = |line: &str, id| line.contains(&format!("broker {id} ")) || line.contains(&format!("broker={id}"));
-    let is_unplanned = |line: &str| ALL.iter().any(|id| !stopped.contains(id) && names(line, id));
-    log.lines().filter(|line| line.contains("session has timed out") && is_unplanned(line)).count()
 }

@@ -3,8 +3,9 @@
 
 use anyhow::{Context, Result, ensure};
 use milena_testkit::cluster::{Cluster, Quorum};
-use milena_testkit::ports;
+use milena_testkit::requests::Fetch;
 use milena_testkit::wait::wait_for;
+use milena_testkit::{ports, ready};
 use serde_json::{Value, json};
 
 use super::Implementation::{Kafka, Milena};
@@ -56,10 +57,7 @@ impl Scenario {
         self.cluster.create_topic(TOPIC, &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]], &[("min.insync.replicas", "3")])?;
         self.add_account(1, 2)?;
         // The handover then includes snapshots with an account.
-        wait_for("a snapshot on each node", || {
-            quorum::force_snapshot(&self.cluster)?;
-            NODES.iter().try_for_each(|id| quorum::expect_snapshot(self.cluster.node(*id)).map(drop))
-        })?;
+        quorum::force_snapshot(&self.cluster)?;
         self.add_account(2, 1)?;
         self.check().context("before the handover")?;
 
@@ -84,8 +82,8 @@ impl Scenario {
             "+All Cluster kafka-cluster",
             "-ClusterAction Cluster kafka-cluster",
         ];
+        wait_for("the node's login", || self.connect(1)?.logged_in(&node))?.grant("ANONYMOUS", &rules)?;
         wait_for("the test's ACLs", || {
-            self.connect(1)?.logged_in(&node)?.grant("ANONYMOUS", &rules)?;
             NODES.iter().try_for_each(|id| self.admin(*id)?.call_ok("DescribeClientQuotas", 1, &json!({})).map(drop))
         })
     }
@@ -103,28 +101,29 @@ impl Scenario {
         quorum::elect(&mut self.cluster, controller)?;
         let name = format!("user-{controller}");
         let user = login(SCRAM_512, &name);
-        let token = wait_for(&format!("the account {name}"), || {
-            let mut admin = self.admin(broker)?;
-            admin.add_scram_user(&user)?;
-            admin.grant(&name, &[format!("+Write Topic {TOPIC}"), format!("+All Topic {name}..")])?;
-            admin.grant(&name, &[format!("-All Topic {name}-denied")])?;
-            admin.set_quotas(&json!({format!("user={name}"): {"producer_byte_rate": 100}}))?;
-            let body = json!({"ownerPrincipalType": null, "ownerPrincipalName": null, "maxLifetimeMs": -1});
-            self.connect(broker)?.logged_in(&user)?.call_ok("CreateDelegationToken", 3, &body)
-        })?;
+        let mut admin = self.admin(broker)?;
+        admin.add_scram_user(&user)?;
+        admin.grant(&name, &[format!("+Write Topic {TOPIC}"), format!("+All Topic {name}..")])?;
+        admin.grant(&name, &[format!("-All Topic {name}-denied")])?;
+        admin.set_quotas(&json!({format!("user={name}"): {"producer_byte_rate": 100}}))?;
+        let body = json!({"ownerPrincipalType": null, "ownerPrincipalName": null, "maxLifetimeMs": -1});
+        let token = wait_for("the new user", || self.connect(broker)?.logged_in(&user))?.call_ok(
+            "CreateDelegationToken",
+            3,
+            &body,
+        )?;
         let account = Account { name, token };
-        wait_for("forwarded requests", || self.check_forwarding(&account, broker))?;
+        self.check_forwarding(&account, broker)?;
         self.accounts.push(account);
         Ok(())
     }
 
     fn check(&self) -> Result<()> {
         for (account, node) in self.accounts.iter().flat_map(|account| NODES.map(|node| (account, node))) {
-            wait_for(&format!("{} on node {node}", account.name), || {
-                self.cluster.wait_for_preferred_leaders(TOPIC)?;
-                self.check_logins(account, node)?;
-                self.check_forwarding(account, node)
-            })?;
+            self.cluster.wait_for_preferred_leaders(TOPIC)?;
+            ready::leader(&mut self.cluster.node(node).client()?, TOPIC, [node - 1])?;
+            let checked = self.check_forwarding(account, node).and_then(|()| self.check_logins(account, node));
+            checked.with_context(|| format!("{} on node {node}", account.name))?;
         }
         // These ids belong to the three partitions of the transaction log.
         ["a", "b", "c"].into_iter().try_for_each(|id| self.commit_transaction(id))?;
@@ -136,8 +135,7 @@ impl Scenario {
     fn check_logins(&self, account: &Account, node: i32) -> Result<()> {
         for login in [login(SCRAM_512, &account.name), token_login(SCRAM_512, &account.token)] {
             let mut user = self.connect(node)?.logged_in(&login)?;
-            let fetch = json!({"topics": [{"topic": TOPIC, "partitions": [{"partition": node - 1}]}]});
-            let response = user.call("Fetch", 12, &fetch)?;
+            let response = user.call("Fetch", 12, &Fetch::new(TOPIC, node - 1, 0).body())?;
             ensure!(error(&response) == "TOPIC_AUTHORIZATION_FAILED", "{response}");
             let response = user.produce(TOPIC, node - 1, 5000)?;
             ensure!(error(&response) == "NONE" && int(&response["throttleTimeMs"]) > 0, "{response}");
@@ -147,6 +145,8 @@ impl Scenario {
 
     /// The controller decides by the client's principal, and not by that of the forwarding broker.
     fn check_forwarding(&self, account: &Account, node: i32) -> Result<()> {
+        // The token is the last record of an account.
+        wait_for("the token", || self.connect(node)?.logged_in(&token_login(SCRAM_512, &account.token)))?;
         let mut user = self.connect(node)?.logged_in(&login(SCRAM_512, &account.name))?;
         for (suffix, expected) in [("allowed", "NONE"), ("denied", "TOPIC_AUTHORIZATION_FAILED")] {
             let topic =
@@ -159,21 +159,20 @@ impl Scenario {
 
     /// Commits a transaction on all partitions, so that its coordinator sends markers to the other brokers.
     fn commit_transaction(&self, id: &str) -> Result<()> {
-        let call = |api, version, body: Value| {
-            let found = self.admin(1)?.call_ok("FindCoordinator", 3, &json!({"keyType": 1, "key": id}))?;
-            self.admin(int(&found["nodeId"]) as i32)?.call_ok(api, version, &body)
-        };
-        wait_for("a transaction", || {
-            let producer = call("InitProducerId", 4, json!({"transactionalId": id, "transactionTimeoutMs": 600_000}))?;
-            let (producer, epoch) = (&producer["producerId"], &producer["producerEpoch"]);
-            let add = json!({
-                "v3AndBelowTransactionalId": id, "v3AndBelowProducerId": producer, "v3AndBelowProducerEpoch": epoch,
-                "v3AndBelowTopics": [{"name": TOPIC, "partitions": [0, 1, 2]}],
-            });
-            call("AddPartitionsToTxn", 3, add)?;
-            let end = json!({"transactionalId": id, "producerId": producer, "producerEpoch": epoch, "committed": true});
-            call("EndTxn", 4, end)
-        })?;
+        let find = json!({"keyType": 1, "key": id});
+        let found = wait_for("the coordinator", || self.admin(1)?.call_ok("FindCoordinator", 3, &find))?;
+        let coordinator = int(&found["nodeId"]) as i32;
+        let call = |api, version, body: Value| self.admin(coordinator)?.call_ok(api, version, &body);
+        let init = json!({"transactionalId": id, "transactionTimeoutMs": 600_000});
+        let producer = ready::producer(&mut self.cluster.node(coordinator).client()?, 4, &init)?;
+        let (producer, epoch) = (&producer["producerId"], &producer["producerEpoch"]);
+        let add = json!({
+            "v3AndBelowTransactionalId": id, "v3AndBelowProducerId": producer, "v3AndBelowProducerEpoch": epoch,
+            "v3AndBelowTopics": [{"name": TOPIC, "partitions": [0, 1, 2]}],
+        });
+        call("AddPartitionsToTxn", 3, add)?;
+        let end = json!({"transactionalId": id, "producerId": producer, "producerEpoch": epoch, "committed": true});
+        call("EndTxn", 4, end)?;
         wait_for("a transaction's markers", || {
             let response = call("DescribeTransactions", 0, json!({"transactionalIds": [id]}))?;
             ensure!(response["transactionStates"][0]["transactionState"] == "CompleteCommit", "{response}");

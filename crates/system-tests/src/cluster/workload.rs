@@ -8,14 +8,13 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use milena_testkit::cluster::Cluster;
 use milena_testkit::history::{self, Entry, Event, RecordId};
-use milena_testkit::wait::wait_for;
 use milena_testkit::{cache, oracle};
 
 use super::logs;
-use super::requests::Replica;
+use super::requests::serving_leaders;
 use crate::compat::{lint_python, python_with};
 use crate::system;
 
@@ -142,17 +141,13 @@ impl Workload {
         Ok(format!("{writes} writes, {} transactions", count(|event| matches!(event, Event::CommitTransaction(_)))))
     }
 
-    /// A consumer that reads these records has passed all transactions. A retry writes a new value.
+    /// A consumer that reads these records has passed all transactions.
     fn write_last_records(&self, cluster: &Cluster) -> Result<()> {
-        let mut id = RecordId { producer: END_PRODUCER.to_owned(), transaction: 0, sequence: 0 };
-        (0..ASSIGNMENT.len()).try_for_each(|partition| {
-            wait_for("the last record", || {
-                id.sequence += 1;
-                let broker = cluster.partitions(&self.topic)?[partition].leader;
-                ensure!(broker > 0, "partition {partition} has no leader");
-                Replica { broker, topic: &self.topic, partition }.write(cluster, &id.to_string()).map(drop)
-            })
-        })
+        for (sequence, leader) in (0..).zip(serving_leaders(cluster, &self.topic)?) {
+            let id = RecordId { producer: END_PRODUCER.to_owned(), transaction: 0, sequence };
+            leader.write(cluster, &id.to_string())?;
+        }
+        Ok(())
     }
 
     /// Reads events until each client and partition in `missing` has had that many for which `goal_of` names it.

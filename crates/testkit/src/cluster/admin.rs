@@ -1,16 +1,16 @@
 //! Administers a cluster and observes its metadata, with raw requests to the running brokers.
 
-use anyhow::{Context, Result, bail, ensure};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use super::Cluster;
 use crate::server::Server;
 use crate::wait::wait_for;
 
-const REQUEST_TIMED_OUT: i64 = 7;
-const TOPIC_ALREADY_EXISTS: i64 = 36;
 /// The `timeoutMs` of admin requests, below the client's timeout.
-const TIMEOUT_MS: i32 = 15_000;
+const TIMEOUT_MS: i32 = 60_000;
 
 /// A partition as a broker describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +26,19 @@ pub struct PartitionState {
 }
 
 impl PartitionState {
+    /// The partitions of a topic as one broker describes them, in order.
+    ///
+    /// # Errors
+    /// When it does not know the topic.
+    pub fn all(broker: &Server, topic: &str) -> Result<Vec<Self>> {
+        let body = json!({"topics": [{"name": topic}], "allowAutoTopicCreation": false});
+        let response = broker.client()?.call("Metadata", 12, &body)?;
+        let mut partitions = items(&response["topics"][0]["partitions"]).to_vec();
+        ensure!(!partitions.is_empty(), "{} does not know {topic}", broker.addr());
+        partitions.sort_by_key(|partition| partition["partitionIndex"].as_i64());
+        Ok(partitions.iter().map(Self::parse).collect())
+    }
+
     /// Whether the partition has a leader and every replica is in the ISR.
     #[must_use]
     pub fn is_in_sync(&self) -> bool {
@@ -64,7 +77,9 @@ impl Cluster {
     /// # Errors
     /// When no broker runs, or it does not respond.
     pub fn call(&self, api: &str, version: i16, body: &Value) -> Result<Value> {
-        self.running_brokers().last().context("no broker is running")?.client()?.call(api, version, body)
+        let mut client = self.running_brokers().last().context("no broker is running")?.client()?;
+        client.timeout += Duration::from_millis(TIMEOUT_MS as u64);
+        client.call(api, version, body)
     }
 
     /// Waits until every running broker lists exactly as many brokers as are running.
@@ -93,21 +108,15 @@ impl Cluster {
             "name": name, "numPartitions": -1, "replicationFactor": -1,
             "assignments": assignments.collect::<Value>(), "configs": configs.collect::<Value>(),
         });
-        let response = wait_for(&format!("the creation of {name}"), || {
-            let response = self.call("CreateTopics", 7, &json!({"topics": [topic], "timeoutMs": TIMEOUT_MS}))?;
-            ensure!(response["topics"][0]["errorCode"] != REQUEST_TIMED_OUT, "{response}");
-            Ok(response)
-        })?;
-        // An attempt that timed out may have created it.
-        let code = &response["topics"][0]["errorCode"];
-        ensure!(code == 0 || code == TOPIC_ALREADY_EXISTS, "creating {name}: {response}");
+        let response = self.call("CreateTopics", 7, &json!({"topics": [topic], "timeoutMs": TIMEOUT_MS}))?;
+        ensure!(response["topics"][0]["errorCode"] == 0, "creating {name}: {response}");
         self.wait_for_partitions(name, "a leader", |_, partition| partition.leader >= 0).map(drop)
     }
 
     /// Sets dynamic configs. A value of `None` deletes the config.
     ///
     /// # Errors
-    /// When the request keeps failing.
+    /// When the request fails.
     pub fn alter_configs(&self, resource: Resource<'_>, configs: &[(&str, Option<&str>)]) -> Result<()> {
         let (kind, name) = match resource {
             Resource::Topic(name) => (2, name.to_owned()),
@@ -120,14 +129,12 @@ impl Cluster {
         };
         let configs: Value = configs.iter().map(config).collect();
         let body = json!({"resources": [{"resourceType": kind, "resourceName": name, "configs": configs}]});
-        wait_for(&format!("the configs of {resource:?}"), || {
-            let response = match resource {
-                Resource::Topic(_) | Resource::Group(_) => self.call("IncrementalAlterConfigs", 1, &body)?,
-                Resource::Broker(id) => self.node(id).client()?.call("IncrementalAlterConfigs", 1, &body)?,
-            };
-            ensure!(response["responses"][0]["errorCode"] == 0, "{response}");
-            Ok(())
-        })
+        let response = match resource {
+            Resource::Topic(_) | Resource::Group(_) => self.call("IncrementalAlterConfigs", 1, &body)?,
+            Resource::Broker(id) => self.node(id).client()?.call("IncrementalAlterConfigs", 1, &body)?,
+        };
+        ensure!(response["responses"][0]["errorCode"] == 0, "configuring {resource:?}: {response}");
+        Ok(())
     }
 
     /// Starts to move a partition to these replicas. `None` cancels the move.
@@ -148,16 +155,15 @@ impl Cluster {
     /// # Errors
     /// When that does not happen.
     pub fn wait_for_preferred_leaders(&self, topic: &str) -> Result<Vec<PartitionState>> {
-        wait_for(&format!("the preferred leaders of {topic}"), || {
-            let partitions = self.partitions(topic)?;
-            ensure!(partitions.iter().all(PartitionState::is_in_sync), "{partitions:?}");
-            if partitions.iter().all(|partition| partition.leader == partition.replicas[0]) {
-                return Ok(partitions);
-            }
-            let all = json!([{"topic": topic, "partitions": Vec::from_iter(0..partitions.len())}]);
-            let body = json!({"electionType": 0, "topicPartitions": all, "timeoutMs": TIMEOUT_MS});
-            bail!("{partitions:?}: {}", self.call("ElectLeaders", 2, &body)?)
-        })
+        let is_preferred = |state: &PartitionState| state.is_in_sync() && state.leader == state.replicas[0];
+        let partitions = self.wait_for_partitions(topic, "a full ISR", |_, state| state.is_in_sync())?;
+        if partitions.iter().all(is_preferred) {
+            return Ok(partitions);
+        }
+        let all = json!([{"topic": topic, "partitions": Vec::from_iter(0..partitions.len())}]);
+        let body = json!({"electionType": 0, "topicPartitions": all, "timeoutMs": TIMEOUT_MS});
+        let response = self.call("ElectLeaders", 2, &body)?;
+        self.wait_for_partitions(topic, "the preferred leaders", |_, state| is_preferred(state)).context(response)
     }
 
     /// Waits until the running brokers agree on the topic's partitions and `condition` holds for each index and
@@ -183,15 +189,8 @@ impl Cluster {
     /// # Errors
     /// When the running brokers describe them differently, or one does not know the topic.
     pub fn partitions(&self, topic: &str) -> Result<Vec<PartitionState>> {
-        let body = json!({"topics": [{"name": topic}], "allowAutoTopicCreation": false});
-        let mut views = Vec::new();
-        for broker in self.running_brokers() {
-            let response = broker.client()?.call("Metadata", 12, &body)?;
-            let mut partitions = items(&response["topics"][0]["partitions"]).to_vec();
-            ensure!(!partitions.is_empty(), "{} does not know {topic}", broker.addr());
-            partitions.sort_by_key(|partition| partition["partitionIndex"].as_i64());
-            views.push(partitions.iter().map(PartitionState::parse).collect::<Vec<_>>());
-        }
+        let mut views =
+            self.running_brokers().map(|broker| PartitionState::all(broker, topic)).collect::<Result<Vec<_>>>()?;
         views.dedup();
         ensure!(views.len() == 1, "the brokers disagree: {views:?}");
         Ok(views.remove(0))

@@ -35,6 +35,8 @@ pub struct QuorumReplica {
     pub directory_id: String,
     /// -1 until it has fetched from this leader.
     pub log_end_offset: i64,
+    /// Whether it has ever reached the end of this leader's log.
+    pub has_caught_up: bool,
     /// The host of a voter's first listener.
     pub host: Option<String>,
 }
@@ -55,6 +57,7 @@ impl QuorumState {
                 id: int(&replica["replicaId"]) as i32,
                 directory_id: replica["replicaDirectoryId"].as_str().unwrap_or_default().to_owned(),
                 log_end_offset: int(&replica["logEndOffset"]),
+                has_caught_up: int(&replica["lastCaughtUpTimestamp"]) > 0,
                 host: node.and_then(|node| node["listeners"][0]["host"].as_str()).map(str::to_owned),
             }
         };

@@ -7,6 +7,7 @@ use milena_testkit::server::CLUSTER_ID;
 use milena_testkit::wait::wait_for;
 
 use super::stage::Stage;
+use crate::cluster::quorum;
 use crate::system;
 
 const LOG_LEVEL: &str = "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn";
@@ -44,6 +45,7 @@ fn run_tools(cluster: &Cluster, leader: i32, follower: i32) -> Result<()> {
     tool(&format!("{QUORUM} remove-controller -i {follower} -d {directory_id}"), "Removed")?;
     cluster.wait_for_quorum("the removal", |state| state.voter(follower).is_none())?;
     let add = format!("{QUORUM} --command-config {} add-controller", node.config().display());
-    wait_for("add-controller", || tool(&add, "Added"))?;
+    quorum::wait_for_observer(cluster, follower)?;
+    tool(&add, "Added")?;
     cluster.wait_for_quorum("the addition", |state| state.voter(follower).is_some()).map(drop)
 }

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use milena_testkit::wait::wait_for;
 use serde_json::json;
 
-use super::stage::{Disturbed, Stage, expect, leaders};
+use super::stage::{Stage, expect, leaders};
 use crate::cluster::requests::{
     self, ACKS_ALL, EARLIEST, LATEST, LONG_TIMEOUT_MS, NOT_ENOUGH_REPLICAS, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT,
     Replica,
@@ -30,9 +30,8 @@ pub(super) fn hints(stage: &mut Stage<'_>) -> Result<String> {
             stage.compare("Produce", others, |other| other.produce(cluster, "second", 1, LONG_TIMEOUT_MS))?;
         expect(&produced, &hint(NOT_LEADER_OR_FOLLOWER))?;
         let fetch = |epoch: i32| {
-            let fields = json!({"fetchOffset": 0, "currentLeaderEpoch": epoch});
             stage.compare(&format!("Fetch in epoch {epoch}"), others, |other| {
-                other.fetch_with(cluster, fields.clone(), "")
+                other.fetch_with(cluster, 0, |fetch| fetch.set_per_partition("currentLeaderEpoch", epoch))
             })
         };
         if partition == 0 {
@@ -53,7 +52,7 @@ pub(super) fn closest_replica(stage: &mut Stage<'_>) -> Result<String> {
     for (partition, broker) in [1, 2, 3].into_iter().enumerate() {
         Replica { broker, topic, partition }.write(cluster, "first")?;
     }
-    let fetch = |replica: &Replica<'_>, rack: &str| replica.fetch_with(cluster, json!({"fetchOffset": 0}), rack);
+    let fetch = |replica: &Replica<'_>, rack: &str| replica.fetch_with(cluster, 0, |fetch| fetch.set("rackId", rack));
     wait_for("the redirection to rack-3", || {
         let response = stage.compare("a fetch from rack-3", leaders(topic), |leader| fetch(leader, "rack-3"))?;
         expect(&response, &json!({"errorCode": 0, "preferredReadReplica": 3, "records": ""}))
@@ -83,23 +82,22 @@ pub(super) fn isr(stage: &mut Stage<'_>) -> Result<String> {
     let pair = leaders(topic);
     stage.create_topic(topic, &[&[1, 3], &[2, 3]], &[("min.insync.replicas", "2")])?;
     let in_sync = stage.compare("acks=all", pair, |one| one.produce(&stage.cluster, "a", ACKS_ALL, LONG_TIMEOUT_MS))?;
-    ensure!(in_sync["errorCode"] == 0, Disturbed("the follower left the ISR before the pause"));
+    expect(&in_sync, &json!({"errorCode": 0}))?;
     stage.cluster.node_mut(3).pause()?;
     let cluster = &stage.cluster;
     let late = stage.compare("acks=all with a silent follower", pair, |one| one.produce(cluster, "b", ACKS_ALL, 100));
     let pending = pair.map(|one| one.send(cluster, &requests::batch("c"), ACKS_ALL, LONG_TIMEOUT_MS));
     let is_complete = cluster.partitions(topic).is_ok_and(|all| all.iter().all(|state| state.is_in_sync()));
-    ensure!(is_complete, Disturbed("the ISR shrank before the writes"));
+    ensure!(is_complete, "the ISR shrank before the writes");
     expect(&late?, &json!({"errorCode": REQUEST_TIMED_OUT}))?;
 
     cluster.wait_for_partitions(topic, "a smaller ISR", |_, state| state.isr == [state.leader])?;
     let listed = cluster.call("Metadata", 12, &json!({"topics": []}))?;
-    ensure!(listed["brokers"][2].is_object(), Disturbed("the follower was fenced before the leaders removed it"));
-    let rejected = stage.compare("acks=all below the minimum ISR", pair, |one| {
-        let response = one.produce(cluster, "rejected", ACKS_ALL, 100)?;
-        ensure!(response["errorCode"] != REQUEST_TIMED_OUT, Disturbed("a leader had not applied the smaller ISR"));
-        Ok(response)
-    })?;
+    ensure!(listed["brokers"][2].is_object(), "the follower was fenced before the leaders removed it");
+    // A broker that serves a later topic has applied the smaller ISR.
+    stage.create_topic(&format!("{topic}-later"), &[&[1], &[2]], &[])?;
+    let rejected =
+        stage.compare("acks=all below the minimum ISR", pair, |one| one.produce(cluster, "rejected", ACKS_ALL, 100))?;
     expect(&rejected, &json!({"errorCode": NOT_ENOUGH_REPLICAS}))?;
     let unreplicated = stage.compare("acks=1", pair, |one| one.produce(cluster, "d", 1, LONG_TIMEOUT_MS))?;
     expect(&unreplicated, &json!({"errorCode": 0, "baseOffset": 3}))?;
@@ -145,7 +143,7 @@ pub(super) fn delete_records(stage: &mut Stage<'_>) -> Result<String> {
     stage.cluster.node_mut(3).pause()?;
     let late = delete(stage, 6, 100);
     let listed = stage.cluster.call("Metadata", 12, &json!({"topics": []}))?;
-    ensure!(listed["brokers"][2].is_object(), Disturbed("the follower was fenced before the deletion"));
+    ensure!(listed["brokers"][2].is_object(), "the follower was fenced before the deletion");
     expect(&late?, &json!({"errorCode": REQUEST_TIMED_OUT}))?;
     stage.cluster.node_mut(3).resume()?;
     expect(&delete(stage, 6, LONG_TIMEOUT_MS)?, &json!({"errorCode": 0, "lowWatermark": 6}))?;

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
-use milena_testkit::wait::wait_for;
-use serde_json::json;
+use milena_testkit::wait::{poll, wait_for};
+use serde_json::{Value, json};
 
 use super::stage::Stage;
 use crate::cluster::requests::{LONG_TIMEOUT_MS, Replica};
@@ -25,12 +25,10 @@ pub(super) fn failure(stage: &mut Stage<'_>) -> Result<String> {
     let (failing, aside) = (&dirs[1], dirs[1].with_extension("aside"));
     fs::rename(failing, &aside)?;
     let failed_over = fs::write(failing, "not a directory").map_err(Into::into).and_then(|()| {
-        wait_for("the other replica to lead", || {
-            // A new high watermark makes the broker write a checkpoint.
-            replicas[1].produce(&stage.cluster, "during", 1, LONG_TIMEOUT_MS)?;
-            let states = stage.cluster.partitions(topic)?;
-            ensure!(states[1].leader == 1 && states[1].isr == [1], "{states:?}");
-            Ok(())
+        // A new high watermark makes the broker write a checkpoint.
+        replicas[1].produce(&stage.cluster, "during", 1, LONG_TIMEOUT_MS)?;
+        stage.cluster.wait_for_partitions(topic, "the other replica to lead", |index, state| {
+            index == 0 || (state.leader == 1 && state.isr == [1])
         })?;
         replicas[0].write(&stage.cluster, "in the healthy directory")
     });
@@ -47,11 +45,15 @@ pub(super) fn failure(stage: &mut Stage<'_>) -> Result<String> {
 pub(super) fn start_move(stage: &Stage<'_>, replica: Replica<'_>, dir: &Path) -> Result<PathBuf> {
     let Replica { broker, topic, partition } = replica;
     let dirs = json!([{"path": dir, "topics": [{"name": topic, "partitions": [partition]}]}]);
-    wait_for("the move to start", || {
-        let response = stage.cluster.node(broker).client()?.call("AlterReplicaLogDirs", 2, &json!({"dirs": dirs}))?;
-        ensure!(response["results"][0]["partitions"][0]["errorCode"] == 0, "{response}");
-        Ok(dir.join(format!("{topic}-{partition}")))
-    })
+    let mut client = stage.cluster.node(broker).client()?;
+    let describe = json!({"topics": [{"topic": topic, "partitions": [partition]}]});
+    let is_online = |response: &Value| {
+        response["results"].as_array().into_iter().flatten().any(|dir| dir["topics"][0]["partitions"][0].is_object())
+    };
+    poll("the replica", || client.call("DescribeLogDirs", 4, &describe), is_online)?;
+    let response = client.call("AlterReplicaLogDirs", 2, &json!({"dirs": dirs}))?;
+    ensure!(response["results"][0]["partitions"][0]["errorCode"] == 0, "{response}");
+    Ok(dir.join(format!("{topic}-{partition}")))
 }
 
 pub(super) fn wait_for_move(destination: &Path) -> Result<()> {

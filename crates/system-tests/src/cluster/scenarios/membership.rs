@@ -6,7 +6,7 @@ use milena_testkit::server::{Kind, Options};
 use milena_testkit::wait::wait_for;
 use serde_json::json;
 
-use super::stage::{Disturbed, Stage, expect, leaders};
+use super::stage::{Stage, expect, leaders};
 use crate::cluster::quorum::expect_snapshot;
 use crate::cluster::requests::{self, ACKS_ALL, LONG_TIMEOUT_MS};
 
@@ -41,7 +41,7 @@ pub(super) fn late_broker(stage: &mut Stage<'_>) -> Result<String> {
     let mut broker = cluster.create_broker(4, options(stage))?;
     broker.start()?;
     let joined = expect_snapshot(&broker).and_then(|_| {
-        wait_for("the reassignment to start", || cluster.reassign(topic, 0, Some(&[1, 4])))?;
+        cluster.reassign(topic, 0, Some(&[1, 4]))?;
         cluster.wait_for_partitions(topic, "the new replica", |index, state| index > 0 || state.isr == [1, 4])?;
         broker.stop()?;
         cluster.wait_for_partitions(topic, "its removal from the ISR", |_, state| state.isr == [1])
@@ -64,15 +64,13 @@ pub(super) fn duplicate_node_id(stage: &mut Stage<'_>) -> Result<String> {
 fn expect_rejection(stage: &Stage<'_>, id: i32, options: Options, reason: &str) -> Result<String> {
     let brokers = || anyhow::Ok(stage.cluster.call("Metadata", 12, &json!({"topics": []}))?["brokers"].take());
     let before = brokers()?;
-    let mut broker = stage.cluster.create_broker(id, options.set("initial.broker.registration.timeout.ms", "3000"))?;
+    let mut broker = stage.cluster.create_broker(id, options.set("initial.broker.registration.timeout.ms", "10000"))?;
     broker.launch()?;
     let status = broker.wait_for_exit()?;
     ensure!(status.code() == Some(1), "it ended with {status}:\n{}", broker.log_tail(10));
     ensure!(brokers()? == before, "the brokers have changed from {before}");
     let lines = broker.log().to_lowercase().replace('_', " ").lines().filter(|line| line.contains(reason)).count();
-    if lines == 0 {
-        return Err(Disturbed("it gave up without logging the reason")).with_context(|| broker.log_tail(10));
-    }
+    ensure!(lines > 0, "it gave up without logging the reason:\n{}", broker.log_tail(10));
     ensure!(matches!(broker.kind(), Kind::Kafka(_)) || lines <= MAX_LOG_LINES, "it logged:\n{}", broker.log_tail(20));
     Ok(String::new())
 }

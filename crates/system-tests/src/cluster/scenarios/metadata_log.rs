@@ -1,10 +1,11 @@
 //! Voters whose metadata log does not simply continue in the leader's.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use milena_testkit::cluster::Cluster;
-use milena_testkit::wait::wait_for;
+use milena_testkit::history::{Anomaly, Violations};
+use milena_testkit::wait::{poll, wait_for};
 
-use super::stage::{Disturbed, Stage};
+use super::stage::Stage;
 use crate::cluster::quorum::{self, Marker};
 
 /// A deposed leader truncates a record that no other voter has, and never acknowledges it.
@@ -12,24 +13,22 @@ pub(super) fn divergence(stage: &mut Stage<'_>) -> Result<String> {
     for (old, new) in stage.voter_pairs()? {
         let cluster = &mut stage.cluster;
         quorum::elect(cluster, old)?;
-        let lost = quorum::hand_over(cluster, old, new, |cluster| {
-            cluster.node_mut(new).pause()?;
-            // The response to the follower's last fetch may carry the first record.
-            append_uncommitted(cluster, old)?;
+        let mut lost = quorum::hand_over(cluster, old, new, |cluster| {
+            // A paused follower could still get the record, in the response to its last fetch.
+            cluster.node_mut(new).kill()?;
             append_uncommitted(cluster, old)
-        });
-        let mut lost = lost.context(Disturbed("the leader resigned before the append"))?;
-        ensure!(cluster.wait_for_voters()?.leader == new, Disturbed("the quorum had an unplanned election"));
-        ensure!(!lost.is_in_log(cluster, new)?, Disturbed("the follower received the record"));
-        ensure!(lost.expect_acknowledged().is_err(), "controller {old} acknowledged a lost record");
+        })?;
+        ensure!(!lost.is_in_log(cluster, new)?, "the follower received the record");
+        let violation = |anomaly, what| Violations(vec![(anomaly, format!("controller {old} {what} a lost record"))]);
+        ensure!(lost.expect_acknowledged().is_err(), violation(Anomaly::LostWrite, "acknowledged"));
         Marker::commit(cluster)?.wait_until_applied(cluster, old)?;
-        ensure!(!lost.is_in_log(cluster, old)?, "controller {old} kept a lost record");
+        ensure!(!lost.is_in_log(cluster, old)?, violation(Anomaly::DivergentReplicas, "kept"));
         quorum::expect_identical_logs(cluster)?;
     }
     Ok(String::new())
 }
 
-/// Appends a record to the log of a leader whose followers are paused. Fails if it resigns first.
+/// Appends a record to the log of a leader whose followers are silent. Fails if it resigns first.
 fn append_uncommitted(cluster: &Cluster, leader: i32) -> Result<Marker> {
     let marker = Marker::send(cluster, leader)?;
     wait_for("the append", || {
@@ -53,11 +52,8 @@ pub(super) fn trimming(stage: &mut Stage<'_>) -> Result<String> {
             Marker::commit(cluster)?;
             let missed = cluster.wait_for_voters()?.high_watermark;
             // Kafka trims its log once a minute.
-            wait_for("the leader to trim its log", || {
-                Marker::commit(cluster)?;
-                ensure!(quorum::log_start(cluster.node(leader))? > missed, "it still holds offset {missed}");
-                Ok(())
-            })?;
+            let grow = || Marker::commit(cluster).and_then(|_| quorum::log_start(cluster.node(leader)));
+            poll("the leader to trim its log", grow, |start| *start > missed)?;
             cluster.node_mut(follower).start()?;
             Marker::commit(cluster)?.wait_until_applied(cluster, follower)?;
             ensure!(quorum::log_start(cluster.node(follower))? > missed, "the follower kept its old segments");

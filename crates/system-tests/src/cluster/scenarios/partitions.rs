@@ -1,8 +1,8 @@
 //! Cuts a combined node off under the load of real clients, and checks their history.
 
 use anyhow::{Context, Result, ensure};
-use milena_testkit::cluster::Cluster;
-use milena_testkit::wait::wait_for;
+use milena_testkit::cluster::{Cluster, PartitionState};
+use milena_testkit::wait::{poll, wait_for};
 
 use super::ALL;
 use super::faults::{lead, start_workload};
@@ -51,7 +51,7 @@ pub(super) fn run(stage: &mut Stage<'_>) -> Result<String> {
             // A client that still reaches the node may follow its stale metadata until the cut ends.
             Cut::Peers | Cut::Inbound => expect_takeover(&stage.cluster, old_leader),
             // If the third node wins an election, it does not fence the old leader, which then shrinks its ISR.
-            Cut::Controller => wait_for_write(&stage.cluster, old_leader, ALL),
+            Cut::Controller => expect_write(&stage.cluster, old_leader, ALL),
         });
         network.heal()?;
         survived.and_then(|()| stage.restore()).with_context(|| format!("{cut:?} cut of node {node}"))?;
@@ -81,7 +81,7 @@ fn peers(node: i32) -> Vec<i32> {
 }
 
 fn expect_takeover(cluster: &Cluster, old_leader: Replica<'_>) -> Result<()> {
-    wait_for_write(cluster, old_leader, &peers(old_leader.broker))?;
+    expect_write(cluster, old_leader, &peers(old_leader.broker))?;
     let response = old_leader.produce(cluster, "stale", ACKS_ALL, 1000)?;
     ensure!(response["errorCode"] != 0, "the old leader acknowledged a write: {response}");
     wait_for("the node to stop leading the quorum", || {
@@ -91,12 +91,12 @@ fn expect_takeover(cluster: &Cluster, old_leader: Replica<'_>) -> Result<()> {
     })
 }
 
-/// Waits until one of these brokers acknowledges a write to the partition of `replica`.
-fn wait_for_write(cluster: &Cluster, replica: Replica<'_>, brokers: &[i32]) -> Result<()> {
-    wait_for("an acknowledged write", || {
-        let write = |&broker: &i32| Replica { broker, ..replica }.produce(cluster, "during", ACKS_ALL, 1000);
-        let responses = brokers.iter().map(write).collect::<Result<Vec<_>>>()?;
-        ensure!(responses.iter().any(|response| response["errorCode"] == 0), "{responses:?}");
-        Ok(())
-    })
+/// Waits until one of these brokers leads the partition of `replica` with a smaller ISR. It must acknowledge a write.
+fn expect_write(cluster: &Cluster, replica: Replica<'_>, brokers: &[i32]) -> Result<()> {
+    // Node 3 is always in the majority.
+    let describe = || Ok(PartitionState::all(cluster.node(3), replica.topic)?.remove(replica.partition));
+    let state = poll("a smaller ISR", describe, |state| !state.is_in_sync() && brokers.contains(&state.leader))?;
+    let leader = Replica { broker: state.leader, ..replica };
+    leader.wait_until_served(cluster)?;
+    leader.write(cluster, "during").map(drop)
 }

@@ -1,7 +1,6 @@
 //! Moves partitions between brokers 1 and 2, in both directions at once.
 
 use std::path::PathBuf;
-use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use milena_testkit::batch::{Batch, Record};
@@ -9,7 +8,7 @@ use milena_testkit::cluster::Resource;
 use milena_testkit::wait::wait_for;
 
 use super::log_dirs;
-use super::stage::{Disturbed, Stage, leaders};
+use super::stage::{Stage, leaders};
 use crate::cluster::logs::{self, ReplicaLog};
 use crate::cluster::requests::{Replica, TIMESTAMP};
 
@@ -37,11 +36,9 @@ pub(super) fn throttled(stage: &mut Stage<'_>) -> Result<String> {
     for topic in [&by_leader, &by_follower] {
         (0..).zip(TARGETS).try_for_each(|(partition, target)| cluster.reassign(topic, partition, Some(target)))?;
     }
-    let started = Instant::now();
     stage.move_to(&free, &TARGETS)?;
     for topic in [&by_leader, &by_follower] {
         let states = cluster.wait_for_partitions(topic, "agreement", |_, _| true)?;
-        ensure!(started.elapsed().as_secs() < 30, Disturbed("the unthrottled move took several quota windows"));
         ensure!(states.iter().all(|state| state.replicas.len() == 2 && state.isr.len() == 1), "{topic}: {states:?}");
     }
 

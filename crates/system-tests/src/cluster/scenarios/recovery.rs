@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use milena_testkit::batch::{Batch, Record};
-use milena_testkit::history::{Anomaly, Entry};
+use milena_testkit::history::{Anomaly, Entry, Violations};
 use milena_testkit::wait::wait_for;
 
 use super::stage::{Stage, leaders};
@@ -89,12 +89,13 @@ pub(super) fn divergence(stage: &mut Stage<'_>) -> Result<String> {
         stage.cluster.node_mut(old).pause()?;
         stage.cluster.node_mut(new).resume()?;
         stage.cluster.wait_for_partitions(topic, "an unclean election", |_, state| state.leader == new)?;
-        wait_for("the new leader to recover", || write(stage, new))?;
+        Replica { broker: new, topic, partition: 0 }.wait_until_served(&stage.cluster)?;
+        write(stage, new)?;
         stage.cluster.node_mut(old).resume()?;
 
         let violations = logs::check_history(&stage.cluster, topic, &history)?;
         let are_lost_writes = violations.iter().all(|(anomaly, _)| *anomaly == Anomaly::LostWrite);
-        ensure!(are_lost_writes && (3..=4).contains(&violations.len()), "the checker found {violations:?}");
+        ensure!(are_lost_writes && (3..=4).contains(&violations.len()), Violations(violations));
         stage.cluster.wait_for_brokers()?;
     }
     Ok("the checker found the writes that the unclean elections lost".to_owned())

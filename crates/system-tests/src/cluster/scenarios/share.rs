@@ -4,7 +4,9 @@ mod history;
 mod members;
 
 use anyhow::{Context, Result, ensure};
+use milena_testkit::client::RawClient;
 use milena_testkit::cluster::{Cluster, Resource};
+use milena_testkit::ready;
 use milena_testkit::wait::wait_for;
 use serde_json::{Value, json};
 
@@ -87,10 +89,8 @@ fn administer_offsets(cluster: &Cluster, topic: &str) -> Result<()> {
         ("DeleteShareGroupOffsets", json!({"topicName": topic}), -1),
     ];
     changes.iter().try_for_each(|(api, entry, expected)| {
-        wait_for(api, || {
-            let response = call_coordinator(cluster, api, 0, &json!({"groupId": group, "topics": [entry]}))?;
-            expect_offsets(cluster, &group, topic, ("startOffset", *expected)).context(response)
-        })
+        let response = coordinator(cluster, &group)?.call(api, 0, &json!({"groupId": group, "topics": [entry]}))?;
+        wait_for(api, || expect_offsets(cluster, &group, topic, ("startOffset", *expected))).context(response)
     })
 }
 
@@ -98,7 +98,7 @@ fn administer_offsets(cluster: &Cluster, topic: &str) -> Result<()> {
 fn expect_offsets(cluster: &Cluster, group: &str, topic: &str, (field, value): (&str, i64)) -> Result<()> {
     let topics = json!([{"topicName": topic, "partitions": Vec::from_iter(0..PARTITIONS)}]);
     let body = json!({"groups": [{"groupId": group, "topics": topics}]});
-    let response = call_coordinator(cluster, "DescribeShareGroupOffsets", 1, &body)?;
+    let response = coordinator(cluster, group)?.call("DescribeShareGroupOffsets", 1, &body)?;
     let topics = response["groups"][0]["topics"].as_array().into_iter().flatten();
     let partitions: Vec<_> = topics.filter_map(|topic| topic["partitions"].as_array()).flatten().collect();
     for index in 0..PARTITIONS {
@@ -108,9 +108,11 @@ fn expect_offsets(cluster: &Cluster, group: &str, topic: &str, (field, value): (
     Ok(())
 }
 
-/// One broker coordinates all groups.
-fn call_coordinator(cluster: &Cluster, api: &str, version: i16, body: &Value) -> Result<Value> {
+/// Connects to a group's coordinator. One broker coordinates all groups.
+fn coordinator(cluster: &Cluster, group: &str) -> Result<RawClient> {
     let coordinator = cluster.partitions(OFFSETS_TOPIC)?[0].leader;
     ensure!(coordinator > 0, "there is no group coordinator");
-    cluster.node(coordinator).client()?.call(api, version, body)
+    let mut client = cluster.node(coordinator).client()?;
+    ready::group_coordinator(&mut client, group)?;
+    Ok(client)
 }

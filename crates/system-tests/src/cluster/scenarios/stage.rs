@@ -3,24 +3,11 @@
 use anyhow::{Context, Result, ensure};
 use milena_testkit::cluster::{CONTROLLER_ID, Cluster};
 use milena_testkit::server::{Kind, Server};
-use milena_testkit::wait::wait_for;
 use serde_json::Value;
 
 use super::Plan;
-use crate::cluster::requests::{LATEST, Replica};
+use crate::cluster::requests::Replica;
 use crate::cluster::{logs, quorum};
-
-/// The error of a scenario whose precondition a timeout broke, which proves nothing about the brokers.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Disturbed(pub(super) &'static str);
-
-impl std::fmt::Display for Disturbed {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl std::error::Error for Disturbed {}
 
 pub(super) struct Stage<'a> {
     pub(super) cluster: Cluster,
@@ -39,20 +26,15 @@ impl Stage<'_> {
     /// Waits until all replicas are in sync and each partition's first replica serves it.
     pub(super) fn wait_for_leaders(&self, topic: &str) -> Result<()> {
         for (partition, state) in self.cluster.wait_for_preferred_leaders(topic)?.iter().enumerate() {
-            self.wait_until_served(Replica { broker: state.leader, topic, partition })?;
+            Replica { broker: state.leader, topic, partition }.wait_until_served(&self.cluster)?;
         }
         Ok(())
-    }
-
-    /// A broker's metadata names it as the leader shortly before it acts as one.
-    pub(super) fn wait_until_served(&self, leader: Replica<'_>) -> Result<()> {
-        wait_for("the new leader", || leader.list_offset(&self.cluster, LATEST)).map(drop)
     }
 
     /// Moves each partition to these replicas, and makes the first one its leader.
     pub(super) fn move_to(&self, topic: &str, replicas: &[&[i32]]) -> Result<()> {
         for (partition, replicas) in (0..).zip(replicas) {
-            wait_for("the reassignment to start", || self.cluster.reassign(topic, partition, Some(replicas)))?;
+            self.cluster.reassign(topic, partition, Some(replicas))?;
         }
         self.cluster
             .wait_for_partitions(topic, "the new replicas", |index, state| state.replicas == replicas[index])?;
@@ -78,16 +60,14 @@ impl Stage<'_> {
         Ok(first)
     }
 
-    /// Makes a voter the active controller and runs `step`. An unplanned election during the step voids its result.
+    /// Makes a voter the active controller and runs `step`. It must stay so during the step.
     pub(super) fn led_by<T>(&mut self, leader: i32, step: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         let epoch = quorum::elect(&mut self.cluster, leader)?.epoch;
         let name = self.cluster.node(leader).kind().name();
-        let result = step(self).with_context(|| format!("with {name} as the leader"));
-        if self.cluster.wait_for_quorum("a leader", |_| true)?.epoch != epoch {
-            let disturbed = Disturbed("the quorum had an unplanned election");
-            return Err(result.map_or_else(|error| error.context(disturbed), |_| disturbed.into()));
-        }
-        result
+        let value = step(self).with_context(|| format!("with {name} as the leader"))?;
+        let state = self.cluster.wait_for_quorum("a leader", |_| true)?;
+        ensure!(state.epoch == epoch, "the quorum had an unplanned election after epoch {epoch}: {state:?}");
+        Ok(value)
     }
 
     /// Controllers 100 and 101 as leader and follower, and the reverse. The order saves an election if possible.
@@ -142,7 +122,10 @@ impl Stage<'_> {
             }
         }
         self.cluster.nodes_mut().try_for_each(|node| node.wait_until_ready())?;
-        self.cluster.controller_ids().into_iter().try_for_each(|id| quorum::add_voter(&self.cluster, id))?;
+        let state = self.cluster.wait_for_voters()?;
+        for id in self.cluster.controller_ids().into_iter().filter(|id| state.voter(*id).is_none()) {
+            quorum::add_voter(&self.cluster, id)?;
+        }
         self.cluster.wait_for_voters()?;
         self.cluster.wait_for_brokers()
     }

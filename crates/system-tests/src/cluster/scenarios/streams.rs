@@ -1,7 +1,8 @@
 //! Kafka Streams with `group.protocol=streams` and exactly-once processing, while instances and coordinators are killed.
 
 use anyhow::{Context, Result, ensure};
-use milena_testkit::wait::wait_for;
+use milena_testkit::ready;
+use milena_testkit::wait::{poll, wait_for};
 use serde_json::{Value, json};
 
 use super::stage::Stage;
@@ -87,11 +88,14 @@ fn check_idle_group(stage: &Stage<'_>, broker: i32, expected: &mut Option<Value>
         "groupId": IDLE_GROUP, "memberId": "m", "rebalanceTimeoutMs": 60_000, "processId": "p",
         "topology": {"subtopologies": [subtopology]}, "activeTasks": [], "standbyTasks": [], "warmupTasks": [],
     });
-    let mut found = wait_for("the idle group", || {
-        let response = stage.cluster.node(broker).client()?.call("StreamsGroupHeartbeat", 1, &join)?;
+    let mut client = stage.cluster.node(broker).client()?;
+    ready::group_coordinator(&mut client, IDLE_GROUP)?;
+    let heartbeat = || {
+        let response = client.call("StreamsGroupHeartbeat", 1, &join)?;
         ensure!(response["errorCode"] == 0, "{response}");
-        stable_group(stage, broker, IDLE_GROUP)
-    })?;
+        Ok(stable_group(stage, broker, IDLE_GROUP))
+    };
+    let mut found = poll("the idle group", heartbeat, Result::is_ok)??;
     // The join has compared the topology. After a load, Kafka describes it without the derived partition counts.
     found["topology"].take();
     let expected = expected.get_or_insert_with(|| found.clone());

@@ -20,7 +20,6 @@ pub(super) fn changes(stage: &mut Stage<'_>) -> Result<String> {
 fn remove_and_add(cluster: &Cluster, id: i32) -> Result<()> {
     quorum::remove_voter(cluster, id)?;
     Marker::commit(cluster)?.wait_until_applied(cluster, id)?;
-    cluster.wait_for_quorum("the new observer", |state| state.observers.iter().any(|observer| observer.id == id))?;
     quorum::add_voter(cluster, id)?;
     wait_for_directory(cluster, id)
 }
@@ -75,12 +74,15 @@ pub(super) fn update(stage: &mut Stage<'_>) -> Result<String> {
 /// voter set can change.
 pub(super) fn upgrade(stage: &mut Stage<'_>) -> Result<String> {
     let cluster = &mut stage.cluster;
-    let body = json!({"timeoutMs": 10_000, "featureUpdates": [{"feature": "kraft.version", "maxVersionLevel": 1}]});
-    // The leader rejects it until each voter has sent UpdateRaftVoter with its directory id.
-    wait_for("the upgrade", || {
-        quorum::elect(cluster, CONTROLLER_ID)?;
+    quorum::elect(cluster, CONTROLLER_ID)?;
+    let update = |validate_only: bool| {
+        let updates = json!([{"feature": "kraft.version", "maxVersionLevel": 1}]);
+        let body = json!({"timeoutMs": 10_000, "featureUpdates": updates, "validateOnly": validate_only});
         expect(&cluster.controller_client(CONTROLLER_ID)?.call("UpdateFeatures", 2, &body)?, &json!({"errorCode": 0}))
-    })?;
+    };
+    // The leader rejects it until each voter has sent UpdateRaftVoter with its directory id.
+    wait_for("the voters to be ready for the upgrade", || update(true))?;
+    update(false)?;
     cluster.controller_ids().into_iter().try_for_each(|id| wait_for_directory(cluster, id))?;
     let (ids, bootstrap) = (cluster.node_ids(), cluster.bootstrap_controllers());
     // Kafka publishes the new level with the next metadata record.

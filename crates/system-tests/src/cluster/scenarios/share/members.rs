@@ -7,15 +7,15 @@ use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::sync::mpsc::{Receiver, channel};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use milena_testkit::batch::{Batch, Record};
 use milena_testkit::cluster::Cluster;
-use milena_testkit::wait::wait_for;
+use milena_testkit::wait::poll;
 use milena_testkit::{cache, oracle};
 
 use super::PARTITIONS;
 use super::history::{ShareEntry, ShareEvent};
-use crate::cluster::requests::{Replica, TIMESTAMP};
+use crate::cluster::requests::{TIMESTAMP, serving_leaders};
 use crate::cluster::workload::{self, Programs};
 use crate::system;
 
@@ -136,25 +136,21 @@ impl<'a> Members<'a> {
         }
         let record = |index| Record::text(index, 0, "key", &format!("{}:{index}", self.history.len()));
         let batch = Batch::new(TIMESTAMP, (0..count).map(record).collect());
-        let mut offsets = Vec::new();
-        for (partition, state) in cluster.partitions(&self.topic)?.iter().enumerate() {
-            ensure!(state.leader > 0, "partition {partition} has no leader");
-            offsets.push(Replica { broker: state.leader, topic: &self.topic, partition }.write_batch(cluster, &batch)?);
-        }
-        Ok(offsets)
+        serving_leaders(cluster, &self.topic)?.iter().map(|leader| leader.write_batch(cluster, &batch)).collect()
     }
 
     pub(super) fn write_backlog(&mut self, cluster: &Cluster) -> Result<()> {
-        wait_for("a write", || self.write(cluster, BACKLOG)).map(drop)
+        self.write(cluster, BACKLOG).map(drop)
     }
 
     /// Writes until every member and every partition has a confirmed acknowledgement of a new record.
     pub(super) fn wait_for_progress(&mut self, cluster: &Cluster, when: &str) -> Result<()> {
-        let first_new = wait_for(&format!("a write {when}"), || self.write(cluster, 1))?;
+        let first_new = self.write(cluster, 1)?;
         let from = self.history.len();
-        wait_for(&format!("progress {when}"), || {
+        let still_idle = || {
             self.write(cluster, 3)?;
-            let (mut libraries, mut partitions) = (BTreeSet::from(LIBRARIES), BTreeSet::from_iter(0..PARTITIONS));
+            let mut libraries = BTreeSet::from(LIBRARIES);
+            let mut partitions = BTreeSet::from_iter(0..PARTITIONS);
             for (library, event) in &self.history[from..] {
                 if let ShareEvent::Confirmed((partition, offset)) = event
                     && *offset >= first_new[*partition]
@@ -163,8 +159,11 @@ impl<'a> Members<'a> {
                     partitions.remove(partition);
                 }
             }
-            ensure!(libraries.is_empty() && partitions.is_empty(), "none by {libraries:?} or in {partitions:?}");
-            Ok(())
+            Ok((libraries, partitions))
+        };
+        poll(&format!("progress {when}"), still_idle, |(libraries, partitions)| {
+            libraries.is_empty() && partitions.is_empty()
         })
+        .map(drop)
     }
 }
