@@ -23,6 +23,7 @@ use serde_json::json;
 
 use crate::Level;
 use crate::system;
+use crate::tools::java::class_path;
 
 /// Options of `cargo xtask compat`.
 #[derive(clap::Args)]
@@ -39,6 +40,16 @@ struct Client {
     dir: PathBuf,
     /// Whether it writes the data set that all clients read.
     shared: bool,
+}
+
+impl Client {
+    /// A command that runs another class or script of the client's folder against a server.
+    fn other_program(&self, name: &str, server: &Server) -> Command {
+        let mut command = Command::new(&self.command[0]);
+        command.args(&self.command[1..self.command.len() - 1]).arg(name);
+        command.arg(server.addr().to_string()).current_dir(&self.dir);
+        command
+    }
 }
 
 /// A client that cannot be installed on this machine.
@@ -147,9 +158,8 @@ fn suite(server: &mut Server, options: &Options, names: &[&'static str]) -> Resu
     take_turns(&clients, server, &base, "2")?;
     let mut phases = 7 * clients.len() + 3 * clients.iter().filter(|c| CONSUMER_PROTOCOL.contains(&c.name)).count();
     for client in &clients {
-        let (usual, programs) = long_programs(client);
-        for own in programs {
-            run_and_kill(client, usual, own, server)?;
+        for own in long_programs(client) {
+            run_and_kill(client, own, server)?;
             phases += 1;
         }
         if client.name == "java" {
@@ -159,26 +169,20 @@ fn suite(server: &mut Server, options: &Options, names: &[&'static str]) -> Resu
     Ok(Summary { phases, missing })
 }
 
-/// The file names of a client's main program and of its long-running programs.
-fn long_programs(client: &Client) -> (&'static str, &'static [&'static str]) {
+/// A client's long-running programs.
+fn long_programs(client: &Client) -> &'static [&'static str] {
     match client.name {
-        "java" => ("Compat.java", &["Transactions.java", "Migration.java"]),
-        "python" => ("compat.py", &["transactions.py"]),
-        _ => ("", &[]),
+        "java" => &["Transactions", "Migration"],
+        "python" => &["transactions.py"],
+        _ => &[],
     }
 }
 
 /// Runs a client's long-running program, and kills the server when the program prints `halfway`.
-fn run_and_kill(client: &Client, usual: &str, own: &str, server: &mut Server) -> Result<()> {
+fn run_and_kill(client: &Client, own: &str, server: &mut Server) -> Result<()> {
     let started = Instant::now();
-    let arguments = client.command[1..].iter().map(|argument| argument.replace(usual, own));
-    let mut child = Command::new(&client.command[0])
-        .args(arguments)
-        .arg(server.addr().to_string())
-        .current_dir(&client.dir)
-        .stdout(Stdio::piped())
-        .spawn()
-        .with_context(|| client.command[0].clone())?;
+    let mut child =
+        client.other_program(own, server).stdout(Stdio::piped()).spawn().with_context(|| client.command[0].clone())?;
     for line in BufReader::new(child.stdout.take().context("its output is piped")?).lines() {
         let line = line?;
         if line == "halfway" {
@@ -293,12 +297,11 @@ fn install(name: &'static str) -> Result<Client> {
 fn java(dir: PathBuf) -> Result<(Vec<String>, PathBuf)> {
     system::need("java", "openjdk-17-jdk-headless")?;
     let libs = oracle::ensure_jars()?;
-    let program = dir.join("Compat.java").display().to_string();
-    let quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=error".to_owned();
-    let class_path = format!("{}/*", libs.display());
-    let mut command = vec!["java".to_owned(), "-Xmx256m".to_owned(), quiet];
-    command.extend(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", &class_path, &program].map(str::to_owned));
-    Ok((command, dir))
+    let class_path = class_path(&libs, "java", &["Compat", "Cases", "Migration", "Transactions"])?;
+    let mut java = oracle::java(&libs, 256);
+    java.args(["-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", &class_path, "Compat"]);
+    let words = std::iter::once(java.get_program()).chain(java.get_args());
+    Ok((words.map(|word| word.display().to_string()).collect(), dir))
 }
 
 fn python(dir: PathBuf) -> Result<(Vec<String>, PathBuf)> {

@@ -1,7 +1,5 @@
 //! The recorded cases that need a Java client. `compat/java/Cases.java` implements them by case id.
 
-use std::process::Command;
-
 use anyhow::{Context, Result, bail, ensure};
 use milena_testkit::differential::cases::{self, Case};
 use milena_testkit::server::{Options, Server};
@@ -25,11 +23,9 @@ pub(super) fn check(client: &Client, server: &Server, options: &Options) -> Resu
 
 /// Runs the given cases against one server.
 fn run_cases(client: &Client, server: &Server, cases: &[&Case]) -> Result<()> {
-    let output = Command::new(&client.command[0])
-        .args(client.command[1..].iter().map(|argument| argument.replace("Compat.java", "Cases.java")))
-        .arg(server.addr().to_string())
+    let output = client
+        .other_program("Cases", server)
         .args(cases.iter().map(|case| &case.id))
-        .current_dir(&client.dir)
         .output()
         .with_context(|| client.command[0].clone())?;
     let (printed, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));

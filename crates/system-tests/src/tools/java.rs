@@ -10,12 +10,13 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Context, Result, bail};
 use milena_testkit::{cache, oracle};
 
-/// Compiles the programs, cached by a hash of their sources, and returns the class directory.
-fn classes(libs: &Path) -> Result<PathBuf> {
+/// Compiles programs of a folder in `compat/`, cached by a hash of their sources, and returns the class directory.
+fn classes(libs: &Path, folder: &str, programs: &[&str]) -> Result<PathBuf> {
     // Concurrent parts would compile into the same temporary directory.
     static JAVAC: Mutex<()> = Mutex::new(());
     let _javac = JAVAC.lock().unwrap_or_else(PoisonError::into_inner);
-    let sources = ["Files.java", "Tools.java"].map(|name| cache::repository().join("compat/files").join(name));
+    let folder = cache::repository().join("compat").join(folder);
+    let sources: Vec<_> = programs.iter().map(|name| folder.join(name).with_extension("java")).collect();
     let mut hasher = DefaultHasher::new();
     for source in &sources {
         fs::read(source)?.hash(&mut hasher);
@@ -26,6 +27,7 @@ fn classes(libs: &Path) -> Result<PathBuf> {
     }
     let partial = classes.with_extension(std::process::id().to_string());
     let mut command = Command::new("javac");
+    command.args(["-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC", "-proc:none"]);
     command.arg("-cp").arg(format!("{}/*", libs.display())).arg("-d").arg(&partial).args(&sources);
     let run_output = run_output(&mut command)?;
     if run_output.code != 0 {
@@ -40,12 +42,17 @@ fn classes(libs: &Path) -> Result<PathBuf> {
     Ok(classes)
 }
 
+/// The class path of Kafka's jars and these programs of a folder in `compat/`.
+pub(crate) fn class_path(libs: &Path, folder: &str, programs: &[&str]) -> Result<String> {
+    Ok(format!("{}/*:{}", libs.display(), classes(libs, folder, programs)?.display()))
+}
+
 /// A command that runs one of the programs.
 fn java(libs: &Path, program: &str) -> Result<Command> {
     let mut command = oracle::java(libs, 256);
     // Log lines would interleave with the program's output.
     command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=off").arg("-Dfile.encoding=UTF-8");
-    command.arg("-cp").arg(format!("{}/*:{}", libs.display(), classes(libs)?.display())).arg(program);
+    command.arg("-cp").arg(class_path(libs, "files", &["Files", "Tools"])?).arg(program);
     Ok(command)
 }
 
