@@ -104,37 +104,40 @@ fn or_skip<T>(result: Result<T>) -> Result<T> {
     result.map_err(|error| Skip(format!("{error:#}")).into())
 }
 
+const BINARY: &[&str] = &["binary"];
 const BUILD: &[&str] = &["build"];
 
 /// The steps, in the order in which they start. The longest come first, so that the run does not end with one of them.
 const STEPS: &[Step] = &[
     Step::new("fmt", rust::fmt),
     Step::new("scripts", console::scripts),
-    Step::new("build", rust::build).in_background(),
+    Step::new("binary", rust::binary).in_background(),
+    Step::new("build", rust::build).after(BINARY).in_background(),
     Step::new("release", rust::release).in_background(),
     Step::new("oracle", servers::oracle),
-    Step::new("simulation", rust::simulation).after(BUILD).from(Level::Full),
+    Step::new("simulation", rust::simulation).after(BUILD).in_background().from(Level::Full),
     Step::new("tests", rust::tests).after(BUILD),
-    Step::new("cluster", servers::cluster).after(BUILD),
-    Step::new("files", servers::files).after(BUILD),
-    Step::new("cases", servers::cases).after(BUILD),
-    Step::new("compat", servers::compat).after(BUILD),
-    Step::new("security", security::single_node).after(BUILD),
-    Step::new("tls-cluster", security::cluster).after(BUILD).from(Level::Full),
+    Step::new("cluster", servers::cluster).after(BINARY),
+    Step::new("files", servers::files).after(BINARY),
+    Step::new("cases", servers::cases).after(BINARY),
+    Step::new("compat", servers::compat).after(BINARY),
+    Step::new("security", security::single_node).after(BINARY),
+    Step::new("tls-cluster", security::cluster).after(BINARY).from(Level::Full),
     Step::new("portable", rust::portable).after(BUILD),
-    Step::new("requests", servers::requests).after(BUILD),
+    Step::new("requests", servers::requests).after(BINARY),
     Step::new("client", servers::client).after(BUILD),
     Step::new("console", console::run).after(BUILD),
     Step::new("transcripts", servers::transcripts).after(BUILD),
-    Step::new("hostile", servers::hostile).after(BUILD),
-    Step::new("kerberos", kerberos::run).after(BUILD),
-    Step::new("monitoring", monitoring::run).after(BUILD),
-    Step::new("syscalls", syscalls::run).after(BUILD),
+    Step::new("hostile", servers::hostile).after(BINARY),
+    Step::new("kerberos", kerberos::run).after(BINARY),
+    Step::new("monitoring", monitoring::run).after(BINARY),
+    Step::new("syscalls", syscalls::run).after(BINARY),
     Step::new("clippy", rust::clippy).after(BUILD),
     Step::new("instructions", instructions::release).after(&["release"]),
     Step::new("dist", install::dist).after(&["release"]).in_background().from(Level::Full),
     Step::new("dist-counts", instructions::dist).after(&["dist"]).from(Level::Full),
-    Step::new("install", install::from_git).after(&["dist"]).in_background().from(Level::Full),
+    // It replaces the release binary.
+    Step::new("install", install::from_git).after(&["dist", "instructions"]).in_background().from(Level::Full),
     Step::new("package", install::package).after(BUILD).in_background().from(Level::Full),
     Step::new("macos", rust::macos).after(&["package"]).in_background().from(Level::Full),
     Step::new("fuzz", rust::fuzz).after(&["install", "macos"]).in_background().from(Level::Nightly),
@@ -169,13 +172,15 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// The steps named in `only`, or else those of the level, except for the ones in `without`.
+/// The steps named in `only`, or else those of the level, except for the ones in `without`. `build` includes `binary`.
 fn select(level: Level, only: &[String], without: &[String]) -> Result<Vec<&'static Step>> {
     if let Some(unknown) = only.iter().chain(without).find(|name| STEPS.iter().all(|step| step.name != *name)) {
         let names: Vec<_> = STEPS.iter().map(|step| step.name).collect();
         bail!("unknown step {unknown}; the steps are {}", names.join(", "));
     }
-    let is_in = |names: &[String], step: &Step| names.iter().any(|name| name == step.name);
+    let is_in = |names: &[String], step: &Step| {
+        names.iter().any(|name| name == step.name || (name == "build" && step.name == "binary"))
+    };
     let is_selected = |step: &&Step| if only.is_empty() { step.level <= level } else { is_in(only, step) };
     let steps: Vec<_> = STEPS.iter().filter(is_selected).filter(|step| !is_in(without, step)).collect();
     ensure!(!steps.is_empty(), "no step is selected");
@@ -227,6 +232,12 @@ mod tests {
         assert!(!names(Level::Quick, &[], &[]).unwrap().contains(&"dist"));
         assert!(names(Level::Full, &[], &[]).unwrap().contains(&"dist"));
         assert_eq!(names(Level::Quick, &["dist", "fmt"], &["fmt"]).unwrap(), ["dist"]);
+    }
+
+    #[test]
+    fn the_build_includes_the_binary() {
+        assert_eq!(names(Level::Quick, &["build", "cases"], &[]).unwrap(), ["binary", "build", "cases"]);
+        assert!(!names(Level::Quick, &[], &["build"]).unwrap().contains(&"binary"));
     }
 
     #[test]

@@ -53,6 +53,13 @@ pub(super) fn fmt(_: &Settings) -> Result<Outcome> {
     single(&mut cargo(&["fmt", "--all", "--check"]))
 }
 
+/// The first part of [`build`]. The black-box steps need no more, and the rest compiles while they wait for servers.
+pub(super) fn binary(_: &Settings) -> Result<Outcome> {
+    // With a test among the targets, the dependencies have the same features as in the whole build.
+    let targets = ["--quiet", "--bin", "milena", "--test", "tidy"];
+    single(&mut with_test_build(cargo_at(DEBUG_BUILD_PRIORITY, &["build"]), &targets))
+}
+
 /// The debug build of all targets, which the later steps test.
 pub(super) fn build(_: &Settings) -> Result<Outcome> {
     single(&mut with_test_build(cargo_at(DEBUG_BUILD_PRIORITY, &["test"]), &["--quiet", "--no-run"]))
