@@ -39,7 +39,6 @@ const STRIDE: usize = 4;
 pub(crate) fn compare(options: &Options, libs: &Path) -> Result<usize> {
     let path = cache::repository().join(TABLE);
     let mut known = rows::all(&fs::read_to_string(&path)?)?;
-    let text = fs::read_to_string(cache::repository().join("docs/differences.md"))?;
     let bases = Bases { full: Base::fill(options, &known)?, lean: Base::fill(options, &[])? };
     let update = std::env::var_os("UPDATE_DAMAGE").is_some();
     let all = update || super::rounds() > 1;
@@ -61,11 +60,6 @@ pub(crate) fn compare(options: &Options, libs: &Path) -> Result<usize> {
         if update {
             let lines: Vec<_> = known.iter().map(Known::line).collect();
             fs::write(&path, format!("# file\tdamage\tafter\tApache Kafka\tMilena\twhy\n{}\n", lines.join("\n")))?;
-        }
-    }
-    for row in known.iter().filter(|row| !update && row.kafka != row.milena) {
-        if row.reason.is_empty() || !text.contains(&row.reason) {
-            wrong.push(format!("{}\n  docs/differences.md lacks the reason", row.line()));
         }
     }
     if wrong.is_empty() { Ok(requested) } else { bail!("{}", wrong.join("\n")) }
@@ -232,4 +226,18 @@ fn abort(client: &mut RawClient, topic: &str, now: i64) -> Result<()> {
     }
     let end = (ALL_BATCHES + 1) * RECORDS + 1;
     poll("the marker", || inspect::fetch(client, topic, 0), |partition| partition["lastStableOffset"] == end).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_docs_give_the_reason_for_each_difference() {
+        let read = |path| fs::read_to_string(cache::repository().join(path)).unwrap();
+        let page = read("docs/differences.md");
+        for row in rows::all(&read(TABLE)).unwrap().iter().filter(|row| row.kafka != row.milena) {
+            assert!(!row.reason.is_empty() && page.contains(&row.reason), "{}", row.line());
+        }
+    }
 }
