@@ -236,14 +236,7 @@ impl Publisher {
 
 /// The configuration with the dynamic settings of `image` applied. Invalid dynamic values are ignored.
 pub(crate) fn with_dynamic(config: &BrokerConfig, image: &Image, node_id: BrokerId) -> BrokerConfig {
-    let overrides = |resource: ConfigResource| -> Overrides {
-        image.configs().get(&resource).map_or_else(Overrides::new, |map| Overrides::clone(map))
-    };
-    let dynamic = DynamicConfig {
-        broker: overrides(ConfigResource::broker(node_id)),
-        default: overrides(ConfigResource::default_broker()),
-    };
-    let (config, errors) = config.with_dynamic(dynamic);
+    let (config, errors) = config.with_dynamic(dynamic_config(image, node_id));
     for error in errors {
         tracing::warn!(%error, "a dynamic setting has no effect");
     }
@@ -252,6 +245,17 @@ pub(crate) fn with_dynamic(config: &BrokerConfig, image: &Image, node_id: Broker
         tracing::warn!(?keys, "dynamic settings without effect");
     }
     config
+}
+
+/// The dynamic settings that the metadata has for a broker.
+pub(crate) fn dynamic_config(image: &Image, node_id: BrokerId) -> DynamicConfig {
+    let overrides = |resource: ConfigResource| -> Overrides {
+        image.configs().get(&resource).map_or_else(Overrides::new, |map| Overrides::clone(map))
+    };
+    DynamicConfig {
+        broker: overrides(ConfigResource::broker(node_id)),
+        default: overrides(ConfigResource::default_broker()),
+    }
 }
 
 #[cfg(test)]

@@ -151,6 +151,8 @@ impl Broker {
         let BrokerSetup { config, cluster_id, incarnation_id, bound, storage, transport, updates, .. } = setup;
         let env = storage.env().clone();
         let rack = config.broker_rack().map(str::to_owned);
+        recovery::find_incomplete(&config, &setup.image, &storage)
+            .inspect_err(|_| storage.restore_clean_markers(None))?;
         let previous_epoch = storage.previous_broker_epoch();
         let listeners = Listeners::new(&config, &bound);
         let registration = Registration {

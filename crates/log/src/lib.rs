@@ -22,6 +22,8 @@ mod index;
 mod kept;
 /// A partition's log: an ordered sequence of segments.
 mod log;
+/// Finds durable records that the files have lost.
+mod missing;
 /// Names of the files and directories of a partition.
 mod names;
 /// `partition.metadata`, with the topic's id.
@@ -53,6 +55,7 @@ pub use log::{
     Appended, Cleanable, CleaningLimits, DueSegments, FetchedBatches, Flush, Log, LogView, MissingRecords, OpenParams,
     Preparation, Recovery, Removal, Slice, TimestampOffset, TxnMarker, read_optimistically,
 };
+pub use missing::first_missing_offset;
 pub use names::{DirKind, PartitionDirName};
 pub use partition_metadata::{read_topic_id, sync_topic_id, write_topic_id, write_topic_id_unsynced};
 pub use producers::{ProducerAppendError, ProducerState, VerificationGuard, VerificationStart};

@@ -111,6 +111,20 @@ fn check_offsets(batch: Header, base: Offset, min: Offset) -> std::result::Resul
     Ok(batch)
 }
 
+/// The size and the end offset of the segment's leading valid batches below `limit`.
+pub(crate) fn valid_prefix(segment: &Segment, files: &PartitionFiles, limit: Offset) -> Result<(u64, Offset)> {
+    let mut window = Window::new(&**segment.file(files)?, segment.size);
+    let (mut size, mut end) = (0, segment.base_offset);
+    while size < segment.size {
+        let checked = check_batch(&mut window, size, segment.size).context_at("reading", || segment.path(files))?;
+        match checked.and_then(|batch| check_offsets(batch, segment.base_offset, end)) {
+            Ok(batch) if batch.last_offset < limit => (size, end) = (batch.end(), batch.last_offset + 1),
+            _ => break,
+        }
+    }
+    Ok((size, end))
+}
+
 /// Whether the data of these segments begins with a valid batch. If not, recovery leaves them all empty.
 pub(crate) fn has_batches(segments: &[Segment], files: &PartitionFiles) -> Result<bool> {
     let Some(segment) = segments.iter().find(|segment| segment.size > 0) else { return Ok(false) };

@@ -78,6 +78,13 @@ impl Segment {
         }
     }
 
+    /// A segment with the current length of its `.log` file.
+    pub(crate) fn load(files: &PartitionFiles, base_offset: Offset) -> Result<Self> {
+        let path = files.segment_file(base_offset, LOG);
+        let found = files.disk.metadata(&path).context("checking the size of", &path)?;
+        Ok(Self::existing(base_offset, found.map_or(0, |found| found.len)))
+    }
+
     /// A read-only segment backed by an open handle. It never opens a file by name.
     pub(crate) fn held(
         base_offset: Offset,
@@ -327,14 +334,22 @@ impl Segment {
     /// # Errors
     /// [`LogError::Corrupt`] when the bytes do not end with a whole batch.
     pub(crate) fn end_offset(&self, files: &PartitionFiles) -> Result<Offset> {
-        let mut end = self.base_offset;
+        Ok(self.last_header(files)?.map_or(self.base_offset, |last| last.last_offset + 1))
+    }
+
+    /// The last batch; `None` in an empty segment. Fails as [`end_offset`](Self::end_offset) does.
+    pub(crate) fn last_header(&self, files: &PartitionFiles) -> Result<Option<Header>> {
+        if self.size == 0 {
+            return Ok(None);
+        }
+        let mut last = None;
         let last_entry = self.indexes(files)?.offsets.last();
         let at = last_entry.map(|entry| self.locate(files, entry.offset)).transpose()?.flatten();
         let mut scan = self.scan(files, at.map_or(0, |header| header.position))?;
         while let Some(header) = self.next_header(files, &mut scan)? {
-            end = header.last_offset + 1;
+            last = Some(header);
         }
-        Ok(end)
+        Ok(last)
     }
 
     /// Loads what appending needs: file, indexes, newest timestamp, tail.

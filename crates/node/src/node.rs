@@ -112,7 +112,7 @@ impl Node {
         };
         match start_broker.await {
             Ok(broker) => {
-                let clean = storage.previous_broker_epoch().is_some();
+                let clean = storage.clean_shutdown_epoch().is_some();
                 let report = StartReport { formatted, found: broker.opened(), clean };
                 Ok(Self {
                     broker: Some(broker),

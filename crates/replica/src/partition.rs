@@ -100,6 +100,8 @@ pub struct Partition {
     is_deleting_records: AtomicBool,
     /// The first dirty offset; -1 while nothing is compacted.
     cleaned_to: AtomicI64,
+    /// See [`first_missing`](Self::first_missing); -1 for none.
+    first_missing: AtomicI64,
     /// A bit for each checkpoint that still covers truncated offsets. Set under the log's lock.
     stale_checkpoints: AtomicU8,
     /// Reads from this offset on are served from memory.
@@ -154,6 +156,7 @@ impl Partition {
             written_to: AtomicOffset::new(log.log_end_offset()),
             is_deleting_records: AtomicBool::new(false),
             cleaned_to: AtomicI64::new(-1),
+            first_missing: AtomicI64::new(-1),
             stale_checkpoints: AtomicU8::new(0),
             recent_from: AtomicOffset::new(log.recent_from()),
             settings: ArcSwap::new(settings),

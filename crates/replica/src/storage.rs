@@ -9,6 +9,7 @@
 //! write the clean-shutdown marker, release the locks.
 
 mod checkpoints;
+mod incomplete;
 mod lock;
 mod moves;
 mod open;
@@ -25,7 +26,7 @@ use milena_log::{Checkpoint, DirKind, Log, LogDirectory, LogError, OpenParams, P
 use milena_metadata::{Image, directory_lost};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_runtime::Env;
-use milena_types::{BrokerEpoch, BrokerId};
+use milena_types::{BrokerEpoch, BrokerId, Offset};
 use parking_lot::Mutex;
 
 use crate::directory::{Directory, DirectoryHealth};
@@ -58,6 +59,9 @@ pub struct Storage {
     checkpointed: Mutex<Checkpointed>,
     /// Partitions that could not be created or take their role, by topic id and index.
     missing: Mutex<BTreeSet<(Uuid, i32)>>,
+    /// The first missing offset of each replica that startup found incomplete, by topic id and index. `None` if its
+    /// directory is gone.
+    incomplete: Mutex<BTreeMap<(Uuid, i32), Option<Offset>>>,
     /// The directories that AlterReplicaLogDirs requested for replicas that do not exist yet, by topic name and index.
     preferred: Mutex<BTreeMap<(Arc<str>, i32), Uuid>>,
     /// A checkpoint could not be written after a truncation.

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use milena_config::BrokerConfig;
 use milena_log::LogError;
-use milena_metadata::Update;
+use milena_metadata::{Image, Update};
 use milena_protocol::ErrorCode;
 use milena_replica::partition::{TopicIdentity, leadership};
 use milena_replica::replicas::Replicas;
@@ -13,7 +14,17 @@ use tokio::sync::mpsc;
 
 use crate::lifecycle::{BrokerState, LifecycleHandle};
 use crate::metadata_cache::MetadataCache;
-use crate::publisher::with_dynamic;
+use crate::publisher::{dynamic_config, with_dynamic};
+
+/// Finds the replicas that have lost records, before the broker registers.
+pub(super) fn find_incomplete(config: &BrokerConfig, image: &Image, storage: &Storage) -> Result<(), LogError> {
+    if image.topics().iter().flat_map(|topic| &topic.partitions).all(|partition| partition.replicas.len() == 1) {
+        return Ok(());
+    }
+    // Opening the logs reports the invalid settings.
+    let (config, _) = config.with_dynamic(dynamic_config(image, config.node_id()));
+    storage.find_incomplete(partitions(&config, image).0, recovery_threads(&config, storage))
+}
 
 /// Follows the metadata until the controller confirms that it is current. Logs opened any earlier would be judged by a
 /// stale image, and live replicas would be set aside as strays.
@@ -41,13 +52,24 @@ pub(super) fn open_logs(
     let config = Arc::new(with_dynamic(&metadata.config(), &image, node_id));
     metadata.live_config().store(Arc::clone(&config));
     storage.cordon(config.cordoned_log_dirs());
+    let (assigned, remote) = partitions(&config, &image);
+    let opened = storage.open_all(assigned, recovery_threads(&config, storage))?;
+    replicas.add(opened.partitions);
+    replicas.add_offline(opened.offline);
+    replicas.add_remote(remote);
+    storage.forget_deleted(replicas);
+    Ok(opened.found)
+}
+
+/// This broker's replicas, and the partitions that it does not host.
+fn partitions(config: &BrokerConfig, image: &Image) -> (Vec<AssignedReplica>, Vec<(Arc<TopicIdentity>, i32)>) {
     let (mut assigned, mut remote) = (Vec::new(), Vec::new());
     for topic in image.topics().iter() {
         let identity = Arc::new(TopicIdentity { name: topic.name.to_string(), id: topic.id });
-        let settings = PartitionSettings::of_topic(&config, &image, &topic.name);
+        let settings = PartitionSettings::of_topic(config, image, &topic.name);
         for (index, partition) in (0..).zip(&topic.partitions) {
             let (topic, settings) = (Arc::clone(&identity), Arc::clone(&settings));
-            match partition.directory_of(node_id) {
+            match partition.directory_of(config.node_id()) {
                 Some(directory) => {
                     assigned.push(AssignedReplica {
                         topic,
@@ -61,11 +83,9 @@ pub(super) fn open_logs(
             }
         }
     }
-    let per_directory = usize::try_from(config.num_recovery_threads_per_data_dir()).unwrap_or(1);
-    let opened = storage.open_all(assigned, per_directory * storage.directories().len())?;
-    replicas.add(opened.partitions);
-    replicas.add_offline(opened.offline);
-    replicas.add_remote(remote);
-    storage.forget_deleted(replicas);
-    Ok(opened.found)
+    (assigned, remote)
+}
+
+fn recovery_threads(config: &BrokerConfig, storage: &Storage) -> usize {
+    usize::try_from(config.num_recovery_threads_per_data_dir()).unwrap_or(1) * storage.directories().len()
 }

@@ -15,7 +15,7 @@ use super::flush::ChangeCounters;
 use super::prepare::Requested;
 use crate::config::LogConfig;
 use crate::epochs::{EpochCache, EpochEntry};
-use crate::error::{IoContext, Result};
+use crate::error::{IoContext, LogError, Result};
 use crate::index::{Index, IndexEntry};
 use crate::kept::{keep_segment, keep_tail};
 use crate::names::{EPOCHS, PartitionFiles, TXN_INDEX};
@@ -132,7 +132,7 @@ impl Loader {
         } else if !segments.is_empty() {
             end = Some(self.recover(&mut segments, found)?);
         }
-        let end = match (end, segments.last()) {
+        let end = match (end, segments.last_mut()) {
             (Some(end), _) => end,
             (None, Some(last)) => self.end_of(last, &found.snapshots)?,
             (None, None) => self.params.log_start_offset,
@@ -178,27 +178,22 @@ impl Loader {
     /// After a clean shutdown, rebuilds missing indexes. Only the last segment is truncated at an invalid batch.
     /// Returns the log end offset if the last segment was read.
     fn index_missing(&mut self, segments: &mut [Segment], unindexed: &[Offset]) -> Result<Option<Offset>> {
-        let count = segments.len();
-        for (at, segment) in segments.iter_mut().enumerate() {
-            if !unindexed.contains(&segment.base_offset) {
-                continue;
-            }
-            let size = segment.size;
-            let rebuilt = self.rebuild(segment, None)?;
-            if at + 1 == count {
-                self.record_corruption(segment, rebuilt.valid, rebuilt.reason.as_ref());
-                self.record_truncation(rebuilt.reason, rebuilt.next_offset, size - rebuilt.valid);
-                self.keep_tail(segment, size, rebuilt.next_offset, false)?;
-                if rebuilt.valid < size || !rebuilt.ends_with_legacy {
-                    segment.truncate_to_size(&self.files)?;
-                }
-                return Ok(Some(rebuilt.next_offset));
-            }
-            self.record_corruption(segment, rebuilt.valid, rebuilt.reason.as_ref());
-            segment.size = size;
-            segment.finish(&self.files)?;
+        let Some((last, rolled)) = segments.split_last_mut() else { return Ok(None) };
+        self.index_missing_before(rolled, unindexed)?;
+        unindexed.contains(&last.base_offset).then(|| self.reindex_last(last)).transpose()
+    }
+
+    /// Rebuilds the indexes of the last segment, and truncates it at an invalid batch. Returns the log end offset.
+    fn reindex_last(&mut self, segment: &mut Segment) -> Result<Offset> {
+        let size = segment.size;
+        let rebuilt = self.rebuild(segment, None)?;
+        self.record_corruption(segment, rebuilt.valid, rebuilt.reason.as_ref());
+        self.record_truncation(rebuilt.reason, rebuilt.next_offset, size - rebuilt.valid);
+        self.keep_tail(segment, size, rebuilt.next_offset, false)?;
+        if rebuilt.valid < size || !rebuilt.ends_with_legacy {
+            segment.truncate_to_size(&self.files)?;
         }
-        Ok(None)
+        Ok(rebuilt.next_offset)
     }
 
     /// Recovers the segments from the recovery point on, and reindexes earlier ones that lack indexes. Returns the log
@@ -347,17 +342,18 @@ impl Loader {
         self.files.disk.sync_dir(&self.files.dir).context("syncing", &self.files.dir)
     }
 
-    /// The log end offset after a clean shutdown. Uses the recovery point if a producer snapshot confirms it. Otherwise
-    /// scans the headers after the last index entry.
-    fn end_of(&self, last: &Segment, snapshots: &[Offset]) -> Result<Offset> {
+    /// The log end offset after a clean shutdown. Uses the recovery point if a producer snapshot confirms it, so that a
+    /// leader reuses no offset of [missing](crate::first_missing_offset) records. Otherwise scans the headers after the
+    /// last index entry.
+    fn end_of(&mut self, last: &mut Segment, snapshots: &[Offset]) -> Result<Offset> {
         let point = self.params.recovery_point;
         if point > last.base_offset && snapshots.contains(&point) {
             return Ok(point);
         }
-        if last.size == 0 {
-            return Ok(last.base_offset);
+        match last.end_offset(&self.files) {
+            Err(LogError::Corrupt { .. }) => self.reindex_last(last),
+            end => end,
         }
-        last.end_offset(&self.files)
     }
 
     /// Replaces all segments with an empty one at the log start offset.

@@ -1,11 +1,15 @@
 //! Log truncation.
 
+use std::path::PathBuf;
+
 use milena_types::Offset;
 
 use super::Log;
 use crate::error::{IoContext, LogError, Result};
+use crate::kept::{keep_segment, keep_tail};
 use crate::names::{SNAPSHOT, segment_offset};
 use crate::producers::{Producers, RestoreSource, remove_snapshots, restore};
+use crate::recover::valid_prefix;
 use crate::segment::Segment;
 
 impl Log {
@@ -46,6 +50,41 @@ impl Log {
             "truncated to {offset}: log start {start}, flushed {durable}, log end {end}"
         );
         Ok(true)
+    }
+
+    /// Truncates to the [first missing offset](crate::first_missing_offset), so that a follower fetches the rest again.
+    /// Returns the `.cut` files that keep the later records, which may be their last copy.
+    ///
+    /// A compacted log with a gap before its active segment is emptied. The leader may have removed tombstones and
+    /// markers that apply to the records before the gap.
+    ///
+    /// # Errors
+    /// As [`truncate_to`](Self::truncate_to).
+    pub fn truncate_to_missing(&mut self, offset: Offset) -> Result<Vec<PathBuf>> {
+        self.writable()?;
+        let is_emptied = self.config.compact && offset < self.active().base_offset;
+        self.truncate_and_keep(if is_emptied { Offset::ZERO } else { offset }).inspect_err(|_| self.poison())
+    }
+
+    fn truncate_and_keep(&mut self, offset: Offset) -> Result<Vec<PathBuf>> {
+        self.supersede_flushes();
+        let at = self.segment_at(offset);
+        let files = &self.files;
+        let mut kept = Vec::new();
+        while self.segments.len() > at + 1 {
+            kept.extend(keep_segment(files, self.active())?);
+            self.segments.pop();
+        }
+        files.disk.sync_dir(&files.dir).context("syncing", &files.dir)?;
+        let last = &mut self.segments[at];
+        let (valid, end) = valid_prefix(last, files, offset)?;
+        let len = std::mem::replace(&mut last.size, valid);
+        kept.extend(keep_tail(files, last, len, end, !kept.is_empty())?);
+        last.truncate_at(files, valid, end)?;
+        self.truncate_log(end)?;
+        self.truncate_gap()?;
+        self.seal_active()?;
+        Ok(kept)
     }
 
     /// Removes all records and restarts the log at `offset`.

@@ -9,7 +9,6 @@ use super::{RESERVE_FROM, Segment};
 use crate::error::{IoContext, Result};
 use crate::index::TimeEntry;
 use crate::names::PartitionFiles;
-use crate::scan::Header;
 
 /// The new file of an emptied segment, until it is renamed. Startup removes it, also Kafka's.
 const REPLACEMENT: &str = "empty.deleted";
@@ -52,16 +51,20 @@ impl Segment {
         };
         let base_offset =
             self.scan(files, first.position)?.first_offset(&first).context("reading", &self.path(files))?;
-        let first = Header { base_offset, ..first };
+        self.truncate_at(files, first.position, base_offset)?;
+        Ok(Some(base_offset))
+    }
+
+    /// Removes the bytes from `position` on, and the index entries from `offset` on.
+    pub(crate) fn truncate_at(&mut self, files: &PartitionFiles, position: u64, offset: Offset) -> Result<()> {
         self.tail = None;
         let indexes = self.indexes_mut(files)?;
-        indexes.offsets.truncate_to_offset(files, first.base_offset)?;
-        indexes.times.truncate_to_offset(files, first.base_offset)?;
-        self.truncate_aborted(files, first.base_offset)?;
-        self.size = first.position;
+        indexes.offsets.truncate_to_offset(files, offset)?;
+        indexes.times.truncate_to_offset(files, offset)?;
+        self.truncate_aborted(files, offset)?;
+        self.size = position;
         self.indexes_synced = false;
-        self.finish_truncation(files)?;
-        Ok(Some(first.base_offset))
+        self.finish_truncation(files)
     }
 
     /// Ends all writes to the `.log` file. An empty segment gets a new file instead, because its successor would have

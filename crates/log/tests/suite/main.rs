@@ -7,6 +7,7 @@ mod damage;
 mod directory;
 mod follower;
 mod legacy;
+mod missing;
 mod model;
 mod prepare;
 mod producers;

@@ -144,10 +144,14 @@ impl FollowedPartitions {
         while let Some(&(_, id)) = self.delayed.first().filter(|(until, _)| *until <= Instant::now()) {
             let Some(from) = self.resume(id) else { continue };
             let Followed { partition, is_matched, .. } = self.followed(id);
-            if !*is_matched && from.last_epoch.is_none() && partition.high_watermark() < from.offset {
-                let partition = Arc::clone(partition);
-                truncations.push(TruncationRequest { partition, from, truncation: Truncation::HighWatermark });
-            }
+            let may_diverge = !*is_matched && from.last_epoch.is_none() && partition.high_watermark() < from.offset;
+            let truncation = match partition.first_missing() {
+                Some(offset) if may_diverge => Truncation::Missing(offset.min(partition.high_watermark())),
+                Some(offset) => Truncation::Missing(offset),
+                None if may_diverge => Truncation::HighWatermark,
+                None => continue,
+            };
+            truncations.push(TruncationRequest { partition: Arc::clone(partition), from, truncation });
         }
     }
 

@@ -35,6 +35,7 @@ impl Storage {
             created: Mutex::default(),
             checkpointed: Mutex::default(),
             missing: Mutex::default(),
+            incomplete: Mutex::default(),
             preferred: Mutex::default(),
             has_stale_checkpoints: false.into(),
             assignments: Mutex::default(),
@@ -143,8 +144,13 @@ impl Storage {
         }
     }
 
-    /// The broker epoch of the last clean shutdown; `None` if a directory has no marker or the markers disagree.
+    /// The epoch with which a registration claims that the broker has lost no records.
     pub fn previous_broker_epoch(&self) -> Option<BrokerEpoch> {
+        self.clean_shutdown_epoch().filter(|_| self.incomplete.lock().is_empty())
+    }
+
+    /// The broker epoch of the last clean shutdown; `None` if a directory has no marker or the markers disagree.
+    pub fn clean_shutdown_epoch(&self) -> Option<BrokerEpoch> {
         let mut epochs = self.directories.iter().map(|it| it.clean().and_then(|marker| marker.broker_epoch));
         let first = epochs.next()?;
         first.filter(|_| epochs.all(|epoch| epoch == first))

@@ -175,8 +175,14 @@ impl Storage {
     pub(super) fn resume_move(&self, partition: &Partition, found_log: &FoundLog) {
         let directory = &self.directories[found_log.directory];
         let settings = partition.settings();
-        let opened = Log::open(Arc::clone(&self.disk), &found_log.path, Arc::clone(&settings.log), found_log.params);
-        let resumed = opened.and_then(|(log, _)| {
+        let FoundLog { path, params, .. } = found_log;
+        let missing = milena_log::first_missing_offset(Arc::clone(&self.disk), path, &settings.log, *params);
+        let resumed = missing.and_then(|missing| {
+            if let Some(offset) = missing {
+                let reason = format!("has lost the records from offset {offset}");
+                return Err(LogError::BadFile { path: path.clone(), reason });
+            }
+            let (log, _) = Log::open(Arc::clone(&self.disk), path, Arc::clone(&settings.log), *params)?;
             let future = FutureReplica::new(Arc::clone(directory), log);
             future.log().truncate_to_common_epoch(&partition.log())?;
             Ok(future)

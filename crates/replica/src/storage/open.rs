@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use milena_io::Disk;
 use milena_log::{
-    Checkpoint, DirKind, Log, LogError, OpenParams, PartitionDirName, Recovery, read_topic_id, write_topic_id,
+    Checkpoint, DirKind, Log, LogError, OpenParams, PartitionDir, PartitionDirName, Recovery, read_topic_id,
+    write_topic_id,
 };
 use milena_types::Offset;
 use parking_lot::Mutex;
@@ -73,9 +74,9 @@ impl Storage {
     pub fn open_all(&self, assigned: Vec<AssignedReplica>, threads: usize) -> Result<Opened, LogError> {
         let mut logs = FoundLogs::default();
         let mut lines = Vec::with_capacity(self.directories.len());
-        for (at, directory) in self.directories.iter().enumerate() {
+        for directory in &self.directories {
             let checkpoints = Lines::read(directory);
-            self.find_logs(at, directory, &checkpoints, &mut logs);
+            self.find_logs(directory, &checkpoints, &mut logs);
             lines.push(checkpoints);
         }
         let mut jobs = Vec::with_capacity(assigned.len());
@@ -158,20 +159,10 @@ impl Storage {
     }
 
     /// Collects the locations of a directory's partitions. Those marked for deletion are queued for it.
-    fn find_logs(&self, at: usize, directory: &Directory, checkpoints: &Lines, logs: &mut FoundLogs) {
-        let clean = directory.clean().is_some();
+    fn find_logs(&self, directory: &Directory, checkpoints: &Lines, logs: &mut FoundLogs) {
         for found in std::mem::take(&mut *directory.found.lock()) {
+            let found_log = self.found_log(directory, &found, checkpoints);
             let (topic, index) = (found.name.topic, found.name.partition);
-            let cleaned_to = checkpoints.get(Checkpoint::Cleaner, &topic, index);
-            let params = OpenParams {
-                clean,
-                recovery_point: checkpoints.get(Checkpoint::RecoveryPoint, &topic, index).unwrap_or(Offset::ZERO),
-                log_start_offset: checkpoints.get(Checkpoint::LogStart, &topic, index).unwrap_or(Offset::ZERO),
-                cleaned_to: cleaned_to.unwrap_or(Offset::ZERO),
-                now_ms: self.env.now_ms(),
-            };
-            let high_watermark = checkpoints.get(Checkpoint::HighWatermark, &topic, index).unwrap_or(Offset::ZERO);
-            let found_log = FoundLog { directory: at, path: found.path, params, cleaned_to, high_watermark };
             match found.name.kind {
                 DirKind::Current => drop(logs.current.insert((topic, index), found_log)),
                 DirKind::Future => logs.future.entry((topic, index)).or_default().push(found_log),
@@ -179,6 +170,20 @@ impl Storage {
                 DirKind::Stray => {}
             }
         }
+    }
+
+    pub(super) fn found_log(&self, directory: &Directory, found: &PartitionDir, checkpoints: &Lines) -> FoundLog {
+        let line = |which| checkpoints.get(which, &found.name.topic, found.name.partition);
+        let cleaned_to = line(Checkpoint::Cleaner);
+        let params = OpenParams {
+            clean: directory.clean().is_some(),
+            recovery_point: line(Checkpoint::RecoveryPoint).unwrap_or(Offset::ZERO),
+            log_start_offset: line(Checkpoint::LogStart).unwrap_or(Offset::ZERO),
+            cleaned_to: cleaned_to.unwrap_or(Offset::ZERO),
+            now_ms: self.env.now_ms(),
+        };
+        let high_watermark = line(Checkpoint::HighWatermark).unwrap_or(Offset::ZERO);
+        FoundLog { directory: directory.index(), path: found.path.clone(), params, cleaned_to, high_watermark }
     }
 
     /// Renames a directory that the metadata does not know as a stray, so that its data is kept but not served.
@@ -189,31 +194,45 @@ impl Storage {
         self.disk.rename(path, &to).map_err(|source| LogError::Io { operation: "renaming", path: to, source })
     }
 
-    fn open_parallel(&self, jobs: Vec<Job>, threads: usize) -> Result<Opened, LogError> {
+    /// Runs `work` for each job on up to `threads` threads. The results are in any order.
+    pub(super) fn map_parallel<J: Sync, T: Send>(
+        &self,
+        jobs: &[J],
+        threads: usize,
+        work: impl Fn(&J) -> T + Sync,
+    ) -> Vec<T> {
         let next = AtomicUsize::new(0);
         let results = Mutex::new(Vec::with_capacity(jobs.len()));
-        let done = AtomicUsize::new(0);
-        let work = || {
+        let run = || {
             while let Some(job) = jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                let opened = self.open_one(job);
-                let done = done.fetch_add(1, Ordering::Relaxed) + 1;
-                if let Ok(OpenOutcome::Open(partition, recovery)) = &opened
-                    && recovery.segments_scanned > 0
-                {
-                    let (segments, bytes) = (recovery.segments_scanned, recovery.bytes_scanned);
-                    let end = partition.log().log_end_offset();
-                    tracing::info!(%partition, segments, bytes, end = end.0, "Recovered a log ({done}/{} completed)", jobs.len());
-                }
-                results.lock().push(opened);
+                let result = work(job);
+                results.lock().push(result);
             }
         };
         if self.env.is_simulated() {
-            work();
+            run();
         } else {
-            std::thread::scope(|scope| (0..threads.clamp(1, jobs.len().max(1))).for_each(|_| drop(scope.spawn(work))));
+            std::thread::scope(|scope| (0..threads.clamp(1, jobs.len().max(1))).for_each(|_| drop(scope.spawn(run))));
         }
+        results.into_inner()
+    }
+
+    fn open_parallel(&self, jobs: Vec<Job>, threads: usize) -> Result<Opened, LogError> {
+        let done = AtomicUsize::new(0);
+        let open = |job: &Job| {
+            let opened = self.open_one(job);
+            let done = done.fetch_add(1, Ordering::Relaxed) + 1;
+            if let Ok(OpenOutcome::Open(partition, recovery)) = &opened
+                && recovery.segments_scanned > 0
+            {
+                let (segments, bytes) = (recovery.segments_scanned, recovery.bytes_scanned);
+                let end = partition.log().log_end_offset();
+                tracing::info!(%partition, segments, bytes, end = end.0, "Recovered a log ({done}/{} completed)", jobs.len());
+            }
+            opened
+        };
         let mut all = Opened::default();
-        for opened in results.into_inner() {
+        for opened in self.map_parallel(&jobs, threads, open) {
             match opened? {
                 OpenOutcome::Open(partition, recovery) => {
                     all.partitions.push(partition);
@@ -267,6 +286,7 @@ impl Storage {
         let partition = self.host(replica, directory, (log, found_log.high_watermark))?;
         self.assign_if_moved(replica, directory, true);
         partition.set_cleaned_to(found_log.cleaned_to);
+        partition.set_first_missing(self.incomplete.lock().get(&(replica.topic.id, replica.index)).copied().flatten());
         Ok(OpenOutcome::Open(Arc::new(partition), recovery))
     }
 }

@@ -2,7 +2,7 @@
 
 mod faults;
 mod operations;
-mod replicas;
+pub(crate) mod replicas;
 
 use std::fmt::Write;
 

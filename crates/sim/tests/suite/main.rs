@@ -6,6 +6,7 @@ mod history;
 mod load;
 mod scenario;
 mod share;
+mod short_replica;
 mod topology;
 mod watcher;
 mod workload;

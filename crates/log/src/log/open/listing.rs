@@ -97,14 +97,7 @@ impl Loader {
         let has = |name: &str| entries.binary_search_by(|entry| entry.name.as_str().cmp(name)).is_ok();
         for Entry { name, .. } in entries {
             if let Some(base) = segment_offset(name, LOG) {
-                let path = self.files.dir.join(name);
-                let size = self
-                    .files
-                    .disk
-                    .metadata(&path)
-                    .context("checking the size of", &path)?
-                    .map_or(0, |found| found.len);
-                found.segments.push(Segment::existing(base, size));
+                found.segments.push(Segment::load(&self.files, base)?);
                 let stem = name.trim_end_matches(LOG);
                 if !has(&format!("{stem}{INDEX}")) || !has(&format!("{stem}{TIME_INDEX}")) {
                     found.unindexed.push(base);

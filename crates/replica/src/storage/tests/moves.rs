@@ -351,3 +351,16 @@ fn removing_a_replica_ends_its_move() {
     node.finish();
     assert_eq!(node.positions(), [""; 0]);
 }
+
+#[test]
+fn a_move_whose_copy_has_lost_records_is_not_resumed() {
+    let node = node(1);
+    assert_eq!(node.alter("/b"), ErrorCode::NONE);
+    node.copy();
+    let segment = node.partition(0).future().unwrap().log().dir().join("00000000000000000000.log");
+    let disk = node.stop();
+    disk.open(&segment, milena_io::OpenMode::Write).unwrap().truncate(0).unwrap();
+    let node = Node::start(&disk, id(101));
+    assert!(!node.partition(0).is_moving());
+    node.check_records();
+}

@@ -16,9 +16,9 @@ use crate::watcher::PartitionId;
 const MAX_ATTEMPTS: usize = 20;
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(100);
 
-struct Replica {
+pub(crate) struct Replica {
     /// By base offset.
-    batches: BTreeMap<i64, Vec<u8>>,
+    pub(crate) batches: BTreeMap<i64, Vec<u8>>,
     start_offset: i64,
     /// The base offset of the last segment, which is never compacted.
     active_base_offset: i64,
@@ -57,7 +57,7 @@ fn first_difference(sim: &Simulation, partition: &PartitionId, nodes: &[Node]) -
     different.map(|(offset, _)| *offset).min()
 }
 
-fn read(disk: &SimDisk, (topic, index): &PartitionId) -> Replica {
+pub(crate) fn read(disk: &SimDisk, (topic, index): &PartitionId) -> Replica {
     let mut dirs = LOG_DIRS.iter().map(|dir| PathBuf::from(format!("{dir}/{topic}-{index}")));
     let dir = dirs.find(|dir| disk.metadata(dir).unwrap().is_some()).expect("a replica has no directory");
     let names = disk.list(&dir).unwrap().into_iter().map(|entry| entry.name);

@@ -1,0 +1,135 @@
+//! Files that end early after a clean shutdown.
+
+use std::sync::Arc;
+
+use crate::common::*;
+use milena_io::{Disk, SimDisk};
+use milena_log::{LogConfig, OpenParams, first_missing_offset};
+use milena_types::Offset;
+
+const BATCH: usize = 161;
+const END: i64 = 130;
+const BASES: [i64; 3] = [0, 50, 100];
+
+/// Three segments with batches of two records. Returns the disk and the batches.
+fn closed() -> (SimDisk, Vec<u8>) {
+    let disk = disk(1);
+    let (mut log, _) = open(&disk, &small(), true, 0);
+    for at in 0..END / 2 {
+        append(&mut log, sent_by(7, 0, 2 * at as i32, batch(2, 100, 1000 + at)));
+    }
+    assert!(log.segment_base_offsets().eq(BASES.map(Offset)));
+    let bytes = read_from(&log, 0, 1 << 20);
+    log.close().unwrap();
+    (disk, bytes)
+}
+
+fn first_missing(disk: &SimDisk, config: &LogConfig, clean: bool, recovery_point: i64) -> Option<i64> {
+    let zero = Offset::ZERO;
+    let params = OpenParams {
+        clean,
+        recovery_point: Offset(recovery_point),
+        log_start_offset: zero,
+        cleaned_to: zero,
+        now_ms: 0,
+    };
+    first_missing_offset(Arc::new(disk.clone()), &dir(), config, params).unwrap().map(|offset| offset.0)
+}
+
+fn edit(disk: &SimDisk, base: i64, change: impl FnOnce(&mut Vec<u8>)) {
+    let name = format!("{base:020}.log");
+    let mut bytes = file(disk, &name);
+    change(&mut bytes);
+    write_file(disk, &name, &bytes);
+}
+
+fn remove(disk: &SimDisk, part: &str) {
+    for name in names(disk).iter().filter(|name| name.contains(part)) {
+        disk.remove_file(&dir().join(name)).unwrap();
+    }
+}
+
+/// Truncates the log and copies the rest back, as a follower does. Returns where it was truncated.
+fn restore(disk: &SimDisk, config: &LogConfig, recovery_point: i64, bytes: &[u8]) -> i64 {
+    let missing = first_missing(disk, config, true, recovery_point).expect("the loss is not found");
+    let (mut log, _) = open(disk, config, true, recovery_point);
+    log.truncate_to_missing(Offset(missing)).unwrap();
+    let end = log.log_end_offset().0;
+    let (kept, fetched) = bytes.split_at(end as usize / 2 * BATCH);
+    assert_eq!(Vec::from_iter(log.producers()), producers_of(kept));
+    log.append_copy(fetched, 0).unwrap();
+    log.close().unwrap();
+    assert_eq!(first_missing(disk, config, true, END), None);
+    assert!(read_from(&open(disk, config, true, END).0, 0, 200) == bytes);
+    end
+}
+
+#[test]
+fn a_lost_tail_of_any_segment_is_found_and_restored() {
+    let losses = [("nothing", END), ("nothing", 0), (".snapshot", END), ("index", END), ("leader-epoch", END)];
+    for (also_lost, recovery_point) in losses {
+        for base in BASES {
+            for len in [0, 10, 4 * BATCH, 4 * BATCH + 30, 4 * BATCH + 100, 14 * BATCH + 100] {
+                for is_zeroed in [false, true] {
+                    let (disk, bytes) = closed();
+                    edit(&disk, base, |bytes| if is_zeroed { bytes[len..].fill(0) } else { bytes.truncate(len) });
+                    remove(&disk, also_lost);
+                    let end = restore(&disk, &small(), recovery_point, &bytes);
+                    assert_eq!(end, base + 2 * (len / BATCH) as i64, "{also_lost} {len} {is_zeroed}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn lost_segments_are_found_and_restored() {
+    for (lost, end) in [("100.", 100), ("100.log", 100), ("50.", 50), (".log", 0), ("", 0)] {
+        let (disk, bytes) = closed();
+        remove(&disk, lost);
+        assert_eq!(restore(&disk, &small(), END, &bytes), end, "{lost}");
+    }
+}
+
+#[test]
+fn the_records_after_a_gap_are_kept() {
+    let (disk, bytes) = closed();
+    remove(&disk, "50.");
+    restore(&disk, &small(), END, &bytes);
+    assert!(file(&disk, "00000000000000000100.log.1.cut") == bytes[50 * BATCH..]);
+}
+
+#[test]
+fn a_compacted_log_with_a_short_rolled_segment_is_copied_from_its_start() {
+    for (base, end) in [(50, 0), (100, 108)] {
+        let (disk, bytes) = closed();
+        edit(&disk, base, |bytes| bytes.truncate(4 * BATCH));
+        assert_eq!(restore(&disk, &LogConfig { compact: true, ..small() }, END, &bytes), end);
+    }
+}
+
+#[test]
+fn gaps_that_compaction_explains_are_no_loss() {
+    let (disk, _) = closed();
+    remove(&disk, "50.");
+    assert_eq!(first_missing(&disk, &LogConfig { compact: true, ..small() }, true, END), None);
+    edit(&disk, 100, |bytes| drop(bytes.drain(BATCH..2 * BATCH)));
+    assert_eq!(first_missing(&disk, &small(), true, END), None);
+}
+
+#[test]
+fn after_a_crash_only_the_segments_below_the_recovery_point_are_checked() {
+    let (disk, _) = closed();
+    edit(&disk, 50, |bytes| bytes.truncate(BATCH));
+    assert_eq!(first_missing(&disk, &small(), false, 100), Some(52));
+    assert_eq!(first_missing(&disk, &small(), false, 99), None);
+}
+
+#[test]
+fn a_loss_is_found_again_after_a_restart_without_a_truncation() {
+    let (disk, _) = closed();
+    edit(&disk, 100, |bytes| bytes.truncate(BATCH));
+    let (mut log, _) = open(&disk, &small(), true, END);
+    log.close().unwrap();
+    assert_eq!(first_missing(&disk, &small(), true, log.recovery_point().0), Some(102));
+}

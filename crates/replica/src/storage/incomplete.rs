@@ -1,0 +1,53 @@
+//! Finds the replicas whose files have lost durable records. This precedes the broker's registration, because one that
+//! claims a clean shutdown keeps the broker's replicas eligible as leaders (KIP-966).
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use milena_log::{Checkpoint, DirKind, LogError, first_missing_offset, read_topic_id};
+use milena_types::Offset;
+
+use super::checkpoints::Lines;
+use super::open::FoundLog;
+use super::{AssignedReplica, Storage};
+
+impl Storage {
+    /// Checks, on `threads` threads, the assigned replicas that another broker can restore. It changes no file.
+    /// [`open_all`](Self::open_all) passes the results to the partitions.
+    ///
+    /// # Errors
+    /// The first log that can't be read for a reason other than a directory failure.
+    pub fn find_incomplete(&self, mut assigned: Vec<AssignedReplica>, threads: usize) -> Result<(), LogError> {
+        assigned.retain(|replica| replica.leadership.replicas.len() > 1);
+        let lines: Vec<_> = self.directories.iter().map(|directory| Lines::read(directory)).collect();
+        let mut logs = HashMap::new();
+        for directory in self.online() {
+            for found in directory.found.lock().iter().filter(|found| found.name.kind == DirKind::Current) {
+                let found_log = self.found_log(directory, found, &lines[directory.index()]);
+                logs.insert((found.name.topic.clone(), found.name.partition), found_log);
+            }
+        }
+        let check = |replica: &AssignedReplica| match logs.get(&(replica.topic.name.clone(), replica.index)) {
+            Some(log) => self.pass_failure(log.directory, self.check_log(replica, log)).map(drop),
+            None => {
+                let durable = |lines: &Lines| lines.get(Checkpoint::RecoveryPoint, &replica.topic.name, replica.index);
+                if lines.iter().filter_map(durable).any(|end| end > Offset::ZERO) {
+                    self.incomplete.lock().insert((replica.topic.id, replica.index), None);
+                }
+                Ok(())
+            }
+        };
+        self.map_parallel(&assigned, threads, check).into_iter().collect()
+    }
+
+    fn check_log(&self, replica: &AssignedReplica, log: &FoundLog) -> Result<(), LogError> {
+        let missing = first_missing_offset(Arc::clone(&self.disk), &log.path, &replica.settings.log, log.params)?;
+        if let Some(offset) = missing
+            && read_topic_id(&*self.disk, &log.path)?.is_none_or(|id| id == replica.topic.id.to_string())
+        {
+            tracing::error!(log = %log.path.display(), from = offset.0, "a replica has lost records; it will fetch them from the leader");
+            self.incomplete.lock().insert((replica.topic.id, replica.index), missing);
+        }
+        Ok(())
+    }
+}
