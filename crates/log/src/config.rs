@@ -29,6 +29,9 @@ pub struct LogConfig {
     /// `retention.bytes`: the oldest segments are deleted while at least this many bytes remain. Negative means
     /// unlimited.
     pub retention_bytes: i64,
+    /// `remote.storage.enable`: the records below the first segment may be in tiered storage (KIP-405). The log keeps
+    /// their leader epochs, because Kafka deletes the remote segments that no epoch covers.
+    pub tiered: bool,
     /// `producer.id.expiration.ms`: a producer that is idle this long may be expired, ms.
     pub producer_id_expiration_ms: i64,
     /// `transaction.partition.verification.enable`: the coordinator must verify a transaction before its first batch is
@@ -59,6 +62,7 @@ impl Default for LogConfig {
             delete: true,
             retention_ms: 7 * 24 * 60 * 60 * 1000,
             retention_bytes: -1,
+            tiered: false,
             producer_id_expiration_ms: 24 * 60 * 60 * 1000,
             transaction_verification: true,
         }

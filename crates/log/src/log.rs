@@ -127,9 +127,16 @@ pub struct Log {
 }
 
 impl Log {
-    /// Offset of the first record that can be read.
+    /// Offset of the first record in either tier. The leader epochs reach back to it.
     pub fn log_start_offset(&self) -> Offset {
         self.log_start_offset
+    }
+
+    /// Offset of the first record that can be read from the segments. Above the log start offset only in a
+    /// [tiered](LogConfig::tiered) log.
+    #[inline]
+    pub fn local_log_start_offset(&self) -> Offset {
+        self.log_start_offset.max(self.segments[0].base_offset)
     }
 
     /// Offset that the next record will get.
@@ -194,9 +201,12 @@ impl Log {
         &self.config
     }
 
-    /// Replaces the config, effective from the next append.
+    /// Replaces the config, effective from the next append. A log that is no longer tiered starts at its first segment.
     pub fn set_config(&mut self, config: Arc<LogConfig>) {
         self.config = config;
+        if !self.config.tiered {
+            self.raise_log_start(self.local_log_start_offset());
+        }
     }
 
     /// Raises the log start offset (DeleteRecords, retention). A lower offset is ignored. The caller persists it in the
@@ -208,18 +218,22 @@ impl Log {
         if offset > self.log_end_offset {
             return Err(self.out_of_range(offset));
         }
+        self.raise_log_start(offset);
+        Ok(())
+    }
+
+    fn raise_log_start(&mut self, offset: Offset) {
         if offset > self.log_start_offset {
             self.log_start_offset = offset;
             self.epochs.truncate_from_start(offset);
             self.closed_cleanly = false;
         }
-        Ok(())
     }
 
-    /// Whether the log start offset must be checkpointed: it is above the first segment's base offset, or the removal
-    /// of earlier segments is not durable yet.
+    /// Whether the log start offset must be checkpointed: the log is tiered, it starts above its first segment's base
+    /// offset, or the removal of earlier segments is not durable yet.
     pub fn log_start_needs_checkpoint(&self) -> bool {
-        self.log_start_offset > self.segments[0].base_offset || self.removed > self.synced.names
+        self.config.tiered || self.log_start_offset > self.segments[0].base_offset || self.removed > self.synced.names
     }
 
     /// The state of each idempotent producer, ordered by producer id.
@@ -303,7 +317,7 @@ impl Log {
     }
 
     fn out_of_range(&self, offset: Offset) -> LogError {
-        LogError::OffsetOutOfRange { offset, start: self.log_start_offset, end: self.log_end_offset }
+        LogError::OffsetOutOfRange { offset, start: self.local_log_start_offset(), end: self.log_end_offset }
     }
 
     /// The active segment.

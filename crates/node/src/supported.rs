@@ -12,10 +12,12 @@ use crate::error::NodeError;
 /// step of startup. A node with both roles may be the whole cluster, so what only other nodes need is checked later.
 ///
 /// # Errors
-/// [`NodeError::Unsupported`], or [`NetError::Security`].
+/// [`NodeError::Unsupported`], [`NodeError::TieredStorage`], or [`NetError::Security`].
 pub fn check_supported(config: &BrokerConfig) -> Result<NodeSecurity, NodeError> {
-    if let Some(name) = unsupported_key(config) {
-        return Err(NodeError::Unsupported { name });
+    match unsupported_key(config) {
+        Some("remote.log.storage.system.enable") => return Err(NodeError::TieredStorage),
+        Some(name) => return Err(NodeError::Unsupported { name }),
+        None => {}
     }
     check_authorizer(config)?;
     let specs = config.used_listeners().map(|(name, protocol)| listener_spec(config, name, protocol));

@@ -93,6 +93,7 @@ pub struct Partition {
     /// Stored after the high watermark, so a reader that loads it first never sees it above the high watermark.
     last_stable_offset: AtomicOffset,
     log_start: AtomicOffset,
+    local_log_start: AtomicOffset,
     log_end: AtomicOffset,
     /// The leader's records below this offset wait for no fsync.
     written_to: AtomicOffset,
@@ -134,7 +135,7 @@ impl Partition {
         flusher: &Arc<Flusher>,
     ) -> Self {
         static OPENED: AtomicUsize = AtomicUsize::new(1);
-        let high_watermark = high_watermark.max(log.log_start_offset()).min(log.log_end_offset());
+        let high_watermark = high_watermark.max(log.local_log_start_offset()).min(log.log_end_offset());
         Self {
             traffic: flusher.metrics.topic(&topic.name),
             follower_lag: AtomicI64::new(0),
@@ -152,6 +153,7 @@ impl Partition {
             high_watermark: AtomicOffset::new(high_watermark),
             last_stable_offset: AtomicOffset::new(log.last_stable_offset(high_watermark)),
             log_start: AtomicOffset::new(log.log_start_offset()),
+            local_log_start: AtomicOffset::new(log.local_log_start_offset()),
             log_end: AtomicOffset::new(log.log_end_offset()),
             written_to: AtomicOffset::new(log.log_end_offset()),
             is_deleting_records: AtomicBool::new(false),
@@ -358,6 +360,7 @@ impl Partition {
         let unflushed = {
             let mut log = self.log.lock();
             log.set_config(Arc::clone(&settings.log));
+            self.publish_log_start(&mut log);
             if let Some(future) = self.future() {
                 future.log().set_config(Arc::clone(&settings.log));
             }

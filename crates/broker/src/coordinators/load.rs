@@ -49,7 +49,7 @@ impl Failure {
 /// Whether there is anything to load.
 pub(super) fn has_records(partition: &Partition) -> bool {
     let log = partition.log();
-    log.log_start_offset() < log.log_end_offset()
+    log.local_log_start_offset() < log.log_end_offset()
 }
 
 /// Loads a partition. Its engine then serves requests, or stops for good if the load fails.
@@ -80,7 +80,7 @@ fn read<E: CoordinatorEngine>(shard: &Shard<E>, end: Offset) -> Result<(Loader<E
     let chunk = usize::try_from(shard.load_buffer_bytes()).unwrap_or(1);
     let mut loader = Loader::new(E::empty(), MAX_DECOMPRESSED_BYTES);
     let (mut buffer, mut decompressor) = (Vec::new(), Decompressor::new(MAX_DECOMPRESSED_BYTES));
-    let (mut offset, mut bytes) = (partition.log_start_offset(), 0);
+    let (mut offset, mut bytes) = (partition.local_log_start_offset(), 0);
     while offset < end {
         if shard.has_ended() || !shard.is_current() {
             return Err(Failure::Ended);

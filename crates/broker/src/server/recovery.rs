@@ -1,5 +1,6 @@
 //! The fenced part of a broker's startup: catching up with the metadata, and then opening the logs that it names.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_config::BrokerConfig;
@@ -53,6 +54,13 @@ pub(super) fn open_logs(
     metadata.live_config().store(Arc::clone(&config));
     storage.cordon(config.cordoned_log_dirs());
     let (assigned, remote) = partitions(&config, &image);
+    let tiered = assigned.iter().filter(|replica| replica.settings.log.tiered);
+    for topic in BTreeSet::from_iter(tiered.map(|replica| &replica.topic.name)) {
+        tracing::warn!(
+            topic,
+            "remote.storage.enable is set: only the local records are served, and retention deletes none of them"
+        );
+    }
     let opened = storage.open_all(assigned, recovery_threads(&config, storage))?;
     replicas.add(opened.partitions);
     replicas.add_offline(opened.offline);

@@ -62,7 +62,7 @@ impl HostedShare {
         let Some(engine) = state.engine.as_mut().map_err(|code| *code)?.as_mut().filter(|_| is_verified) else {
             return Ok(None);
         };
-        let log_start = self.partition.log_start_offset();
+        let log_start = self.partition.local_log_start_offset();
         engine.rules = read.config.rules;
         if engine.next_offset().is_some_and(|next| next < log_start) {
             engine.skip_to(log_start);

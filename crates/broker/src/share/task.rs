@@ -103,7 +103,7 @@ async fn initial_offset(HostedShare { key, partition, context, .. }: &HostedShar
     let strategy = context.group_values(&key.group).get(SHARE_AUTO_OFFSET_RESET);
     let latest = partition.high_watermark();
     let Some(age_ms) = offset_reset_duration_ms(&strategy) else {
-        return Ok(if strategy == "earliest" { partition.log_start_offset() } else { latest });
+        return Ok(if strategy == "earliest" { partition.local_log_start_offset() } else { latest });
     };
     let (partition, timestamp) = (Arc::clone(partition), context.env.now_ms().saturating_sub(age_ms).max(0));
     let found = context.readers.call(move || {

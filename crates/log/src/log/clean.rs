@@ -100,9 +100,9 @@ impl LogView {
     /// # Errors
     /// An index or batch header needed for a lag check can't be read.
     pub fn cleanable(&self, cleaned_to: Option<Offset>, limits: &CleaningLimits) -> Result<Cleanable> {
-        let cleaned_to = cleaned_to.unwrap_or(self.log_start_offset);
-        let reset = cleaned_to < self.log_start_offset || cleaned_to > self.end_offset;
-        let first_dirty = if reset { self.log_start_offset } else { cleaned_to };
+        let cleaned_to = cleaned_to.unwrap_or(self.local_log_start_offset);
+        let reset = cleaned_to < self.local_log_start_offset || cleaned_to > self.end_offset;
+        let first_dirty = if reset { self.local_log_start_offset } else { cleaned_to };
         let last = self.segments.len() - 1;
         let first = segment_at(&self.segments, first_dirty).min(last);
         let dirty = &self.segments[first..last];

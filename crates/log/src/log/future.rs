@@ -10,7 +10,7 @@ use crate::producers::write_snapshot;
 
 impl Log {
     /// Truncates this log, an older copy of `source`, to where their leader epochs diverge. If they share no records,
-    /// restarts at the log start offset of `source`.
+    /// restarts at the local log start offset of `source`.
     ///
     /// # Errors
     /// As [`truncate_to`](Self::truncate_to).
@@ -19,8 +19,8 @@ impl Log {
         let common = ours.find(|epoch| source.leader_epochs().iter().any(|entry| entry.epoch == *epoch));
         let end = |log: &Log, epoch| log.end_offset_for_epoch(epoch).expect("both logs have this epoch").end_offset;
         let agreed = common.map_or(Offset::ZERO, |epoch| end(self, epoch).min(end(source, epoch)));
-        if agreed < source.log_start_offset() || agreed < self.log_start_offset() {
-            return self.truncate_fully_and_start_at(source.log_start_offset());
+        if agreed < source.local_log_start_offset() || agreed < self.local_log_start_offset() {
+            return self.truncate_fully_and_start_at(source.local_log_start_offset());
         }
         self.truncate_to(agreed).map(|_| ())
     }
@@ -38,12 +38,16 @@ impl Log {
         self.writable()?;
         source.writable()?;
         assert_eq!(self.log_end_offset, source.log_end_offset, "the copy ends where the log does");
-        if self.flushed_to < source.flushed_to {
-            self.flush()?;
-        }
         self.set_log_start_offset(source.log_start_offset)?;
         for entry in source.leader_epochs() {
             self.epochs.assign(entry.epoch, entry.start_offset);
+        }
+        if self.config.tiered {
+            self.log_start_offset = source.log_start_offset;
+        }
+        // Recovery cannot rebuild the epochs of remote records.
+        if self.flushed_to < source.flushed_to || self.config.tiered {
+            self.flush()?;
         }
         write_snapshot(&self.files, self.log_end_offset, &source.producers)?;
         let name = source.dir_name()?;

@@ -383,7 +383,7 @@ impl Loader {
         initial: &InitialState,
     ) -> Result<(Log, Recovery)> {
         let first = segments[0].base_offset;
-        let log_start_offset = self.params.log_start_offset.max(first);
+        let log_start_offset = self.params.log_start_offset.max(if self.config.tiered { Offset::ZERO } else { first });
         let mut unchanged = self.epochs.version();
         self.epochs.truncate_from_end(end + 1);
         let without_records = self.epochs.version();

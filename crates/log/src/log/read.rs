@@ -57,8 +57,8 @@ impl Log {
     /// `offset` is at or past `end_offset`, or if the first batch does not fit.
     ///
     /// # Errors
-    /// [`LogError::OffsetOutOfRange`](crate::LogError::OffsetOutOfRange) outside log start to log end (inclusive), or a
-    /// corrupt file.
+    /// [`LogError::OffsetOutOfRange`](crate::LogError::OffsetOutOfRange) outside local log start to log end (inclusive),
+    /// or a corrupt file.
     pub fn read(
         &self,
         offset: Offset,
@@ -66,7 +66,7 @@ impl Log {
         end_offset: Offset,
         at_least_one_batch: bool,
     ) -> Result<Option<Slice>> {
-        if offset < self.log_start_offset || offset > self.log_end_offset {
+        if offset < self.local_log_start_offset() || offset > self.log_end_offset {
             return Err(self.out_of_range(offset));
         }
         let (files, segments, recent) = (&self.files, &self.segments[..], Some(&self.recent));
@@ -99,8 +99,8 @@ impl LogView {
         end_offset: Offset,
         at_least_one_batch: bool,
     ) -> Result<Option<Slice>> {
-        if offset < self.log_start_offset {
-            let (start, end) = (self.log_start_offset, self.end_offset);
+        if offset < self.local_log_start_offset {
+            let (start, end) = (self.local_log_start_offset, self.end_offset);
             return Err(LogError::OffsetOutOfRange { offset, start, end });
         }
         let (files, segments, log_end) = (&self.files, &self.segments[..], self.end_offset);

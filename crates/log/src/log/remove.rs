@@ -83,7 +83,9 @@ impl Log {
         }
         let count = self.segments.partition_point(|segment| segment.base_offset < below);
         let same = self.segments.get(count).is_some_and(|segment| segment.base_offset == below);
-        if count == 0 || !same || below > self.recovery_point() {
+        // The log may have become tiered since the segments were selected.
+        let is_needed = self.config.tiered && below > self.log_start_offset;
+        if count == 0 || !same || is_needed || below > self.recovery_point() {
             return Ok(());
         }
         self.set_log_start_offset(below)?;

@@ -40,7 +40,8 @@ impl Log {
 impl LogView {
     /// The oldest segments due for deletion, as in Kafka's `UnifiedLog.deleteOldSegments`. Requires a [view of all
     /// segments](Log::view_of_all). Excludes segments that extend past the high watermark, and an empty active segment.
-    /// Without `delete` in `cleanup.policy`, only the log start offset applies.
+    /// Without `delete` in `cleanup.policy`, only the log start offset applies. The same holds for a tiered log, whose
+    /// segments may not have been copied yet.
     ///
     /// If a segment has no timestamps or its index does not match its batches, its age is the file's modification time.
     /// `now_ms` is the wall clock, ms since 1970.
@@ -51,9 +52,9 @@ impl LogView {
         let mut due = DueSegments::default();
         let deletable = self.segments_below(high_watermark);
         let next_base = |at: usize| self.segments.get(at + 1).map(|next| next.base_offset);
-        let starts_above = |at: usize| next_base(at).is_some_and(|next| next <= self.log_start_offset);
+        let starts_above = |at: usize| next_base(at).is_some_and(|next| next <= self.local_log_start_offset);
         due.below_start = (0..deletable).take_while(|at| starts_above(*at)).count();
-        if !self.config.delete {
+        if !self.config.delete || self.config.tiered {
             return Ok(due);
         }
         let mut at = due.below_start;

@@ -86,14 +86,14 @@ impl LogView {
     ) -> Result<Option<TimestampOffset>> {
         let files = &self.files;
         let entry = segment.indexes(files)?.times.last_where(files, |entry| entry.timestamp <= timestamp)?;
-        let from = entry.map_or(segment.base_offset, |entry| entry.offset).max(self.log_start_offset);
+        let from = entry.map_or(segment.base_offset, |entry| entry.offset).max(self.local_log_start_offset);
         let Some(first) = segment.locate(files, from)? else { return Ok(None) };
         let mut scan = segment.scan(files, first.position)?;
         while let Some(header) = segment.next_header(files, &mut scan)? {
             if header.max_timestamp < timestamp {
                 continue;
             }
-            let matches = |time: i64, offset: Offset| time >= timestamp && offset >= self.log_start_offset;
+            let matches = |time: i64, offset: Offset| time >= timestamp && offset >= self.local_log_start_offset;
             if let Some(found) = self.record_in(segment, &header, decompressor, matches)? {
                 return Ok(Some(found));
             }

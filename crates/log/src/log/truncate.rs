@@ -118,7 +118,7 @@ impl Log {
 
     /// Removes the offsets after the last batch. A read of them would find no batch to return.
     fn truncate_gap(&mut self) -> Result<()> {
-        let start = self.log_start_offset.max(self.segments[0].base_offset);
+        let start = self.local_log_start_offset();
         let last = self.segments.iter().rfind(|segment| segment.size > 0);
         match last.map_or(Ok(start), |last| last.end_offset(&self.files)) {
             Ok(end) if end.max(start) < self.log_end_offset => self.truncate_log(end.max(start)),
@@ -160,10 +160,14 @@ impl Log {
         if self.segments.is_empty() {
             // A placeholder until the files are created. It stays if that fails.
             self.segments.push(Segment::existing(offset, 0));
-            self.log_start_offset = offset;
+            if self.config.tiered && (self.log_start_offset..=self.log_end_offset).contains(&offset) {
+                self.epochs.truncate_from_end(offset);
+            } else {
+                self.log_start_offset = offset;
+                self.epochs.clear();
+            }
             self.log_end_offset = offset;
             self.flushed_to = offset;
-            self.epochs.clear();
         }
         dropped?;
         self.changes.names += 1;

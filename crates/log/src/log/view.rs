@@ -23,7 +23,7 @@ const MAX_SEGMENTS: usize = 8;
 pub struct LogView {
     pub(super) files: PartitionFiles,
     pub(super) segments: Vec<Segment>,
-    pub(super) log_start_offset: Offset,
+    pub(super) local_log_start_offset: Offset,
     /// Exclusive end offset of these segments.
     pub(super) end_offset: Offset,
     pub(super) config: Arc<LogConfig>,
@@ -86,7 +86,7 @@ impl Log {
         LogView {
             files: self.files.clone(),
             segments,
-            log_start_offset: self.log_start_offset,
+            local_log_start_offset: self.local_log_start_offset(),
             end_offset,
             config: Arc::clone(&self.config),
             later_aborted: Vec::new(),

@@ -12,6 +12,7 @@ mod model;
 mod prepare;
 mod producers;
 mod retention;
+mod tiered;
 mod timestamps;
 mod transactions;
 mod verify;

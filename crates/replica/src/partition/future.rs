@@ -98,7 +98,7 @@ impl FutureReplica {
     /// The next chunk to copy from `source`; `None` when caught up. If its log ends before the start of `source`, it is
     /// emptied and restarts there.
     fn find(&self, source: &Log) -> Result<Option<Chunk>, LogError> {
-        let (mut log, start) = (self.log(), source.log_start_offset());
+        let (mut log, start) = (self.log(), source.local_log_start_offset());
         if log.log_end_offset() < start {
             let restarted = log.truncate_fully_and_start_at(start);
             restarted.inspect_err(|error| self.directory.note_error(error))?;
@@ -197,6 +197,7 @@ impl Partition {
         }
         copy.replace_current(&mut log, suffix)?;
         std::mem::swap(&mut *log, &mut *copy);
+        self.publish_log_start(&mut log);
         let left = self.directory.swap(Arc::clone(&future.directory));
         self.take_future();
         Ok(Some((left, copy.dir().to_owned())))

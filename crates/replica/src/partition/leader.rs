@@ -70,7 +70,7 @@ impl Partition {
             // If the fetcher sends an epoch, the metadata that makes it a replica may not have arrived yet.
             return Err(epochs.current.map_or(ErrorCode::NOT_LEADER_OR_FOLLOWER, |_| ErrorCode::UNKNOWN_LEADER_EPOCH));
         }
-        let is_in_log = (log.log_start_offset()..=log.log_end_offset()).contains(&fetch.offset);
+        let is_in_log = (log.local_log_start_offset()..=log.log_end_offset()).contains(&fetch.offset);
         let diverging = epochs.last_fetched.map(|epoch| divergence(self.epoch_end(log, epoch), epoch, fetch.offset));
         Ok(is_in_log && diverging.transpose()?.flatten().is_none())
     }

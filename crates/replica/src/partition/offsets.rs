@@ -20,10 +20,16 @@ impl Partition {
         self.last_stable_offset.load(Ordering::Acquire)
     }
 
-    /// First offset that can be read.
+    /// First offset in either tier, which followers adopt.
     #[inline]
     pub fn log_start_offset(&self) -> Offset {
         self.log_start.load(Ordering::Acquire)
+    }
+
+    /// First offset that this broker can read. Above the log start offset only if Kafka has tiered the partition.
+    #[inline]
+    pub fn local_log_start_offset(&self) -> Offset {
+        self.local_log_start.load(Ordering::Acquire)
     }
 
     /// The offset of the next record.
@@ -39,13 +45,19 @@ impl Partition {
     pub fn change_log_start<T>(&self, change: impl FnOnce(&mut Log) -> Result<T, LogError>) -> Result<T, LogError> {
         let mut log = self.log.lock();
         let (before, changed) = (self.log_start_offset(), change(&mut log));
-        self.last_stable_offset.store(log.last_stable_offset(self.high_watermark()), Ordering::Release);
-        self.log_start.store(log.log_start_offset(), Ordering::Release);
+        self.publish_log_start(&mut log);
         drop(log);
         if self.log_start_offset() != before {
             self.waiters.wake();
         }
         changed
+    }
+
+    /// Publishes both start offsets, and the last stable offset, which is never below them. The log must be locked.
+    pub(super) fn publish_log_start(&self, log: &mut Log) {
+        self.last_stable_offset.store(log.last_stable_offset(self.high_watermark()), Ordering::Release);
+        self.log_start.store(log.log_start_offset(), Ordering::Release);
+        self.local_log_start.store(log.local_log_start_offset(), Ordering::Release);
     }
 
     /// Records that the log up to `written_to` waits for no fsync, and advances the high watermark towards it as far as
@@ -66,7 +78,7 @@ impl Partition {
     /// Publishes a follower's offsets after an append or a truncation, which may lower them. `high_watermark` is clamped
     /// to the log. The log must be locked.
     pub(super) fn publish_offsets(&self, log: &mut Log, high_watermark: Offset) {
-        let (start, end) = (log.log_start_offset(), log.log_end_offset());
+        let (start, end) = (log.local_log_start_offset(), log.log_end_offset());
         let high_watermark = high_watermark.max(start).min(end);
         self.flushes.truncate_to(end);
         self.written_to.store(self.written_to.load(Ordering::Relaxed).min(end), Ordering::Release);
@@ -77,6 +89,7 @@ impl Partition {
         self.last_stable_offset.store(last_stable_offset.min(self.last_stable_offset()), Ordering::Release);
         self.high_watermark.store(high_watermark, Ordering::Release);
         self.last_stable_offset.store(last_stable_offset, Ordering::Release);
-        self.log_start.store(start, Ordering::Release);
+        self.log_start.store(log.log_start_offset(), Ordering::Release);
+        self.local_log_start.store(start, Ordering::Release);
     }
 }

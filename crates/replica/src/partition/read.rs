@@ -122,14 +122,20 @@ impl Partition {
         }
     }
 
-    /// Whether `offset` is between the log start offset and the log end offset, inclusive.
+    /// Whether `offset` is between the local log start offset and the log end offset, inclusive.
     pub fn reaches(&self, offset: Offset) -> bool {
-        (self.log_start_offset()..=self.log_end_offset()).contains(&offset)
+        (self.local_log_start_offset()..=self.log_end_offset()).contains(&offset)
+    }
+
+    /// Whether the record at `offset` is only in tiered storage.
+    pub fn is_remote(&self, offset: Offset) -> bool {
+        // The log start offset rises first, so in this order no deleted record counts as remote.
+        offset < self.local_log_start_offset() && offset >= self.log_start_offset()
     }
 
     /// Whether a read from `offset` is served from memory alone.
     pub fn is_recent(&self, offset: Offset) -> bool {
-        let old = self.log_start_offset()..self.recent_from.load(Ordering::Relaxed).min(self.log_end_offset());
+        let old = self.local_log_start_offset()..self.recent_from.load(Ordering::Relaxed).min(self.log_end_offset());
         !old.contains(&offset)
     }
 

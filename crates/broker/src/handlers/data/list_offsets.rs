@@ -226,7 +226,9 @@ impl Lookup {
             }
             EARLIEST | EARLIEST_LOCAL => {
                 let log = partition.log();
-                let offset = log.log_start_offset();
+                // A consumer resets to this offset, so it must be readable. A follower takes it as its log start offset.
+                let has_remote = requested.timestamp == EARLIEST && matches!(self.bound, Bound::LogEnd);
+                let offset = if has_remote { log.log_start_offset() } else { log.local_log_start_offset() };
                 let leader_epoch = log.epoch_for_offset(offset);
                 Ok(Some(TimestampOffset { timestamp: -1, offset, leader_epoch }))
             }

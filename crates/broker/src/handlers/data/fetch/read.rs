@@ -210,6 +210,13 @@ fn read_partition(
         return Ok(read);
     }
     if !partition.reaches(slot.offset) {
+        if fetch.follower.is_some() && partition.is_remote(slot.offset) {
+            return Ok(PartitionRead {
+                error: ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE,
+                last_stable_offset: -1,
+                ..read
+            });
+        }
         return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
     }
     let isolation = fetch.isolation();
