@@ -7,6 +7,7 @@ mod close;
 mod flush;
 mod follower;
 mod future;
+mod invariants;
 mod open;
 mod prepare;
 mod read;
@@ -219,6 +220,7 @@ impl Log {
             return Err(self.out_of_range(offset));
         }
         self.raise_log_start(offset);
+        self.assert_invariants();
         Ok(())
     }
 
@@ -272,6 +274,7 @@ impl Log {
         }
         // The next leader's epoch replaces one without records, so assigning it does not make the log dirty.
         self.closed_cleanly &= self.epochs.version() == before || is_without_records;
+        self.assert_invariants();
         Ok(())
     }
 

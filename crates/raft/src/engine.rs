@@ -2,6 +2,7 @@
 
 mod failover;
 mod follower;
+mod invariants;
 mod leader;
 mod outbound;
 mod voting;
@@ -249,6 +250,8 @@ impl Raft {
         }
         let (high_watermark, end) = (self.high_watermark, log.end().end_offset);
         assert!(high_watermark <= end, "the high watermark {high_watermark} is past the log end {end}");
+        // A poll follows the effects of every other call.
+        self.assert_invariants(log);
     }
 
     /// Handles a request. It gets exactly one response, for a Fetch possibly from a later call.

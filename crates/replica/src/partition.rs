@@ -6,6 +6,7 @@ mod flush;
 mod flusher;
 pub(crate) mod follower;
 mod future;
+mod invariants;
 mod leader;
 mod offsets;
 mod read;

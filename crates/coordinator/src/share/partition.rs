@@ -6,6 +6,7 @@
 
 mod acknowledge;
 mod acquire;
+mod invariants;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -209,6 +210,7 @@ impl SharePartition {
         }
         let progress = (self.start_offset().0, i32::try_from(complete).unwrap_or(i32::MAX));
         let (start_offset, delivery_complete_count) = *self.writing.insert(progress);
+        self.assert_invariants();
         Some(ShareState {
             state_epoch: self.state_epoch,
             leader_epoch: self.leader_epoch,
@@ -251,6 +253,7 @@ impl SharePartition {
                 .for_each(|it| it.change(RecordState::Archived));
             self.needs_write = true;
         }
+        self.assert_invariants();
     }
 
     /// Adds a span up to `end`, if that is beyond the in-flight records.
@@ -283,6 +286,7 @@ impl SharePartition {
         {
             first.remove();
         }
+        self.assert_invariants();
     }
 }
 

@@ -199,6 +199,7 @@ impl Log {
         }
         self.closed_cleanly = false;
         self.log_end_offset = end;
+        self.assert_invariants();
         Ok(())
     }
 

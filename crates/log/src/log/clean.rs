@@ -256,6 +256,7 @@ impl Log {
         self.recent.clear();
         self.changes.names += 1;
         self.closed_cleanly = false;
+        self.assert_invariants();
         loaded.map(|()| true)
     }
 

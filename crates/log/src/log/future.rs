@@ -65,6 +65,7 @@ impl Log {
         self.closed_cleanly = false;
         self.changes.names += 1;
         self.changes.parent += 1;
+        self.assert_invariants();
         Ok(())
     }
 }

@@ -440,6 +440,7 @@ impl Loader {
             closed: false,
             segments,
         };
+        log.assert_invariants();
         Ok((log, recovery))
     }
 }

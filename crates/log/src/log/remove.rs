@@ -107,6 +107,7 @@ impl Log {
             first <= start,
             "the segment that holds the log start offset {start} was removed; the first begins at {first}"
         );
+        self.assert_invariants();
         renamed
     }
 }

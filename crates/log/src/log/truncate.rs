@@ -49,6 +49,7 @@ impl Log {
             start.max(durable) <= end && end <= offset.max(Offset::ZERO),
             "truncated to {offset}: log start {start}, flushed {durable}, log end {end}"
         );
+        self.assert_invariants();
         Ok(true)
     }
 
@@ -84,6 +85,7 @@ impl Log {
         self.truncate_log(end)?;
         self.truncate_gap()?;
         self.seal_active()?;
+        self.assert_invariants();
         Ok(kept)
     }
 
@@ -97,6 +99,7 @@ impl Log {
         if restarted.is_err() {
             self.poison();
         }
+        self.assert_invariants();
         restarted
     }
 

@@ -141,6 +141,7 @@ impl Partition {
             let leader = state.leading()?;
             let result = change(leader, &log);
             self.publish_isr(Some(leader));
+            self.assert_role_invariants(&log, &mut state);
             (result, self.update_high_watermark(&mut log))
         };
         if moved {

@@ -58,6 +58,7 @@ impl Partition {
         self.last_stable_offset.store(log.last_stable_offset(self.high_watermark()), Ordering::Release);
         self.log_start.store(log.log_start_offset(), Ordering::Release);
         self.local_log_start.store(log.local_log_start_offset(), Ordering::Release);
+        self.assert_invariants(log);
     }
 
     /// Records that the log up to `written_to` waits for no fsync, and advances the high watermark towards it as far as
@@ -72,6 +73,7 @@ impl Partition {
             self.high_watermark.store(end, Ordering::Release);
             self.last_stable_offset.store(log.last_stable_offset(end), Ordering::Release);
         }
+        self.assert_invariants(log);
         moves
     }
 
@@ -91,5 +93,6 @@ impl Partition {
         self.last_stable_offset.store(last_stable_offset, Ordering::Release);
         self.log_start.store(log.log_start_offset(), Ordering::Release);
         self.local_log_start.store(start, Ordering::Release);
+        self.assert_invariants(log);
     }
 }

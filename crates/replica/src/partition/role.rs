@@ -48,6 +48,7 @@ impl Partition {
             }
             self.publish_isr(state.leading().as_deref());
             self.update_high_watermark(&mut log);
+            self.assert_role_invariants(&log, &mut state);
         }
         self.waiters.wake();
         self.notify_commit_listeners();

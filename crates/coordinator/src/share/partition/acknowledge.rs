@@ -92,6 +92,7 @@ impl SharePartition {
             }
         }
         self.needs_write |= has_changed;
+        self.assert_invariants();
         Ok(has_changed)
     }
 
@@ -146,5 +147,6 @@ impl SharePartition {
                 self.needs_write = true;
             }
         }
+        self.assert_invariants();
     }
 }

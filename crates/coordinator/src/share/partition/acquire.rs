@@ -168,6 +168,7 @@ impl SharePartition {
             let Some(end) = chosen else { break };
             first = self.deliver(first..end.min(read_end), &mut acquirer);
         }
+        self.assert_invariants();
         acquirer.acquired
     }
 
