@@ -1,5 +1,6 @@
 //! Clusters of three to six nodes under load and random faults, with replication factor 3 and `min.insync.replicas=2`.
 
+mod cleanup;
 mod faults;
 mod operations;
 pub(crate) mod replicas;
@@ -39,6 +40,7 @@ const PROPERTIES: &str = "\
     controller.quorum.fetch.timeout.ms=1000
     controller.quorum.request.timeout.ms=1000
     controller.quorum.fetch.snapshot.max.bytes=1000
+    log.retention.check.interval.ms=500
     metadata.log.segment.ms=1000
     metadata.max.retention.bytes=1
 ";
@@ -57,6 +59,7 @@ struct Cluster<'a> {
     operation: Option<ClientHost<()>>,
     /// The topics whose creation was acknowledged, and that are never deleted.
     created: operations::CreatedTopics,
+    cleanup_writes: cleanup::SharedWrites,
 }
 
 impl<'a> Cluster<'a> {
@@ -83,6 +86,7 @@ impl<'a> Cluster<'a> {
         // At most one voter is removed at a time, which leaves the majority of an odd number the same.
         sim.require_majority(controllers / 2 + 1);
         sim.block_on(workload::create_topics);
+        sim.block_on(cleanup::create_topics);
         // A share group doubles the cost of a run.
         let has_share_group = seed % 7 == 1 && release == "4.4";
         let share_load = has_share_group.then(|| ShareLoad::start(sim, [ORDERS, PAYMENTS][seed as usize % 2]));
@@ -97,6 +101,7 @@ impl<'a> Cluster<'a> {
             skewed: Vec::new(),
             operation: None,
             created: Default::default(),
+            cleanup_writes: Default::default(),
         }
     }
 
@@ -113,10 +118,11 @@ impl<'a> Cluster<'a> {
         self.watcher.await_full_isr(self.sim);
     }
 
-    /// Drains the load, and checks the history and the replicas after a last power loss.
-    fn finish(mut self) {
+    /// Drains the load, and checks the history and the replicas after a last power loss. Returns the topics that
+    /// have removed records.
+    fn finish(mut self) -> Vec<&'static str> {
         self.await_full_isr();
-        let Self { sim, topology, watcher, load, share_load, created, .. } = self;
+        let Self { sim, topology, watcher, load, share_load, created, cleanup_writes, .. } = self;
         let history = load.finish(sim);
         watcher.await_full_isr(sim);
         let broker = sim.pick(topology.brokers);
@@ -136,35 +142,40 @@ impl<'a> Cluster<'a> {
             replicas::check_identical(sim, partition, &state.replicas);
         }
         replicas::check_metadata_logs(sim, topology.nodes());
+        sim.block_on(async move |clients| cleanup::check(&clients, cleanup_writes.take()).await)
     }
 }
 
-fn run_with_faults(sim: &mut Simulation, seed: u64, faults: usize) {
+fn run_with_faults(sim: &mut Simulation, seed: u64, faults: usize) -> Vec<&'static str> {
     let mut cluster = Cluster::start(sim, seed);
     for _ in 0..faults {
         pause(cluster.sim, 1500);
         cluster.inject_fault();
     }
-    cluster.finish();
+    cluster.finish()
 }
 
 #[test]
 fn a_cluster_loses_nothing_under_faults_and_its_replicas_are_identical() {
     let mut quorums = Vec::new();
+    let mut cleaned = Vec::new();
     for seed in seeds(32) {
         run(seed, |sim| {
-            run_with_faults(sim, seed, 8);
+            cleaned.extend(run_with_faults(sim, seed, 8));
             quorums.push(sim.quorum());
         });
     }
     let has_trimmed = |quorum: &QuorumStatus| quorum.log_start_offset.0 > 0 && quorum.fetched_snapshots > 0;
     assert!(quorums.len() == 1 || quorums.iter().any(has_trimmed), "no run has fetched a metadata snapshot");
+    for topic in cleanup::TOPICS {
+        assert!(quorums.len() == 1 || cleaned.contains(&topic), "no run has removed a record of {topic}");
+    }
 }
 
 #[test]
 fn the_same_seed_gives_the_same_trace_of_a_cluster() {
     for seed in seeds(3) {
-        let [first, second] = [seed; 2].map(|seed| run(seed, |sim| run_with_faults(sim, seed, 4)));
+        let [first, second] = [seed; 2].map(|seed| run(seed, |sim| drop(run_with_faults(sim, seed, 4))));
         if let Some(difference) = first.first_difference(&second) {
             panic!("two runs of seed {seed} differ:\n{difference}");
         }

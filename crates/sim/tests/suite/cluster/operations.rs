@@ -1,4 +1,5 @@
-//! An operator's work, which runs beside the faults: reassignments, voter changes, and the creation and deletion of topics.
+//! An operator's work, which runs beside the faults: reassignments, moves between log directories, voter changes, and the
+//! creation and deletion of topics and records.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -7,13 +8,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use milena_client::TopicPartition;
-use milena_client::admin::{Admin, NewTopic, VoterEndpoint};
+use milena_client::admin::{Admin, NewTopic, ReplicaMove, VoterEndpoint};
 use milena_io::{Rng, SimRng};
 use milena_protocol::Uuid;
 use milena_sim::{CONTROLLER_PORT, ClientFactory};
 use tokio::time::sleep;
 
-use super::{Cluster, LOG_DIRS};
+use super::{Cluster, LOG_DIRS, cleanup};
 use crate::topology::{CONTROLLER_LISTENER, Node, Topology, id};
 use crate::workload::{PARTITIONS, TOPICS, client, pause};
 
@@ -27,20 +28,31 @@ impl Cluster<'_> {
     pub(super) fn start_operation(&mut self) {
         self.await_operation();
         let (topology, created) = (self.topology, Rc::clone(&self.created));
+        let writes = Rc::clone(&self.cleanup_writes);
         let voter = self.sim.pick(topology.controllers);
         let directory_id = self.directory_id(voter);
         self.operation = Some(self.sim.spawn("operator", async move |clients| {
-            let (admin, mut rng) = (client(&clients).admin(), clients.fork_rng());
-            match rng.below(if topology.can_change_voters() { 4 } else { 2 }) {
-                0 => move_replicas(&admin, &mut rng, topology.brokers.len() as u64).await,
-                1 => create_and_delete_topics(&admin, &mut rng, &created).await,
-                _ => {
-                    let removed = admin.remove_raft_voter(id(voter), directory_id).await;
-                    tracing::info!(voter, ?removed);
-                    pause(&mut rng, 3000).await;
-                    restore_voter(&admin, voter, directory_id, false).await;
+            let client = client(&clients);
+            let admin = client.admin();
+            let mut rng = clients.fork_rng();
+            let operate = async {
+                match rng.below(if topology.can_change_voters() { 4 } else { 2 }) {
+                    0 => move_replicas(&admin, &mut rng, topology.brokers.len() as u64).await,
+                    1 => create_and_delete_topics(&admin, &mut rng, &created).await,
+                    _ => {
+                        let removed = admin.remove_raft_voter(id(voter), directory_id).await;
+                        tracing::info!(voter, ?removed);
+                        pause(&mut rng, 3000).await;
+                        restore_voter(&admin, voter, directory_id, false).await;
+                    }
                 }
-            }
+            };
+            let change_logs = async {
+                let mut rng = clients.fork_rng();
+                move_between_log_dirs(&admin, &mut rng, topology.brokers).await;
+                cleanup::write_and_delete(&client, &mut rng, &writes).await;
+            };
+            tokio::join!(operate, change_logs);
         }));
     }
 
@@ -96,6 +108,18 @@ async fn create_and_delete_topics(admin: &Admin, rng: &mut SimRng, created: &Cre
             created.borrow_mut().push(name);
         }
     }
+}
+
+/// A broker rejects the moves to a directory that it lacks.
+async fn move_between_log_dirs(admin: &Admin, rng: &mut SimRng, brokers: &[Node]) {
+    let broker = id(brokers[rng.below(brokers.len() as u64) as usize]);
+    let moves = TOPICS.into_iter().chain(cleanup::TOPICS).map(|topic| ReplicaMove {
+        partition: TopicPartition::new(topic, 0),
+        broker,
+        to: LOG_DIRS[rng.below(2) as usize].to_owned(),
+    });
+    let moved = admin.alter_replica_log_dirs(moves.collect()).await;
+    tracing::info!(broker, ?moved);
 }
 
 /// With three brokers a replica can move only at a lower replication factor, so this removes a replica, moves another,

@@ -9,6 +9,7 @@ use milena_raft::wire::METADATA_TOPIC;
 use milena_sim::Simulation;
 
 use super::LOG_DIRS;
+use super::cleanup::{COMPACTED, EXPIRING, TRIMMED};
 use crate::topology::{Node, node};
 use crate::watcher::PartitionId;
 
@@ -44,10 +45,10 @@ fn await_identical(sim: &mut Simulation, partition: &PartitionId, nodes: &[Node]
 
 fn first_difference(sim: &Simulation, partition: &PartitionId, nodes: &[Node]) -> Option<i64> {
     let replicas = Vec::from_iter(nodes.iter().map(|node| read(sim.disk(node), partition)));
-    // Each replica of an internal topic trims or compacts by itself.
+    // Each replica trims or compacts by itself.
     let first_comparable = |replica: &Replica| match &*partition.0 {
-        METADATA_TOPIC => replica.start_offset,
-        topic if topic.starts_with("__") => replica.active_base_offset,
+        METADATA_TOPIC | EXPIRING | TRIMMED => replica.start_offset,
+        topic if topic.starts_with("__") || topic == COMPACTED => replica.active_base_offset,
         _ => 0,
     };
     let from = replicas.iter().map(first_comparable).max().unwrap();
