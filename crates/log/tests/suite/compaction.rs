@@ -5,7 +5,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use crate::common::{dir, disk, index_entries, names, open, read_from};
 use milena_io::{Disk, FaultKind, FileExt, Rng, SimDisk, SimRng};
@@ -18,10 +17,8 @@ use milena_testkit::rounds;
 use milena_types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
 
-/// How long the test keeps starting new seeds.
-fn budget() -> Duration {
-    Duration::from_secs(5).saturating_mul(rounds() as u32)
-}
+/// Crashes per round, after which a test starts no new seed.
+const MIN_RUNS: u64 = 300;
 
 const RETENTION_MS: i64 = 1000;
 /// Idempotent producers have ids from 0. Transactional producers have the ids after them.
@@ -531,9 +528,9 @@ fn a_crash_or_failure_at_any_step_keeps_the_last_value_of_each_key_and_no_tempor
         }
         return;
     }
-    #[expect(clippy::disallowed_methods, reason = "a bound on how long the test searches")]
-    let (begun, mut seed, mut crashes) = (Instant::now(), 0, 0);
-    while crashes < 300 || (begun.elapsed() < budget() && seed < 100 * rounds()) {
+    let mut seed = 0;
+    let mut crashes = 0;
+    while crashes < MIN_RUNS * rounds() {
         for at in 1..=crash(seed, None, Disruption::PowerLoss) {
             for disruption in DISRUPTIONS {
                 let caught = std::panic::catch_unwind(|| crash(seed, Some(at), disruption));

@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use crate::common::{dir, disk, index_entries, read_from, time_entries};
 use milena_io::{Disk, FaultKind, Rng, SimDisk, SimRng};
@@ -22,10 +21,8 @@ use milena_testkit::rounds;
 use milena_types::{BrokerEpoch, LeaderEpoch, Offset};
 
 const INTERVAL: u64 = 200;
-/// How long the test keeps starting new seeds.
-fn budget() -> Duration {
-    Duration::from_secs(10).saturating_mul(rounds() as u32)
-}
+/// Crashes or failures per round, after which a test starts no new seed.
+const MIN_RUNS: u64 = 2500;
 
 fn config(preallocate: bool) -> LogConfig {
     LogConfig { segment_bytes: 1500, index_interval_bytes: INTERVAL, preallocate, ..LogConfig::default() }
@@ -581,9 +578,9 @@ fn acknowledged_records_survive_a_failure_at_any_step_and_a_restart() {
     }
     // A truncation during a roll fails, and the roll is retried.
     fail(126, 105, FaultKind::Io);
-    #[expect(clippy::disallowed_methods, reason = "a bound on how long the test searches")]
-    let (begun, mut seed, mut runs) = (Instant::now(), 0, 0);
-    while begun.elapsed() < budget() && seed < 400 * rounds() {
+    let mut seed = 0;
+    let mut runs = 0;
+    while runs < MIN_RUNS * rounds() {
         for kind in [FaultKind::Io, FaultKind::NoSpace] {
             let mut at = 1;
             let mut caught = std::panic::catch_unwind(|| fail(seed, at, kind));
@@ -600,7 +597,6 @@ fn acknowledged_records_survive_a_failure_at_any_step_and_a_restart() {
         }
         seed += 1;
     }
-    assert!(runs > 500, "only {runs} failures were tried");
     println!("{seed} seeds, {runs} failures");
 }
 
@@ -628,9 +624,9 @@ fn a_crash_at_any_step_keeps_flushed_records_and_a_prefix_of_the_rest() {
         run(seed.parse().unwrap(), step.parse().ok());
         return;
     }
-    #[expect(clippy::disallowed_methods, reason = "a bound on how long the test searches")]
-    let (begun, mut seed, mut runs) = (Instant::now(), 0, 0);
-    while begun.elapsed() < budget() && seed < 400 * rounds() {
+    let mut seed = 0;
+    let mut runs = 0;
+    while runs < MIN_RUNS * rounds() {
         let mut step = None;
         let caught = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             let steps = run(seed, None);
@@ -648,6 +644,5 @@ fn a_crash_at_any_step_keeps_flushed_records_and_a_prefix_of_the_rest() {
         }
         seed += 1;
     }
-    assert!(runs > 500, "only {runs} crashes were tried");
     println!("{seed} seeds, {runs} crashes");
 }
