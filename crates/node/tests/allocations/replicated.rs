@@ -15,9 +15,10 @@ use milena_testkit::server::CLUSTER_ID;
 use milena_testkit::{ports, wire};
 use milena_types::BrokerId;
 use serde_json::json;
+use stats_alloc::Region;
 
 use crate::common::{self, TempDir};
-use crate::{NO_CHECKPOINTS, TIME, alone, assert_allocations, batch, produce, receive};
+use crate::{ALL_ITERATIONS, MAX_BYTES, MEMORY, NO_CHECKPOINTS, TIME, alone, batch, produce, receive};
 
 /// Partitions of the topic. Most of them stay idle.
 const PARTITIONS: i32 = 100;
@@ -51,10 +52,24 @@ fn start(dir: &Path, id: i32, controller_port: u16) -> Node {
         "num.network.threads=1",
         NO_CHECKPOINTS,
         "log.initial.task.delay.ms=3600000",
+        "metadata.max.idle.interval.ms=0",
         "broker.session.timeout.ms=3600000",
         "replica.lag.time.max.ms=3600000",
     ];
     common::start(&dir, "127.0.0.1:0", &settings, false).unwrap()
+}
+
+/// The allocations and bytes of the median turn. Two nodes exchange heartbeats and metadata by timers, so a mean would
+/// grow with the time that the turns take.
+fn median_cost(mut turn: impl FnMut()) -> (usize, usize) {
+    let mut costs = [(); ALL_ITERATIONS].map(|()| {
+        let region = Region::new(MEMORY);
+        turn();
+        let used = region.change();
+        (used.allocations + used.reallocations, used.bytes_allocated)
+    });
+    costs.sort_unstable();
+    costs[ALL_ITERATIONS / 2]
 }
 
 #[test]
@@ -72,18 +87,19 @@ fn a_replicated_produce_request_allocates_a_few_times_whatever_its_records() {
 
     let (mut stream, mut reply) = (TcpStream::connect(address).unwrap(), vec![0; 4096]);
     stream.set_nodelay(true).unwrap();
-    // The limits leave 2 for heartbeats and metadata fetches, whose share grows on a slow machine.
     for (what, limit, request) in [
-        ("a small replicated request", 17, produce(1, &batch(1, 100, Codec::None))),
-        ("a replicated request for 10 partitions", 23, produce(10, &batch(1, 100, Codec::None))),
-        ("a replicated request with 1,000 records", 17, produce(1, &batch(1000, 100, Codec::Lz4))),
-        ("a replicated request of 100 kB", 17, produce(1, &batch(1, 100_000, Codec::None))),
+        ("a small replicated request", 15, produce(1, &batch(1, 100, Codec::None))),
+        ("a replicated request for 10 partitions", 20, produce(10, &batch(1, 100, Codec::None))),
+        ("a replicated request with 1,000 records", 15, produce(1, &batch(1000, 100, Codec::Lz4))),
+        ("a replicated request of 100 kB", 15, produce(1, &batch(1, 100_000, Codec::None))),
     ] {
         let mut len = 0;
-        assert_allocations(what, limit, || {
+        let (allocations, bytes) = median_cost(|| {
             stream.write_all(&request).unwrap();
             len = receive(&mut stream, 1, &mut reply).len();
         });
+        assert!(allocations <= limit, "{what}: {allocations} allocations, not {limit}");
+        assert!(bytes <= MAX_BYTES * limit, "{what}: {bytes} bytes");
         wire::succeeded(&request, &reply[..len]).unwrap();
     }
     follower.stop_blocking().unwrap();
