@@ -1,5 +1,5 @@
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use super::*;
@@ -20,12 +20,20 @@ async fn handle(request: Request) -> Response {
 }
 
 fn start(options: Options) -> Server {
-    Server::start(TcpListener::bind("127.0.0.1:0").unwrap(), options, Arc::new(|it| Box::pin(handle(it)))).unwrap()
+    start_on(TcpListener::bind("127.0.0.1:0").unwrap(), options)
+}
+
+fn start_on(listener: TcpListener, options: Options) -> Server {
+    Server::start(listener, options, Arc::new(|it| Box::pin(handle(it)))).unwrap()
 }
 
 /// `rest` follows the first header.
 fn send(server: &Server, path: &str, rest: &str) -> TcpStream {
-    let mut stream = TcpStream::connect(server.address()).unwrap();
+    send_to(server.address(), path, rest)
+}
+
+fn send_to(address: SocketAddr, path: &str, rest: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     let _reset = stream.write_all(format!("POST {path} HTTP/1.1\r\nconnection: close\r\n{rest}").as_bytes());
     stream
@@ -57,14 +65,18 @@ fn bodies_and_headers_are_limited() {
 
 #[test]
 fn a_stalled_or_failed_request_frees_its_connection() {
-    let server = start(Options { max_connections: 1, io_timeout: SHORT, handler_timeout: SHORT, ..Options::default() });
+    let options = Options { max_connections: 1, io_timeout: SHORT, handler_timeout: SHORT, ..Options::default() };
+    let server = start(options.clone());
     for (path, rest) in [("/", ""), ("/", "content-length: 1\r\n\r\n"), ("/never", "\r\n"), ("/panic", "\r\n")] {
         assert!(!receive(send(&server, path, rest)).starts_with("HTTP/1.1 200"));
     }
-    let unread = send(&server, "/endless", "\r\n");
-    let _started = unread.peek(&mut [0]);
-    // A pause of this thread can time out an attempt.
-    assert!((0..10).any(|_| receive(send(&server, "/", "\r\n")).starts_with("HTTP/1.1 200")));
+    // These requests are complete before the server starts, so a pause of this thread cannot time them out.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let [_failed, unread, last] =
+        ["/panic", "/endless", "/"].map(|path| send_to(listener.local_addr().unwrap(), path, "\r\n"));
+    let _server = start_on(listener, options);
+    assert!(receive(last).starts_with("HTTP/1.1 200"));
+    assert!(receive(unread).starts_with("HTTP/1.1 200"));
 }
 
 #[test]

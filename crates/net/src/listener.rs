@@ -192,12 +192,8 @@ mod tests {
 
     #[test]
     fn an_ipv4_and_an_ipv6_wildcard_share_a_port() {
-        let attempt = |_| {
-            let (_, has_ipv6, free) = families(&[""], 0).unwrap();
-            families(&["0.0.0.0", "::"][..=usize::from(has_ipv6)], free.port())
-        };
-        // Another process may take the port while it is free.
-        let outcome = (0..20).map(attempt).find(|outcome| !matches!(outcome, Err(NetError::AddressInUse { .. })));
-        assert!(matches!(outcome, Some(Ok((true, false, _)))), "{outcome:?}");
+        let has_ipv6 = TcpListener::bind("[::]:0").is_ok();
+        let outcome = families(&["0.0.0.0", "::"][..=usize::from(has_ipv6)], milena_testkit::ports::free());
+        assert!(matches!(outcome, Ok((true, false, _))), "{outcome:?}");
     }
 }

@@ -15,6 +15,7 @@ use std::net::TcpStream;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use milena_testkit::batch::{Batch, Codec, Record};
+use milena_testkit::requests::{Fetch, Produce};
 use milena_testkit::wire;
 use serde_json::{Value, json};
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
@@ -130,9 +131,7 @@ fn request(api: &str, version: i16, body: &Value) -> Vec<u8> {
 
 /// One Produce request with a batch for each of the first `partitions` partitions.
 fn produce(partitions: i32, batch: &[u8]) -> Vec<u8> {
-    let data: Vec<_> = (0..partitions).map(|index| json!({"index": index, "records": wire::base64(batch)})).collect();
-    let topics = json!([{"name": "t", "partitionData": data}]);
-    request("Produce", 9, &json!({"acks": -1, "timeoutMs": 30000, "topicData": topics}))
+    request("Produce", 9, &Produce::each("t", 0..partitions, batch).body())
 }
 
 /// A Fetch request for the first `partitions` partitions, each from `offset` on, that does not wait. `session` is its id and epoch.
@@ -142,14 +141,11 @@ fn fetch(partitions: i32, offset: i64, session: (i32, i32)) -> Vec<u8> {
 
 /// Like [`fetch`], but waits up to `wait_ms` for `bytes`.
 fn waiting_fetch(partitions: i32, offset: i64, (id, epoch): (i32, i32), wait_ms: i32, bytes: usize) -> Vec<u8> {
-    let requested: Vec<_> = (0..partitions)
-        .map(|index| json!({"partition": index, "fetchOffset": offset, "partitionMaxBytes": 1 << 20}))
-        .collect();
-    let topics = if requested.is_empty() { json!([]) } else { json!([{"topic": "t", "partitions": requested}]) };
-    let limits =
-        json!({"maxWaitMs": wait_ms, "minBytes": bytes, "maxBytes": 16 << 20, "sessionId": id, "sessionEpoch": epoch});
-    let mut body = limits;
-    body["topics"] = topics;
+    let fetch = Fetch::each("t", 0..partitions, offset).set("sessionId", id).set("sessionEpoch", epoch);
+    let mut body = fetch.set("maxWaitMs", wait_ms).set("minBytes", bytes).set("maxBytes", 16 << 20).body();
+    if partitions == 0 {
+        body["topics"] = json!([]);
+    }
     request("Fetch", 12, &body)
 }
 

@@ -5,14 +5,11 @@ use std::time::{Duration, Instant};
 
 use crate::common::{Client, Event, Running, TIMEOUT, bind, config, framed};
 use milena_net::{ConnectionLimits, NetConfig};
+use milena_testkit::wait::wait_until;
 
 /// Waits until `count` connections are left.
 fn wait_for_connections(running: &Running, count: usize) {
-    let started = Instant::now();
-    while running.server.connections() != count {
-        assert!(started.elapsed() < TIMEOUT, "{} connections, not {count}", running.server.connections());
-        std::thread::yield_now();
-    }
+    wait_until(&format!("{count} connections"), || running.server.connections() == count);
 }
 
 #[test]

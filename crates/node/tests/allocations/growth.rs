@@ -1,15 +1,14 @@
 //! Clients that have left must leak no memory. Live bytes are counted exactly, so a short run is enough.
 
-use std::time::{Duration, Instant};
-
 use milena_testkit::batch::{Batch, Codec};
 use milena_testkit::client::RawClient;
-use milena_testkit::wire;
+use milena_testkit::requests::{Fetch, Produce, await_group_coordinator, await_transaction_coordinator};
+use milena_testkit::wait::wait_until;
 use serde_json::{Value, json};
 use stats_alloc::Region;
 
 use crate::common::Node;
-use crate::common::requests::{create_topic, delete_topic};
+use crate::common::requests::{await_completion, create_topic, delete_topic};
 use crate::{MEMORY, TIME, alone};
 
 /// Application lifecycles for warm-up, and measured ones.
@@ -18,19 +17,11 @@ const LIVES: usize = 60;
 /// Maximum average growth per lifecycle, in bytes. Each adds records to internal topics, which have index entries.
 const MAX_BYTES: isize = 256;
 
-/// Retriable errors: loading, coordinator not available, not coordinator, concurrent transactions.
-const PASSING: [i64; 4] = [14, 15, 16, 51];
-
-/// Retries on retriable errors, and asserts that the request finally succeeds.
+/// Sends a request that must succeed.
 fn send(client: &mut RawClient, api: &str, version: i16, body: &Value) -> Value {
-    loop {
-        let response = client.call(api, version, body).unwrap();
-        match response["errorCode"].as_i64().unwrap_or(0) {
-            0 => return response,
-            error => assert!(PASSING.contains(&error), "{api}: {response}"),
-        }
-        std::thread::yield_now();
-    }
+    let response = client.call(api, version, body).unwrap();
+    assert_eq!(response["errorCode"].as_i64().unwrap_or(0), 0, "{api}: {response}");
+    response
 }
 
 /// A producer with a transactional id fills a partition of the topic in one transaction.
@@ -47,14 +38,12 @@ fn produce(client: &mut RawClient, topic: &str) {
             attributes: 0x10,
             ..Batch::of(10, TIME).with(Codec::Lz4)
         };
-        let partition = json!({"index": 0, "records": wire::base64(&batch.build())});
-        let topics = json!([{"name": topic, "partitionData": [partition]}]);
-        let body = json!({"transactionalId": "x", "acks": -1, "timeoutMs": 10000, "topicData": topics});
-        let response = client.call("Produce", 12, &body).unwrap();
-        assert_eq!(response["responses"][0]["partitionResponses"][0]["errorCode"], 0, "{response}");
+        let response = Produce::new(topic, 0, &batch.build()).set("transactionalId", "x").call(client, 12).unwrap();
+        assert_eq!(response["errorCode"], 0, "{response}");
     }
     let end = json!({"transactionalId": "x", "producerId": id, "producerEpoch": epoch, "committed": true});
     send(client, "EndTxn", 5, &end);
+    await_completion(client, "x");
 }
 
 /// A member of a new group reads the topic in a fetch session, commits and leaves. The group is then deleted.
@@ -70,9 +59,7 @@ fn consume(client: &mut RawClient, topic: &str, session_is_closed: bool) {
     let sync = json!({"groupId": topic, "generationId": generation, "memberId": member, "assignments": [{"memberId": member, "assignment": ""}]});
     send(client, "SyncGroup", 3, &sync);
     send(client, "Heartbeat", 3, &json!({"groupId": topic, "generationId": generation, "memberId": member}));
-    let partitions: Vec<_> = (0..3).map(|index| json!({"partition": index, "partitionMaxBytes": 1 << 20})).collect();
-    let mut fetch = json!({"maxWaitMs": 0, "minBytes": 0, "maxBytes": 1 << 20, "isolationLevel": 1, "sessionId": 0, "sessionEpoch": 0});
-    fetch["topics"] = json!([{"topic": topic, "partitions": partitions}]);
+    let mut fetch = Fetch::each(topic, 0..3, 0).set("isolationLevel", 1).set("sessionEpoch", 0).body();
     let session = send(client, "Fetch", 12, &fetch)["sessionId"].take();
     if session_is_closed {
         fetch = json!({"maxWaitMs": 0, "minBytes": 0, "maxBytes": 1 << 20, "sessionId": session, "sessionEpoch": -1, "topics": []});
@@ -100,12 +87,8 @@ fn live(node: &Node, number: usize) {
 
 /// Deleted partitions stay in memory until the maintenance thread has removed their files.
 fn wait_for_deletions(node: &Node) {
-    let until = Instant::now() + Duration::from_secs(60);
     let names = || std::fs::read_dir(node.data_dir()).unwrap().map(|entry| entry.unwrap().file_name());
-    while names().any(|name| name.to_string_lossy().starts_with("topic-")) {
-        assert!(Instant::now() < until, "the files of deleted topics stay");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    wait_until("the removal of deleted topics", || !names().any(|name| name.to_string_lossy().starts_with("topic-")));
 }
 
 #[test]
@@ -119,6 +102,8 @@ fn applications_that_come_and_go_leave_nothing_in_memory() {
         "transaction.state.log.num.partitions=2",
         "group.initial.rebalance.delay.ms=0",
     ]);
+    await_group_coordinator(&mut node.client()).unwrap();
+    await_transaction_coordinator(&mut node.client()).unwrap();
     let mut number = 0;
     let mut lives = |count| {
         for _ in 0..count {

@@ -4,9 +4,10 @@
 use std::io::{BufRead, BufReader, Read};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use milena_testkit::client::RawClient;
+use milena_testkit::server::process;
 
 const DIRECTORY: &str = "MILENA_TEST_SERVES";
 const SETTING: &str = "MILENA_TEST_SETTING";
@@ -34,8 +35,7 @@ pub fn can_mount() -> bool {
 
 /// The child process, killed on drop.
 pub struct Process {
-    child: Child,
-    _stdin: ChildStdin,
+    child: process::Process,
     /// Where clients connect.
     pub address: SocketAddr,
 }
@@ -75,12 +75,11 @@ impl Process {
 
     fn run(mut command: Command, data_dir: &Path) -> Self {
         command.args(["--exact", ENTRY, "--nocapture"]).env(DIRECTORY, data_dir);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let stdin = child.stdin.take().unwrap();
-        let lines = BufReader::new(child.stdout.take().unwrap()).lines();
+        let mut child = process::Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped())).unwrap();
+        let lines = BufReader::new(child.child().stdout.take().unwrap()).lines();
         let ready = lines.map_while(Result::ok).find_map(|line| line.strip_prefix(READY).map(str::to_owned));
         let address = ready.expect("the other process serves").parse().unwrap();
-        Self { child, _stdin: stdin, address }
+        Self { child, address }
     }
 
     /// A new connection.
@@ -94,15 +93,7 @@ impl Process {
     }
 
     /// SIGKILL.
-    pub fn kill(mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+    pub fn kill(self) {
+        drop(self);
     }
 }

@@ -1,18 +1,14 @@
-//! Request helpers shared by many tests.
+//! Requests that many tests share. They panic if there is no response.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use milena_testkit::batch::Stored;
+use anyhow::ensure;
 use milena_testkit::client::RawClient;
+use milena_testkit::requests::{self, Fetch, Produce};
+use milena_testkit::wait::wait_for;
 use serde_json::{Value, json};
 
 /// Creates a topic and returns its id.
 pub fn create_topic(client: &mut RawClient, name: &str, partitions: i32, configs: &[(&str, &str)]) -> String {
-    let configs: Vec<_> = configs.iter().map(|(name, value)| json!({"name": name, "value": value})).collect();
-    let topic = json!({"name": name, "numPartitions": partitions, "replicationFactor": 1, "configs": configs});
-    let response = client.call("CreateTopics", 7, &json!({"topics": [topic]})).unwrap();
-    assert_eq!(response["topics"][0]["errorCode"], 0, "{response}");
-    response["topics"][0]["topicId"].as_str().unwrap().to_owned()
+    requests::create_topic(client, name, partitions, configs).unwrap()
 }
 
 /// Deletes a topic.
@@ -27,52 +23,42 @@ pub fn metadata(client: &mut RawClient, name: &str) -> Value {
     client.call("Metadata", 12, &body).unwrap()["topics"][0].take()
 }
 
-/// A Produce request of one batch with acks=all.
-pub fn produce_request(topic: &str, partition: i32, batch: &[u8]) -> Value {
-    let data = json!({"index": partition, "records": STANDARD.encode(batch)});
-    json!({"acks": -1, "timeoutMs": 30000, "topicData": [{"name": topic, "partitionData": [data]}]})
-}
-
 /// Produces with acks=all and returns the partition's response.
 pub fn produce(client: &mut RawClient, topic: &str, partition: i32, batch: &[u8]) -> Value {
-    let mut response = client.call("Produce", 9, &produce_request(topic, partition, batch)).unwrap();
-    response["responses"][0]["partitionResponses"][0].take()
-}
-
-/// A sessionless Fetch request for one partition that does not wait. It has both the topic name and id, and each
-/// version uses the one it supports.
-pub fn fetch_request(topic: &str, topic_id: &str, partition: i32, offset: i64) -> Value {
-    let partition = json!({"partition": partition, "fetchOffset": offset, "partitionMaxBytes": 1 << 20});
-    let topic = json!({"topic": topic, "topicId": topic_id, "partitions": [partition]});
-    json!({"maxWaitMs": 0, "minBytes": 0, "maxBytes": 1 << 20, "topics": [topic]})
+    Produce::new(topic, partition, batch).call(client, 9).unwrap()
 }
 
 /// Fetches by topic name and returns the partition's response.
 pub fn fetch(client: &mut RawClient, topic: &str, partition: i32, offset: i64) -> Value {
-    let mut body = fetch_request(topic, "", partition, offset);
-    body["topics"][0].as_object_mut().unwrap().remove("topicId");
-    client.call("Fetch", 12, &body).unwrap()["responses"][0]["partitions"][0].take()
+    Fetch::new(topic, partition, offset).call(client, 12).unwrap()
 }
 
 /// The batches of a partition from its first offset to its high watermark.
 pub fn fetch_all(client: &mut RawClient, topic: &str, partition: i32) -> Vec<u8> {
-    let (mut all, mut next) = (Vec::new(), 0);
-    loop {
-        let response = fetch(client, topic, partition, next);
-        assert_eq!(response["errorCode"], 0, "{topic}-{partition} from {next}: {response}");
-        let bytes = STANDARD.decode(response["records"].as_str().unwrap_or_default()).unwrap();
-        // The last batch may be truncated.
-        let batches = Stored::split(&bytes).unwrap();
-        let Some(last) = batches.last() else {
-            assert_eq!(response["highWatermark"], next, "{topic}-{partition}");
-            return all;
-        };
-        next = next_offset(last);
-        batches.iter().for_each(|batch| all.extend_from_slice(batch.bytes()));
-    }
+    requests::fetch_all(client, topic, partition).unwrap()
 }
 
-/// The offset after a batch.
-fn next_offset(batch: &Stored<'_>) -> i64 {
-    batch.base_offset() + i64::from(batch.last_offset_delta()) + 1
+/// InitProducerId for tests that also run against Kafka. Kafka fetches its first block of ids on demand, responds with
+/// COORDINATOR_LOAD_IN_PROGRESS meanwhile, and has no request that only reads that state.
+pub fn first_producer_id(client: &mut RawClient, body: &Value) -> Value {
+    let response = wait_for("a block of producer ids", || {
+        let response = client.call("InitProducerId", 4, body).unwrap();
+        ensure!(response["errorCode"] != 14, "{response}");
+        Ok(response)
+    })
+    .unwrap();
+    assert_eq!(response["errorCode"], 0, "{response}");
+    response
+}
+
+/// Waits until the transaction of this id is complete, and returns its state.
+pub fn await_completion(client: &mut RawClient, transactional_id: &str) -> Value {
+    wait_for("the markers", || {
+        let mut response =
+            client.call("DescribeTransactions", 0, &json!({"transactionalIds": [transactional_id]})).unwrap();
+        let state = response["transactionStates"][0]["transactionState"].take();
+        ensure!(state == "CompleteCommit" || state == "CompleteAbort", "{state} in {response}");
+        Ok(state)
+    })
+    .unwrap()
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use milena_testkit::batch::Batch;
 use milena_testkit::client::{Event, RawClient};
+use milena_testkit::requests::await_group_coordinator;
 use serde_json::{Value, json};
 
 use crate::common::Node;
@@ -83,17 +84,12 @@ fn long_names_for_many_partitions_take_little_memory() {
 /// Creates a consumer group and a classic group whose members have large metadata, and commits an offset with long
 /// metadata.
 fn create_groups(client: &mut RawClient) {
-    client.call("FindCoordinator", 4, &json!({"keyType": 0, "coordinatorKeys": ["g"]})).unwrap();
-    let commit = |client: &mut RawClient| {
-        let metadata = "m".repeat(4000);
-        let partition = json!({"partitionIndex": 0, "committedOffset": 1, "committedMetadata": metadata});
-        let topics = json!([{"name": "t", "partitions": [partition]}]);
-        let body = json!({"groupId": "o", "generationIdOrMemberEpoch": -1, "memberId": "", "topics": topics});
-        client.call("OffsetCommit", 8, &body).unwrap()["topics"][0]["partitions"][0]["errorCode"] == 0
-    };
-    while !commit(client) {
-        std::thread::yield_now();
-    }
+    await_group_coordinator(client).unwrap();
+    let metadata = "m".repeat(4000);
+    let partition = json!({"partitionIndex": 0, "committedOffset": 1, "committedMetadata": metadata});
+    let topics = json!([{"name": "t", "partitions": [partition]}]);
+    let body = json!({"groupId": "o", "generationIdOrMemberEpoch": -1, "memberId": "", "topics": topics});
+    assert_eq!(client.call("OffsetCommit", 8, &body).unwrap()["topics"][0]["partitions"][0]["errorCode"], 0);
     let metadata = base64::Engine::encode(&base64::engine::general_purpose::STANDARD, vec![1; 200_000]);
     let protocols = json!([{"name": "p", "metadata": metadata}]);
     let join = json!({

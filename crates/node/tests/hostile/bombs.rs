@@ -4,6 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use milena_testkit::batch::{Batch, Codec, varint};
+use milena_testkit::requests::Produce;
 use milena_testkit::wire;
 use serde_json::{Value, json};
 
@@ -74,9 +75,7 @@ fn a_request_of_many_bombs_takes_little_time() {
     let node = Node::start();
     let mut client = node.client();
     create_topic(&mut client, "t", 40, &[]);
-    let records = wire::base64(&bomb(Codec::Zstd, 100 << 20));
-    let parts: Value = (0..40).map(|index| json!({"index": index, "records": records})).collect();
-    let body = json!({"acks": -1, "timeoutMs": 30000, "topicData": [{"name": "t", "partitionData": parts}]});
+    let body = Produce::each("t", 0..40, &bomb(Codec::Zstd, 100 << 20)).body();
     let response = client.call("Produce", 9, &body).unwrap();
     let errors: Vec<&Value> =
         (0..40).map(|at| &response["responses"][0]["partitionResponses"][at]["errorCode"]).collect();
@@ -96,9 +95,7 @@ fn lists_of_rejected_records_take_little_memory() {
     client.timeout = TIMEOUT;
     create_topic(&mut client, "t", 500, &[]);
     let future = 4_000_000_000_000;
-    let records = wire::base64(&Batch::of(10_000, future).with(Codec::Zstd).build());
-    let parts: Value = (0..500).map(|index| json!({"index": index, "records": records})).collect();
-    let body = json!({"acks": -1, "timeoutMs": 30000, "topicData": [{"name": "t", "partitionData": parts}]});
+    let body = Produce::each("t", 0..500, &Batch::of(10_000, future).with(Codec::Zstd).build()).body();
     forget_most_memory();
     let before = memory("VmRSS");
     let response = client.call("Produce", 9, &body).unwrap();
@@ -118,10 +115,7 @@ fn requests_that_take_long_together_are_all_stored_and_nothing_overtakes_them() 
     client.timeout = TIMEOUT;
     create_topic(&mut client, "t", 1, &[]);
     let framed = |api, body: Value| wire::framed(&wire::request(api, 7, 1, None, &body).unwrap());
-    let produce = |batch: Vec<u8>| {
-        let topic = json!({"name": "t", "partitionData": [{"index": 0, "records": wire::base64(&batch)}]});
-        framed("Produce", json!({"acks": -1, "timeoutMs": 30000, "topicData": [topic]}))
-    };
+    let produce = |batch: Vec<u8>| framed("Produce", Produce::new("t", 0, &batch).body());
     let (long, short) = (produce(bomb(Codec::Zstd, 100 << 20)), produce(Batch::of(1, 1_700_000_000_000).build()));
     // The Metadata request keeps the last Produce from being processed together with the others.
     client.send_bytes(&[long.repeat(3), framed("Metadata", json!({})), short].concat()).unwrap();

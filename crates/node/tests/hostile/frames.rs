@@ -5,11 +5,12 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use milena_testkit::client::{Event, RawClient};
+use milena_testkit::requests::Fetch;
 use milena_testkit::wire;
 use serde_json::{Value, json};
 
 use crate::common::Node;
-use crate::common::requests::{create_topic, fetch_request, produce};
+use crate::common::requests::{create_topic, produce};
 use crate::common::seeded::Random;
 use crate::exchanges::{self, Stage, three_records};
 use crate::{alone, memory};
@@ -107,7 +108,7 @@ fn ten_thousand_malformed_frames_leave_memory_and_other_connections_as_they_were
     // One connection waits for records, and one is in the middle of a frame.
     let (mut waiting, mut halfway) = (node.client(), node.client());
     // Some corrupted requests are still valid writes to `t`.
-    let mut fetch = fetch_request("idle", &create_topic(&mut client, "idle", 1, &[]), 0, 0);
+    let mut fetch = Fetch::new("idle", 0, 0).topic_id(&create_topic(&mut client, "idle", 1, &[])).body();
     fetch["maxWaitMs"] = 600_000.into();
     fetch["minBytes"] = 1.into();
     let fetch = wire::fit("FetchRequest", 16, &fetch).unwrap();

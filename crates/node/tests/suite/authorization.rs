@@ -6,10 +6,10 @@ mod quotas;
 mod share_partitions;
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
 
 use milena_config::effect::STANDARD_AUTHORIZER;
 use milena_testkit::client::RawClient;
+use milena_testkit::wait::wait_until;
 use milena_testkit::{ports, wire};
 use serde_json::{Value, json};
 
@@ -85,9 +85,9 @@ impl Secured {
     fn grant(&self, acls: &str) {
         let (mut admin, creations) = (self.admin(), acls.split_whitespace().map(acl).collect::<Vec<_>>());
         admin.call("DeleteAcls", 3, &json!({"filters": [any_acl()]})).unwrap();
-        wait_for("the deletion", || acl_count(&mut admin) == 0);
+        wait_until("the deletion", || acl_count(&mut admin) == 0);
         admin.call("CreateAcls", 3, &json!({"creations": creations})).unwrap();
-        wait_for(acls, || acl_count(&mut admin) == creations.len());
+        wait_until(acls, || acl_count(&mut admin) == creations.len());
     }
 }
 
@@ -122,12 +122,4 @@ fn any_acl() -> Value {
 fn acl_count(client: &mut RawClient) -> usize {
     let response = client.call("DescribeAcls", 3, &any_acl()).unwrap();
     response["resources"].as_array().unwrap().iter().map(|it| it["acls"].as_array().unwrap().len()).sum()
-}
-
-pub fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out: {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
 }

@@ -1,9 +1,11 @@
 //! Settings that concern groups and producers, as clients see their effects.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use milena_testkit::batch::{Batch, Stored};
 use milena_testkit::client::RawClient;
+use milena_testkit::requests::{await_group_coordinator, await_transaction_coordinator};
+use milena_testkit::wait::wait_until;
 use milena_testkit::wire;
 use serde_json::{Value, json};
 
@@ -17,21 +19,12 @@ const GROUP_ID_NOT_FOUND: i64 = 69;
 const GROUP_MAX_SIZE_REACHED: i64 = 81;
 const UNSUPPORTED_ASSIGNOR: i64 = 112;
 
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !holds() {
-        assert!(started.elapsed() < Duration::from_secs(120), "never: {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
-
 /// A node with the topic `t` and one partition for all groups.
 fn start(settings: &[&str]) -> (Node, RawClient) {
     let node = Node::start_with(&[settings, &["offsets.topic.num.partitions=1"]].concat());
     let mut client = node.client();
     create_topic(&mut client, "t", 1, &[]);
-    let find = json!({"keyType": 0, "coordinatorKeys": ["g"]});
-    until("a coordinator", || client.call("FindCoordinator", 4, &find).unwrap()["coordinators"][0]["errorCode"] == 0);
+    await_group_coordinator(&mut client).unwrap();
     (node, client)
 }
 
@@ -70,7 +63,7 @@ fn a_group_has_its_own_heartbeat_interval_and_session_timeout() {
         let response = client.call("ConsumerGroupDescribe", 1, &json!({"groupIds": [group]})).unwrap();
         response["groups"][0]["members"].as_array().unwrap().len()
     };
-    until("the session ends", || members("own") == 0);
+    wait_until("the end of the session", || members("own") == 0);
     assert_eq!(members("other"), 1);
 }
 
@@ -124,14 +117,13 @@ fn only_the_assignors_of_the_broker_are_offered_and_the_first_is_the_default() {
 #[test]
 fn the_transaction_timeout_is_limited_by_the_broker_config() {
     let (_node, mut client) = start(&["transaction.max.timeout.ms=1234", "transaction.state.log.num.partitions=1"]);
-    let find = json!({"keyType": 1, "key": "x"});
-    until("a coordinator", || client.call("FindCoordinator", 3, &find).unwrap()["errorCode"] == 0);
+    await_transaction_coordinator(&mut client).unwrap();
     let mut init = |timeout_ms: i32| {
         let body = json!({"transactionalId": "x", "transactionTimeoutMs": timeout_ms});
         client.call("InitProducerId", 2, &body).unwrap()["errorCode"].clone()
     };
     assert_eq!(init(1235), INVALID_TRANSACTION_TIMEOUT);
-    until("a producer id", || init(1234) == 0);
+    assert_eq!(init(1234), 0);
 }
 
 #[test]
@@ -159,6 +151,6 @@ fn an_idle_producer_expires_as_configured() {
     };
     assert_eq!(producers(&mut client).len(), 2);
     set(&mut client, BROKER, "", "producer.id.expiration.ms", "3600000");
-    until("one is forgotten", || producers(&mut client).len() < 2);
+    wait_until("the expiry of a producer", || producers(&mut client).len() < 2);
     assert_eq!(producers(&mut client)[0]["producerId"], 8);
 }

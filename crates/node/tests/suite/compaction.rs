@@ -1,9 +1,12 @@
 //! Compaction on a running broker: what consumers read, the effect of its configs, and the state after a restart.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use anyhow::ensure;
 use milena_testkit::batch::{Batch, Codec, Record, Stored};
 use milena_testkit::client::RawClient;
+use milena_testkit::requests::await_group_coordinator;
+use milena_testkit::wait::{wait_for, wait_until};
 use serde_json::{Value, json};
 
 use crate::common::Node;
@@ -11,7 +14,6 @@ use crate::common::requests::{create_topic, delete_topic, fetch_all, produce};
 
 const TIME: i64 = 1_700_000_000_000;
 /// Timeout for background work.
-const TIMEOUT: Duration = Duration::from_secs(60);
 const QUICK: &[&str] = &["log.cleaner.backoff.ms=20", "log.segment.delete.delay.ms=0"];
 
 /// Every batch of `put` begins a new segment.
@@ -46,15 +48,12 @@ fn records(client: &mut RawClient, topic: &str) -> Vec<(i64, String, Option<Stri
 fn settles(client: &mut RawClient, topic: &str, expected: &[(i64, &str, Option<&str>)]) {
     let expected: Vec<_> =
         expected.iter().map(|(offset, key, value)| (*offset, (*key).to_owned(), value.map(str::to_owned))).collect();
-    let begun = Instant::now();
-    loop {
+    wait_for(&format!("the compaction of {topic}"), || {
         let found = records(client, topic);
-        if found == expected {
-            return;
-        }
-        assert!(begun.elapsed() < TIMEOUT, "{topic} does not settle: {found:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        ensure!(found == expected, "{found:?}");
+        Ok(())
+    })
+    .unwrap();
 }
 
 fn alter(client: &mut RawClient, kind: i64, name: &str, key: &str, value: &str) {
@@ -89,11 +88,7 @@ fn the_last_of_each_key_stays_and_the_checkpoint_outlives_the_broker() {
     fill(&mut client, "t");
     fill(&mut client, "plain");
     settles(&mut client, "t", CLEAN);
-    let begun = Instant::now();
-    while cleaner_checkpoint(&node) != "0\n1\nt 0 8\n" {
-        assert!(begun.elapsed() < TIMEOUT, "the checkpoint is {:?}", cleaner_checkpoint(&node));
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait_until("the checkpoint", || cleaner_checkpoint(&node) == "0\n1\nt 0 8\n");
     assert_eq!(records(&mut client, "plain").len(), 9);
     node.stop();
     node.start_again();
@@ -227,16 +222,11 @@ fn legacy_message(magic: u8, codec: u8, offset: i64, key: Option<&[u8]>, value: 
 /// The offsets that group `g` has committed for the first three partitions of `t`.
 fn committed(client: &mut RawClient) -> Vec<i64> {
     let body = json!({"groupId": "g", "topics": [{"name": "t", "partitionIndexes": [0, 1, 2]}]});
-    let begun = Instant::now();
-    loop {
-        let response = client.call("OffsetFetch", 7, &body).unwrap();
-        if response["errorCode"] == 0 {
-            let partitions = response["topics"][0]["partitions"].as_array().unwrap();
-            return partitions.iter().map(|partition| partition["committedOffset"].as_i64().unwrap()).collect();
-        }
-        assert!(begun.elapsed() < TIMEOUT, "{response}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    await_group_coordinator(client).unwrap();
+    let response = client.call("OffsetFetch", 7, &body).unwrap();
+    assert_eq!(response["errorCode"], 0, "{response}");
+    let partitions = response["topics"][0]["partitions"].as_array().unwrap();
+    partitions.iter().map(|partition| partition["committedOffset"].as_i64().unwrap()).collect()
 }
 
 #[test]
@@ -268,11 +258,7 @@ fn offsets_committed_in_message_formats_0_and_1_are_loaded_before_and_after_thei
     // A later segment lets the cleaner take the first one.
     std::fs::write(dir.join(format!("{:020}.log", 6)), []).unwrap();
     node.start_again();
-    let begun = Instant::now();
-    while !std::fs::read(&first).is_ok_and(|bytes| bytes[16] == 2) {
-        assert!(begun.elapsed() < TIMEOUT, "the segment is not compacted");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait_until("the compaction", || std::fs::read(&first).is_ok_and(|bytes| bytes[16] == 2));
     node.stop();
     node.start_again();
     assert_eq!(committed(&mut node.client()), [5, -1, 7]);

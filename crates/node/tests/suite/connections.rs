@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use milena_testkit::client::{Event, RawClient};
+use milena_testkit::wait::wait_until;
 use serde_json::json;
 
 use crate::common::Node;
@@ -30,9 +31,7 @@ fn connections_of_one_address_are_limited_from_the_change_on_and_after_a_restart
     let mut rejected = node.client();
     assert_eq!(rejected.next_event(Duration::from_secs(60)).unwrap(), Event::Closed);
     set(&mut client, PER_ADDRESS, "2");
-    while !is_served(node.client()) {
-        std::thread::yield_now();
-    }
+    wait_until("a free connection", || is_served(node.client()));
     set(&mut client, PER_ADDRESS, "1");
     drop(client);
     node.stop();

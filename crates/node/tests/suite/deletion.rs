@@ -4,10 +4,12 @@ use std::time::{Duration, Instant};
 
 use milena_testkit::batch::Batch;
 use milena_testkit::client::RawClient;
+use milena_testkit::requests::Fetch;
+use milena_testkit::wait::wait_until;
 use serde_json::{Value, json};
 
 use crate::common::child::Process;
-use crate::common::requests::{create_topic, delete_topic, fetch, fetch_request, produce};
+use crate::common::requests::{create_topic, delete_topic, fetch, produce};
 use crate::common::{Node, TempDir, format_directory};
 
 /// A timestamp far older than any test topic's retention.
@@ -96,12 +98,8 @@ fn a_limit_that_is_set_while_a_topic_is_in_use_takes_effect() {
     create_topic(&mut client, "t", 1, &[("retention.ms", "-1"), ("file.delete.delay.ms", "0")]);
     produce_six(&mut client);
     set(&mut client, "retention.ms", "1000");
-    while earliest(&mut client) < 6 {
-        std::thread::yield_now();
-    }
-    while files(&node, ".deleted") > 0 {
-        std::thread::yield_now();
-    }
+    wait_until("retention", || earliest(&mut client) >= 6);
+    wait_until("the removal of the files", || files(&node, ".deleted") == 0);
     assert_eq!(files(&node, ".log"), 1);
     set(&mut client, "cleanup.policy", "");
     produce_six(&mut client);
@@ -114,7 +112,7 @@ fn the_session_of_a_consumer_that_has_gone_keeps_no_file_of_a_deleted_topic_open
     let mut client = node.client();
     let id = create_topic(&mut client, "t", 1, &[("retention.ms", "-1"), ("file.delete.delay.ms", "0")]);
     produce_six(&mut client);
-    let mut opening = fetch_request("t", &id, 0, 0);
+    let mut opening = Fetch::new("t", 0, 0).topic_id(&id).body();
     opening["sessionEpoch"] = 0.into();
     assert_ne!(node.client().call("Fetch", 12, &opening).unwrap()["sessionId"], 0);
     let partition = node.data_dir().canonicalize().unwrap().join("t-0").display().to_string();
@@ -124,9 +122,5 @@ fn the_session_of_a_consumer_that_has_gone_keeps_no_file_of_a_deleted_topic_open
     };
     assert!(is_open());
     delete_topic(&mut client, "t");
-    let timeout = Instant::now() + Duration::from_secs(60);
-    while is_open() {
-        assert!(Instant::now() < timeout, "the disk does not get its space back");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    wait_until("the deleted files to be closed", || !is_open());
 }

@@ -5,10 +5,11 @@ use std::time::SystemTime;
 
 use milena_testkit::batch::{Batch, Record, Stored};
 use milena_testkit::client::RawClient;
+use milena_testkit::requests::Produce;
 use serde_json::json;
 
 use crate::common::child::{self, Process};
-use crate::common::requests::{create_topic, fetch_all, metadata, produce, produce_request};
+use crate::common::requests::{create_topic, fetch_all, metadata, produce};
 use crate::common::seeded::Random;
 use crate::common::{Node, TempDir, format_directory};
 
@@ -46,7 +47,8 @@ impl Producer {
     fn run(&mut self, client: &mut RawClient, total: &AtomicU64) {
         loop {
             let numbers = self.acknowledged..self.acknowledged + UNDER_WAY;
-            let send = |number| client.send("Produce", 9, &produce_request("t", self.partition, &self.batch(number)));
+            let send =
+                |number| client.send("Produce", 9, &Produce::new("t", self.partition, &self.batch(number)).body());
             let Ok(ids) = numbers.map(send).collect::<Result<Vec<_>, _>>() else { return };
             for id in ids {
                 let Ok(response) = client.receive("Produce", 9, id) else { return };

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use milena_testkit::batch::Batch;
 use milena_testkit::client::{Event, RawClient};
+use milena_testkit::requests::Produce;
 use milena_testkit::wire;
-use serde_json::json;
 
 use crate::common::Node;
 use crate::common::child::Process;
@@ -15,8 +15,7 @@ use crate::common::{TempDir, format_directory};
 const TIME: i64 = 1_700_000_000_000;
 
 fn produce_frame(correlation: i32, topic: &str, acks: i16) -> Vec<u8> {
-    let partition = json!({"index": 0, "records": wire::base64(&Batch::of(1, TIME).build())});
-    let body = json!({"acks": acks, "timeoutMs": 10000, "topicData": [{"name": topic, "partitionData": [partition]}]});
+    let body = Produce::new(topic, 0, &Batch::of(1, TIME).build()).set("acks", acks).body();
     let header = wire::header("Produce", 9, correlation, Some("pipelined")).unwrap();
     wire::framed(&[header, wire::encode_body("ProduceRequest", 9, &body).unwrap()].concat())
 }

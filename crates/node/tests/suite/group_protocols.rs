@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use milena_testkit::requests::await_group_coordinator;
+use milena_testkit::wait::wait_until;
 use serde_json::json;
 
-use crate::authorization::wait_for;
 use crate::common::Node;
 use crate::common::requests::create_topic;
 
@@ -34,15 +35,18 @@ fn a_streams_member_learns_why_an_internal_topic_is_not_created() {
     let node = Node::start_with(&["offsets.topic.num.partitions=1", "auto.create.topics.enable=false"]);
     let mut client = node.client();
     create_topic(&mut client, "t", 1, &[]);
-    client.call("FindCoordinator", 3, &json!({"key": "g"})).unwrap();
+    await_group_coordinator(&mut client).unwrap();
     let changelogs = json!([{"name": "fine"}, {"name": "wide", "replicationFactor": 2}]);
-    let join = json!({
+    let mut heartbeat = json!({
         "groupId": "g", "memberId": "m", "rebalanceTimeoutMs": 1000, "activeTasks": [], "standbyTasks": [], "warmupTasks": [],
         "topology": {"subtopologies": [{"sourceTopics": ["t"], "stateChangelogTopics": changelogs}]},
     });
     let expected = "Missing internal topics: wide. Could not create wide (INVALID_REPLICATION_FACTOR: ";
-    wait_for(expected, || {
-        client.call("StreamsGroupHeartbeat", 1, &join).unwrap()["status"].to_string().contains(expected)
+    wait_until(expected, || {
+        let response = client.call("StreamsGroupHeartbeat", 1, &heartbeat).unwrap();
+        assert_eq!(response["errorCode"], 0, "{response}");
+        heartbeat = json!({"groupId": "g", "memberId": "m", "memberEpoch": response["memberEpoch"]});
+        response["status"].to_string().contains(expected)
     });
 }
 

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use milena_testkit::client::RawClient;
+use milena_testkit::requests::await_group_coordinator;
 use serde_json::{Value, json};
 
 use crate::common::TempDir;
@@ -53,10 +54,9 @@ impl Committer {
     fn check(&self, client: &mut RawClient) {
         let group = json!({"groupId": self.group, "topics": null});
         let body = json!({"groups": [group], "requireStable": false});
-        let response = until(
-            || client.call("OffsetFetch", 8, &body).unwrap()["groups"][0].take(),
-            |group| group["errorCode"] == 0,
-        );
+        await_group_coordinator(client).unwrap();
+        let response = client.call("OffsetFetch", 8, &body).unwrap()["groups"][0].take();
+        assert_eq!(response["errorCode"], 0, "{response}");
         let mut offsets: Vec<_> = response["topics"].as_array().unwrap().iter().flat_map(offsets).collect();
         assert!(self.acknowledged == 0 || offsets.len() == PARTITIONS as usize, "{response}");
         offsets.dedup();
@@ -73,22 +73,10 @@ fn offsets(topic: &Value) -> Vec<i64> {
     topic["partitions"].as_array().unwrap().iter().map(|one| one["committedOffset"].as_i64().unwrap()).collect()
 }
 
-/// Retries until the response satisfies `good`.
-fn until(mut send: impl FnMut() -> Value, good: impl Fn(&Value) -> bool) -> Value {
-    loop {
-        let response = send();
-        if good(&response) {
-            return response;
-        }
-        std::thread::yield_now();
-    }
-}
-
 /// Creates the offsets topic and configures continuous compaction.
 fn prepare(client: &mut RawClient) {
     create_topic(client, "t", PARTITIONS, &[]);
-    let find = json!({"keyType": 0, "coordinatorKeys": ["g"]});
-    until(|| client.call("FindCoordinator", 4, &find).unwrap(), |found| found["coordinators"][0]["errorCode"] == 0);
+    await_group_coordinator(client).unwrap();
     let set = |(name, value): (&str, &str)| json!({"name": name, "configOperation": 0, "value": value});
     let topic = [("segment.bytes", "1048576"), ("min.cleanable.dirty.ratio", "0.01")].map(set);
     let resources = json!([
@@ -128,13 +116,15 @@ fn a_full_disk_rejects_commits_and_new_groups_and_keeps_committed_offsets() {
     let mut client = process.client();
     prepare(&mut client);
     let mut committer = Committer::new(0);
-    until(|| committer.commit(&mut client, 10).unwrap().into(), |error| error == 0);
+    assert_eq!(committer.commit(&mut client, 10), Some(0));
     for round in 0..2 {
         let filler = process.inside(dir.path()).join("filler");
         // Write as much as fits.
         let _ = std::fs::write(&filler, vec![1; 24 << 20]);
         for bytes in [1000, 10, 0] {
-            let rejected = until(|| committer.commit(&mut client, bytes).unwrap().into(), |error| error != 0);
+            // Commits succeed until they have filled the space that the segment already has.
+            let mut errors = std::iter::repeat_with(|| committer.commit(&mut client, bytes).unwrap());
+            let rejected = errors.find(|error| *error != 0).unwrap();
             assert_eq!(rejected, NOT_COORDINATOR, "round {round}");
         }
         committer.sent = committer.acknowledged;

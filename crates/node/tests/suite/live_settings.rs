@@ -2,10 +2,11 @@
 //! effect must be absent before the change and visible after it.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use milena_testkit::batch::{Batch, Codec, Record, Stored};
 use milena_testkit::client::RawClient;
+use milena_testkit::wait::wait_until;
 use serde_json::{Value, json};
 
 use crate::common::Node;
@@ -23,7 +24,7 @@ struct Row {
     value: &'static str,
     /// Configs that the topic is created with.
     with: &'static [(&'static str, &'static str)],
-    /// Uses the topic, and returns whether the effect is visible.
+    /// Whether the effect is visible. It writes to the topic only for an immediate effect.
     shows: fn(&mut Used) -> bool,
 }
 
@@ -264,50 +265,35 @@ const KEPT: &[Row] = &[
         broker: "log.flush.interval.messages",
         value: "2",
         with: &[],
-        shows: |used| {
-            used.produce_after(0);
-            used.checkpointed("recovery-point-offset-checkpoint") > 0
-        },
+        shows: |used| used.checkpointed("recovery-point-offset-checkpoint") > 0,
     },
     Row {
         topic: "flush.ms",
         broker: "log.flush.interval.ms",
         value: "1",
         with: &[],
-        shows: |used| {
-            used.produce_after(0);
-            used.checkpointed("recovery-point-offset-checkpoint") > 0
-        },
+        shows: |used| used.checkpointed("recovery-point-offset-checkpoint") > 0,
     },
     Row {
         topic: "retention.ms",
         broker: "log.retention.ms",
         value: "1000",
         with: &[],
-        shows: |used| {
-            used.produce_after(0);
-            used.log_start() > 0
-        },
+        shows: |used| used.log_start() > 0,
     },
     Row {
         topic: "retention.bytes",
         broker: "log.retention.bytes",
         value: "100",
         with: &[QUICK_ROLL],
-        shows: |used| {
-            used.produce_after(2000);
-            used.log_start() > 0
-        },
+        shows: |used| used.log_start() > 0,
     },
     Row {
         topic: "cleanup.policy",
         broker: "log.cleanup.policy",
         value: "delete",
         with: &[("retention.ms", "1000"), ("cleanup.policy", "")],
-        shows: |used| {
-            used.produce_after(0);
-            used.log_start() > 0
-        },
+        shows: |used| used.log_start() > 0,
     },
     Row {
         topic: "file.delete.delay.ms",
@@ -315,7 +301,6 @@ const KEPT: &[Row] = &[
         value: "0",
         with: &[QUICK_ROLL, ("retention.ms", "1000")],
         shows: |used| {
-            used.produce_after(2000);
             // Each segment has one record.
             let removed = used.log_start() as usize;
             used.files(".log.deleted").len() < removed
@@ -332,20 +317,17 @@ fn alter(client: &mut RawClient, kind: i8, resource: &str, name: &str, value: Op
     assert_eq!(response["responses"][0]["errorCode"], 0, "{response}");
 }
 
-/// Whether the effect appears before the timeout.
-fn comes(used: &mut Used, shows: fn(&mut Used) -> bool) -> bool {
-    let started = Instant::now();
-    while !shows(used) {
-        if started.elapsed() > Duration::from_secs(60) {
-            return false;
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    true
+/// When a change takes effect.
+#[derive(Clone, Copy, PartialEq)]
+enum Effect {
+    /// With the next write.
+    Immediate,
+    /// When a periodic task has run.
+    Periodic,
 }
 
 /// Changes each config on a topic in use, as a topic override or as the cluster-wide default.
-fn changed(node: &Node, rows: &[Row], as_default: bool) {
+fn changed(node: &Node, rows: &[Row], effect: Effect, as_default: bool) {
     let mut client = node.client();
     for (at, row) in rows.iter().enumerate() {
         let name = format!("t{at}");
@@ -357,21 +339,29 @@ fn changed(node: &Node, rows: &[Row], as_default: bool) {
         let before = row.with.iter().find(|(name, _)| as_default && *name == row.topic);
         before.into_iter().for_each(|(_, value)| alter(&mut client, kind, resource, key, Some(value)));
         let resource = resource.to_owned();
+        if effect == Effect::Periodic {
+            used.produce_after(2000);
+        }
         assert!(!(row.shows)(&mut used), "{key} shows before it is set");
         alter(&mut client, kind, &resource, key, Some(row.value));
-        assert!(comes(&mut used, row.shows), "{key} does not show");
+        if effect == Effect::Periodic {
+            (0..3).for_each(|_| assert_eq!(used.produce_after(2000)["errorCode"], 0));
+            wait_until(&format!("the effect of {key}"), || (row.shows)(&mut used));
+        } else {
+            assert!((row.shows)(&mut used), "{key} does not show");
+        }
         alter(&mut client, kind, &resource, key, None);
     }
 }
 
 #[test]
 fn validation_and_storage_follow_dynamic_topic_configs() {
-    changed(&Node::start(), WRITTEN, false);
+    changed(&Node::start(), WRITTEN, Effect::Immediate, false);
 }
 
 #[test]
 fn validation_and_storage_follow_dynamic_broker_configs() {
-    changed(&Node::start(), WRITTEN, true);
+    changed(&Node::start(), WRITTEN, Effect::Immediate, true);
 }
 
 /// A node whose periodic tasks run often, with retention and flushing off by default.
@@ -388,10 +378,10 @@ fn busy() -> Node {
 
 #[test]
 fn retention_follows_dynamic_topic_configs() {
-    changed(&busy(), KEPT, false);
+    changed(&busy(), KEPT, Effect::Periodic, false);
 }
 
 #[test]
 fn retention_follows_dynamic_broker_configs() {
-    changed(&busy(), KEPT, true);
+    changed(&busy(), KEPT, Effect::Periodic, true);
 }

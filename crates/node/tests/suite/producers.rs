@@ -5,8 +5,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use milena_testkit::batch::{Batch, Stored};
 use milena_testkit::client::{Event, RawClient};
+use milena_testkit::requests::Produce;
 use milena_testkit::wire;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::common::child::Process;
 use crate::common::requests::{create_topic, fetch_all, produce};
@@ -31,8 +32,7 @@ fn brief(result: &Value) -> [i64; 3] {
 }
 
 fn frame(correlation: i32, batch: &[u8]) -> Vec<u8> {
-    let partition = json!({"index": 0, "records": wire::base64(batch)});
-    let body = json!({"acks": -1, "timeoutMs": 10000, "topicData": [{"name": "t", "partitionData": [partition]}]});
+    let body = Produce::new("t", 0, batch).body();
     let header = wire::header("Produce", VERSION, correlation, Some("pipelined")).unwrap();
     wire::framed(&[header, wire::encode_body("ProduceRequest", VERSION, &body).unwrap()].concat())
 }

@@ -1,13 +1,12 @@
 //! A topic's validation rules for produced records, while the topic is in use.
 
-use std::time::Duration;
-
 use milena_testkit::batch::{Batch, Codec, Record, Stored};
 use milena_testkit::client::RawClient;
+use milena_testkit::requests::Produce;
 use serde_json::json;
 
 use crate::common::Node;
-use crate::common::requests::{create_topic, fetch_all, produce, produce_request};
+use crate::common::requests::{create_topic, fetch_all, produce};
 
 const LONG_AGO: i64 = 1_700_000_000_000;
 
@@ -19,18 +18,10 @@ fn alter(client: &mut RawClient, topic: &str, name: &str, value: &str) {
     assert_eq!(response["responses"][0]["errorCode"], 0, "{response}");
 }
 
-/// Produces until the newest stored batch satisfies `requested`, because a config change reaches partitions
-/// asynchronously.
-fn comes_true(client: &mut RawClient, sent: &[u8], requested: impl Fn(&Stored<'_>) -> bool) -> bool {
-    for _ in 0..200 {
-        assert_eq!(produce(client, "t", 0, sent)["errorCode"], 0);
-        let bytes = fetch_all(client, "t", 0);
-        if requested(Stored::split(&bytes).unwrap().last().unwrap()) {
-            return true;
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    false
+/// Produces a batch, and returns the attributes that it is stored with.
+fn stored_attributes(client: &mut RawClient, sent: &[u8]) -> i16 {
+    assert_eq!(produce(client, "t", 0, sent)["errorCode"], 0);
+    Stored::split(&fetch_all(client, "t", 0)).unwrap().last().unwrap().attributes()
 }
 
 #[test]
@@ -39,24 +30,19 @@ fn a_topic_in_use_takes_another_codec_another_clock_and_the_need_of_keys() {
     let mut client = node.client();
     create_topic(&mut client, "t", 1, &[]);
     let sent = Batch::of(3, LONG_AGO).build();
-    assert!(comes_true(&mut client, &sent, |stored| stored.attributes() == 0));
+    assert_eq!(stored_attributes(&mut client, &sent), 0);
     for (value, codec) in [("zstd", 4), ("gzip", 1), ("uncompressed", 0)] {
         alter(&mut client, "t", "compression.type", value);
-        assert!(comes_true(&mut client, &sent, |stored| stored.attributes() == codec), "{value}");
+        assert_eq!(stored_attributes(&mut client, &sent), codec, "{value}");
     }
     alter(&mut client, "t", "message.timestamp.type", "LogAppendTime");
-    assert!(comes_true(&mut client, &sent, |stored| stored.attributes() == 8));
+    assert_eq!(stored_attributes(&mut client, &sent), 8);
     alter(&mut client, "t", "message.timestamp.type", "CreateTime");
-    assert!(comes_true(&mut client, &sent, |stored| stored.attributes() == 0));
+    assert_eq!(stored_attributes(&mut client, &sent), 0);
     alter(&mut client, "t", "cleanup.policy", "compact");
     let mut keyless = Batch::of(1, LONG_AGO);
     keyless.records[0].key = None;
-    let keyless = keyless.build();
-    let rejected = (0..200).any(|_| {
-        std::thread::sleep(Duration::from_millis(10));
-        produce(&mut client, "t", 0, &keyless)["errorCode"] == 87
-    });
-    assert!(rejected);
+    assert_eq!(produce(&mut client, "t", 0, &keyless.build())["errorCode"], 87);
 }
 
 #[test]
@@ -114,7 +100,8 @@ fn a_batch_larger_than_a_segment_is_rejected_without_failing_pipelined_ones() {
     let record = Record { value: Some(vec![7; 2_000_000]), ..Record::text(0, 0, "key", "") };
     let large = Batch::new(LONG_AGO, vec![record]).build();
     let small = Batch::of(1, LONG_AGO).build();
-    let ids = [&small, &large, &small].map(|batch| client.send("Produce", 9, &produce_request("t", 0, batch)).unwrap());
+    let ids =
+        [&small, &large, &small].map(|batch| client.send("Produce", 9, &Produce::new("t", 0, batch).body()).unwrap());
     let codes = ids.map(|id| {
         let response = client.receive("Produce", 9, id).unwrap();
         response["responses"][0]["partitionResponses"][0]["errorCode"].as_i64().unwrap()

@@ -4,6 +4,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use milena_testkit::batch::{Batch, Record, Stored};
 use milena_testkit::client::RawClient;
+use milena_testkit::requests::Produce;
+use milena_testkit::wait::wait_until;
 use serde_json::json;
 
 use crate::common::child::Process;
@@ -22,11 +24,9 @@ fn a_fetch_of_a_thousand_partitions_takes_little_memory() {
     let mut client = process.client();
     create_topic(&mut client, "t", PARTITIONS, &[]);
     let record = Record { value: Some(vec![b'v'; VALUE]), ..Record::text(0, 0, "k", "") };
-    let batch = STANDARD.encode(Batch::new(1_700_000_000_000, vec![record]).build());
+    let batch = Batch::new(1_700_000_000_000, vec![record]).build();
     for chunk in (0..PARTITIONS).collect::<Vec<_>>().chunks(100) {
-        let partitions: Vec<_> = chunk.iter().map(|index| json!({"index": index, "records": batch})).collect();
-        let topics = json!([{"name": "t", "partitionData": partitions}]);
-        client.call("Produce", 9, &json!({"acks": -1, "timeoutMs": 30000, "topicData": topics})).unwrap();
+        Produce::each("t", chunk.iter().copied(), &batch).call(&mut client, 9).unwrap();
     }
     let before = process.memory("VmHWM");
     let partitions: Vec<_> =
@@ -92,5 +92,5 @@ fn connections_beyond_the_limit_of_open_files_are_closed_and_writes_continue() {
     (0..5).for_each(|number| produce_segment(&mut client, 0, number));
     create_topic(&mut client, "u", 1, &[]);
     drop(idle);
-    while served(process.client()).is_none() {}
+    wait_until("a free connection", || served(process.client()).is_some());
 }

@@ -4,9 +4,9 @@ use std::sync::Mutex;
 
 use milena_testkit::batch::Batch;
 use milena_testkit::client::RawClient;
+use milena_testkit::wait::wait_until;
 use serde_json::{Value, json};
 
-use crate::authorization::wait_for;
 use crate::common::Node;
 use crate::common::requests::{create_topic, delete_topic, fetch, produce};
 
@@ -66,14 +66,20 @@ fn call_coordinator(client: &mut RawClient, api: &str, topic_id: &str, partition
     client.call(api, 0, &request).unwrap()["results"][0]["partitions"][0].take()
 }
 
-pub fn initialize(client: &mut RawClient, topic_id: &str, start_offset: i64) {
-    wait_for("the share coordinator", || {
-        client
-            .call("FindCoordinator", 6, &json!({"keyType": 2, "coordinatorKeys": [format!("g:{topic_id}:0")]}))
-            .unwrap();
-        call_coordinator(client, "InitializeShareGroupState", topic_id, &json!({"startOffset": start_offset}))["errorCode"]
-            == 0
+/// Waits until the coordinator of a group's share of partition 0 has loaded.
+pub fn await_share_coordinator(client: &mut RawClient, group: &str, topic_id: &str) {
+    let find = json!({"keyType": 2, "coordinatorKeys": [format!("{group}:{topic_id}:0")]});
+    let read = json!({"groupId": group, "topics": [{"topicId": topic_id, "partitions": [{}]}]});
+    wait_until("the share coordinator", || {
+        client.call("FindCoordinator", 6, &find).unwrap();
+        client.call("ReadShareGroupStateSummary", 0, &read).unwrap()["results"][0]["partitions"][0]["errorCode"] == 0
     });
+}
+
+pub fn initialize(client: &mut RawClient, topic_id: &str, start_offset: i64) {
+    await_share_coordinator(client, "g", topic_id);
+    let state = json!({"startOffset": start_offset});
+    assert_eq!(call_coordinator(client, "InitializeShareGroupState", topic_id, &state)["errorCode"], 0);
 }
 
 /// A node with the topic `t`, for which `g` is initialized at offset 0.
@@ -106,7 +112,7 @@ impl Queue {
     fn await_start_offset(&self, offset: i64) {
         let summary =
             || call_coordinator(&mut self.node.client(), "ReadShareGroupStateSummary", &self.topic_id, &json!({}));
-        wait_for("the start offset", || summary()["startOffset"] == offset);
+        wait_until("the start offset", || summary()["startOffset"] == offset);
     }
 
     /// ListOffsets for partition 0.
@@ -143,7 +149,7 @@ fn the_state_survives_pruning_and_a_restart_and_ends_with_its_topic() {
     for (offset, kind) in (0..).zip([ACCEPT, RELEASE, REJECT, RELEASE]) {
         assert_eq!(member.acknowledge(offset, offset, kind), 0);
     }
-    wait_for("pruning", || queue.offset("__share_group_state", -2) == 4);
+    wait_until("pruning", || queue.offset("__share_group_state", -2) == 4);
     queue.restart();
     let mut member = queue.member("b");
     assert_eq!(acquired(&member.fetch()), [[1, 1, 2], [3, 3, 2]]);
@@ -152,7 +158,7 @@ fn the_state_survives_pruning_and_a_restart_and_ends_with_its_topic() {
     delete_topic(&mut queue.node.client(), "t");
     let response = member.client.receive("ShareFetch", 2, waiting).unwrap();
     assert!(matches!(response["responses"][0]["partitions"][0]["errorCode"].as_i64(), Some(3 | 100)), "{response}");
-    wait_for("an empty log", || queue.offset("__share_group_state", -2) == queue.offset("__share_group_state", -1));
+    wait_until("an empty log", || queue.offset("__share_group_state", -2) == queue.offset("__share_group_state", -1));
 }
 
 #[test]
@@ -183,7 +189,7 @@ fn released_records_that_compaction_has_removed_are_skipped() {
     member.fetch();
     assert_eq!(member.acknowledge(0, 99, RELEASE), 0);
     (1..=3).for_each(|batch| queue.produce(100, batch * 1000));
-    wait_for("compaction", || queue.offset("t", 0) >= 200);
+    wait_until("compaction", || queue.offset("t", 0) >= 200);
     let ranges = acquired(&member.fetch());
     assert!(ranges == [[200, 299, 1]] || ranges == [[300, 399, 1]], "{ranges:?}");
 }
@@ -200,7 +206,7 @@ fn concurrent_members_get_each_record_once() {
             member.request["maxWaitMs"] = 20.into();
             member.request["shareAcquireMode"] = mode.into();
             scope.spawn(move || {
-                wait_for("all records", || {
+                wait_until("all records", || {
                     for [first, last, _] in acquired(&member.fetch()) {
                         assert_eq!(member.acknowledge(first, last, ACCEPT), 0);
                         offsets.lock().unwrap().extend(first..=last);
@@ -227,7 +233,7 @@ fn a_missing_dead_letter_topic_is_created_and_batches_fit_its_limit() {
     queue.produce(20, 0);
     member.fetch();
     assert_eq!(member.acknowledge(0, 19, REJECT), 0);
-    wait_for("the dead letters", || fetch(&mut member.client, "dlq.g", 0, 0)["highWatermark"] == 20);
+    wait_until("the dead letters", || fetch(&mut member.client, "dlq.g", 0, 0)["highWatermark"] == 20);
 }
 
 #[test]
@@ -241,7 +247,10 @@ fn sessions_are_limited_and_need_the_feature() {
     let (error, connection) = open("a", 0);
     assert_eq!([error, open("b", 0).0, open("a", 2).0], [0, 133, 42]);
     drop(connection);
-    wait_for("a free session", || open("b", 0).0 == 0);
+    // A request with a wrong epoch changes nothing. It gets SHARE_SESSION_NOT_FOUND once the session has ended.
+    let probe = json!({"groupId": "g", "memberId": "a", "shareSessionEpoch": 9});
+    wait_until("a free session", || queue.node.client().call("ShareFetch", 2, &probe).unwrap()["errorCode"] == 122);
+    assert_eq!(open("b", 0).0, 0);
     let update = json!({"feature": "share.version", "maxVersionLevel": 0, "upgradeType": 2});
     queue.node.client().call("UpdateFeatures", 1, &json!({"featureUpdates": [update]})).unwrap();
     assert_eq!(open("b", 0).0, 35);

@@ -1,14 +1,14 @@
 //! Topics that change while clients use them.
 
-use std::time::Duration;
-
 use milena_testkit::batch::Batch;
 use milena_testkit::client::RawClient;
+use milena_testkit::requests::Fetch;
+use milena_testkit::wait::wait_until;
 use milena_testkit::wire;
 use serde_json::{Value, json};
 
 use crate::common::Node;
-use crate::common::requests::{create_topic, delete_topic, fetch, fetch_request, metadata, produce};
+use crate::common::requests::{create_topic, delete_topic, fetch, metadata, produce};
 
 const TIME: i64 = 1_700_000_000_000;
 
@@ -38,7 +38,7 @@ fn errors_of_a_recreated_topic(version: i16) -> (Option<i64>, Option<i64>) {
     let mut client = node.client();
     let id = create_topic(&mut client, "t", 1, &[]);
     produce(&mut client, "t", 0, &three());
-    let topics = fetch_request("t", &id, 0, 3)["topics"].take();
+    let topics = Fetch::new("t", 0, 3).topic_id(&id).body()["topics"].take();
     let session = fetch_in_session(&mut client, version, 0, 0, &topics)["sessionId"].as_i64().unwrap();
     assert_eq!(only_error(&fetch_in_session(&mut client, version, session, 1, &json!([]))), None);
     delete_topic(&mut client, "t");
@@ -87,7 +87,7 @@ fn a_fetch_that_waits_ends_when_its_topic_is_deleted() {
     let node = Node::start();
     let (mut waiting, mut other) = (node.client(), node.client());
     let id = create_topic(&mut other, "t", 1, &[]);
-    let mut body = fetch_request("t", &id, 0, 0);
+    let mut body = Fetch::new("t", 0, 0).topic_id(&id).body();
     body["maxWaitMs"] = 600_000.into();
     body["minBytes"] = 1.into();
     let body = wire::fit("FetchRequest", 13, &body).unwrap();
@@ -169,10 +169,7 @@ fn fifty_auto_created_topics_become_usable() {
     let topics: Vec<_> = names.iter().map(|name| json!({"name": name})).collect();
     client.call("Metadata", 12, &json!({"topics": topics, "allowAutoTopicCreation": true})).unwrap();
     for name in &names {
-        // Retry until the topic exists, as clients do.
-        while metadata(&mut client, name)["errorCode"] != 0 {
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        wait_until(name, || metadata(&mut client, name)["errorCode"] == 0);
         assert_eq!(produce(&mut client, name, 0, &three())["errorCode"], 0, "{name}");
     }
 }

@@ -2,11 +2,12 @@
 
 use milena_testkit::batch::Batch;
 use milena_testkit::client::RawClient;
-use milena_testkit::wire;
+use milena_testkit::requests::{Fetch, Produce, await_group_coordinator, await_transaction_coordinator};
+use milena_testkit::wait::wait_until;
 use serde_json::{Value, json};
 
 use crate::common::child::Process;
-use crate::common::requests::{create_topic, fetch_request};
+use crate::common::requests::{await_completion, create_topic};
 use crate::common::{Node, TempDir, format_directory};
 
 const TRANSACTIONAL: i16 = 0x10;
@@ -15,22 +16,10 @@ const TIME: i64 = 1_700_000_000_000;
 /// Id and epoch.
 type Producer = (i64, i64);
 
-/// Retries until the coordinator is available and not busy with the transactional id.
-fn call_with_retries(client: &mut RawClient, api: &str, version: i16, body: &Value) -> Value {
-    loop {
-        let response = client.call(api, version, body).unwrap();
-        // Loading, not available, not coordinator, concurrent transactions.
-        if ![14, 15, 16, 51].contains(&response["errorCode"].as_i64().unwrap()) {
-            return response;
-        }
-        std::thread::yield_now();
-    }
-}
-
 fn init(client: &mut RawClient) -> Producer {
-    call_with_retries(client, "FindCoordinator", 3, &json!({"key": "x", "keyType": 1}));
+    await_transaction_coordinator(client).unwrap();
     let body = json!({"transactionalId": "x", "transactionTimeoutMs": 60000, "producerId": -1, "producerEpoch": -1});
-    producer(&call_with_retries(client, "InitProducerId", 4, &body))
+    producer(&client.call("InitProducerId", 4, &body).unwrap())
 }
 
 fn producer(response: &Value) -> Producer {
@@ -47,11 +36,8 @@ fn send(client: &mut RawClient, version: i16, (id, epoch): Producer, sequence: i
         attributes: TRANSACTIONAL,
         ..Batch::of(1, TIME)
     };
-    let partition = json!({"index": partition, "records": wire::base64(&batch.build())});
-    let topic = json!({"name": "t", "partitionData": [partition]});
-    let body = json!({"transactionalId": "x", "acks": -1, "timeoutMs": 10000, "topicData": [topic]});
-    let response = client.call("Produce", version, &body).unwrap();
-    response["responses"][0]["partitionResponses"][0]["errorCode"].as_i64().unwrap()
+    let request = Produce::new("t", partition, &batch.build()).set("transactionalId", "x");
+    request.call(client, version).unwrap()["errorCode"].as_i64().unwrap()
 }
 
 fn end(client: &mut RawClient, (id, epoch): Producer, committed: bool) -> Value {
@@ -62,12 +48,8 @@ fn end(client: &mut RawClient, (id, epoch): Producer, committed: bool) -> Value 
 /// Fetches committed records from `offset`. Returns the high watermark, the last stable offset, the first offsets of
 /// aborted transactions, and whether there are records.
 fn view(client: &mut RawClient, partition: i32, offset: i64) -> (i64, i64, Vec<i64>, bool) {
-    let mut body = fetch_request("t", "", partition, offset);
-    body["isolationLevel"] = 1.into();
-    body["maxWaitMs"] = 0.into();
-    let response = client.call("Fetch", 12, &body).unwrap();
-    let partition = &response["responses"][0]["partitions"][0];
-    assert_eq!(partition["errorCode"], 0, "{response}");
+    let partition = Fetch::new("t", partition, offset).set("isolationLevel", 1).call(client, 12).unwrap();
+    assert_eq!(partition["errorCode"], 0, "{partition}");
     let aborted = partition["abortedTransactions"].as_array().unwrap().iter();
     (
         partition["highWatermark"].as_i64().unwrap(),
@@ -107,7 +89,7 @@ fn a_transactions_first_batch_waits_for_the_coordinators_fsync() {
     assert_eq!([0, 1].map(|partition| send(&mut client, 12, producer, 0, partition)), [0, 0]);
     assert_eq!(view(&mut client, 1, 0), (1, 0, vec![], false));
 
-    call_with_retries(&mut client, "FindCoordinator", 3, &json!({"key": "g", "keyType": 0}));
+    await_group_coordinator(&mut client).unwrap();
     let topics = json!([{"name": "t", "partitions": [{"partitionIndex": 0, "committedOffset": 1}]}]);
     let body = json!({
         "transactionalId": "x", "groupId": "g", "producerId": producer.0, "producerEpoch": producer.1, "topics": topics,
@@ -144,28 +126,17 @@ fn a_transaction_continues_after_a_kill_and_its_decision_is_carried_out() {
     process.kill();
     let process = Process::start(&data);
     let mut client = process.client();
-    init_is_loaded(&mut client);
+    await_transaction_coordinator(&mut client).unwrap();
     assert_eq!((state(&mut client).as_str(), view(&mut client, 0, 0).1), ("Ongoing", 0));
     assert_eq!(send(&mut client, 12, first, 0, 1), 0);
     let second = producer(&end(&mut client, first, true));
     process.kill();
     let node = Node::on(dir);
     let mut client = node.client();
-    init_is_loaded(&mut client);
+    await_transaction_coordinator(&mut client).unwrap();
     assert_eq!(state(&mut client), "CompleteCommit");
     assert_eq!([0, 1].map(|partition| view(&mut client, partition, 0)), [(2, 2, vec![], true), (2, 2, vec![], true)]);
     assert_eq!(producer(&end(&mut client, first, true)), second, "the same end again");
-}
-
-/// Waits until the coordinator has read its log.
-fn init_is_loaded(client: &mut RawClient) {
-    loop {
-        let response = client.call("DescribeTransactions", 0, &json!({"transactionalIds": ["x"]})).unwrap();
-        if response["transactionStates"][0]["errorCode"] == 0 {
-            return;
-        }
-        std::thread::yield_now();
-    }
 }
 
 #[test]
@@ -174,22 +145,10 @@ fn where_every_record_is_flushed_a_transaction_is_complete_when_its_markers_are(
     let mut client = node.client();
     create_topic(&mut client, "t", 1, &[]);
     let first = init(&mut client);
-    // The coordinator's own record waits for a flush.
-    while send(&mut client, 12, first, 0, 0) == 51 {}
+    assert_eq!(send(&mut client, 12, first, 0, 0), 0);
     producer(&end(&mut client, first, true));
-    while state(&mut client) != "CompleteCommit" {}
+    assert_eq!(await_completion(&mut client, "x"), "CompleteCommit");
     assert_eq!(view(&mut client, 0, 0), (2, 2, vec![], true));
-}
-
-/// Waits until the transaction is complete.
-fn wait_complete(client: &mut RawClient) -> String {
-    loop {
-        let state = state(client);
-        if state.starts_with("Complete") {
-            return state;
-        }
-        std::thread::yield_now();
-    }
 }
 
 /// Adds a partition with AddPartitionsToTxn v3, as old clients do, and returns the error code.
@@ -216,27 +175,26 @@ fn a_topic_that_is_deleted_holds_up_no_transaction_also_when_there_is_a_new_one_
             create_topic(&mut client, "gone", 1, &[]);
         }
         assert_eq!(end(&mut client, producer, true)["errorCode"], 0);
-        assert_eq!(wait_complete(&mut client), "CompleteCommit");
+        assert_eq!(await_completion(&mut client, "x"), "CompleteCommit");
         assert_eq!(view(&mut client, 0, 0), (2, 2, vec![], true));
     }
 }
 
 #[test]
 fn a_timed_out_transaction_is_aborted_and_its_producer_fenced() {
-    let begin = |ms: u64| {
-        let node = Node::start_with(&["transaction.abort.timed.out.transaction.cleanup.interval.ms=20"]);
-        let mut client = node.client();
-        create_topic(&mut client, "t", 1, &[]);
-        init(&mut client);
-        let body = json!({"transactionalId": "x", "transactionTimeoutMs": ms, "producerId": -1, "producerEpoch": -1});
-        let producer = producer(&call_with_retries(&mut client, "InitProducerId", 4, &body));
-        let (sent, error) = (std::time::Instant::now(), send(&mut client, 12, producer, 0, 0));
-        // On a busy machine, the transaction can time out before its record is appended.
-        (sent.elapsed().as_millis() < ms.into()).then_some((node, client, producer, error))
-    };
-    let (_node, mut client, producer, error) = [500, 5000, 50_000].into_iter().find_map(begin).unwrap();
-    assert_eq!(error, 0);
-    assert_eq!(wait_complete(&mut client), "CompleteAbort");
+    // The scan for timeouts begins only with the restart, so that it cannot come before the record.
+    let mut node = Node::start_with(&["transaction.abort.timed.out.transaction.cleanup.interval.ms=3600000"]);
+    let mut client = node.client();
+    create_topic(&mut client, "t", 1, &[]);
+    init(&mut client);
+    let body = json!({"transactionalId": "x", "transactionTimeoutMs": 1, "producerId": -1, "producerEpoch": -1});
+    let producer = producer(&client.call("InitProducerId", 4, &body).unwrap());
+    assert_eq!(send(&mut client, 12, producer, 0, 0), 0);
+    node.stop();
+    node.set("transaction.abort.timed.out.transaction.cleanup.interval.ms=20");
+    node.start_again();
+    let mut client = node.client();
+    assert_eq!(await_completion(&mut client, "x"), "CompleteAbort");
     assert_eq!(view(&mut client, 0, 0), (2, 2, vec![0], true));
     assert_eq!(
         [end(&mut client, producer, true)["errorCode"].as_i64(), Some(send(&mut client, 12, producer, 1, 0))],
@@ -256,7 +214,7 @@ fn a_transactional_id_that_rests_for_too_long_is_forgotten() {
         let response = client.call("DescribeTransactions", 0, &json!({"transactionalIds": ["x"]})).unwrap();
         response["transactionStates"][0]["errorCode"].as_i64().unwrap()
     };
-    while error(&mut client) != 105 {}
+    wait_until("the expiry", || error(&mut client) == 105);
     assert_eq!([add(&mut client, first, "t", 0), send(&mut client, 12, first, 0, 0)], [49, 49]);
     let second = init(&mut client);
     assert!(second.0 > first.0 && second.1 == 0, "{second:?} after {first:?}");

@@ -14,12 +14,12 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
 
 use milena_testkit::client::RawClient;
+use milena_testkit::requests::{await_group_coordinator, await_leader};
 use milena_testkit::server::{Kind, Options};
 use milena_testkit::{oracle, wire};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use self::exchanges::Stage;
 use self::normal::Normal;
@@ -129,29 +129,22 @@ struct Fixture {
 impl Fixture {
     fn new(mut client: RawClient, normal: Normal) -> Self {
         let topic_id = create_topic(&mut client, "t", 2, &[]);
-        (0..2).for_each(|partition| wait_until_led(&mut client, partition));
+        (0..2).for_each(|partition| await_leader(&mut client, "t", partition).unwrap());
         assert_eq!(produce(&mut client, "t", 0, &exchanges::three_records())["errorCode"], 0);
         Self { client, normal, topic_id }
     }
 
     /// Waits for the group coordinator, and commits an offset for each test group.
     fn coordinate(&mut self) {
-        let of = |group: &str| json!({"keyType": 0, "coordinatorKeys": [group]});
+        await_group_coordinator(&mut self.client).unwrap();
         let groups =
             std::iter::once(exchanges::GROUP.to_owned()).chain((0..10).map(|n| format!("{}{n}", exchanges::GROUP)));
         for group in groups {
-            while self.client.call("FindCoordinator", 4, &of(&group)).unwrap()["coordinators"][0]["errorCode"] != 0 {
-                std::thread::sleep(Duration::from_millis(10));
-            }
             let commit = exchanges::commit(&group, "t", &self.topic_id, 0, -1);
             let commit = wire::fit("OffsetCommitRequest", 8, &commit).unwrap();
-            let committed = |result: &Value| result["topics"][0]["partitions"][0]["errorCode"] == 0;
-            while !committed(&self.client.call("OffsetCommit", 8, &commit).unwrap()) {
-                std::thread::sleep(Duration::from_millis(10));
-            }
+            let response = self.client.call("OffsetCommit", 8, &commit).unwrap();
+            assert_eq!(response["topics"][0]["partitions"][0]["errorCode"], 0, "{response}");
         }
-        let groups: Vec<_> = keys_of_all_partitions().map(|id| json!({"groupId": id, "topics": []})).collect();
-        wait_until_loaded(&mut self.client, ("OffsetFetch", 8), &json!({"groups": groups}), "groups");
     }
 
     /// All exchanges of an API.
@@ -187,35 +180,6 @@ impl Fixture {
             }
         }
         out
-    }
-}
-
-/// Waits for leadership. Apache Kafka creates a topic before its broker learns that it is the leader.
-fn wait_until_led(client: &mut RawClient, partition: i32) {
-    let requested = json!([{"partitionIndex": partition, "timestamp": -1}]);
-    let body = json!({"replicaId": -1, "topics": [{"name": "t", "partitions": requested}]});
-    while client.call("ListOffsets", 7, &body).unwrap()["topics"][0]["partitions"][0]["errorCode"] != 0 {
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
-
-/// A key in each of the 50 partitions of a coordinator's topic: the hash of one character is its code.
-fn keys_of_all_partitions() -> impl Iterator<Item = String> {
-    ('A'..='z').take(50).map(String::from)
-}
-
-/// Coordinator partitions load one at a time. Retries until no entry of the response's `list` has a loading error.
-fn wait_until_loaded(client: &mut RawClient, (api, version): (&str, i16), body: &Value, list: &str) {
-    let until = Instant::now() + Duration::from_secs(60);
-    loop {
-        let result = client.call(api, version, body).unwrap();
-        // Loading, not available, not coordinator.
-        let waits = |one: &Value| matches!(one["errorCode"].as_i64(), Some(14..=16));
-        if !result[list].as_array().unwrap().iter().any(waits) {
-            return;
-        }
-        assert!(Instant::now() < until, "{api}: {result}");
-        std::thread::sleep(Duration::from_millis(10));
     }
 }
 

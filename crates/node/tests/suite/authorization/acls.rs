@@ -1,9 +1,10 @@
 //! ACLs over time: changes that reach open connections, restarts, and other nodes.
 
 use milena_testkit::batch::Batch;
+use milena_testkit::requests::{Fetch, await_group_coordinator, await_leader};
 
 use super::*;
-use crate::common::requests::{create_topic, fetch_request, metadata, produce};
+use crate::common::requests::{create_topic, metadata, produce};
 use crate::common::{TempDir, start};
 
 fn write(client: &mut RawClient, topic: &str) -> Value {
@@ -28,7 +29,7 @@ fn acls_reach_open_connections_and_survive_a_restart() {
 #[test]
 fn a_fetch_session_belongs_to_its_principal_and_follows_the_acls() {
     let (_node, server) = Secured::start(&[]);
-    let mut first = fetch_request("t", &create_topic(&mut server.admin(), "t", 1, &[]), 0, 0);
+    let mut first = Fetch::new("t", 0, 0).topic_id(&create_topic(&mut server.admin(), "t", 1, &[])).body();
     first["sessionEpoch"] = 0.into();
     write(&mut server.admin(), "t");
     for version in [12, 13] {
@@ -59,7 +60,7 @@ fn a_topic_is_created_automatically_only_for_a_client_that_may_create_it() {
     server.grant("Describe,Topic,* Create,Topic,b");
     login(server.broker, "alice").call("Metadata", 12, &json!({"topics": [{"name": "a"}, {"name": "b"}]})).unwrap();
     let mut admin = server.admin();
-    wait_for("the topic", || metadata(&mut admin, "b")["errorCode"] == 0);
+    wait_until("the topic", || metadata(&mut admin, "b")["errorCode"] == 0);
     assert_eq!(metadata(&mut admin, "a")["errorCode"], 3);
 }
 
@@ -68,11 +69,15 @@ fn a_regex_subscription_assigns_only_topics_that_may_be_described() {
     let (_node, server) = Secured::start(&[]);
     let [seen, _] = ["t-seen", "t-hidden"].map(|name| create_topic(&mut server.admin(), name, 1, &[]));
     server.grant("Read,Group,g Describe,Topic,t-seen");
-    let (mut alice, mut assigned) = (login(server.broker, "alice"), Value::Null);
-    alice.call("FindCoordinator", 3, &json!({"key": "g"})).unwrap();
-    let join = json!({"groupId": "g", "memberId": "m", "rebalanceTimeoutMs": 60_000, "subscribedTopicRegex": "t-.*", "topicPartitions": []});
-    wait_for("an assignment", || {
-        assigned = alice.call("ConsumerGroupHeartbeat", 1, &join).unwrap()["assignment"]["topicPartitions"].take();
+    await_group_coordinator(&mut server.admin()).unwrap();
+    let mut alice = login(server.broker, "alice");
+    let mut heartbeat = json!({"groupId": "g", "memberId": "m", "rebalanceTimeoutMs": 60_000, "subscribedTopicRegex": "t-.*", "topicPartitions": []});
+    let mut assigned = Value::Null;
+    wait_until("an assignment", || {
+        let mut response = alice.call("ConsumerGroupHeartbeat", 1, &heartbeat).unwrap();
+        assert_eq!(response["errorCode"], 0, "{response}");
+        heartbeat = json!({"groupId": "g", "memberId": "m", "memberEpoch": response["memberEpoch"]});
+        assigned = response["assignment"]["topicPartitions"].take();
         assigned.get(0).is_some()
     });
     assert_eq!(assigned, json!([{"topicId": seen, "partitions": [0]}]));
@@ -140,8 +145,10 @@ fn another_broker_replicates_and_forwards_with_only_cluster_action() {
     let denied = json!({"topics": [{"name": "other", "numPartitions": 1, "replicationFactor": 1}]});
     assert_eq!(clients[0].call("CreateTopics", 7, &denied).unwrap()["topics"][0]["errorCode"], 29);
     clients[0].call("Metadata", 12, &json!({"topics": [{"name": "t"}]})).unwrap();
-    wait_for("a replicated write", || clients.iter_mut().any(|client| write(client, "t") == 0));
-    wait_for("the topic", || metadata(&mut first.admin(), "t")["errorCode"] == 0);
+    wait_until("the topic", || metadata(&mut first.admin(), "t")["errorCode"] == 0);
+    let leader = &mut clients[usize::from(metadata(&mut first.admin(), "t")["partitions"][0]["leaderId"] == 1)];
+    await_leader(leader, "t", 0).unwrap();
+    assert_eq!(write(leader, "t"), 0);
     assert_eq!(metadata(&mut first.admin(), "t")["partitions"][0]["isrNodes"].as_array().unwrap().len(), 2);
     broker.stop_blocking().unwrap();
     controller.stop_blocking().unwrap();

@@ -4,10 +4,11 @@
 use milena_protocol::ErrorCode;
 use milena_testkit::batch::Batch;
 use milena_testkit::oracle;
+use milena_testkit::requests::{await_group_coordinator, await_leader, await_transaction_coordinator};
 use milena_testkit::server::{CLUSTER_ID, Kind, Options};
 
 use super::*;
-use crate::common::requests::{create_topic, produce};
+use crate::common::requests::{create_topic, first_producer_id, produce};
 use crate::versions::{advertised, name_of};
 
 const DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suite/authorization");
@@ -46,18 +47,16 @@ pub(super) fn prepare(server: &Secured) -> Vec<Case> {
     let (mut admin, batch) = (server.admin(), Batch::of(1, 1000).build());
     let [t, _, _, _, doomed] =
         ["t", "u", "doomed1", "doomed2", "doomed3"].map(|name| create_topic(&mut admin, name, 1, &[]));
-    wait_for("a leader", || produce(&mut admin, "t", 0, &batch)["errorCode"] == 0);
+    await_leader(&mut admin, "t", 0).unwrap();
+    assert_eq!(produce(&mut admin, "t", 0, &batch)["errorCode"], 0);
+    await_group_coordinator(&mut admin).unwrap();
+    await_transaction_coordinator(&mut admin).unwrap();
+    let init = json!({"transactionalId": "x", "transactionTimeoutMs": 900_000});
+    let id = first_producer_id(&mut admin, &init)["producerId"].take();
     let mut succeed = |api, version, body: Value| {
-        let mut response = Value::Null;
-        wait_for(api, || {
-            response = admin.call(api, version, &body).unwrap();
-            errors(&response).is_empty()
-        });
-        response
+        let response = admin.call(api, version, &body).unwrap();
+        assert!(errors(&response).is_empty(), "{api}: {response}");
     };
-    for key_type in [0, 1] {
-        succeed("FindCoordinator", 3, json!({"key": "g", "keyType": key_type}));
-    }
     succeed(
         "OffsetCommit",
         9,
@@ -65,9 +64,6 @@ pub(super) fn prepare(server: &Secured) -> Vec<Case> {
     );
     let join = json!({"groupId": "c", "memberId": "m", "rebalanceTimeoutMs": 900_000, "subscribedTopicNames": ["t"], "topicPartitions": []});
     succeed("ConsumerGroupHeartbeat", 1, join);
-    let id =
-        succeed("InitProducerId", 4, json!({"transactionalId": "x", "transactionTimeoutMs": 900_000}))["producerId"]
-            .take();
     let add = json!({"transactionalId": "x", "producerId": id, "topics": [{"name": "u", "partitions": [0]}]});
     succeed("AddPartitionsToTxn", 4, json!({"transactions": [add]}));
     let transactional = Batch {

@@ -1,10 +1,13 @@
 //! Client quotas. The windows last an hour, so that no usage expires during a test: a rate of 1 allows 36,000 at once.
 
+use std::time::{Duration, Instant};
+
 use milena_testkit::batch::{Batch, Record};
 use milena_testkit::client::Event;
+use milena_testkit::requests::{Fetch, Produce};
 
 use super::*;
-use crate::common::requests::{create_topic, fetch_request, produce_request};
+use crate::common::requests::create_topic;
 
 const PRODUCE: &str = "producer_byte_rate";
 /// From the highest precedence to the lowest. A part without a name is the default.
@@ -39,7 +42,7 @@ pub(super) fn set(server: &Secured, entity: &str, key: &str, value: f64) {
 
 fn produce_frame(client_id: &str, bytes: usize) -> Vec<u8> {
     let batch = Batch::new(0, vec![Record::text(0, 0, "k", &"v".repeat(bytes))]).build();
-    wire::framed(&wire::request("Produce", 9, 0, Some(client_id), &produce_request("q", 0, &batch)).unwrap())
+    wire::framed(&wire::request("Produce", 9, 0, Some(client_id), &Produce::new("q", 0, &batch).body()).unwrap())
 }
 
 /// The throttle time of a Produce response, which must report success.
@@ -109,7 +112,7 @@ fn a_throttled_fetch_is_empty_and_keeps_its_session_and_followers_are_exempt() {
     let (_node, server, id) = start();
     (0..3).for_each(|_| assert!(!is_throttled(&server, "bob", "b", 20_000)));
     set(&server, "user", "consumer_byte_rate", 1.0);
-    let (mut alice, mut request) = (login(server.broker, "alice"), fetch_request("q", &id, 0, 0));
+    let (mut alice, mut request) = (login(server.broker, "alice"), Fetch::new("q", 0, 0).topic_id(&id).body());
     request["sessionEpoch"] = 0.into();
     let first = alice.call("Fetch", 13, &request).unwrap();
     let records = wire::from_base64(first["responses"][0]["partitions"][0]["records"].as_str().unwrap()).unwrap();
@@ -183,7 +186,7 @@ fn connections_beyond_the_rate_of_their_address_are_closed() {
     set(&server, "ip=127.0.0.8", "connection_creation_rate", 1.0);
     assert!((0..30).all(|_| connects()));
     set(&server, "ip", "connection_creation_rate", 1.0);
-    wait_for("a closed connection", || !connects());
+    wait_until("a closed connection", || !connects());
     set(&server, "ip=127.0.0.1", "connection_creation_rate", 10_000.0);
     assert!((0..30).all(|_| connects()));
 }

@@ -2,9 +2,8 @@
 //! own. An API that is not listed here gets a default request.
 
 use milena_testkit::batch::{Batch, Codec};
+use milena_testkit::requests::{Fetch, Produce};
 use serde_json::{Value, json};
-
-use crate::common::requests::{fetch_request, produce_request};
 
 /// The timestamp of the first record.
 pub const TIME: i64 = 1_700_000_000_000;
@@ -133,11 +132,8 @@ fn produce(stage: &Stage<'_>) -> Vec<Exchange> {
     if stage.version < 3 {
         return Vec::new();
     }
-    let request = |topic: &str, id: &str, partition, batch: &[u8]| {
-        let mut body = produce_request(topic, partition, batch);
-        body["topicData"][0]["topicId"] = id.into();
-        body
-    };
+    let request =
+        |topic: &str, id: &str, partition, batch: &[u8]| Produce::new(topic, partition, batch).topic_id(id).body();
     let two = Batch::of(2, TIME).with(Codec::Lz4).build();
     let mut broken = two.clone();
     broken[30] ^= 1;
@@ -164,7 +160,7 @@ fn add_partitions_to_txn() -> Vec<Exchange> {
 }
 
 fn fetch(stage: &Stage<'_>) -> Vec<Exchange> {
-    let at = |offset| fetch_request("t", stage.topic_id, 0, offset);
+    let at = |offset| Fetch::new("t", 0, offset).topic_id(stage.topic_id).body();
     let mut session = at(3);
     session["sessionEpoch"] = 0.into();
     let mut no_session = at(0);
@@ -173,8 +169,8 @@ fn fetch(stage: &Stage<'_>) -> Vec<Exchange> {
         ("from the start", no_session),
         ("at the end, with a new session", session),
         ("beyond the end", at(4)),
-        ("a partition that does not exist", fetch_request("t", stage.topic_id, 9, 0)),
-        ("a topic that does not exist", fetch_request("missing", UNKNOWN_ID, 0, 0)),
+        ("a partition that does not exist", Fetch::new("t", 9, 0).topic_id(stage.topic_id).body()),
+        ("a topic that does not exist", Fetch::new("missing", 0, 0).topic_id(UNKNOWN_ID).body()),
     ]
 }
 

@@ -2,9 +2,11 @@
 
 use milena_testkit::batch::Batch;
 use milena_testkit::client::RawClient;
+use milena_testkit::requests::{Produce, await_transaction_coordinator};
 use serde_json::{Value, json};
 
 use super::exchanges::{self, Exchange, GROUP};
+use crate::common::requests::first_producer_id;
 
 /// The APIs that get additional requests once a coordinator exists.
 pub const APIS: [&str; 9] = [
@@ -38,13 +40,10 @@ pub struct Stage<'a> {
 /// partition 1 of `t`.
 pub fn producer(client: &mut RawClient, api: &str, version: i16) -> (String, (i64, i16)) {
     let id = format!("tx{version}");
-    call_with_retries(client, "FindCoordinator", 3, &json!({"key": id, "keyType": 1}));
-    let ids: Vec<_> = super::keys_of_all_partitions().collect();
-    let all = json!({"transactionalIds": ids});
-    super::wait_until_loaded(client, ("DescribeTransactions", 0), &all, "transactionStates");
+    await_transaction_coordinator(client).unwrap();
     let body = json!({"transactionalId": id, "transactionTimeoutMs": 60000, "producerId": -1, "producerEpoch": -1});
-    call_with_retries(client, "InitProducerId", 4, &body);
-    let given = call_with_retries(client, "InitProducerId", 4, &body);
+    first_producer_id(client, &body);
+    let given = client.call("InitProducerId", 4, &body).unwrap();
     let own = (given["producerId"].as_i64().unwrap(), given["producerEpoch"].as_i64().unwrap() as i16);
     assert_eq!(own.1, 1, "{given}");
     match api {
@@ -53,7 +52,7 @@ pub fn producer(client: &mut RawClient, api: &str, version: i16) -> (String, (i6
         }
         "TxnOffsetCommit" => {
             let offsets = json!({"transactionalId": id, "producerId": own.0, "producerEpoch": own.1, "groupId": GROUP});
-            call_with_retries(client, "AddOffsetsToTxn", 3, &offsets);
+            assert_eq!(client.call("AddOffsetsToTxn", 3, &offsets).unwrap()["errorCode"], 0);
         }
         _ => {}
     }
@@ -65,25 +64,10 @@ pub fn producer(client: &mut RawClient, api: &str, version: i16) -> (String, (i6
             attributes: TRANSACTIONAL,
             ..Batch::of(2, exchanges::TIME)
         };
-        let mut body = crate::common::requests::produce_request("t", 1, &batch.build());
-        body["transactionalId"] = id.as_str().into();
-        let response = client.call("Produce", 9, &body).unwrap();
-        assert_eq!(response["responses"][0]["partitionResponses"][0]["errorCode"], 0, "{response}");
+        let response = Produce::new("t", 1, &batch.build()).set("transactionalId", &*id).call(client, 9).unwrap();
+        assert_eq!(response["errorCode"], 0, "{response}");
     }
     (id, own)
-}
-
-/// Retries until the coordinator is available.
-fn call_with_retries(client: &mut RawClient, api: &str, version: i16, body: &Value) -> Value {
-    loop {
-        let response = client.call(api, version, body).unwrap();
-        // Loading, not available, not coordinator.
-        if ![14, 15, 16].contains(&response["errorCode"].as_i64().unwrap()) {
-            assert_eq!(response["errorCode"], 0, "{api}: {response}");
-            return response;
-        }
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
 }
 
 /// The requests for one API version, in order, each with its description.

@@ -8,17 +8,17 @@
 //! - `error`: the expected code, for an API that cannot succeed on one node without security;
 //! - `empty`: the arrays of the response that such a node cannot fill.
 
-use std::time::{Duration, Instant};
-
 use milena_testkit::batch::Batch;
 use milena_testkit::client::RawClient;
+use milena_testkit::requests::{Produce, await_group_coordinator, await_transaction_coordinator};
 use milena_testkit::server::CLUSTER_ID;
 use milena_testkit::wire;
 use serde_json::{Value, json};
 
 use super::{advertised, is_rejected, name_of};
 use crate::common::Node;
-use crate::common::requests::{create_topic, produce_request};
+use crate::common::requests::{await_completion, create_topic};
+use crate::share_partitions::await_share_coordinator;
 
 fn cases() -> Vec<Value> {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suite/versions/cases.jsonl");
@@ -74,18 +74,16 @@ impl Fixture {
             "$clusterId": CLUSTER_ID,
         });
         let mut fixture = Self { node, client, values, names: 0 };
-        for key_type in [0, 1] {
-            fixture.call("FindCoordinator", 3, &json!({"key": "k", "keyType": key_type}));
-        }
+        await_group_coordinator(&mut fixture.client).unwrap();
+        await_transaction_coordinator(&mut fixture.client).unwrap();
         fixture.set_up("commit");
         fixture.set_up("transaction");
         let producer_id = fixture.values["$producerId"].as_i64().unwrap();
         let batch = Batch { producer_id, producer_epoch: 0, base_sequence: 0, attributes: 0x10, ..Batch::of(1, 1000) };
-        let mut produce = produce_request("t", 0, &batch.build());
-        produce["transactionalId"] = "$name".into();
+        let produce = Produce::new("t", 0, &batch.build()).set("transactionalId", "$name").body();
         fixture.call("Produce", 9, &produce);
         fixture.call("EndTxn", 3, &json!({"transactionalId": "$name", "producerId": producer_id, "committed": false}));
-        // Succeeds once the markers are written.
+        await_completion(&mut fixture.client, "first");
         fixture.call("InitProducerId", 4, &json!({"transactionalId": "$name", "transactionTimeoutMs": 600_000}));
         fixture
     }
@@ -100,17 +98,11 @@ impl Fixture {
         filled
     }
 
-    /// Sends a request that must succeed; retries while a coordinator is loading or busy.
+    /// Sends a request that must succeed.
     fn call(&mut self, api: &str, version: i16, request: &Value) -> Value {
-        let deadline = Instant::now() + Duration::from_secs(60);
-        loop {
-            let response = self.client.call(api, version, &self.substituted(request)).unwrap();
-            match errors(&response).first() {
-                None => return response,
-                Some(14..=16 | 51) if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(10)),
-                Some(_) => panic!("{api}: {response}"),
-            }
-        }
+        let response = self.client.call(api, version, &self.substituted(request)).unwrap();
+        assert!(errors(&response).is_empty(), "{api}: {response}");
+        response
     }
 
     fn set_up(&mut self, step: &str) {
@@ -173,7 +165,8 @@ impl Fixture {
 
     /// Gives the group `$name` a state in which offset 0 of `t` is available, and optionally acquires it.
     fn set_up_share_partition(&mut self, acquires: bool) {
-        self.call("FindCoordinator", 6, &json!({"keyType": 2, "coordinatorKeys": [format!("g:{CLUSTER_ID}:0")]}));
+        let [group, topic_id] = ["$name", "$topicId"].map(|key| self.values[key].as_str().unwrap());
+        await_share_coordinator(&mut self.client, group, topic_id);
         let request =
             |partition| json!({"groupId": "$name", "topics": [{"topicId": "$topicId", "partitions": [partition]}]});
         self.call("InitializeShareGroupState", 0, &request(json!({})));
