@@ -4,6 +4,7 @@ mod cluster;
 mod failover;
 mod history;
 mod load;
+mod reauthentication;
 mod scenario;
 mod share;
 mod short_replica;

@@ -2,8 +2,6 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use milena_client::protocol::messages::MetadataRequest;
-use milena_client::{Client, Target};
 use milena_testkit::client::Event;
 use milena_testkit::wire;
 
@@ -107,33 +105,4 @@ fn an_expired_session_can_only_be_renewed() {
         &server,
         &["PLAIN alice wait versions:closed", "v0 bare wait produce:closed", "PLAIN alice wait PLAIN alice"],
     );
-}
-
-#[tokio::test]
-async fn the_client_renews_its_session_on_the_same_connection() {
-    let (_node, server, _files) = start(500);
-    let jaas = expand("{scram} username=admin password=a-secret;");
-    let settings =
-        [("security.protocol", "SASL_PLAINTEXT"), ("sasl.mechanism", "SCRAM-SHA-512"), ("sasl.jaas.config", &jaas)];
-    let client =
-        Client::builder().bootstrap_servers(&server.addr().to_string()).properties(settings).unwrap().build().unwrap();
-    assert!(!format!("{client:?}").contains("a-secret"));
-    let outlive_sessions = async || {
-        let (connection, start) = (client.connection(Target::Any).await?, Instant::now());
-        let request = MetadataRequest::default();
-        while start.elapsed() < Duration::from_millis(1200) {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-            for pending in
-                [connection.send(&request, 12, TIMEOUT).await?, connection.send(&request, 12, TIMEOUT).await?]
-            {
-                pending.await?;
-            }
-        }
-        Ok::<_, milena_client::Error>(())
-    };
-    // A stalled machine can deliver a request after the end of its session.
-    let deadline = Instant::now() + TIMEOUT;
-    while let Err(error) = outlive_sessions().await {
-        assert!(error.is_retriable() && Instant::now() < deadline, "{error}");
-    }
 }
