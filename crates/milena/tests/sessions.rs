@@ -6,11 +6,9 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use milena_testkit::batch::Batch;
+use milena_testkit::requests::{Produce, create_topic};
 use milena_testkit::server::{Kind, Options, Server};
-use serde_json::json;
 
 /// What the sessions read.
 const INPUTS: [(&str, &str); 6] = [
@@ -104,15 +102,11 @@ fn unmeasured(text: &str) -> Vec<&str> {
 /// Records that the sessions look at.
 fn prepare(server: &Server) {
     let mut client = server.client().expect("a connection");
-    let topic = json!({ "name": "clicks", "numPartitions": 2, "replicationFactor": 1 });
-    client.call("CreateTopics", 7, &json!({ "topics": [topic], "timeoutMs": 10_000 })).expect("a topic");
+    create_topic(&mut client, "clicks", 2, &[]).expect("a topic");
     for (partition, count) in [(0, 3), (1, 2)] {
-        let records = STANDARD.encode(Batch::of(count, 1_796_119_200_000).build());
-        let data = json!([{ "index": partition, "records": records }]);
-        let topics = json!([{ "name": "clicks", "partitionData": data }]);
-        let produce = json!({ "acks": -1, "timeoutMs": 10_000, "topicData": topics });
-        let response = client.call("Produce", 9, &produce).expect("a response");
-        assert_eq!(response["responses"][0]["partitionResponses"][0]["errorCode"], 0, "{response}");
+        let records = Batch::of(count, 1_796_119_200_000).build();
+        let response = Produce::new("clicks", partition, &records).call(&mut client, 9).expect("a response");
+        assert_eq!(response["errorCode"], 0, "{response}");
     }
 }
 

@@ -9,7 +9,7 @@ use milena_client::protocol::messages::list_offsets_request::{ListOffsetsPartiti
 use milena_client::protocol::messages::{DescribeGroupsRequest, ListGroupsRequest, ListOffsetsRequest};
 use milena_client::{Admin, Client, CoordinatorKind, Error, Target, check};
 
-use crate::common::{Cluster, create_topic, eventually, unique};
+use crate::common::{Cluster, await_topic, create_topic, unique};
 
 /// Fetches a partition's log end offset from its leader.
 async fn call_leader(client: &Client, topic: &str, partition: i32) -> Result<i64, Error> {
@@ -134,10 +134,15 @@ async fn auto_creating_a_topic_does_not_recreate_deleted_ones() {
     let cluster = Cluster::start();
     let client = cluster.builder().metadata_max_age(Duration::from_millis(1)).build().unwrap();
     let gone = create_topic(&client, 1, &[]).await;
-    eventually(async || client.topic(&gone, false).await).await;
+    await_topic(&client, &gone, true).await;
+    client.topic(&gone, false).await.unwrap();
     client.admin().delete_topics(std::slice::from_ref(&gone)).await.unwrap();
     let new = unique("new");
-    eventually(async || client.topic(&new, true).await).await;
+    // The lookup that creates the topic may not find it yet.
+    if let Err(error) = client.topic(&new, true).await {
+        assert!(error.is_retriable(), "{error}");
+    }
+    await_topic(&client, &new, true).await;
     let names: Vec<String> = client.admin().list_topics().await.unwrap().into_iter().map(|topic| topic.name).collect();
     assert!(names.contains(&new) && !names.contains(&gone), "{names:?}");
 }
@@ -147,7 +152,7 @@ async fn a_topic_that_is_named_twice_is_described_twice() {
     let cluster = Cluster::start();
     let client = cluster.client();
     let (topic, missing) = (create_topic(&client, 2, &[]).await, unique("missing"));
-    eventually(async || client.topic(&topic, false).await).await;
+    await_topic(&client, &topic, true).await;
     let described = client.admin().describe_topics(&[topic.clone(), missing, topic]).await.unwrap();
     let counts: Vec<_> =
         described.into_iter().map(|(_, topic)| topic.ok().map(|topic| topic.partitions.len())).collect();

@@ -1,12 +1,12 @@
 //! The broker under test, and unique names for test resources.
 
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
 
 use milena::testing::Broker;
-use milena_client::protocol::messages::CreateTopicsRequest;
 use milena_client::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use milena_client::{Client, ClientBuilder, Error, Target, check};
+use milena_client::protocol::messages::{CreateTopicsRequest, MetadataRequest};
+use milena_client::{Client, ClientBuilder, Target, check};
+use milena_testkit::wait::wait_for_async;
 
 /// Disables time-based retention, for records with old timestamps.
 pub const NO_RETENTION: (&str, &str) = ("retention.ms", "-1");
@@ -65,11 +65,17 @@ pub async fn create_topic(client: &Client, partitions: i32, configs: &[(&'static
     name
 }
 
-/// Retries until the attempt succeeds. Panics with the last error after 60 seconds.
-pub async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T, Error>) {
-    let until = Instant::now() + Duration::from_secs(60);
-    while let Err(error) = attempt().await {
-        assert!(Instant::now() < until, "{error}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+/// Waits until all brokers have the topic in their metadata, or until none has.
+pub async fn await_topic(client: &Client, name: &str, exists: bool) {
+    let request = MetadataRequest { topics: None, ..Default::default() };
+    wait_for_async(name, async || {
+        for broker in client.cluster().await?.brokers() {
+            let reply = client.call(Target::Broker(broker.id), &request).reply().await?;
+            let is_listed = reply.decode()?.topics.iter().any(|topic| topic.name.as_deref() == Some(name));
+            anyhow::ensure!(is_listed == exists, "broker {} lags", broker.id);
+        }
+        Ok(())
+    })
+    .await
+    .unwrap();
 }

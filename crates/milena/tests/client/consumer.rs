@@ -9,7 +9,7 @@ use milena_client::{
     Client, Compression, Consumer, Error, IsolationLevel, OffsetReset, Producer, Record, SeekTo, TopicPartition,
 };
 
-use crate::common::{Cluster, NO_RETENTION, create_topic, eventually, unique};
+use crate::common::{Cluster, NO_RETENTION, await_topic, create_topic, unique};
 use crate::read::{read_all, read_committed};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -325,7 +325,8 @@ async fn a_recreated_topic_is_read_from_its_beginning() {
     assert!(consumer.poll(Duration::from_millis(50)).await.unwrap().is_none());
     let recreated = NewTopic { partitions: Some(1), ..NewTopic::named(&topic) };
     // The deletion completes asynchronously.
-    eventually(async || admin.create_topics(vec![recreated.clone()], false).await?.remove(0).1).await;
+    await_topic(&client, &topic, false).await;
+    admin.create_topics(vec![recreated], false).await.unwrap().remove(0).1.unwrap();
     // The broker serves the old topic until it catches up with the metadata log. Leading a later topic shows that it
     // has.
     read_all(&client, &create_topic(&client, 1, &[]).await, 0).await;

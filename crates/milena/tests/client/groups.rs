@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use anyhow::ensure;
 use milena::testing::Broker;
 use milena_client::admin::MemberName;
 use milena_client::protocol::ErrorCode;
@@ -11,9 +12,10 @@ use milena_client::{
     Client, CommittedOffset, Consumer, ConsumerBuilder, IsolationLevel, OffsetReset, Producer, RebalanceListener,
     Record, SeekTo, TopicPartition,
 };
+use milena_testkit::wait::wait_for_async;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use crate::common::{Cluster, create_topic, unique};
 
@@ -123,18 +125,16 @@ fn join(client: &Client, group: &str, topic: &str, settings: &[(&str, &str)]) ->
 
 /// Waits until every partition has exactly one owner and the assignment is balanced.
 async fn settle(members: &[&Running], partitions: usize) {
-    let until = Instant::now() + TIMEOUT;
-    loop {
+    wait_for_async("a balanced assignment", async || {
         let owned: Vec<BTreeSet<i32>> = members.iter().map(|member| member.owned()).collect();
         let counts = || owned.iter().map(BTreeSet::len);
         let all: BTreeSet<i32> = owned.iter().flatten().copied().collect();
         let even = counts().max().unwrap_or(0) - counts().min().unwrap_or(0) <= 1;
-        if all.len() == partitions && counts().sum::<usize>() == partitions && even {
-            return;
-        }
-        assert!(Instant::now() < until, "{owned:?}");
-        sleep(Duration::from_millis(20)).await;
-    }
+        ensure!(all.len() == partitions && counts().sum::<usize>() == partitions && even, "{owned:?}");
+        Ok(())
+    })
+    .await
+    .unwrap();
 }
 
 async fn produce(client: &Client, topic: &str, partitions: i32, numbers: std::ops::Range<u64>) {
@@ -148,15 +148,13 @@ async fn produce(client: &Client, topic: &str, partitions: i32, numbers: std::op
 
 /// Waits until the members together have received `count` distinct numbers.
 async fn received(members: &[&Running], count: usize) {
-    let until = Instant::now() + TIMEOUT;
-    loop {
+    wait_for_async("the records", async || {
         let all: BTreeSet<u64> = members.iter().flat_map(|member| member.seen.lock().unwrap().values.clone()).collect();
-        if all.len() == count {
-            return;
-        }
-        assert!(Instant::now() < until, "{} of {count}", all.len());
-        sleep(Duration::from_millis(20)).await;
-    }
+        ensure!(all.len() == count);
+        Ok(())
+    })
+    .await
+    .unwrap();
 }
 
 #[tokio::test]
@@ -183,13 +181,14 @@ async fn members_share_the_partitions_and_no_record_is_missed_while_they_come_an
         first.leave().await;
         settle(&[&third], 7).await;
         produce(&client, &topic, 7, 1400..2100).await;
-        let until = Instant::now() + TIMEOUT;
         let of_last =
             || third.seen.lock().unwrap().values.iter().filter(|value| **value >= 1400).collect::<BTreeSet<_>>().len();
-        while of_last() < 700 {
-            assert!(Instant::now() < until, "{group_config:?}: {}", of_last());
-            sleep(Duration::from_millis(20)).await;
-        }
+        wait_for_async("the last records", async || {
+            ensure!(of_last() >= 700, "{group_config:?}: {}", of_last());
+            Ok(())
+        })
+        .await
+        .unwrap();
         third.leave().await;
     }
 }
@@ -297,11 +296,12 @@ async fn a_stalled_member_loses_its_partitions_and_is_notified_at_its_next_poll(
         settle(&[&first], 4).await;
         assert_eq!(seen.lock().unwrap().owned.len(), 2);
         let again = Running::spawn(hanging, seen);
-        let until = Instant::now() + TIMEOUT;
-        while again.seen.lock().unwrap().lost.len() != 2 {
-            assert!(Instant::now() < until, "{group_config:?}");
-            sleep(Duration::from_millis(20)).await;
-        }
+        wait_for_async("the lost partitions", async || {
+            ensure!(again.seen.lock().unwrap().lost.len() == 2, "{group_config:?}");
+            Ok(())
+        })
+        .await
+        .unwrap();
         settle(&[&first, &again], 4).await;
         first.leave().await;
         again.leave().await;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use milena::testing::Broker;
 use milena_client::protocol::ErrorCode;
 use milena_client::{Acks, Client, Compression, Delivery, Error, Producer, Record};
+use milena_testkit::wait::wait_for_async;
 
 use crate::common::{Cluster, NO_RETENTION, create_topic, unique};
 use crate::read::{Read, read_all};
@@ -90,9 +91,12 @@ async fn every_kind_of_acks_gets_records_written() {
             assert_eq!(reported, if acks == Acks::None { None } else { Some(offset) });
         }
         // With acks=0, no response confirms the append, so poll for it.
-        while read_all(&client, &topic, 0).await.len() < 100 {
-            tokio::task::yield_now().await;
-        }
+        wait_for_async("the records", async || {
+            anyhow::ensure!(read_all(&client, &topic, 0).await.len() >= 100);
+            Ok(())
+        })
+        .await
+        .unwrap();
         assert_numbers(&client, &topic, 100).await;
     }
 }

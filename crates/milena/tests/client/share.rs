@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::ensure;
 use milena_client::AcknowledgeType::{Accept, Reject, Release, Renew};
 use milena_client::admin::{ElectionType, NewTopic};
 use milena_client::protocol::ErrorCode;
@@ -9,9 +10,10 @@ use milena_client::{
     AcknowledgementMode, AcquireMode, Client, Error, Record, ShareConsumer, ShareConsumerBuilder, ShareRecords,
     TopicPartition,
 };
+use milena_testkit::wait::wait_for_async;
 use tokio::time::timeout;
 
-use crate::common::{Cluster, create_topic, eventually, unique};
+use crate::common::{Cluster, await_topic, create_topic, unique};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -29,7 +31,8 @@ impl Queue {
 
     async fn over(client: Client, name: String) -> Self {
         let queue = Self { client, name };
-        eventually(async || queue.reset(0).await).await;
+        await_topic(&queue.client, &queue.name, true).await;
+        queue.reset(0).await.unwrap();
         queue
     }
 
@@ -59,12 +62,13 @@ impl Queue {
     }
 
     async fn wait_for_lag(&self, lag: i64) {
-        eventually(async || holds(self.client.admin().share_offsets(&self.name).await?[0].1.lag == Some(lag))).await;
+        wait_for_async("the lag", async || {
+            ensure!(self.client.admin().share_offsets(&self.name).await?[0].1.lag == Some(lag));
+            Ok(())
+        })
+        .await
+        .unwrap();
     }
-}
-
-fn holds(condition: bool) -> Result<(), Error> {
-    if condition { Ok(()) } else { Err(ErrorCode::REQUEST_TIMED_OUT.into()) }
 }
 
 fn explicit(builder: ShareConsumerBuilder) -> ShareConsumerBuilder {
@@ -140,7 +144,7 @@ async fn cancelled_calls_lose_no_record_and_markers_are_acknowledged_as_gaps() {
         transaction.commit().await.unwrap();
     }
     let (mut consumer, mut seen) = (queue.member(|builder| builder.set("fetch.max.bytes", "0").unwrap()), Vec::new());
-    eventually(async || {
+    wait_for_async("all acknowledgements", async || {
         // Each call is polled once and dropped.
         tokio::select! {
             biased;
@@ -150,9 +154,11 @@ async fn cancelled_calls_lose_no_record_and_markers_are_acknowledged_as_gaps() {
         if let Ok(results) = timeout(Duration::ZERO, consumer.commit()).await {
             results.into_iter().for_each(|(_, result)| result.unwrap());
         }
-        holds(queue.client.admin().share_offsets(&queue.name).await?[0].1.lag == Some(0))
+        ensure!(queue.client.admin().share_offsets(&queue.name).await?[0].1.lag == Some(0));
+        Ok(())
     })
-    .await;
+    .await
+    .unwrap();
     assert_eq!(seen, [0, 2, 4, 6, 8]);
 }
 
@@ -176,7 +182,12 @@ async fn a_member_that_stops_polling_leaves_and_rejoins_with_its_new_subscriptio
     queue.write(1).await;
     let mut consumer = queue.member(|builder| builder.set("max.poll.interval.ms", "1000").unwrap());
     next(&mut consumer).await;
-    eventually(async || holds(admin.describe_share_group(&queue.name).await?.state == "Empty")).await;
+    wait_for_async("the member to leave", async || {
+        ensure!(admin.describe_share_group(&queue.name).await?.state == "Empty");
+        Ok(())
+    })
+    .await
+    .unwrap();
     let other = Queue::new(cluster.client()).await;
     other.write(1).await;
     admin.alter_share_offsets(&queue.name, &[(other.partition(), 0)]).await.unwrap();
@@ -241,11 +252,22 @@ async fn after_a_leader_change_the_commit_fails_and_the_records_come_again() {
     assert_eq!(offsets(&next(&mut consumer).await), [1]);
     // This time the old leader stays up.
     cluster.restart(leader);
-    eventually(async || {
-        queue.client.admin().elect_leaders(ElectionType::Preferred, Some(&[queue.partition()])).await?;
-        holds(queue.client.all_topics().await?.topic("jobs").unwrap().leader(0) == Some(leader))
+    let admin = queue.client.admin();
+    let describe =
+        async || anyhow::Ok(admin.describe_topics(&["jobs".into()]).await?.remove(0).1?.partitions.remove(0));
+    wait_for_async("the old leader to join the ISR", async || {
+        ensure!(describe().await?.in_sync.contains(&leader));
+        Ok(())
     })
-    .await;
+    .await
+    .unwrap();
+    admin.elect_leaders(ElectionType::Preferred, Some(&[queue.partition()])).await.unwrap();
+    wait_for_async("the election", async || {
+        ensure!(queue.client.all_topics().await?.topic("jobs").unwrap().leader(0) == Some(leader));
+        Ok(())
+    })
+    .await
+    .unwrap();
     assert_eq!(offsets(&next(&mut consumer).await), [1]);
 }
 

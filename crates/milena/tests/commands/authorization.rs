@@ -1,6 +1,6 @@
 //! The commands and tools for ACLs and quotas.
 
-use super::nodes::{expect, run_json};
+use super::nodes::{assert_output, run_json};
 use super::*;
 
 /// A node where the test's client is subject to ACLs, but may use the resources that have none.
@@ -15,15 +15,15 @@ fn acls_take_effect_as_explained() {
     let server = with_authorizer().start().unwrap();
     topic(&server, "orders", 1, "v\n");
     let explain = "acl explain User:ANONYMOUS describe --topic orders";
-    expect(&server, explain, 0, "the resource has no ACLs");
+    assert_output(&server, explain, 0, "the resource has no ACLs");
 
     run(&server, "acl add User:bob all --topic * --host ::1");
-    expect(&server, explain, 0, "denied from 127.0.0.1: none of the resource's ACLs");
-    expect(&server, "acl explain User:bob write --topic orders --host ::1", 0, "allowed from ::1");
-    expect(&server, "offsets orders", 1, "TOPIC_AUTHORIZATION_FAILED");
+    assert_output(&server, explain, 0, "denied from 127.0.0.1: none of the resource's ACLs");
+    assert_output(&server, "acl explain User:bob write --topic orders --host ::1", 0, "allowed from ::1");
+    assert_output(&server, "offsets orders", 1, "TOPIC_AUTHORIZATION_FAILED");
 
     run(&server, "acl add User:* read,alter-configs --topic ord --prefix");
-    expect(&server, "offsets orders", 0, "PARTITION");
+    assert_output(&server, "offsets orders", 0, "PARTITION");
     let read = json!({
         "permission": "allow", "principal": "User:*", "operation": "read",
         "resource": "topic", "pattern": "prefixed", "name": "ord", "host": "*",
@@ -35,12 +35,12 @@ fn acls_take_effect_as_explained() {
 
     let deny = "User:ANONYMOUS all --topic orders --host 127.0.0.1 --deny";
     run(&server, &format!("acl add {deny}"));
-    expect(&server, "offsets orders", 1, "TOPIC_AUTHORIZATION_FAILED");
+    assert_output(&server, "offsets orders", 1, "TOPIC_AUTHORIZATION_FAILED");
     let answer = run_json(&server, explain);
     assert_eq!((&answer["allowed"], &answer["acl"]["permission"]), (&json!(false), &json!("deny")));
     run(&server, &format!("acl delete {deny}"));
-    expect(&server, "offsets orders", 0, "PARTITION");
-    expect(&server, &format!("acl delete {deny}"), 4, "RESOURCE_NOT_FOUND");
+    assert_output(&server, "offsets orders", 0, "PARTITION");
+    assert_output(&server, &format!("acl delete {deny}"), 4, "RESOURCE_NOT_FOUND");
     assert_eq!(run_json(&server, "acl list").as_array().unwrap().len(), 3);
 }
 
@@ -53,9 +53,9 @@ fn a_right_on_the_cluster_explains_creating_and_deleting_a_denied_topic() {
         let answer = run_json(&server, &format!("acl explain User:ANONYMOUS {operation} --topic t"));
         assert_eq!((&answer["allowed"], &answer["acl"]["resource"]), (&json!(true), &json!("cluster")));
         run(&server, &format!("topic {operation} t"));
-        expect(&server, &format!("acl explain User:bob {operation} --topic t"), 0, "an ACL denies it");
+        assert_output(&server, &format!("acl explain User:bob {operation} --topic t"), 0, "an ACL denies it");
     }
-    expect(&server, "acl explain User:ANONYMOUS write --topic t", 0, "an ACL denies it");
+    assert_output(&server, "acl explain User:ANONYMOUS write --topic t", 0, "an ACL denies it");
 }
 
 #[test]
@@ -63,10 +63,10 @@ fn a_denial_leads_to_the_missing_right() {
     let server = with_authorizer().start().unwrap();
     topic(&server, "t", 1, "v\n");
     run(&server, "acl add User:* describe --topic t");
-    expect(&server, "topic describe t", 1, "the configs of topic t: TOPIC_AUTHORIZATION_FAILED");
-    expect(&server, "consume t --from beginning -e", 1, "milena acl explain");
+    assert_output(&server, "topic describe t", 1, "the configs of topic t: TOPIC_AUTHORIZATION_FAILED");
+    assert_output(&server, "consume t --from beginning -e", 1, "milena acl explain");
     run(&server, "acl add User:bob write --transactional-id x");
-    expect(&server, "produce t -X transactional.id=x", 1, "milena acl explain");
+    assert_output(&server, "produce t -X transactional.id=x", 1, "milena acl explain");
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn a_denied_group_is_named() {
     for acl in ["User:bob read", "User:* describe"] {
         run(&server, &format!("acl add {acl} --group billing"));
         for flag in ["", "-e", "--share"] {
-            expect(&server, format!("consume t -g billing {flag}").trim_end(), 1, "group billing: ");
+            assert_output(&server, format!("consume t -g billing {flag}").trim_end(), 1, "group billing: ");
         }
     }
 }
@@ -85,7 +85,7 @@ fn a_denied_group_is_named() {
 fn a_client_that_may_not_describe_the_quorum_does_not_guess_the_controller() {
     let server = with_authorizer().start().unwrap();
     run(&server, "acl add User:bob describe --cluster");
-    expect(&server, "cluster describe", 0, "controller unknown");
+    assert_output(&server, "cluster describe", 0, "controller unknown");
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn invalid_acls_and_quotas_are_rejected() {
         ("kafka-configs {at} --alter --user-defaults --delete-config SCRAM-SHA-256", 1, "is not allowed"),
         ("kafka-configs {at} --alter --user a --delete-config SCRAM-SHA-256,request_percentage", 1, "alter both"),
     ] {
-        expect(&server, line, code, text);
+        assert_output(&server, line, code, text);
     }
 }
 
@@ -128,7 +128,7 @@ fn kafka_acls_adds_lists_and_removes() {
     let added = acls("--add --allow-principal User:a --producer --consumer --topic t --group g");
     assert!(added.ends_with(&format!("Adding ACLs for resource `{group}`: \n \t{read}\n\n")), "{added}");
     let listed = format!("Current ACLs for resource `{group}`:\n\t{read}\n\n");
-    expect(&server, "kafka-acls {at} --list --group g", 0, &listed);
+    assert_output(&server, "kafka-acls {at} --list --group g", 0, &listed);
     assert_eq!(acls("--list --topic t").matches("principal=").count(), 4);
     assert_eq!(acls("--list --principal User:b"), "ACLs for principal `User:b`\n");
     let again = acls("--add --allow-principal User:a --operation Read --group g");
@@ -136,9 +136,9 @@ fn kafka_acls_adds_lists_and_removes() {
 
     // A producer has no ACLs on a group, so the group's stay.
     acls("--remove --force --allow-principal User:a --producer --topic t --group g");
-    expect(&server, "kafka-acls {at} --list", 0, &format!("`:\n\t{read}\n\n{listed}"));
+    assert_output(&server, "kafka-acls {at} --list", 0, &format!("`:\n\t{read}\n\n{listed}"));
     acls("--remove --force --topic t");
-    assert!(eventually(|| acls("--list") == listed));
+    assert_eq!(acls("--list"), listed);
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn quotas_are_set_listed_and_deleted() {
     configs("--alter --user a --client-defaults --add-config consumer_byte_rate=5");
     let changed = configs("--alter --ip 127.0.0.2 --add-config connection_creation_rate=3");
     assert_eq!(changed, "Completed updating config for ip 127.0.0.2.\n");
-    expect(
+    assert_output(
         &server,
         "kafka-configs {at} --describe --entity-type ips",
         0,
@@ -166,9 +166,9 @@ fn quotas_are_set_listed_and_deleted() {
     let both = json!([{ "entity": { "user": "a", "client-id": null }, "key": "consumer_byte_rate", "value": 5 }]);
     assert_eq!(run_json(&server, "quota list --default-client-id"), both);
 
-    expect(&server, "quota delete --user a consumer_byte_rate", 4, "has no quota consumer_byte_rate");
+    assert_output(&server, "quota delete --user a consumer_byte_rate", 4, "has no quota consumer_byte_rate");
     assert_eq!(run(&server, "quota delete --user a request_percentage"), "request_percentage of user a deleted\n");
     run(&server, "quota delete --user a");
     configs("--alter --ip 127.0.0.2 --delete-config connection_creation_rate");
-    assert!(eventually(|| run_json(&server, "quota list") == both));
+    assert_eq!(run_json(&server, "quota list"), both);
 }

@@ -1,9 +1,10 @@
 //! The log of a running `milena start`: its events, the request log, and levels that change at run time.
 
-use std::time::{Duration, Instant};
-
+use anyhow::Context;
 use milena_testkit::batch::Batch;
+use milena_testkit::requests::{Fetch, Produce, await_group_coordinator, await_transaction_coordinator, create_topic};
 use milena_testkit::server::{Kind, Options, Server};
+use milena_testkit::wait::wait_for;
 use milena_testkit::wire;
 use serde_json::{Value, json};
 
@@ -22,39 +23,23 @@ fn broker(levels: &str) -> Server {
         .set("group.consumer.session.timeout.ms", "100")
         .set("log.retention.ms", "-1");
     let server = options.start().unwrap();
-    let topics = json!([{"name": "t", "numPartitions": 1, "replicationFactor": 1}]);
-    call(&server, "CreateTopics", 7, &json!({"topics": topics, "timeoutMs": 30000}));
+    create_topic(&mut server.client().unwrap(), "t", 1, &[]).unwrap();
     server
 }
 
-fn eventually<T>(server: &Server, expected: &str, mut find: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        if let Some(found) = find() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "{expected} is missing:\n{}", server.log());
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
-
-/// Sends a request, retrying while its coordinator is not ready.
 fn call(server: &Server, api: &str, version: i16, request: &Value) -> Value {
-    eventually(server, api, || {
-        let response = server.client().unwrap().call(api, version, request).unwrap();
-        (!matches!(response["errorCode"].as_i64(), Some(14..=16))).then_some(response)
-    })
+    server.client().unwrap().call(api, version, request).unwrap()
 }
 
 /// Waits for a line that contains all of `parts`.
 fn logged(server: &Server, parts: &[&str]) {
     let matches = |line: &str| parts.iter().all(|part| line.contains(part));
-    eventually(server, &parts.join(" ... "), || server.log().lines().any(matches).then_some(()));
+    wait_for(&parts.join(" ... "), || server.log().lines().any(matches).then_some(()).with_context(|| server.log()))
+        .unwrap();
 }
 
 fn produce_request(topic: &str, acks: i16) -> Value {
-    let partition = json!({"records": wire::base64(&Batch::of(3, 1000).build())});
-    json!({"acks": acks, "timeoutMs": 30000, "topicData": [{"name": topic, "partitionData": [partition]}]})
+    Produce::new(topic, 0, &Batch::of(3, 1000).build()).set("acks", acks).body()
 }
 
 /// Sets a config, or deletes it with `None`; returns the error code.
@@ -76,7 +61,7 @@ fn level(server: &Server, logger: &str) -> Value {
 #[test]
 fn rebalances_expired_members_and_deleted_groups_are_logged_in_escaped_lines() {
     let server = broker("");
-    call(&server, "FindCoordinator", 3, &json!({"key": "g"}));
+    await_group_coordinator(&mut server.client().unwrap()).unwrap();
     let join = json!({
         "groupId": "a\nb", "sessionTimeoutMs": 100, "rebalanceTimeoutMs": 600_000, "groupInstanceId": "i",
         "protocolType": "consumer", "protocols": [{"name": "range"}], "reason": "x\r\nforged\u{1b}[2J",
@@ -104,10 +89,10 @@ fn rebalances_expired_members_and_deleted_groups_are_logged_in_escaped_lines() {
 #[test]
 fn transaction_timeouts_and_deleted_segments_are_logged() {
     let server = broker("info");
-    call(&server, "FindCoordinator", 3, &json!({"key": "x", "keyType": 1}));
+    await_transaction_coordinator(&mut server.client().unwrap()).unwrap();
     let producer = call(&server, "InitProducerId", 4, &json!({"transactionalId": "x", "transactionTimeoutMs": 1}));
     let request = json!({"transactionalId": "x", "producerId": producer["producerId"], "groupId": "g"});
-    call(&server, "FindCoordinator", 3, &json!({"key": "g"}));
+    await_group_coordinator(&mut server.client().unwrap()).unwrap();
     call(&server, "AddOffsetsToTxn", 3, &request);
     logged(&server, &[r#"INFO transaction aborted by timeout transactional_id="x""#, "timeout_ms=1"]);
 
@@ -129,8 +114,7 @@ fn every_request_has_one_line_whether_its_response_is_immediate_deferred_or_abse
     assert_eq!(alter(&server, TOPIC, "flush.messages", Some("1"), false), 0);
     call(&server, "Produce", 5, &produce_request("t", -1));
     logged(&server, &["api=Produce version=5", "error=NONE"]);
-    let topics = json!([{"topic": "t", "partitions": [{"fetchOffset": 6, "partitionMaxBytes": 1000}]}]);
-    call(&server, "Fetch", 12, &json!({"maxWaitMs": 20, "minBytes": 1, "topics": topics}));
+    call(&server, "Fetch", 12, &Fetch::new("t", 0, 6).set("maxWaitMs", 20).set("minBytes", 1).body());
     logged(&server, &["api=Fetch version=12", "error=NONE"]);
     call(&server, "DeleteTopics", 5, &json!({"topicNames": ["u", "v"], "timeoutMs": 30000}));
     logged(&server, &["api=DeleteTopics", "error=UNKNOWN_TOPIC_OR_PARTITION*2"]);

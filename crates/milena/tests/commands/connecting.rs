@@ -92,12 +92,12 @@ fn a_timeout_names_an_unreachable_advertised_address() {
     server.set("advertised.listeners", &format!("PLAINTEXT://{address}")).unwrap();
     server.start().unwrap();
     let cause = format!("Cannot reach the advertised address {address} of broker 1 (Connection refused");
-    for line in [
-        "consume t -e",
-        "offsets t",
-        "group lag",
-        "produce t --file - -X request.timeout.ms=1s -X delivery.timeout.ms=2s",
-    ] {
-        nodes::expect(&server, &format!("{line} --timeout 0.5"), 3, &cause);
-    }
+    let produce = "produce t --file - -X request.timeout.ms=5s -X delivery.timeout.ms=6s";
+    // The timeout also limits the connection to the bootstrap server, so it cannot be short.
+    let check = |line| nodes::assert_output(&server, &format!("{line} --timeout 5"), 3, &cause);
+    std::thread::scope(|scope| {
+        for line in ["consume t -e", "offsets t", "group lag", produce] {
+            scope.spawn(move || check(line));
+        }
+    });
 }

@@ -62,7 +62,7 @@ fn a_member_without_partitions_exits_with_a_warning() {
     let line = "consume t -g g -X group.protocol=consumer --from earliest";
     let mut owner = command(&server, line).spawn().unwrap();
     assert_eq!(lines(&mut owner, 1), ["a"]);
-    nodes::expect(&server, &format!("{line} -e --timeout 1"), 0, "assigned no partition");
+    nodes::assert_output(&server, &format!("{line} -e --timeout 5"), 0, "assigned no partition");
     terminate(owner);
 }
 

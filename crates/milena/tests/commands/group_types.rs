@@ -1,7 +1,7 @@
 //! `consume`, `group` and `top` with share and Streams groups.
 
 use super::connecting::outputs;
-use super::nodes::{create_t, expect, run_json};
+use super::nodes::{assert_output, await_output, create_t, run_json};
 use super::*;
 
 #[test]
@@ -38,19 +38,19 @@ fn check(kind: Kind) {
 }
 
 fn share_group(server: &Server) {
-    expect(server, "group reset queue --share --topic t --to earliest --execute", 0, "queue");
+    assert_output(server, "group reset queue --share --topic t --to earliest --execute", 0, "queue");
     assert_eq!(run(server, "consume t -g queue --share -c 1"), "a\n");
-    expect(server, "group describe queue", 0, "  2 records behind");
+    await_output(server, "group describe queue", 0, "  2 records behind");
     // Records that cannot be written go to the next member.
     outputs(command(server, "consume t -g queue --share").stdout(closed_pipe()), 0);
     let mut consumer = command(server, "consume t* -g queue --share").spawn().unwrap();
     assert_eq!(lines(&mut consumer, 2), ["b", "c"]);
-    expect(server, "group describe queue --members", 0, "(share): Stable, 1 member");
-    expect(server, "group reset queue --to 0", 1, "NON_EMPTY_GROUP");
+    await_output(server, "group describe queue --members", 0, "(share): Stable, 1 member");
+    assert_output(server, "group reset queue --to 0", 1, "NON_EMPTY_GROUP");
     assert!(terminate(consumer).status.success());
-    expect(server, "group describe queue", 0, "  0 records behind");
+    await_output(server, "group describe queue", 0, "  0 records behind");
     run(server, "group reset queue --to 2 --execute");
-    expect(server, "group lag queue -o yaml", 0, " lag: 1");
+    await_output(server, "group lag queue -o yaml", 0, " lag: 1");
 }
 
 fn streams_group(server: &Server) {
@@ -68,6 +68,6 @@ fn streams_group(server: &Server) {
     let described = &run_json(server, "group describe app")[0];
     assert_eq!((&described["type"], &described["members"][0]["member"]), (&json!("streams"), &json!("m")));
     heartbeat(json!({ "memberEpoch": -1 }));
-    expect(server, "group reset app --share --topic t --to 1", 1, "app is a streams group");
+    assert_output(server, "group reset app --share --topic t --to 1", 1, "app is a streams group");
     run(server, "group reset app --topic t --to 1 --execute");
 }

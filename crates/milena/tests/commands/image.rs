@@ -8,21 +8,22 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::{PermissionsExt, symlink};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 
 use milena_client::Client;
 use milena_testkit::batch::Batch;
 use milena_testkit::client::Event;
+use milena_testkit::ports;
+use milena_testkit::requests::{Produce, await_group_coordinator, create_topic};
+use milena_testkit::server::process::Process;
 use milena_testkit::server::{Kind, Options, Server};
-use milena_testkit::{ports, wire};
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use yaml_rust2::{Yaml, YamlLoader};
 
-use crate::nodes::{at, create_t, expect, wait_until_healthy};
+use crate::nodes::{at, await_output, create_t, wait_until_healthy};
 
 /// The log line that test containers wait for.
 const READY: &str = "Transitioning from RECOVERY to RUNNING";
@@ -71,15 +72,16 @@ impl Image {
 
 /// A running entry point and its output so far.
 struct Running {
-    child: Child,
+    child: Process,
     lines: Vec<String>,
 }
 
 impl Running {
     /// Starts the command, and waits until the broker is ready or has exited.
     fn start(command: &mut Command) -> Self {
-        let mut child = command.process_group(0).stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn().unwrap();
-        let mut output = BufReader::new(child.stdout.take().unwrap()).lines();
+        // A script that waits for the broker does not forward signals.
+        let mut child = Process::spawn_group(command.stdout(Stdio::piped()).stderr(Stdio::inherit())).unwrap();
+        let mut output = BufReader::new(child.child().stdout.take().unwrap()).lines();
         let mut lines = Vec::new();
         for line in output.by_ref().map_while(Result::ok) {
             let ready = line.contains(READY);
@@ -107,16 +109,8 @@ impl Running {
 
     /// Sends SIGTERM, as `docker stop` does.
     fn stop(mut self) -> ExitStatus {
-        kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
+        self.child.signal(Signal::TERM).unwrap();
         self.child.wait().unwrap()
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // Kill the process group, because a script that waits for the broker does not forward signals.
-        let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
-        let _ = self.child.wait();
     }
 }
 
@@ -267,22 +261,14 @@ fn advertised_listeners_are_rejected_on_a_controller_only_node() {
 fn broker() -> Server {
     let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).under(&["env", "-u", "MILENA_LOG"]);
     let server = options.set("offsets.topic.num.partitions", "1").set("log.retention.ms", "-1").start().unwrap();
-    let topics = json!([{"name": "t", "numPartitions": 1, "replicationFactor": 1}]);
-    call_ok(&server, "CreateTopics", 7, &json!({"topics": topics, "timeoutMs": 30000}), "/topics/0");
+    create_topic(&mut server.client().unwrap(), "t", 1, &[]).unwrap();
     server
 }
 
-/// Sends a request until `part` of the response has no error. Only coordinator-not-ready errors are retried.
+/// Sends a request, and asserts that `part` of the response has no error.
 fn call_ok(server: &Server, api: &str, version: i16, body: &Value, part: &str) {
-    let mut client = server.client().unwrap();
-    loop {
-        let response = client.call(api, version, body).unwrap();
-        match response.pointer(part).unwrap()["errorCode"].as_i64() {
-            Some(0) => return,
-            Some(14..=16) => std::thread::yield_now(),
-            _ => panic!("{response}"),
-        }
-    }
+    let response = server.client().unwrap().call(api, version, body).unwrap();
+    assert_eq!(response.pointer(part).unwrap()["errorCode"], 0, "{response}");
 }
 
 /// Asserts that exactly one log line contains all of `parts`.
@@ -307,9 +293,7 @@ fn a_broker_logs_its_startup_and_shuts_down_cleanly_on_ctrl_c() {
 fn startup_after_a_kill_logs_recovery_and_truncation() {
     let mut server = broker();
     let batch = Batch::of(3, 1_700_000_000_000).build();
-    let topics = json!([{"name": "t", "partitionData": [{"index": 0, "records": wire::base64(&batch)}]}]);
-    let produce = json!({"acks": -1, "timeoutMs": 30000, "topicData": topics});
-    call_ok(&server, "Produce", 9, &produce, "/responses/0/partitionResponses/0");
+    assert_eq!(Produce::new("t", 0, &batch).call(&mut server.client().unwrap(), 9).unwrap()["errorCode"], 0);
     server.kill().unwrap();
     let file = server.data_dir().join("t-0/00000000000000000000.log");
     fs::write(&file, [&fs::read(&file).unwrap()[..], &batch[..30]].concat()).unwrap();
@@ -325,14 +309,14 @@ fn startup_after_a_kill_logs_recovery_and_truncation() {
 #[test]
 fn a_restart_logs_the_number_of_loaded_commits_and_keys() {
     let mut server = broker();
-    call_ok(&server, "FindCoordinator", 3, &json!({"key": "g"}), "");
+    await_group_coordinator(&mut server.client().unwrap()).unwrap();
     for (offset, group) in ["g", "g", "h"].into_iter().enumerate() {
         let topics = json!([{"name": "t", "partitions": [{"partitionIndex": 0, "committedOffset": offset}]}]);
         call_ok(&server, "OffsetCommit", 8, &json!({"groupId": group, "topics": topics}), "/topics/0/partitions/0");
     }
     server.stop().unwrap();
     server.start().unwrap();
-    call_ok(&server, "OffsetFetch", 7, &json!({"groupId": "g", "topics": null}), "");
+    await_group_coordinator(&mut server.client().unwrap()).unwrap();
     assert_logged_once(&server, &["loaded 3 commits for 2 keys of 2 groups", "__consumer_offsets-0"]);
 }
 
@@ -409,10 +393,10 @@ fn the_services_of_the_compose_file_form_a_cluster() {
     containers.iter().for_each(|(running, _)| assert!(running.is_ready(), "{:?}", running.lines));
     let check = services["milena-1"]["healthcheck"]["test"].as_array().unwrap();
     let check: Vec<&str> = check[2..].iter().filter_map(Value::as_str).collect();
-    expect(&at(&network["milena-1:9092"]), &check.join(" "), 0, "voters      1,2,3\n");
+    await_output(&at(&network["milena-1:9092"]), &check.join(" "), 0, "voters      1,2,3\n");
     let from_host = at(&network["milena-2:9094"]);
     create_t(&from_host, "--partitions 1", "one\n");
-    expect(&from_host, "doctor --can-stop 1", 0, "safe to stop");
+    await_output(&from_host, "doctor --can-stop 1", 0, "safe to stop");
 }
 
 /// Starts a combined node of a dynamic quorum.
@@ -436,7 +420,7 @@ fn a_controller_whose_bootstrap_servers_name_another_joins_its_cluster() {
     let nodes = [start(1, 1, true), start(2, 2, true), start(3, 1, true), start(4, 1, false)];
     let server = at(&nodes[0].0.address("BROKER").replace("localhost", "127.0.0.1"));
     wait_until_healthy(&server, 3);
-    expect(&server, "cluster health", 0, "voters      1,2,3\nbrokers     1,2,3,4\n");
+    await_output(&server, "cluster health", 0, "voters      1,2,3\nbrokers     1,2,3,4\n");
 }
 
 #[test]

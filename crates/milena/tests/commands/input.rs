@@ -160,7 +160,7 @@ fn a_config_file_is_read_in_any_encoding_and_read_errors_name_their_cause() {
         with_file(&server, &line, &powershell("retention.ms=12345\n"))
     };
     assert_exits(add("{file}"), 0, "Completed");
-    assert!(eventually(|| run(&server, "topic describe t").contains("retention.ms=12345\n")));
+    assert!(run(&server, "topic describe t").contains("retention.ms=12345\n"));
     assert_exits(add("{file}.none"), 1, "NoSuchFileException: FILE.none");
     assert_exits(add("/"), 1, "java.io.IOException: /: Is a directory");
 }

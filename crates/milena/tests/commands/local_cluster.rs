@@ -17,7 +17,7 @@ fn a_local_cluster_replicates_stops_cleanly_and_restarts_on_other_ports() {
     assert_eq!(cluster.line("bootstrap servers: "), addresses.join(","));
     let server = at(&addresses[2]);
     create_t(&server, "--partitions 1", "one\n");
-    expect(&server, "kafka-topics {at} --describe", 0, "ReplicationFactor: 3\tConfigs: min.insync.replicas=2");
+    await_output(&server, "kafka-topics {at} --describe", 0, "ReplicationFactor: 3\tConfigs: min.insync.replicas=2");
     start("--nodes 3 --listen 127.0.0.1:0").exits(1, "stop that broker first");
     cluster.stop();
     assert!((1..=3).all(|id| dir.path().join(format!("milena-cluster/node-{id}/.kafka_cleanshutdown")).exists()));
@@ -30,7 +30,7 @@ fn a_local_cluster_replicates_stops_cleanly_and_restarts_on_other_ports() {
     let mut cluster = start("--nodes 3 --listen 127.0.0.1:0");
     let server = at(&cluster.line("node 1 listens on "));
     wait_until_healthy(&server, 3);
-    expect(&server, "consume t --from beginning -e", 0, "one\n");
+    await_output(&server, "consume t --from beginning -e", 0, "one\n");
 }
 
 #[test]
@@ -58,12 +58,12 @@ async fn a_test_cluster_keeps_its_records_through_kills_stops_and_restarts() {
             cluster.kill(id)
         }
         assert_eq!(cluster.data_dir(id).join(".kafka_cleanshutdown").exists(), is_clean);
-        assert!(eventually(|| TcpStream::connect(cluster.address(id)).is_err()));
+        wait_until("the listener to close", || TcpStream::connect(cluster.address(id)).is_err());
         produce(&other, "t", &format!("{id}\n"));
         cluster.restart(id);
         wait_until_healthy(&other, 3);
     }
     (1..=3).for_each(|id| cluster.stop(id));
     cluster.restart_stopped();
-    expect(&at(&cluster.address(1)), "consume t --from beginning -e", 0, "0\n1\n2\n3\n");
+    await_output(&at(&cluster.address(1)), "consume t --from beginning -e", 0, "0\n1\n2\n3\n");
 }

@@ -30,29 +30,19 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use milena_testkit::server::{Kind, Options, Server};
+use anyhow::{Context, ensure};
+use milena_testkit::server::{Kind, Options, Server, process};
+use milena_testkit::wait::{wait_for, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 /// A timeout that only a hang reaches.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Whether the condition becomes true before the timeout.
-fn eventually(mut is_true: impl FnMut() -> bool) -> bool {
-    let deadline = Instant::now() + TIMEOUT;
-    while !is_true() {
-        if Instant::now() >= deadline {
-            return false;
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    true
-}
-
 /// A pipe without a reader. A child that another test spawns can hold the reading end until `exec`.
 fn closed_pipe() -> std::io::PipeWriter {
     let (_, mut writer) = std::io::pipe().expect("a pipe");
-    assert!(eventually(|| writer.write(b"x").is_err()));
+    wait_until("the pipe to close", || writer.write(b"x").is_err());
     writer
 }
 
@@ -105,9 +95,14 @@ fn lines(child: &mut Child, count: usize) -> Vec<String> {
     lines
 }
 
-fn terminate(mut child: Child) -> Output {
+fn terminate(child: Child) -> Output {
     kill_process(Pid::from_child(&child), Signal::TERM).expect("the process is running");
-    if !eventually(|| child.try_wait().expect("a child").is_some()) {
+    finish(child)
+}
+
+/// Waits for a command to exit, and kills it if it hangs.
+fn finish(mut child: Child) -> Output {
+    if wait_for("the exit", || child.try_wait()?.context("it still runs")).is_err() {
         child.kill().expect("the process is running");
     }
     child.wait_with_output().expect("the process exits")
@@ -201,7 +196,7 @@ fn a_console_producer_that_is_terminated_writes_what_it_has_read() {
     let mut input = producer.stdin.take().expect("a pipe");
     let long = "x".repeat(900);
     input.write_all(format!("{long}\n{long}\n").as_bytes()).expect("stdin is open");
-    assert!(eventually(|| end_offset(&server) == 1));
+    wait_until("the records", || end_offset(&server) == 1);
     let output = terminate(producer);
     assert_eq!(output.status.code(), Some(143), "{output:?}");
     assert_eq!(end_offset(&server), 2);
@@ -238,7 +233,7 @@ fn an_interrupted_producer_reports_the_records_written() {
     let mut input = producer.stdin.take().expect("a pipe");
     let long = "x".repeat(900);
     input.write_all(format!("{long}\n{long}\n").as_bytes()).expect("stdin is open");
-    assert!(eventually(|| end_offset(&server) == 1));
+    wait_until("the records", || end_offset(&server) == 1);
     let output = terminate(producer);
     assert!(output.status.success(), "{output:?}");
     assert_eq!(String::from_utf8_lossy(&output.stdout), "2 records written to t\n");
@@ -252,11 +247,11 @@ fn a_transaction_that_is_interrupted_is_aborted() {
         command(&server, "produce t -X transactional.id=i").stdin(Stdio::piped()).spawn().expect("milena runs");
     let mut input = producer.stdin.take().expect("a pipe");
     input.write_all(b"half\n").expect("stdin is open");
-    assert!(eventually(|| end_offset(&server) == 1));
+    wait_until("the records", || end_offset(&server) == 1);
     let describe = || serde_json::from_str::<Value>(&run(&server, "txn describe i -o json")).expect("JSON")[0].take();
     assert!(describe()["running_ms"].is_number());
     assert_eq!(terminate(producer).status.code(), Some(1));
-    assert!(eventually(|| describe()["state"] == "CompleteAbort"));
+    wait_until("the abort", || describe()["state"] == "CompleteAbort");
     assert_eq!(describe()["running_ms"], Value::Null);
     assert_eq!(run(&server, "consume t --from beginning -e --committed"), "");
 }
@@ -384,7 +379,7 @@ fn a_stopped_perf_command_reports_its_partial_results() {
         let before = end_offset(&server);
         let measurement = command(&server, line).spawn().expect("milena runs");
         // A round trip is counted before the next one begins.
-        assert!(eventually(|| end_offset(&server) >= before + 2));
+        wait_until("the records", || end_offset(&server) >= before + 2);
         let output = terminate(measurement);
         assert!(output.status.success(), "{output:?}");
         let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
@@ -553,11 +548,8 @@ fn the_timeout_flag_of_consumer_groups_overrides_the_config_file() {
     let mut tool = Command::new(env!("CARGO_BIN_EXE_milena"));
     tool.args("kafka-consumer-groups --bootstrap-server localhost:1 --list --timeout 1 --command-config".split(' '));
     let started = Instant::now();
-    let mut tool = tool.arg(file.path()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("milena runs");
-    if !eventually(|| tool.try_wait().expect("a child").is_some()) {
-        tool.kill().expect("the process is running");
-    }
-    let output = tool.wait_with_output().expect("the process exits");
+    let tool = tool.arg(file.path()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("milena runs");
+    let output = finish(tool);
     assert!(String::from_utf8_lossy(&output.stdout).contains("TimeoutException"), "{output:?}");
     assert!(started.elapsed() < Duration::from_secs(30), "the --timeout flag was ignored");
 }
@@ -569,7 +561,7 @@ fn a_transaction_whose_producer_is_gone_is_aborted_by_its_start_offset() {
     let line = "produce t -X transactional.id=i -X transaction.timeout.ms=900000";
     let mut producer = command(&server, line).stdin(Stdio::piped()).spawn().expect("milena runs");
     producer.stdin.as_ref().expect("a pipe").write_all(b"half\n").expect("stdin is open");
-    assert!(eventually(|| end_offset(&server) == 1));
+    wait_until("the records", || end_offset(&server) == 1);
     producer.kill().and_then(|()| producer.wait()).expect("the process is running");
     produce(&server, "t", "behind\n");
     assert_eq!(
@@ -619,10 +611,7 @@ fn an_acknowledgement_is_reported_while_the_producer_is_throttled() {
     let events = tempfile::NamedTempFile::new().expect("a file");
     let mut tool = Command::new(env!("CARGO_BIN_EXE_milena"));
     tool.args("kafka-verifiable-producer --topic t --throughput 0 --bootstrap-server".split(' '));
-    let mut tool =
-        tool.arg(server.addr().to_string()).stdout(events.reopen().expect("a file")).spawn().expect("milena runs");
-    let is_reported = eventually(|| std::fs::read_to_string(&events).expect("UTF-8").contains("producer_send_success"));
-    tool.kill().expect("the process is running");
-    tool.wait().expect("the process exits");
-    assert!(is_reported);
+    tool.arg(server.addr().to_string()).stdout(events.reopen().expect("a file"));
+    let _running = process::Process::spawn(&mut tool).expect("milena runs");
+    wait_until("the report", || std::fs::read_to_string(&events).expect("UTF-8").contains("producer_send_success"));
 }

@@ -55,21 +55,21 @@ impl Machines {
         let (committed, _) = group(&server, "readers");
         assert_eq!((records.lines().count(), &committed), (9, &json!(5)));
         // The fixture's voter has another address.
-        expect(&server, "kafka-metadata-quorum {at} describe --status", 0, &self.controller(1));
+        await_output(&server, "kafka-metadata-quorum {at} describe --status", 0, &self.controller(1));
         let _others = [2, 3].map(|id| self.join(id)).map(Process::ready);
         wait_until_healthy(&server, 3);
-        expect(&server, "doctor --can-stop 1", 1, "would go offline");
+        await_output(&server, "doctor --can-stop 1", 1, "would go offline");
         run(&server, "cluster rebalance --replication-factor 3 --execute");
         run(&server, "kafka-configs {at} --alter --broker-defaults --add-config min.insync.replicas=2");
-        expect(&server, "doctor --can-stop 1", 0, "safe to stop");
+        await_output(&server, "doctor --can-stop 1", 0, "safe to stop");
 
         drop(first);
         let server = at(&self.address(2));
-        expect(&server, "cluster health", 1, "fenced brokers: 1\n  under-replicated");
-        expect(&server, "consume plain --from beginning -e", 0, &records);
+        await_output(&server, "cluster health", 1, "fenced brokers: 1\n  under-replicated");
+        await_output(&server, "consume plain --from beginning -e", 0, &records);
         assert_eq!(group(&server, "readers").0, committed);
         produce(&server, "txn -X transactional.id=writer", "new\n");
-        expect(&server, "consume txn --from beginning --committed -e", 0, "committed\nlater\nnew\n");
+        await_output(&server, "consume txn --from beginning --committed -e", 0, "committed\nlater\nnew\n");
     }
 }
 
@@ -121,7 +121,7 @@ fn voters_restart_after_the_node_that_they_joined_has_created_another_cluster() 
     let [mut second, _third] = [2, 3].map(|id| machines.join(id)).map(Process::ready);
     second.line("If that node has lost its disk");
     first.stop();
-    expect(&server, "consume t --from beginning -e", 0, "one\n");
+    await_output(&server, "consume t --from beginning -e", 0, "one\n");
 }
 
 #[test]
@@ -144,24 +144,26 @@ fn decommissioned_nodes_lose_their_replicas_their_vote_and_their_registration() 
     let server = at(&machines.address(2));
     wait_until_healthy(&server, 4);
     create_t(&server, "--partitions 4", "one\n");
-    expect(&server, "cluster decommission 9", 4, "no node 9");
-    expect(&server, "cluster decommission 1", 0, "3 replicas to copy");
+    assert_output(&server, "cluster decommission 9", 4, "no node 9");
+    await_output(&server, "cluster decommission 1", 0, "3 replicas to copy");
 
     // Node 1 leads the quorum, and leaves it while it runs.
     let drained = run_json(&server, "cluster decommission 1 --execute");
     assert_eq!((&drained["remove_voter"], &drained["next_step"]), (&json!(true), &json!("stop node 1")));
-    expect(&server, "cluster health", 0, "voters      2,3,4\nbrokers     1,2,3,4\n");
+    await_output(&server, "cluster health", 0, "voters      2,3,4\nbrokers     1,2,3,4\n");
     first.stop();
-    expect(&server, "cluster decommission 1 --execute", 0, "node 1 was unregistered");
-    expect(&server, "cluster health", 0, "brokers     2,3,4\n");
+    await_output(&server, "cluster decommission 1", 0, "node 1 will be unregistered");
+    assert_output(&server, "cluster decommission 1 --execute", 0, "node 1 was unregistered");
+    await_output(&server, "cluster health", 0, "brokers     2,3,4\n");
 
     // Node 4 would rejoin, so it leaves once it has stopped.
-    expect(&server, "cluster decommission 4", 1, "pass --reduce-replicas");
+    await_output(&server, "cluster decommission 4", 1, "pass --reduce-replicas");
     assert_eq!(run_json(&server, "cluster decommission 4 --reduce-replicas --execute")["remove_voter"], false);
     fourth.stop();
-    expect(&server, "cluster decommission 4 --execute", 0, "removed from the voters\nnode 4 was unregistered");
-    expect(&server, "cluster health", 0, "voters      2,3\nbrokers     2,3\n");
-    expect(&server, "consume t --from beginning -e", 0, "one\n");
+    await_output(&server, "cluster decommission 4", 0, "node 4 will be unregistered");
+    assert_output(&server, "cluster decommission 4 --execute", 0, "removed from the voters\nnode 4 was unregistered");
+    await_output(&server, "cluster health", 0, "voters      2,3\nbrokers     2,3\n");
+    await_output(&server, "consume t --from beginning -e", 0, "one\n");
 }
 
 #[test]
@@ -173,11 +175,10 @@ fn a_broker_only_node_joins_and_a_voter_returns_with_an_empty_directory() {
     create_t(&server, "--partitions 1", "one\n");
     drop(third);
     std::fs::remove_dir_all(machines.dir.path().join("3")).unwrap();
-    let doctor = || String::from_utf8(command(&server, "doctor").output().unwrap().stdout).unwrap();
-    assert!(eventually(|| doctor().contains("voter 3 is down or lagging")));
+    wait_until("the warning", || outcome(&server, "doctor").1.contains("voter 3 is down or lagging"));
     let broker_only = format!("--node-id 4 --join {} --override process.roles=broker", machines.controller(1));
     let _joined = [machines.join(3), machines.spawn(4, &broker_only)].map(Process::ready);
-    expect(&server, "cluster health", 0, "voters      1,2,3\nbrokers     1,2,3,4\n");
+    await_output(&server, "cluster health", 0, "voters      1,2,3\nbrokers     1,2,3,4\n");
 }
 
 #[test]
@@ -198,5 +199,5 @@ fn kafkas_tool_adds_and_removes_a_voter_through_the_controller_listener() {
     wait_until_healthy(&server, 2);
     let directory_id = added.split(' ').nth(6).unwrap();
     run(&server, &format!("{tool} remove-controller -i 2 -d {directory_id}"));
-    expect(&server, "cluster health", 0, "voters      1\n");
+    await_output(&server, "cluster health", 0, "voters      1\n");
 }

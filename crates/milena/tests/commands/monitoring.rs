@@ -5,11 +5,12 @@ use std::os::unix::net::UnixDatagram;
 
 use milena_security::{ClientSecurity, Protocol};
 use milena_testkit::batch::Batch;
+use milena_testkit::requests::{Fetch, Produce};
 use milena_testkit::scrape::{get, get_over, sum};
 use milena_testkit::{ports, wire};
 use tempfile::TempDir;
 
-use super::nodes::{Process, at, create_t, expect, port_range};
+use super::nodes::{Process, assert_output, at, create_t, port_range};
 use super::*;
 
 const ANY_PORT: &str = "--override milena.metrics.listener=127.0.0.1:0 --override milena.console.listener=127.0.0.1:0";
@@ -24,28 +25,26 @@ pub(super) fn monitored(settings: &[(&str, &str)]) -> (Server, String) {
 
 /// Waits until each selector has its sum, and returns that scrape.
 pub(super) fn await_metrics(address: &str, expected: &[(&str, usize)]) -> String {
-    let (mut metrics, mut wrong) = (String::new(), Vec::new());
-    eventually(|| {
-        metrics = get(address, "/metrics").unwrap().1;
-        wrong =
-            expected.iter().map(|&(selector, value)| (selector, Some(value as f64), sum(&metrics, selector))).collect();
-        wrong.retain(|(_, expected, actual)| expected != actual);
-        wrong.is_empty()
-    });
-    assert_eq!(wrong, []);
-    metrics
+    wait_for("the metrics", || {
+        let metrics = get(address, "/metrics").unwrap().1;
+        for &(selector, value) in expected {
+            let actual = sum(&metrics, selector);
+            ensure!(actual == Some(value as f64), "{selector} is {actual:?}, not {value}");
+        }
+        Ok(metrics)
+    })
+    .unwrap()
 }
 
 fn produce_request(partition: i32, batch: &[u8]) -> Value {
-    let data = json!([{"index": partition, "records": wire::base64(batch)}]);
-    json!({"acks": -1, "timeoutMs": 30000, "topicData": [{"name": "t", "partitionData": data}]})
+    Produce::new("t", partition, batch).body()
 }
 
 #[test]
 fn traffic_requests_and_errors_are_counted_exactly() {
     let (server, address) = monitored(&[("log.retention.ms", "-1")]);
     run(&server, "topic create t -c flush.messages=1");
-    expect(&server, "topic create t", 1, "exists");
+    assert_output(&server, "topic create t", 1, "exists");
     let batch =
         |base_sequence| Batch { producer_id: 1, producer_epoch: 0, base_sequence, ..Batch::of(3, 1000) }.build();
     // The second connection is on another reactor, and its first batch is a duplicate.
@@ -56,12 +55,8 @@ fn traffic_requests_and_errors_are_counted_exactly() {
         let sent: Vec<_> = requests.map(|request| client.send("Produce", 9, &request).unwrap()).collect();
         sent.into_iter().for_each(|id| drop(client.receive("Produce", 9, id).unwrap()));
     }
-    let topics = json!([{"topic": "t", "partitions": [{"partition": 0, "partitionMaxBytes": 1 << 20}]}]);
-    server
-        .client()
-        .unwrap()
-        .call("Fetch", 12, &json!({"maxWaitMs": 200, "minBytes": 1 << 20, "topics": topics}))
-        .unwrap();
+    let fetch = Fetch::new("t", 0, 0).set("maxWaitMs", 200).set("minBytes", 1 << 20);
+    fetch.call(&mut server.client().unwrap(), 12).unwrap();
     let bytes = 40 * batch(0).len();
     let metrics = await_metrics(
         &address,
@@ -126,7 +121,9 @@ fn a_local_cluster_has_one_console_and_reports_the_lag_on_all_leaders() {
         assert!(sum(&metrics, &format!("kafka_server_{name}")) > Some(0.0), "{name}");
     }
     assert_eq!(sum(&metrics, "kafka_network_requestmetrics_requests_total request=FetchConsumer"), None);
-    assert!(eventually(|| get(&address, "/groups").is_ok_and(|(status, page)| status == 200 && page.contains(">g<"))));
+    wait_until("the group", || {
+        get(&address, "/groups").is_ok_and(|(status, page)| status == 200 && page.contains(">g<"))
+    });
     cluster.stop();
 }
 
@@ -146,7 +143,7 @@ fn a_node_without_a_quorum_is_live_and_not_ready() {
         run(&at(&own), &format!("storage format -c {} -t {}", file.display(), milena_testkit::server::CLUSTER_ID));
         let _node = Process::spawn(dir.path(), "--config server.properties");
         let waiting = (503, "node 1: waiting for the controller quorum\n".to_owned());
-        assert!(eventually(|| get(&address, "/readyz").is_ok_and(|response| response == waiting)));
+        wait_until("the probe", || get(&address, "/readyz").is_ok_and(|response| response == waiting));
         assert_eq!(get(&address, "/livez").unwrap().0, 200);
         await_metrics(&address, &[("milena_ready", 0), ("kafka_controller_kafkacontroller_activecontrollercount", 0)]);
     }
@@ -160,7 +157,7 @@ fn only_a_node_without_a_file_opens_the_default_port() {
     let lines = ["milena: console at http://127.0.0.1:9080\n", "warning: cannot listen on 127.0.0.1:9080"];
     assert!(lines.iter().any(|line| log.contains(line)), "{log}");
     let server = server();
-    assert!(eventually(|| server.log().contains("milena: ready")));
+    wait_until("the ready line", || server.log().contains("milena: ready"));
     assert!(!lines.iter().any(|line| server.log().contains(line)) && !server.log().contains("metrics at"));
 }
 
@@ -213,7 +210,7 @@ fn a_secured_node_counts_authentications_and_its_console_needs_a_login() {
     run(&at(&listen), &line);
     assert!(count("successful") > 0.0 && count("failed") == 0.0);
     assert!(get(&listen, "/").is_err());
-    assert!(eventually(|| count("failed") == 1.0));
+    wait_until("the failed handshake", || count("failed") == 1.0);
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("password=\"", "password=\"x")).unwrap();
     assert!(!command(&at(&listen), &line).output().unwrap().status.success() && count("failed") > 1.0);
 }

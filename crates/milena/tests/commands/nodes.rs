@@ -9,7 +9,7 @@ use super::*;
 
 /// A `milena start` process. Dropping it kills it.
 pub(super) struct Process {
-    child: Child,
+    child: process::Process,
     log: NamedTempFile,
 }
 
@@ -23,13 +23,13 @@ impl Process {
         let output = || log.as_file().try_clone().unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_milena"));
         command.current_dir(dir).arg("start").args(arguments.split_whitespace()).stdout(output()).stderr(output());
-        Self { child: command.envs(variables.iter().copied()).spawn().unwrap(), log }
+        Self { child: process::Process::spawn(command.envs(variables.iter().copied())).unwrap(), log }
     }
 
     /// Waits for a line with this prefix, and returns its remainder.
     pub(super) fn line(&mut self, prefix: &str) -> String {
         let find = |log: String| Some(log.split_once(prefix)?.1.split_once('\n')?.0.to_owned());
-        eventually(|| find(self.log()).is_some() || self.child.try_wait().unwrap().is_some());
+        wait_until(prefix, || find(self.log()).is_some() || self.child.try_wait().unwrap().is_some());
         find(self.log()).unwrap_or_else(|| panic!("no line has `{prefix}`"))
     }
 
@@ -39,13 +39,12 @@ impl Process {
     }
 
     /// Sends Ctrl-C, and expects a clean shutdown.
-    pub(super) fn stop(self) {
-        kill_process(Pid::from_child(&self.child), Signal::INT).unwrap();
+    pub(super) fn stop(mut self) {
+        self.child.signal(Signal::INT).unwrap();
         self.exits(0, "milena: stopped in order");
     }
 
     pub(super) fn exits(mut self, code: i32, message: &str) {
-        assert!(eventually(|| self.child.try_wait().unwrap().is_some()), "it still runs");
         assert_eq!(self.child.wait().unwrap().code(), Some(code));
         assert!(self.log().contains(message), "no line has `{message}`");
     }
@@ -57,7 +56,6 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        _ = (self.child.kill(), self.child.wait());
         if std::thread::panicking() {
             eprintln!("{}", self.log());
         }
@@ -78,15 +76,30 @@ pub(super) fn run_json(server: &Server, line: &str) -> Value {
     serde_json::from_str(&run(server, &format!("{line} -o json"))).unwrap()
 }
 
-/// Repeats a command until it has this exit code and prints this text, because metadata reaches the brokers with a delay.
-pub(super) fn expect(server: &Server, line: &str, code: i32, text: &str) {
-    let mut last = (None, String::new());
-    let found = eventually(|| {
-        let output = command(server, line).output().unwrap();
-        last = (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap());
-        last.0 == Some(code) && last.1.contains(text)
-    });
-    assert!(found, "{line}: expected exit code {code} and `{text}`, got {last:?}");
+/// Runs a command once. It must have this exit code and print this text.
+#[track_caller]
+pub(super) fn assert_output(server: &Server, line: &str, code: i32, text: &str) {
+    check_output(server, line, code, text).unwrap();
+}
+
+/// Repeats a command that only reads, until it has this exit code and prints this text.
+#[track_caller]
+pub(super) fn await_output(server: &Server, line: &str, code: i32, text: &str) {
+    wait_for("the output", || check_output(server, line, code, text)).unwrap();
+}
+
+fn check_output(server: &Server, line: &str, code: i32, text: &str) -> anyhow::Result<()> {
+    let (actual, printed) = outcome(server, line);
+    ensure!(actual == code && printed.contains(text), "{line}: expected {code} and `{text}`, got {actual}:\n{printed}");
+    Ok(())
+}
+
+/// The exit code and both outputs of a command that must not crash.
+pub(super) fn outcome(server: &Server, line: &str) -> (i32, String) {
+    let output = command(server, line).output().unwrap();
+    let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    let code = output.status.code().filter(|code| *code != 101 && !printed.contains("panicked at"));
+    (code.unwrap_or_else(|| panic!("{line} crashed with {}:\n{printed}", output.status)), printed)
 }
 
 /// Waits until the cluster is healthy with this many combined nodes.
@@ -97,6 +110,6 @@ pub(super) fn wait_until_healthy(server: &Server, nodes: usize) {
 /// Creates the topic `t`, waits until the broker knows it, and writes these lines to partition 0.
 pub(super) fn create_t(server: &Server, options: &str, lines: &str) {
     run(server, &format!("kafka-topics {{at}} --create --topic t {options}"));
-    expect(server, "offsets t", 0, "PARTITION");
+    await_output(server, "offsets t", 0, "PARTITION");
     produce(server, "t -p 0", lines);
 }

@@ -12,29 +12,33 @@ fn health_and_doctor_follow_the_loss_and_the_return_of_a_node() {
     create_t(&server, "--partitions 1", "one\n");
     run(&server, "kafka-topics {at} --create --topic single --replica-assignment 3");
     wait_until_healthy(&server, 3);
-    expect(&server, "cluster health --brokers 4", 1, "active brokers: 3, expected at least 4");
-    expect(&server, "doctor --can-stop 2", 0, "node 2 is safe to stop now");
-    expect(&server, "doctor --can-stop 3", 1, "1 would go offline: single-0");
-    expect(&server, "cluster rebalance -r 2", 0, "never removes replicas");
-    expect(&server, "cluster rebalance --throttle 50MB", 2, "without a unit");
-    let doctor = || String::from_utf8(command(&server, "doctor").output().unwrap().stdout).unwrap();
-    assert!(eventually(|| doctor().contains("with only one replica: single\n")));
-    expect(&server, "doctor --can-stop 9", 4, "no node 9");
+    await_output(&server, "cluster health --brokers 4", 1, "active brokers: 3, expected at least 4");
+    await_output(&server, "doctor --can-stop 2", 0, "node 2 is safe to stop now");
+    await_output(&server, "doctor --can-stop 3", 1, "1 would go offline: single-0");
+    await_output(&server, "cluster rebalance -r 2", 0, "never removes replicas");
+    assert_output(&server, "cluster rebalance --throttle 50MB", 2, "without a unit");
+    wait_until("the warning", || outcome(&server, "doctor").1.contains("with only one replica: single\n"));
+    assert_output(&server, "doctor --can-stop 9", 4, "no node 9");
 
     cluster.stop(3);
     let problems =
         "lagging: 3\n  fenced brokers: 3\n  offline partitions: single-0\n  under-replicated partitions: t-0\n";
-    expect(&server, "cluster health", 1, problems);
-    expect(&at(&cluster.address(3)), "cluster health", 3, "no connection");
-    expect(&server, "doctor --can-stop 2", 1, "error    quorum      voters that are caught up without node 2: 1 of 3");
-    expect(&server, "doctor --can-stop 2", 1, "1 would fall below min.insync.replicas: t-0");
-    expect(&server, "cluster decommission 3 --reduce-replicas", 1, "offline partitions cannot move: single-0");
+    await_output(&server, "cluster health", 1, problems);
+    assert_output(&at(&cluster.address(3)), "cluster health", 3, "no connection");
+    await_output(
+        &server,
+        "doctor --can-stop 2",
+        1,
+        "error    quorum      voters that are caught up without node 2: 1 of 3",
+    );
+    await_output(&server, "doctor --can-stop 2", 1, "1 would fall below min.insync.replicas: t-0");
+    await_output(&server, "cluster decommission 3 --reduce-replicas", 1, "offline partitions cannot move: single-0");
 
     let waiting = command(&at(&cluster.address(3)), "cluster health --wait 60 -o json").spawn().unwrap();
     cluster.restart(3);
     let health: Value = serde_json::from_slice(&waiting.wait_with_output().unwrap().stdout).unwrap();
     assert_eq!((&health["healthy"], &health["brokers"]), (&json!(true), &json!([1, 2, 3])), "{health}");
-    expect(&server, "cluster decommission 3 --reduce-replicas", 0, "kraft.version=1");
+    await_output(&server, "cluster decommission 3 --reduce-replicas", 0, "kraft.version=1");
 }
 
 #[test]
@@ -45,24 +49,26 @@ fn an_interrupted_rebalance_is_completed_by_the_next_which_removes_the_throttle(
     create_t(&server, "--replica-assignment 1,1,1", "");
     let records = format!("{}\n", "x".repeat(1000)).repeat(200);
     (0..3).for_each(|partition| produce(&server, &format!("t -p {partition} -X batch.size=1100"), &records));
-    expect(&server, "cluster rebalance -r 4", 1, "it needs 4, and would have 3");
-    expect(&server, "cluster rebalance", 0, "2 leaders to change\nnothing was changed");
+    await_output(&server, "cluster rebalance -r 4", 1, "it needs 4, and would have 3");
+    await_output(&server, "cluster rebalance", 0, "2 leaders to change\nnothing was changed");
     let plan = run_json(&server, "cluster rebalance");
     assert_eq!((&plan["executed"], &plan["replicas_to_copy"]), (&json!(false), &json!(2)));
     assert!(plan["bytes_to_copy"].as_u64().unwrap() > 400_000, "{plan}");
 
     let slow = command(&server, "cluster rebalance --execute --throttle 1").spawn().unwrap();
-    expect(&server, "cluster health", 0, "0 under-replicated, 2 reassigning");
+    await_output(&server, "cluster health", 0, "0 under-replicated, 2 reassigning");
     let output = terminate(slow);
     assert_eq!(output.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&output.stderr).contains("run the command again"), "{output:?}");
-    expect(&server, "config describe broker 2", 0, "follower.replication.throttled.rate");
+    await_output(&server, "config describe broker 2", 0, "follower.replication.throttled.rate");
 
     let rest = run_json(&server, "cluster rebalance --execute --throttle 100000000");
     assert_eq!((&rest["in_progress"], &rest["moves"]), (&json!(2), &json!([])));
     let is_unthrottled = |resource| !run(&server, &format!("config describe {resource}")).contains("throttled");
-    assert!(eventually(|| ["topic t", "broker 1", "broker 2", "broker 3"].into_iter().all(is_unthrottled)));
-    expect(&server, "cluster rebalance", 0, "the cluster is balanced");
+    wait_until("the removal of the throttles", || {
+        ["topic t", "broker 1", "broker 2", "broker 3"].into_iter().all(is_unthrottled)
+    });
+    await_output(&server, "cluster rebalance", 0, "the cluster is balanced");
     assert_eq!(run(&server, "consume t --from beginning -c 600"), records.repeat(3));
 }
 
@@ -77,8 +83,8 @@ fn a_leftover_throttle_is_reported_and_removed_but_a_permanent_one_stays() {
     assert!(doctor().contains("set without a reassignment on left\n"));
     run(&server, "cluster rebalance --execute");
     assert!(!doctor().contains("throttles"));
-    expect(&server, "config describe topic permanent", 0, "throttled.replicas");
-    expect(&server, "config describe broker 1", 0, "throttled.rate");
+    assert_output(&server, "config describe topic permanent", 0, "throttled.replicas");
+    assert_output(&server, "config describe broker 1", 0, "throttled.rate");
 }
 
 #[test]

@@ -15,8 +15,8 @@ fn top_shows_the_records_that_arrive_and_ends_when_its_output_is_closed() {
     let idle = json!({ "group": "g", "type": "classic", "state": "Empty", "records_per_second": 0.0, "lag": 1, "lag_change": 0 });
     assert_eq!(next()["groups"], json!([idle]));
     produce(&server, "t -p 1", "b\nc\n");
-    assert!(eventually(|| next()["topics"][0]["records_per_second"].as_f64() > Some(0.0)));
-    assert!(eventually(|| next()["groups"][0]["lag"] == 3));
+    wait_until("a rate", || next()["topics"][0]["records_per_second"].as_f64() > Some(0.0));
+    wait_until("the lag", || next()["groups"][0]["lag"] == 3);
     drop(top.stdout.take());
     assert!(top.wait().unwrap().success());
     assert!(run(&server, "top -c 1 -i 1ms").contains("0.0 records/s, total lag 3\n"));

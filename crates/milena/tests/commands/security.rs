@@ -11,7 +11,7 @@ use milena_testkit::ports;
 use milena_testkit::server::CLUSTER_ID;
 use tempfile::TempDir;
 
-use super::nodes::{Process, at, expect};
+use super::nodes::{Process, assert_output, at, await_output};
 use super::*;
 
 /// Replaces `@/` with the folder of the test certificates, and the short names of login modules.
@@ -97,7 +97,7 @@ fn scram_users_are_created_changed_and_deleted() {
     let (node, admin) = (files.spawn(1).ready(), files.login("SCRAM-SHA-512", "admin", "a-secret"));
     let logs_in = |mechanism, password, code| {
         let text = if code == 0 { "admin" } else { "invalid credentials" };
-        expect(&server, &format!("user list {}", files.login(mechanism, "eve", password)), code, text);
+        assert_output(&server, &format!("user list {}", files.login(mechanism, "eve", password)), code, text);
     };
     run(&server, &format!("user set eve --password-file {} {admin}", files.write("password", "e-secret\r\n")));
     logs_in("SCRAM-SHA-256", "e-secret", 0);
@@ -108,13 +108,13 @@ fn scram_users_are_created_changed_and_deleted() {
     assert_eq!(changed, "Completed updating config for user eve.\n");
     logs_in("SCRAM-SHA-256", "e-secret", 1);
     logs_in("SCRAM-SHA-256", "x,y=", 0);
-    expect(
+    assert_output(
         &server,
         &format!("{configs} --describe"),
         0,
         "'eve' are SCRAM-SHA-256=iterations=8192, SCRAM-SHA-512=iterations=4096\n",
     );
-    expect(
+    assert_output(
         &server,
         &format!("{configs} --alter --add-config SCRAM-SHA-256=[iterations=1,password=x]"),
         1,
@@ -125,9 +125,9 @@ fn scram_users_are_created_changed_and_deleted() {
 
     run(&server, &format!("user delete eve {admin}"));
     logs_in("SCRAM-SHA-512", "e-secret", 1);
-    expect(&server, &format!("user delete eve {admin}"), 4, "does not exist");
-    expect(&server, &format!("user list {}", files.login("PLAIN", "other", "o-secret")), 1, "Invalid username");
-    expect(&server, "user list", 3, "the listener uses TLS");
+    assert_output(&server, &format!("user delete eve {admin}"), 4, "does not exist");
+    assert_output(&server, &format!("user list {}", files.login("PLAIN", "other", "o-secret")), 1, "Invalid username");
+    assert_output(&server, "user list", 3, "the listener uses TLS");
     assert!(!node.log().contains("-secret") && !node.log().contains("without effect"));
 }
 
@@ -139,14 +139,14 @@ fn stores_are_replaced_by_a_config_change_and_by_a_new_file() {
         (files.spawn(1).ready(), format!("ssl.keystore.location={}", files.key_store("carol.pem", "carol")));
     let serves = |name: &str| {
         let pinned = files.client(name, &format!("{own}\nssl.truststore.location=@/{name}.crt"));
-        expect(&server, &format!("user list {pinned}"), 0, "admin");
+        await_output(&server, &format!("user list {pinned}"), 0, "admin");
     };
-    expect(&server, &format!("user list {}", files.client("anonymous", "")), 1, "CertificateRequired");
+    assert_output(&server, &format!("user list {}", files.client("anonymous", "")), 1, "CertificateRequired");
     let carol = files.client("carol", &own);
     let alter =
         format!("kafka-configs {{at}} {carol} --broker 1 --alter --add-config listener.name.l.ssl.keystore.location");
-    expect(&server, &format!("{alter}=missing"), 1, "cannot use \"missing\"");
-    expect(
+    assert_output(&server, &format!("{alter}=missing"), 1, "cannot use \"missing\"");
+    assert_output(
         &server,
         &format!("{alter}={}", files.key_store("new.pem", "fewer-names")),
         1,
@@ -157,7 +157,7 @@ fn stores_are_replaced_by_a_config_change_and_by_a_new_file() {
     run(&server, &format!("{alter}={}", files.key_store("new.pem", "chained")));
     serves("chained");
     let other_key = alter.replace("keystore.location", "client.auth=none");
-    expect(&server, &other_key, 1, "the change would have no effect");
+    assert_output(&server, &other_key, 1, "the change would have no effect");
     node.stop();
     files.write("new.pem", "damaged");
     files.spawn(1).exits(1, "the dynamic config of this node is invalid: listener.name.l.ssl.keystore.location");
@@ -198,7 +198,7 @@ fn a_cluster_forms_replicates_and_restarts_with_sasl_over_mutual_tls() {
     // After a crash, the new password is in no snapshot, and no voter knows that it is committed.
     run(&server, &format!("user set admin --password-file {} {alice}", files.write("password", "new")));
     for [own, _] in &addresses {
-        expect(&at(own), &format!("user list {}", files.login("SCRAM-SHA-512", "admin", "new")), 0, "admin");
+        await_output(&at(own), &format!("user list {}", files.login("SCRAM-SHA-512", "admin", "new")), 0, "admin");
     }
     drop(nodes);
     files.write("jaas", &JAAS.replace("a-secret", "new"));
@@ -227,9 +227,9 @@ fn a_token_logs_in_once_its_key_is_published() {
     let login =
         "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=file:@/alice.jwt";
     let list = format!("user list {}", files.client("alice", &format!("{login}\n{jaas}")));
-    expect(&server, &list, 1, "invalid_token (signature)");
+    assert_output(&server, &list, 1, "invalid_token (signature)");
     fs::copy(expand("@/jwks.json"), keys).unwrap();
-    expect(&server, &list, 0, "admin");
+    await_output(&server, &list, 0, "admin");
 }
 
 #[test]

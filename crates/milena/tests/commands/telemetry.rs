@@ -15,7 +15,9 @@ fn configure(client: &mut RawClient, name: &str, [metrics, interval, pattern]: [
     let request = json!({"resources": [{"resourceType": 16, "resourceName": name, "configs": configs}]});
     assert_eq!(client.call("IncrementalAlterConfigs", 1, &request).unwrap()["responses"][0]["errorCode"], 0);
     // It may reach the broker after the response.
-    assert!(eventually(|| name == "other" || subscribe(client)["pushIntervalMs"] == interval.parse::<i32>().unwrap()));
+    wait_until("the subscription", || {
+        name == "other" || subscribe(client)["pushIntervalMs"] == interval.parse::<i32>().unwrap()
+    });
 }
 
 fn subscribe(client: &mut RawClient) -> Value {

@@ -49,7 +49,7 @@ fn a_visitor_has_the_rights_of_the_logged_in_user() {
     admin.submit("/acls", &format!("{acl}=read"));
     bob.expect("/messages?topic=listed", "content");
     admin.submit("/acls/delete", &format!("{acl}=read"));
-    assert!(eventually(|| bob.get("/messages?topic=listed").status == 403));
+    wait_until("the denial", || bob.get("/messages?topic=listed").status == 403);
     bob.submit("/logout", "");
     bob.get("/topics").assert(303, "");
 
@@ -65,7 +65,7 @@ fn a_visitor_has_the_rights_of_the_logged_in_user() {
 #[test]
 fn other_sites_can_neither_read_nor_post() {
     let server = server();
-    nodes::expect(&server, "console --login", 2, "--login needs");
+    nodes::assert_output(&server, "console --login", 2, "--login needs");
     let site = Site::standalone(&server, "--allowed-host console.test");
     site.request("GET", "/topics", &[("host", "other.test")], "").assert(403, "not allowed");
     let page = site.request("GET", "/topics", &[("host", "console.test:80")], "").assert(200, "No topics yet");

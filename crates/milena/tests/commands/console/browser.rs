@@ -19,7 +19,9 @@ fn the_console_works_in_chromium() {
         .eval("document.body.append(Object.assign(document.createElement('script'), { text: 'window.ran = 1' }))")
         .unwrap();
     browser.wait("!window.ran");
-    assert!(eventually(|| browser.errors().iter().any(|error| error.to_string().contains("Content Security Policy"))));
+    wait_until("the violation", || {
+        browser.errors().iter().any(|error| error.to_string().contains("Content Security Policy"))
+    });
 }
 
 fn watch_records_arrive(browser: &Browser, server: &Server, site: &Site) {

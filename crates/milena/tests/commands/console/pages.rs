@@ -60,11 +60,11 @@ pub(super) fn groups(server: &Server, site: &Site) {
     }
     let id = format!("id={}", encode(MARKUP));
     let line = format!("consume a b -g {MARKUP} --from beginning --property client.id={MARKUP} --timeout 60");
-    let mut consumer = site::Running(command(server, &line).spawn().unwrap());
-    lines(&mut consumer.0, 10);
+    let mut consumer = process::Process::spawn(&mut command(server, &line)).unwrap();
+    lines(consumer.child(), 10);
     site.expect(&format!("/group?{id}"), "127.0.0.1 a 0 b 0").assert(200, &format!("b-0 {MARKUP}"));
     site.post("/reset", &format!("{id}&offset=a:0:0")).assert(400, "The group has members");
-    kill_process(Pid::from_child(&consumer.0), Signal::TERM).unwrap();
+    consumer.signal(Signal::TERM).unwrap();
     site.expect("/groups", "Empty a b 0");
     site.post("/topics/delete", "topic=__consumer_offsets&confirm=__consumer_offsets").assert(400, "--internal");
 
@@ -104,7 +104,7 @@ fn a_stalled_reassignment_and_an_offline_partition_are_shown() {
     let node = || milena().set("replica.lag.time.max.ms", "60000").set("broker.session.timeout.ms", "60000");
     let mut cluster = Cluster::start(node(), vec![node(), node()]).unwrap();
     nodes::create_t(cluster.node(1), "--replica-assignment 1,2", "kept\n");
-    nodes::expect(cluster.node(1), "group reset g --topic t --to-earliest --execute", 0, "");
+    nodes::assert_output(cluster.node(1), "group reset g --topic t --to-earliest --execute", 0, "");
     cluster.node_mut(2).stop().unwrap();
     with_client(cluster.node(1), async |client| {
         let target = [(milena_client::TopicPartition::new("t", 0), Some(vec![2]))].into();

@@ -1,24 +1,16 @@
 //! An HTTP client of a console.
 
 use milena_testkit::ports;
+use milena_testkit::server::process::Process;
 use ureq::Agent;
 use ureq::http::{HeaderMap, Request};
 
 use super::*;
 
-/// A process that is killed on drop.
-pub(super) struct Running(pub(super) Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        _ = (self.0.kill(), self.0.wait());
-    }
-}
-
 pub(super) struct Site {
     pub(super) url: String,
     pub(super) cookie: String,
-    _process: Option<Running>,
+    _process: Option<Process>,
 }
 
 #[derive(Debug)]
@@ -46,8 +38,8 @@ pub(super) fn encode(text: &str) -> String {
 impl Site {
     pub(super) fn standalone(server: &Server, arguments: &str) -> Self {
         let mut command = command(server, &format!("console --listen 127.0.0.1:0 {arguments}"));
-        let mut process = Running(command.stderr(Stdio::inherit()).spawn().unwrap());
-        let url = lines(&mut process.0, 1)[0].strip_prefix("milena: console at ").expect("an address").to_owned();
+        let mut process = Process::spawn(command.stderr(Stdio::inherit())).unwrap();
+        let url = lines(process.child(), 1)[0].strip_prefix("milena: console at ").expect("an address").to_owned();
         Self { url, cookie: String::new(), _process: Some(process) }
     }
 
@@ -55,7 +47,7 @@ impl Site {
         let address = format!("127.0.0.1:{}", ports::free());
         let server = options.set("milena.console.listener", &address).start().unwrap();
         let site = Self { url: format!("http://{address}"), cookie: String::new(), _process: None };
-        assert!(eventually(|| site.get("/assets/logo.svg").status == 200));
+        wait_until("the console", || site.get("/assets/logo.svg").status == 200);
         (server, site)
     }
 
@@ -86,18 +78,17 @@ impl Site {
     /// Reloads a page until it has a text, because of caches and the delay of metadata.
     #[track_caller]
     pub(super) fn expect(&self, path: &str, text: &str) -> Page {
-        let mut page = None;
-        eventually(|| page.insert(self.get(path)).text().contains(text));
+        let page = wait_for(text, || {
+            let page = self.get(path);
+            ensure!(page.text().contains(text), "{page:?}");
+            Ok(page)
+        });
         page.unwrap().assert(200, text)
     }
 
     /// Another visitor of the same console.
     pub(super) fn log_in(&self, user: &str, password: &str) -> Self {
-        let mut page = None;
-        eventually(|| {
-            page.insert(self.post("/login", &format!("user={user}&password={}", encode(password)))).status == 303
-        });
-        let page = page.unwrap().assert(303, "");
+        let page = self.post("/login", &format!("user={user}&password={}", encode(password))).assert(303, "");
         let (cookie, attributes) = page.header("set-cookie").split_once(';').unwrap();
         assert!(attributes.contains("HttpOnly; SameSite=Lax"), "{attributes}");
         Self { url: self.url.clone(), cookie: cookie.to_owned(), _process: None }

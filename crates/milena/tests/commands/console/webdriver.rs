@@ -1,9 +1,10 @@
 //! Drives headless Chromium through `chromedriver`, which must be in the path.
 
 use milena_testkit::ports;
+use milena_testkit::server::process::Process;
 use tempfile::TempDir;
 
-use super::site::{Running, send};
+use super::site::send;
 use super::*;
 
 const FLAGS: &str = "--headless --disable-gpu --disable-quic --no-first-run --disable-background-networking \
@@ -11,16 +12,17 @@ const FLAGS: &str = "--headless --disable-gpu --disable-quic --no-first-run --di
 
 pub(super) struct Browser {
     session: String,
-    _driver: Running,
+    _driver: Process,
     _profile: TempDir,
 }
 
 impl Browser {
     pub(super) fn start() -> Self {
         let (port, profile) = (ports::free(), TempDir::new().unwrap());
-        let driver = Command::new("chromedriver").args([&format!("--port={port}"), "--silent"]).spawn();
-        let (driver, url) = (Running(driver.expect("chromedriver is installed")), format!("http://127.0.0.1:{port}"));
-        assert!(eventually(|| send("GET", &format!("{url}/status"), &[], "").is_ok()));
+        let driver = Process::spawn(Command::new("chromedriver").args([&format!("--port={port}"), "--silent"]));
+        let driver = driver.expect("chromedriver is installed");
+        let url = format!("http://127.0.0.1:{port}");
+        wait_until("chromedriver", || send("GET", &format!("{url}/status"), &[], "").is_ok());
         let directory = format!("--user-data-dir={}", profile.path().display());
         let mut args: Vec<_> = FLAGS.split_whitespace().collect();
         args.extend([&directory, "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]);
@@ -56,8 +58,9 @@ impl Browser {
 
     #[track_caller]
     pub(super) fn wait(&self, condition: &str) {
-        let is_true = eventually(|| self.eval(&format!("!!({condition})")) == Ok(json!(true)));
-        assert!(is_true, "{condition} is false on {:?}", self.eval("location.href + document.body.innerText"));
+        let is_true = || self.eval(&format!("!!({condition})")) == Ok(json!(true));
+        let waited = wait_for(condition, || is_true().then_some(()).context("it is false"));
+        assert!(waited.is_ok(), "{condition} is false on {:?}", self.eval("location.href + document.body.innerText"));
     }
 
     #[track_caller]

@@ -1,10 +1,11 @@
 //! Runs the pods of the StatefulSet through the entry point. Each port of each pod becomes a loopback port.
 
 use milena_testkit::scrape::{get, sum};
+use milena_testkit::wait::wait_until;
 
 use super::*;
 use crate::monitoring::await_metrics;
-use crate::{eventually, produce, run};
+use crate::{produce, run};
 
 /// The DNS name of a pod in the namespace `test`.
 fn host(index: usize) -> String {
@@ -60,7 +61,7 @@ fn the_pods_form_a_cluster_and_a_restarted_one_is_ready_once_it_has_caught_up() 
     let [_first, _second, third] = std::thread::scope(|scope| {
         [0, 1, 2].map(|index| scope.spawn(move || start(index))).map(|it| it.join().unwrap())
     });
-    assert!(eventually(|| (0..3).all(|index| probe(index, "readinessProbe") == 200)));
+    wait_until("readiness", || (0..3).all(|index| probe(index, "readinessProbe") == 200));
     let server = at(address(0, 9092));
     create_t(&server, "--replica-assignment 0:1:2 --config leader.replication.throttled.replicas=*", "one\n");
     assert!(third.stop().success());
@@ -72,7 +73,7 @@ fn the_pods_form_a_cluster_and_a_restarted_one_is_ready_once_it_has_caught_up() 
     let _third = start(2);
     assert_eq!(["livenessProbe", "readinessProbe"].map(|name| probe(2, name)), [200, 503]);
     run(&server, "config set broker 0 leader.replication.throttled.rate=1000000000");
-    assert!(eventually(|| probe(2, "readinessProbe") == 200));
+    wait_until("readiness", || probe(2, "readinessProbe") == 200);
     let expands = || sum(&get(address(0, 9404), "/metrics").unwrap().1, "kafka_server_replicamanager_isrexpands_total");
-    assert!(eventually(|| expands() >= Some(1.0)));
+    wait_until("the ISR to expand", || expands() >= Some(1.0));
 }

@@ -22,7 +22,12 @@ fn a_secured_listener_is_added_to_a_plaintext_node_and_removed() {
             listener.name.n.scram-sha-512.sasl.jaas.config={{scram}};\n{more}"
         );
         let file = files.write("change", &settings);
-        expect(&server, &format!("kafka-configs {{at}} --broker 1 --alter --add-config-file {file}"), code, text);
+        assert_output(
+            &server,
+            &format!("kafka-configs {{at}} --broker 1 --alter --add-config-file {file}"),
+            code,
+            text,
+        );
     };
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let elsewhere = format!("{listeners},N://{}", taken.local_addr().unwrap());
@@ -34,19 +39,19 @@ fn a_secured_listener_is_added_to_a_plaintext_node_and_removed() {
 
     let describe =
         |password| format!("kafka-broker-api-versions {{at}} {}", files.login("SCRAM-SHA-512", "admin", password));
-    expect(&at(&added), &describe("a-secret"), 0, &format!("{added} (id: 1"));
-    expect(&at(&added), &describe("wrong"), 1, "invalid credentials");
+    await_output(&at(&added), &describe("a-secret"), 0, &format!("{added} (id: 1"));
+    assert_output(&at(&added), &describe("wrong"), 1, "invalid credentials");
     node.stop();
     let mut node = files.spawn(1).ready();
-    expect(&at(&added), &describe("a-secret"), 0, &format!("{added} (id: 1"));
+    await_output(&at(&added), &describe("a-secret"), 0, &format!("{added} (id: 1"));
 
     let other = format!("127.0.0.1:{}", ports::free());
     let protocols = "listener.security.protocol.map=L:PLAINTEXT,C:PLAINTEXT,P:PLAINTEXT";
     alter(&format!("{listeners},P://{other}\n{protocols}"), 0, "Completed");
     node.line("closed listener N");
-    expect(&at(&added), "topic list --timeout 1", 3, "refused");
+    assert_output(&at(&added), "topic list --timeout 1", 3, "refused");
     let mut connection = TcpStream::connect(&other).unwrap();
-    expect(&at(&other), "kafka-broker-api-versions {at}", 0, &format!("{other} (id: 1"));
+    await_output(&at(&other), "kafka-broker-api-versions {at}", 0, &format!("{other} (id: 1"));
     run(&server, "kafka-configs {at} --broker 1 --alter --delete-config listeners");
     connection.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
     assert_eq!(connection.read(&mut [0]).unwrap(), 0);
@@ -69,12 +74,12 @@ fn a_start_applies_the_settings_that_its_local_metadata_log_lacks() {
         let response = client.call("IncrementalAlterConfigs", 1, &body).unwrap();
         assert_eq!(response["responses"][0]["errorCode"], 0, "{response}");
     };
-    expect(&server, &list, 0, "admin");
+    assert_output(&server, &list, 0, "admin");
     broker.stop();
 
     set("client.auth", "required");
     let broker = files.spawn(2).ready();
-    expect(&server, &list, 1, "CertificateRequired");
+    assert_output(&server, &list, 1, "CertificateRequired");
     broker.stop();
 
     set("truststore.location", "missing");

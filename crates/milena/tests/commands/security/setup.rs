@@ -27,8 +27,8 @@ fn one_command_sets_up_tls_an_admin_and_acls() {
         .exits(1, "listener CLIENT has no TLS");
     start("--override authorizer.class.name=").exits(1, "authorizer.class.name is not set");
     let _node = start(&format!("--listen {address}")).ready();
-    expect(&server, &format!("topic list {admin}"), 0, "orders");
+    assert_output(&server, &format!("topic list {admin}"), 0, "orders");
     let settings = fs::read_to_string(dir.join("admin.properties")).unwrap();
     let eve = files.client("eve", &format!("{settings}sasl.jaas.config={{scram}} username=eve password=e-secret;"));
-    expect(&server, &format!("topic create other {eve}"), 1, "TOPIC_AUTHORIZATION_FAILED");
+    assert_output(&server, &format!("topic create other {eve}"), 1, "TOPIC_AUTHORIZATION_FAILED");
 }
