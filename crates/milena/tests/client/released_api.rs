@@ -3,6 +3,7 @@
 //!
 //! `client`, `records`, `protocol` and `testing` list every documented item of that release, with its signature and
 //! traits. `protocol` has only a sample of the generated messages, and leaves out the `catalog` feature. `program` runs.
+//! `second` does the same for commit 7897e2d3.
 
 // The declarations only need to compile, and they copy the released signatures.
 #![allow(
@@ -19,4 +20,5 @@ mod pin;
 mod program;
 mod protocol;
 mod records;
+mod second;
 mod testing;
