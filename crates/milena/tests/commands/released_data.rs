@@ -2,6 +2,8 @@
 //! shutdown, `killed` as a copy of the running broker's files, and `static` with `controller.quorum.voters`.
 //! Never regenerate them; add directories for later releases.
 
+mod secured;
+
 use std::path::Path;
 
 use super::*;
