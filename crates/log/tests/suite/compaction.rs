@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::common::{dir, disk, index_entries, names, open, read_from};
 use milena_io::{Disk, FaultKind, FileExt, Rng, SimDisk, SimRng};
