@@ -9,7 +9,7 @@ use milena_types::Offset;
 use crate::config::LogConfig;
 use crate::error::{IoContext, LogError, Result};
 use crate::log::OpenParams;
-use crate::names::{LOG, PartitionFiles, SNAPSHOT, SWAP, segment_offset};
+use crate::names::{INDEX, LOG, PartitionFiles, SNAPSHOT, SWAP, segment_offset};
 use crate::recover::{has_gaps, valid_prefix};
 use crate::scan::{Window, check_batch};
 use crate::segment::Segment;
@@ -40,7 +40,9 @@ pub fn first_missing_offset(
             continue;
         }
         let segment = Segment::load(&files, base)?;
-        let is_compacted = config.compact || next <= params.cleaned_to;
+        // An interrupted cleaning has not advanced the checkpoint.
+        let is_emptied = config.compact && segment.size == 0 && offsets_of(INDEX).any(|indexed| indexed == base);
+        let is_compacted = is_emptied || next <= params.cleaned_to;
         if let Some(end) = lost_tail(&files, segment, next, is_compacted)? {
             return Ok(Some(end));
         }
@@ -65,7 +67,7 @@ fn lost_tail(files: &PartitionFiles, segment: Segment, next: Offset, is_compacte
     if end.is_torn || indexed.iter().flatten().any(|offset| (end.offset..next).contains(offset)) {
         return Ok(Some(end.offset));
     }
-    // A follower has no cleaner checkpoint for what its leader compacted under an earlier cleanup policy.
+    // A follower has no cleaner checkpoint for what its leader has compacted.
     let is_explained = is_compacted || has_gaps(&[segment, Segment::load(files, next)?], files)?;
     Ok((!is_explained).then_some(end.offset))
 }

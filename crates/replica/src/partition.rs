@@ -104,6 +104,8 @@ pub struct Partition {
     cleaned_to: AtomicI64,
     /// See [`first_missing`](Self::first_missing); -1 for none.
     first_missing: AtomicI64,
+    /// It was elected although records are missing.
+    has_led_incomplete: AtomicBool,
     /// A bit for each checkpoint that still covers truncated offsets. Set under the log's lock.
     stale_checkpoints: AtomicU8,
     /// Reads from this offset on are served from memory.
@@ -160,6 +162,7 @@ impl Partition {
             is_deleting_records: AtomicBool::new(false),
             cleaned_to: AtomicI64::new(-1),
             first_missing: AtomicI64::new(-1),
+            has_led_incomplete: AtomicBool::new(false),
             stale_checkpoints: AtomicU8::new(0),
             recent_from: AtomicOffset::new(log.recent_from()),
             settings: ArcSwap::new(settings),

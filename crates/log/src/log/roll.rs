@@ -55,11 +55,12 @@ impl Plan<'_> {
 
 impl Log {
     /// Before the first append to the active segment, rolls if it is [sealed](Segment::is_sealed) or does not end at the
-    /// log end offset. Batches written after corrupt data would be unreachable.
+    /// log end offset. Batches written after corrupt data would be unreachable, and a gap inside a segment would go
+    /// unnoticed.
     #[inline]
     pub(super) fn roll_if_unusable(&mut self, now_ms: i64) -> Result<()> {
         let active = self.active();
-        if active.tail().is_some() || active.size == 0 {
+        if active.tail().is_some() || (active.size == 0 && active.base_offset == self.log_end_offset) {
             return Ok(());
         }
         if active.is_sealed() {

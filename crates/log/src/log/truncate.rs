@@ -56,15 +56,14 @@ impl Log {
     /// Truncates to the [first missing offset](crate::first_missing_offset), so that a follower fetches the rest again.
     /// Returns the `.cut` files that keep the later records, which may be their last copy.
     ///
-    /// A compacted log with a gap before its active segment is emptied. The leader may have removed tombstones and
-    /// markers that apply to the records before the gap.
+    /// A compacted log is emptied. The leader may have removed tombstones and markers that apply to the records before
+    /// the gap.
     ///
     /// # Errors
     /// As [`truncate_to`](Self::truncate_to).
     pub fn truncate_to_missing(&mut self, offset: Offset) -> Result<Vec<PathBuf>> {
         self.writable()?;
-        let is_emptied = self.config.compact && offset < self.active().base_offset;
-        self.truncate_and_keep(if is_emptied { Offset::ZERO } else { offset }).inspect_err(|_| self.poison())
+        self.truncate_and_keep(if self.config.compact { Offset::ZERO } else { offset }).inspect_err(|_| self.poison())
     }
 
     fn truncate_and_keep(&mut self, offset: Offset) -> Result<Vec<PathBuf>> {

@@ -100,18 +100,21 @@ fn the_records_after_a_gap_are_kept() {
 }
 
 #[test]
-fn a_compacted_log_with_a_short_rolled_segment_is_copied_from_its_start() {
-    for (base, end) in [(50, 0), (100, 108)] {
+fn a_compacted_log_with_a_short_segment_is_copied_from_its_start() {
+    for (base, len, also_lost) in [(50, 4, "nothing"), (50, 4, "index"), (50, 0, "index"), (100, 4, "nothing")] {
         let (disk, bytes) = closed();
-        edit(&disk, base, |bytes| bytes.truncate(4 * BATCH));
-        assert_eq!(restore(&disk, &LogConfig { compact: true, ..small() }, END, &bytes), end);
+        edit(&disk, base, |bytes| bytes.truncate(len * BATCH));
+        remove(&disk, also_lost);
+        assert_eq!(restore(&disk, &LogConfig { compact: true, ..small() }, END, &bytes), 0);
     }
 }
 
 #[test]
 fn gaps_that_compaction_explains_are_no_loss() {
     let (disk, _) = closed();
-    remove(&disk, "50.");
+    for suffix in ["log", "index", "timeindex"] {
+        write_file(&disk, &format!("00000000000000000050.{suffix}"), &[]);
+    }
     assert_eq!(first_missing(&disk, &LogConfig { compact: true, ..small() }, true, END), None);
     edit(&disk, 100, |bytes| drop(bytes.drain(BATCH..2 * BATCH)));
     assert_eq!(first_missing(&disk, &small(), true, END), None);
@@ -126,10 +129,15 @@ fn after_a_crash_only_the_segments_below_the_recovery_point_are_checked() {
 }
 
 #[test]
-fn a_loss_is_found_again_after_a_restart_without_a_truncation() {
-    let (disk, _) = closed();
-    edit(&disk, 100, |bytes| bytes.truncate(BATCH));
-    let (mut log, _) = open(&disk, &small(), true, END);
-    log.close().unwrap();
-    assert_eq!(first_missing(&disk, &small(), true, log.recovery_point().0), Some(102));
+fn a_loss_is_found_again_after_appends_and_a_restart() {
+    for (batches_left, appends) in [(1, 0), (1, 1), (0, 0), (0, 1)] {
+        let (disk, _) = closed();
+        edit(&disk, 100, |bytes| bytes.truncate(batches_left * BATCH));
+        let (mut log, _) = open(&disk, &small(), true, END);
+        for _ in 0..appends {
+            append(&mut log, batch(2, 100, 2000));
+        }
+        log.close().unwrap();
+        assert_eq!(first_missing(&disk, &small(), true, log.recovery_point().0), Some(100 + 2 * batches_left as i64));
+    }
 }

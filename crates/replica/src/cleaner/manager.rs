@@ -43,9 +43,7 @@ impl CleanerManager {
         let mut dirtiest: Option<LogToClean> = None;
         for partition in topics.partitions().filter(|partition| partition.settings().log.compact) {
             let id = id(partition);
-            // Compaction would hide the gap of missing records from the next startup.
-            let kept =
-                partition.directory().is_offline() || partition.is_moving() || partition.first_missing().is_some();
+            let kept = partition.directory().is_offline() || partition.is_moving() || partition.is_incomplete();
             if kept || known.taken.contains(&id) || known.uncleanable.contains(&id) {
                 continue;
             }

@@ -85,6 +85,11 @@ impl Partition {
         Offset::from_wire(self.first_missing.load(Ordering::Acquire))
     }
 
+    /// Whether the log lacks records. Compacting or moving it would hide their gap from the next startup.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.first_missing().is_some() || self.has_led_incomplete.load(Ordering::Acquire)
+    }
+
     pub(crate) fn set_first_missing(&self, offset: Option<Offset>) {
         self.first_missing.store(Offset::to_wire(offset), Ordering::Release);
     }
@@ -204,7 +209,7 @@ impl Partition {
 
     fn truncate_to_missing(&self, log: &mut Log, offset: Offset) -> Result<(), LogError> {
         for kept in log.truncate_to_missing(offset)? {
-            tracing::warn!(file = %kept.display(), "truncated records are kept in this file; delete it once the replica is in sync");
+            tracing::warn!(file = %kept.display(), "truncated records are kept in this file, in case the leader lacks them");
         }
         self.set_first_missing(None);
         Ok(())

@@ -36,6 +36,7 @@ impl Partition {
                 if let Some(Offset(from)) = self.first_missing() {
                     tracing::error!(partition = %self, from, "a replica that has lost records is elected; restart this broker once another replica is in sync");
                     // A member of the ISR must not truncate committed records.
+                    self.has_led_incomplete.store(true, Ordering::Release);
                     self.set_first_missing(None);
                 }
             }

@@ -69,8 +69,8 @@ impl Storage {
         if Arc::ptr_eq(&partition.directory(), directory) {
             return Ok(());
         }
-        if self.online().count() < self.directories.len() {
-            // The failed directory may already hold a future replica of the partition.
+        // A failed directory may already hold a future replica of the partition.
+        if self.online().count() < self.directories.len() || partition.is_incomplete() {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         if !*prepared {
@@ -178,8 +178,8 @@ impl Storage {
         let FoundLog { path, params, .. } = found_log;
         let missing = milena_log::first_missing_offset(Arc::clone(&self.disk), path, &settings.log, *params);
         let resumed = missing.and_then(|missing| {
-            if let Some(offset) = missing {
-                let reason = format!("has lost the records from offset {offset}");
+            if let Some(offset) = missing.or(partition.first_missing()) {
+                let reason = format!("the copy or its source has lost the records from offset {offset}");
                 return Err(LogError::BadFile { path: path.clone(), reason });
             }
             let (log, _) = Log::open(Arc::clone(&self.disk), path, Arc::clone(&settings.log), *params)?;
