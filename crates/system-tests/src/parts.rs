@@ -12,6 +12,7 @@ use milena_testkit::server::Options;
 use crate::Level;
 use crate::storage::{
     binary, compacted, corrupt_files, corrupt_metadata, dump, failed_disk, handover, kafka_reads, killed, many, order,
+    tiered,
 };
 use crate::tools::{self, aliases};
 
@@ -49,7 +50,7 @@ impl Part {
 const CONCURRENT_PARTS: usize = 2;
 
 /// All parts, the longest first.
-pub const PARTS: [Part; 15] = [
+pub const PARTS: [Part; 17] = [
     Part::new("handover", Level::Full, |options, libs| handover::run(binary(options)?, libs)),
     Part::new("aliases-kafka", Level::Full, aliases::compare_on_kafka),
     Part::new("damaged", Level::Full, corrupt_files::compare),
@@ -60,6 +61,8 @@ pub const PARTS: [Part; 15] = [
     Part::new("group-tools-kafka", Level::Full, aliases::compare_group_tools_on_kafka),
     Part::new("group-tools", Level::Quick, aliases::compare_group_tools),
     Part::new("many", Level::Full, |options, _| many::starts(options)),
+    Part::new("tiered-cluster", Level::Full, tiered::cluster),
+    Part::new("tiered", Level::Quick, tiered::single_node),
     Part::new("kafka-reads", Level::Quick, kafka_reads),
     Part::new("killed", Level::Quick, |options, _| killed::run(options)),
     Part::new("broken", Level::Quick, |options, _| corrupt_metadata::starts(options)),

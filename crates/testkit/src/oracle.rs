@@ -49,6 +49,14 @@ pub fn ensure_app_jars() -> Result<PathBuf> {
     ensure(libs().with_file_name("apps"), "apps", &format!("kafka-streams-{VERSION}.jar"))
 }
 
+/// Fetches the jar with Kafka's `LocalTieredStorage`, and returns its directory.
+///
+/// # Errors
+/// As [`ensure_jars`].
+pub fn ensure_tiered_jars() -> Result<PathBuf> {
+    ensure(libs().with_file_name("tiered"), "tiered", &format!("kafka-storage-{VERSION}-test-fixtures.jar"))
+}
+
 /// Fetches Kafka Connect and its file connectors, which have their own version, and returns their directory.
 ///
 /// # Errors
