@@ -30,6 +30,7 @@ public final class Workload {
     private final String topic;
     private final String groupProtocol;
     private volatile boolean producing = true;
+    private volatile int slowdown = 1;
 
     private Workload(String bootstrap, String topic, String groupProtocol) {
         this.bootstrap = bootstrap;
@@ -44,8 +45,12 @@ public final class Workload {
         start("java-transactional", workload::transact);
         start("java-consumer", workload::consume);
         BufferedReader input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
-        while (input.readLine() != null) {
-            workload.producing = false;
+        for (String line = input.readLine(); line != null; line = input.readLine()) {
+            if (line.equals("stop")) {
+                workload.producing = false;
+            } else {
+                workload.slowdown = Integer.parseInt(line);
+            }
         }
         Runtime.getRuntime().halt(0);
     }
@@ -113,7 +118,7 @@ public final class Workload {
         try (Producer<String, String> producer = producer(Map.of("compression.type", "lz4"))) {
             for (int sequence = 0; producing; sequence++) {
                 send(producer, name, 0, sequence);
-                Thread.sleep(10);
+                Thread.sleep(10L * slowdown);
             }
         }
     }
@@ -137,7 +142,7 @@ public final class Workload {
                     print(name, "commit-transaction " + transaction);
                     print(name, "commit-offset 0 " + transaction);
                 }
-                Thread.sleep(50);
+                Thread.sleep(50L * slowdown);
                 fetchOffsets(group, name, Set.of(first));
             }
         }
@@ -157,7 +162,7 @@ public final class Workload {
                     fetchOffsets(consumer, name, offsets.keySet());
                     consumer.commitSync(offsets);
                     offsets.forEach((key, next) -> print(name, "commit-offset " + key.partition() + " " + next.offset()));
-                    Thread.sleep(50);
+                    Thread.sleep(50L * slowdown);
                 }
             }
         }

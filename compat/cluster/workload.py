@@ -47,6 +47,7 @@ COORDINATOR_ERRORS = {
 }
 
 stopping = threading.Event()
+slowdown = 1
 
 
 def report(name: str, event: str) -> None:
@@ -121,7 +122,7 @@ def produce(name: str) -> None:
     for sequence in itertools.count():
         send(producer, name, 0, sequence)
         producer.poll(0)
-        if stopping.wait(0.01):
+        if stopping.wait(0.01 * slowdown):
             break
     producer.flush()
 
@@ -145,7 +146,7 @@ def transact(name: str) -> None:
             report(name, f"commit-transaction {transaction}")
             if transaction <= TRANSACTIONS_WITH_OFFSETS:
                 report(name, f"commit-offset 0 {transaction}")
-        if stopping.wait(0.05):
+        if stopping.wait(0.05 * slowdown):
             break
         fetch_offsets(group, name, [0])
 
@@ -176,10 +177,14 @@ def run(name: str, worker: Callable[[str], None]) -> None:
 
 
 def main() -> None:
+    global slowdown
     for role, worker in [("idempotent", produce), ("transactional", transact), ("consumer", consume)]:
         threading.Thread(target=run, args=(f"librdkafka-{role}", worker)).start()
-    for _ in sys.stdin:
-        stopping.set()
+    for line in sys.stdin:
+        if line == "stop\n":
+            stopping.set()
+        else:
+            slowdown = int(line)
     os._exit(0)
 
 

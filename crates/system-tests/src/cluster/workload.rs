@@ -96,6 +96,21 @@ impl Workload {
         &self.topic
     }
 
+    /// Runs `step` under a tenth of the load. The full load takes the CPU from a node that starts.
+    pub(super) fn slowed<T>(&mut self, step: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.command("10")?;
+        let value = step()?;
+        self.command("1")?;
+        Ok(value)
+    }
+
+    fn command(&mut self, line: &str) -> Result<()> {
+        for process in &mut self.processes {
+            writeln!(process.stdin.as_mut().context("its input is piped")?, "{line}")?;
+        }
+        Ok(())
+    }
+
     /// Waits until each client has completed new work on each partition.
     pub(super) fn wait_for_progress(&mut self, when: &str) -> Result<()> {
         while let Ok(line) = self.lines.try_recv() {
@@ -116,9 +131,7 @@ impl Workload {
 
     /// Stops the producers, lets the consumers read to the end, and checks the history. Returns a summary.
     pub(super) fn finish(mut self, cluster: &Cluster) -> Result<String> {
-        for process in &mut self.processes {
-            writeln!(process.stdin.as_mut().context("its input is piped")?, "stop")?;
-        }
+        self.command("stop")?;
         let producers = per_library("idempotent").chain(per_library("transactional")).map(|client| ((client, 0), 1));
         self.wait_for_events(producers.collect(), |entry| {
             (entry.event == Event::Done).then(|| (entry.client.clone(), 0))

@@ -57,7 +57,7 @@ pub(super) fn faults(stage: &mut Stage<'_>) -> Result<String> {
     let mut workload = start_workload(stage)?;
     for (fault, target, broker) in faults {
         let name = stage.cluster.node(broker).kind().name();
-        let injected = choose_nodes(stage, target, broker).and_then(|nodes| {
+        let injected = workload.slowed(|| choose_nodes(stage, target, broker)).and_then(|nodes| {
             lead(stage, &mut workload, broker)?;
             inject(stage, &mut workload, fault, &nodes)
         });
@@ -96,7 +96,7 @@ fn inject(stage: &mut Stage<'_>, workload: &mut Workload, fault: Fault, nodes: &
     if !matches!(fault, Fault::Bounce) {
         workload.wait_for_progress("without the broker")?;
     }
-    stage.restore()
+    workload.slowed(|| stage.restore())
 }
 
 /// Changes broker 1 to the other implementation and back. Each time, it then leads a partition and all coordinators.
@@ -104,7 +104,7 @@ pub(super) fn swap(stage: &mut Stage<'_>) -> Result<String> {
     let mut workload = start_workload(stage)?;
     lead(stage, &mut workload, 1)?;
     for _ in 0..2 {
-        let name = change_implementation(stage, 1)?;
+        let name = change_implementation(stage, &mut workload, 1)?;
         lead(stage, &mut workload, 1).with_context(|| format!("after the change to {name}"))?;
     }
     workload.finish(&stage.cluster)
@@ -116,8 +116,8 @@ pub(super) fn swap(stage: &mut Stage<'_>) -> Result<String> {
 pub(super) fn roll(stage: &mut Stage<'_>) -> Result<String> {
     let mut workload = start_workload(stage)?;
     for (id, minority) in [(1, Some(1)), (2, Some(3)), (3, None)].repeat(2) {
-        let name = change_implementation(stage, id)?;
-        let elected = minority.map(|leader| quorum::elect(&mut stage.cluster, leader)).transpose();
+        let name = change_implementation(stage, &mut workload, id)?;
+        let elected = minority.map(|leader| workload.slowed(|| quorum::elect(&mut stage.cluster, leader))).transpose();
         let led = elected.and_then(|_| lead(stage, &mut workload, id));
         led.with_context(|| format!("after the change of node {id} to {name}"))?;
     }
@@ -125,13 +125,13 @@ pub(super) fn roll(stage: &mut Stage<'_>) -> Result<String> {
 }
 
 /// Stops a broker, and starts the other implementation on its directories and configuration. Returns that one's name.
-fn change_implementation(stage: &mut Stage<'_>, id: i32) -> Result<&'static str> {
+fn change_implementation(stage: &mut Stage<'_>, workload: &mut Workload, id: i32) -> Result<&'static str> {
     let kinds = stage.plan.kinds;
     let node = stage.stop(id)?;
     ensure!(node.data_dir().join(".kafka_cleanshutdown").exists(), "an unclean shutdown:\n{}", node.log_tail(10));
     let other = if *node.kind() == kinds.kafka { &kinds.milena } else { &kinds.kafka };
     node.set_kind(other.clone());
-    node.start()?;
+    workload.slowed(|| node.start())?;
     Ok(other.name())
 }
 

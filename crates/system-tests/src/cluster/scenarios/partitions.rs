@@ -42,7 +42,7 @@ pub(super) fn run(stage: &mut Stage<'_>) -> Result<String> {
     stage.create_topic(probe, &[&[1, 2, 3], &[2, 1, 3]], &[("min.insync.replicas", "2")])?;
     let mut workload = start_workload(stage)?;
     for (cut, node, controller) in CUTS {
-        quorum::elect(&mut stage.cluster, controller)?;
+        workload.slowed(|| quorum::elect(&mut stage.cluster, controller))?;
         lead(stage, &mut workload, node)?;
         stage.wait_for_leaders(probe)?;
         let old_leader = Replica { broker: node, topic: probe, partition: node as usize - 1 };
