@@ -136,12 +136,11 @@ pub fn compare(theirs: &Server, ours: &Server, only: &[String]) -> Result<Vec<Co
     }
     // An unstable version, which neither server advertises.
     let unfinished = wire::request("InitProducerId", 6, 5, Some("x"), &json!({"transactionalId": "x"}))?;
-    send("txn.init.unfinished.v6".to_owned(), &mut |side| side.after(&wire::framed(&unfinished), false))?;
+    send("txn.init.unfinished.v6".to_owned(), &mut |side| side.after(&wire::framed(&unfinished), "InitProducerId"))?;
     for api in MALFORMED {
-        let may_be_silent = matches!(api, "Produce" | "AddPartitionsToTxn");
         for version in versions(api, None)? {
             for (what, bytes) in malformed(api, version)? {
-                send(format!("malformed.{api}.{what}.v{version}"), &mut |side| side.after(&bytes, may_be_silent))?;
+                send(format!("malformed.{api}.{what}.v{version}"), &mut |side| side.after(&bytes, api))?;
             }
         }
     }
@@ -276,12 +275,18 @@ impl<'a> Side<'a> {
         }
     }
 
-    /// Sends bytes and returns how the server reacts. Unless `may_be_silent`, waits the full timeout so that a slow
-    /// response is not taken for none.
-    fn after(&mut self, bytes: &[u8], may_be_silent: bool) -> Result<Value> {
+    /// Sends a frame of this API and returns how the server reacts. A slow reaction must not be taken for none.
+    fn after(&mut self, bytes: &[u8], api: &str) -> Result<Value> {
         let mut client = self.server.client()?;
         client.send_bytes(bytes)?;
-        Ok(match client.next_event(if may_be_silent { SILENCE / 3 } else { client.timeout })? {
+        let event = match api {
+            // It may have acks=0.
+            "Produce" => client.reaction()?,
+            // One without transactions may block the connection.
+            "AddPartitionsToTxn" => client.next_event(SILENCE * 2)?,
+            _ => client.next_event(client.timeout)?,
+        };
+        Ok(match event {
             Event::Frame(_) => "reply",
             Event::Closed => "closed",
             Event::Silent => "silent",
