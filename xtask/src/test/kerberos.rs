@@ -202,7 +202,7 @@ impl Suite<'_> {
         let mut brokers = [cluster.create_broker(1, self.node()?)?, cluster.create_broker(2, self.node()?)?];
         brokers.iter_mut().try_for_each(Server::start)?;
         let token = Token::parse(&self.expect(&brokers[0], &keytab("alice"), CREATE, "User:alice")?)?;
-        self.await_output(&brokers[1], &keytab("alice"), "--describe", &token.hmac)?;
+        self.await_output(&brokers[1], &keytab("alice"), "--describe --owner-principal User:alice", &token.hmac)?;
         let create = "kafka-topics --create --topic t --replication-factor 2 --config min.insync.replicas=2";
         self.expect(&brokers[1], &token.login(), create, "Created topic")?;
         for broker in &brokers {
