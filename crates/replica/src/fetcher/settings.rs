@@ -97,7 +97,9 @@ mod tests {
     fn the_receive_buffer_is_left_to_the_kernel_unless_it_is_set() {
         let buffer = |bytes: Option<i32>| {
             let mut settings = milena_config::Settings::new();
-            bytes.iter().for_each(|bytes| settings.override_flag(&format!("{RECEIVE_BUFFER}={bytes}")).unwrap());
+            bytes.iter().for_each(|bytes| {
+                settings.override_flag(&format!("replica.socket.receive.buffer.bytes={bytes}")).unwrap()
+            });
             FetchSettings::new(&BrokerConfig::load(&settings).unwrap()).socket.receive_buffer
         };
         assert_eq!([None, Some(-1), Some(65536)].map(buffer), [None, None, Some(65536)]);
