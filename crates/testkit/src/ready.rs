@@ -39,6 +39,21 @@ pub fn transaction_coordinator(client: &mut RawClient, id: &str) -> Result<()> {
     poll("the transaction coordinator", describe, |state| is_loaded(state) && !is_ending(state)).map(drop)
 }
 
+/// Waits until the only broker has loaded all partitions of `__consumer_offsets`.
+pub fn all_groups(client: &mut RawClient) -> Result<()> {
+    keys_of_all_partitions().try_for_each(|group| group_coordinator(client, &group))
+}
+
+/// Waits until the only broker has loaded all partitions of `__transaction_state`.
+pub fn all_transactions(client: &mut RawClient) -> Result<()> {
+    keys_of_all_partitions().try_for_each(|id| transaction_coordinator(client, &id))
+}
+
+/// A key in each of up to 50 partitions of a coordinator's topic: the hash of one character is its code. No test uses them.
+fn keys_of_all_partitions() -> impl Iterator<Item = String> {
+    ('\u{100}'..).take(50).map(String::from)
+}
+
 /// Returns the successful response to InitProducerId. The protocol needs it again if it has only made the broker ask for
 /// its first block of ids, or abort an open transaction.
 pub fn producer(client: &mut RawClient, version: i16, body: &Value) -> Result<Value> {

@@ -5,7 +5,6 @@ use serde_json::{Value, json};
 
 use crate::batch::Stored;
 use crate::client::RawClient;
-use crate::wait::wait_for;
 use crate::wire;
 
 const NO_TOPIC_ID: &str = "AAAAAAAAAAAAAAAAAAAAAA";
@@ -144,60 +143,6 @@ pub fn create_topic(client: &mut RawClient, name: &str, partitions: i32, configs
     let created = take(client.call("CreateTopics", 7, &json!({"topics": [topic]}))?, "/topics/0")?;
     ensure!(created["errorCode"] == 0, "CreateTopics: {created}");
     Ok(created["topicId"].as_str().context("no topic id")?.to_owned())
-}
-
-/// Waits until this broker leads a partition, which can be after the response to CreateTopics.
-///
-/// # Errors
-/// As [`wait_for`].
-pub fn await_leader(client: &mut RawClient, topic: &str, partition: i32) -> Result<()> {
-    let partitions = json!([{"partitionIndex": partition, "timestamp": -1}]);
-    let body = json!({"replicaId": -1, "topics": [{"name": topic, "partitions": partitions}]});
-    wait_for(&format!("the leader of {topic}-{partition}"), || {
-        let response = take(client.call("ListOffsets", 7, &body)?, "/topics/0/partitions/0")?;
-        ensure!(response["errorCode"] == 0, "{response}");
-        Ok(())
-    })
-}
-
-/// Waits until the only broker has loaded all partitions of `__consumer_offsets`. The first lookup creates that topic.
-///
-/// # Errors
-/// As [`wait_for`].
-pub fn await_group_coordinator(client: &mut RawClient) -> Result<()> {
-    let groups: Value = keys_of_all_partitions().map(|id| json!({"groupId": id, "topics": []})).collect();
-    let body = json!({"groups": groups});
-    await_coordinator(client, 0, |client| take(client.call("OffsetFetch", 8, &body)?, "/groups"))
-}
-
-/// [`await_group_coordinator`] for `__transaction_state`.
-///
-/// # Errors
-/// As [`wait_for`].
-pub fn await_transaction_coordinator(client: &mut RawClient) -> Result<()> {
-    let body = json!({"transactionalIds": Value::from_iter(keys_of_all_partitions())});
-    await_coordinator(client, 1, |client| take(client.call("DescribeTransactions", 0, &body)?, "/transactionStates"))
-}
-
-fn await_coordinator(
-    client: &mut RawClient,
-    key_type: i8,
-    read: impl Fn(&mut RawClient) -> Result<Value>,
-) -> Result<()> {
-    wait_for("the coordinator", || {
-        let found = client.call("FindCoordinator", 3, &json!({"key": "k", "keyType": key_type}))?;
-        ensure!(found["errorCode"] == 0, "{found}");
-        for entry in read(client)?.as_array().context("no list")? {
-            // Loading, not available, not coordinator.
-            ensure!(!matches!(entry["errorCode"].as_i64(), Some(14..=16)), "{entry}");
-        }
-        Ok(())
-    })
-}
-
-/// A key in each of up to 50 partitions of a coordinator's topic: the hash of one character is its code.
-fn keys_of_all_partitions() -> impl Iterator<Item = String> {
-    ('A'..='z').take(50).map(String::from)
 }
 
 fn take(mut response: Value, pointer: &str) -> Result<Value> {

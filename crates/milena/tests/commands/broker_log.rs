@@ -2,7 +2,8 @@
 
 use anyhow::Context;
 use milena_testkit::batch::Batch;
-use milena_testkit::requests::{Fetch, Produce, await_group_coordinator, await_transaction_coordinator, create_topic};
+use milena_testkit::ready;
+use milena_testkit::requests::{Fetch, Produce, create_topic};
 use milena_testkit::server::{Kind, Options, Server};
 use milena_testkit::wait::wait_for;
 use milena_testkit::wire;
@@ -61,7 +62,7 @@ fn level(server: &Server, logger: &str) -> Value {
 #[test]
 fn rebalances_expired_members_and_deleted_groups_are_logged_in_escaped_lines() {
     let server = broker("");
-    await_group_coordinator(&mut server.client().unwrap()).unwrap();
+    ready::all_groups(&mut server.client().unwrap()).unwrap();
     let join = json!({
         "groupId": "a\nb", "sessionTimeoutMs": 100, "rebalanceTimeoutMs": 600_000, "groupInstanceId": "i",
         "protocolType": "consumer", "protocols": [{"name": "range"}], "reason": "x\r\nforged\u{1b}[2J",
@@ -89,10 +90,10 @@ fn rebalances_expired_members_and_deleted_groups_are_logged_in_escaped_lines() {
 #[test]
 fn transaction_timeouts_and_deleted_segments_are_logged() {
     let server = broker("info");
-    await_transaction_coordinator(&mut server.client().unwrap()).unwrap();
+    ready::all_transactions(&mut server.client().unwrap()).unwrap();
     let producer = call(&server, "InitProducerId", 4, &json!({"transactionalId": "x", "transactionTimeoutMs": 1}));
     let request = json!({"transactionalId": "x", "producerId": producer["producerId"], "groupId": "g"});
-    await_group_coordinator(&mut server.client().unwrap()).unwrap();
+    ready::all_groups(&mut server.client().unwrap()).unwrap();
     call(&server, "AddOffsetsToTxn", 3, &request);
     logged(&server, &[r#"INFO transaction aborted by timeout transactional_id="x""#, "timeout_ms=1"]);
 

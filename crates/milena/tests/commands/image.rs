@@ -15,7 +15,8 @@ use milena_client::Client;
 use milena_testkit::batch::Batch;
 use milena_testkit::client::Event;
 use milena_testkit::ports;
-use milena_testkit::requests::{Produce, await_group_coordinator, create_topic};
+use milena_testkit::ready;
+use milena_testkit::requests::{Produce, create_topic};
 use milena_testkit::server::process::Process;
 use milena_testkit::server::{Kind, Options, Server};
 use rustix::process::Signal;
@@ -309,14 +310,14 @@ fn startup_after_a_kill_logs_recovery_and_truncation() {
 #[test]
 fn a_restart_logs_the_number_of_loaded_commits_and_keys() {
     let mut server = broker();
-    await_group_coordinator(&mut server.client().unwrap()).unwrap();
+    ready::all_groups(&mut server.client().unwrap()).unwrap();
     for (offset, group) in ["g", "g", "h"].into_iter().enumerate() {
         let topics = json!([{"name": "t", "partitions": [{"partitionIndex": 0, "committedOffset": offset}]}]);
         call_ok(&server, "OffsetCommit", 8, &json!({"groupId": group, "topics": topics}), "/topics/0/partitions/0");
     }
     server.stop().unwrap();
     server.start().unwrap();
-    await_group_coordinator(&mut server.client().unwrap()).unwrap();
+    ready::all_groups(&mut server.client().unwrap()).unwrap();
     assert_logged_once(&server, &["loaded 3 commits for 2 keys of 2 groups", "__consumer_offsets-0"]);
 }
 

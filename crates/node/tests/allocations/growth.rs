@@ -2,7 +2,8 @@
 
 use milena_testkit::batch::{Batch, Codec};
 use milena_testkit::client::RawClient;
-use milena_testkit::requests::{Fetch, Produce, await_group_coordinator, await_transaction_coordinator};
+use milena_testkit::ready;
+use milena_testkit::requests::{Fetch, Produce};
 use milena_testkit::wait::wait_until;
 use serde_json::{Value, json};
 use stats_alloc::Region;
@@ -102,8 +103,8 @@ fn applications_that_come_and_go_leave_nothing_in_memory() {
         "transaction.state.log.num.partitions=2",
         "group.initial.rebalance.delay.ms=0",
     ]);
-    await_group_coordinator(&mut node.client()).unwrap();
-    await_transaction_coordinator(&mut node.client()).unwrap();
+    ready::all_groups(&mut node.client()).unwrap();
+    ready::all_transactions(&mut node.client()).unwrap();
     let mut number = 0;
     let mut lives = |count| {
         for _ in 0..count {

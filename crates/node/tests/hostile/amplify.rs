@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use milena_testkit::batch::Batch;
 use milena_testkit::client::{Event, RawClient};
-use milena_testkit::requests::await_group_coordinator;
+use milena_testkit::ready;
 use serde_json::{Value, json};
 
 use crate::common::Node;
@@ -84,7 +84,7 @@ fn long_names_for_many_partitions_take_little_memory() {
 /// Creates a consumer group and a classic group whose members have large metadata, and commits an offset with long
 /// metadata.
 fn create_groups(client: &mut RawClient) {
-    await_group_coordinator(client).unwrap();
+    ready::all_groups(client).unwrap();
     let metadata = "m".repeat(4000);
     let partition = json!({"partitionIndex": 0, "committedOffset": 1, "committedMetadata": metadata});
     let topics = json!([{"name": "t", "partitions": [partition]}]);

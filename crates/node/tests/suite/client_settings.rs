@@ -4,7 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use milena_testkit::batch::{Batch, Stored};
 use milena_testkit::client::RawClient;
-use milena_testkit::requests::{await_group_coordinator, await_transaction_coordinator};
+use milena_testkit::ready;
 use milena_testkit::wait::wait_until;
 use milena_testkit::wire;
 use serde_json::{Value, json};
@@ -24,7 +24,7 @@ fn start(settings: &[&str]) -> (Node, RawClient) {
     let node = Node::start_with(&[settings, &["offsets.topic.num.partitions=1"]].concat());
     let mut client = node.client();
     create_topic(&mut client, "t", 1, &[]);
-    await_group_coordinator(&mut client).unwrap();
+    ready::all_groups(&mut client).unwrap();
     (node, client)
 }
 
@@ -117,7 +117,7 @@ fn only_the_assignors_of_the_broker_are_offered_and_the_first_is_the_default() {
 #[test]
 fn the_transaction_timeout_is_limited_by_the_broker_config() {
     let (_node, mut client) = start(&["transaction.max.timeout.ms=1234", "transaction.state.log.num.partitions=1"]);
-    await_transaction_coordinator(&mut client).unwrap();
+    ready::all_transactions(&mut client).unwrap();
     let mut init = |timeout_ms: i32| {
         let body = json!({"transactionalId": "x", "transactionTimeoutMs": timeout_ms});
         client.call("InitProducerId", 2, &body).unwrap()["errorCode"].clone()

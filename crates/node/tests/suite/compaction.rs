@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use milena_testkit::batch::{Batch, Codec, Record, Stored};
 use milena_testkit::client::RawClient;
-use milena_testkit::requests::await_group_coordinator;
+use milena_testkit::ready;
 use milena_testkit::wait::{wait_for, wait_until};
 use serde_json::{Value, json};
 
@@ -222,7 +222,7 @@ fn legacy_message(magic: u8, codec: u8, offset: i64, key: Option<&[u8]>, value: 
 /// The offsets that group `g` has committed for the first three partitions of `t`.
 fn committed(client: &mut RawClient) -> Vec<i64> {
     let body = json!({"groupId": "g", "topics": [{"name": "t", "partitionIndexes": [0, 1, 2]}]});
-    await_group_coordinator(client).unwrap();
+    ready::all_groups(client).unwrap();
     let response = client.call("OffsetFetch", 7, &body).unwrap();
     assert_eq!(response["errorCode"], 0, "{response}");
     let partitions = response["topics"][0]["partitions"].as_array().unwrap();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use milena_testkit::requests::await_group_coordinator;
+use milena_testkit::ready;
 use milena_testkit::wait::wait_until;
 use serde_json::json;
 
@@ -35,7 +35,7 @@ fn a_streams_member_learns_why_an_internal_topic_is_not_created() {
     let node = Node::start_with(&["offsets.topic.num.partitions=1", "auto.create.topics.enable=false"]);
     let mut client = node.client();
     create_topic(&mut client, "t", 1, &[]);
-    await_group_coordinator(&mut client).unwrap();
+    ready::all_groups(&mut client).unwrap();
     let changelogs = json!([{"name": "fine"}, {"name": "wide", "replicationFactor": 2}]);
     let mut heartbeat = json!({
         "groupId": "g", "memberId": "m", "rebalanceTimeoutMs": 1000, "activeTasks": [], "standbyTasks": [], "warmupTasks": [],

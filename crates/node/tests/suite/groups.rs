@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use milena_testkit::client::RawClient;
-use milena_testkit::requests::await_group_coordinator;
+use milena_testkit::ready;
 use serde_json::{Value, json};
 
 use crate::common::TempDir;
@@ -54,7 +54,7 @@ impl Committer {
     fn check(&self, client: &mut RawClient) {
         let group = json!({"groupId": self.group, "topics": null});
         let body = json!({"groups": [group], "requireStable": false});
-        await_group_coordinator(client).unwrap();
+        ready::all_groups(client).unwrap();
         let response = client.call("OffsetFetch", 8, &body).unwrap()["groups"][0].take();
         assert_eq!(response["errorCode"], 0, "{response}");
         let mut offsets: Vec<_> = response["topics"].as_array().unwrap().iter().flat_map(offsets).collect();
@@ -76,7 +76,7 @@ fn offsets(topic: &Value) -> Vec<i64> {
 /// Creates the offsets topic and configures continuous compaction.
 fn prepare(client: &mut RawClient) {
     create_topic(client, "t", PARTITIONS, &[]);
-    await_group_coordinator(client).unwrap();
+    ready::all_groups(client).unwrap();
     let set = |(name, value): (&str, &str)| json!({"name": name, "configOperation": 0, "value": value});
     let topic = [("segment.bytes", "1048576"), ("min.cleanable.dirty.ratio", "0.01")].map(set);
     let resources = json!([

@@ -2,7 +2,8 @@
 
 use milena_testkit::batch::Batch;
 use milena_testkit::client::RawClient;
-use milena_testkit::requests::{Fetch, Produce, await_group_coordinator, await_transaction_coordinator};
+use milena_testkit::ready;
+use milena_testkit::requests::{Fetch, Produce};
 use milena_testkit::wait::wait_until;
 use serde_json::{Value, json};
 
@@ -17,7 +18,7 @@ const TIME: i64 = 1_700_000_000_000;
 type Producer = (i64, i64);
 
 fn init(client: &mut RawClient) -> Producer {
-    await_transaction_coordinator(client).unwrap();
+    ready::all_transactions(client).unwrap();
     let body = json!({"transactionalId": "x", "transactionTimeoutMs": 60000, "producerId": -1, "producerEpoch": -1});
     producer(&client.call("InitProducerId", 4, &body).unwrap())
 }
@@ -89,7 +90,7 @@ fn a_transactions_first_batch_waits_for_the_coordinators_fsync() {
     assert_eq!([0, 1].map(|partition| send(&mut client, 12, producer, 0, partition)), [0, 0]);
     assert_eq!(view(&mut client, 1, 0), (1, 0, vec![], false));
 
-    await_group_coordinator(&mut client).unwrap();
+    ready::all_groups(&mut client).unwrap();
     let topics = json!([{"name": "t", "partitions": [{"partitionIndex": 0, "committedOffset": 1}]}]);
     let body = json!({
         "transactionalId": "x", "groupId": "g", "producerId": producer.0, "producerEpoch": producer.1, "topics": topics,
@@ -126,14 +127,14 @@ fn a_transaction_continues_after_a_kill_and_its_decision_is_carried_out() {
     process.kill();
     let process = Process::start(&data);
     let mut client = process.client();
-    await_transaction_coordinator(&mut client).unwrap();
+    ready::all_transactions(&mut client).unwrap();
     assert_eq!((state(&mut client).as_str(), view(&mut client, 0, 0).1), ("Ongoing", 0));
     assert_eq!(send(&mut client, 12, first, 0, 1), 0);
     let second = producer(&end(&mut client, first, true));
     process.kill();
     let node = Node::on(dir);
     let mut client = node.client();
-    await_transaction_coordinator(&mut client).unwrap();
+    ready::all_transactions(&mut client).unwrap();
     assert_eq!(state(&mut client), "CompleteCommit");
     assert_eq!([0, 1].map(|partition| view(&mut client, partition, 0)), [(2, 2, vec![], true), (2, 2, vec![], true)]);
     assert_eq!(producer(&end(&mut client, first, true)), second, "the same end again");

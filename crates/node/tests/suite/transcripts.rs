@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 
 use milena_testkit::client::RawClient;
-use milena_testkit::requests::{await_group_coordinator, await_leader};
+use milena_testkit::ready;
 use milena_testkit::server::{Kind, Options};
 use milena_testkit::{oracle, wire};
 use serde_json::Value;
@@ -129,14 +129,14 @@ struct Fixture {
 impl Fixture {
     fn new(mut client: RawClient, normal: Normal) -> Self {
         let topic_id = create_topic(&mut client, "t", 2, &[]);
-        (0..2).for_each(|partition| await_leader(&mut client, "t", partition).unwrap());
+        ready::leader(&mut client, "t", 0..2).unwrap();
         assert_eq!(produce(&mut client, "t", 0, &exchanges::three_records())["errorCode"], 0);
         Self { client, normal, topic_id }
     }
 
     /// Waits for the group coordinator, and commits an offset for each test group.
     fn coordinate(&mut self) {
-        await_group_coordinator(&mut self.client).unwrap();
+        ready::all_groups(&mut self.client).unwrap();
         let groups =
             std::iter::once(exchanges::GROUP.to_owned()).chain((0..10).map(|n| format!("{}{n}", exchanges::GROUP)));
         for group in groups {

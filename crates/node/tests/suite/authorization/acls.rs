@@ -1,7 +1,8 @@
 //! ACLs over time: changes that reach open connections, restarts, and other nodes.
 
 use milena_testkit::batch::Batch;
-use milena_testkit::requests::{Fetch, await_group_coordinator, await_leader};
+use milena_testkit::ready;
+use milena_testkit::requests::Fetch;
 
 use super::*;
 use crate::common::requests::{create_topic, metadata, produce};
@@ -69,7 +70,7 @@ fn a_regex_subscription_assigns_only_topics_that_may_be_described() {
     let (_node, server) = Secured::start(&[]);
     let [seen, _] = ["t-seen", "t-hidden"].map(|name| create_topic(&mut server.admin(), name, 1, &[]));
     server.grant("Read,Group,g Describe,Topic,t-seen");
-    await_group_coordinator(&mut server.admin()).unwrap();
+    ready::all_groups(&mut server.admin()).unwrap();
     let mut alice = login(server.broker, "alice");
     let mut heartbeat = json!({"groupId": "g", "memberId": "m", "rebalanceTimeoutMs": 60_000, "subscribedTopicRegex": "t-.*", "topicPartitions": []});
     let mut assigned = Value::Null;
@@ -147,7 +148,7 @@ fn another_broker_replicates_and_forwards_with_only_cluster_action() {
     clients[0].call("Metadata", 12, &json!({"topics": [{"name": "t"}]})).unwrap();
     wait_until("the topic", || metadata(&mut first.admin(), "t")["errorCode"] == 0);
     let leader = &mut clients[usize::from(metadata(&mut first.admin(), "t")["partitions"][0]["leaderId"] == 1)];
-    await_leader(leader, "t", 0).unwrap();
+    ready::leader(leader, "t", [0]).unwrap();
     assert_eq!(write(leader, "t"), 0);
     assert_eq!(metadata(&mut first.admin(), "t")["partitions"][0]["isrNodes"].as_array().unwrap().len(), 2);
     broker.stop_blocking().unwrap();

@@ -4,7 +4,7 @@
 use milena_protocol::ErrorCode;
 use milena_testkit::batch::Batch;
 use milena_testkit::oracle;
-use milena_testkit::requests::{await_group_coordinator, await_leader, await_transaction_coordinator};
+use milena_testkit::ready;
 use milena_testkit::server::{CLUSTER_ID, Kind, Options};
 
 use super::*;
@@ -47,10 +47,10 @@ pub(super) fn prepare(server: &Secured) -> Vec<Case> {
     let (mut admin, batch) = (server.admin(), Batch::of(1, 1000).build());
     let [t, _, _, _, doomed] =
         ["t", "u", "doomed1", "doomed2", "doomed3"].map(|name| create_topic(&mut admin, name, 1, &[]));
-    await_leader(&mut admin, "t", 0).unwrap();
+    ready::leader(&mut admin, "t", [0]).unwrap();
     assert_eq!(produce(&mut admin, "t", 0, &batch)["errorCode"], 0);
-    await_group_coordinator(&mut admin).unwrap();
-    await_transaction_coordinator(&mut admin).unwrap();
+    ready::all_groups(&mut admin).unwrap();
+    ready::all_transactions(&mut admin).unwrap();
     let init = json!({"transactionalId": "x", "transactionTimeoutMs": 900_000});
     let id = first_producer_id(&mut admin, &init)["producerId"].take();
     let mut succeed = |api, version, body: Value| {

@@ -2,7 +2,8 @@
 
 use milena_testkit::batch::Batch;
 use milena_testkit::client::RawClient;
-use milena_testkit::requests::{Produce, await_transaction_coordinator};
+use milena_testkit::ready;
+use milena_testkit::requests::Produce;
 use serde_json::{Value, json};
 
 use super::exchanges::{self, Exchange, GROUP};
@@ -40,7 +41,7 @@ pub struct Stage<'a> {
 /// partition 1 of `t`.
 pub fn producer(client: &mut RawClient, api: &str, version: i16) -> (String, (i64, i16)) {
     let id = format!("tx{version}");
-    await_transaction_coordinator(client).unwrap();
+    ready::all_transactions(client).unwrap();
     let body = json!({"transactionalId": id, "transactionTimeoutMs": 60000, "producerId": -1, "producerEpoch": -1});
     first_producer_id(client, &body);
     let given = client.call("InitProducerId", 4, &body).unwrap();

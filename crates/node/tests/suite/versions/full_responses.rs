@@ -10,7 +10,8 @@
 
 use milena_testkit::batch::Batch;
 use milena_testkit::client::RawClient;
-use milena_testkit::requests::{Produce, await_group_coordinator, await_transaction_coordinator};
+use milena_testkit::ready;
+use milena_testkit::requests::Produce;
 use milena_testkit::server::CLUSTER_ID;
 use milena_testkit::wire;
 use serde_json::{Value, json};
@@ -74,8 +75,8 @@ impl Fixture {
             "$clusterId": CLUSTER_ID,
         });
         let mut fixture = Self { node, client, values, names: 0 };
-        await_group_coordinator(&mut fixture.client).unwrap();
-        await_transaction_coordinator(&mut fixture.client).unwrap();
+        ready::all_groups(&mut fixture.client).unwrap();
+        ready::all_transactions(&mut fixture.client).unwrap();
         fixture.set_up("commit");
         fixture.set_up("transaction");
         let producer_id = fixture.values["$producerId"].as_i64().unwrap();
