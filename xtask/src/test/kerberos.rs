@@ -255,7 +255,9 @@ impl Suite<'_> {
             (token.login(), describe, "invalid credentials"),
         ];
         for (login, line, expected) in &steps {
-            let run = if line.starts_with("--describe") { Self::await_output } else { Self::expect };
+            // Eve must not see the token even for a moment.
+            let is_denied = *login == unsigned("eve") && *expected == "tokens : 0";
+            let run = if line.starts_with("--describe") && !is_denied { Self::await_output } else { Self::expect };
             run(self, server, login, line, expected)?;
         }
         Ok(())

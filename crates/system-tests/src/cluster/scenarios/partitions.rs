@@ -50,8 +50,12 @@ pub(super) fn run(stage: &mut Stage<'_>) -> Result<String> {
             Cut::Complete => workload.wait_for_progress("without the node"),
             // A client that still reaches the node may follow its stale metadata until the cut ends.
             Cut::Peers | Cut::Inbound => expect_takeover(&stage.cluster, old_leader),
-            // If the third node wins an election, it does not fence the old leader, which then shrinks its ISR.
-            Cut::Controller => expect_write(&stage.cluster, old_leader, ALL),
+            // If the third node wins an election, it does not fence the old leader, which then shrinks its ISR. A
+            // follower lags only behind a new record.
+            Cut::Controller => {
+                old_leader.produce(&stage.cluster, "lag", 1, 1000)?;
+                expect_write(&stage.cluster, old_leader, ALL)
+            }
         });
         network.heal()?;
         survived.and_then(|()| stage.restore()).with_context(|| format!("{cut:?} cut of node {node}"))?;

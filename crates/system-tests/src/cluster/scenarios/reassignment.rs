@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, ensure};
 use milena_testkit::batch::{Batch, Record};
 use milena_testkit::cluster::Resource;
+use milena_testkit::history::{Anomaly, Violations};
 use milena_testkit::wait::wait_for;
 
 use super::log_dirs;
@@ -58,7 +59,8 @@ pub(super) fn throttled(stage: &mut Stage<'_>) -> Result<String> {
         stage.wait_for_leaders(topic)?;
         for (partition, original) in originals.iter().enumerate() {
             let log = ReplicaLog::read(cluster, holders[partition][0], topic, partition)?;
-            ensure!(log.bytes == original.bytes, "{topic}-{partition} has changed on broker {}", log.broker);
+            let changed = format!("{topic}-{partition} has changed on broker {}", log.broker);
+            ensure!(log.bytes == original.bytes, Violations(vec![(Anomaly::LostWrite, changed)]));
             wait_for("the deletion of the removed replica", || {
                 let dir = logs::partition_dir(cluster.node(others[partition][0]), topic, partition);
                 ensure!(dir.is_none(), "{dir:?} exists");

@@ -110,8 +110,7 @@ fn expect_offsets(cluster: &Cluster, group: &str, topic: &str, (field, value): (
 
 /// Connects to a group's coordinator. One broker coordinates all groups.
 fn coordinator(cluster: &Cluster, group: &str) -> Result<RawClient> {
-    let coordinator = cluster.partitions(OFFSETS_TOPIC)?[0].leader;
-    ensure!(coordinator > 0, "there is no group coordinator");
+    let coordinator = cluster.wait_for_partitions(OFFSETS_TOPIC, "a leader", |_, state| state.leader > 0)?[0].leader;
     let mut client = cluster.node(coordinator).client()?;
     ready::group_coordinator(&mut client, group)?;
     Ok(client)
