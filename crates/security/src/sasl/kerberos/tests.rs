@@ -113,6 +113,34 @@ fn only_a_current_ticket_of_its_client_for_the_service_logs_in() {
 }
 
 #[test]
+fn the_keys_of_every_usage_are_derived_as_in_mit_kerberos() {
+    use Usage::*;
+    let usages = [
+        Timestamp,
+        Ticket,
+        AsReply,
+        TgsChecksum,
+        TgsAuthenticator,
+        TgsReply,
+        Authenticator,
+        ApReply,
+        AcceptorWrap,
+        InitiatorWrap,
+    ];
+    // From `krb5_c_make_checksum`. Each usage signs the checksum of the one before.
+    for (type_id, key_bytes, expected) in [
+        (17, 16, "630503d15c9440039116a99a"),
+        (18, 32, "f7b8388ae4d6494499456599"),
+        (19, 16, "dbd84860d4e3dc8aa80e7e3efce3e6d8"),
+        (20, 32, "85d52efafdf60b5dbbb7b93dbaf7900aa771e51d64013491"),
+    ] {
+        let key = Key::new(type_id, (0..key_bytes).collect()).unwrap();
+        let checksum = usages.iter().fold(b"message".to_vec(), |message, usage| key.checksum(*usage, &message));
+        assert_eq!(checksum.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), expected, "type {type_id}");
+    }
+}
+
+#[test]
 fn replayed_and_reflected_tokens_are_rejected() {
     let key = Key::random(&TYPES[0]);
     let ([(first, _a), (second, _b)], ticket, mut state) = ([&key; 2].map(acceptor), issue(&key, 0), None);
