@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::fatal::FatalErrors;
 use crate::network::Network;
-use crate::task::{Shutdown, Task};
+use crate::task::{Shutdown, Start, Task};
 use crate::thread_pool::ThreadPool;
 
 /// One node's clock, disk, network, random numbers and executors. Clones share them.
@@ -139,11 +139,13 @@ impl Env {
     }
 
     /// The wall clock, in ms since 1970.
+    #[inline]
     pub fn now_ms(&self) -> i64 {
         self.clock.now_ms()
     }
 
     /// The monotonic clock.
+    #[inline]
     pub fn monotonic(&self) -> Duration {
         self.clock.monotonic()
     }
@@ -210,6 +212,7 @@ impl Env {
         F: Future<Output: Send> + 'static,
     {
         let guard = self.fatal.guard(name.to_owned());
+        let run: Start<F::Output> = Box::new(|shutdown| Box::pin(run(shutdown)));
         if self.simulated { Ok(Task::local(guard, run)) } else { Task::thread(name, networked, guard, run) }
     }
 

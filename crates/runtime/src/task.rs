@@ -1,6 +1,7 @@
 //! Background loops: async tasks that have a thread each in production and share one in the simulator.
 
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -57,13 +58,11 @@ impl Shutdown {
     }
 }
 
+/// Creates a task's future. It is boxed, so that the thread and its runtime are compiled once for each `T`.
+pub(crate) type Start<T> = Box<dyn FnOnce(Shutdown) -> Pin<Box<dyn Future<Output = T>>> + Send>;
+
 impl<T: Send + 'static> Task<T> {
-    pub(crate) fn thread<F: Future<Output = T>>(
-        name: &str,
-        networked: bool,
-        guard: PanicGuard,
-        run: impl FnOnce(Shutdown) -> F + Send + 'static,
-    ) -> io::Result<Self> {
+    pub(crate) fn thread(name: &str, networked: bool, guard: PanicGuard, run: Start<T>) -> io::Result<Self> {
         let shutdown = ShutdownOnDrop::default();
         let signal = Arc::clone(&shutdown.0);
         let (done, output) = oneshot::channel();
@@ -87,10 +86,7 @@ impl<T: Send + 'static> Task<T> {
         Ok(Self { shutdown, output, thread: Some(thread) })
     }
 
-    pub(crate) fn local<F: Future<Output = T> + 'static>(
-        guard: PanicGuard,
-        run: impl FnOnce(Shutdown) -> F + 'static,
-    ) -> Self {
+    pub(crate) fn local(guard: PanicGuard, run: Start<T>) -> Self {
         let shutdown = ShutdownOnDrop::default();
         let signal = Arc::clone(&shutdown.0);
         let (done, output) = oneshot::channel();

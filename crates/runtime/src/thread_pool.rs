@@ -66,11 +66,16 @@ impl ThreadPool {
 
     /// Runs `job` as soon as a thread is free. After [`stop`](Self::stop) the job is dropped.
     pub fn run(&self, job: impl FnOnce() + Send + 'static) {
+        self.run_boxed(Box::new(job));
+    }
+
+    /// Not generic, so that the code that starts a thread or a task is compiled once.
+    fn run_boxed(&self, job: Job) {
         let mut state = self.shared.state.lock();
         if state.stopping {
             return;
         }
-        state.jobs.push_back(Box::new(job));
+        state.jobs.push_back(job);
         if let Some(rng) = &mut state.simulated {
             let (shared, delay) = (Arc::clone(&self.shared), Duration::from_micros(rng.below(MAX_SIMULATED_DELAY_US)));
             tokio::task::spawn_local(async move {
