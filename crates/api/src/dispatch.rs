@@ -264,7 +264,7 @@ fn deny(call: &Call<'_>, (): &(), out: &mut Outgoing) -> Result<(), RequestError
     let (key, code) = (call.header.key, ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
     let body = error_response(key, call.header.version, call.body, code).map_err(|_| RequestError::Denied(key))?;
     if let Some(logged) = &call.header.logged {
-        logged.responded(|visit| visit(code.0));
+        logged.responded(&|visit| visit(code.0));
     }
     out.note_error(key.0, code.0);
     call.relay(out, &body)

@@ -1,5 +1,6 @@
 //! The kinds of handlers, and how each gets the state that it uses.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -15,6 +16,7 @@ use crate::session::Session;
 pub type HandlerFuture = Pin<Box<dyn Future<Output = Result<Outgoing, RequestError>>>>;
 
 type Respond<C> = fn(&Call<'_>, &C, &mut Outgoing) -> Result<(), RequestError>;
+type BoundRespond = Box<dyn FnOnce(&Call<'_>, &mut Outgoing) -> Result<(), RequestError> + Send>;
 type ServeBatch<C> = fn(&mut [&mut [u8]], &Arc<Session>, i32, &C, &mut Replies<'_>) -> Result<(), RequestError>;
 
 /// How an API is served. `C` is the state that the handler uses.
@@ -63,6 +65,11 @@ pub fn defer(response: HandlerFuture, replies: &mut Replies<'_>) {
     later(async move { response.await.map(Reply::frame) }, replies);
 }
 
+/// Charges the time that `response` is polled for to the request quota of `session`.
+pub(crate) fn timed(mut response: HandlerFuture, session: Arc<Session>) -> HandlerFuture {
+    Box::pin(poll_fn(move |cx| session.throttle.timed(|| response.as_mut().poll(cx))))
+}
+
 /// Runs a handler on one of `threads`, for a request that reads files, takes many locks or is large.
 pub fn run_on<C: Clone + Send + 'static>(
     threads: &ThreadPool,
@@ -70,11 +77,16 @@ pub fn run_on<C: Clone + Send + 'static>(
     state: &C,
     respond: Respond<C>,
 ) -> HandlerFuture {
-    let (threads, state) = (threads.clone(), state.clone());
+    let state = state.clone();
+    run_boxed(threads.clone(), request, Box::new(move |call, out| respond(call, &state, out)))
+}
+
+/// Not generic, so that it is not compiled for the state of each handler.
+fn run_boxed(threads: ThreadPool, request: OwnedRequest, respond: BoundRespond) -> HandlerFuture {
     Box::pin(async move {
         let response = threads.call(move || {
             let call = request.call();
-            call.session.throttle.timed(|| frame(|out| respond(&call, &state, out)))
+            call.session.throttle.timed(|| frame(|out| respond(&call, out)))
         });
         response.await.ok_or(RequestError::Abandoned)?
     })

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use milena_net::Outgoing;
 use milena_protocol::messages::ResponseHeader;
 use milena_protocol::reuse::Reused;
-use milena_protocol::{ApiKey, Gap, Message, Writer, framing, response_header_version, reused};
+use milena_protocol::{ApiKey, EncodeError, Gap, Message, Writer, framing, response_header_version, reused};
 
 use crate::error::RequestError;
 use crate::request_log::LoggedRequest;
 use crate::session::Session;
 use crate::throttle::raise_throttle_time;
+
+type EncodeBody<'a> = dyn Fn(&mut Writer) -> Result<(), EncodeError> + 'a;
 
 /// A request header.
 #[derive(Clone, Debug)]
@@ -89,13 +91,17 @@ pub fn write_response<'r, M: Message<'r>>(
     out: &mut Outgoing,
     response: &M,
 ) -> Result<Reused<Gap>, RequestError> {
+    let gaps = write_frame(header, out, &|writer| response.encode(writer, header.version))?;
+    note_errors(header, out, response);
+    Ok(gaps)
+}
+
+/// Not generic, so that it is not compiled for each type of response.
+fn write_frame(header: &Header<'_>, out: &mut Outgoing, body: &EncodeBody<'_>) -> Result<Reused<Gap>, RequestError> {
     let mut gaps = reused!(Gap);
     let mut writer = Writer { buf: std::mem::take(&mut out.bytes), gaps: std::mem::take(&mut *gaps) };
-    let written = write(header, &mut writer, response);
+    let written = write(header, &mut writer, body);
     (out.bytes, *gaps) = (writer.buf, writer.gaps);
-    if written.is_ok() {
-        note_errors(header, out, response);
-    }
     written.map(|()| gaps)
 }
 
@@ -108,16 +114,16 @@ pub fn note_errors<'r, M: Message<'r>>(header: &Header<'_>, out: &mut Outgoing, 
         }
     });
     if let Some(logged) = &header.logged {
-        logged.responded(|visit| response.for_each_error_code(visit));
+        logged.responded(&|visit| response.for_each_error_code(visit));
     }
 }
 
-fn write<'r, M: Message<'r>>(header: &Header<'_>, writer: &mut Writer, response: &M) -> Result<(), RequestError> {
+fn write(header: &Header<'_>, writer: &mut Writer, body: &EncodeBody<'_>) -> Result<(), RequestError> {
     let head = ResponseHeader { correlation_id: header.correlation_id };
     let version = response_header_version(header.key, header.version).unwrap_or(0);
     head.encode(writer, version)?;
     let body_at = writer.buf.len();
-    response.encode(writer, header.version)?;
+    body(writer)?;
     if let Some(throttle_ms) = header.throttle_ms {
         raise_throttle_time(header.key, header.version, &mut writer.buf[body_at..], throttle_ms);
     }

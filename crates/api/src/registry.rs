@@ -1,6 +1,5 @@
 //! A listener's table of APIs. ApiVersions and dispatch read the same table, so the advertised APIs are the served ones.
 
-use std::future::poll_fn;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -10,7 +9,7 @@ use milena_runtime::ThreadPool;
 
 use crate::access::{Access, Guarded};
 use crate::error::RequestError;
-use crate::handler::{FromServices, Handler, HandlerFuture, defer, run_on};
+use crate::handler::{FromServices, Handler, HandlerFuture, defer, run_on, timed};
 use crate::request::{Call, OwnedRequest};
 use crate::session::Session;
 
@@ -182,9 +181,7 @@ impl<C: Clone + Send + Sync + 'static> Serve for (Handler<C>, C) {
             Handler::MaybeDeferred(serve) => return serve(call, state, replies),
             Handler::Now(respond) => run_on(workers, OwnedRequest::new(call, replies), state, respond),
             Handler::Later(serve) if call.header.throttle_ms.is_some() => {
-                let (mut response, session) =
-                    (serve(OwnedRequest::new(call, replies), state.clone()), Arc::clone(call.session));
-                Box::pin(poll_fn(move |cx| session.throttle.timed(|| response.as_mut().poll(cx))))
+                timed(serve(OwnedRequest::new(call, replies), state.clone()), Arc::clone(call.session))
             }
             Handler::Later(serve) => serve(OwnedRequest::new(call, replies), state.clone()),
             Handler::Batched(_) => unreachable!("dispatch passes the requests of a batched API together"),

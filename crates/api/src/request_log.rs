@@ -10,6 +10,8 @@ use tokio::time::Instant;
 
 use crate::session::Session;
 
+type ForEachCode<'a> = dyn Fn(&mut dyn FnMut(i16)) + 'a;
+
 /// A request in progress. Its line is written when the last reference is dropped, so every request gets exactly one,
 /// whether its response is immediate, deferred or never sent.
 #[derive(Debug)]
@@ -55,7 +57,7 @@ impl LoggedRequest {
 
     /// Records the response, whose error codes `for_each_code` passes to its argument. A later call replaces the result.
     #[cold]
-    pub fn responded(&self, for_each_code: impl FnOnce(&mut dyn FnMut(i16))) {
+    pub fn responded(&self, for_each_code: &ForEachCode<'_>) {
         let mut errors = BTreeMap::new();
         for_each_code(&mut |code| *errors.entry(code).or_default() += 1);
         errors.remove(&ErrorCode::NONE.0);

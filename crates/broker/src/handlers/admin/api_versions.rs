@@ -62,7 +62,7 @@ fn handle(call: &Call<'_>, (metadata, forwarder, apis): &State, out: &mut Outgoi
     out.bytes.extend_from_slice(&call.header.correlation_id.to_be_bytes());
     out.bytes.extend_from_slice(body);
     if let Some(logged) = &call.header.logged {
-        logged.responded(|visit| visit(ErrorCode::NONE.0));
+        logged.responded(&|visit| visit(ErrorCode::NONE.0));
     }
     Ok(())
 }

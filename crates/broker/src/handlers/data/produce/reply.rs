@@ -49,7 +49,7 @@ pub(super) fn later(request: &Request, plan: &Plan, leaders: LeaderLookup<'_>) -
 fn check_unacknowledged(request: &Request, plan: &Plan) -> Result<(), RequestError> {
     let mut parts = plan.topics(request).iter().flat_map(|topic| &plan.parts[topic.parts.clone()]);
     if let Some(logged) = &request.logged {
-        logged.responded(|visit| parts.clone().filter(|part| !part.replaced).for_each(|part| visit(part.error.0)));
+        logged.responded(&|visit| parts.clone().filter(|part| !part.replaced).for_each(|part| visit(part.error.0)));
     }
     let failed = parts.find(|part| part.error != ErrorCode::NONE && !part.replaced);
     failed.map_or(Ok(()), |part| Err(RequestError::SilentFailure(part.error.name())))
