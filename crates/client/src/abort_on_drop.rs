@@ -4,6 +4,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use futures_util::FutureExt;
 use tokio::task::JoinHandle;
 use tracing::Instrument;
 
@@ -15,7 +16,8 @@ pub(crate) struct AbortOnDrop<T>(JoinHandle<Result<T, Error>>);
 
 impl<T: Send + 'static> AbortOnDrop<T> {
     pub(crate) fn spawn(work: impl Future<Output = Result<T, Error>> + Send + 'static) -> Self {
-        Self(tokio::spawn(work.in_current_span()))
+        // Boxed, so that tokio's task is compiled once for each `T`.
+        Self(tokio::spawn(work.boxed().in_current_span()))
     }
 }
 

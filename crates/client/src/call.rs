@@ -1,15 +1,17 @@
 //! One request and its retries: routing, version selection and timeouts.
 
+mod attempts;
+
 use std::borrow::Borrow;
-use std::ops::{RangeBounds, RangeInclusive};
+use std::ops::RangeBounds;
 use std::time::Duration;
 
 use milena_protocol::Request;
-use tokio::time::{Instant, sleep, timeout_at};
-use tracing::Instrument;
+use tokio::time::{Instant, sleep};
 
+use self::attempts::{Attempts, Failure, Options};
 use crate::client::Client;
-use crate::connection::{Connection, Reply};
+use crate::connection::Reply;
 use crate::coordinators::CoordinatorKind;
 use crate::downgrade::Downgrade;
 use crate::error::Error;
@@ -34,13 +36,8 @@ pub enum Target<'a> {
 #[derive(Debug)]
 #[must_use = "nothing is sent before `read` or `reply`"]
 pub struct Call<'a, R> {
-    client: &'a Client,
-    target: Target<'a>,
     request: &'a R,
-    versions: RangeInclusive<i16>,
-    within: Duration,
-    request_timeout: Duration,
-    once: bool,
+    options: Options<'a>,
 }
 
 /// A call whose request is rewritten for older brokers. As a field of [`Call`], the function would make that invariant in `R`.
@@ -56,7 +53,7 @@ impl<R: Request> DowngradingCall<'_, R> {
         self,
         mut read: impl for<'r> FnMut(R::Response<'r>) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        self.call.in_span(self.downgrade, |reply| read(reply.decode()?)).await
+        self.call.run(self.downgrade, |reply| read(reply.decode()?)).await
     }
 }
 
@@ -69,8 +66,15 @@ fn unchanged<'a, R>(_: &R, _: i16) -> Option<&'a R> {
 impl<'a, R: Request> Call<'a, R> {
     pub(crate) fn new(client: &'a Client, target: Target<'a>, request: &'a R) -> Self {
         let config = client.config();
-        let (within, request_timeout) = (config.api_timeout, config.request_timeout);
-        Self { client, target, request, versions: 0..=i16::MAX, within, request_timeout, once: false }
+        let options = Options {
+            client,
+            target,
+            versions: 0..=i16::MAX,
+            within: config.api_timeout,
+            request_timeout: config.request_timeout,
+            once: false,
+        };
+        Self { request, options }
     }
 
     /// Restricts the API versions, for a request whose content needs particular ones.
@@ -86,25 +90,25 @@ impl<'a, R: Request> Call<'a, R> {
             Excluded(after) => after.saturating_sub(1),
             Unbounded => i16::MAX,
         };
-        self.versions = first..=last;
+        self.options.versions = first..=last;
         self
     }
 
     /// Sets the timeout for all attempts together, overriding `default.api.timeout.ms`.
     pub fn within(mut self, time: Duration) -> Self {
-        self.within = time;
+        self.options.within = time;
         self
     }
 
     /// Sets the timeout for one attempt, overriding `request.timeout.ms`. Use it for requests that wait on the broker.
     pub fn request_timeout(mut self, time: Duration) -> Self {
-        self.request_timeout = time;
+        self.options.request_timeout = time;
         self
     }
 
     /// Disables retries.
     pub fn once(mut self) -> Self {
-        self.once = true;
+        self.options.once = true;
         self
     }
 
@@ -118,7 +122,7 @@ impl<'a, R: Request> Call<'a, R> {
     /// # Errors
     /// The last attempt's error, wrapped in [`Error::Timeout`] if the call timed out.
     pub async fn reply(self) -> Result<Reply<R>, Error> {
-        self.in_span(unchanged, Ok).await
+        self.run(unchanged, Ok).await
     }
 
     /// Decodes the response and maps it with `read`. If `read` returns a retriable error, the request is retried. So
@@ -128,72 +132,41 @@ impl<'a, R: Request> Call<'a, R> {
     /// # Errors
     /// The last attempt's error, wrapped in [`Error::Timeout`] if the call timed out.
     pub async fn read<T>(self, mut read: impl for<'r> FnMut(R::Response<'r>) -> Result<T, Error>) -> Result<T, Error> {
-        self.in_span(unchanged, |reply| read(reply.decode()?)).await
+        self.run(unchanged, |reply| read(reply.decode()?)).await
     }
 
-    async fn in_span<T>(
-        self,
-        downgrade: Downgrade<R, impl Borrow<R>>,
-        read: impl FnMut(Reply<R>) -> Result<T, Error>,
-    ) -> Result<T, Error> {
-        let span = tracing::debug_span!("call", api = R::KEY.name(), target = ?self.target);
-        self.run_with_retries(downgrade, read).instrument(span).await
-    }
-
-    async fn run_with_retries<T>(
+    async fn run<T>(
         self,
         downgrade: Downgrade<R, impl Borrow<R>>,
         mut read: impl FnMut(Reply<R>) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let deadline = Instant::now() + self.within;
-        let mut failures = 0;
-        let mut last = None;
+        let mut attempts = Attempts::new(R::KEY, self.options);
         loop {
-            let attempt = timeout_at(deadline, self.attempt(downgrade)).await;
-            let Ok(result) = attempt.map(|reply| reply.and_then(&mut read)) else {
-                let error = Error::timeout(R::KEY.name(), self.within, last);
-                self.client.handle_error(self.target, &error);
-                return Err(error);
+            let failure = match attempt(&attempts, self.request, downgrade).await {
+                Ok(reply) => match attempts.span.in_scope(|| read(reply)) {
+                    Ok(value) => return Ok(value),
+                    Err(error) => Failure::Error(error),
+                },
+                Err(failure) => failure,
             };
-            let error = match result {
-                Err(error) if error.is_retriable() => error,
-                other => return other,
-            };
-            self.client.handle_error(self.target, &error);
-            if self.once {
-                return Err(error);
-            }
-            failures += 1;
-            let backoff = self.client.retry_delay(failures);
-            tracing::debug!(api = R::KEY.name(), %error, failures, "retrying");
-            if Instant::now() + backoff >= deadline {
-                return Err(Error::timeout(R::KEY.name(), self.within, Some(error)));
-            }
-            last = Some(error);
-            sleep(backoff).await;
+            attempts.back_off(failure).await?;
         }
     }
+}
 
-    async fn attempt(&self, downgrade: Downgrade<R, impl Borrow<R>>) -> Result<Reply<R>, Error> {
-        match self.client.route(self.target).await? {
-            Some(broker) => {
-                let exchange = async { self.exchange(self.client.connection_to(&broker).await?, downgrade).await };
-                self.client.unless_gone(&broker, exchange).await
-            }
-            None => self.exchange(self.client.any().await?, downgrade).await,
-        }
-    }
-
-    async fn exchange(
-        &self,
-        connection: Connection,
-        downgrade: Downgrade<R, impl Borrow<R>>,
-    ) -> Result<Reply<R>, Error> {
-        let version = connection.versions().highest(R::KEY, &self.versions)?;
-        let older = downgrade(self.request, version);
-        let request = older.as_ref().map_or(self.request, Borrow::borrow);
-        connection.send(request, version, self.request_timeout).await?.await
-    }
+async fn attempt<R: Request>(
+    attempts: &Attempts<'_>,
+    request: &R,
+    downgrade: Downgrade<R, impl Borrow<R>>,
+) -> Result<Reply<R>, Failure> {
+    let route = attempts.connect().await?;
+    let version = route.version;
+    let throttle = route.connection.throttle().clone();
+    let (frame, correlation) = {
+        let older = downgrade(request, version);
+        route.connection.encode(older.as_ref().map_or(request, Borrow::borrow), version).map_err(Failure::Error)?
+    };
+    Ok(Reply::new(attempts.exchange(route, frame, correlation).await?, version, throttle))
 }
 
 impl Client {

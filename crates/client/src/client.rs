@@ -102,7 +102,7 @@ impl Client {
         if is_fresh(&known, oldest) {
             return Ok(known);
         }
-        self.refresh(TopicSelection::None, move |metadata| is_fresh(metadata, oldest)).await
+        self.refresh(TopicSelection::None, Box::new(move |metadata| is_fresh(metadata, oldest))).await
     }
 
     /// Fetches fresh metadata for the cluster and all its topics.
@@ -110,7 +110,7 @@ impl Client {
     /// # Errors
     /// When no broker responds.
     pub async fn all_topics(&self) -> Result<Arc<Metadata>, Error> {
-        self.refresh(TopicSelection::All, |_| false).await
+        self.refresh(TopicSelection::All, Box::new(|_| false)).await
     }
 
     /// Returns a topic's metadata, refreshed if it is older than `metadata.max.age.ms` or known to be stale. With
@@ -133,12 +133,12 @@ impl Client {
             if stale {
                 names.extend(self.known().used_topics().into_iter().filter(|other| &**other != name));
             }
-            let refreshed = self.refresh(TopicSelection::Named { names, create: false }, fresh.clone()).await;
+            let refreshed = self.refresh(TopicSelection::Named { names, create: false }, Box::new(fresh.clone())).await;
             let is_missing = |error: &Error| error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
             match refreshed {
                 // Create only this topic: the others may be missing because they were deleted.
                 Err(error) if create && is_missing(&error) => {
-                    self.refresh(TopicSelection::Named { names: vec![topic_name], create }, fresh).await?;
+                    self.refresh(TopicSelection::Named { names: vec![topic_name], create }, Box::new(fresh)).await?;
                 }
                 other => drop(other?),
             }
@@ -294,13 +294,13 @@ impl Client {
     /// Refreshes metadata, unless a concurrent refresh has already satisfied `is_satisfied`. Runs in a task, because other
     /// callers wait for the refresh and must not depend on this future being polled. Dropping this future aborts the
     /// task.
-    async fn refresh(
+    fn refresh(
         &self,
         selection: TopicSelection,
-        is_satisfied: impl Fn(&Metadata) -> bool + Send + 'static,
-    ) -> Result<Arc<Metadata>, Error> {
+        is_satisfied: Box<dyn Fn(&Metadata) -> bool + Send>,
+    ) -> AbortOnDrop<Arc<Metadata>> {
         let client = self.clone();
-        AbortOnDrop::spawn(async move { client.refresh_locked(&selection, is_satisfied).await }).await
+        AbortOnDrop::spawn(async move { client.refresh_locked(&selection, is_satisfied).await })
     }
 
     async fn refresh_locked(

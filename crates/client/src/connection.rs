@@ -121,6 +121,11 @@ impl Connection {
         self.rpc.send(request, version, timeout).await.map(Pending).map_err(Error::from_rpc)
     }
 
+    /// Encodes a request for `exchange_frame`. Also returns its correlation id.
+    pub(crate) fn encode<R: Request>(&self, request: &R, version: i16) -> Result<(RequestFrame, i32), Error> {
+        self.rpc.encode(request, version).map_err(Error::from_rpc)
+    }
+
     /// The connection's throttle state. Callers of `exchange_frame` must check it themselves.
     pub(crate) fn throttle(&self) -> &Throttle {
         self.rpc.throttle()
@@ -165,6 +170,10 @@ impl<R: Request> Future for Pending<R> {
 pub struct Reply<R>(Response<R>);
 
 impl<R: Request> Reply<R> {
+    pub(crate) fn new(frame: Bytes, version: i16, throttle: Throttle) -> Self {
+        Self(Response::new(frame, version, throttle))
+    }
+
     /// The version that the request was sent in.
     pub fn version(&self) -> i16 {
         self.0.version()

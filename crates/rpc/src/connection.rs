@@ -18,7 +18,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use milena_protocol::{Request, Writer};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep_until};
 
 use self::response::{PendingFrame, PendingResponse};
 use crate::error::RpcError;
@@ -30,6 +29,8 @@ use driver::{Command, Driver};
 
 /// Capacity of the request queue to the driver. Senders wait when it is full.
 const MAX_QUEUED_REQUESTS: usize = 64;
+/// Initial capacity of a request, so that a short one needs no reallocation.
+const INITIAL_FRAME_BYTES: usize = 256;
 
 /// The settings of one connection.
 #[derive(Debug, Clone, Copy)]
@@ -128,14 +129,20 @@ impl Connection {
         version: i16,
         timeout: Duration,
     ) -> Result<PendingResponse<R>, RpcError> {
-        while let Some(until) = self.0.throttle.until(Instant::now()) {
-            sleep_until(until).await;
-        }
-        let mut writer = Writer::new();
+        self.0.throttle.wait().await;
+        let (frame, correlation) = self.encode(request, version)?;
+        Ok(PendingResponse::new(self.send_frame(frame, correlation, timeout, true).await?, version))
+    }
+
+    /// Encodes a request for [`send_frame`](Self::send_frame). Also returns its correlation id.
+    ///
+    /// # Errors
+    /// When the request cannot be encoded in this version.
+    pub fn encode<R: Request>(&self, request: &R, version: i16) -> Result<(RequestFrame, i32), RpcError> {
+        let mut writer = Writer::over(Vec::with_capacity(INITIAL_FRAME_BYTES));
         let correlation = self.next_correlation_id();
         request.encode_request(&mut writer, correlation, Some(&self.0.client_id), version)?;
-        let frame = RequestFrame { bytes: writer.into_bytes(), gaps: Vec::new() };
-        Ok(PendingResponse::new(self.send_frame(frame, correlation, timeout, true).await?, version))
+        Ok((RequestFrame { bytes: writer.into_bytes(), gaps: Vec::new() }, correlation))
     }
 
     /// The connection's throttle state. Callers of [`send_frame`](Self::send_frame) must check it themselves.

@@ -7,6 +7,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use milena_protocol::Request;
 use tokio::task::unconstrained;
 
@@ -33,7 +34,7 @@ pub struct Peer {
 
 struct OpenConnection {
     connection: Connection,
-    driver: Pin<Box<dyn Future<Output = RpcError> + Send>>,
+    driver: BoxFuture<'static, RpcError>,
 }
 
 impl Peer {
@@ -128,6 +129,11 @@ impl Peer {
                 return Ok(open);
             }
         }
+        self.open(host, port).await
+    }
+
+    /// Boxed, so that the handshake and the driver are not compiled again in every crate that awaits a call.
+    fn open<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, Result<OpenConnection, RpcError>> {
         let config = ConnectionConfig {
             client_id: &self.client_id,
             setup_timeout: self.request_timeout.min(MAX_SETUP_TIMEOUT),
@@ -136,9 +142,12 @@ impl Peer {
             max_response: i32::MAX as usize,
             max_throttle: Duration::ZERO,
         };
-        let opening = Connection::open(&*self.connector, host, port, config, &ConnectionMetrics::noop);
-        let (connection, driver) = Box::pin(opening).await?;
-        Ok(OpenConnection { connection, driver: Box::pin(driver) })
+        let connector = &*self.connector;
+        Box::pin(async move {
+            let (connection, driver) =
+                Connection::open(connector, host, port, config, &ConnectionMetrics::noop).await?;
+            Ok(OpenConnection { connection, driver: Box::pin(driver) })
+        })
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use metrics::Histogram;
 use milena_protocol::Message;
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use crate::metrics::ms;
 
@@ -30,12 +30,23 @@ impl Throttle {
     /// Records and returns a response's throttle time, if any. Never shortens an earlier throttle.
     pub fn record<'a>(&self, response: &impl Message<'a>) -> Option<Duration> {
         let wait = u64::try_from(response.throttle_time_ms()).ok().filter(|ms| *ms > 0).map(Duration::from_millis)?;
+        Some(self.extend(wait))
+    }
+
+    fn extend(&self, wait: Duration) -> Duration {
         let wait = wait.min(self.0.max);
         self.0.histogram.record(ms(wait));
         let until = Instant::now() + wait;
         let mut at = self.0.until.lock();
         *at = (*at).max(Some(until));
-        Some(wait)
+        wait
+    }
+
+    /// Waits until the throttle time has passed.
+    pub async fn wait(&self) {
+        while let Some(until) = self.until(Instant::now()) {
+            sleep_until(until).await;
+        }
     }
 
     /// The throttle deadline, if it is after `now`.

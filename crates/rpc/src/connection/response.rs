@@ -54,7 +54,7 @@ impl<R: Request> Future for PendingResponse<R> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let frame = ready!(Pin::new(&mut self.frame).poll(cx))?;
         let throttle = self.frame.connection.throttle().clone();
-        Poll::Ready(Ok(Response { frame, version: self.version, throttle, request: PhantomData }))
+        Poll::Ready(Ok(Response::new(frame, self.version, throttle)))
     }
 }
 
@@ -68,6 +68,11 @@ pub struct Response<R> {
 }
 
 impl<R: Request> Response<R> {
+    /// The response in `frame` to a request of this version. `throttle` is that of its connection.
+    pub fn new(frame: Bytes, version: i16, throttle: Throttle) -> Self {
+        Self { frame, version, throttle, request: PhantomData }
+    }
+
     /// The version that the request was sent in.
     pub fn version(&self) -> i16 {
         self.version
