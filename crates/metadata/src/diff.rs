@@ -11,7 +11,9 @@ impl Delta {
     pub fn between(old: &Image, new: &Image) -> Self {
         let images = [old, new];
         Self {
-            features: changed(images.map(|image| image.features.iter())).map(str::to_owned).collect(),
+            features: changed(images.map(|image| BTreeMap::from_iter(image.features.iter()).into_iter()))
+                .map(str::to_owned)
+                .collect(),
             brokers: changed(images.map(|image| image.cluster.brokers.iter())).copied().collect(),
             controllers: changed(images.map(|image| image.cluster.controllers.iter())).copied().collect(),
             topics: topics(&old.topics, &new.topics),
@@ -25,12 +27,20 @@ impl Delta {
     }
 }
 
-/// The keys that are in only one of two maps, or that have different values.
+/// The keys that are in only one of two maps, or that have different values. Both must be sorted by key.
 fn changed<K: Ord, V: PartialEq>([old, new]: [impl Iterator<Item = (K, V)>; 2]) -> impl Iterator<Item = K> {
-    let mut old: BTreeMap<K, V> = old.collect();
-    let written: Vec<K> =
-        new.filter(|(key, value)| old.remove(key).as_ref() != Some(value)).map(|(key, _)| key).collect();
-    written.into_iter().chain(old.into_keys())
+    let mut old = old.peekable();
+    let mut keys = Vec::new();
+    for (key, value) in new {
+        while let Some((removed, _)) = old.next_if(|(old_key, _)| *old_key < key) {
+            keys.push(removed);
+        }
+        if old.next_if(|(old_key, _)| *old_key == key).is_none_or(|(_, old_value)| old_value != value) {
+            keys.push(key);
+        }
+    }
+    keys.extend(old.map(|(removed, _)| removed));
+    keys.into_iter()
 }
 
 fn topics(old: &Topics, new: &Topics) -> TopicsDelta {
