@@ -324,6 +324,7 @@ impl Log {
     }
 
     /// The active segment.
+    #[inline]
     fn active(&self) -> &Segment {
         self.segments.last().expect("a log has a segment")
     }

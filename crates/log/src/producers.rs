@@ -99,6 +99,7 @@ impl Content {
 
 impl ProducerBatch {
     /// `None` for a batch without a producer id, and for a control batch that ends no transaction.
+    #[inline(always)]
     pub(crate) fn of(batch: &Batch<'_>) -> Option<Self> {
         if !batch.has_producer_id() {
             return None;

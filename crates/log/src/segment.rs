@@ -125,10 +125,13 @@ impl Segment {
     }
 
     /// The `.log` file, opened at the first use.
+    #[inline]
     pub(crate) fn file(&self, files: &PartitionFiles) -> Result<&Arc<dyn File>> {
-        if let Some(file) = self.file.get() {
-            return Ok(file);
-        }
+        self.file.get().map_or_else(|| self.open_file(files), Ok)
+    }
+
+    #[cold]
+    fn open_file(&self, files: &PartitionFiles) -> Result<&Arc<dyn File>> {
         let path = self.path(files);
         let file = files.disk.open(&path, OpenMode::Write).context("opening", &path)?;
         Ok(self.file.get_or_init(|| file))

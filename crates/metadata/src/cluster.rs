@@ -73,6 +73,7 @@ impl Broker {
     }
 
     /// Whether the broker may lead partitions: neither fenced nor shutting down.
+    #[inline]
     pub fn is_active(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown
     }
@@ -102,6 +103,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// Looks up a broker, fenced or not.
+    #[inline]
     pub fn broker(&self, id: BrokerId) -> Option<&Arc<Broker>> {
         self.brokers.get(&id)
     }

@@ -20,6 +20,7 @@ pub(crate) enum FrameState {
 
 impl FrameState {
     /// Reads the prefix at the front of `bytes`.
+    #[inline]
     pub(crate) fn of(bytes: &[u8], max_frame_bytes: usize) -> Self {
         let Some(prefix) = bytes.first_chunk::<PREFIX_BYTES>() else { return Self::Unknown };
         let prefix = i32::from_be_bytes(*prefix);
@@ -62,6 +63,7 @@ impl<'a> Frames<'a> {
         Self { rest: received, max_frame_bytes, gate, taken: 0, taken_bytes: 0 }
     }
 
+    #[inline]
     fn next_len(&self) -> Option<usize> {
         match FrameState::of(self.rest, self.max_frame_bytes) {
             FrameState::Complete(len) if !self.gate.shut.get() => Some(len),

@@ -225,6 +225,7 @@ impl ReceiveMemory {
     }
 
     /// Whether the limit is reached, so that connections needing more memory must wait.
+    #[inline]
     pub(crate) fn is_exhausted(&self) -> bool {
         self.claimed.load(Ordering::SeqCst) >= self.limit
     }

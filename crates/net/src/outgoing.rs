@@ -44,6 +44,8 @@ pub(crate) struct PlacedRange {
 
 /// Number of sent file ranges that triggers compaction of the buffer.
 const MAX_SENT_RANGES: usize = 64;
+/// Initial capacity of a deferred reply, so that a short one needs no reallocation.
+const INITIAL_FRAME_BYTES: usize = 128;
 
 /// A part of an [`Outgoing`] that one system call sends.
 #[derive(Debug)]
@@ -96,7 +98,9 @@ impl Outgoing {
     /// A buffer for one deferred reply, see [`Reply::frame`](crate::Reply::frame). The first 4 bytes of `bytes` are
     /// reserved for the length prefix.
     pub fn new() -> Self {
-        Self { bytes: vec![0; PREFIX_BYTES], ..Self::empty() }
+        let mut bytes = Vec::with_capacity(INITIAL_FRAME_BYTES);
+        bytes.extend_from_slice(&[0; PREFIX_BYTES]);
+        Self { bytes, ..Self::empty() }
     }
 
     /// Nothing to send; allocates nothing.
@@ -221,6 +225,7 @@ impl Outgoing {
     }
 
     /// Records that `count` bytes of [`Self::next`] were sent.
+    #[inline]
     pub(crate) fn advance(&mut self, count: usize) {
         let placed = self.ranges.get_mut(self.ranges_sent);
         let end = placed.as_ref().map_or(self.bytes.len(), |placed| placed.at);

@@ -66,6 +66,7 @@ impl BufferPool {
     }
 
     /// Returns a receive buffer to the pool.
+    #[inline]
     pub(crate) fn put(&mut self, buffer: Vec<u8>) {
         match buffer.len() {
             READ_BUFFER_BYTES => self.standard.put(buffer, MAX_KEPT[0]),
@@ -83,6 +84,7 @@ impl BufferPool {
     }
 
     /// Returns an empty output buffer to the pool.
+    #[inline]
     pub(crate) fn put_output(&mut self, buffer: Vec<u8>) {
         debug_assert!(buffer.is_empty());
         match buffer.capacity() {

@@ -170,6 +170,7 @@ impl ReplyQueue {
     }
 
     /// Memory held by unsent replies, in bytes.
+    #[inline]
     pub(crate) fn held(&self) -> u64 {
         let behind = match self.behind {
             0 => 0,
@@ -179,6 +180,7 @@ impl ReplyQueue {
     }
 
     /// Whether one more frame may be served.
+    #[inline]
     pub(crate) fn may_serve(&self, limits: ReplyLimits) -> bool {
         self.held == 0
             && !self.shut
@@ -188,11 +190,15 @@ impl ReplyQueue {
     }
 
     /// Polls the replies that were woken since the last call, and moves finished ones from the front to the output.
+    #[inline]
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) {
-        self.poll_from(0, cx);
+        if !self.slots.is_empty() {
+            self.poll_from(0, cx);
+        }
     }
 
     /// Like [`Self::poll`], but only for replies queued since the last poll.
+    #[inline]
     pub(crate) fn poll_fresh(&mut self, cx: &mut Context<'_>) {
         if self.fresh > 0 {
             self.poll_from(self.slots.len() - self.fresh, cx);

@@ -33,11 +33,13 @@ impl ReceiveBuffer {
     }
 
     /// Bytes not served yet.
+    #[inline]
     pub(crate) fn bytes_mut(&mut self) -> &mut [u8] {
         &mut self.buffer[self.start..self.end]
     }
 
     /// Consumes the first `bytes` bytes, which held `frames` frames.
+    #[inline]
     pub(crate) fn served(&mut self, bytes: usize, frames: usize) {
         debug_assert!(bytes <= self.len());
         self.start += bytes;
@@ -77,6 +79,7 @@ impl ReceiveBuffer {
     }
 
     /// Records that `count` bytes were read into the free space.
+    #[inline]
     pub(crate) fn filled(&mut self, count: usize) {
         self.end += count;
         debug_assert!(self.end <= self.buffer.len());

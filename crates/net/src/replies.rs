@@ -115,6 +115,7 @@ impl<'a> Replies<'a> {
         self.count_reply();
     }
 
+    #[inline]
     fn count_reply(&mut self) {
         self.count += 1;
         if !self.queue.may_serve(self.limits) {
@@ -123,6 +124,7 @@ impl<'a> Replies<'a> {
     }
 
     /// Whether each of `taken` frames has its reply.
+    #[inline]
     pub(crate) fn is_complete(&self, taken: usize) -> bool {
         self.count == taken || self.queue.is_shut()
     }

@@ -80,6 +80,7 @@ impl Drop for DelayPermit {
 impl Schedule {
     /// Called at the start of a turn. Returns whether to yield to the others first, which happens at most once per
     /// turn.
+    #[inline]
     pub(crate) fn should_yield(&mut self) -> bool {
         match self {
             Self::Long if DELAYED_SENDS.get() > 0 => *self = Self::Yielded,
@@ -91,6 +92,7 @@ impl Schedule {
     }
 
     /// Called after serving a read. Returns whether to delay the send until the other connections have run.
+    #[inline]
     pub(crate) fn should_delay_send(&mut self, served: Turn) -> bool {
         let is_first = !ROUND_STARTED.replace(true);
         *self = match served {

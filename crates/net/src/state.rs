@@ -118,6 +118,7 @@ pub(crate) struct ConnectionEntry {
 
 impl ConnectionEntry {
     /// Stores the waker to notify of an eviction.
+    #[inline]
     pub(crate) fn set_waker(&self, waker: &Waker) {
         let mut stored = self.waker.borrow_mut();
         if !stored.as_ref().is_some_and(|stored| stored.will_wake(waker)) {

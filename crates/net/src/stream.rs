@@ -59,6 +59,7 @@ impl Stream {
     }
 
     /// Waits until the socket is readable, without holding a buffer.
+    #[inline]
     pub(crate) fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Tcp(socket) => socket.poll_read_ready(cx),
@@ -68,6 +69,7 @@ impl Stream {
     }
 
     /// Reads once, and returns 0 at EOF. After a short read, the next wait needs no system call.
+    #[inline]
     pub(crate) fn try_read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let socket = match self {
             Self::Tcp(socket) => &*socket,

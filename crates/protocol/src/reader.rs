@@ -95,6 +95,7 @@ impl<'a> Reader<'a> {
     }
 
     #[cold]
+    #[inline]
     fn truncated(&self, needed: usize) -> DecodeError {
         DecodeError::Truncated { needed, remaining: self.rest.len() }
     }
@@ -126,6 +127,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    #[cold]
     #[inline]
     fn long_uvarint(&mut self) -> Result<u32> {
         let mut value = 0;
@@ -264,7 +266,7 @@ impl<'a> Reader<'a> {
     /// An array of structs, or null.
     pub(crate) fn opt_structs<T: Wire<'a>>(&mut self, flexible: bool, version: i16) -> Result<Option<Vec<T>>> {
         let Some(count) = self.shared_count::<T>(flexible, T::MIN_SIZE)? else { return Ok(None) };
-        let mut structs = T::array();
+        let mut structs = if count == 0 { Vec::new() } else { T::array() };
         structs.reserve_exact(count.min(MAX_PREALLOCATED));
         for _ in 0..count {
             structs.push(T::dec(self, version)?);

@@ -256,6 +256,7 @@ impl<'a> Batch<'a> {
     }
 
     /// CRC-32C over everything the checksum covers: byte 21 to the end.
+    #[inline]
     pub fn computed_crc(&self) -> u32 {
         crc::crc32c(&self.0[ATTRIBUTES_AT..])
     }

@@ -62,6 +62,7 @@ impl<'a> BatchMut<'a> {
     /// With [`TimestampType::LogAppendTime`] the timestamp is the append time and applies to every record. The base
     /// timestamp and deltas are unchanged. Returns whether the checksum was recomputed. In that case unused attribute
     /// bits are cleared, as in Kafka.
+    #[inline]
     pub fn set_max_timestamp(&mut self, timestamp_type: TimestampType, max_timestamp: i64) -> bool {
         let batch = self.as_batch();
         if batch.timestamp_type() == timestamp_type && batch.max_timestamp() == max_timestamp {

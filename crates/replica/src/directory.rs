@@ -79,6 +79,7 @@ impl Directory {
     }
 
     /// Whether the directory has failed. It is then neither read nor written until the next start.
+    #[inline]
     pub fn is_offline(&self) -> bool {
         self.offline.load(Ordering::Relaxed)
     }

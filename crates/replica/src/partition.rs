@@ -286,6 +286,7 @@ impl Partition {
         self.directory.load()
     }
 
+    #[inline]
     fn check_online(&self) -> Result<(), LogError> {
         let directory = self.directory();
         if directory.is_offline() {

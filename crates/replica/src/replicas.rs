@@ -79,12 +79,14 @@ pub struct Topics {
 
 impl Topics {
     /// Looks up a topic by name.
+    #[inline]
     pub fn by_name(&self, name: &str) -> Option<&Arc<HostedTopic>> {
         // No topic has a longer name, and hashing it for each requested partition would be slow.
         if name.len() > MAX_NAME_LENGTH { None } else { self.by_name.get(name) }
     }
 
     /// Looks up a topic by id.
+    #[inline]
     pub fn by_id(&self, id: Uuid) -> Option<&Arc<HostedTopic>> {
         self.by_id.get(&id)
     }
@@ -133,6 +135,7 @@ pub struct Replicas {
 
 impl Replicas {
     /// A snapshot of the current topics.
+    #[inline]
     pub fn topics(&self) -> Guard<Arc<Topics>> {
         self.topics.load()
     }

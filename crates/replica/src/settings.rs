@@ -72,6 +72,7 @@ pub struct RecordRules {
 
 impl RecordRules {
     /// Limit on the decompressed size of a batch.
+    #[inline]
     pub fn max_decompressed_bytes(&self) -> usize {
         self.max_batch_bytes.max(MAX_DECOMPRESSED_BYTES)
     }

@@ -173,6 +173,7 @@ impl CachedFile {
     }
 
     /// The descriptor, which is not evicted while it is held; `None` when it was evicted and the file was removed.
+    #[inline]
     fn descriptor(&self) -> io::Result<Option<Arc<fs::File>>> {
         self.used.store(true, Ordering::Relaxed);
         let mut descriptor = self.descriptor.lock();

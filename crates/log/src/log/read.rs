@@ -76,6 +76,7 @@ impl Log {
 
     /// The first recently appended offset. Data and index entries from here on are in memory, barring memory pressure.
     /// At or past the log end offset if nothing is recent.
+    #[inline]
     pub fn recent_from(&self) -> Offset {
         self.recent.from()
     }

@@ -114,6 +114,7 @@ impl Partition {
     }
 
     /// Offset after the last record that a reader may see.
+    #[inline]
     pub fn readable_to(&self, isolation: Isolation) -> Offset {
         match isolation {
             Isolation::LogEnd => self.log_end_offset(),
@@ -123,6 +124,7 @@ impl Partition {
     }
 
     /// Whether `offset` is between the local log start offset and the log end offset, inclusive.
+    #[inline]
     pub fn reaches(&self, offset: Offset) -> bool {
         (self.local_log_start_offset()..=self.log_end_offset()).contains(&offset)
     }
@@ -134,6 +136,7 @@ impl Partition {
     }
 
     /// Whether a read from `offset` is served from memory alone.
+    #[inline]
     pub fn is_recent(&self, offset: Offset) -> bool {
         let old = self.local_log_start_offset()..self.recent_from.load(Ordering::Relaxed).min(self.log_end_offset());
         !old.contains(&offset)

@@ -83,6 +83,7 @@ impl Partition {
     ///
     /// # Errors
     /// FENCED_LEADER_EPOCH for an older one, UNKNOWN_LEADER_EPOCH for a newer one.
+    #[inline]
     pub fn check_leader_epoch(&self, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
         match epoch.cmp(&self.leader_epoch()) {
             std::cmp::Ordering::Less => Err(ErrorCode::FENCED_LEADER_EPOCH),

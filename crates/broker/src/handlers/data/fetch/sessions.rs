@@ -97,7 +97,7 @@ impl Slot {
 }
 
 /// Identifies a topic the way the session's requests do.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TopicKey {
     /// By topic id.
     Id(Uuid),
@@ -121,9 +121,13 @@ impl PartialEq for TopicName {
     }
 }
 
-impl Hash for TopicName {
+impl Hash for TopicKey {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.0.name.hash(state);
+        // One write is cheaper than the three of a derived hash.
+        state.write(match self {
+            Self::Id(id) => id.as_bytes(),
+            Self::Name(name) => name.0.name.as_bytes(),
+        });
     }
 }
 

@@ -4,6 +4,7 @@
 use milena_log::{ProducerAppendError, VerificationGuard};
 use milena_protocol::reuse::Reused;
 use milena_protocol::{ErrorCode, reused};
+use milena_replica::settings::PartitionSettings;
 
 use super::plan::{Plan, ProducePart};
 use super::records::{self, Accepted, ValidationBudget, Validator};
@@ -66,7 +67,7 @@ fn append_group(
     validator: &mut Validator,
 ) {
     let Some(partition) = parts[group[0]].partition.clone() else { return };
-    let mut good = check_records(group, parts, batches, now_ms, validator);
+    let mut good = check_records(group, &partition.settings(), parts, batches, now_ms, validator);
     if good.is_empty() {
         return;
     }
@@ -127,6 +128,7 @@ fn record_unwritten(part: &mut ProducePart, why: ProducerAppendError) {
 /// Validates the records of one partition's batches, and returns the accepted batches.
 fn check_records(
     group: &[usize],
+    settings: &PartitionSettings,
     parts: &mut [ProducePart],
     batches: &mut [Option<&mut [u8]>],
     now_ms: i64,
@@ -135,8 +137,7 @@ fn check_records(
     let mut good = reused!((usize, Accepted));
     for &at in group {
         let part = &mut parts[at];
-        let (Some(bytes), Some(partition)) = (&mut batches[at], &part.partition) else { continue };
-        let settings = partition.settings();
+        let Some(bytes) = &mut batches[at] else { continue };
         let accepted = records::accept(bytes, &settings.records, now_ms, validator);
         match accepted {
             // Reject it here, because the log would also fail the other requests' batches in the same append.
