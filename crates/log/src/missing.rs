@@ -1,5 +1,6 @@
 //! Finds durable records that a log's files have lost, as after a file system repair or an incomplete copy.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use milena_types::Offset;
 use crate::config::LogConfig;
 use crate::error::{IoContext, LogError, Result};
 use crate::log::OpenParams;
-use crate::names::{INDEX, LOG, PartitionFiles, SNAPSHOT, SWAP, segment_offset};
+use crate::names::{INDEX, LOG, PartitionFiles, SNAPSHOT, SWAP, TIME_INDEX, segment_offset};
 use crate::recover::{has_gaps, valid_prefix};
 use crate::scan::{Window, check_batch};
 use crate::segment::Segment;
@@ -32,12 +33,22 @@ pub fn first_missing_offset(
         return Ok(None);
     }
     let offsets_of = |suffix| entries.iter().filter_map(move |entry| segment_offset(&entry.name, suffix));
-    let bases: Vec<Offset> = offsets_of(LOG).collect();
+    let logs: BTreeSet<Offset> = offsets_of(LOG).collect();
+    let mut bases = logs.clone();
+    // A crash can leave the indexes of a deleted segment behind, and a late reader can create empty ones.
+    for base in offsets_of(TIME_INDEX).filter(|base| params.clean && !logs.contains(base)) {
+        if Segment::existing(base, 0).index_bytes(&files)?.1 > 0 {
+            bases.insert(base);
+        }
+    }
     // A clean shutdown leaves both the recovery point and a snapshot at the log end.
     let durable_end = offsets_of(SNAPSHOT).filter(|_| params.clean).fold(params.recovery_point, Offset::max);
     for (&base, &next) in bases.iter().zip(bases.iter().skip(1)) {
         if next <= params.log_start_offset || (!params.clean && next > durable_end) {
             continue;
+        }
+        if !logs.contains(&base) {
+            return Ok(Some(base));
         }
         let segment = Segment::load(&files, base)?;
         // An interrupted cleaning has not advanced the checkpoint.

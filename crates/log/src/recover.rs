@@ -135,7 +135,7 @@ pub(crate) fn has_batches(segments: &[Segment], files: &PartitionFiles) -> Resul
 /// Whether one of these segments, and therefore every earlier one, was compacted: offsets are missing between or inside
 /// valid batches.
 pub(crate) fn has_gaps(segments: &[Segment], files: &PartitionFiles) -> Result<bool> {
-    for segment in segments {
+    for segment in segments.iter().filter(|segment| segment.size > 0) {
         let file = segment.file(files)?;
         let mut window = Window::new(&**file, segment.size);
         let (mut position, mut next_offset) = (0, segment.base_offset);

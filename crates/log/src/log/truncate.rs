@@ -63,7 +63,8 @@ impl Log {
     /// As [`truncate_to`](Self::truncate_to).
     pub fn truncate_to_missing(&mut self, offset: Offset) -> Result<Vec<PathBuf>> {
         self.writable()?;
-        self.truncate_and_keep(if self.config.compact { Offset::ZERO } else { offset }).inspect_err(|_| self.poison())
+        let offset = if self.config.compact { offset.min(self.segments[0].base_offset) } else { offset };
+        self.truncate_and_keep(offset).inspect_err(|_| self.poison())
     }
 
     fn truncate_and_keep(&mut self, offset: Offset) -> Result<Vec<PathBuf>> {
@@ -79,11 +80,15 @@ impl Log {
         let last = &mut self.segments[at];
         let (valid, end) = valid_prefix(last, files, offset)?;
         let len = std::mem::replace(&mut last.size, valid);
-        kept.extend(keep_tail(files, last, len, end, !kept.is_empty())?);
+        kept.extend(keep_tail(files, last, len, end, valid == 0 || !kept.is_empty())?);
         last.truncate_at(files, valid, end)?;
-        self.truncate_log(end)?;
-        self.truncate_gap()?;
-        self.seal_active()?;
+        if offset < end {
+            self.restart_at(offset)?;
+        } else {
+            self.truncate_log(end)?;
+            self.truncate_gap()?;
+            self.seal_active()?;
+        }
         self.assert_invariants();
         Ok(kept)
     }

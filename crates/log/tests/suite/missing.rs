@@ -84,7 +84,7 @@ fn a_lost_tail_of_any_segment_is_found_and_restored() {
 
 #[test]
 fn lost_segments_are_found_and_restored() {
-    for (lost, end) in [("100.", 100), ("100.log", 100), ("50.", 50), (".log", 0), ("", 0)] {
+    for (lost, end) in [("100.", 100), ("100.log", 100), ("50.", 50), ("000.log", 0), (".log", 0), ("", 0)] {
         let (disk, bytes) = closed();
         remove(&disk, lost);
         assert_eq!(restore(&disk, &small(), END, &bytes), end, "{lost}");
@@ -107,6 +107,16 @@ fn a_compacted_log_with_a_short_segment_is_copied_from_its_start() {
         remove(&disk, also_lost);
         assert_eq!(restore(&disk, &LogConfig { compact: true, ..small() }, END, &bytes), 0);
     }
+}
+
+#[test]
+fn an_index_without_its_segment_shows_a_loss_among_compacted_segments() {
+    let (disk, _) = closed();
+    edit(&disk, 100, |bytes| drop(bytes.drain(BATCH..2 * BATCH)));
+    remove(&disk, "50.log");
+    assert_eq!(first_missing(&disk, &small(), true, END), Some(50));
+    write_file(&disk, "00000000000000000050.timeindex", &[]);
+    assert_eq!(first_missing(&disk, &small(), true, END), None);
 }
 
 #[test]

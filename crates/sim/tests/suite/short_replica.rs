@@ -21,7 +21,7 @@ const RECORDS_PER_SEGMENT: i64 = 4;
 /// A topic, and what happens to its directory.
 type Loss = (&'static str, fn(&SimDisk, &Path));
 
-const LOSSES: [Loss; 9] = [
+const LOSSES: [Loss; 10] = [
     ("half", |disk, dir| shorten(disk, &segment(dir, 8), |len| len / 2)),
     ("torn", |disk, dir| shorten(disk, &segment(dir, 8), |len| len - 1)),
     ("empty", |disk, dir| shorten(disk, &segment(dir, 8), |_| 0)),
@@ -34,6 +34,7 @@ const LOSSES: [Loss; 9] = [
         disk.remove_file(&segment(dir, RECORDS).with_extension("snapshot")).unwrap();
     }),
     ("rolled-half", |disk, dir| shorten(disk, &segment(dir, 4), |len| len / 2)),
+    ("oldest-gone", |disk, dir| disk.remove_file(&segment(dir, 0)).unwrap()),
     ("rolled-gone", |disk, dir| disk.remove_file(&segment(dir, 4)).unwrap()),
     ("newest-gone", |disk, dir| disk.remove_file(&segment(dir, 8)).unwrap()),
     ("directory-gone", |disk, dir| disk.remove_dir_all(dir).unwrap()),
@@ -104,7 +105,10 @@ fn a_short_replica_that_stopped_last_and_returns_first_is_not_elected() {
             let watcher = start(sim, loss, 2);
             OTHERS.iter().for_each(|node| sim.stop_node(node));
             restart_short(sim, loss);
-            restart_short(sim, &[]);
+            // Opening the log removes the index files that show this loss.
+            if loss[0].0 != "oldest-gone" {
+                restart_short(sim, &[]);
+            }
             OTHERS.iter().for_each(|node| sim.start_node(node));
             assert_whole(sim, &watcher, &[SHORT]);
         });
@@ -116,9 +120,11 @@ fn a_short_replica_that_alone_is_eligible_erases_nothing_and_is_restored_by_a_re
     run(0, |sim| {
         let watcher = start(sim, &LOSSES, 1);
         OTHERS.iter().for_each(|node| sim.stop_node(node));
-        // The losses that leave the producer snapshot at the log end.
+        // The losses that change neither the log start offset nor the log end offset.
         let losses = Vec::from_iter(
-            LOSSES.into_iter().filter(|(name, _)| !["torn-without-snapshot", "directory-gone"].contains(name)),
+            LOSSES
+                .into_iter()
+                .filter(|(name, _)| !["oldest-gone", "torn-without-snapshot", "directory-gone"].contains(name)),
         );
         restart_short(sim, &losses);
         OTHERS.iter().for_each(|node| sim.start_node(node));
