@@ -76,7 +76,7 @@ impl Settings {
 }
 
 fn is_without_effect(name: &str, setting: &Setting) -> bool {
-    definition_of(name).is_some_and(|d| !d.effective) && !is_default(name, setting)
+    definition_of(name).is_some_and(|d| !d.effective) && !is_default(name, setting) && !UNSUPPORTED_KEYS.contains(&name)
 }
 
 fn is_default(name: &str, setting: &Setting) -> bool {

@@ -196,3 +196,8 @@ fn times_have_their_keys_unit_and_are_never_negative() {
     assert!(config.request_timeout().is_zero());
     assert_eq!(config.connections_max_idle(), None);
 }
+
+#[test]
+fn a_key_that_prevents_startup_is_not_reported_as_without_effect() {
+    assert_eq!(warnings(settings(&format!("{ENV_PROVIDER}remote.log.storage.system.enable=true"))), [""; 0]);
+}
