@@ -119,7 +119,8 @@ fn in_order(calls: &[Call<'_>]) -> Result<()> {
         if call.name != "rename" || !call.path.ends_with(".tmp") || call.path.ends_with(".snapshot.tmp") {
             continue;
         }
-        let about = |it: &&Call<'_>| it.path == call.path;
+        // A shutdown makes the files of all logs durable with one syncfs.
+        let about = |it: &&Call<'_>| it.path == call.path || it.name == "syncfs";
         let before =
             calls[..at].iter().rev().find(about).with_context(|| format!("{call:?} of a file never written"))?;
         ensure!(before.syncs(), "{call:?} precedes the fsync of its file, after {before:?}");
