@@ -1,8 +1,8 @@
 //! The AES encryption types: with SHA-1 (RFC 3962) and with SHA-2 (RFC 8009).
 
-use aes::cipher::{BlockCipherEncrypt, KeyInit};
 use aes::{Aes128, Aes256};
 use cts::{CbcCs3, Decrypt, Encrypt, KeyIvInit};
+use picky_krb::crypto::aes::{AesSize, derive_key};
 use ring::hmac::{self, HMAC_SHA1_FOR_LEGACY_USE_ONLY as HMAC_SHA1, HMAC_SHA256, HMAC_SHA384};
 use ring::rand;
 use subtle::ConstantTimeEq;
@@ -112,41 +112,15 @@ impl Key {
     fn derive(&self, usage: Usage, purpose: Purpose) -> Vec<u8> {
         let label = [0, 0, 0, usage as u8, purpose as u8];
         if *self.kind.hmac == HMAC_SHA1 {
-            // DK of RFC 3961, section 5.1.
-            let first = self.encrypt_block(n_fold(&label));
-            return [first, self.encrypt_block(first)].as_flattened()[..self.kind.key_bytes].to_vec();
+            let size = if self.kind.key_bytes == 16 { AesSize::Aes128 } else { AesSize::Aes256 };
+            return derive_key(&self.bytes, &label, &size).expect("the key has its type's length");
         }
         let length = if purpose == Purpose::Encryption { self.kind.key_bytes } else { self.kind.mac_bytes };
         let input = [&1_u32.to_be_bytes()[..], &label, &[0], &(8 * length as u32).to_be_bytes()].concat();
         self.hmac(&self.bytes, &input, length)
     }
 
-    fn encrypt_block(&self, block: [u8; BLOCK_BYTES]) -> [u8; BLOCK_BYTES] {
-        let mut block = aes::Block::from(block);
-        Aes128::new_from_slice(&self.bytes)
-            .map(|cipher| cipher.encrypt_block(&mut block))
-            .or_else(|_| Aes256::new_from_slice(&self.bytes).map(|cipher| cipher.encrypt_block(&mut block)))
-            .expect("the key has one of the two lengths");
-        block.into()
-    }
-
     fn hmac(&self, key: &[u8], message: &[u8], length: usize) -> Vec<u8> {
         hmac::sign(&hmac::Key::new(*self.kind.hmac, key), message).as_ref()[..length].to_vec()
     }
-}
-
-/// Stretches a label to one block (RFC 3961, section 5.1). Sixteen copies of it, each rotated right by 13 more bits, fill
-/// five blocks, which are added in ones' complement.
-fn n_fold(label: &[u8; 5]) -> [u8; BLOCK_BYTES] {
-    const LABEL_BITS: usize = 40;
-    let bit = |at: usize| {
-        let from = (at - 13 * (at / LABEL_BITS)) % LABEL_BITS;
-        u128::from(label[from / 8] >> (7 - from % 8) & 1)
-    };
-    let blocks = (0..label.len()).map(|index| (0..128).fold(0, |block, at| block << 1 | bit(128 * index + at)));
-    let sum = blocks.fold(0_u128, |sum, block| {
-        let (sum, carry) = sum.overflowing_add(block);
-        sum + u128::from(carry)
-    });
-    sum.to_be_bytes()
 }
