@@ -240,7 +240,7 @@ impl Partition<'_> {
         if self.will_be_recovered(is_last) {
             "the next startup truncates the log there and saves the removed data in files that end with .cut"
         } else {
-            "a startup does not repair it, unless it is at the end of a segment and the leader has the records"
+            "a follower fetches the end of a segment again, but otherwise a startup does not repair it"
         }
     }
 
