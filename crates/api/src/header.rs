@@ -37,7 +37,7 @@ impl<'a> Header<'a> {
     ///
     /// # Errors
     /// [`RequestError::Malformed`] when the frame ends within the header or its tagged section is broken.
-    #[inline]
+    #[inline(always)]
     pub fn parse(frame: &'a [u8]) -> Result<(Self, usize), RequestError> {
         let (header, body) = framing::decode_request_header(frame)?;
         let body_at = frame.len() - body.remaining();

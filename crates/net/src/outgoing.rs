@@ -262,9 +262,9 @@ impl Outgoing {
         debug_assert!(self.next().is_none());
         (self.sent, self.ranges_sent) = (0, 0);
         self.bytes.clear();
-        self.ranges.clear();
         let capacity_bytes = self.ranges.capacity() * size_of::<PlacedRange>();
         if capacity_bytes > 0 {
+            self.ranges.clear();
             spare::keep(std::mem::take(&mut self.ranges), capacity_bytes);
         }
     }

@@ -35,7 +35,7 @@ impl FreeList {
     #[inline]
     fn take(&mut self, min_len: usize) -> Option<Vec<u8>> {
         let index = self.free.iter().rposition(|buffer| buffer.len() >= min_len)?;
-        let buffer = self.free.remove(index);
+        let buffer = if index + 1 == self.free.len() { self.free.pop()? } else { self.free.remove(index) };
         self.fewest = self.fewest.min(self.free.len());
         Some(buffer)
     }

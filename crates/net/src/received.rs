@@ -58,6 +58,11 @@ impl ReceiveBuffer {
     /// Free space to read into, at least one byte.
     #[inline]
     pub(crate) fn free_space(&mut self, pool: &mut BufferPool, max_frame_bytes: usize) -> &mut [u8] {
+        // Most wake-ups begin without a buffer.
+        if self.buffer.is_empty() {
+            self.buffer = pool.take(self.last_large_frame);
+            return &mut self.buffer;
+        }
         let len = self.len();
         let need = match self.head(max_frame_bytes) {
             FrameState::Partial(frame) | FrameState::Complete(frame) => frame + PREFIX_BYTES,
