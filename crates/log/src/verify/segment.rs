@@ -12,7 +12,7 @@ use crate::aborted::AbortedTxn;
 use crate::directory::METADATA_PARTITION;
 use crate::error::{IoContext, Result};
 use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
-use crate::names::{LOG, TXN_INDEX};
+use crate::names::{LOG, SWAP, TXN_INDEX, segment_name};
 use crate::scan::{Header, Window, check_batch, end_transaction, peek_base_offset};
 use crate::text::counted;
 
@@ -113,7 +113,10 @@ impl Partition<'_> {
         is_last: bool,
         follows: impl Fn(&E, &E) -> bool,
     ) -> Option<Cursor<E>> {
-        let path = self.files.segment_file(base, E::SUFFIX);
+        // Compaction gives the `.log` file its final name before the indexes.
+        let has_swap = |suffix| self.names.binary_search(&(segment_name(base, suffix) + SWAP)).is_ok();
+        let pending = if has_swap(E::SUFFIX) && !has_swap(LOG) { SWAP } else { "" };
+        let path = self.files.dir.join(segment_name(base, E::SUFFIX) + pending);
         let will_be_recovered = self.will_be_recovered(is_last);
         match Cursor::read(&*self.files.disk, &path, base, follows) {
             Err(error) => self.failed(&path, &error),

@@ -346,3 +346,10 @@ fn a_read_that_begins_at_a_batch_with_offsets_beyond_its_segment_is_rejected() {
     }
     assert!(log.read(Offset(30), 1000, Offset::MAX, true).unwrap().is_some());
 }
+
+#[test]
+fn an_index_that_compaction_has_not_renamed_yet_is_no_problem() {
+    let disk = closed();
+    disk.rename(&dir().join(format!("{FIRST}.timeindex")), &dir().join(format!("{FIRST}.timeindex.swap"))).unwrap();
+    assert_eq!(checked(&disk, BrokerCondition::Crashed).problems, [""; 0]);
+}
