@@ -105,7 +105,8 @@ impl Printer {
         out: &mut Vec<u8>,
     ) {
         let Self::Format(pieces) = self else { return print_json(records, &record, decoded, out) };
-        let [key, value] = decoded.map(|json| json.map(|json| json.to_string().into_bytes()));
+        let [key, value] =
+            decoded.map(|json| json.map(|json| serde_json::to_vec(&json).expect("a value is valid JSON")));
         let mut shown = record;
         (shown.key, shown.value) = (key.as_deref().or(record.key), value.as_deref().or(record.value));
         for piece in pieces {
@@ -184,7 +185,8 @@ fn print_json(records: &ConsumerRecords, record: &ConsumerRecord<'_>, decoded: [
     let ConsumerRecord { offset, timestamp, key, value, headers, .. } = *record;
     let record =
         JsonRecord { topic: records.topic(), partition: records.partition(), offset, timestamp, headers, key, value };
-    let _ = writeln!(out, "{}", record.to_json(decoded));
+    serde_json::to_writer(&mut *out, &record.to_json(decoded)).expect("a value is valid JSON");
+    out.push(b'\n');
 }
 
 #[cfg(test)]
