@@ -133,9 +133,17 @@ const STEPS: &[Step] = &[
     Step::new("monitoring", monitoring::run).after(BINARY),
     Step::new("syscalls", syscalls::run).after(BINARY),
     Step::new("clippy", rust::clippy).after(BUILD),
-    Step::new("instructions", instructions::release).after(&["release"]),
+    // The counts include the server's timers, which fire more often per turn on a busy machine.
+    Step::new("instructions", instructions::release).after(&[
+        "release",
+        "simulation",
+        "tests",
+        "cluster",
+        "files",
+        "compat",
+    ]),
     Step::new("dist", install::dist).after(&["release"]).in_background().from(Level::Full),
-    Step::new("dist-counts", instructions::dist).after(&["dist"]).from(Level::Full),
+    Step::new("dist-counts", instructions::dist).after(&["dist", "instructions"]).from(Level::Full),
     // It replaces the release binary.
     Step::new("install", install::from_git).after(&["dist", "instructions"]).in_background().from(Level::Full),
     Step::new("package", install::package).after(BUILD).in_background().from(Level::Full),
