@@ -59,8 +59,9 @@ fn a_group_member_exits_at_the_end_and_commits_what_it_printed() {
 fn a_member_without_partitions_exits_with_a_warning() {
     let server = server();
     topic(&server, "t", 1, "a\n");
-    let line = "consume t -g g -X group.protocol=consumer --from earliest";
-    let mut owner = command(&server, line).spawn().unwrap();
+    // The range assignor prefers a static member. Otherwise the random member ids decide.
+    let line = "consume t -g g -X group.protocol=consumer -X group.remote.assignor=range --from earliest";
+    let mut owner = command(&server, &format!("{line} -X group.instance.id=owner")).spawn().unwrap();
     assert_eq!(lines(&mut owner, 1), ["a"]);
     nodes::assert_output(&server, &format!("{line} -e --timeout 5"), 0, "assigned no partition");
     terminate(owner);
