@@ -1,6 +1,6 @@
 //! Waits until a broker is ready for a request, so that a test can send that request once.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use crate::client::RawClient;
@@ -37,6 +37,22 @@ pub fn transaction_coordinator(client: &mut RawClient, id: &str) -> Result<()> {
     let describe = || Ok(client.call("DescribeTransactions", 0, &body)?["transactionStates"][0].take());
     let is_ending = |state: &Value| state["transactionState"].as_str().is_some_and(|name| name.starts_with("Prepare"));
     poll("the transaction coordinator", describe, |state| is_loaded(state) && !is_ending(state)).map(drop)
+}
+
+/// Waits until the only broker coordinates a group's state of partition 0. Kafka's share coordinator learns of a new topic
+/// after its broker.
+pub fn share_coordinator(client: &mut RawClient, group: &str, topic: &str) -> Result<()> {
+    leader(client, topic, [0])?;
+    let metadata = client.call("Metadata", 12, &json!({"topics": null}))?;
+    let found = metadata["topics"].as_array().into_iter().flatten().find(|found| found["name"] == topic);
+    let id = found.and_then(|found| found["topicId"].as_str()).context("no topic id")?;
+    let find = json!({"keyType": 2, "coordinatorKeys": [format!("{group}:{id}:0")]});
+    let summary = json!({"groupId": group, "topics": [{"topicId": id, "partitions": [{"partition": 0}]}]});
+    let read = || {
+        client.call("FindCoordinator", 6, &find)?;
+        client.call("ReadShareGroupStateSummary", 1, &summary)
+    };
+    poll("the share coordinator", read, |response| response["results"][0]["partitions"][0]["errorCode"] == 0).map(drop)
 }
 
 /// Waits until the only broker has loaded all partitions of `__consumer_offsets`.

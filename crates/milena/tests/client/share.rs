@@ -10,6 +10,8 @@ use milena_client::{
     AcknowledgementMode, AcquireMode, Client, Error, Record, ShareConsumer, ShareConsumerBuilder, ShareRecords,
     TopicPartition,
 };
+use milena_testkit::client::RawClient;
+use milena_testkit::ready;
 use milena_testkit::wait::wait_for_async;
 use tokio::time::timeout;
 
@@ -26,6 +28,9 @@ struct Queue {
 impl Queue {
     async fn new(client: Client) -> Self {
         let name = create_topic(&client, 1, &[]).await;
+        if let Ok(kafka) = std::env::var("MILENA_TEST_BOOTSTRAP") {
+            ready::share_coordinator(&mut RawClient::connect(kafka.parse().unwrap()).unwrap(), &name, &name).unwrap();
+        }
         Self::over(client, name).await
     }
 
@@ -204,7 +209,9 @@ async fn a_member_that_stops_polling_leaves_and_rejoins_with_its_new_subscriptio
 async fn buffered_first_deliveries_are_discarded_when_their_lock_expires() {
     let options = milena::testing::Broker::options().set("group.share.min.record.lock.duration.ms", "1000");
     let broker = options.set("group.share.record.lock.duration.ms", "1000").start();
-    let queue = Queue::new(Client::builder().bootstrap_servers(&broker.bootstrap_servers()).build().unwrap()).await;
+    let client = Client::builder().bootstrap_servers(&broker.bootstrap_servers()).build().unwrap();
+    let name = create_topic(&client, 1, &[]).await;
+    let queue = Queue::over(client, name).await;
     queue.write(2).await;
     let mut consumer = queue.member(|builder| explicit(builder).max_records(1));
     next(&mut consumer).await;
