@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use schema::Message;
+use serde_json::Value;
 
 /// Reads the definitions and writes the generated files into `OUT_DIR`.
 ///
@@ -24,16 +25,19 @@ use schema::Message;
 pub(super) fn run() {
     let root = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it"));
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets it"));
-    for dir in ["schema", "data", "codegen"] {
+    for dir in ["schema", "extensions", "data", "codegen"] {
         println!("cargo::rerun-if-changed={dir}");
     }
-    let messages = read_schemas(&root.join("schema"));
+    let messages: Vec<_> = list(&root.join("schema")).map(|path| Message::parse(read_json(&path))).collect();
+    let extended: Vec<_> = list(&root.join("extensions")).map(|path| extend(&root.join("schema"), &path)).collect();
     let write = |name: &str, text: String| fs::write(out.join(name), text).expect("OUT_DIR is writable");
-    write("messages.rs", messages.iter().map(structs::module).collect::<String>() + &structs::reexports(&messages));
+    for (name, messages) in [("messages.rs", &messages), ("extended.rs", &extended)] {
+        write(name, messages.iter().map(structs::module).collect::<String>() + &structs::reexports(messages));
+    }
     write("json.rs", messages.iter().map(json::message).collect());
     write("api.rs", tables::apis(&messages, &read(&root.join("data/apis.tsv"))));
     write("error_code.rs", tables::error_codes(&read(&root.join("data/errors.tsv"))));
-    write("request.rs", tables::requests(&messages));
+    write("request.rs", tables::requests("messages", &messages) + &tables::requests("extended", &extended));
     write("metadata_record.rs", tables::metadata_records(&messages));
     write("catalog.rs", tables::catalog(&messages));
     write("coordinator_record.rs", tables::coordinator_records(&messages));
@@ -43,9 +47,21 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-fn read_schemas(dir: &Path) -> Vec<Message> {
+fn read_json(path: &Path) -> Value {
+    serde_json::from_str(&read(path)).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+/// The message in `schemas` that has the name of the file `extension`, with that file's fields added.
+fn extend(schemas: &Path, extension: &Path) -> Message {
+    let mut json = read_json(&schemas.join(extension.file_name().expect("it was listed")));
+    let fields = json["fields"].as_array_mut().expect("a message has fields");
+    fields.append(read_json(extension).as_array_mut().expect("an extension is a list of fields"));
+    Message::parse(json)
+}
+
+fn list(dir: &Path) -> impl Iterator<Item = PathBuf> {
     let entries = fs::read_dir(dir).expect("the schemas are part of the crate");
     let mut paths: Vec<_> = entries.map(|entry| entry.expect("readable").path()).collect();
     paths.sort();
-    paths.iter().map(|path| Message::parse(&read(path))).collect()
+    paths.into_iter()
 }

@@ -94,6 +94,7 @@ pub(super) struct Field {
     pub(super) nullable: Option<Range>,
     pub(super) tag: Option<u32>,
     pub(super) default: Option<String>,
+    pub(super) about: Option<String>,
     pub(super) ignorable: bool,
     /// The field keeps its non-compact encoding in flexible versions.
     pub(super) never_flexible: bool,
@@ -124,8 +125,7 @@ pub(super) struct Message {
 }
 
 impl Message {
-    pub(super) fn parse(json: &str) -> Message {
-        let json: Value = serde_json::from_str(json).expect("a definition is JSON");
+    pub(super) fn parse(json: Value) -> Message {
         let valid = Range::parse(text(&json, "validVersions"), i16::MAX).expect("a message has versions");
         let flexible = Range::parse(text(&json, "flexibleVersions"), valid.hi);
         let name = text(&json, "name").to_owned();
@@ -193,6 +193,7 @@ fn field(json: &Value, valid: Range) -> Field {
         nullable: range("nullableVersions").map(|range| range.and(versions)),
         tag,
         default: json["default"].as_str().map(str::to_owned),
+        about: json["about"].as_str().map(str::to_owned),
         ignorable: json["ignorable"].as_bool().unwrap_or(false),
         never_flexible: json["flexibleVersions"].as_str() == Some("none"),
         given_encoded: false,

@@ -75,6 +75,9 @@ fn field_doc(message: &Message, field: &Field) -> String {
     if field.ignorable {
         add("dropped where absent".into());
     }
+    if let Some(about) = &field.about {
+        doc = format!("{about}. {doc}");
+    }
     doc.replace('[', "\\[")
 }
 

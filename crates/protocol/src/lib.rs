@@ -63,7 +63,7 @@ pub type Str<'a> = std::borrow::Cow<'a, str>;
 #[allow(missing_docs, unused_variables, unused_imports, clippy::all)]
 pub mod messages {
     /// Imports for the generated code.
-    mod rt {
+    pub(crate) mod rt {
         pub(crate) use std::borrow::Cow;
 
         pub(crate) use crate::message::{Message, Wire, absent, need};
@@ -71,4 +71,13 @@ pub mod messages {
         pub(crate) use crate::{DecodeError, EncodeError, Reader, Records, Str, Structs, Uuid, Writer};
     }
     include!(concat!(env!("OUT_DIR"), "/messages.rs"));
+}
+
+/// Kafka's messages with the tagged fields of `extensions/*.json`, which Kafka skips. They are separate types, so that
+/// those in [`messages`] have exactly Kafka's fields. For Milena's own crates: these structs may gain fields.
+#[doc(hidden)]
+#[allow(missing_docs, unused_variables, unused_imports, clippy::all)]
+pub mod extended {
+    use crate::messages::rt;
+    include!(concat!(env!("OUT_DIR"), "/extended.rs"));
 }
