@@ -86,6 +86,10 @@ pub trait Disk: Send + Sync + std::fmt::Debug {
     /// file systems, or where a link or a mount leads to another file system.
     fn syncs_together(&self, root: &Path, paths: &[&Path]) -> bool;
 
+    /// A word that identifies a directory and the kernel that caches its writes. While it stays the same, writes survive the
+    /// end of a process without an fsync. `None` if that is not known, as on a network file system.
+    fn cache_id(&self, dir: &Path) -> Option<String>;
+
     /// Whether the path is a symbolic link, dangling or not. All other calls follow links, except renames and removals.
     fn is_link(&self, path: &Path) -> bool;
 

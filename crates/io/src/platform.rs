@@ -69,6 +69,9 @@ dispatch! {
     /// Whether [`sync_file_system`] makes every file on the file system of `path` durable.
     pub(crate) fn has_syncfs(path: &Path) -> bool;
 
+    /// The id of the running kernel, if `path` is on a local file system.
+    pub(crate) fn local_boot_id(path: &Path) -> Option<String>;
+
     /// Calls `syncfs`, or fails with `Unsupported`.
     pub(crate) fn sync_file_system(file: &File) -> io::Result<()>;
 }

@@ -109,6 +109,11 @@ impl Disk for RealDisk {
         platform::has_syncfs(root) && paths.iter().all(|path| device(path) == root_device)
     }
 
+    fn cache_id(&self, dir: &Path) -> Option<String> {
+        let found = fs::metadata(dir).ok()?;
+        Some(format!("{}:{}:{}", platform::local_boot_id(dir)?, found.dev(), found.ino()))
+    }
+
     fn is_link(&self, path: &Path) -> bool {
         path.is_symlink()
     }

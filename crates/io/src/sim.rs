@@ -98,6 +98,7 @@ struct State {
     crashed: bool,
     /// Counts restarts. Handles from before a restart are invalid.
     generation: u64,
+    power_losses: u64,
     faults: Vec<Fault>,
     locks: Vec<std::path::PathBuf>,
     trace: Vec<String>,
@@ -122,6 +123,7 @@ impl SimDisk {
             fail_at: None,
             crashed: false,
             generation: 0,
+            power_losses: 0,
             faults: Vec::new(),
             locks: Vec::new(),
             trace: Vec::new(),
@@ -174,6 +176,7 @@ impl SimDisk {
         let mut state = self.state.lock();
         let State { tree, rng, .. } = &mut *state;
         crash::lose_power(tree, rng);
+        state.power_losses += 1;
         state.next_generation();
     }
 
@@ -412,6 +415,10 @@ impl Disk for SimDisk {
 
     fn syncs_together(&self, _root: &Path, _paths: &[&Path]) -> bool {
         !self.state.lock().ignores_syncfs
+    }
+
+    fn cache_id(&self, _dir: &Path) -> Option<String> {
+        Some(self.state.lock().power_losses.to_string())
     }
 
     fn is_link(&self, _path: &Path) -> bool {

@@ -86,6 +86,11 @@ pub(super) fn has_syncfs(path: &Path) -> bool {
     rustix::fs::statfs(path).is_ok_and(|stat| SYNCFS_FILE_SYSTEMS.contains(&(stat.f_type as u32)))
 }
 
+pub(super) fn local_boot_id(path: &Path) -> Option<String> {
+    let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    id.split_whitespace().next().filter(|_| has_syncfs(path)).map(str::to_owned)
+}
+
 pub(super) fn sync_file_system(file: &File) -> io::Result<()> {
     Ok(rustix::fs::syncfs(file)?)
 }

@@ -73,6 +73,10 @@ pub(super) fn has_syncfs(_path: &Path) -> bool {
 }
 
 /// `sync` may return before the data is written, and reports no errors.
+pub(super) fn local_boot_id(_path: &Path) -> Option<String> {
+    None
+}
+
 pub(super) fn sync_file_system(_file: &File) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
