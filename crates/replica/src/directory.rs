@@ -10,6 +10,8 @@ use milena_runtime::{Fatal, FatalErrors};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::conditions::Conditions;
+
 /// One log directory.
 pub struct Directory {
     pub(crate) files: LogDirectory,
@@ -30,7 +32,7 @@ pub struct Directory {
     /// marker.
     pub(crate) unsynced: AtomicBool,
     offline: AtomicBool,
-    health: Arc<DirectoryHealth>,
+    pub(crate) health: Arc<DirectoryHealth>,
 }
 
 impl Directory {
@@ -127,6 +129,7 @@ pub(crate) struct DirectoryHealth {
     pub(crate) failed: Notify,
     /// Notified when there is something to report to the controller.
     pub(crate) changed: Notify,
+    pub(crate) conditions: Conditions,
     fatal: FatalErrors,
 }
 
@@ -139,6 +142,7 @@ impl DirectoryHealth {
             has_new_failure: AtomicBool::new(false),
             failed: Notify::new(),
             changed: Notify::new(),
+            conditions: Conditions::default(),
             fatal: fatal.clone(),
         })
     }

@@ -2,6 +2,7 @@
 //! and the background work on their logs. This crate knows no request handler.
 
 pub mod cleaner;
+pub mod conditions;
 pub mod directory;
 pub mod fetcher;
 pub mod maintenance;

@@ -24,6 +24,7 @@ use milena_isr::ReplicaState;
 pub use milena_isr::{CommitTicket, Leadership};
 use milena_log::{Appended, Checkpoint, Log, LogError, ProducerAppendError, TxnMarker};
 use milena_log::{VerificationGuard, VerificationStart};
+use milena_metadata::PartitionId;
 use milena_protocol::{ErrorCode, Uuid};
 use milena_types::{AtomicOffset, BrokerId, LeaderEpoch, Offset};
 use parking_lot::{Mutex, MutexGuard};
@@ -281,6 +282,11 @@ impl Partition {
         Ok((appended, ticket))
     }
 
+    /// The topic id and the index.
+    pub fn id(&self) -> PartitionId {
+        (self.topic.id, self.index)
+    }
+
     /// The partition's log directory.
     pub fn directory(&self) -> Guard<Arc<Directory>> {
         self.directory.load()
@@ -391,6 +397,7 @@ impl Partition {
         let log = self.log.lock();
         self.retired.store(true, Ordering::Release);
         drop(log);
+        self.directory().health.conditions.forget(self.id());
         self.waiters.wake();
         self.notify_commit_listeners();
     }

@@ -29,6 +29,7 @@ use milena_runtime::Env;
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 use parking_lot::Mutex;
 
+use crate::conditions::Conditions;
 use crate::directory::{Directory, DirectoryHealth};
 use crate::mover::Mover;
 use crate::partition::{Flusher, Leadership, Partition, TopicIdentity};
@@ -93,6 +94,11 @@ impl Storage {
     /// The flusher of all partitions.
     pub fn flusher(&self) -> &Arc<Flusher> {
         &self.flusher
+    }
+
+    /// The conditions of all replicas.
+    pub fn conditions(&self) -> &Conditions {
+        &self.health.conditions
     }
 
     /// The directories, in the order of the configuration.

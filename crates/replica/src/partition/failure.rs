@@ -7,11 +7,32 @@ use milena_log::{Log, LogError};
 use milena_types::Offset;
 
 use super::Partition;
+use crate::conditions::Condition;
 
 /// For how long a failed append is reported, ms. Producers retry sooner while the cause lasts.
 const RECENT_FAILURE_MS: i64 = 30_000;
 
 impl Partition {
+    /// Sets a condition of this replica or replaces its detail. Returns whether it is new.
+    pub fn set_condition(&self, condition: Condition, detail: String) -> bool {
+        let is_new = self.directory().health.conditions.set(&self.topic, self.index, condition, detail);
+        // Checked afterwards, because the removal may have cleared the conditions a moment ago.
+        if self.is_retired() {
+            self.clear_condition(condition);
+        }
+        is_new
+    }
+
+    /// Ends a condition. Returns whether it was set.
+    pub fn clear_condition(&self, condition: Condition) -> bool {
+        self.directory().health.conditions.clear(self.id(), condition)
+    }
+
+    /// Whether this replica has a condition.
+    pub fn has_condition(&self, condition: Condition) -> bool {
+        self.directory().health.conditions.has(self.id(), condition)
+    }
+
     /// Logs only the first of consecutive failures: a full disk fails every request, and may also hold the broker's own
     /// log file.
     pub(super) fn append_failed(&self, log: &Log, error: &LogError) {
