@@ -36,6 +36,6 @@ pub use clients::ClientFactory;
 pub use machine::PORT;
 pub use network::LinkFault;
 pub use quorum::{CONTROLLER_PORT, QuorumStatus};
-pub use runner::run;
+pub use runner::{run, run_traced};
 pub use simulation::{ClientHost, Connection, Crash, Simulation};
 pub use trace::Trace;

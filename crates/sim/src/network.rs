@@ -25,7 +25,7 @@ const MAX_LATENCY_MS: u64 = 10;
 /// The longest time from the repair of a link to the retransmission of a packet.
 const MAX_RETRANSMISSION_MS: u64 = 200;
 
-/// A fault of the packets from one host to another. Neither host is notified.
+/// A fault of the packets from one host to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LinkFault {
     /// Each packet takes up to this many ms.
@@ -34,6 +34,8 @@ pub enum LinkFault {
     Hold,
     /// A socket that loses a packet delivers nothing ever again, so its connection stays half open.
     Cut,
+    /// A firewall refuses new connections, and resets an open one at its next packet. No other fault notifies a host.
+    Reject,
 }
 
 type HostId = usize;
@@ -89,14 +91,16 @@ struct Host {
     disk: Option<SimDisk>,
     has_power: bool,
     listeners: BTreeMap<u16, Backlog>,
-    /// By receiving host.
-    faults: BTreeMap<HostId, LinkFault>,
+    /// By receiving host and port. `None` stands for all ports.
+    faults: BTreeMap<(HostId, Option<u16>), LinkFault>,
 }
 
 pub(crate) type SharedNetwork = Arc<Mutex<Network>>;
 
 pub(crate) struct Network {
     hosts: Vec<Host>,
+    /// The names that nodes resolve to a wrong host.
+    stale_names: BTreeMap<String, HostId>,
     sockets: Vec<Socket>,
     /// The senders of the packets in flight, by time of arrival.
     arrivals: BTreeMap<Instant, Vec<SocketId>>,
@@ -120,6 +124,7 @@ impl Network {
     pub(crate) fn start(seed: u64, trace: Trace) -> SharedNetwork {
         let network = Arc::new(Mutex::new(Self {
             hosts: Vec::new(),
+            stale_names: BTreeMap::new(),
             sockets: Vec::new(),
             arrivals: BTreeMap::new(),
             held: Vec::new(),
@@ -141,13 +146,23 @@ impl Network {
         self.find(name).unwrap_or_else(|| panic!("no host is named {name}"))
     }
 
-    pub(crate) fn disturb(&mut self, from: &str, to: &str, fault: LinkFault) {
+    pub(crate) fn disturb(&mut self, from: &str, to: &str, port: Option<u16>, fault: LinkFault) {
         let (from, to) = (self.id(from), self.id(to));
-        self.hosts[from].faults.insert(to, fault);
+        self.hosts[from].faults.insert((to, port), fault);
+    }
+
+    pub(crate) fn set_stale_name(&mut self, name: &str, host: &str) {
+        self.stale_names.insert(name.to_owned(), self.id(host));
+    }
+
+    fn resolve(&self, from: HostId, name: &str) -> Option<HostId> {
+        let is_node = self.hosts[from].disk.is_some();
+        self.stale_names.get(name).copied().filter(|_| is_node).or_else(|| self.find(name))
     }
 
     pub(crate) fn repair(&mut self) {
         self.hosts.iter_mut().for_each(|host| host.faults.clear());
+        self.stale_names.clear();
         self.retransmit();
     }
 
@@ -186,8 +201,12 @@ impl Network {
     }
 
     fn fault(&self, sender: SocketId) -> Option<LinkFault> {
-        let (from, to) = (self.sockets[sender].host, self.sockets[sender ^ 1].host);
-        if self.hosts[to].has_power { self.hosts[from].faults.get(&to).copied() } else { Some(LinkFault::Hold) }
+        let to = &self.sockets[sender ^ 1];
+        if !self.hosts[to.host].has_power {
+            return Some(LinkFault::Hold);
+        }
+        let faults = &self.hosts[self.sockets[sender].host].faults;
+        faults.get(&(to.host, Some(to.port))).or_else(|| faults.get(&(to.host, None))).copied()
     }
 
     fn send(&mut self, sender: SocketId, packet: Packet) {
@@ -212,12 +231,21 @@ impl Network {
         match self.fault(sender) {
             Some(LinkFault::Hold) => return self.held.push(sender),
             Some(LinkFault::Cut) => self.sockets[sender].is_cut = true,
+            Some(LinkFault::Reject) => return self.reject(sender),
             _ => {}
         }
         if let Some(packet) = self.sockets[sender].in_flight.pop_front()
             && !self.sockets[sender].is_cut
         {
             self.receive(sender ^ 1, packet);
+        }
+    }
+
+    fn reject(&mut self, sender: SocketId) {
+        match self.sockets[sender].in_flight.pop_front() {
+            Some(Packet::Syn) => self.receive(sender, Packet::Refusal),
+            Some(_) => [sender, sender ^ 1].into_iter().for_each(|id| self.receive(id, Packet::Reset)),
+            None => {}
         }
     }
 

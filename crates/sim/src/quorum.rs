@@ -5,6 +5,9 @@
 //! - The high watermark covers only records that a majority has acknowledged in the leader's epoch.
 //! - A leader has all records that were committed in earlier epochs.
 //! - An epoch and an offset identify one batch, and the log before it.
+//!
+//! A controller with a new disk has forgotten its votes. The files and batches of one with a damaged log are not checked.
+//! Neither is a reason to elect a leader that lacks committed records.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -44,6 +47,7 @@ struct Controller {
     disk: SimDisk,
     dir: PathBuf,
     votes: BTreeMap<LeaderEpoch, BrokerId>,
+    is_damaged: bool,
 }
 
 #[derive(Default)]
@@ -78,8 +82,17 @@ impl QuorumMonitor {
     /// Adds a controller whose disk has just been formatted.
     pub(crate) fn add_controller(&mut self, name: &str, config: &BrokerConfig, disk: SimDisk) {
         let dir = Path::new(config.metadata_log_dir()).join("__cluster_metadata-0");
-        self.controllers
-            .insert(name.to_owned(), Controller { id: config.node_id(), disk, dir, votes: BTreeMap::new() });
+        self.controllers.insert(
+            name.to_owned(),
+            Controller { id: config.node_id(), disk, dir, votes: BTreeMap::new(), is_damaged: false },
+        );
+    }
+
+    /// A fault has damaged this file of `host`.
+    pub(crate) fn on_damage(&mut self, host: &str, path: &Path) {
+        if let Some(controller) = self.controllers.get_mut(host) {
+            controller.is_damaged |= path.starts_with(&controller.dir);
+        }
     }
 
     /// Takes the bytes that `host` writes to a connection of a controller listener. Even sockets send requests, and the
@@ -125,7 +138,9 @@ impl QuorumMonitor {
             (Request::Vote(vote), Ok(Reply::Vote(true))) if !vote.pre_vote => self.on_vote(host, &vote),
             (Request::Fetch(fetch), Ok(Reply::Records { high_watermark, log_start_offset })) => {
                 self.status.log_start_offset = self.status.log_start_offset.max(log_start_offset);
-                self.on_records(log_end(fetch.log_end), payload);
+                if !self.controllers[host].is_damaged {
+                    self.on_records(log_end(fetch.log_end), payload);
+                }
                 high_watermark.into_iter().for_each(|offset| self.on_commit(host, leader.epoch, offset));
             }
             (_, Ok(Reply::Chunk { size, position, len, .. })) if position + len == size => {
@@ -212,6 +227,9 @@ impl Controller {
 
     /// Checks that the log would reach `offset` after a power loss, unless a later epoch may have truncated it.
     fn check_fsynced(&self, epoch: LeaderEpoch, offset: Offset) {
+        if self.is_damaged {
+            return;
+        }
         let names = self.disk.list_durable(&self.dir);
         let last = names.iter().rev().find_map(|name| Some((name, name.strip_suffix(".log")?.parse().ok()?)));
         let end = last.map_or(0, |(name, base_offset)| {

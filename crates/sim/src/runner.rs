@@ -2,7 +2,7 @@
 
 use std::panic;
 use std::rc::Rc;
-use std::sync::Once;
+use std::sync::{Once, OnceLock};
 
 use tokio::runtime::Builder;
 use tokio::time::Instant;
@@ -14,12 +14,22 @@ use tracing_subscriber::fmt::time::FormatTime;
 use crate::simulation::{PANIC, Simulation};
 use crate::trace::Trace;
 
-/// Runs `test` in a new simulation, and returns the trace. Logs are printed if `RUST_LOG` enables them.
+/// Runs `test` in a new simulation. Logs are printed if `RUST_LOG` enables them, and the faults if the run fails.
 ///
 /// # Panics
 /// If the test or any task panics, or a node fails.
-pub fn run(seed: u64, test: impl FnOnce(&mut Simulation) + Send) -> Trace {
+pub fn run(seed: u64, test: impl FnOnce(&mut Simulation) + Send) {
+    run_on_thread(seed, false, test);
+}
+
+/// As [`run`], and returns a trace of every network write and disk operation.
+pub fn run_traced(seed: u64, test: impl FnOnce(&mut Simulation) + Send) -> Trace {
+    run_on_thread(seed, true, test)
+}
+
+fn run_on_thread(seed: u64, traces_io: bool, test: impl FnOnce(&mut Simulation) + Send) -> Trace {
     record_panics();
+    let trace = OnceLock::new();
     let simulate = || {
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime = Rc::new(runtime.expect("only the I/O driver can fail to start"));
@@ -27,11 +37,15 @@ pub fn run(seed: u64, test: impl FnOnce(&mut Simulation) + Send) -> Trace {
         let filter = EnvFilter::builder().with_default_directive(LevelFilter::OFF.into()).from_env_lossy();
         let logger = tracing_subscriber::fmt().with_env_filter(filter).with_timer(SimulatedTime(Instant::now()));
         let _logging = tracing::subscriber::set_default(logger.with_test_writer().finish());
-        let mut simulation = Simulation::new(seed, Rc::clone(&runtime));
+        let trace = trace.get_or_init(|| Trace::new(Instant::now(), traces_io));
+        let mut simulation = Simulation::new(seed, Rc::clone(&runtime), trace.clone());
         test(&mut simulation);
         simulation.finish()
     };
     std::thread::scope(|scope| scope.spawn(simulate).join()).unwrap_or_else(|panic| {
+        if let Some(faults) = trace.get().filter(|_| !traces_io) {
+            println!("{}", faults.text());
+        }
         println!("MILENA_SEED={seed} repeats this failure");
         panic::resume_unwind(panic)
     })

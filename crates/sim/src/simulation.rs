@@ -75,9 +75,8 @@ pub struct Simulation {
 }
 
 impl Simulation {
-    pub(crate) fn new(seed: u64, runtime: Rc<Runtime>) -> Self {
+    pub(crate) fn new(seed: u64, runtime: Rc<Runtime>, trace: Trace) -> Self {
         let (mut rng, start) = (SimRng::new(seed), Instant::now());
-        let trace = Trace::new(start);
         let network = Network::start(rng.next_u64(), trace.clone());
         let scheduler = Arc::new(Mutex::new(Waker::noop().clone()));
         Self { processes: Vec::new(), machines: BTreeMap::new(), network, runtime, scheduler, start, rng, trace }
@@ -138,6 +137,16 @@ impl Simulation {
         self.machines[name].state.get() == NodeState::Down
     }
 
+    /// Whether a node has started, and is not stopping.
+    pub fn is_running(&self, name: &str) -> bool {
+        self.machines[name].state.get() == NodeState::Running
+    }
+
+    /// The simulated time since the start of the run.
+    pub fn elapsed(&self) -> Duration {
+        self.start.elapsed()
+    }
+
     /// The state of the metadata quorum.
     pub fn quorum(&self) -> QuorumStatus {
         self.network.lock().quorum.status
@@ -166,8 +175,7 @@ impl Simulation {
 
     /// Waits until a node has started.
     pub fn await_running(&mut self, name: &str) {
-        let machine = Rc::clone(&self.machines[name]);
-        self.run_until(&format!("{name} is running"), |_| machine.state.get() == NodeState::Running);
+        self.run_until(&format!("{name} is running"), |sim| sim.is_running(name));
     }
 
     /// Begins a clean shutdown, as SIGTERM does, once the node has started.
@@ -228,13 +236,32 @@ impl Simulation {
         self.disk(name).fail(fault);
     }
 
+    /// Flips one bit of a file, durably.
+    pub fn flip_bit(&mut self, name: &str, path: &Path, byte: u64, bit: u8) {
+        self.record(format_args!("flip bit {bit} of byte {byte} in {} on {name}", path.display()));
+        self.disk(name).flip_bit(path, byte, bit);
+        self.network.lock().quorum.on_damage(name, path);
+    }
+
     /// Disturbs the packets in one direction until [`Self::repair_links`].
     pub fn disturb_link(&mut self, from: &str, to: &str, fault: LinkFault) {
         self.record(format_args!("{fault:?} from {from} to {to}"));
-        self.network.lock().disturb(from, to, fault);
+        self.network.lock().disturb(from, to, None, fault);
     }
 
-    /// Ends the faults of all links.
+    /// As [`Self::disturb_link`], for the packets to one port.
+    pub fn disturb_port(&mut self, from: &str, to: &str, port: u16, fault: LinkFault) {
+        self.record(format_args!("{fault:?} from {from} to {to}:{port}"));
+        self.network.lock().disturb(from, to, Some(port), fault);
+    }
+
+    /// Makes the nodes resolve `name` to another host until [`Self::repair_links`]. Open connections stay.
+    pub fn set_stale_name(&mut self, name: &str, host: &str) {
+        self.record(format_args!("the name {name} resolves to {host}"));
+        self.network.lock().set_stale_name(name, host);
+    }
+
+    /// Ends the faults of all links and names.
     pub fn repair_links(&mut self) {
         self.record(format_args!("repair the links"));
         self.network.lock().repair();
@@ -326,7 +353,9 @@ impl Simulation {
                 Some(machine) => {
                     machine.disk.set_now_ms(machine.clock.now_ms());
                     process.run();
-                    machine.trace_disk_activity(&self.trace);
+                    if self.trace.has_io {
+                        machine.trace_disk_activity(&self.trace);
+                    }
                     machine.state.get() != NodeState::Down
                 }
                 None => process.run(),
@@ -350,7 +379,9 @@ impl Simulation {
 
     pub(crate) fn finish(self) -> Trace {
         self.record(format_args!("end, {:?}", self.quorum()));
-        self.machines.values().for_each(|machine| machine.trace_disk(&self.trace));
+        if self.trace.has_io {
+            self.machines.values().for_each(|machine| machine.trace_disk(&self.trace));
+        }
         self.trace
     }
 }

@@ -14,12 +14,14 @@ const CONTEXT_EVENTS: usize = 10;
 #[derive(Clone)]
 pub struct Trace {
     start: Instant,
+    /// Whether network writes and disk operations are recorded, besides the faults.
+    pub(crate) has_io: bool,
     events: Arc<Mutex<Vec<String>>>,
 }
 
 impl Trace {
-    pub(crate) fn new(start: Instant) -> Self {
-        Self { start, events: Arc::default() }
+    pub(crate) fn new(start: Instant, has_io: bool) -> Self {
+        Self { start, has_io, events: Arc::default() }
     }
 
     pub(crate) fn record(&self, event: fmt::Arguments<'_>) {
@@ -27,12 +29,18 @@ impl Trace {
     }
 
     pub(crate) fn record_bytes(&self, event: fmt::Arguments<'_>, bytes: &[u8]) {
-        self.record(format_args!("{event}: {} bytes, hash {:016x}", bytes.len(), XxHash3_64::oneshot(bytes)));
+        if self.has_io {
+            self.record(format_args!("{event}: {} bytes, hash {:016x}", bytes.len(), XxHash3_64::oneshot(bytes)));
+        }
+    }
+
+    pub(crate) fn text(&self) -> String {
+        self.events.lock().join("\n")
     }
 
     /// A hash of all events.
     pub fn hash(&self) -> u64 {
-        XxHash3_64::oneshot(self.events.lock().join("\n").as_bytes())
+        XxHash3_64::oneshot(self.text().as_bytes())
     }
 
     /// Describes the first event that differs from `other`, with the events before it. `None` if the traces are equal.

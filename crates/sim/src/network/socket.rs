@@ -69,7 +69,7 @@ impl Interface {
 
     fn send_syn(&self, host: &str, port: u16) -> io::Result<Stream> {
         let mut network = self.network.lock();
-        let (host, id) = (network.find(host).ok_or(ErrorKind::HostUnreachable)?, network.sockets.len());
+        let (host, id) = (network.resolve(self.host, host).ok_or(ErrorKind::HostUnreachable)?, network.sockets.len());
         let (state, local_port) = (SocketState::Connecting, FIRST_EPHEMERAL_PORT | (id / 2) as u16);
         network.sockets.push(Socket { host: self.host, port: local_port, state, ..Socket::default() });
         network.sockets.push(Socket { host, port, ..Socket::default() });

@@ -2,12 +2,12 @@
 
 mod cleanup;
 mod faults;
-mod operations;
+pub(crate) mod operations;
 pub(crate) mod replicas;
 
 use std::fmt::Write;
 
-use milena_sim::{ClientHost, Crash, QuorumStatus, Simulation, run};
+use milena_sim::{ClientHost, Crash, QuorumStatus, Simulation, run, run_traced};
 use milena_testkit::seeds;
 
 use crate::history::{ORDERS, PAYMENTS};
@@ -20,7 +20,7 @@ use crate::workload;
 /// The numbers of nodes, brokers and controllers. Consecutive seeds take them in turn.
 const LAYOUTS: [(usize, usize, usize); 8] =
     [(3, 3, 3), (5, 5, 5), (6, 3, 3), (4, 3, 1), (3, 3, 3), (5, 4, 3), (5, 3, 5), (3, 3, 1)];
-const LOG_DIRS: [&str; 2] = ["/data", "/second"];
+pub(crate) const LOG_DIRS: [&str; 2] = ["/data", "/second"];
 
 /// Timeouts that some faults exceed and others do not. The leader trims the metadata log past a node that is down for a
 /// few seconds, and a snapshot takes several requests.
@@ -175,7 +175,7 @@ fn a_cluster_loses_nothing_under_faults_and_its_replicas_are_identical() {
 #[test]
 fn the_same_seed_gives_the_same_trace_of_a_cluster() {
     for seed in seeds(3) {
-        let [first, second] = [seed; 2].map(|seed| run(seed, |sim| drop(run_with_faults(sim, seed, 4))));
+        let [first, second] = [seed; 2].map(|seed| run_traced(seed, |sim| drop(run_with_faults(sim, seed, 4))));
         if let Some(difference) = first.first_difference(&second) {
             panic!("two runs of seed {seed} differ:\n{difference}");
         }

@@ -14,14 +14,14 @@ mod workload;
 
 use std::panic::catch_unwind;
 
-use milena_sim::{Crash, run};
+use milena_sim::{Crash, run, run_traced};
 use milena_testkit::seeds;
 
 use scenario::Scenario;
 
 #[test]
 fn the_same_seed_gives_the_same_trace_and_another_seed_a_different_one() {
-    let trace = |seed| run(seed, |sim| Scenario { fsync: true, crash: Crash::PowerLoss, faults: 3 }.run(sim));
+    let trace = |seed| run_traced(seed, |sim| Scenario { fsync: true, crash: Crash::PowerLoss, faults: 3 }.run(sim));
     let mut hashes = Vec::new();
     for seed in seeds(2) {
         let (first, second) = (trace(seed), trace(seed));

@@ -72,7 +72,7 @@ impl Cluster<'_> {
 }
 
 /// Waits until every controller is a voter.
-pub(super) async fn await_voters(clients: &ClientFactory, topology: Topology) {
+pub(crate) async fn await_voters(clients: &ClientFactory, topology: Topology) {
     let admin = client(clients).admin();
     while !admin.describe_quorum().await.is_ok_and(|quorum| quorum.voters.len() == topology.controllers.len()) {
         sleep(POLL_INTERVAL).await;
