@@ -18,6 +18,9 @@ const DEBUG_BUILD_PRIORITY: u8 = 7;
 const QUICK_PORTABLE_TESTS: [&str; 5] = ["conformance::", "bytes::", "flush::", "restart::", "transcripts::"];
 /// The simulation of clusters under random faults, which has 32 seeds per round.
 const CLUSTER_SIMULATION: &str = "a_cluster_loses_nothing_under_faults";
+/// The simulation of faults that destroy data, and its seeds with `--full`.
+const ACCIDENT_SIMULATION: &str = "a_record_survives_accidents";
+const ACCIDENT_SEEDS: &str = "0..5000";
 /// The rounds of the step `simulation`, with `--full` and in the nightly run.
 const FULL_SIMULATION_ROUNDS: u64 = 64;
 const NIGHTLY_SIMULATION_ROUNDS: u64 = 256;
@@ -92,7 +95,7 @@ pub(super) fn release(_: &Settings) -> Result<Outcome> {
 pub(super) fn tests(settings: &Settings) -> Result<Outcome> {
     let mut command = cargo_test(&["--no-fail-fast"]);
     if settings.level > Level::Quick {
-        command.args(["--", "--skip", CLUSTER_SIMULATION]);
+        command.args(["--", "--skip", CLUSTER_SIMULATION, "--skip", ACCIDENT_SIMULATION]);
     }
     let mut outcome = count_tests(&mut command, &[])?;
     outcome.skipped.extend(full_disks_unavailable());
@@ -103,6 +106,9 @@ pub(super) fn tests(settings: &Settings) -> Result<Outcome> {
 pub(super) fn simulation(settings: &Settings) -> Result<Outcome> {
     let rounds = if settings.level == Level::Nightly { NIGHTLY_SIMULATION_ROUNDS } else { FULL_SIMULATION_ROUNDS };
     let mut command = cargo_at(LOWEST_PRIORITY, &["test", "--locked", "--package", "milena-sim", "--profile", "sim"]);
+    if settings.level == Level::Full {
+        command.env("MILENA_SEEDS", ACCIDENT_SEEDS);
+    }
     count_tests(command.env("MILENA_ROUNDS", rounds.to_string()).env("RUST_BACKTRACE", "0"), &[])
 }
 
@@ -111,6 +117,7 @@ pub(super) fn simulation(settings: &Settings) -> Result<Outcome> {
 pub(super) fn portable(settings: &Settings) -> Result<Outcome> {
     let filters: &[&str] = if settings.level == Level::Quick { &QUICK_PORTABLE_TESTS } else { &[] };
     let mut command = cargo_test(&["--test", "suite", "--no-fail-fast", "--", "--skip", CLUSTER_SIMULATION]);
+    command.args(["--skip", ACCIDENT_SIMULATION]);
     count_tests(command.env("MILENA_PORTABLE_IO", "1"), filters)
 }
 

@@ -1,5 +1,6 @@
 //! A single node and a cluster under load and faults. `MILENA_ROUNDS` multiplies the seeds, and `MILENA_SEED` replays one.
 
+mod accidents;
 mod cluster;
 mod failover;
 mod history;

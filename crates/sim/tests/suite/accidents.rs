@@ -1,0 +1,175 @@
+//! Three brokers under overlapping faults that destroy data. An acknowledged record must survive while any replica has it.
+//!
+//! A run is one drill, random faults, the end of all faults, and the checks. `MILENA_SEEDS=100..200` selects a range.
+
+mod checks;
+mod damage;
+mod drills;
+mod faults;
+mod files;
+mod oracle;
+mod writes;
+
+use std::collections::BTreeSet;
+use std::env;
+use std::panic::catch_unwind;
+use std::time::Duration;
+
+use milena_sim::{Simulation, run, run_traced};
+use milena_testkit::seeds;
+
+use crate::cluster::LOG_DIRS;
+use crate::cluster::operations::await_voters;
+use crate::topology::{Node, Quorum, Topology};
+use drills::{DRILLS, Layout};
+use files::METADATA_DIR;
+use oracle::Oracle;
+use writes::Writer;
+
+const BROKERS: [Node; 3] = ["node-1", "node-2", "node-3"];
+/// The simulated time that a cluster has for each recovery.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// Short timeouts keep a run short, and few periodic requests keep it cheap.
+const PROPERTIES: &str = "\
+    auto.create.topics.enable=false
+    auto.leader.rebalance.enable=false
+    broker.heartbeat.interval.ms=700
+    broker.session.timeout.ms=3000
+    controller.quorum.election.backoff.max.ms=400
+    controller.quorum.election.timeout.ms=400
+    controller.quorum.fetch.timeout.ms=1500
+    controller.quorum.request.timeout.ms=1000
+    controller.quorum.retry.backoff.ms=100
+    controller.socket.timeout.ms=1500
+    initial.broker.registration.timeout.ms=600000
+    log.cleaner.backoff.ms=500
+    log.cleaner.dedupe.buffer.size=1100000
+    log.flush.offset.checkpoint.interval.ms=1000
+    log.initial.task.delay.ms=100
+    log.retention.check.interval.ms=1000
+    log.segment.delete.delay.ms=500
+    metadata.max.idle.interval.ms=0
+    milena.log.scrubber.bytes.per.second=1048576
+    num.network.threads=1
+    offsets.topic.num.partitions=1
+    replica.fetch.backoff.ms=500
+    replica.fetch.wait.max.ms=1000
+    replica.high.watermark.checkpoint.interval.ms=1000
+    replica.lag.time.max.ms=2000
+    replica.socket.timeout.ms=2000
+    request.timeout.ms=2000
+    socket.connection.setup.timeout.ms=1000
+    transaction.abort.timed.out.transaction.cleanup.interval.ms=1000
+    transaction.state.log.num.partitions=1
+";
+const TRIMMED_METADATA: &str =
+    "metadata.log.max.snapshot.interval.ms=2000\nmetadata.log.segment.ms=1000\nmetadata.max.retention.bytes=1\n";
+
+struct Accidents<'a> {
+    sim: &'a mut Simulation,
+    topology: Topology,
+    log_dirs: &'static [&'static str],
+    oracle: Oracle,
+    writer: Writer,
+    full_disks: BTreeSet<Node>,
+    /// The only voter that may lose metadata, so that every committed record keeps an intact copy.
+    damaged_voter: Option<Node>,
+}
+
+impl<'a> Accidents<'a> {
+    fn start(sim: &'a mut Simulation, layout: Layout) -> Self {
+        let topology = layout.choose(sim);
+        let (replicas, min_isr) = sim.pick(&[(3, 2), (3, 2), (3, 2), (3, 1), (2, 1), (2, 2)]);
+        let log_dirs = &LOG_DIRS[..sim.pick(&[1, 1, 2])];
+        let varied = [
+            format!("log.dirs={}", log_dirs.join(",")),
+            format!("log.roll.ms={}", sim.pick(&[300, 2000])),
+            format!("metadata.log.dir={METADATA_DIR}"),
+            format!("min.insync.replicas={min_isr}"),
+            format!("offsets.topic.replication.factor={replicas}"),
+            format!("transaction.state.log.min.isr={min_isr}"),
+            format!("transaction.state.log.replication.factor={replicas}"),
+            sim.pick(&["", "", TRIMMED_METADATA]).to_owned(),
+        ];
+        sim.record(format_args!("{varied:?}"));
+        topology.start(sim, &(PROPERTIES.to_owned() + &varied.join("\n")));
+        if topology.quorum == Quorum::AutoJoin {
+            sim.block_on(async move |clients| await_voters(&clients, topology).await);
+        }
+        sim.require_majority(topology.controllers.len() / 2 + 1);
+        let writer = Writer::start(sim, replicas);
+        Self {
+            sim,
+            topology,
+            log_dirs,
+            oracle: Oracle::default(),
+            writer,
+            full_disks: BTreeSet::new(),
+            damaged_voter: None,
+        }
+    }
+
+    fn shuffled(&mut self, nodes: &[Node]) -> Vec<Node> {
+        let mut nodes = nodes.to_vec();
+        nodes.sort_by_cached_key(|_| self.sim.random_below(u64::MAX));
+        nodes
+    }
+
+    fn wait(&mut self, ms: u64) {
+        self.sim.run_for(Duration::from_millis(ms));
+    }
+
+    /// Writes bursts that are far enough apart to roll a segment.
+    fn write(&mut self, bursts: usize) {
+        for _ in 0..bursts {
+            self.writer.burst(self.sim);
+            self.wait(400);
+        }
+    }
+}
+
+fn run_accidents(sim: &mut Simulation, seed: u64) {
+    let (name, layout, drill) = DRILLS[seed as usize % DRILLS.len()];
+    sim.record(format_args!("drill: {name}"));
+    let mut cluster = Accidents::start(sim, layout);
+    drill(&mut cluster);
+    // A later fault can repair or excuse a drill's loss, so each drill also runs alone.
+    let faults = [0, 3, 6, 4, 9][seed as usize / DRILLS.len() % 5];
+    (0..faults).for_each(|_| cluster.inject_fault());
+    cluster.end_faults();
+    cluster.check();
+}
+
+fn selected_seeds() -> Vec<u64> {
+    match env::var("MILENA_SEEDS") {
+        Ok(range) if env::var_os("MILENA_SEED").is_none() => {
+            let parsed = range.split_once("..").and_then(|(start, end)| Some(start.parse().ok()?..end.parse().ok()?));
+            parsed.expect("MILENA_SEEDS is a range such as 0..100").collect()
+        }
+        _ => seeds(3 * DRILLS.len() as u64).collect(),
+    }
+}
+
+#[test]
+fn a_record_survives_accidents_while_one_replica_has_it() {
+    let seeds = selected_seeds();
+    assert!(!seeds.is_empty(), "no seed is selected");
+    let mut failures = Vec::new();
+    for &seed in &seeds {
+        if let Err(panic) = catch_unwind(|| run(seed, |sim| run_accidents(sim, seed))) {
+            let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+            let first_line = message.and_then(|message| message.lines().next()).unwrap_or_default();
+            failures.push(format!("seed {seed} ({}): {first_line}", DRILLS[seed as usize % DRILLS.len()].0));
+        }
+    }
+    assert!(failures.is_empty(), "{} of {} seeds fail:\n{}", failures.len(), seeds.len(), failures.join("\n"));
+}
+
+#[test]
+fn the_same_seed_gives_the_same_trace_of_a_recovery() {
+    for seed in seeds(3) {
+        let trace = || run_traced(seed, |sim| run_accidents(sim, seed));
+        assert_eq!(trace().first_difference(&trace()), None, "two runs of seed {seed} differ");
+    }
+}

@@ -1,0 +1,145 @@
+//! Reads the replicas on a simulated disk, without the log's own code. Every topic has one partition.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use milena_io::{Disk, FileExt, OpenMode, SimDisk};
+use milena_records::{Batch, EndTransaction, batches};
+
+use super::writes::WriteId;
+use crate::cluster::LOG_DIRS;
+
+pub(super) const METADATA_DIR: &str = "/metadata";
+
+/// A batch with a valid checksum, and with the offset and epoch that it was written with.
+pub(super) struct StoredBatch {
+    /// An index of [`Replica::segments`].
+    pub(super) segment: usize,
+    pub(super) bytes: Range<usize>,
+    pub(super) offsets: Range<i64>,
+    pub(super) epoch: i32,
+    /// The writes in it, with their offsets.
+    pub(super) writes: Vec<(WriteId, i64)>,
+    /// The producer id, if the batch is transactional.
+    pub(super) producer: Option<i64>,
+    pub(super) marker: Option<EndTransaction>,
+    /// It follows a gap or a torn batch at or above the recovery point, where recovery must end the log.
+    pub(super) is_stranded: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Replica {
+    pub(super) dir: PathBuf,
+    pub(super) segments: Vec<PathBuf>,
+    pub(super) batches: Vec<StoredBatch>,
+    /// The checkpointed one.
+    pub(super) recovery_point: i64,
+    /// The file and position of the first invalid batch.
+    pub(super) damage: Option<(PathBuf, usize)>,
+}
+
+pub(super) fn content(disk: &SimDisk, path: &Path) -> Vec<u8> {
+    disk.open(path, OpenMode::Read).unwrap().read_all(u64::MAX).unwrap()
+}
+
+/// The directory of each topic's replica. The target of a move counts once the original is gone.
+pub(super) fn replica_dirs(disk: &SimDisk) -> BTreeMap<String, PathBuf> {
+    let mut dirs = BTreeMap::new();
+    for log_dir in LOG_DIRS.map(Path::new) {
+        for entry in disk.list(log_dir).unwrap_or_default() {
+            let Some((topic, suffix)) = entry.name.split_once("-0") else { continue };
+            if suffix.is_empty() || (suffix.ends_with("-future") && !dirs.contains_key(topic)) {
+                dirs.insert(topic.to_owned(), log_dir.join(&entry.name));
+            }
+        }
+    }
+    dirs
+}
+
+fn recovery_point(disk: &SimDisk, dir: &Path) -> Option<i64> {
+    let (topic, _) = dir.file_name()?.to_str()?.split_once("-0")?;
+    let checkpoint = disk.read_durable(&dir.with_file_name("recovery-point-offset-checkpoint"))?;
+    str::from_utf8(&checkpoint)
+        .ok()?
+        .lines()
+        .find_map(|line| line.strip_prefix(topic)?.strip_prefix(" 0 ")?.parse().ok())
+}
+
+fn writes_in(batch: &Batch<'_>) -> Vec<(WriteId, i64)> {
+    let records = batch.plain_records().unwrap().map(Result::unwrap);
+    records.filter_map(|record| Some((WriteId::of(&record)?, record.offset(batch)))).collect()
+}
+
+/// The writes in the `*.cut` files of a directory.
+pub(super) fn cut_writes(disk: &SimDisk, dir: &Path) -> Vec<WriteId> {
+    let mut found = Vec::new();
+    for entry in disk.list(dir).unwrap_or_default().iter().filter(|entry| entry.name.ends_with(".cut")) {
+        let bytes = content(disk, &dir.join(&entry.name));
+        let valid = batches(&bytes).map_while(Result::ok).filter(|batch| batch.verify_crc().is_ok());
+        found.extend(valid.flat_map(|batch| writes_in(&batch)).map(|(id, _)| id));
+    }
+    found
+}
+
+impl Replica {
+    /// `flipped` has the bytes of each batch with a flipped bit, which may be in its length or outside its checksum.
+    pub(super) fn read(disk: &SimDisk, dir: PathBuf, flipped: &[Vec<u8>]) -> Self {
+        let mut replica = Self { recovery_point: recovery_point(disk, &dir).unwrap_or(0), dir, ..Self::default() };
+        // Unknown at the start, and after a flipped batch.
+        let mut next_offset = None;
+        let mut is_stranded = false;
+        for entry in disk.list(&replica.dir).unwrap_or_default() {
+            let Some((base_offset, "log" | "log.swap")) = entry.name.split_once('.') else { continue };
+            next_offset = next_offset.or(base_offset.parse().ok());
+            let path = replica.dir.join(&entry.name);
+            let bytes = content(disk, &path);
+            let mut position = 0;
+            while position < bytes.len() {
+                let rest = &bytes[position..];
+                if let Some(batch) = flipped.iter().find(|batch| rest.starts_with(batch)) {
+                    replica.damage.get_or_insert((path.clone(), position));
+                    position += batch.len();
+                    next_offset = None;
+                    continue;
+                }
+                let Some(batch) = batches(rest).next().and_then(Result::ok).filter(|it| it.verify_crc().is_ok()) else {
+                    replica.damage.get_or_insert((path.clone(), position));
+                    next_offset = next_offset.or(Some(replica.recovery_point));
+                    break;
+                };
+                is_stranded |= next_offset.is_some_and(|next| batch.base_offset() > replica.recovery_point.max(next));
+                next_offset = next_offset.max(Some(batch.next_offset()));
+                replica.batches.push(StoredBatch {
+                    segment: replica.segments.len(),
+                    bytes: position..position + batch.size(),
+                    offsets: batch.base_offset()..batch.next_offset(),
+                    epoch: batch.partition_leader_epoch(),
+                    writes: if replica.dir.starts_with(METADATA_DIR) { Vec::new() } else { writes_in(&batch) },
+                    producer: batch.is_transactional().then(|| batch.producer_id()),
+                    marker: EndTransaction::of(&batch),
+                    is_stranded,
+                });
+                position += batch.size();
+            }
+            replica.segments.push(path);
+        }
+        replica
+    }
+
+    pub(super) fn intact(&self) -> impl Iterator<Item = &StoredBatch> {
+        self.batches.iter().filter(|batch| !batch.is_stranded)
+    }
+
+    /// The index of the batch that has this write, at this offset if one is given.
+    pub(super) fn find(&self, id: WriteId, offset: Option<i64>) -> Option<usize> {
+        let is_match = |found: &(WriteId, i64)| found.0 == id && offset.is_none_or(|offset| offset == found.1);
+        self.batches.iter().position(|batch| batch.writes.iter().any(is_match))
+    }
+
+    /// Whether the transaction of a batch is committed. `None` if no marker follows it.
+    pub(super) fn is_committed(&self, index: usize) -> Option<bool> {
+        let mut later = self.batches[index..].iter().filter(|batch| batch.producer == self.batches[index].producer);
+        later.find_map(|batch| batch.marker).map(|marker| marker.committed)
+    }
+}
