@@ -49,7 +49,9 @@ impl Accidents<'_> {
     pub(super) fn flip_record_bit(&mut self, node: Node, topic: &str) {
         let Some(replica) = self.replica(node, topic) else { return };
         let durable = replica.batches.iter().take_while(|batch| batch.offsets.end <= replica.recovery_point).count();
-        self.oracle.damaged_topics.insert(topic.to_owned());
+        if durable > 0 {
+            self.oracle.damaged_topics.insert(topic.to_owned());
+        }
         self.flip_bit(node, &replica, durable, is_compacted(topic));
     }
 

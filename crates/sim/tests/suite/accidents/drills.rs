@@ -94,10 +94,15 @@ fn blackouts(cluster: &mut Accidents<'_>) {
 
 /// The broker that stops last loses files and returns first. Another restart must not erase the evidence.
 fn short_replica(cluster: &mut Accidents<'_>) {
-    cluster.write(3);
+    // With a minimum of one, no other replica of this topic stays eligible.
+    create_topic(cluster, &BROKERS, &[("min.insync.replicas", "1")]);
+    for _ in 0..3 {
+        require_write(cluster, "a new topic takes a write");
+        cluster.write(1);
+    }
     let order = cluster.shuffled(&BROKERS);
     order.iter().for_each(|node| cluster.stop(node));
-    cluster.lose_files(order[2], &LOGS);
+    cluster.lose_files(order[2], &[&LOGS[..], &[TOPIC]].concat());
     cluster.bring_back(order[2]);
     cluster.wait(500);
     if cluster.sim.random_below(2) == 0 {
