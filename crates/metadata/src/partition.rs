@@ -75,6 +75,9 @@ pub struct Partition {
     pub eligible_leader_replicas: Vec<BrokerId>,
     /// The last leaders before both the ISR and the ELR became empty.
     pub last_known_elr: Vec<BrokerId>,
+    /// The replicas that have left the ELR by an unclean shutdown. They had all committed records until then. No record has
+    /// this field: it follows from the changes.
+    pub former_elr: Vec<BrokerId>,
     /// The leader, if the partition has one.
     pub leader: Option<BrokerId>,
     /// Whether the leader has to recover.
@@ -102,6 +105,7 @@ impl Partition {
             )
             .to_vec(),
             last_known_elr: BrokerId::list_from_wire(record.last_known_elr.as_deref().unwrap_or_default()).to_vec(),
+            former_elr: Vec::new(),
             leader: BrokerId::from_wire(record.leader),
             leader_recovery_state: LeaderRecoveryState::parse(record.leader_recovery_state)?,
             leader_epoch: LeaderEpoch(record.leader_epoch),
@@ -117,6 +121,27 @@ impl Partition {
         self.directories.get(at).copied()
     }
 
+    /// Whether a replica was in the ISR or the ELR at the last moment at which a leader could commit. If a snapshot of
+    /// Kafka's has dropped that set, the last known leader stands for it.
+    pub fn was_in_sync(&self, broker: BrokerId) -> bool {
+        let mut known = self.isr.iter().chain(&self.eligible_leader_replicas).chain(&self.former_elr).peekable();
+        if known.peek().is_some() { known.any(|id| *id == broker) } else { self.last_known_elr.contains(&broker) }
+    }
+
+    fn track_former_elr(&mut self, change: &PartitionChangeRecord<'_>) {
+        let isr_grows =
+            change.isr.as_deref().is_some_and(|isr| isr.iter().any(|id| !self.isr.contains(&BrokerId(*id))));
+        if isr_grows || (change.replicas.is_some() && self.leader.is_some()) {
+            // The leader may be able to commit without them now.
+            self.former_elr.clear();
+        } else if let Some(elr) = &change.eligible_leader_replicas {
+            self.former_elr.extend(self.eligible_leader_replicas.iter().filter(|id| !elr.contains(&id.0)));
+        }
+        if let Some(replicas) = &change.replicas {
+            self.former_elr.retain(|id| replicas.contains(&id.0));
+        }
+    }
+
     /// Applies a change record. Absent lists are unchanged. Increments the partition epoch, and also the leader epoch
     /// if the record sets a leader.
     pub(crate) fn merge(&mut self, change: &PartitionChangeRecord<'_>) -> Result<(), ReplayError> {
@@ -125,6 +150,7 @@ impl Partition {
                 BrokerId::list_from_wire(new).clone_into(list);
             }
         }
+        self.track_former_elr(change);
         set(&mut self.replicas, change.replicas.as_deref());
         set(&mut self.isr, change.isr.as_deref());
         set(&mut self.removing_replicas, change.removing_replicas.as_deref());
@@ -148,11 +174,21 @@ impl Partition {
         self.check(change.topic_id, change.partition_id)
     }
 
-    /// Clears the ELR and the last known ELR.
+    /// Whether it has an ELR or a last known ELR.
+    pub(crate) fn has_elr(&self) -> bool {
+        !self.eligible_leader_replicas.is_empty() || !self.last_known_elr.is_empty()
+    }
+
+    /// Clears the ELR and the last known ELR, because a leader may now commit with fewer replicas.
     pub(crate) fn clear_elr(&mut self) {
-        self.eligible_leader_replicas.clear();
+        if self.has_elr() {
+            self.partition_epoch = self.partition_epoch.next();
+        }
+        self.former_elr.append(&mut self.eligible_leader_replicas);
         self.last_known_elr.clear();
-        self.partition_epoch = self.partition_epoch.next();
+        if self.leader.is_some() {
+            self.former_elr.clear();
+        }
     }
 
     fn check(&self, topic_id: Uuid, partition: i32) -> Result<(), ReplayError> {

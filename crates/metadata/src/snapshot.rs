@@ -1,9 +1,9 @@
 //! Converts an image to records, in Kafka's snapshot order. The quorum adds the surrounding control records.
 
 use milena_protocol::messages::{
-    AccessControlEntryRecord, ClientQuotaRecord, ConfigRecord, FeatureLevelRecord, PartitionRecord, ProducerIdsRecord,
-    RegisterBrokerRecord, RegisterControllerRecord, TopicRecord, UserScramCredentialRecord, client_quota_record,
-    register_broker_record, register_controller_record,
+    AccessControlEntryRecord, ClientQuotaRecord, ConfigRecord, FeatureLevelRecord, PartitionChangeRecord,
+    PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord, RegisterControllerRecord, TopicRecord,
+    UserScramCredentialRecord, client_quota_record, register_broker_record, register_controller_record,
 };
 use milena_protocol::{MetadataRecord, Uuid};
 use milena_types::BrokerId;
@@ -57,7 +57,7 @@ impl Image {
         let controllers = self.cluster().controllers().map(|c| controller_record(c));
         let topics = self.topics().iter().flat_map(move |topic| {
             let record = TopicRecord { name: Cow::Borrowed(&*topic.name), topic_id: topic.id };
-            let partitions = (0..).zip(&topic.partitions).map(move |(i, p)| p.to_record(topic.id, i, version));
+            let partitions = (0..).zip(&topic.partitions).flat_map(move |(i, p)| p.to_records(topic.id, i, version));
             std::iter::once(VersionedRecord::new(MetadataRecord::Topic(record), 0)).chain(partitions)
         });
         let producer_ids = (self.next_producer_id() > 0).then(|| {
@@ -190,6 +190,27 @@ fn controller_record(controller: &Controller) -> VersionedRecord<'_> {
 }
 
 impl Partition {
+    /// The partition's record. With a former ELR, it has the state before that left the ELR, and the change follows.
+    fn to_records(
+        &self,
+        topic_id: Uuid,
+        partition_id: i32,
+        version: MetadataVersion,
+    ) -> impl Iterator<Item = VersionedRecord<'_>> {
+        let mut first = self.to_record(topic_id, partition_id, version);
+        let change = match &mut first.record {
+            MetadataRecord::Partition(record) if version.supports_elr() && !self.former_elr.is_empty() => {
+                let elr = record.eligible_leader_replicas.get_or_insert_default();
+                let eligible_leader_replicas = Some(elr.clone());
+                elr.to_mut().extend(BrokerId::list_to_wire(&self.former_elr));
+                record.partition_epoch = record.partition_epoch.wrapping_sub(1);
+                Some(PartitionChangeRecord { topic_id, partition_id, eligible_leader_replicas, ..Default::default() })
+            }
+            _ => None,
+        };
+        std::iter::once(first).chain(change.map(|change| VersionedRecord::at(change.into(), version)))
+    }
+
     /// Converts the partition to a record, omitting fields that the metadata version does not support.
     pub fn to_record(&self, topic_id: Uuid, partition_id: i32, version: MetadataVersion) -> VersionedRecord<'_> {
         let directories: &[Uuid] = if version.supports_directories() { &self.directories } else { &[] };
