@@ -12,7 +12,7 @@ use milena_config::BrokerConfig;
 use milena_io::Rng;
 use milena_metadata::{ConfigResourceType, Image, KRAFT_VERSION, ReplayError, VersionedRecord};
 use milena_protocol::messages::NoOpRecord;
-use milena_protocol::{ErrorCode, MetadataRecord, Uuid};
+use milena_protocol::{ApiKey, ErrorCode, MetadataRecord, Uuid};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 
 use crate::apis::{self, Context};
@@ -21,6 +21,7 @@ use crate::cluster::sessions::BrokerSessions;
 use crate::configs::with_overrides;
 use crate::mutations::MutationBuckets;
 use crate::partitions::periodic_elections::PeriodicElections;
+use crate::reports::BrokerReports;
 use crate::request::{Request, RequestError};
 use crate::security::tokens;
 use crate::view::{Records, View};
@@ -110,6 +111,7 @@ pub struct Engine {
 struct Active {
     pending: Pending,
     sessions: BrokerSessions,
+    reports: BrokerReports,
     /// Ascending by offset. The driver bounds it, by limiting the requests that it passes in between commits.
     deferred: VecDeque<DeferredResponse>,
 }
@@ -166,6 +168,9 @@ impl Engine {
     /// # Panics
     /// When the high watermark moves backwards, or past the records that the active controller has appended.
     pub fn step(&mut self, now: Duration, event: Event, effects: &mut Vec<Effect>) {
+        if let Some(active) = &mut self.active {
+            active.reports.set_clock(now);
+        }
         match event {
             Event::Committed(committed) => self.on_committed(*committed, effects),
             Event::LeadershipGained => {
@@ -174,7 +179,10 @@ impl Engine {
                 let local = (self.static_config.node_id(), self.incarnation_id);
                 let sessions = BrokerSessions::new(local, timeout, &self.committed.image, now);
                 let pending = Pending::new(&self.committed, &self.static_config, now);
-                self.active = Some(Active { pending, sessions, deferred: VecDeque::new() });
+                let own = pending.image.cluster().broker(local.0);
+                let has_survivor = own.is_some_and(|own| !own.fenced && own.incarnation_id == self.incarnation_id);
+                let reports = BrokerReports::new(timeout, now, pending.end_offset, has_survivor);
+                self.active = Some(Active { pending, sessions, reports, deferred: VecDeque::new() });
             }
             Event::LeadershipLost => {
                 if let Some(mut active) = self.active.take() {
@@ -213,14 +221,18 @@ impl Engine {
 
     fn on_request(&mut self, now: Duration, id: RequestId, request: Request, effects: &mut Vec<Effect>) {
         let reject = |code| Effect::Respond(id, apis::reject(&request, code));
-        let Some(Active { pending, sessions, deferred }) = &mut self.active else {
+        let Some(Active { pending, sessions, reports, deferred }) = &mut self.active else {
             return effects.push(reject(ErrorCode::NOT_CONTROLLER));
         };
+        if request.key == ApiKey::BROKER_HEARTBEAT
+            && let Ok(heartbeat) = request.decode()
+        {
+            reports.record(&pending.image, heartbeat);
+        }
         let quota = self.mutations.quota(&request, &pending.image, &pending.config, now);
-        let (view, quota) = (pending.view(), quota.as_ref());
         let context = Context {
-            view,
-            quota,
+            view: pending.view(reports),
+            quota: quota.as_ref(),
             cluster_id: &self.cluster_id,
             sessions,
             rng: &mut *self.rng,
@@ -253,9 +265,9 @@ impl Engine {
 
     /// Makes one decision per step, so that each leader election sees the result of the previous one.
     fn on_tick(&mut self, now: Duration, effects: &mut Vec<Effect>) {
-        let Some(Active { pending, sessions, .. }) = &mut self.active else { return };
+        let Some(Active { pending, sessions, reports, .. }) = &mut self.active else { return };
         let Pending { image, kraft_version, voters, config, end_offset, elections } = pending;
-        let view = View { image, kraft_version: *kraft_version, voters, config, next_offset: *end_offset };
+        let view = View { image, kraft_version: *kraft_version, voters, config, reports, next_offset: *end_offset };
         let mut expired = std::iter::from_fn(|| sessions.take_expired(now));
         let records = match expired.find_map(|id| image.cluster().broker(id).filter(|broker| !broker.fenced)) {
             Some(broker) => {
@@ -277,15 +289,14 @@ impl Engine {
     }
 
     fn on_broker_exited(&mut self, now: Duration, id: BrokerId, epoch: BrokerEpoch, effects: &mut Vec<Effect>) {
-        let Some(Active { pending, sessions, .. }) = &mut self.active else { return };
-        let view = pending.view();
-        let Some(broker) = view.broker(id, epoch).ok().filter(|it| !sessions.is_local(id, it.incarnation_id)) else {
-            return;
-        };
+        let Some(Active { pending, sessions, reports, .. }) = &mut self.active else { return };
+        let broker = pending.image.cluster().broker(id).filter(|broker| broker.epoch == epoch);
+        let Some(broker) = broker.filter(|it| !sessions.is_local(id, it.incarnation_id)) else { return };
+        reports.record_exit(id);
         sessions.end(id);
         if !broker.fenced {
             tracing::info!(broker = id.0, "fencing a broker whose process has ended");
-            let records = heartbeat::fence(view, broker);
+            let records = heartbeat::fence(pending.view(reports), broker);
             self.append_own(now, records, effects);
         }
     }
@@ -320,12 +331,13 @@ impl Pending {
         }
     }
 
-    fn view(&self) -> View<'_> {
+    fn view<'a>(&'a self, reports: &'a BrokerReports) -> View<'a> {
         View {
             image: &self.image,
             kraft_version: self.kraft_version,
             voters: &self.voters,
             config: &self.config,
+            reports,
             next_offset: self.end_offset,
         }
     }

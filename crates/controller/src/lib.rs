@@ -27,6 +27,7 @@ mod guarded;
 mod limits;
 mod mutations;
 mod partitions;
+mod reports;
 mod request;
 mod security;
 #[cfg(test)]

@@ -3,6 +3,7 @@
 pub(crate) mod alter_partition;
 mod assignment;
 pub(crate) mod change;
+mod comparison;
 pub(crate) mod directories;
 pub(crate) mod elect_leaders;
 pub(crate) mod periodic_elections;

@@ -12,6 +12,7 @@ use milena_protocol::{MetadataRecord, Uuid};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 
 use crate::guarded::GuardedView;
+use crate::reports::BrokerReports;
 use crate::request::Sender;
 use crate::view::View;
 
@@ -92,12 +93,19 @@ pub(crate) struct TestNode {
     pub(crate) config: BrokerConfig,
     pub(crate) kraft_version: i16,
     pub(crate) voters: Vec<BrokerId>,
+    pub(crate) reports: BrokerReports,
 }
 
 impl TestNode {
     /// A cluster of only node 1, with the default test config.
     pub(crate) fn new() -> Self {
-        Self { image: image([broker(1)]), config: config(""), kraft_version: 0, voters: vec![BrokerId(1)] }
+        Self {
+            image: image([broker(1)]),
+            config: config(""),
+            kraft_version: 0,
+            voters: vec![BrokerId(1)],
+            reports: BrokerReports::default(),
+        }
     }
 
     pub(crate) fn view(&self) -> View<'_> {
@@ -106,6 +114,7 @@ impl TestNode {
             kraft_version: self.kraft_version,
             voters: &self.voters,
             config: &self.config,
+            reports: &self.reports,
             next_offset: Offset(100),
         }
     }

@@ -1,20 +1,25 @@
 //! BrokerHeartbeat: unfencing, fencing, controlled shutdown, and the state of a broker's log directories. The records
 //! and their order match Kafka's controller. v1: offline directories. v2: cordoned directories.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use milena_metadata::{Broker, Partition, PartitionSet};
-use milena_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationChangeRecord};
-use milena_protocol::{ErrorCode, Uuid};
+use milena_protocol::extended::BrokerHeartbeatResponse;
+use milena_protocol::extended::broker_heartbeat_response::WaitingElection;
+use milena_protocol::messages::{BrokerHeartbeatRequest, BrokerRegistrationChangeRecord};
+use milena_protocol::{ErrorCode, MetadataRecord, Uuid};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 
 use super::sessions::BrokerSessions;
-use crate::partitions::change::{BrokerChange, elect_all};
+use crate::partitions::change::{BrokerChange, PartitionChangeBuilder, elect_all};
 use crate::view::{Records, View};
 
 /// The values of `BrokerRegistrationChangeRecord.Fenced`.
 const FENCE: i8 = 1;
 const UNFENCE: i8 = -1;
+/// Limit on the waiting elections in a response.
+const MAX_WAITING_ELECTIONS: usize = 100_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum BrokerState {
@@ -31,7 +36,7 @@ pub(crate) fn heartbeat(
     sessions: &mut BrokerSessions,
     request: &BrokerHeartbeatRequest<'_>,
     now: Duration,
-) -> Result<(Records, BrokerHeartbeatResponse), ErrorCode> {
+) -> Result<(Records, BrokerHeartbeatResponse<'static>), ErrorCode> {
     let broker = view.broker(BrokerId(request.broker_id), BrokerEpoch(request.broker_epoch))?;
     let session = sessions.touch(broker, now);
     let is_first = session.metadata_offset.is_none();
@@ -49,6 +54,7 @@ pub(crate) fn heartbeat(
         BrokerState::Unfenced if broker.fenced => unfence(view, broker),
         // The previous controller may have committed only the first batch of the unfencing.
         BrokerState::Unfenced if is_first => elect_leaderless(view, broker),
+        BrokerState::Unfenced if view.reports.logs(broker).is_some() => elect_replicated(view, broker),
         BrokerState::ControlledShutdown if !broker.in_controlled_shutdown => {
             let records = begin_controlled_shutdown(view, broker);
             sessions.touch(broker, now).shutdown_offset = Some(view.next_offset + (records.len() as i64 - 1));
@@ -69,7 +75,11 @@ pub(crate) fn heartbeat(
         // The broker is fenced for good, so its successor need not wait for the session to expire.
         sessions.end(broker.id);
     }
-    Ok((records, BrokerHeartbeatResponse { is_caught_up, is_fenced, should_shut_down, ..Default::default() }))
+    let elections = waiting_elections(view, broker, &records);
+    Ok((
+        records,
+        BrokerHeartbeatResponse { is_caught_up, is_fenced, should_shut_down, elections, ..Default::default() },
+    ))
 }
 
 /// The next state of a broker that is fenced or active.
@@ -116,6 +126,33 @@ fn elect_leaderless(view: View<'_>, broker: &Broker) -> Records {
         return Records::new();
     }
     elect_all(view, BrokerChange::Unfenced(broker.id), |p| p.leader.is_none())
+}
+
+/// Repeats the elections that a heartbeat with logs may decide.
+fn elect_replicated(view: View<'_>, broker: &Broker) -> Records {
+    let leaderless = view.image.topics().partitions_in(PartitionSet::Leaderless);
+    let own = leaderless.filter(|(.., it)| it.replicas.len() > 1 && it.replicas.contains(&broker.id));
+    let changes = own.filter_map(|(topic, index, partition)| {
+        PartitionChangeBuilder::new(view, topic, index, partition)
+            .broker_change(BrokerChange::Unfenced(broker.id))
+            .build()
+    });
+    changes.map(Into::into).collect()
+}
+
+/// The partitions whose logs the broker has reported, and that `records` leave without a leader.
+fn waiting_elections(view: View<'_>, broker: &Broker, records: &Records) -> Option<Vec<WaitingElection<'static>>> {
+    let reported = view.reports.logs(broker)?.keys();
+    let elected = BTreeSet::from_iter(records.iter().filter_map(|record| match record {
+        MetadataRecord::PartitionChange(change) if change.leader >= 0 => Some((change.topic_id, change.partition_id)),
+        _ => None,
+    }));
+    let waiting = reported.filter(|id| !elected.contains(id)).filter_map(|&(topic, index)| {
+        let topic = view.image.topics().get_by_id(topic)?;
+        let builder = PartitionChangeBuilder::new(view, topic, index, topic.partition(index)?);
+        Some(builder.broker_change(BrokerChange::Unfenced(broker.id)).waiting_election())
+    });
+    Some(waiting.take(MAX_WAITING_ELECTIONS).collect())
 }
 
 fn begin_controlled_shutdown(view: View<'_>, broker: &Broker) -> Records {

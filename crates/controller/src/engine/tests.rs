@@ -2,6 +2,7 @@
 
 mod admin_apis;
 mod commits;
+mod comparisons;
 mod directories;
 mod elections;
 mod isr;

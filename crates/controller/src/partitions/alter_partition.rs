@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-use milena_metadata::{LeaderRecoveryState, NO_LEADER_CHANGE, Partition, Topic};
+use milena_metadata::{LeaderRecoveryState, NO_LEADER_CHANGE, Partition, Topic, directory_lost};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::alter_partition_request::PartitionData as RequestedChange;
 use milena_protocol::messages::alter_partition_response::{PartitionData, TopicData};
@@ -66,7 +66,8 @@ fn alter(
     };
     let isr: Vec<BrokerId> = members.iter().map(|(id, _)| *id).collect();
     let recovery_state = check_isr(partition, &isr, change.leader_recovery_state)?;
-    if !members.iter().all(|member| is_eligible(view, *member)) {
+    let is_lost = |id: &BrokerId| !partition.isr.contains(id) && partition.directory_of(*id) == Some(directory_lost());
+    if isr.iter().any(is_lost) || !members.iter().all(|member| is_eligible(view, *member)) {
         return Err(ErrorCode::INELIGIBLE_REPLICA);
     }
     let builder = PartitionChangeBuilder::new(view, topic, change.partition_index, partition);

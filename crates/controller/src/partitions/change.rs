@@ -7,10 +7,12 @@ use milena_metadata::{
     Broker, ConfigResource, LeaderRecoveryState, NO_LEADER, NO_LEADER_CHANGE, Partition, PartitionSet, Topic,
 };
 use milena_protocol::Uuid;
+use milena_protocol::extended::broker_heartbeat_response::WaitingElection;
 use milena_protocol::messages::PartitionChangeRecord;
 use milena_types::BrokerId;
 
 use super::assignment::Assignment;
+use super::comparison::{Comparison, reported_log};
 use crate::config_records::MIN_INSYNC_REPLICAS;
 use crate::topics::assignment::initial_directory;
 use crate::view::{Records, View};
@@ -119,6 +121,9 @@ impl<'a> PartitionChangeBuilder<'a> {
         if let BrokerChange::Leaving(id) | BrokerChange::UncleanShutdown(id) = change {
             self.isr.retain(|member| *member != id);
         }
+        if matches!(change, BrokerChange::Leaving(id) if self.partition.isr.contains(&id)) && self.has_isr_crashed() {
+            self.isr.clear();
+        }
         Self { broker_change: Some(change), ..self }.election(Election::Online)
     }
 
@@ -196,7 +201,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         let (current, replicas) = (self.partition.leader, self.target_replicas());
         let is_valid = |id: &BrokerId| {
             let has_committed_records = self.isr.contains(id) || (self.isr.is_empty() && elr.contains(id));
-            has_committed_records && self.may_lead(*id)
+            has_committed_records && self.may_lead(*id) && !self.is_incomplete(*id)
         };
         let clean = match self.election {
             None => return current,
@@ -213,26 +218,76 @@ impl<'a> PartitionChangeBuilder<'a> {
             }
             return clean;
         }
-        let leader = self.unclean_leader(elr)?;
+        let (leader, recovery_state) = self.compare_logs(elr)?;
         self.isr = vec![leader];
-        self.recovery_state = LeaderRecoveryState::Recovering;
+        self.recovery_state = recovery_state;
         elr.clear();
         Some(leader)
     }
 
-    /// Picks a leader that may lack committed records: the last known leader if both ISR and ELR are empty, or else any
-    /// replica if an unclean election is allowed.
-    fn unclean_leader(&self, elr: &[BrokerId]) -> Option<BrokerId> {
-        if let [last] = self.partition.last_known_elr[..]
-            && self.view.image.features().elr_enabled()
-            && self.isr.is_empty()
-            && elr.is_empty()
-            && self.may_lead(last)
-        {
-            return Some(last);
+    /// Picks a leader that is not known to have all committed records.
+    fn compare_logs(&self, elr: &[BrokerId]) -> Option<(BrokerId, LeaderRecoveryState)> {
+        let comparison = self.comparison();
+        let last_leader = self.last_known_leader(elr);
+        let winner = if self.partition.replicas.len() == 1 { last_leader } else { comparison.winner(last_leader) };
+        if winner.is_some() && comparison.awaited().is_empty() && comparison.has_intact_member() {
+            return Some((winner?, LeaderRecoveryState::Recovered));
         }
-        let leader = self.target_replicas().iter().copied().find(|id| self.may_lead(*id))?;
-        (self.election == Some(Election::Unclean) || allows_unclean_election(self.view, self.topic)).then_some(leader)
+        let is_unclean = self.election == Some(Election::Unclean)
+            || (allows_unclean_election(self.view, self.topic) && !comparison.expects_report());
+        let winner = winner.or_else(|| comparison.unclean_winner().filter(|_| is_unclean))?;
+        Some((winner, LeaderRecoveryState::Recovering))
+    }
+
+    fn comparison(&self) -> Comparison<'a> {
+        let id = (self.topic.id, self.index);
+        Comparison::new(self.view, id, self.partition, self.target_replicas(), |replica| self.may_lead(replica))
+    }
+
+    /// For whom a leaderless partition waits.
+    pub(crate) fn waiting_election(&self) -> WaitingElection<'static> {
+        let comparison = self.comparison();
+        let best = BrokerId::to_wire(comparison.unclean_winner());
+        WaitingElection {
+            topic_id: self.topic.id,
+            partition: self.index,
+            awaited: id_list(&comparison.awaited()),
+            best,
+        }
+    }
+
+    /// The replica that Kafka would elect, once the ISR and the ELR have none left that is complete.
+    fn last_known_leader(&self, elr: &[BrokerId]) -> Option<BrokerId> {
+        let trusted = || self.isr.iter().chain(elr).copied();
+        let last = match self.partition.last_known_elr[..] {
+            [last] if self.view.image.features().elr_enabled() => Some(last),
+            _ => None,
+        };
+        trusted().next().or(last).filter(|id| self.may_lead(*id) && trusted().all(|id| self.is_incomplete(id)))
+    }
+
+    fn is_incomplete(&self, id: BrokerId) -> bool {
+        reported_log(self.view, (self.topic.id, self.index), self.partition, id).is_some_and(|log| log.is_incomplete)
+    }
+
+    /// Whether the rest of the ISR seems to have crashed with the broker that leaves it. Removing them one by one would
+    /// leave only the last ones eligible, although nothing was committed in between.
+    fn has_isr_crashed(&self) -> bool {
+        let View { image, reports, .. } = self.view;
+        let is_silent = |broker: &Broker| reports.is_silent(broker) && !reports.cannot_report(broker);
+        let mut members = self.partition.isr.iter().filter_map(|id| image.cluster().broker(*id));
+        image.features().elr_enabled() && members.all(|broker| is_silent(broker))
+    }
+
+    /// Whether a broker outside of the ISR may have crashed, or may be about to report an incomplete log. Its next heartbeat
+    /// repeats the election.
+    fn awaits_heartbeat(&self, broker: &Broker) -> bool {
+        let reports = self.view.reports;
+        self.election == Some(Election::Online)
+            && (self.isr.is_empty() || self.partition.leader.is_none())
+            && self.partition.replicas.len() > 1
+            && !reports.is_running(broker)
+            && !reports.cannot_report(broker)
     }
 
     fn may_lead(&self, id: BrokerId) -> bool {
@@ -240,9 +295,10 @@ impl<'a> PartitionChangeBuilder<'a> {
         let is_active = match self.broker_change {
             Some(BrokerChange::Unfenced(changed)) if changed == id => true,
             Some(BrokerChange::Leaving(changed) | BrokerChange::UncleanShutdown(changed)) if changed == id => false,
-            _ => broker.is_active(),
+            _ => broker.is_active() && !self.awaits_heartbeat(broker),
         };
-        is_active && self.partition.directory_of(id).is_none_or(|directory| broker.has_online(directory))
+        let assigned = self.directory.filter(|(assigned, _)| *assigned == id).map(|(_, directory)| directory);
+        is_active && assigned.or(self.partition.directory_of(id)).is_none_or(|directory| broker.has_online(directory))
     }
 
     /// Records the last known leader when the ISR becomes empty, and clears it when there is a leader again.

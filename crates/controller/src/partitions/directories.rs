@@ -8,7 +8,7 @@ use milena_protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDir
 use milena_protocol::{ErrorCode, Uuid};
 use milena_types::{BrokerEpoch, BrokerId};
 
-use super::change::{BrokerChange, PartitionChange, PartitionChangeBuilder};
+use super::change::{BrokerChange, Election, PartitionChange, PartitionChangeBuilder};
 use crate::view::{Records, View};
 
 /// Handles an AssignReplicasToDirs request. Each partition succeeds or fails independently. If one is listed twice, the
@@ -43,8 +43,8 @@ pub(crate) fn assign_replicas_to_dirs(
     Ok((records, AssignReplicasToDirsResponse { directories, ..Default::default() }))
 }
 
-/// A replica in a directory that is not online leaves the ISR and the leadership. One in an online directory is not
-/// elected here: it may be newly created and empty.
+/// A replica in a directory that is not online leaves the ISR and the leadership. One in an online directory may be
+/// newly created and empty, so it starts an election only if its broker would have reported that.
 fn assign(
     view: View<'_>,
     broker: &Broker,
@@ -58,5 +58,9 @@ fn assign(
     }
     let id = broker.id;
     let builder = PartitionChangeBuilder::new(view, topic, index, partition).directory(id, directory);
-    Ok(if broker.has_online(directory) { builder } else { builder.broker_change(BrokerChange::Leaving(id)) }.build())
+    if !broker.has_online(directory) {
+        return Ok(builder.broker_change(BrokerChange::Leaving(id)).build());
+    }
+    let elects = partition.leader.is_none() && partition.replicas.len() > 1 && view.reports.logs(broker).is_some();
+    Ok(if elects { builder.election(Election::Online) } else { builder }.build())
 }

@@ -58,8 +58,7 @@ fn a_controller_that_loses_leadership_returns_not_controller_and_drops_its_pendi
 #[test]
 fn a_pending_dynamic_config_applies_to_the_next_request_until_it_is_discarded() {
     let mut cluster = Cluster::with_brokers(1);
-    let min_isr =
-        |cluster: &Cluster| cluster.engine.active.as_ref().unwrap().pending.view().config.min_insync_replicas();
+    let min_isr = |cluster: &Cluster| cluster.engine.active.as_ref().unwrap().pending.config.min_insync_replicas();
     cluster.send(encoded(&set_config(ConfigResourceType::BROKER, "", "min.insync.replicas", "3"), 1));
     assert_eq!(min_isr(&cluster), 3);
     cluster.fail_write();

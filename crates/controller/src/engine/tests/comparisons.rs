@@ -1,0 +1,158 @@
+//! Elections after a crash of all replicas, which are on the brokers 2, 3 and 4.
+
+use milena_protocol::extended;
+use milena_protocol::extended::broker_heartbeat_request::EpochStart;
+
+use super::*;
+use crate::reports::ReplicaLog;
+
+/// A log of epoch 0 after a power loss.
+fn doubtful(end_offset: i64) -> ReplicaLog {
+    ReplicaLog { end_offset, epochs: vec![EpochStart::default()], ..Default::default() }
+}
+
+fn intact(end_offset: i64) -> ReplicaLog {
+    ReplicaLog { is_intact: true, ..doubtful(end_offset) }
+}
+
+fn incomplete(end_offset: i64) -> ReplicaLog {
+    ReplicaLog { is_incomplete: true, ..doubtful(end_offset) }
+}
+
+impl Cluster {
+    /// All nodes have crashed with this ISR, and the sessions have expired.
+    fn crashed(mut self, isr: &[i32]) -> Self {
+        (2..=4).for_each(|id| self.join(&self.registration(id)));
+        self.create_topic(&[2, 3, 4]);
+        self.alter_isr(isr);
+        let mut cluster = self.restart();
+        cluster.advance(SESSION_TIMEOUT);
+        cluster
+    }
+
+    fn register_again(&mut self, id: i32) {
+        self.register(&BrokerRegistrationRequest { incarnation_id: uuid(101), ..self.registration(id) }).unwrap();
+    }
+
+    /// Returns the leader, or else the awaited brokers. Without a log, the broker is still opening its logs.
+    fn report(&mut self, broker_id: i32, log: Option<ReplicaLog>) -> Result<i32, Vec<i32>> {
+        let leader_epoch = self.partition().leader_epoch.0;
+        let request = extended::BrokerHeartbeatRequest {
+            broker_id,
+            broker_epoch: self.broker(broker_id).epoch.0,
+            current_metadata_offset: self.committed.high_watermark.0 - 1,
+            want_fence: log.is_none(),
+            logs: Some(Vec::from_iter(log.map(|log| ReplicaLog { topic_id: self.topic_id(), leader_epoch, ..log }))),
+            ..Default::default()
+        };
+        let response: extended::BrokerHeartbeatResponse<'_> = self.call(&request);
+        let awaited = response.elections.unwrap().iter().flat_map(|it| it.awaited.to_vec()).collect();
+        self.partition().leader.map(|leader| leader.0).ok_or(awaited)
+    }
+
+    fn returns(&mut self, id: i32, log: ReplicaLog) -> Result<i32, Vec<i32>> {
+        self.register_again(id);
+        self.report(id, Some(log))
+    }
+}
+
+#[test]
+fn after_a_power_loss_the_longest_log_wins_once_all_have_returned_in_any_order() {
+    for order in [[2, 3, 4], [2, 4, 3], [3, 2, 4], [3, 4, 2], [4, 2, 3], [4, 3, 2]] {
+        let mut cluster = Cluster::new().crashed(&[2, 3, 4]);
+        let [_, second, last] = order.map(|id| cluster.returns(id, doubtful(if id == 3 { 10 } else { 5 })));
+        assert_eq!((second, last), (Err(vec![order[2]]), Ok(3)), "{order:?}");
+    }
+}
+
+#[test]
+fn two_killed_replicas_elect_the_longer_at_once_and_a_single_one_after_a_moment() {
+    let mut cluster = Cluster::new().crashed(&[2, 3, 4]);
+    assert_eq!(cluster.returns(2, intact(5)), Err(vec![3, 4]));
+    assert_eq!(cluster.returns(3, intact(10)), Ok(3));
+
+    let mut cluster = Cluster::new().crashed(&[2, 3, 4]);
+    cluster.returns(2, intact(5)).unwrap_err();
+    cluster.advance(Duration::from_secs(2));
+    assert_eq!(cluster.report(2, Some(intact(5))), Ok(2));
+}
+
+#[test]
+fn a_broker_that_is_opening_its_logs_is_awaited() {
+    let mut cluster = Cluster::new().crashed(&[2, 3, 4]);
+    cluster.register_again(4);
+    cluster.report(4, None).unwrap_err();
+    cluster.returns(2, intact(5)).unwrap_err();
+    assert_eq!(cluster.returns(3, intact(5)), Err(vec![4]));
+    assert_eq!(cluster.report(4, Some(intact(10))), Ok(4));
+}
+
+#[test]
+fn a_replica_from_outside_of_the_isr_wins_only_if_it_extends_the_members_log() {
+    for (start_offset, leader) in [(9, 3), (10, 4)] {
+        let mut cluster = Cluster::new().crashed(&[2, 3]);
+        let epochs = vec![EpochStart::default(), EpochStart { epoch: 1, start_offset }];
+        cluster.returns(4, ReplicaLog { epochs, ..intact(20) }).unwrap_err();
+        assert_eq!(cluster.returns(2, doubtful(5)), Err(vec![3]));
+        assert_eq!(cluster.returns(3, doubtful(10)), Ok(leader));
+    }
+}
+
+#[test]
+fn the_last_isr_survives_a_snapshot_and_a_change_of_the_controller() {
+    let mut cluster = Cluster::new().crashed(&[2, 3, 4]);
+    (3..=4).for_each(|id| cluster.register_again(id));
+    let before = cluster.partition().clone();
+    let snapshot = Vec::from_iter(cluster.committed.image.records().map(|it| it.record));
+    cluster.committed.image = Image::default().apply(&snapshot).unwrap().0;
+    let mut cluster = cluster.restart();
+    assert_eq!((cluster.partition(), before.last_known_elr.len()), (&before, 1));
+    cluster.report(3, Some(intact(10))).unwrap_err();
+    assert_eq!(cluster.report(4, Some(intact(10))), Ok(3));
+}
+
+#[test]
+fn a_replica_that_cannot_help_is_not_awaited() {
+    let covering = || ReplicaLog { covered: vec![4].into(), ..doubtful(10) };
+    for (isr, outcome) in [(&[2, 3][..], Ok(3)), (&[2, 3, 4], Err(vec![4]))] {
+        let mut cluster = Cluster::new().crashed(isr);
+        cluster.returns(2, doubtful(5)).unwrap_err();
+        assert_eq!(cluster.returns(3, covering()), outcome);
+        let _: UnregisterBrokerResponse<'_> = cluster.call(&UnregisterBrokerRequest { broker_id: 4 });
+        assert_eq!(cluster.report(3, Some(covering())), Ok(3));
+    }
+}
+
+#[test]
+fn an_unclean_election_takes_the_best_of_the_running_replicas() {
+    for is_requested in [true, false] {
+        let mut cluster = Cluster::new().crashed(&[2, 3, 4]);
+        cluster.returns(2, doubtful(5)).unwrap_err();
+        cluster.returns(3, doubtful(10)).unwrap_err();
+        if is_requested {
+            let request = ElectLeadersRequest { election_type: 1, topic_partitions: None, timeout_ms: 1000 };
+            let _: ElectLeadersResponse<'_> = cluster.call(&request);
+        } else {
+            cluster.set_topic_config("unclean.leader.election.enable", "true");
+        }
+        assert_eq!(cluster.report(2, Some(doubtful(5))), Ok(3));
+    }
+}
+
+#[test]
+fn beside_a_kafka_broker_the_last_leader_wins_unless_it_is_incomplete() {
+    for (log, leader) in [(doubtful(5), 2), (incomplete(5), 3)] {
+        let mut cluster = Cluster::new().crashed(&[2, 3]);
+        cluster.register_again(3);
+        cluster.heartbeat(3, |_| {});
+        assert_eq!(cluster.returns(2, log), Ok(leader));
+    }
+}
+
+#[test]
+fn without_elr_an_incomplete_last_member_of_the_isr_is_compared_with_the_others() {
+    let mut cluster = Cluster::of_release(Some("3.9")).crashed(&[2]);
+    assert_eq!(cluster.returns(2, incomplete(5)), Err(vec![3, 4]));
+    cluster.returns(3, intact(10)).unwrap_err();
+    assert_eq!(cluster.returns(4, intact(7)), Ok(3));
+}

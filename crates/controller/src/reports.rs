@@ -1,0 +1,113 @@
+//! What the active controller has heard from the brokers: when they last spoke, and how far the logs of their leaderless
+//! partitions reach. It is not in the metadata log. The brokers repeat it in their heartbeats.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use milena_metadata::{Broker, Image, PartitionId};
+use milena_protocol::extended::BrokerHeartbeatRequest;
+use milena_protocol::extended::broker_heartbeat_request::LogReport;
+use milena_types::{BrokerEpoch, BrokerId, Offset};
+
+/// A report with a longer list is ignored, which bounds the memory for each replica.
+const MAX_LIST_LEN: usize = 64;
+
+pub(crate) type ReplicaLog = LogReport<'static>;
+
+#[derive(Default)]
+pub(crate) struct BrokerReports {
+    brokers: BTreeMap<BrokerId, Heard>,
+    /// `broker.session.timeout.ms`.
+    session_timeout: Duration,
+    /// When, and at which offset, this controller became active.
+    active_since: (Duration, Offset),
+    /// Whether a broker has run since before then. Otherwise all nodes may have crashed together.
+    has_survivor: bool,
+    now: Duration,
+}
+
+/// The heartbeats of one broker process.
+struct Heard {
+    epoch: BrokerEpoch,
+    first_at: Duration,
+    /// `None` once the process has ended.
+    last_at: Option<Duration>,
+    /// `None` for Kafka and older releases.
+    logs: Option<BTreeMap<PartitionId, ReplicaLog>>,
+}
+
+impl BrokerReports {
+    /// `has_survivor`: the broker in this process is unfenced.
+    pub(crate) fn new(session_timeout: Duration, now: Duration, offset: Offset, has_survivor: bool) -> Self {
+        Self { brokers: BTreeMap::new(), session_timeout, active_since: (now, offset), has_survivor, now }
+    }
+
+    pub(crate) fn set_clock(&mut self, now: Duration) {
+        self.now = now;
+    }
+
+    /// Records the heartbeat of a registered broker. Its logs are added to the earlier ones that are still current.
+    pub(crate) fn record(&mut self, image: &Image, heartbeat: BrokerHeartbeatRequest<'_>) {
+        let id = BrokerId(heartbeat.broker_id);
+        let Some(broker) = image.cluster().broker(id).filter(|it| it.epoch.0 == heartbeat.broker_epoch) else { return };
+        self.has_survivor |= !broker.fenced && broker.epoch.0 < self.active_since.1.0;
+        let earlier = self.brokers.remove(&id).filter(|heard| heard.epoch == broker.epoch);
+        let first_at = earlier.as_ref().map_or(self.now, |heard| heard.first_at);
+        let logs = heartbeat.logs.map(|new| {
+            let mut logs = earlier.and_then(|heard| heard.logs).unwrap_or_default();
+            logs.extend(new.into_iter().filter_map(into_entry));
+            logs.retain(|&(topic, index), log| {
+                let partition = image.topics().get_by_id(topic).and_then(|topic| topic.partition(index));
+                partition.is_some_and(|it| it.leader.is_none() && it.leader_epoch.0 == log.leader_epoch)
+            });
+            logs
+        });
+        self.brokers.insert(id, Heard { epoch: broker.epoch, first_at, last_at: Some(self.now), logs });
+    }
+
+    pub(crate) fn record_exit(&mut self, id: BrokerId) {
+        self.brokers.entry(id).and_modify(|heard| heard.last_at = None);
+    }
+
+    fn of(&self, broker: &Broker) -> Option<&Heard> {
+        self.brokers.get(&broker.id).filter(|heard| heard.epoch == broker.epoch)
+    }
+
+    /// The logs that the broker's process has reported, unless it is unheard or reports none at all.
+    pub(crate) fn logs(&self, broker: &Broker) -> Option<&BTreeMap<PartitionId, ReplicaLog>> {
+        self.of(broker)?.logs.as_ref()
+    }
+
+    /// Whether the broker is known to be one that does not report logs.
+    pub(crate) fn cannot_report(&self, broker: &Broker) -> bool {
+        self.of(broker).is_some_and(|heard| heard.logs.is_none())
+    }
+
+    fn is_recent(&self, at: Duration) -> bool {
+        self.now.saturating_sub(at) <= self.session_timeout / 2
+    }
+
+    /// Whether the broker sends heartbeats. It may still be opening its logs.
+    pub(crate) fn is_running(&self, broker: &Broker) -> bool {
+        self.of(broker).and_then(|heard| heard.last_at).is_some_and(|at| self.is_recent(at))
+    }
+
+    /// Whether the broker has run for so long that the nodes that were started with it have been heard too.
+    pub(crate) fn has_settled(&self, broker: &Broker) -> bool {
+        self.of(broker).is_some_and(|heard| self.now.saturating_sub(heard.first_at) >= self.session_timeout / 5)
+    }
+
+    /// Whether an unfenced broker has probably crashed.
+    pub(crate) fn is_silent(&self, broker: &Broker) -> bool {
+        match self.of(broker) {
+            Some(_) => !self.is_running(broker),
+            None => !self.has_survivor || !self.is_recent(self.active_since.0),
+        }
+    }
+}
+
+fn into_entry(log: LogReport<'_>) -> Option<(PartitionId, ReplicaLog)> {
+    let is_bounded = log.epochs.len().max(log.covered.len()) <= MAX_LIST_LEN;
+    let owned = LogReport { covered: log.covered.into_owned().into(), ..log };
+    is_bounded.then_some(((owned.topic_id, owned.partition), owned))
+}
