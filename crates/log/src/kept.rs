@@ -1,9 +1,9 @@
 //! Saves possibly valid data that recovery truncates. It goes into `.cut` files in the partition's directory, which
 //! both Kafka and Milena ignore.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use milena_io::{FileExt, OpenMode};
+use milena_io::{Disk, FileExt, OpenMode};
 use milena_types::Offset;
 
 use crate::error::{IoContext, Result};
@@ -13,6 +13,16 @@ use crate::segment::Segment;
 
 /// Bytes copied at once.
 const CHUNK: u64 = 1 << 20;
+
+/// The size of the `.cut` files in a partition's directory.
+///
+/// # Errors
+/// [`LogError::Io`](crate::LogError::Io).
+pub fn kept_bytes(disk: &dyn Disk, dir: &Path) -> Result<u64> {
+    let entries = disk.list(dir).context("listing", dir)?;
+    let kept = entries.iter().filter(|entry| entry.name.ends_with(".cut")).map(|entry| dir.join(&entry.name));
+    kept.map(|path| Ok(disk.metadata(&path).context("checking", &path)?.map_or(0, |file| file.len))).sum()
+}
 
 /// An unused file name for data truncated from `offset` on.
 fn free_name(files: &PartitionFiles, offset: Offset) -> Result<PathBuf> {
@@ -63,7 +73,9 @@ pub(crate) fn keep_tail(
         if read == 0 {
             break;
         }
-        copy.write_at(&chunk[..read], at - from).context("writing", &to)?;
+        // On a full disk, each retry would otherwise leave another partial copy.
+        let written = copy.write_at(&chunk[..read], at - from).inspect_err(|_| _ = files.disk.remove_file(&to));
+        written.context("writing", &to)?;
         at += read as u64;
     }
     copy.sync_data().context("syncing", &to)?;

@@ -51,6 +51,7 @@ pub use config::LogConfig;
 pub use directory::{Checkpoint, CheckpointOffsets, CleanMarker, LogDirectory, PartitionDir};
 pub use epochs::{EpochEnd, EpochEntry};
 pub use error::{LogError, Result};
+pub use kept::kept_bytes;
 pub use log::{
     Appended, Cleanable, CleaningLimits, DueSegments, FetchedBatches, Flush, Log, LogView, MissingRecords, OpenParams,
     Preparation, Recovery, Removal, Slice, TimestampOffset, TxnMarker, read_optimistically,

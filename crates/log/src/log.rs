@@ -8,6 +8,7 @@ mod flush;
 mod follower;
 mod future;
 mod invariants;
+mod keep;
 mod open;
 mod prepare;
 mod read;

@@ -1,0 +1,36 @@
+//! A truncation that keeps the removed records, because they may be the last copy.
+
+use milena_types::Offset;
+
+use super::Log;
+use crate::error::{IoContext, Result};
+use crate::kept::{keep_segment, keep_tail};
+use crate::segment::Segment;
+
+impl Log {
+    /// As [`truncate_to`](Self::truncate_to), but the removed batches stay in `.cut` files.
+    ///
+    /// # Errors
+    /// As `truncate_to`. If there is no space for the copy, the log is unchanged.
+    pub fn truncate_committed(&mut self, offset: Offset) -> Result<bool> {
+        self.writable()?;
+        let at = self.segment_at(offset);
+        let segment = &self.segments[at];
+        if let Some(first) = segment.locate(&self.files, offset)? {
+            let remaining = Segment::existing(segment.base_offset, first.position);
+            keep_tail(&self.files, &remaining, segment.size, first.base_offset, true)?;
+        }
+        self.keep_segments_after(at).inspect_err(|_| self.poison())?;
+        self.truncate_to(offset)
+    }
+
+    /// Renames the newest first, so that a crash leaves no gap.
+    fn keep_segments_after(&mut self, at: usize) -> Result<()> {
+        self.supersede_flushes();
+        while self.segments.len() > at + 1 {
+            keep_segment(&self.files, self.active())?;
+            self.segments.pop();
+        }
+        self.files.disk.sync_dir(&self.files.dir).context("syncing", &self.files.dir)
+    }
+}
