@@ -7,7 +7,7 @@ pub(crate) mod testing;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, Ordering};
 use std::time::Duration;
 
 use milena_api::{Call, Principal};
@@ -48,6 +48,7 @@ pub(crate) struct ControllerChannel {
     pub broker_id: BrokerId,
     broker_epoch: AtomicI64,
     correlation_id: AtomicI32,
+    compares_logs: AtomicBool,
 }
 
 /// An encoded response of the controller.
@@ -80,7 +81,23 @@ pub(crate) fn check(error_code: i16) -> Result<(), ErrorCode> {
 
 impl ControllerChannel {
     pub(crate) fn new(transport: Arc<dyn ControllerTransport>, broker_id: BrokerId) -> Arc<Self> {
-        Arc::new(Self { transport, broker_id, broker_epoch: AtomicI64::new(-1), correlation_id: AtomicI32::new(0) })
+        Arc::new(Self {
+            transport,
+            broker_id,
+            broker_epoch: AtomicI64::new(-1),
+            correlation_id: AtomicI32::new(0),
+            compares_logs: AtomicBool::new(false),
+        })
+    }
+
+    /// Whether the controller of the last heartbeat compares logs. Only such a one holds an election when a LOST replica returns.
+    #[allow(dead_code)]
+    pub(crate) fn compares_logs(&self) -> bool {
+        self.compares_logs.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_compares_logs(&self, compares_logs: bool) {
+        self.compares_logs.store(compares_logs, Ordering::Relaxed);
     }
 
     /// The epoch of this broker's registration, once it has one.

@@ -104,7 +104,8 @@ impl LifecycleDriver {
                 match effect {
                     Effect::Register => heartbeat.start(self.register()),
                     Effect::Heartbeat(request) => {
-                        heartbeat.start(async { Event::Heartbeat(self.channel.heartbeat(request).await) });
+                        let reply = self.channel.heartbeat(request, self.storage.leaderless());
+                        heartbeat.start(async { Event::Heartbeat(reply.await) });
                     }
                     Effect::Report => report.start(self.report(&assignments, lifecycle.state())),
                     Effect::HandoverAbandoned => {
@@ -164,6 +165,7 @@ impl LifecycleDriver {
                 .any(|it| it.id != id && it.in_controlled_shutdown && !it.fenced),
             offline_dirs: self.storage.offline_ids(),
             cordoned_dirs: self.storage.cordoned_ids(),
+            leaderless_version: self.storage.leaderless().version(),
             logs_recovered,
             shutdown_requested,
         }

@@ -103,6 +103,8 @@ impl Collector for BrokerMonitor {
         let (image, state) = (self.metadata.image().clone(), *self.state.lock());
         out.gauge("kafka_server_kafkaserver_brokerstate", "1 starting, 2 recovery, 3 running, 6 and 7 stopping.")
             .value(state as u8);
+        out.gauge("milena_elections_waiting", "Replicas whose election waits for another that may have more records.")
+            .value(self.storage.leaderless().waiting());
         out.gauge("kafka_brokers", "Unfenced brokers.")
             .value(image.cluster().brokers().filter(|it| !it.fenced).count());
         out.gauge("kafka_server_broker_metadata_metrics_last_applied_record_offset", "The broker's metadata offset.")

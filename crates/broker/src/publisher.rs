@@ -55,6 +55,9 @@ impl Publisher {
         changes::log(&self.metadata.image(), &image, &delta);
         self.publish(&image, &delta);
         self.metadata.publish(image, kraft_version);
+        if !delta.topics.changed.is_empty() || !delta.topics.deleted.is_empty() || !delta.brokers.is_empty() {
+            self.storage.request_review();
+        }
         // The new image is visible, so no more offsets are committed for these topics.
         let deleted: Vec<_> = delta.topics.deleted.values().map(|topic| topic.name.to_string()).collect();
         self.coordinators.published(&deleted);

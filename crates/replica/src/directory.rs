@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use milena_io::Disk;
 use milena_log::{CleanMarker, LogDirectory, LogError, PartitionDir};
 use milena_protocol::Uuid;
 use milena_runtime::{Fatal, FatalErrors};
@@ -11,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::conditions::Conditions;
+use crate::evidence::EVIDENCE_FILE;
 
 /// One log directory.
 pub struct Directory {
@@ -114,6 +116,8 @@ impl Directory {
         } else {
             return;
         };
+        // The page cache may have dropped writes, and the process ends before it could record that.
+        self.health.remove_evidence(&**self.files.disk());
         self.health.fatal.report(fatal);
     }
 }
@@ -122,6 +126,8 @@ impl Directory {
 #[derive(Debug)]
 pub(crate) struct DirectoryHealth {
     pub(crate) metadata_dir: PathBuf,
+    /// This process has written the evidence file.
+    pub(crate) has_evidence: AtomicBool,
     online: AtomicUsize,
     /// A directory has failed, and its partitions are not offline yet.
     pub(crate) has_new_failure: AtomicBool,
@@ -138,6 +144,7 @@ impl DirectoryHealth {
     pub(crate) fn new(metadata_dir: &Path, fatal: &FatalErrors) -> Arc<Self> {
         Arc::new(Self {
             metadata_dir: metadata_dir.to_owned(),
+            has_evidence: AtomicBool::new(false),
             online: AtomicUsize::new(0),
             has_new_failure: AtomicBool::new(false),
             failed: Notify::new(),
@@ -145,5 +152,12 @@ impl DirectoryHealth {
             conditions: Conditions::default(),
             fatal: fatal.clone(),
         })
+    }
+
+    /// Leaves all replicas doubtful at the next start, as far as the disk still allows.
+    pub(crate) fn remove_evidence(&self, disk: &dyn Disk) {
+        if self.has_evidence.load(Ordering::Acquire) {
+            _ = disk.remove_file(&self.metadata_dir.join(EVIDENCE_FILE));
+        }
     }
 }

@@ -4,7 +4,9 @@
 pub mod cleaner;
 pub mod conditions;
 pub mod directory;
+mod evidence;
 pub mod fetcher;
+pub mod leaderless;
 pub mod maintenance;
 pub mod metrics;
 pub mod millis;

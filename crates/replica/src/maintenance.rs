@@ -8,6 +8,7 @@ use milena_log::Checkpoint;
 use milena_runtime::{Shutdown, Task};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::conditions::Condition;
 use crate::replicas::Replicas;
 use crate::retention;
 use crate::settings::LiveConfig;
@@ -20,6 +21,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(10);
 /// Records are assumed to stay in the page cache for one to two times this long. Linux writes a page back after
 /// 30 s and may then evict it.
 const RECENT_PERIOD: Duration = Duration::from_secs(30);
+const KEPT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Limit on the callers that share one checkpoint. Further ones wait for the next.
 const MAX_WAITING: usize = 1024;
@@ -62,6 +64,8 @@ struct Scheduler {
     retention: Timer,
     /// For aging the estimate of which log tails are in the page cache.
     aging: Timer,
+    /// For the partitions with `*.cut` files.
+    kept: Timer,
 }
 
 /// The deadline of a periodic task, on the monotonic clock.
@@ -99,7 +103,7 @@ impl Scheduler {
         let [recovery_point, log_start, retention, aging] = [delay; 4].map(|delay| Timer::after(now, delay));
         let checkpoints = [high_watermark, recovery_point, log_start];
         let tick = Timer { due: now + TICK };
-        Self { storage, replicas, config: live, tick, checkpoints, expiry, retention, aging }
+        Self { storage, replicas, config: live, tick, checkpoints, expiry, retention, aging, kept: Timer { due: now } }
     }
 
     /// The time until the next tick.
@@ -166,6 +170,16 @@ impl Scheduler {
         if self.aging.is_due(now, RECENT_PERIOD) {
             self.replicas.topics().partitions().for_each(|partition| partition.age_recent());
         }
+        if self.kept.is_due(now, KEPT_CHECK_INTERVAL) {
+            self.check_kept_files();
+        }
+    }
+
+    /// Notices the `*.cut` files that the operator has removed.
+    fn check_kept_files(&self) {
+        let topics = self.replicas.topics();
+        let kept = self.storage.conditions().list().into_iter().filter(|it| it.condition == Condition::Kept);
+        kept.filter_map(|it| topics.by_id(it.topic.id)?.partition(it.index)).for_each(|it| it.check_kept_files());
     }
 
     /// Skips compacted logs if the cleaner is enabled, because it applies their retention.

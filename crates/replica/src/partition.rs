@@ -8,6 +8,7 @@ pub(crate) mod follower;
 mod future;
 mod invariants;
 mod leader;
+mod loss;
 mod offsets;
 mod read;
 mod role;

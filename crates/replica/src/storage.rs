@@ -11,6 +11,7 @@
 mod checkpoints;
 mod incomplete;
 mod lock;
+mod marks;
 mod moves;
 mod open;
 mod placement;
@@ -31,11 +32,13 @@ use parking_lot::Mutex;
 
 use crate::conditions::Conditions;
 use crate::directory::{Directory, DirectoryHealth};
+use crate::leaderless::LeaderlessLogs;
 use crate::mover::Mover;
 use crate::partition::{Flusher, Leadership, Partition, TopicIdentity};
 use crate::replicas::Replicas;
 use crate::settings::PartitionSettings;
 use checkpoints::Checkpointed;
+use marks::EvidenceState;
 pub use moves::MoveRequest;
 pub use open::{OpenReport, Opened};
 pub use placement::{AssignedReplica, DirectoryAssignment, EVERY_DIRECTORY};
@@ -54,6 +57,8 @@ pub struct Storage {
     mover: Arc<Mover>,
     directories: Vec<Arc<Directory>>,
     health: Arc<DirectoryHealth>,
+    evidence: Mutex<EvidenceState>,
+    leaderless: LeaderlessLogs,
     deletions: Mutex<Vec<Deletion>>,
     /// New partitions whose directory entries and topic ids are not fsynced yet.
     created: Mutex<Vec<PathBuf>>,
@@ -104,6 +109,11 @@ impl Storage {
     /// The directories, in the order of the configuration.
     pub fn directories(&self) -> &[Arc<Directory>] {
         &self.directories
+    }
+
+    /// The logs that wait for an election.
+    pub fn leaderless(&self) -> &LeaderlessLogs {
+        &self.leaderless
     }
 
     /// The directories that have not failed.

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use milena_metadata::{LeaderRecoveryState, Partition, features};
+use milena_protocol::extended::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use milena_protocol::messages::{
     AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsRequest, AssignReplicasToDirsResponse,
-    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
-    alter_partition_request, assign_replicas_to_dirs_request as assign, broker_registration_request,
+    BrokerRegistrationRequest, BrokerRegistrationResponse, alter_partition_request,
+    assign_replicas_to_dirs_request as assign, broker_registration_request,
 };
 use milena_protocol::{ErrorCode, Uuid};
+use milena_replica::leaderless::LeaderlessLogs;
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 
 use super::state::{Heartbeat, HeartbeatReply};
@@ -73,8 +75,14 @@ impl ControllerChannel {
         Ok(())
     }
 
-    /// BrokerHeartbeat.
-    pub(super) async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<HeartbeatReply, ErrorCode> {
+    /// BrokerHeartbeat. Once the broker is ready to lead, it carries the logs that wait for an election.
+    pub(super) async fn heartbeat(
+        &self,
+        heartbeat: Heartbeat,
+        leaderless: &LeaderlessLogs,
+    ) -> Result<HeartbeatReply, ErrorCode> {
+        let logs =
+            if heartbeat.want_fence || heartbeat.want_shut_down { Vec::new() } else { leaderless.next_reports() };
         let request = |version| BrokerHeartbeatRequest {
             broker_id: self.broker_id.0,
             broker_epoch: BrokerEpoch::to_wire(self.broker_epoch()),
@@ -87,10 +95,15 @@ impl ControllerChannel {
                 .as_deref()
                 .filter(|_| version >= FIRST_CORDONED_VERSION)
                 .map(Into::into),
+            logs: Some(logs.clone()),
         };
-        let BrokerHeartbeatResponse { error_code, is_caught_up, is_fenced, should_shut_down, .. } =
-            self.call_once(2, request).await?.decode()?;
-        check(error_code).map(|()| HeartbeatReply { is_caught_up, is_fenced, should_shut_down })
+        let response = self.call_once(2, request).await?;
+        let BrokerHeartbeatResponse { error_code, is_caught_up, is_fenced, should_shut_down, elections, .. } =
+            response.decode()?;
+        check(error_code)?;
+        self.set_compares_logs(elections.is_some());
+        leaderless.set_elections(&elections.unwrap_or_default());
+        Ok(HeartbeatReply { is_caught_up, is_fenced, should_shut_down })
     }
 
     /// AssignReplicasToDirs, for replicas as directory id, topic id and partition. The error of a single partition

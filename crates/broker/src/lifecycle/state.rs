@@ -58,6 +58,8 @@ pub(super) struct BrokerFacts {
     pub peer_is_stopping: bool,
     pub offline_dirs: Vec<Uuid>,
     pub cordoned_dirs: Vec<Uuid>,
+    /// Changes when the controller lacks the log of a leaderless partition.
+    pub leaderless_version: u64,
     pub logs_recovered: bool,
     pub shutdown_requested: bool,
 }
@@ -71,6 +73,7 @@ pub(super) struct Heartbeat {
     pub offline_dirs: Vec<Uuid>,
     /// `None` until the logs are recovered.
     pub cordoned_dirs: Option<Vec<Uuid>>,
+    pub leaderless_version: u64,
 }
 
 /// The contents of a successful BrokerHeartbeat response.
@@ -335,6 +338,7 @@ impl Lifecycle {
             want_shut_down: is_stopping,
             offline_dirs: facts.offline_dirs.clone(),
             cordoned_dirs: self.is_ready.then(|| facts.cordoned_dirs.clone()),
+            leaderless_version: facts.leaderless_version,
         };
         // Unless a broker waits for it, the metadata offset can wait for the next regular heartbeat.
         let is_awaited = self.is_waiting() || facts.peer_is_stopping;

@@ -19,6 +19,8 @@ use super::Publisher;
 const MAX_QUEUED_COMMANDS: usize = 1024;
 /// Backoff before the partitions that could not be created are retried.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// The least time between two reviews of the replicas' marks, each of which visits all partitions.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The partitions, by topic id and index, that this broker leads after an unclean election. It has nothing to recover,
 /// and must report that with AlterPartition.
@@ -70,6 +72,7 @@ impl Publisher {
     pub(crate) async fn run(self, mut updates: mpsc::Receiver<Update>, mut queue: PublisherQueue, shutdown: Shutdown) {
         self.fetchers.update_all(&self.metadata.image());
         let mut retry_at = Instant::now();
+        let mut review_at = Instant::now();
         loop {
             self.handle_failed_directories();
             tokio::select! {
@@ -78,7 +81,12 @@ impl Publisher {
                 () = shutdown.requested() => return self.apply_received(&mut updates),
                 () = sleep_until(retry_at), if self.storage.has_missing() => {
                     self.retry_missing();
+                    self.storage.request_review();
                     retry_at = Instant::now() + RETRY_BACKOFF;
+                }
+                () = sleep_until(review_at), if self.storage.has_unreviewed_marks() => {
+                    self.storage.review_marks(&self.replicas, &self.metadata.image());
+                    review_at = Instant::now() + REVIEW_INTERVAL;
                 }
                 Some(command) = queue.0.recv() => {
                     self.apply_received(&mut updates);
@@ -104,6 +112,7 @@ impl Publisher {
 
     fn handle_failed_directories(&self) {
         if self.storage.handle_failed_directories(&self.replicas, &self.metadata.image()) {
+            self.storage.request_review();
             self.fetchers.update_all(&self.metadata.image());
             self.coordinators.follow(&self.replicas.topics(), &self.metadata.image());
         }

@@ -61,12 +61,15 @@ pub(super) fn open_logs(
             "remote.storage.enable is set: only the local records are served, and retention deletes none of them"
         );
     }
-    let opened = storage.open_all(assigned, recovery_threads(&config, storage))?;
-    replicas.add(opened.partitions);
-    replicas.add_offline(opened.offline);
+    let found = storage.open_and_mark(replicas, &image, || {
+        let opened = storage.open_all(assigned, recovery_threads(&config, storage))?;
+        replicas.add(opened.partitions);
+        replicas.add_offline(opened.offline);
+        Ok(opened.found)
+    })?;
     replicas.add_remote(remote);
     storage.forget_deleted(replicas);
-    Ok(opened.found)
+    Ok(found)
 }
 
 /// This broker's replicas, and the partitions that it does not host.

@@ -182,6 +182,7 @@ impl Partition {
         let truncated = match truncation {
             Truncation::LeaderStart(_) => log.truncate_fully_and_start_at(offset),
             Truncation::Missing(_) => self.truncate_to_missing(&mut log, offset),
+            _ if offset < high_watermark => log.truncate_committed(offset).map(drop),
             _ => log.truncate_to(offset).map(drop),
         };
         let end = log.log_end_offset();
@@ -231,7 +232,9 @@ impl Partition {
         } else if matches!(truncation, Truncation::Missing(_)) {
             tracing::info!(partition = %self, from, to, "the log is truncated before its missing records");
         } else if to < committed.0 {
-            tracing::warn!(partition = %self, from, to, high_watermark = committed.0, "the log is truncated below its high watermark: the leader lacks committed records");
+            tracing::warn!(partition = %self, from, to, high_watermark = committed.0, "the log is truncated below its high watermark: the records are kept in *.cut files");
+            self.report_loss(Offset(to)..committed);
+            self.check_kept_files();
         } else {
             tracing::info!(partition = %self, from, to, "truncated records that the leader does not have");
         }

@@ -116,7 +116,12 @@ impl Partition {
 
     /// Whether a new leader's high watermark may still be below the one that its predecessor reported (KIP-207).
     pub fn is_high_watermark_stale(&self) -> bool {
-        self.state.lock().leading().is_some_and(|leader| leader.epoch_start() > self.high_watermark())
+        self.leader_epoch_start() > Some(self.high_watermark())
+    }
+
+    /// The log end offset at which this broker began to lead in the current epoch.
+    pub(crate) fn leader_epoch_start(&self) -> Option<Offset> {
+        self.state.lock().leading().map(|leader| leader.epoch_start())
     }
 
     /// The lowest log start offset of the replicas that are alive; `None` if this broker is not the leader. If that is

@@ -31,6 +31,8 @@ impl Storage {
             node_id,
             directories: Vec::new(),
             health,
+            evidence: Mutex::default(),
+            leaderless: LeaderlessLogs::default(),
             deletions: Mutex::default(),
             created: Mutex::default(),
             checkpointed: Mutex::default(),

@@ -35,7 +35,7 @@ pub(super) struct FoundLog {
     pub(super) path: PathBuf,
     pub(super) params: OpenParams,
     cleaned_to: Option<Offset>,
-    high_watermark: Offset,
+    pub(super) high_watermark: Offset,
 }
 
 /// The directories of partitions, by topic and index.
@@ -284,6 +284,13 @@ impl Storage {
             );
         }
         let partition = self.host(replica, directory, (log, found_log.high_watermark))?;
+        let is_replicated = replica.leadership.replicas.len() > 1;
+        if is_replicated {
+            self.note_opened(&partition, found_log, &recovery);
+        }
+        if is_replicated || !recovery.kept.is_empty() {
+            partition.check_kept_files();
+        }
         self.assign_if_moved(replica, directory, true);
         partition.set_cleaned_to(found_log.cleaned_to);
         partition.set_first_missing(self.incomplete.lock().get(&(replica.topic.id, replica.index)).copied().flatten());

@@ -1,4 +1,5 @@
 //! DescribeLogDirs. v2: flexible. v3: top-level error. v4: total and usable bytes. v5: cordoned directories.
+//! A tagged field of Milena's requests the replicas' conditions and the logs that wait for an election.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -8,11 +9,13 @@ use std::sync::Arc;
 use milena_api::run_on;
 use milena_log::Log;
 use milena_net::Outgoing;
-use milena_protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
-use milena_protocol::messages::describe_log_dirs_response::{
-    DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
+use milena_protocol::extended::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
+use milena_protocol::extended::describe_log_dirs_response::{
+    DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic, LeaderlessLog,
+    ReplicaCondition,
 };
 use milena_protocol::{ApiKey, ErrorCode};
+use milena_types::BrokerId;
 use rustc_hash::FxHashSet;
 
 use crate::handlers::services::Readers;
@@ -50,7 +53,35 @@ fn handle(call: &Call<'_>, (replicas, storage, _): &State, out: &mut Outgoing) -
         result.is_cordoned = directory.is_cordoned();
         result
     });
-    call.respond(out, &DescribeLogDirsResponse { results: results.collect(), ..Default::default() })
+    let mut response = DescribeLogDirsResponse { results: results.collect(), ..Default::default() };
+    if request.include_recovery {
+        response.conditions = Some(conditions(storage));
+        response.leaderless = leaderless_logs(storage);
+    }
+    call.respond(out, &response)
+}
+
+fn conditions(storage: &Storage) -> Vec<ReplicaCondition<'static>> {
+    let conditions = storage.conditions().list().into_iter().map(|it| ReplicaCondition {
+        topic: it.topic.name.clone().into(),
+        partition: it.index,
+        kind: it.condition.name().into(),
+        detail: it.detail.into(),
+    });
+    conditions.collect()
+}
+
+fn leaderless_logs(storage: &Storage) -> Vec<LeaderlessLog<'static>> {
+    let logs = storage.leaderless().list().into_iter().map(|log| LeaderlessLog {
+        topic: log.topic.to_string().into(),
+        partition: log.report.partition,
+        last_epoch: log.report.epochs.last().map_or(-1, |last| last.epoch),
+        end_offset: log.report.end_offset,
+        committed_offset: log.committed.0,
+        awaited: log.awaited.iter().map(|id| id.0).collect(),
+        best: BrokerId::to_wire(log.best),
+    });
+    logs.collect()
 }
 
 /// The requested partitions that this broker hosts. `None` requests all.

@@ -29,6 +29,7 @@ impl Broker {
             peer_is_stopping: false,
             offline_dirs: Vec::new(),
             cordoned_dirs: Vec::new(),
+            leaderless_version: 0,
             logs_recovered: false,
             shutdown_requested: false,
         };

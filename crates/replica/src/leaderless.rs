@@ -1,0 +1,107 @@
+//! The logs of this broker's leaderless partitions. The heartbeats carry them to the controller, which compares them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use milena_metadata::PartitionId;
+use milena_protocol::extended::broker_heartbeat_request::LogReport;
+use milena_protocol::extended::broker_heartbeat_response::WaitingElection;
+use milena_types::{BrokerId, Offset};
+use parking_lot::Mutex;
+
+/// Limit on the logs in one heartbeat. The next one continues after them.
+const MAX_REPORTS: usize = 10_000;
+
+/// A log that waits for an election.
+#[derive(Debug, Clone)]
+pub struct LeaderlessLog {
+    /// The topic's name.
+    pub topic: Arc<str>,
+    /// The report for the controller.
+    pub report: LogReport<'static>,
+    /// The highest high watermark that the replica has known.
+    pub committed: Offset,
+    /// The replicas that the controller waits for.
+    pub awaited: Vec<BrokerId>,
+    /// The replica that an unclean election would choose.
+    pub best: Option<BrokerId>,
+}
+
+/// All such logs. No method waits for a log's lock.
+#[derive(Default)]
+pub struct LeaderlessLogs(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    logs: BTreeMap<PartitionId, LeaderlessLog>,
+    /// The logs that no heartbeat of the current round has carried.
+    unsent: BTreeSet<PartitionId>,
+    version: u64,
+    /// The brokers that the last warning has named.
+    awaited: BTreeSet<BrokerId>,
+}
+
+impl LeaderlessLogs {
+    /// Replaces the logs. Returns whether a heartbeat should follow at once.
+    pub(crate) fn replace(&self, mut logs: BTreeMap<PartitionId, LeaderlessLog>) -> bool {
+        let mut state = self.0.lock();
+        for (id, log) in &mut logs {
+            match state.logs.remove(id).filter(|known| known.report == log.report) {
+                Some(known) => *log = known,
+                None => _ = state.unsent.insert(*id),
+            }
+        }
+        state.unsent.retain(|id| logs.contains_key(id));
+        state.logs = logs;
+        let has_news = !state.unsent.is_empty();
+        state.version += u64::from(has_news);
+        has_news
+    }
+
+    /// Changes when a heartbeat should follow at once.
+    pub fn version(&self) -> u64 {
+        self.0.lock().version
+    }
+
+    /// The reports for the next heartbeat. They are repeated, because a new controller has none.
+    pub fn next_reports(&self) -> Vec<LogReport<'static>> {
+        let State { logs, unsent, .. } = &mut *self.0.lock();
+        if unsent.is_empty() || logs.len() <= MAX_REPORTS {
+            unsent.extend(logs.keys());
+        }
+        std::iter::from_fn(|| unsent.pop_first()).take(MAX_REPORTS).map(|id| logs[&id].report.clone()).collect()
+    }
+
+    /// Records the controller's response.
+    pub fn set_elections(&self, elections: &[WaitingElection<'_>]) {
+        let mut state = self.0.lock();
+        for log in state.logs.values_mut() {
+            log.awaited.clear();
+            log.best = None;
+        }
+        for election in elections {
+            if let Some(log) = state.logs.get_mut(&(election.topic_id, election.partition)) {
+                log.awaited = BrokerId::list_from_wire(&election.awaited).to_vec();
+                log.best = BrokerId::from_wire(election.best);
+            }
+        }
+        let awaited: BTreeSet<BrokerId> = state.logs.values().flat_map(|log| &log.awaited).copied().collect();
+        if !awaited.is_empty() && awaited != state.awaited {
+            tracing::warn!(
+                partitions = elections.len(), brokers = ?awaited,
+                "elections wait for brokers that may have more records; if those are gone for good, see `milena cluster recover`"
+            );
+        }
+        state.awaited = awaited;
+    }
+
+    /// The number of logs whose election waits for a replica.
+    pub fn waiting(&self) -> usize {
+        self.0.lock().logs.values().filter(|log| !log.awaited.is_empty()).count()
+    }
+
+    /// All logs, by topic id and partition.
+    pub fn list(&self) -> Vec<LeaderlessLog> {
+        self.0.lock().logs.values().cloned().collect()
+    }
+}

@@ -1,0 +1,238 @@
+//! Marks the replicas that have lost records or may have, until they are in the ISR again. The marks are durable before a
+//! checkpoint or an append can hide the loss. Only the thread that applies metadata calls this module.
+
+use milena_log::{Recovery, read_file, replace_file};
+use milena_metadata::{Partition as Registration, PartitionId, PartitionSet, Topic};
+use milena_protocol::extended::broker_heartbeat_request::{EpochStart, LogReport};
+
+use super::checkpoints::Lines;
+use super::open::FoundLog;
+use super::*;
+use crate::conditions::Condition;
+use crate::evidence::{Departure, EVIDENCE_FILE, Evidence, Marks};
+use crate::leaderless::LeaderlessLog;
+
+/// Limit on the epochs and on the covered replicas in a report.
+const MAX_LIST_LEN: usize = 16;
+
+/// The evidence, and its copy on disk.
+#[derive(Default)]
+pub(super) struct EvidenceState {
+    current: Evidence,
+    saved: Option<Evidence>,
+    needs_review: bool,
+    /// What opening each replicated log has shown, until all are open.
+    found: BTreeMap<PartitionId, Marks>,
+}
+
+impl Storage {
+    /// This broker's partitions that have other replicas.
+    fn replicated<'i>(&self, image: &'i Image) -> impl Iterator<Item = (&'i Topic, i32, &'i Registration)> {
+        let hosted = image.topics().partitions_in(PartitionSet::OnBroker(self.node_id));
+        hosted.filter(|(.., registration)| registration.replicas.len() > 1)
+    }
+
+    /// Runs `open`, which opens the logs of `image` and adds them to `replicas`, and marks them.
+    ///
+    /// # Errors
+    /// That of `open`.
+    pub fn open_and_mark<T>(
+        &self,
+        replicas: &Replicas,
+        image: &Image,
+        open: impl FnOnce() -> Result<T, LogError>,
+    ) -> Result<T, LogError> {
+        let before = self.read_evidence();
+        let has_replicas = self.replicated(image).next().is_some();
+        let lines: Vec<_> = self.online().filter(|_| has_replicas).map(|directory| Lines::read(directory)).collect();
+        if let Some(before) = &before {
+            // Opening removes torn batches and creates missing logs, so a crash from here on must leave all doubtful.
+            self.save_evidence(&Evidence { cache_ids: BTreeMap::new(), ..before.clone() });
+        }
+        let opened = open()?;
+        let cache_ids =
+            BTreeMap::from_iter(self.online().filter_map(|it| Some((it.id, self.disk.cache_id(it.path())?))));
+        let has_kept_writes = |directory: &Directory| {
+            let Some(before) = &before else { return false };
+            let cache_id = cache_ids.get(&directory.id);
+            directory.clean().is_some() || (cache_id.is_some() && cache_id == before.cache_ids.get(&directory.id))
+        };
+        let mut found = std::mem::take(&mut self.evidence.lock().found);
+        let mut all = BTreeMap::new();
+        for (topic, index, registration) in self.replicated(image) {
+            let id = (topic.id, index);
+            let partition = hosted(replicas, id);
+            let new = found.remove(&id).unwrap_or_else(|| {
+                let is_gone = registration.was_in_sync(self.node_id) && !is_offline(replicas, id);
+                let committed = lines.iter().filter_map(|it| it.get(Checkpoint::HighWatermark, &topic.name, index));
+                let incomplete = is_gone.then(|| committed.max().unwrap_or(Offset::ZERO));
+                Marks { is_doubtful: true, incomplete, ..Marks::default() }
+            });
+            let mut marks = before.as_ref().and_then(|before| before.replicas.get(&id)).cloned().unwrap_or_default();
+            marks.is_doubtful |=
+                new.is_doubtful || !partition.as_ref().is_some_and(|it| has_kept_writes(&it.directory()));
+            marks.incomplete = marks.incomplete.max(new.incomplete);
+            all.insert(id, marks);
+        }
+        self.evidence.lock().current = Evidence { cache_ids, replicas: all };
+        self.review_marks(replicas, image);
+        self.retry_stale_checkpoints(replicas);
+        Ok(opened)
+    }
+
+    /// Compares an opened log with its checkpoints.
+    pub(super) fn note_opened(&self, partition: &Partition, found: &FoundLog, recovery: &Recovery) {
+        let is_short = partition.log_end_offset() < found.params.recovery_point.max(found.high_watermark);
+        if is_short {
+            partition.set_stale(Checkpoint::RecoveryPoint, true);
+            partition.set_stale(Checkpoint::HighWatermark, true);
+            self.has_stale_checkpoints.store(true, Ordering::Release);
+        }
+        // A kill rarely tears a write.
+        let is_torn = recovery.bytes_truncated > 0 && !partition.settings().log.preallocate;
+        let incomplete = is_short.then_some(found.high_watermark);
+        let marks = Marks { is_doubtful: is_short || is_torn, incomplete, ..Marks::default() };
+        self.evidence.lock().found.insert(partition.id(), marks);
+    }
+
+    /// Call when partitions, brokers or log directories have changed.
+    pub fn request_review(&self) {
+        self.evidence.lock().needs_review = true;
+    }
+
+    /// Whether [`review_marks`](Self::review_marks) should follow soon.
+    pub fn has_unreviewed_marks(&self) -> bool {
+        self.evidence.lock().needs_review
+    }
+
+    /// Updates the marks and the [leaderless logs](Self::leaderless). The partitions have their roles in `image`.
+    pub fn review_marks(&self, replicas: &Replicas, image: &Image) {
+        let mut state = self.evidence.lock();
+        state.needs_review = false;
+        let mut before = std::mem::take(&mut state.current.replicas);
+        let mut leaderless = BTreeMap::new();
+        for (topic, index, registration) in self.replicated(image) {
+            let id = (topic.id, index);
+            let mut marks = before.remove(&id).unwrap_or_default();
+            marks.departures.retain(|broker, departure| is_still_offline(image, registration, *broker, departure));
+            if let Some(partition) = hosted(replicas, id) {
+                let is_in_isr = registration.isr.contains(&self.node_id);
+                if is_in_isr && registration.leader.is_some() {
+                    mark_in_sync(&mut marks, &partition, registration, image);
+                }
+                report_incomplete(&marks, &partition);
+                let is_eligible = is_in_isr || registration.eligible_leader_replicas.contains(&self.node_id);
+                if registration.leader.is_none() && (!is_eligible || marks.incomplete.is_some()) {
+                    leaderless.insert(id, describe(topic, &partition, &marks));
+                }
+            }
+            if marks != Marks::default() {
+                state.current.replicas.insert(id, marks);
+            }
+        }
+        // Their partitions were removed, or have no other replica any more.
+        before.into_keys().for_each(|id| _ = self.conditions().clear(id, Condition::Incomplete));
+        state.current.cache_ids.retain(|id, _| self.online().any(|directory| directory.id == *id));
+        if state.saved.as_ref() != Some(&state.current) && self.replicated(image).next().is_some() {
+            state.saved = self.save_evidence(&state.current).then(|| state.current.clone());
+        }
+        if self.leaderless.replace(leaderless) {
+            self.health.changed.notify_one();
+        }
+    }
+
+    fn read_evidence(&self) -> Option<Evidence> {
+        let path = self.health.metadata_dir.join(EVIDENCE_FILE);
+        let bytes = read_file(&*self.disk, &path).transpose()?;
+        let evidence = bytes.ok().and_then(|bytes| Evidence::parse(std::str::from_utf8(&bytes).ok()?));
+        if evidence.is_none() {
+            tracing::warn!(file = %path.display(), "a checkpoint can't be read; any replica may have lost records");
+        }
+        evidence
+    }
+
+    /// Returns whether the file was written. Otherwise it is removed, which leaves all replicas doubtful.
+    fn save_evidence(&self, evidence: &Evidence) -> bool {
+        if self.env.fatal().check().is_err() {
+            return false;
+        }
+        self.health.has_evidence.store(true, Ordering::Release);
+        let path = self.health.metadata_dir.join(EVIDENCE_FILE);
+        let written = replace_file(&*self.disk, &path, evidence.format().as_bytes());
+        if let Err(error) = &written {
+            tracing::error!(file = EVIDENCE_FILE, %error, "a checkpoint can't be written");
+            self.health.remove_evidence(&*self.disk);
+        }
+        written.is_ok()
+    }
+}
+
+fn hosted(replicas: &Replicas, (topic, index): PartitionId) -> Option<Arc<Partition>> {
+    replicas.topics().by_id(topic)?.partition(index).cloned()
+}
+
+fn is_offline(replicas: &Replicas, (topic, index): PartitionId) -> bool {
+    replicas.topics().by_id(topic).is_some_and(|it| it.replica(index).err() == Some(ErrorCode::KAFKA_STORAGE_ERROR))
+}
+
+/// Whether a replica cannot have fetched since its `departure`. One that has withdrawn as LOST goes on fetching.
+fn is_still_offline(image: &Image, registration: &Registration, id: BrokerId, departure: &Departure) -> bool {
+    image.cluster().broker(id).zip(registration.directory_of(id)).is_some_and(|(broker, directory)| {
+        let has_failed = !directory.is_reserved() && !broker.has_online(directory);
+        has_failed || (broker.fenced && broker.epoch == departure.broker_epoch)
+    })
+}
+
+/// A member of the ISR has all committed records, and so all that an offline replica has.
+fn mark_in_sync(marks: &mut Marks, partition: &Partition, registration: &Registration, image: &Image) {
+    let end_offset = partition.log_end_offset();
+    marks.is_doubtful = false;
+    if let Some(committed) = marks.incomplete.take() {
+        partition.clear_condition(Condition::Incomplete);
+        let reached = partition.leader_epoch_start().unwrap_or(end_offset);
+        if reached < committed {
+            partition.report_loss(reached..committed);
+        } else if !partition.is_leader() {
+            tracing::info!(%partition, "a replica has fetched its lost records");
+            partition.set_condition(Condition::Repaired, "its lost records were fetched from the leader".to_owned());
+        }
+    }
+    let absent = registration.replicas.iter().filter(|id| !registration.isr.contains(id));
+    for broker in absent.filter_map(|id| image.cluster().broker(*id)) {
+        let now = Departure { broker_epoch: broker.epoch, end_offset };
+        if is_still_offline(image, registration, broker.id, &now) {
+            let departure = marks.departures.entry(broker.id).or_insert(now);
+            departure.end_offset = departure.end_offset.min(end_offset);
+        }
+    }
+}
+
+fn report_incomplete(marks: &Marks, partition: &Partition) {
+    if marks.incomplete.is_some() && !partition.has_condition(Condition::Incomplete) {
+        let end = partition.log_end_offset();
+        tracing::error!(%partition, from = end.0, "a replica is incomplete; it will fetch its records from a leader");
+        partition.set_condition(Condition::Incomplete, format!("it has lost its records from offset {end} on"));
+    }
+}
+
+fn describe(topic: &Topic, partition: &Partition, marks: &Marks) -> LeaderlessLog {
+    let log = partition.log();
+    let end = log.log_end_offset();
+    let epochs = log.leader_epochs();
+    let with_records = epochs.partition_point(|entry| entry.start_offset < end);
+    let epochs = epochs[with_records.saturating_sub(MAX_LIST_LEN)..with_records].iter();
+    let covered = marks.departures.iter().filter(|(_, departure)| departure.end_offset <= end);
+    let report = LogReport {
+        topic_id: topic.id,
+        partition: partition.index,
+        leader_epoch: partition.leader_epoch().0,
+        end_offset: end.0,
+        high_watermark: partition.high_watermark().0,
+        epochs: epochs.map(|entry| EpochStart { epoch: entry.epoch.0, start_offset: entry.start_offset.0 }).collect(),
+        is_intact: !marks.is_doubtful,
+        is_incomplete: marks.incomplete.is_some(),
+        covered: covered.map(|(broker, _)| broker.0).take(MAX_LIST_LEN).collect(),
+    };
+    let committed = marks.incomplete.unwrap_or(Offset::ZERO).max(partition.high_watermark());
+    LeaderlessLog { topic: Arc::clone(&topic.name), report, committed, awaited: Vec::new(), best: None }
+}
