@@ -6,7 +6,7 @@ use milena_protocol::messages::{
     leader_change_message, voters_record,
 };
 use milena_protocol::{EncodeError, Message, MetadataRecord, Reader, Uuid, Writer};
-use milena_raft::{ReplicaKey, Voter, VoterEndpoint, VoterSet};
+use milena_raft::{OffsetAndEpoch, ReplicaKey, Voter, VoterEndpoint, VoterSet};
 use milena_records::{Batch, BatchBuilder, BuildError, ControlType};
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 
@@ -221,6 +221,24 @@ pub(crate) fn quorum_records(batch: &Batch<'_>) -> Vec<(Offset, ControlRecord)> 
     let Some(Ok(BatchRecords::Control(records))) = batch.is_control().then(|| decode(batch)) else { return Vec::new() };
     let is_wanted = |record: &_| matches!(record, ControlRecord::KRaftVersion(_) | ControlRecord::Voters(_));
     records.into_iter().filter(is_wanted).map(|record| (Offset(batch.next_offset()), record)).collect()
+}
+
+/// The end of a log whose last batch this is.
+pub(crate) fn end_of(batch: &Batch<'_>) -> OffsetAndEpoch {
+    OffsetAndEpoch { end_offset: Offset(batch.next_offset()), epoch: LeaderEpoch(batch.partition_leader_epoch()) }
+}
+
+/// Whether a batch has a LeaderChange, as the first of each epoch does.
+pub(crate) fn begins_epoch(batch: &Batch<'_>) -> bool {
+    let Some(Ok(BatchRecords::Control(records))) = batch.is_control().then(|| decode(batch)) else { return false };
+    records.iter().any(|record| matches!(record, ControlRecord::LeaderChange { .. }))
+}
+
+/// Whether a batch's base offset and epoch, which its checksum does not cover, can follow `end`.
+pub(crate) fn continues(end: OffsetAndEpoch, batch: &Batch<'_>) -> bool {
+    let epoch = end_of(batch).epoch;
+    let is_in_order = if begins_epoch(batch) { epoch > end.epoch } else { epoch == end.epoch };
+    is_in_order && Offset(batch.base_offset()) == end.end_offset
 }
 
 /// A voter from the static configuration. It has no directory id and supports only `kraft.version` 0.

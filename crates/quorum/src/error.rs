@@ -110,15 +110,6 @@ pub enum QuorumError {
         /// Ids of the voters.
         voters: String,
     },
-    /// Voters were added to a static quorum of one.
-    #[error(
-        "this node has been the only voter, but controller.quorum.voters now has the nodes {voters}, which could elect \
-         a leader without its metadata: restore the setting, upgrade kraft.version to 1, and add the voters one by one"
-    )]
-    StaticVotersChanged {
-        /// Ids of the configured voters.
-        voters: String,
-    },
     /// Records that do not fit into one batch.
     #[error("{records} records of {bytes} bytes do not fit into one batch of the metadata log")]
     TooLarge {

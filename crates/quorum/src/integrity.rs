@@ -5,11 +5,12 @@
 use std::path::{Path, PathBuf};
 
 use milena_io::{Disk, File, FileExt, OpenMode};
+use milena_raft::OffsetAndEpoch;
 use milena_records::layout::{BATCH_OVERHEAD, MAGIC, MAGIC_AT};
 use milena_records::{Batch, BatchError, batches};
 use milena_types::{LeaderEpoch, Offset};
 
-use crate::batches::{ControlRecord, quorum_records};
+use crate::batches::{ControlRecord, continues, end_of, quorum_records};
 use crate::error::{IoContext, QuorumError};
 use crate::files::METADATA_DIR;
 use crate::snapshot;
@@ -38,6 +39,28 @@ pub(crate) struct ValidRange {
     pub(crate) quorum_records: Vec<(Offset, ControlRecord)>,
     /// [`QuorumError::Corrupt`], if valid batches follow the end.
     pub(crate) corruption: Option<QuorumError>,
+    /// The first batch that may have a wrong epoch, judging by its neighbours.
+    pub(crate) wrong_epoch_at: Option<Offset>,
+    /// The offset below which each batch shares its epoch with a neighbour, or precedes a later epoch.
+    confirmed_to: Offset,
+}
+
+impl ValidRange {
+    pub(crate) fn last(&self) -> OffsetAndEpoch {
+        OffsetAndEpoch { end_offset: self.end, epoch: self.epoch }
+    }
+
+    fn push(&mut self, batch: &Batch<'_>) {
+        let is_first = self.end == self.start;
+        if !is_first && !continues(self.last(), batch) {
+            self.wrong_epoch_at.get_or_insert(self.confirmed_to);
+        }
+        let end = end_of(batch);
+        self.confirmed_to = if is_first || end.epoch != self.epoch { self.end } else { end.end_offset };
+        self.end = end.end_offset;
+        self.epoch = end.epoch;
+        self.quorum_records.extend(quorum_records(batch));
+    }
 }
 
 /// Scans all batches for a bad one that is followed by a valid one. A missing log counts as empty.
@@ -45,6 +68,11 @@ pub(crate) struct ValidRange {
 /// # Errors
 /// [`QuorumError::Io`]. No file is changed.
 pub(crate) fn check(disk: &dyn Disk, dir: &Path) -> Result<ValidRange, QuorumError> {
+    check_below(disk, dir, Offset::MAX)
+}
+
+/// As [`check`], but the batch that holds `limit` is bad, and no bad batch counts as torn.
+pub(crate) fn check_below(disk: &dyn Disk, dir: &Path, limit: Offset) -> Result<ValidRange, QuorumError> {
     let mut range = ValidRange::default();
     if disk.metadata(dir).context("cannot stat", dir)?.is_none() {
         return Ok(range);
@@ -66,8 +94,8 @@ pub(crate) fn check(disk: &dyn Disk, dir: &Path) -> Result<ValidRange, QuorumErr
             range.corruption = Some(corrupt(path, InvalidBatch { position: 0, offset: range.end, reason }));
             break;
         }
-        if let Some(found) = first_invalid(&*file, &path, &mut range)? {
-            if has_valid_batch_after(&*file, &found, &path)? {
+        if let Some(found) = first_invalid(&*file, &path, &mut range, limit)? {
+            if limit < Offset::MAX || has_valid_batch_after(disk, &found, &path)? {
                 range.corruption = Some(corrupt(path, found));
                 break;
             }
@@ -145,7 +173,7 @@ fn corrupt(path: PathBuf, bad: InvalidBatch) -> QuorumError {
 }
 
 /// The segment files, ascending by base offset.
-fn segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<(Offset, PathBuf)>, QuorumError> {
+pub(crate) fn segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<(Offset, PathBuf)>, QuorumError> {
     let entries = disk.list(dir).context("cannot list", dir)?;
     let base = |name: &str| name.strip_suffix(".log").filter(|n| n.len() == 20).and_then(|n| n.parse().ok());
     let mut found: Vec<(Offset, PathBuf)> =
@@ -155,7 +183,7 @@ fn segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<(Offset, PathBuf)>, Quoru
 }
 
 /// Reads up to one window of a file, starting at `position`.
-fn window(file: &dyn File, position: u64, path: &Path) -> Result<Vec<u8>, QuorumError> {
+pub(crate) fn window(file: &dyn File, position: u64, path: &Path) -> Result<Vec<u8>, QuorumError> {
     let len = file.len().context("cannot read", path)?.saturating_sub(position);
     let mut bytes = vec![0; usize::try_from(len).unwrap_or(WINDOW).min(WINDOW)];
     file.read_exact_at(&mut bytes, position).context("cannot read", path)?;
@@ -163,7 +191,12 @@ fn window(file: &dyn File, position: u64, path: &Path) -> Result<Vec<u8>, Quorum
 }
 
 /// Finds the first batch of a segment that is invalid or has an unexpected base offset.
-fn first_invalid(file: &dyn File, path: &Path, range: &mut ValidRange) -> Result<Option<InvalidBatch>, QuorumError> {
+fn first_invalid(
+    file: &dyn File,
+    path: &Path,
+    range: &mut ValidRange,
+    limit: Offset,
+) -> Result<Option<InvalidBatch>, QuorumError> {
     let mut position = 0;
     loop {
         let bytes = window(file, position, path)?;
@@ -174,11 +207,10 @@ fn first_invalid(file: &dyn File, path: &Path, range: &mut ValidRange) -> Result
         for batch in batches(&bytes) {
             let batch = batch.and_then(|batch| batch.verify_crc().map(|()| batch));
             let reason = match batch {
+                Ok(batch) if Offset(batch.next_offset()) > limit => "it does not fit its neighbours".to_owned(),
                 Ok(batch) if Offset(batch.base_offset()) == range.end => {
                     used += batch.size();
-                    (range.end, range.epoch) =
-                        (Offset(batch.next_offset()), LeaderEpoch(batch.partition_leader_epoch()));
-                    range.quorum_records.extend(quorum_records(&batch));
+                    range.push(&batch);
                     continue;
                 }
                 Ok(batch) => format!("its base offset is {}", batch.base_offset()),
@@ -193,27 +225,48 @@ fn first_invalid(file: &dyn File, path: &Path, range: &mut ValidRange) -> Result
 }
 
 /// Whether a valid batch with a later offset starts at any position after a bad one.
-fn has_valid_batch_after(file: &dyn File, bad: &InvalidBatch, path: &Path) -> Result<bool, QuorumError> {
-    let mut position = bad.position + 1;
+fn has_valid_batch_after(disk: &dyn Disk, bad: &InvalidBatch, path: &Path) -> Result<bool, QuorumError> {
+    let mut found = false;
+    for_each_intact(disk, path, bad.position + 1, |_, batch| found |= Offset(batch.base_offset()) >= bad.offset)?;
+    Ok(found)
+}
+
+/// The end of the last batch with a valid checksum, even after damage.
+pub(crate) fn last_intact(disk: &dyn Disk, dir: &Path) -> Result<OffsetAndEpoch, QuorumError> {
+    let mut last = None;
+    for (_, path) in segments(disk, dir)?.iter().rev() {
+        if last.is_none() {
+            for_each_intact(disk, path, 0, |_, batch| last = Some(end_of(batch)))?;
+        }
+    }
+    Ok(last.unwrap_or_default())
+}
+
+/// Passes each batch with a valid checksum and its position to `sink`, and skips the bytes between them.
+pub(crate) fn for_each_intact(
+    disk: &dyn Disk,
+    path: &Path,
+    mut position: u64,
+    mut sink: impl FnMut(u64, &Batch<'_>),
+) -> Result<(), QuorumError> {
+    let file = disk.open(path, OpenMode::Read).context("cannot open", path)?;
     loop {
-        let bytes = window(file, position, path)?;
-        let candidates =
-            bytes.windows(BATCH_OVERHEAD).enumerate().filter(|(_, header)| header[MAGIC_AT] == MAGIC.cast_unsigned());
-        for (at, _) in candidates {
-            let Some(Ok(batch)) = batches(&bytes[at..]).next() else { continue };
-            if is_later(&batch, bad.offset) {
-                return Ok(true);
-            }
+        let bytes = window(&*file, position, path)?;
+        // A batch that starts in the first half of a window lies entirely within it.
+        let limit = if bytes.len() < WINDOW { bytes.len().saturating_sub(BATCH_OVERHEAD) } else { WINDOW / 2 };
+        let mut at = 0;
+        while at < limit {
+            let batch = intact_batch(&bytes[at..]).inspect(|batch| sink(position + at as u64, batch));
+            at += batch.map_or(1, |batch| batch.size());
         }
         if bytes.len() < WINDOW {
-            return Ok(false);
+            return Ok(());
         }
-        // Advance by half a window, so that every batch lies entirely within some window.
-        position += (WINDOW / 2) as u64;
+        position += at as u64;
     }
 }
 
-fn is_later(batch: &Batch<'_>, offset: Offset) -> bool {
-    let plausible = Offset(batch.base_offset()) >= offset && batch.count() > 0 && batch.partition_leader_epoch() >= 0;
-    plausible && batch.verify_crc().is_ok()
+fn intact_batch(bytes: &[u8]) -> Option<Batch<'_>> {
+    let batch = (bytes[MAGIC_AT] == MAGIC.cast_unsigned()).then(|| batches(bytes).next())??.ok()?;
+    (batch.count() > 0 && batch.partition_leader_epoch() >= 0 && batch.verify_crc().is_ok()).then_some(batch)
 }

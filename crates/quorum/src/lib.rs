@@ -6,9 +6,11 @@
 mod accumulator;
 mod batches;
 mod bootstrap;
+mod checkpoint;
 mod error;
 mod files;
 mod integrity;
+mod kept;
 mod loader;
 mod membership;
 mod metadata_log;
@@ -17,6 +19,7 @@ mod raft_log;
 mod recovery;
 mod replicated_log;
 mod retention;
+mod scrubber;
 mod snapshot;
 mod voter_history;
 
@@ -25,7 +28,7 @@ pub use error::QuorumError;
 pub use files::create_dir;
 pub use integrity::holds_no_metadata;
 pub use membership::starts_without_metadata;
-pub use metadata_log::{KRAFT_VERSIONS, MetadataLog};
+pub use metadata_log::{KRAFT_VERSIONS, LogCondition, MetadataLog};
 pub use options::MetadataLogOptions;
 pub use raft_log::{Now, Outgoing};
 pub use snapshot::SnapshotId;

@@ -11,8 +11,8 @@ use crate::files::METADATA_DIR;
 use crate::integrity::{ValidRange, holds_no_metadata};
 use crate::options::MetadataLogOptions;
 use crate::raft_log::QUORUM_STATE;
-use crate::recovery;
 use crate::voter_history::VoterHistory;
+use crate::{checkpoint, recovery};
 
 /// Whether a controller has no metadata records, and would not fetch them from another node.
 ///
@@ -22,27 +22,34 @@ pub fn starts_without_metadata(disk: &dyn Disk, options: &MetadataLogOptions) ->
     if !options.raft.is_controller || !holds_no_metadata(disk, &options.metadata_dir)? {
         return Ok(false);
     }
+    if checkpoint::read(disk, options)?.is_some_and(|stored| !stored.log.voters.is_empty()) {
+        // The leader will announce itself.
+        return Ok(false);
+    }
     let found = recovery::load(disk, options, &options.metadata_dir.join(METADATA_DIR), &ValidRange::default())?;
     Ok(options.is_only_voter(found.voters.latest()) || knows_no_other(options, found.voters.latest()))
 }
 
 /// Checks a controller that is not the only voter.
-pub(crate) fn check(
-    disk: &dyn Disk,
-    dir: &Path,
-    options: &MetadataLogOptions,
-    history: &VoterHistory,
-) -> Result<(), QuorumError> {
-    let (local, latest) = (options.local(), history.latest());
+pub(crate) fn check(options: &MetadataLogOptions, latest: &VoterSet) -> Result<(), QuorumError> {
+    let local = options.local();
     let voters = latest.iter().map(|voter| voter.key.id.to_string()).collect::<Vec<_>>().join(", ");
     if !latest.contains(local) && knows_no_other(options, latest) {
         return Err(QuorumError::NotAVoter { node_id: local.id, directory_id: local.directory_id.to_string(), voters });
     }
-    let stored = read_file(disk, &dir.join(QUORUM_STATE))?.unwrap_or_default();
-    if history.kraft_version() == 0 && ElectionState::listed_voters(&String::from_utf8_lossy(&stored)) == [local.id] {
-        return Err(QuorumError::StaticVotersChanged { voters });
-    }
     Ok(())
+}
+
+/// Whether this node has last run as the only voter of a static quorum, so that its whole log is committed.
+pub(crate) fn was_only_voter(
+    disk: &dyn Disk,
+    dir: &Path,
+    options: &MetadataLogOptions,
+    history: &VoterHistory,
+) -> Result<bool, QuorumError> {
+    let stored = read_file(disk, &dir.join(QUORUM_STATE))?.unwrap_or_default();
+    Ok(history.kraft_version() == 0
+        && ElectionState::listed_voters(&String::from_utf8_lossy(&stored)) == [options.node_id])
 }
 
 fn knows_no_other(options: &MetadataLogOptions, voters: &VoterSet) -> bool {

@@ -1,8 +1,8 @@
 //! One replica of the metadata log. A record is appended or fetched, then committed, then loaded. Only loaded records
 //! are visible in the image.
 
+mod inspection;
 mod snapshots;
-
 mod unconfirmed;
 
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_io::{Disk, Rng, SimRng};
-use milena_log::{Log, LogConfig, OpenParams, read_topic_id, write_topic_id};
+use milena_log::{Log, LogConfig, read_topic_id, write_topic_id};
 use milena_metadata::{Delta, Image, Loaded, Update, VersionedRecord};
 use milena_protocol::messages::AbortTransactionRecord;
 use milena_raft::{Address, LogView, Raft, Request, RequestId, Response, Voter, VoterSet};
@@ -18,19 +18,35 @@ use milena_records::batches;
 use milena_types::{LeaderEpoch, Offset};
 
 use crate::batches::{ControlRecord, MAX_BATCH_BYTES, encode_value};
+use crate::checkpoint::CheckpointFile;
 use crate::error::QuorumError;
-use crate::files::{METADATA_DIR, create_dir};
+use crate::files::{METADATA_DIR, create_dir, open_segments};
 use crate::loader::MetadataLoader;
 use crate::options::MetadataLogOptions;
 use crate::raft_log::{Now, Outgoing, RaftLog, read_election};
-use crate::recovery::{self, Recovered};
+use crate::recovery::Recovered;
 use crate::replicated_log::ReplicatedLog;
-use crate::{bootstrap, integrity, membership, snapshot};
+use crate::scrubber::Scrubber;
+use crate::{bootstrap, integrity, kept, snapshot};
+use inspection::{Inspection, inspect};
 
 /// The lowest and highest supported `kraft.version`.
 pub const KRAFT_VERSIONS: (i16, i16) = (0, 1);
 /// The metadata topic's id, which is 1.
 const METADATA_TOPIC_ID: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
+
+/// The state of a replica's files.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogCondition {
+    /// A segment or snapshot has damage that is not repaired yet.
+    pub is_damaged: bool,
+    /// This controller has lost records or started empty, and has not caught up since.
+    pub is_incomplete: bool,
+    /// The number of voters that an incomplete voter waits for.
+    pub awaited_voters: usize,
+    /// How often damage or a loss was found, at startup or since.
+    pub damage_found: u64,
+}
 
 /// The metadata log of a voter or an observer.
 pub struct MetadataLog {
@@ -39,6 +55,7 @@ pub struct MetadataLog {
     options: MetadataLogOptions,
     raft: RaftLog,
     loader: MetadataLoader,
+    scrubber: Scrubber,
     /// The encoded bootstrap records of a new cluster.
     bootstrap: Vec<Vec<u8>>,
     caught_up: bool,
@@ -63,33 +80,47 @@ impl MetadataLog {
         let dir = options.metadata_dir.join(METADATA_DIR);
         let (local, is_controller) = (options.local(), options.raft.is_controller);
         // Run the read-only checks first, so that their failure changes nothing.
-        let mut range = integrity::check(&*disk, &dir)?;
-        let recovered = recovery::load(&*disk, &options, &dir, &range);
-        let can_fetch_again = recovered.as_ref().is_ok_and(|found| !options.is_only_voter(found.voters.latest()));
-        if let Some(corruption) = range.corruption.take().filter(|_| !can_fetch_again) {
-            return Err(corruption);
-        }
-        let Recovered { mut loader, voters, bootstrap, snapshots, restart_at } = recovered?;
-        let is_only_voter = options.is_only_voter(voters.latest());
-        if is_controller && !is_only_voter {
-            membership::check(&*disk, &dir, &options, &voters)?;
-        }
+        let stored = read_election(&*disk, &dir)?.unwrap_or_default();
+        let mut checkpoint = CheckpointFile::open(Arc::clone(&disk), &options)?;
+        let Inspection { range, recovered, is_only_voter, is_damaged, former, committed } =
+            inspect(&*disk, &dir, &options, &mut checkpoint, stored.epoch)?;
+        let Recovered { mut loader, voters, bootstrap, snapshots, restart_at, .. } = recovered;
         if is_only_voter && restart_at.is_none() {
             // The whole log counts as committed: no other voter can make this one truncate it.
             let start = loader.position.end_offset;
             integrity::replay(&*disk, &dir, &range, start, |batch| loader.load(&dir, batch).map(drop))?;
         }
-        let stored = read_election(&*disk, &dir)?.unwrap_or_default();
+        kept::cut(&*disk, &dir, &range)?;
         let mut log = open_log(&disk, &dir, &options, now_ms)?;
         align(&mut log, range.end, restart_at)?;
         if is_controller && !is_only_voter {
             // A fetch acknowledges the log, which a killed process may have left in the page cache.
             log.flush()?;
         }
+        let mut log = ReplicatedLog::new(log, snapshots, voters, is_controller);
+        if is_damaged || former.as_ref().is_some_and(|former| former.end.is_some()) {
+            log.damage.found += 1;
+            log.find_kept()?;
+            log.append_kept(stored.epoch, now_ms)?;
+        }
         let mut rng = SimRng::new(options.seed);
-        let engine = Raft::new(local, options.raft.clone(), stored, Box::new(move || rng.next_u64()));
-        let raft = RaftLog::new(engine, ReplicatedLog::new(log, snapshots, voters, is_controller));
-        let mut opened = Self { disk, dir, options, raft, loader, bootstrap, caught_up: false, activated: None };
+        let mut engine = Raft::new(local, options.raft.clone(), stored, Box::new(move || rng.next_u64()));
+        engine.restore_committed(committed, log.end_before_batch(committed));
+        let mut raft = RaftLog::new(engine, log, checkpoint);
+        if let Some(former) = former {
+            raft.mark_incomplete(former);
+        }
+        let mut opened = Self {
+            disk,
+            dir,
+            options,
+            raft,
+            loader,
+            scrubber: Scrubber::default(),
+            bootstrap,
+            caught_up: false,
+            activated: None,
+        };
         while is_only_voter && opened.active_epoch().is_none() {
             opened.flush(Now { monotonic: Duration::ZERO, wall_ms: now_ms })?;
             opened.load_committed()?;
@@ -100,7 +131,7 @@ impl MetadataLog {
     /// Once a new leader's log is committed, appends the abort of a transaction that an earlier leader left open, and
     /// the bootstrap records of a new cluster. Once those are committed too, the controller may append.
     fn activate(&mut self) -> Result<(), QuorumError> {
-        if !self.engine().is_leader() || self.active_epoch().is_some() || self.high_watermark() < self.end_offset() {
+        if !self.engine().is_leader() || self.active_epoch().is_some() || self.loaded_offset() < self.end_offset() {
             return Ok(());
         }
         let mut records = Vec::new();
@@ -130,7 +161,27 @@ impl MetadataLog {
 
     /// Whether this replica is a quorum by itself.
     pub fn is_only_voter(&self) -> bool {
-        self.options.is_only_voter(self.voters())
+        self.options.is_only_voter(self.voters()) && self.engine().former_log().is_none()
+    }
+
+    /// The state of this replica's files.
+    pub fn condition(&self) -> LogCondition {
+        let damage = &self.raft.log().damage;
+        LogCondition {
+            is_damaged: damage.offset.is_some() || damage.snapshot.is_some(),
+            is_incomplete: self.engine().former_log().is_some(),
+            awaited_voters: self.raft.awaited_voters().len(),
+            damage_found: damage.found,
+        }
+    }
+
+    /// Damage in records that are not in the image, and that another replica can supply.
+    fn unloaded_damage(&self) -> Option<Offset> {
+        self.raft
+            .log()
+            .damage
+            .offset
+            .filter(|offset| *offset >= self.loaded_offset() && !self.is_only_voter() && !self.has_failed())
     }
 
     /// Whether an error has left the log unusable.
@@ -253,12 +304,19 @@ impl MetadataLog {
     /// The unwritten records are discarded. After [`QuorumError::Log`] for a full disk they may be appended again. Any
     /// other error is fatal, and every later append fails with [`QuorumError::Failed`].
     pub fn flush(&mut self, now: Now) -> Result<(), QuorumError> {
+        let loaded = self.loaded_offset();
+        if !self.has_failed() {
+            self.scrubber.poll(self.raft.log_mut(), loaded, now.monotonic);
+        }
+        if let Some(offset) = self.unloaded_damage() {
+            self.raft.truncate_damaged(offset, loaded, now).map_err(|error| self.raft.fail_load(error))?;
+        }
         self.raft.flush(now)
     }
 
     /// When the next [`flush`](Self::flush) is due, on the monotonic clock.
     pub fn next_deadline(&self) -> Option<Duration> {
-        self.raft.next_deadline()
+        self.unloaded_damage().map_or(self.raft.next_deadline(), |_| Some(Duration::ZERO))
     }
 
     /// Handles another replica's request.
@@ -307,7 +365,8 @@ impl MetadataLog {
         if !self.raft.is_load_failed() {
             self.load(&mut updates).and_then(|()| self.activate()).map_err(|error| self.raft.fail_load(error))?;
         }
-        self.caught_up |= self.engine().is_caught_up() && self.image().features().has_metadata_version();
+        let is_loaded = self.loaded_offset() >= self.high_watermark();
+        self.caught_up |= is_loaded && self.engine().is_caught_up() && self.image().features().has_metadata_version();
         Ok(updates)
     }
 
@@ -322,8 +381,11 @@ impl MetadataLog {
         let high_watermark = self.high_watermark();
         while self.loader.position.end_offset < high_watermark {
             let offset = self.loader.position.end_offset;
-            let bytes = self.raft.log().read(offset, MAX_BATCH_BYTES, high_watermark)?;
-            let valid = batches(&bytes).map_while(Result::ok).take_while(|batch| batch.verify_crc().is_ok());
+            let bytes = self.raft.log_mut().read_intact(offset, MAX_BATCH_BYTES, true)?.unwrap_or_default();
+            if bytes.is_empty() && self.unloaded_damage().is_some() {
+                break;
+            }
+            let valid = batches(&bytes).map_while(Result::ok);
             for batch in valid.take_while(|batch| Offset(batch.next_offset()) <= high_watermark) {
                 let loaded = self.loader.load(&self.dir, &batch)?;
                 updates.extend(loaded.into_iter().filter(|_| self.caught_up));
@@ -351,18 +413,7 @@ fn open_log(disk: &Arc<dyn Disk>, dir: &Path, options: &MetadataLogOptions, now_
     snapshot::remove_leftovers(&**disk, dir)?;
     let config =
         LogConfig { segment_bytes: options.segment_bytes, segment_ms: options.segment_ms, ..LogConfig::default() };
-    let params = OpenParams {
-        clean: false,
-        recovery_point: Offset::ZERO,
-        log_start_offset: Offset::ZERO,
-        cleaned_to: Offset::ZERO,
-        now_ms,
-    };
-    let (log, recovery) = Log::open(disk.clone(), dir, Arc::new(config), params)?;
-    if let Some(offset) = recovery.truncated_at {
-        let reason = recovery.reason.as_deref().unwrap_or("the batch is incomplete");
-        tracing::warn!("{}: truncated {} bytes at offset {offset}: {reason}", dir.display(), recovery.bytes_truncated);
-    }
+    let log = open_segments(disk, dir, Arc::new(config), now_ms)?;
     if read_topic_id(&**disk, dir)?.is_none() {
         write_topic_id(&**disk, dir, METADATA_TOPIC_ID)?;
     }

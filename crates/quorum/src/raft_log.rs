@@ -1,15 +1,19 @@
 //! Executes the Raft engine's effects on the log, and queues its messages.
 
+mod loss;
+
 use std::path::Path;
 use std::time::Duration;
 
 use milena_io::Disk;
 use milena_log::{read_file, replace_file};
+use milena_protocol::ErrorCode;
 use milena_raft::{Address, Effect, ElectionState, LogView, Raft, Request, RequestId, Response};
 use milena_types::{BrokerId, Offset};
 
 use crate::accumulator::{Accumulator, UnflushedBatch};
 use crate::batches::{BatchPosition, ControlRecord};
+use crate::checkpoint::CheckpointFile;
 use crate::error::QuorumError;
 use crate::replicated_log::ReplicatedLog;
 use crate::snapshot::{Snapshot, SnapshotId};
@@ -37,6 +41,9 @@ pub enum Outgoing {
 pub(crate) struct RaftLog {
     engine: Raft,
     log: ReplicatedLog,
+    checkpoint: CheckpointFile,
+    /// The voters that were last logged as awaited.
+    awaited: Option<Vec<BrokerId>>,
     unflushed: Accumulator,
     outgoing: Vec<Outgoing>,
     /// A fetched snapshot that has replaced the log and is not loaded yet.
@@ -48,11 +55,13 @@ pub(crate) struct RaftLog {
 }
 
 impl RaftLog {
-    pub(crate) fn new(engine: Raft, log: ReplicatedLog) -> Self {
+    pub(crate) fn new(engine: Raft, log: ReplicatedLog, checkpoint: CheckpointFile) -> Self {
         let (unflushed, outgoing) = (Accumulator::default(), Vec::new());
         Self {
             engine,
             log,
+            checkpoint,
+            awaited: None,
             unflushed,
             outgoing,
             installed: None,
@@ -169,8 +178,10 @@ impl RaftLog {
     ) -> Result<(), QuorumError> {
         self.check_usable()?;
         let mut effects = Vec::new();
+        let had_lost = self.engine.former_log().is_some_and(|former| former.end.is_some());
         call(&mut self.engine, &self.log, &mut effects);
-        effects.into_iter().try_for_each(|effect| self.execute(effect, now, received)).map_err(|error| self.fail(error))
+        let executed = effects.into_iter().try_for_each(|effect| self.execute(effect, now, received));
+        executed.and_then(|()| self.update_checkpoint(now, had_lost)).map_err(|error| self.fail(error))
     }
 
     fn execute(&mut self, effect: Effect, now: Now, received: Option<(&Address, &[u8])>) -> Result<(), QuorumError> {
@@ -184,18 +195,29 @@ impl RaftLog {
             Effect::StopLeading => self.unflushed.batches.clear(),
             Effect::Send(address, request) => self.outgoing.push(Outgoing::Request(address, request)),
             Effect::Respond(id, response) => self.outgoing.push(Outgoing::Response(id, response, Vec::new())),
-            Effect::RespondWithRecords { id, response, offset, max_bytes } => {
-                let records = self.log.read(offset, max_bytes, self.log.end().end_offset)?;
-                self.outgoing.push(Outgoing::Response(id, response, records));
+            Effect::RespondWithRecords { id, mut response, offset, max_bytes } => {
+                let records = self.log.read_intact(offset, max_bytes, false)?;
+                if records.is_none() {
+                    response.result = Err(ErrorCode::KAFKA_STORAGE_ERROR);
+                }
+                self.outgoing.push(Outgoing::Response(id, response, records.unwrap_or_default()));
             }
             Effect::RespondWithSnapshot(id, leader, fetch) => {
                 let (result, bytes) = self.log.read_chunk(fetch);
                 self.outgoing.push(Outgoing::Response(id, Response { leader, result }, bytes));
             }
             Effect::Append => self.append_fetched(now, received())?,
-            Effect::Truncate(offset) => self.log.truncate(offset)?,
+            Effect::AppendKept => self.log.append_kept(self.engine.epoch(), now.wall_ms)?,
+            Effect::Compare(offset) => self.compare(offset, received().1)?,
+            Effect::Truncate(offset) => {
+                self.lower_checkpoint(offset, now)?;
+                self.log.truncate(offset)?;
+            }
             Effect::WriteSnapshot { snapshot, position } => self.log.write_chunk(snapshot, position, received().1)?,
-            Effect::InstallSnapshot(id) => self.installed = Some((id, self.log.install_snapshot(id)?)),
+            Effect::InstallSnapshot(id) => {
+                self.lower_checkpoint(id.end_offset, now)?;
+                self.installed = Some((id, self.log.install_snapshot(id)?));
+            }
             Effect::Fail(error) => return Err(error.into()),
         }
         Ok(())
@@ -264,7 +286,8 @@ impl RaftLog {
 
     /// Closes the log. Unflushed appends are discarded.
     pub(crate) fn close(self) -> Result<(), QuorumError> {
-        self.log.close()
+        self.log.close()?;
+        self.checkpoint.close()
     }
 }
 

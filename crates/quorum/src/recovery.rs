@@ -27,6 +27,8 @@ pub(crate) struct Recovered {
     pub(crate) bootstrap: Vec<Vec<u8>>,
     /// The snapshots up to the loaded one, ascending, without the bootstrap snapshot.
     pub(crate) snapshots: Vec<SnapshotId>,
+    /// The snapshots after the loaded one.
+    pub(crate) unreadable: Vec<PathBuf>,
     /// If the newest snapshot is ahead of the log, the offset at which the fully truncated log must start.
     pub(crate) restart_at: Option<Offset>,
 }
@@ -50,6 +52,7 @@ pub(crate) fn load(
         loader.load_snapshot(id, snapshot);
     }
     let loaded = loader.position;
+    let unreadable = snapshots.iter().filter(|id| **id > loaded).map(|id| snapshot::path(dir, *id)).collect();
     snapshots.retain(|id| *id != snapshot::BOOTSTRAP && *id <= loaded);
     // A crash may have separated a fetched snapshot from the truncation of the log that it replaces.
     let was_replaced = !options.is_only_voter(voters.latest()) && range.start < range.end && loaded.epoch > range.epoch;
@@ -57,7 +60,14 @@ pub(crate) fn load(
     if !is_ahead {
         voters.extend(range.quorum_records.iter().filter(|(end, _)| *end > loaded.end_offset).cloned());
     }
-    Ok(Recovered { loader, voters, bootstrap, snapshots, restart_at: is_ahead.then_some(loaded.end_offset) })
+    Ok(Recovered {
+        loader,
+        voters,
+        bootstrap,
+        snapshots,
+        unreadable,
+        restart_at: is_ahead.then_some(loaded.end_offset),
+    })
 }
 
 /// Finds the newest intact snapshot. An older one is usable if the log covers everything after it.

@@ -1,7 +1,8 @@
 //! The segments and snapshots of one replica, with the state that the Raft engine reads.
 
+mod damage;
+
 use std::path::Path;
-use std::time::Duration;
 
 use milena_io::{Disk, FileExt};
 use milena_log::{Log, LogError};
@@ -12,13 +13,12 @@ use milena_types::{LeaderEpoch, Offset};
 
 use crate::batches::quorum_records;
 use crate::error::{IoContext, QuorumError};
+use crate::files::retry_out_of_files;
+use crate::kept::KeptRecords;
 use crate::retention::{self, RetentionLimits};
 use crate::snapshot::{self, PartialSnapshot, Snapshot, SnapshotId, SnapshotReadError};
 use crate::voter_history::VoterHistory;
-
-/// How often an operation is retried while file descriptors are exhausted: for one minute in all.
-const MAX_OUT_OF_FILES_RETRIES: usize = 600;
-const OUT_OF_FILES_BACKOFF: Duration = Duration::from_millis(100);
+use damage::Damage;
 
 pub(crate) struct ReplicatedLog {
     log: Log,
@@ -28,13 +28,24 @@ pub(crate) struct ReplicatedLog {
     snapshots: Vec<SnapshotId>,
     pub(crate) voters: VoterHistory,
     /// A controller's fetch acknowledges its log. A broker's does not, and it can fetch a lost tail again.
-    fsyncs_appends: bool,
+    pub(crate) fsyncs_appends: bool,
+    pub(crate) damage: Damage,
+    kept: KeptRecords,
     download: Option<PartialSnapshot>,
 }
 
 impl ReplicatedLog {
     pub(crate) fn new(log: Log, snapshots: Vec<SnapshotId>, voters: VoterHistory, fsyncs_appends: bool) -> Self {
-        let mut opened = Self { log, end: OffsetAndEpoch::ZERO, snapshots, voters, fsyncs_appends, download: None };
+        let mut opened = Self {
+            log,
+            end: OffsetAndEpoch::ZERO,
+            snapshots,
+            voters,
+            fsyncs_appends,
+            damage: Damage::default(),
+            kept: KeptRecords::default(),
+            download: None,
+        };
         opened.update_end();
         opened
     }
@@ -45,6 +56,22 @@ impl ReplicatedLog {
 
     pub(crate) fn dir(&self) -> &Path {
         self.log.dir()
+    }
+
+    pub(crate) fn snapshots(&self) -> impl Iterator<Item = SnapshotId> {
+        self.snapshots.iter().copied()
+    }
+
+    /// The end of the records below `end_offset`, if the log has the last of them.
+    pub(crate) fn end_at(&self, end_offset: Offset) -> Option<OffsetAndEpoch> {
+        let epoch = self.log.epoch_for_offset(end_offset - 1).filter(|_| end_offset > self.start_offset())?;
+        Some(OffsetAndEpoch { end_offset, epoch })
+    }
+
+    /// The end of the records before the batch that ends at `end_offset`.
+    pub(crate) fn end_before_batch(&self, end_offset: Offset) -> Option<OffsetAndEpoch> {
+        let bytes = self.read(end_offset - 1, 1, self.end.end_offset).ok()?;
+        self.end_at(Offset(batches(&bytes).next()?.ok()?.base_offset()))
     }
 
     fn update_end(&mut self) {
@@ -110,6 +137,11 @@ impl ReplicatedLog {
             self.end.end_offset
         );
         self.log.truncate_to(offset)?;
+        self.finish_truncation()
+    }
+
+    fn finish_truncation(&mut self) -> Result<(), QuorumError> {
+        self.damage.offset.take_if(|offset| *offset >= self.log.log_end_offset());
         retry_out_of_files(|| self.log.flush())?;
         self.voters.truncate(self.log.log_end_offset());
         self.update_end();
@@ -144,10 +176,9 @@ impl ReplicatedLog {
         part.complete(self.disk(), self.dir())?;
         self.log.truncate_fully_and_start_at(id.end_offset)?;
         retry_out_of_files(|| self.log.flush())?;
-        for older in std::mem::replace(&mut self.snapshots, vec![id]).into_iter().filter(|older| *older != id) {
-            let path = snapshot::path(self.dir(), older);
-            self.disk().remove_file(&path).context("cannot remove", &path)?;
-        }
+        self.remove_snapshots(|older| older != id)?;
+        self.snapshots = vec![id];
+        self.damage = Damage { found: self.damage.found, ..Damage::default() };
         self.voters.reset(id.end_offset, &content.quorum);
         self.update_end();
         tracing::info!("fetched the metadata snapshot at offset {}", id.end_offset);
@@ -155,12 +186,20 @@ impl ReplicatedLog {
     }
 
     /// The response to a FetchSnapshot request, and its payload.
-    pub(crate) fn read_chunk(&self, fetch: FetchSnapshot) -> (Result<Reply, ErrorCode>, Vec<u8>) {
+    pub(crate) fn read_chunk(&mut self, fetch: FetchSnapshot) -> (Result<Reply, ErrorCode>, Vec<u8>) {
         let FetchSnapshot { snapshot, position, max_bytes, .. } = fetch;
-        if !self.snapshots.contains(&snapshot) {
+        if !self.snapshots.contains(&snapshot) || self.damage.snapshot == Some(snapshot) {
             return (Err(ErrorCode::SNAPSHOT_NOT_FOUND), Vec::new());
         }
-        match snapshot::read_chunk(self.disk(), &snapshot::path(self.dir(), snapshot), position, max_bytes) {
+        let path = snapshot::path(self.dir(), snapshot);
+        let chunk = snapshot::read_chunk(self.disk(), &path, position, max_bytes);
+        // A replica stops if it gets the whole of a damaged snapshot.
+        let has_more = chunk.as_ref().is_ok_and(|(bytes, size)| position.saturating_add(bytes.len() as u64) < *size);
+        if !has_more && snapshot::is_damaged(self.disk(), &path) {
+            self.mark_snapshot_damaged(snapshot);
+            return (Err(ErrorCode::SNAPSHOT_NOT_FOUND), Vec::new());
+        }
+        match chunk {
             Ok((_, size)) if position >= size => (Err(ErrorCode::POSITION_OUT_OF_RANGE), Vec::new()),
             Ok((bytes, size)) => (Ok(Reply::Chunk { snapshot, size, position, len: bytes.len() as u64 }), bytes),
             Err(_) => (Err(ErrorCode::KAFKA_STORAGE_ERROR), Vec::new()),
@@ -192,7 +231,12 @@ impl ReplicatedLog {
     pub(crate) fn trim(&mut self) -> Result<(), QuorumError> {
         let Some(oldest) = self.snapshots.first() else { return Ok(()) };
         // The record before the snapshot's end stays, so that its epoch is known.
-        let count = self.log.segment_base_offsets().skip(1).take_while(|base| *base < oldest.end_offset).count();
+        self.remove_segments_below(oldest.end_offset - 1)
+    }
+
+    /// Removes the segments that have no record at or above `offset`, except the last one.
+    fn remove_segments_below(&mut self, offset: Offset) -> Result<(), QuorumError> {
+        let count = self.log.segment_base_offsets().skip(1).take_while(|base| *base <= offset).count();
         if count == 0 {
             return Ok(());
         }
@@ -241,15 +285,8 @@ impl LogView for ReplicatedLog {
     fn last_voter_change(&self) -> Option<(Offset, &VoterSet)> {
         self.voters.last_change()
     }
-}
 
-/// Retries while file descriptors are exhausted, because a failure mid-write leaves the log unusable.
-fn retry_out_of_files<T>(mut call: impl FnMut() -> Result<T, LogError>) -> Result<T, LogError> {
-    for _ in 0..MAX_OUT_OF_FILES_RETRIES {
-        match call() {
-            Err(error) if error.is_out_of_files() => std::thread::sleep(OUT_OF_FILES_BACKOFF),
-            result => return result,
-        }
+    fn has_kept_records(&self) -> bool {
+        self.kept.reach_beyond(self.end.end_offset)
     }
-    call()
 }

@@ -1,7 +1,6 @@
 //! Snapshots of the metadata log: `<end offset>-<epoch>.checkpoint` files, each with a header, the image's records and
 //! a footer. They are written under a temporary name and then renamed, so a file with the final name is complete.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -14,6 +13,7 @@ use milena_types::Offset;
 
 use crate::batches::{BatchPosition, BatchRecords, ControlRecord, MAX_BATCH_BYTES, control_batch, data_batch, decode};
 use crate::error::{IoContext, QuorumError};
+use crate::files::remove_if_present;
 
 /// Maximum number of records per batch in a snapshot.
 const BATCH_RECORDS: usize = 1024;
@@ -55,10 +55,7 @@ impl PartialSnapshot {
     pub(crate) fn create(disk: &dyn Disk, dir: &Path, id: SnapshotId) -> Result<Self, QuorumError> {
         let path = path(dir, id).with_extension(&PART_SUFFIX[1..]);
         // A file of an earlier, interrupted attempt may be read-only already.
-        match disk.remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error).context("cannot remove", &path)?,
-            _ => {}
-        }
+        remove_if_present(disk, &path)?;
         let file = disk.open(&path, OpenMode::CreateNew).context("cannot create", &path)?;
         Ok(Self { file, path, size: 0 })
     }
@@ -244,6 +241,41 @@ pub(crate) fn read_chunk(
     let mut bytes = vec![0; size.saturating_sub(position).min(max_bytes as u64) as usize];
     file.read_exact_at(&mut bytes, position.min(size)).context("cannot read", path)?;
     Ok((bytes, size))
+}
+
+/// The outcome of checking a part of a snapshot's file.
+pub(crate) enum Scanned {
+    /// The batches before this byte are intact, and more follow.
+    Until(u64),
+    Intact,
+    Damaged,
+}
+
+/// Verifies the checksums of about `max_bytes` from the batch at `start`, and that the file ends with its footer.
+pub(crate) fn scan(disk: &dyn Disk, path: &Path, start: u64, max_bytes: u64) -> Result<Scanned, QuorumError> {
+    if disk.metadata(path).context("cannot stat", path)?.is_none() {
+        return Ok(Scanned::Damaged);
+    }
+    let mut position = start;
+    while position - start < max_bytes {
+        // The base offset and the length.
+        let (prefix, size) = read_chunk(disk, path, position, 12)?;
+        let len = prefix.last_chunk().map_or(0, |len| u32::from_be_bytes(*len) as usize);
+        let (bytes, _) = read_chunk(disk, path, position, prefix.len() + len.min(2 * MAX_BATCH_BYTES))?;
+        let batch = batches(&bytes).next().and_then(Result::ok).filter(|batch| batch.verify_crc().is_ok());
+        let Some(batch) = batch else { return Ok(Scanned::Damaged) };
+        position += batch.size() as u64;
+        if position == size {
+            let is_footer = decode(&batch) == Ok(BatchRecords::Control(vec![ControlRecord::SnapshotFooter]));
+            return Ok(if is_footer { Scanned::Intact } else { Scanned::Damaged });
+        }
+    }
+    Ok(Scanned::Until(position))
+}
+
+/// Whether a snapshot's bytes are known to be wrong. Records that this version does not support are no damage.
+pub(crate) fn is_damaged(disk: &dyn Disk, path: &Path) -> bool {
+    matches!(scan(disk, path, 0, u64::MAX), Ok(Scanned::Damaged))
 }
 
 /// The snapshots of a directory, ascending.

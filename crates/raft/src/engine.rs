@@ -2,6 +2,7 @@
 
 mod failover;
 mod follower;
+mod incomplete;
 mod invariants;
 mod leader;
 mod outbound;
@@ -18,6 +19,8 @@ use crate::log::{LogView, OffsetAndEpoch};
 use crate::message::{CurrentLeader, FetchSnapshot, Reply, Request, Response};
 use crate::voters::{Address, ReplicaKey, VoterSet};
 use follower::Follower;
+pub use incomplete::FormerLog;
+use incomplete::{Incomplete, REPAIR_ID};
 use leader::Leader;
 pub use leader::ReplicaProgress;
 use outbound::Outbound;
@@ -58,6 +61,10 @@ pub enum Effect {
     RespondWithSnapshot(RequestId, CurrentLeader, FetchSnapshot),
     /// Append the payload of the response to the log.
     Append,
+    /// Append the [kept records](LogView::has_kept_records) that continue the log.
+    AppendKept,
+    /// Fail if the payload of the response begins with another batch than the log has at this offset.
+    Compare(Offset),
     /// Remove the records at and above this offset.
     Truncate(Offset),
     /// Write the payload of the response to an incomplete snapshot. Position 0 starts a new one.
@@ -101,7 +108,8 @@ pub enum RaftError {
     /// The leader lacks committed records.
     #[error(
         "the leader's metadata log diverges from this node's at or before offset {offset}, but the records below \
-         {high_watermark} are committed: the controller quorum has lost data or was formatted again"
+         {high_watermark} are committed: the controller quorum has lost data or was formatted again. This node's \
+         copy is unchanged: rebuild the quorum from it, or move its __cluster_metadata-0 away to accept the loss"
     )]
     DivergesBelowHighWatermark {
         /// Where the leader's epoch or snapshot ends.
@@ -148,6 +156,12 @@ pub struct Raft {
     election: ElectionState,
     role: Role,
     high_watermark: Offset,
+    /// The high watermark before the restart. Records are loaded only once a leader confirms them.
+    committed: Offset,
+    /// The end of the log before its last committed batch, until that batch has been compared with a leader's. A quorum
+    /// that was founded again reuses epochs and offsets.
+    unverified: Option<OffsetAndEpoch>,
+    incomplete: Option<Incomplete>,
     outbound: Outbound,
     /// The earliest time that the last poll found to be in the future.
     deadline: Option<Duration>,
@@ -172,10 +186,30 @@ impl Raft {
             election: stored,
             role: Role::Starting,
             high_watermark: Offset::ZERO,
+            committed: Offset::ZERO,
+            unverified: None,
+            incomplete: None,
             deadline: Some(Duration::ZERO),
             shutting_down: false,
             legacy_voter: None,
         }
+    }
+
+    /// Sets the offset below which the log was committed before the restart, and the end of the log before the last of
+    /// those batches. A controller stops instead of following a leader that lacks them.
+    pub fn restore_committed(&mut self, offset: Offset, before_last_batch: Option<OffsetAndEpoch>) {
+        self.committed = offset;
+        self.unverified = before_last_batch.filter(|_| self.config.is_controller);
+    }
+
+    /// The highest offset below which the log was committed, now or before the restart.
+    pub fn committed(&self) -> Offset {
+        self.committed.max(self.high_watermark)
+    }
+
+    /// This replica.
+    pub fn local(&self) -> ReplicaKey {
+        self.local
     }
 
     /// The current epoch.
@@ -208,7 +242,7 @@ impl Raft {
         }
     }
 
-    /// The records below this offset are known to be committed. It never decreases.
+    /// The records below this offset are known to be committed. Only the loss of damaged records lowers it.
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
@@ -245,6 +279,7 @@ impl Raft {
             Role::Leader(_) => self.poll_leader(step),
             Role::Resigned(_) => self.poll_resigned(step),
         }
+        self.poll_incomplete(step);
         if std::mem::discriminant(&self.role) != before {
             self.deadline = Some(now);
         }
@@ -267,6 +302,7 @@ impl Raft {
         if matches!(self.role, Role::Starting) {
             self.start(step);
         }
+        self.observe_log_end(&request, step);
         let result = match request {
             _ if request.epoch() < self.epoch() => Err(ErrorCode::FENCED_LEADER_EPOCH),
             Request::Fetch(fetch) => self.on_fetch(id, fetch, step),
@@ -306,6 +342,9 @@ impl Raft {
             if responder_epoch == self.epoch() { Ok(reply) } else { Err(ErrorCode::UNKNOWN_LEADER_EPOCH) }
         });
         match request {
+            Request::Fetch(fetch) if fetch.replica.id == REPAIR_ID && responder_epoch == self.epoch() => {
+                self.on_repair_response(from, fetch, result, step);
+            }
             Request::Fetch(fetch) => self.on_fetch_response(from, fetch, result, step),
             Request::FetchSnapshot(fetch) => self.on_fetch_snapshot_response(fetch, result, step),
             Request::Vote(vote) => self.on_vote_response(vote, result, step),
@@ -328,12 +367,14 @@ impl Raft {
 
     /// A restarted leader never resumes leadership in its old epoch.
     fn start(&mut self, step: &mut Step<'_>) {
-        let log_epoch = step.log.end().epoch;
+        self.poll_incomplete(step);
+        let former_end = self.former_log().and_then(|former| former.end).unwrap_or_default();
+        let log_epoch = step.log.end().epoch.max(former_end.epoch);
         if self.election.epoch < log_epoch {
             // The file is missing or has lost a write.
             self.election = ElectionState { epoch: log_epoch, leader_id: None, voted: None };
         }
-        if self.config.is_controller && step.log.voters().is_only_voter(self.local) {
+        if self.config.is_controller && step.log.voters().is_only_voter(self.local) && self.incomplete.is_none() {
             self.become_candidate(step);
         } else if self.config.is_controller && self.election.leader_id == Some(self.local.id) {
             self.become_resigned(Vec::new(), step);
@@ -410,8 +451,11 @@ impl Raft {
     }
 
     /// A voter whose removal may be uncommitted still stands, because no other may have a log that can win.
-    fn may_start_election(&self, log: &dyn LogView) -> bool {
-        self.config.is_controller && !self.shutting_down && !self.is_observer(log)
+    fn may_start_election(&self, step: &Step<'_>) -> bool {
+        self.config.is_controller
+            && !self.shutting_down
+            && !self.is_observer(step.log)
+            && self.covers_loss(step.log.end(), step)
     }
 
     fn is_observer(&self, log: &dyn LogView) -> bool {

@@ -16,6 +16,16 @@ pub struct OffsetAndEpoch {
 impl OffsetAndEpoch {
     /// The end of an empty log.
     pub const ZERO: Self = Self { end_offset: Offset::ZERO, epoch: LeaderEpoch(0) };
+
+    /// The key by which elections order logs.
+    pub fn rank(self) -> (LeaderEpoch, Offset) {
+        (self.epoch, self.end_offset)
+    }
+
+    /// Whether a log with this end is at least as up to date as one that ends at `other`.
+    pub fn reaches(self, other: Self) -> bool {
+        self.rank() >= other.rank()
+    }
 }
 
 /// The in-memory state of a replica's log. On a controller, everything that it describes is fsynced.
@@ -38,4 +48,9 @@ pub trait LogView {
 
     /// The end offset of the last change of the voters, and the voters before it, unless a snapshot covers the change.
     fn last_voter_change(&self) -> Option<(Offset, &VoterSet)>;
+
+    /// Whether intact records beyond the log's end were kept when it was truncated at damage.
+    fn has_kept_records(&self) -> bool {
+        false
+    }
 }

@@ -115,6 +115,11 @@ impl VoterSet {
         self.voters.iter()
     }
 
+    /// The ids of the voters other than `id`, ascending.
+    pub fn ids_except(&self, id: BrokerId) -> Vec<BrokerId> {
+        self.iter().map(|voter| voter.key.id).filter(|other| *other != id).collect()
+    }
+
     /// The number of voters.
     pub fn len(&self) -> usize {
         self.voters.len()

@@ -9,13 +9,16 @@ use crate::retention::RetentionLimits;
 use crate::snapshot::{self, QuorumRecords, SnapshotId};
 
 impl MetadataLog {
-    /// Whether the records loaded since the last snapshot have reached the size or age limit.
+    /// Whether the records loaded since the last snapshot have reached the size or age limit, or a snapshot would
+    /// replace damaged files.
     pub fn is_snapshot_due(&self, now_ms: i64) -> bool {
         let (bytes, interval) = (self.loader.bytes_since_snapshot, self.options.snapshot_max_interval_ms);
         let age = self.loader.oldest_unsnapshotted.map_or(0, |oldest| now_ms.saturating_sub(oldest));
         let due = bytes >= self.options.snapshot_max_bytes || (interval > 0 && age >= interval);
-        let is_settled = self.caught_up && !self.loader.images.in_transaction() && !self.raft.is_load_failed();
-        due && bytes > 0 && is_settled && !self.raft.log().is_downloading()
+        let is_settled = !self.loader.images.in_transaction() && !self.raft.is_load_failed();
+        let repairs =
+            self.raft.log().needs_snapshot(self.loaded_offset()) && self.image().features().has_metadata_version();
+        (repairs || (due && bytes > 0 && self.caught_up)) && is_settled && !self.raft.log().is_downloading()
     }
 
     /// A job that writes a snapshot of the current image. Run one at a time, and pass its result to
@@ -35,7 +38,7 @@ impl MetadataLog {
         }
     }
 
-    /// Adopts a written snapshot, and removes the snapshots and segments beyond the retention limits.
+    /// Adopts a written snapshot, and removes the snapshots and segments that are damaged or beyond the retention limits.
     ///
     /// # Errors
     /// When a file cannot be removed.
@@ -47,7 +50,7 @@ impl MetadataLog {
         if self.raft.log_mut().add_snapshot(id, limits, now_ms)? && !self.is_only_voter() {
             self.raft.log_mut().trim()?;
         }
-        Ok(())
+        self.raft.log_mut().drop_damaged(id, now_ms)
     }
 
     /// Takes a snapshot on this thread.

@@ -2,6 +2,8 @@
 
 mod cluster;
 mod common;
+mod damage;
+mod incomplete;
 mod kafka_directory;
 mod metadata_log;
 mod observer;

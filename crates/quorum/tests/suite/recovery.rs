@@ -57,16 +57,13 @@ fn a_failed_start_changes_no_file() {
         let mut options = log_options(Path::new(DIR));
         match mode {
             QuorumMode::StaticVoters => {
-                options.static_voters = MetadataLogOptions::static_voter_ids([1, 2, 3].map(BrokerId));
+                options.static_voters = MetadataLogOptions::static_voter_ids([2, 3].map(BrokerId));
             }
             // A directory id other than the voter's.
             _ => options.directory_id = uuid(99),
         }
         let error = MetadataLog::open(disk.clone(), options, NOW).unwrap_err();
-        match mode {
-            QuorumMode::StaticVoters => assert!(matches!(error, QuorumError::StaticVotersChanged { .. }), "{error}"),
-            _ => assert!(matches!(error, QuorumError::NotAVoter { node_id: BrokerId(1), .. }), "{error}"),
-        }
+        assert!(matches!(error, QuorumError::NotAVoter { node_id: BrokerId(1), .. }), "{error}");
         assert!(files(&disk, Path::new(DIR)) == before, "a file was changed");
         // The correct node starts, truncates the torn tail and removes the leftover files.
         assert_eq!(topics(&reopen(&disk)), [("a".to_owned(), 3)]);

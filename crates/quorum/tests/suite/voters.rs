@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use milena_quorum::MetadataLog;
-use milena_raft::VoterSet;
+use milena_raft::{Fetch, Request, RequestId, VoterSet};
 use milena_types::BrokerId;
 
 use crate::cluster::Cluster;
 use crate::common::{topic, topics, uuid};
 
-fn running(seed: u64, voters: usize, observers: usize, fast_failover: bool) -> (Cluster, usize) {
+pub(crate) fn running(seed: u64, voters: usize, observers: usize, fast_failover: bool) -> (Cluster, usize) {
     let mut cluster = Cluster::new(seed, voters, observers);
     for replica in &mut cluster.replicas {
         (replica.options.raft.fast_failover, replica.options.raft.is_controller) = (fast_failover, true);
@@ -22,7 +22,7 @@ fn running(seed: u64, voters: usize, observers: usize, fast_failover: bool) -> (
     (cluster, leader)
 }
 
-fn dynamic(voters: usize, observers: usize) -> (Cluster, usize) {
+pub(crate) fn dynamic(voters: usize, observers: usize) -> (Cluster, usize) {
     let (mut cluster, leader) = running(1, voters, observers, true);
     let voters = VoterSet::new((0..voters).map(|index| cluster.log(index).local_voter()));
     cluster.drive(leader, |log, _| log.raise_kraft_version(1, voters));
@@ -107,4 +107,20 @@ fn an_upgrade_leaves_no_voter_listed_as_an_observer() {
     let (cluster, leader) = dynamic(3, 0);
     let log: &MetadataLog = cluster.log(leader);
     assert_eq!(log.engine().progress(cluster.time, log.view()).len(), 2);
+}
+
+#[test]
+fn a_fetch_in_the_middle_of_a_batch_commits_none_of_it() {
+    let (mut cluster, leader) = running(1, 3, 0, true);
+    let mut log_end = cluster.log(leader).view().end();
+    let committed = log_end.end_offset;
+    log_end.end_offset += 1;
+    cluster.drive(leader, |log, _| log.append(&topic("b", uuid(2), 3)));
+    let replica = cluster.log((leader + 1) % 3).local_voter().key;
+    let fetch =
+        Fetch { replica, epoch: log_end.epoch, log_end, high_watermark: None, max_wait: Duration::ZERO, max_bytes: 1 };
+    cluster.drive(leader, |log, now| log.on_request(now, RequestId(0), Request::Fetch(fetch)));
+    assert_eq!(cluster.log(leader).high_watermark(), committed);
+    cluster.run_until(Cluster::has_converged);
+    assert_eq!(cluster.log(leader).active_epoch(), Some(log_end.epoch));
 }

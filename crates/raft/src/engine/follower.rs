@@ -3,15 +3,18 @@
 use std::time::Duration;
 
 use milena_protocol::ErrorCode;
-use milena_types::Offset;
+use milena_types::{BrokerId, Offset};
 
+use super::incomplete::REPAIR_ID;
 use super::{Effect, Raft, RaftError, Role, Step};
 use crate::log::{LogView, OffsetAndEpoch};
 use crate::message::{Fetch, FetchSnapshot, Reply, Request};
-use crate::voters::Address;
+use crate::voters::{Address, ReplicaKey};
 
 /// How long the leader may wait for records before it responds.
 const MAX_FETCH_WAIT: Duration = Duration::from_millis(500);
+/// The replica id of a Fetch that acknowledges nothing.
+const READER_ID: BrokerId = BrokerId(-1);
 
 #[derive(Debug)]
 pub(super) struct Follower {
@@ -40,6 +43,11 @@ impl Follower {
         }
     }
 
+    pub(super) fn forget_progress(&mut self) {
+        self.leader_high_watermark = None;
+        self.download = None;
+    }
+
     fn heard_from_leader(&mut self, deadline: Duration) {
         (self.deadline, self.has_fetched, self.leader_failed) = (deadline, true, false);
     }
@@ -52,7 +60,7 @@ impl Raft {
     }
 
     pub(super) fn poll_unattached(&mut self, deadline: Duration, step: &mut Step<'_>) {
-        if self.may_start_election(step.log) && self.is_due(deadline, step.now) {
+        if self.may_start_election(step) && self.is_due(deadline, step.now) {
             self.become_prospective(step);
         } else {
             self.discover(None, step);
@@ -60,13 +68,15 @@ impl Raft {
     }
 
     pub(super) fn poll_follower(&mut self, step: &mut Step<'_>) {
-        let Role::Follower(follower) = &self.role else { return };
+        let Role::Follower(follower) = &mut self.role else { return };
+        // A voter that may not stand still gives up on a silent leader.
+        follower.has_fetched &= self.incomplete.is_none() || step.now < follower.deadline;
         let Follower { deadline, leader_high_watermark, leader_failed, download, .. } = *follower;
         let leader = follower.leader.clone();
         if let Some(committed) = leader_high_watermark {
             self.high_watermark = self.high_watermark.max(committed.min(step.log.end().end_offset));
         }
-        if self.may_start_election(step.log) && self.is_due(deadline, step.now) {
+        if self.may_start_election(step) && self.is_due(deadline, step.now) {
             return self.become_prospective(step);
         }
         if leader_failed {
@@ -80,7 +90,10 @@ impl Raft {
                 position,
                 max_bytes: self.config.fetch_snapshot_max_bytes,
             }),
-            None => self.fetch_request(leader_high_watermark.map(|_| self.high_watermark), step.log),
+            None => match self.unverified {
+                Some(log_end) => self.batch_request(READER_ID, log_end),
+                None => self.fetch_request(leader_high_watermark.map(|_| self.high_watermark), step.log),
+            },
         };
         self.try_send(&leader, request, step);
     }
@@ -94,11 +107,29 @@ impl Raft {
         }
         let first = self.outbound.discovery_cursor;
         for index in (first..first + addresses.len()).map(|index| index % addresses.len()) {
-            if self.try_send(&addresses[index], self.fetch_request(None, step.log), step) {
+            let request = if self.needs_repair_from(&addresses[index], step.log) {
+                self.batch_request(REPAIR_ID, step.log.end())
+            } else {
+                self.fetch_request(None, step.log)
+            };
+            if self.try_send(&addresses[index], request, step) {
                 self.outbound.discovery_cursor = index + 1;
                 return;
             }
         }
+    }
+
+    /// Requests only the batch after `log_end`.
+    fn batch_request(&self, id: BrokerId, log_end: OffsetAndEpoch) -> Request {
+        let replica = ReplicaKey { id, ..self.local };
+        Request::Fetch(Fetch {
+            replica,
+            epoch: self.epoch(),
+            log_end,
+            high_watermark: None,
+            max_wait: Duration::ZERO,
+            max_bytes: 1,
+        })
     }
 
     fn fetch_request(&self, high_watermark: Option<Offset>, log: &dyn LogView) -> Request {
@@ -132,11 +163,17 @@ impl Raft {
             Err(_) => return,
         };
         follower.heard_from_leader(step.now + self.config.fetch_timeout);
+        if fetch.replica.id == READER_ID {
+            self.unverified = None;
+            return step.effects.push(Effect::Compare(fetch.log_end.end_offset));
+        }
         // The leader may have been asked under two addresses.
-        if fetch.log_end != step.log.end() || follower.download.is_some() {
+        if fetch.log_end != step.log.end() || follower.download.is_some() || self.unverified.is_some() {
             return;
         }
-        let high_watermark = self.high_watermark;
+        // A broker keeps a copy of the records that it has not loaded, and follows.
+        let committed = if self.config.is_controller { self.committed } else { Offset::ZERO };
+        let high_watermark = self.high_watermark.max(committed);
         let lost = |offset| Effect::Fail(RaftError::DivergesBelowHighWatermark { offset, high_watermark });
         match reply {
             Reply::Records { high_watermark, .. } => {

@@ -1,11 +1,12 @@
 //! Leading: serving fetches, tracking the replicas' progress, advancing the high watermark, and checking the quorum.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use milena_protocol::{ErrorCode, Uuid};
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 
+use super::incomplete::REPAIR_ID;
 use super::{Effect, Raft, RequestId, Role, Step};
 use crate::election::ElectionState;
 use crate::log::{LogView, OffsetAndEpoch};
@@ -45,6 +46,8 @@ struct WaitingFetch {
 #[derive(Debug)]
 pub(super) struct Leader {
     pub(super) epoch_start_offset: Offset,
+    /// The end offsets of this epoch's uncommitted writes. A fetch offset may lie inside a batch, and these do not.
+    uncommitted: VecDeque<Offset>,
     elected_at: Duration,
     /// A voter is listed under its key in the voter set.
     replicas: BTreeMap<ReplicaKey, ReplicaProgress>,
@@ -96,6 +99,7 @@ impl Raft {
     pub(super) fn become_leader(&mut self, granting_voters: Vec<BrokerId>, step: &mut Step<'_>) {
         let leader = Leader {
             epoch_start_offset: step.log.end().end_offset,
+            uncommitted: VecDeque::new(),
             elected_at: step.now,
             replicas: BTreeMap::new(),
             last_contact: BTreeMap::new(),
@@ -103,6 +107,8 @@ impl Raft {
             waiting: Vec::new(),
         };
         let election = ElectionState { epoch: self.epoch(), leader_id: Some(self.local.id), voted: None };
+        self.incomplete = None;
+        self.unverified = None;
         self.transition(election, Role::Leader(leader), step);
         step.effects.push(Effect::Lead { granting_voters });
     }
@@ -115,14 +121,23 @@ impl Raft {
         self.become_resigned(successors, step);
     }
 
-    pub(super) fn poll_leader(&mut self, step: &mut Step<'_>) {
+    fn advance_high_watermark(&mut self, log: &dyn LogView) {
         let Role::Leader(leader) = &self.role else { return };
+        let log_end = log.end().end_offset;
         let end_offset = |voter| leader.replicas.get(&voter).map_or(Offset::ZERO, |progress| progress.end_offset);
-        let replicated = self.reached_by_majority(step.log, step.log.end().end_offset, end_offset);
+        let replicated = self.reached_by_majority(log, log_end, end_offset);
+        let Role::Leader(Leader { uncommitted, epoch_start_offset, .. }) = &mut self.role else { return };
         // Records of earlier epochs are committed only together with one of the leader's own.
-        if replicated > leader.epoch_start_offset {
-            self.high_watermark = self.high_watermark.max(replicated);
+        if log_end > uncommitted.back().copied().unwrap_or(self.high_watermark.max(*epoch_start_offset)) {
+            uncommitted.push_back(log_end);
         }
+        let count = uncommitted.partition_point(|end| *end <= replicated);
+        self.high_watermark = uncommitted.drain(..count).fold(self.high_watermark, Offset::max);
+    }
+
+    pub(super) fn poll_leader(&mut self, step: &mut Step<'_>) {
+        self.advance_high_watermark(step.log);
+        let Role::Leader(leader) = &self.role else { return };
         // A new voter has fetched as an observer.
         let last_fetch = |voter| leader.replicas.get(&voter).map(|progress| &progress.last_fetch);
         let last_contact = |voter: ReplicaKey| {
@@ -169,7 +184,7 @@ impl Raft {
         }
     }
 
-    /// Returns `None` if the fetch is valid, in which case a poll responds to it.
+    /// Returns `None` if the fetch is valid, in which case a poll or an effect responds to it.
     pub(super) fn on_fetch(
         &mut self,
         id: RequestId,
@@ -184,6 +199,12 @@ impl Raft {
         let high_watermark = fetch.high_watermark.min(self.established_high_watermark());
         let max_bytes = fetch.max_bytes.min(self.config.fetch_max_bytes);
         let max_wait = fetch.max_wait.min(self.config.fetch_timeout);
+        if fetch.replica.id == REPAIR_ID && !self.is_leader() && has_batch_after(fetch.log_end, step.log) {
+            let result = Ok(Reply::Records { high_watermark: None, log_start_offset: step.log.start_offset() });
+            let response = Response { leader: self.reported_leader(), result };
+            step.effects.push(Effect::RespondWithRecords { id, response, offset, max_bytes });
+            return Ok(None);
+        }
         let is_local = fetch.replica.id == self.local.id;
         let leader = self.accept_fetch(fetch.replica, fetch.epoch, step)?;
         if let Some(reply) = mismatch(fetch.log_end, step.log) {
@@ -246,6 +267,12 @@ impl Raft {
             step.effects.push(Effect::RespondWithRecords { id, response, offset, max_bytes });
         }
     }
+}
+
+/// Whether `log` continues a log that ends at `end`.
+fn has_batch_after(end: OffsetAndEpoch, log: &dyn LogView) -> bool {
+    let is_prefix = end.end_offset == Offset::ZERO || mismatch(end, log).is_none();
+    is_prefix && (log.start_offset()..log.end().end_offset).contains(&end.end_offset)
 }
 
 /// The reply to a replica whose log ends at `end`, unless that log is a prefix of the leader's.

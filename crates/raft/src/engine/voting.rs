@@ -20,6 +20,7 @@ const MAX_EPOCH_STEP: i32 = 1 << 20;
 #[derive(Debug)]
 pub(super) struct Ballot {
     pub(super) deadline: Duration,
+    started_at: Duration,
     /// Whether each voter that has responded granted its vote.
     votes: BTreeMap<BrokerId, bool>,
 }
@@ -64,7 +65,7 @@ impl Raft {
 
     fn new_ballot(&mut self, step: &Step<'_>) -> Ballot {
         let own = step.log.voters().contains(self.local).then_some((self.local.id, true));
-        Ballot { deadline: self.election_deadline(step.now), votes: own.into_iter().collect() }
+        Ballot { deadline: self.election_deadline(step.now), started_at: step.now, votes: own.into_iter().collect() }
     }
 
     fn next_epoch(&self, step: &mut Step<'_>) -> Option<LeaderEpoch> {
@@ -75,7 +76,24 @@ impl Raft {
         next
     }
 
+    /// An incomplete voter briefly waits for every reachable voter, so that two emptied ones do not outrun the third.
+    fn awaits_pre_votes(&mut self, step: &Step<'_>) -> bool {
+        let (Role::Prospective(ballot), Some(_)) = (&self.role, &self.incomplete) else { return false };
+        let is_pending = |(voter, address): &(ReplicaKey, Address)| {
+            let error = self.outbound.last_error(address);
+            !ballot.votes.contains_key(&voter.id) && error.is_none_or(|code| code == ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        };
+        let deadline = ballot.started_at + self.config.election_timeout / 4;
+        self.peers(step.log).iter().any(is_pending) && !self.is_due(deadline, step.now)
+    }
+
     fn count_votes(&mut self, step: &mut Step<'_>) {
+        if !self.covers_loss(step.log.end(), step) {
+            return self.follow_or_detach(self.election, None, step);
+        }
+        if self.awaits_pre_votes(step) {
+            return;
+        }
         let (Role::Prospective(ballot) | Role::Candidate(ballot)) = &self.role else { return };
         let granting: Vec<_> = ballot.votes.iter().filter(|(_, granted)| **granted).map(|(id, _)| *id).collect();
         let (voters, rejecting) = (step.log.voters(), ballot.votes.len() - granting.len());
@@ -90,6 +108,9 @@ impl Raft {
     }
 
     pub(super) fn poll_ballot(&mut self, step: &mut Step<'_>) {
+        if self.incomplete.is_some() && matches!(self.role, Role::Prospective(_)) {
+            self.count_votes(step);
+        }
         let (Role::Prospective(ballot) | Role::Candidate(ballot)) = &self.role else { return };
         let (deadline, pre_vote) = (ballot.deadline, matches!(self.role, Role::Prospective(_)));
         let mut undecided = self.peers(step.log);
@@ -113,6 +134,10 @@ impl Raft {
 
     pub(super) fn on_vote_response(&mut self, vote: Vote, result: Result<Reply, ErrorCode>, step: &mut Step<'_>) {
         self.legacy_voter.take_if(|id| vote.pre_vote && result.is_ok() && vote.voter.is_some_and(|it| it.id == *id));
+        if let Some(incomplete) = &mut self.incomplete {
+            // Only a voter that knows of records or of a leader rejects a pre-vote.
+            incomplete.has_history |= vote.pre_vote && result == Ok(Reply::Vote(false));
+        }
         let ballot = match &mut self.role {
             Role::Prospective(ballot) if vote.pre_vote => ballot,
             Role::Candidate(ballot) if !vote.pre_vote => ballot,
@@ -143,8 +168,7 @@ impl Raft {
         }
         self.observe_sender(candidate.id, CurrentLeader { epoch, id: None, address: None }, step)?;
         self.check_recipient(vote.voter)?;
-        let own = step.log.end();
-        let is_up_to_date = (log_end.epoch, log_end.end_offset) >= (own.epoch, own.end_offset);
+        let is_up_to_date = log_end.reaches(step.log.end()) && self.covers_loss(log_end, step);
         let granted = match (&self.role, self.election) {
             (Role::Leader(_), _) => false,
             (Role::Follower(follower), _) => pre_vote && !follower.has_fetched && is_up_to_date,
@@ -155,6 +179,10 @@ impl Raft {
         if granted && !pre_vote && self.election.voted.is_none() {
             let role = Role::Unattached { deadline: self.election_deadline(step.now) };
             self.transition(ElectionState { epoch, leader_id: None, voted: Some(candidate) }, role, step);
+        }
+        if granted && !pre_vote && log_end.end_offset == Offset::ZERO {
+            // A founder of the cluster is new, and has lost nothing.
+            self.incomplete = None;
         }
         let is_idle = matches!(self.role, Role::Unattached { .. } | Role::Resigned(_)) && self.election.voted.is_none();
         if is_idle && !is_up_to_date {
