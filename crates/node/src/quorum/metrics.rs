@@ -7,7 +7,7 @@ use milena_metadata::{Image, Loaded, PartitionSet, Update};
 use milena_metrics::{Collector, Exposition, Labels};
 use milena_net::Outgoing;
 use milena_protocol::{ApiKey, ErrorCode};
-use milena_quorum::MetadataLog;
+use milena_quorum::{LogCondition, MetadataLog};
 use milena_runtime::Env;
 use milena_types::{BrokerId, Offset};
 
@@ -30,6 +30,7 @@ struct State {
     voters: usize,
     is_active: bool,
     has_caught_up: bool,
+    condition: LogCondition,
     /// The last epoch whose leader was known.
     led_epoch: Option<i32>,
     new_leaders: i64,
@@ -64,6 +65,7 @@ impl QuorumMetrics {
             None => "unattached",
         };
         (state.image, state.voters) = (log.image().clone(), log.voters().iter().count());
+        state.condition = log.condition();
         (state.leader, state.epoch) = (leader.id, leader.epoch.0);
         (state.high_watermark, state.end_offset) = (log.high_watermark(), log.end_offset());
         (state.is_active, state.has_caught_up) = (log.active_epoch().is_some(), log.has_caught_up());
@@ -139,6 +141,14 @@ impl Collector for QuorumMetrics {
         gauge("broker_metadata_metrics_last_applied_record_lag_ms", "Age of the last loaded metadata record.", lag_ms);
         out.gauge("kafka_server_raft_metrics_current_state_info", "This node's role in the quorum.")
             .sample(&Labels::new("state", state.role), 1);
+        let LogCondition { is_damaged, is_incomplete, awaited_voters, damage_found } = state.condition;
+        out.gauge("milena_metadata_log_damaged", "1 until damaged metadata files are repaired.")
+            .value(i64::from(is_damaged));
+        out.gauge("milena_metadata_log_incomplete", "1 while this controller may lack metadata that it had.")
+            .value(i64::from(is_incomplete));
+        out.gauge("milena_metadata_log_awaited_voters", "Voters that an incomplete voter waits for.")
+            .value(awaited_voters as i64);
+        out.counter("milena_metadata_log_damage_total", "Findings of damaged or lost metadata.").value(damage_found);
         if self.is_controller {
             state.collect_controller(lag_ms, out);
         }
