@@ -92,7 +92,7 @@ impl Admin {
     /// The ids of the live brokers, sorted.
     async fn brokers(&self) -> Result<Vec<i32>, Error> {
         let cluster = self.with_retries("Metadata", || self.client.cluster()).await?;
-        let mut brokers: Vec<i32> = cluster.brokers().map(|broker| broker.id).collect();
+        let mut brokers: Vec<i32> = cluster.brokers().map(|broker| broker.id).filter(|id| !self.skips(*id)).collect();
         brokers.sort_unstable();
         Ok(brokers)
     }
@@ -102,7 +102,7 @@ impl Admin {
     where
         F: Future<Output = Result<Vec<T>, Error>>,
     {
-        let deadline = Instant::now() + self.client.config().api_timeout;
+        let deadline = Instant::now() + self.client.api_timeout();
         let mut failures = 0;
         loop {
             let lists: Vec<F> = self.brokers().await?.into_iter().map(&list).collect();
@@ -126,7 +126,7 @@ impl Admin {
         operation: &str,
         attempt: impl FnMut() -> F,
     ) -> Result<T, Error> {
-        self.client.with_retries(operation, self.client.config().api_timeout, attempt).await
+        self.client.with_retries(operation, self.client.api_timeout(), attempt).await
     }
 }
 

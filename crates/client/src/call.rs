@@ -70,7 +70,7 @@ impl<'a, R: Request> Call<'a, R> {
             client,
             target,
             versions: 0..=i16::MAX,
-            within: config.api_timeout,
+            within: client.api_timeout(),
             request_timeout: config.request_timeout,
             once: false,
         };

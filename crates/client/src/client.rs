@@ -1,6 +1,7 @@
 //! The client handle and the state that all parts of a client share.
 
 mod any_broker;
+mod scope;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +35,7 @@ const DESCRIBE_CONTROLLERS_FROM: i16 = 1;
 /// Connections open on demand and close when the last handle is dropped. [`close`](Self::close) also waits for them to
 /// close.
 #[derive(Debug, Clone)]
-pub struct Client(Arc<Inner>);
+pub struct Client(Arc<Inner>, Option<Arc<scope::Scope>>);
 
 #[derive(Debug)]
 struct Inner {
@@ -62,15 +63,19 @@ impl Client {
     }
 
     pub(crate) fn new(config: ClientConfig, environment: Environment) -> Self {
-        let (config, environment) = (Arc::new(config), Arc::new(environment));
-        Self(Arc::new(Inner {
+        Self::from_shared(Arc::new(config), Arc::new(environment))
+    }
+
+    fn from_shared(config: Arc<ClientConfig>, environment: Arc<Environment>) -> Self {
+        let inner = Inner {
             connections: Connections::new(Arc::clone(&config), Arc::clone(&environment)),
             config,
             environment,
             metadata: ArcSwap::default(),
             refresh_lock: tokio::sync::Mutex::default(),
             coordinators: Coordinators::default(),
-        }))
+        };
+        Self(Arc::new(inner), None)
     }
 
     /// Prepares a request to `target`. Retriable errors are retried until the call times out.
@@ -168,7 +173,11 @@ impl Client {
             Target::Any if !self.0.config.controllers => return Ok(None),
             Target::Coordinator(kind, key) => return self.coordinator(kind, key).await.map(Some),
             // With `bootstrap.controllers`, only the active controller handles requests.
-            Target::Any | Target::Controller => (self.cluster().await?.controller, ErrorCode::NOT_CONTROLLER),
+            Target::Any | Target::Controller => match self.cluster().await?.controller {
+                // In KRaft, every broker forwards.
+                Some(id) if self.skips(id) => return Ok(None),
+                controller => (controller, ErrorCode::NOT_CONTROLLER),
+            },
             Target::Broker(id) => (Some(id), ErrorCode::BROKER_NOT_AVAILABLE),
             Target::Leader(topic, partition) => {
                 let topic = self.topic(topic, false).await?;

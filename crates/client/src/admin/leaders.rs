@@ -57,7 +57,7 @@ impl Admin {
         V: Clone,
         F: Future<Output = Result<Outcomes<TopicPartition, T>, Error>>,
     {
-        let timeout = self.client.config().api_timeout;
+        let timeout = self.client.api_timeout();
         let deadline = Instant::now() + timeout;
         let pending = requested
             .into_iter()

@@ -68,7 +68,10 @@ impl<'a> Attempts<'a> {
     pub(super) fn connect(&self) -> Step<'_, Route, Failure> {
         let client = self.options.client;
         self.until_deadline(async move {
-            let broker = client.route(self.options.target).await?;
+            let broker = match client.cached_route(self.options.target).filter(|_| self.options.once) {
+                None => client.route(self.options.target).await?,
+                cached => cached,
+            };
             let connect = async {
                 let connection = match &broker {
                     Some(broker) => client.connection_to(broker).await?,
@@ -84,10 +87,16 @@ impl<'a> Attempts<'a> {
 
     /// Sends a request frame, and returns the response frame.
     pub(super) fn exchange(&self, route: Route, frame: RequestFrame, correlation: i32) -> Step<'_, Bytes, Failure> {
-        self.until_deadline(async move {
+        let broker = route.broker.as_ref().map(|broker| broker.id);
+        let exchange = self.until_deadline(async move {
             let response = route.connection.exchange_frame(frame, correlation, self.options.request_timeout, true);
             self.unless_gone(route.broker.as_deref(), response).await
-        })
+        });
+        Box::pin(exchange.inspect(move |result| {
+            if let (Err(Failure::Deadline), Some(broker)) = (result, broker) {
+                self.options.client.on_abandoned_request(broker);
+            }
+        }))
     }
 
     /// Waits until the next attempt is due, or returns the call's error if there is none.

@@ -87,7 +87,8 @@ impl Client {
     {
         let (connections, work) = (&self.0.connections, &work);
         candidates.sort_by_cached_key(|(node, host, port)| {
-            (connections.opened(*node, host, *port).is_none(), connections.is_backing_off(*node))
+            let is_skipped = matches!(node, Node::Broker(id) if self.skips(*id));
+            (is_skipped, connections.opened(*node, host, *port).is_none(), connections.is_backing_off(*node))
         });
         let nodes: Vec<Node> = candidates.iter().map(|(node, ..)| *node).collect();
         let attempt =
