@@ -299,7 +299,7 @@ async fn partitions_to_search(
         Some(topic) => vec![topic.to_owned()],
         None => {
             let listed = admin.list_topics().await.map_err(failed("Failed to list topics"))?;
-            listed.into_iter().filter(|topic| !topic.internal).map(|topic| topic.name).collect()
+            listed.into_iter().map(|topic| topic.name).collect()
         }
     };
     let context = format!("Failed to describe {} topics", names.len());
