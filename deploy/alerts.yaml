@@ -20,6 +20,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.job }} has {{ $value }} active controllers. Check that a majority of the voters runs.'
+      - alert: MilenaNoQuorumLeader
+        expr: kafka_server_raft_metrics_current_leader < 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} knows no active controller, so its view of brokers and partitions may be stale.'
       - alert: MilenaFrequentControllerElections
         expr: max by (job) (changes(kafka_server_raft_metrics_current_epoch[15m])) > 5
         for: 5m
@@ -32,6 +38,40 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $value }} partitions have no leader. Run milena doctor.'
+      - alert: MilenaElectionWaiting
+        expr: milena_elections_waiting > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value }} replicas on {{ $labels.instance }} wait for another replica before an election. Run milena cluster recover.'
+      - alert: MilenaRecordsLost
+        expr: milena_replica_conditions{condition="lost"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value }} replicas on {{ $labels.instance }} lack committed records that no replica had. Run milena doctor.'
+      - alert: MilenaReplicasBlocked
+        expr: milena_replica_conditions{condition=~"stalled|disk-full|unreachable"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value }} replicas on {{ $labels.instance }} are {{ $labels.condition }}. Run milena doctor.'
+      - alert: MilenaReplicasNotRepaired
+        expr: milena_replica_conditions{condition=~"incomplete|damaged"} > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value }} replicas on {{ $labels.instance }} are still {{ $labels.condition }}. Run milena doctor.'
+      - alert: MilenaReplicasRepaired
+        expr: delta(milena_replica_conditions{condition="repaired"}[1h]) > 0
+        labels: {severity: info}
+        annotations:
+          summary: '{{ $labels.instance }} has restored records from another replica. Check its disk.'
+      - alert: MilenaCutRecordsKept
+        expr: milena_replica_conditions{condition="kept"} > 0
+        for: 15m
+        labels: {severity: info}
+        annotations:
+          summary: '{{ $value }} replicas on {{ $labels.instance }} keep records in *.cut files. Run milena doctor.'
       - alert: MilenaUnderMinIsr
         expr: kafka_server_replicamanager_underminisrpartitioncount > 0
         for: 1m

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use milena_metadata::PartitionSet;
 use milena_metrics::{Collector, Exposition, Labels};
+use milena_replica::conditions::Condition;
+use milena_replica::metrics::lock_deadline;
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Replicas;
 use milena_replica::storage::Storage;
@@ -31,6 +33,8 @@ pub struct BrokerMonitor {
     storage: Arc<Storage>,
     replicas: Arc<Replicas>,
     state: Mutex<BrokerState>,
+    /// Held while reading the free space, so that a hung file system blocks only one scrape.
+    statvfs: Mutex<()>,
 }
 
 impl BrokerMonitor {
@@ -40,6 +44,7 @@ impl BrokerMonitor {
             storage: Arc::clone(storage),
             replicas: Arc::clone(replicas),
             state: Mutex::new(BrokerState::Starting),
+            statvfs: Mutex::default(),
         }))
     }
 
@@ -48,18 +53,25 @@ impl BrokerMonitor {
     }
 
     /// Why clients cannot use the broker. With `in_sync`, it must also be in the ISR of its partitions, except for those
-    /// that have no leader or are still being reassigned to it.
+    /// that have no leader or are still being reassigned to it, and no follower may await a repair or its disk.
     pub fn unready_reason(&self, in_sync: bool) -> Option<&'static str> {
         let (image, id, state) = (self.metadata.image(), self.metadata.node.id, *self.state.lock());
         let is_behind = || {
             let mut own = image.topics().partitions_in(PartitionSet::OnBroker(id));
             own.any(|(_, _, it)| it.leader.is_some() && !it.isr.contains(&id) && !it.adding_replicas.contains(&id))
         };
+        let is_impaired = || {
+            let mut conditions = self.storage.conditions().list();
+            conditions.retain(|it| !matches!(it.condition, Condition::Lost | Condition::Kept | Condition::Repaired));
+            let mut leaders =
+                conditions.iter().filter_map(|it| image.topics().get_by_id(it.topic.id)?.partition(it.index)?.leader);
+            leaders.any(|leader| leader != id)
+        };
         match state {
             BrokerState::Starting => Some("registering with the controller"),
             BrokerState::Recovery => Some("opening the logs"),
             BrokerState::Running if !image.cluster().is_active(id) => Some("fenced by the controller"),
-            BrokerState::Running => (in_sync && is_behind()).then_some("replicas are not in sync"),
+            BrokerState::Running => (in_sync && (is_behind() || is_impaired())).then_some("replicas are not in sync"),
             BrokerState::PendingControlledShutdown | BrokerState::ShuttingDown => Some("shutting down"),
         }
     }
@@ -76,17 +88,28 @@ impl BrokerMonitor {
         }
     }
 
+    fn collect_conditions(&self, out: &mut Exposition) {
+        let all = self.storage.conditions().list();
+        let mut family = out.gauge("milena_replica_conditions", "Replicas of this broker in a condition.");
+        for condition in Condition::ALL {
+            let count = all.iter().filter(|it| it.condition == condition).count();
+            family.sample(&Labels::new("condition", condition.name()), count);
+        }
+    }
+
     fn collect_directories(&self, out: &mut Exposition) {
         let all = self.storage.directories();
         out.gauge("kafka_log_logmanager_offlinelogdirectorycount", "Failed log directories.")
             .value(all.len() - self.storage.online().count());
         out.gauge("kafka_log_logmanager_cordonedlogdirectorycount", "Log directories that take no new replicas.")
             .value(all.iter().filter(|it| it.is_cordoned()).count());
+        let statvfs = self.statvfs.try_lock_until(lock_deadline(out));
         for directory in all {
             let labels = Labels::new("logDirectory", directory.absolute_path().display());
             let mut gauge = |name, help, value: u64| out.gauge(name, help).sample(&labels, value);
             gauge("kafka_log_logmanager_logdirectoryoffline", "1 if it has failed.", directory.is_offline().into());
             if !directory.is_offline()
+                && statvfs.is_some()
                 && let Ok(space) = rustix::fs::statvfs(directory.path())
             {
                 let [size, usable] =
@@ -105,6 +128,7 @@ impl Collector for BrokerMonitor {
             .value(state as u8);
         out.gauge("milena_elections_waiting", "Replicas whose election waits for another that may have more records.")
             .value(self.storage.leaderless().waiting());
+        self.collect_conditions(out);
         out.gauge("kafka_brokers", "Unfenced brokers.")
             .value(image.cluster().brokers().filter(|it| !it.fenced).count());
         out.gauge("kafka_server_broker_metadata_metrics_last_applied_record_offset", "The broker's metadata offset.")

@@ -4,7 +4,7 @@ use milena_api::Policies;
 use milena_broker::BrokerMonitor;
 use milena_config::BrokerConfig;
 use milena_metrics::{Distribution, Exposition, Registry};
-use milena_replica::metrics::{ReplicaMetrics, Traffic};
+use milena_replica::metrics::{LOCK_TIMEOUT, ReplicaMetrics, Traffic};
 use milena_runtime::Env;
 use milena_types::{BrokerId, Offset};
 
@@ -81,6 +81,8 @@ impl Monitor {
     /// The base offset, the size and the largest timestamp of each segment of a local replica. May read the disk.
     pub fn segments(&self, topic: &str, partition: i32) -> Option<Vec<(Offset, u64, Option<i64>)>> {
         let replica = self.registry.find::<BrokerMonitor>()?.replica(topic, partition)?;
+        // A hung write must not keep the console's threads.
+        drop(replica.log_mutex().try_lock_for(LOCK_TIMEOUT)?);
         Some(replica.read_optimistically(|log| log.view_of_all(), |view| view.describe_segments()).0)
     }
 }

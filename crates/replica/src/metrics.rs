@@ -2,9 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use milena_metrics::{Collector, Counter, Distribution, Exposition, Histogram, Labels, Striped, Window};
 use parking_lot::Mutex;
+
+/// How long a reader for monitoring waits for locks, because a write to a failing disk can hold one for minutes.
+pub const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The time from which a scrape leaves out the values that are behind a held lock.
+pub fn lock_deadline(out: &Exposition) -> Instant {
+    out.now + LOCK_TIMEOUT
+}
 
 /// A count of a topic's traffic.
 #[derive(Debug, Clone, Copy)]

@@ -131,16 +131,10 @@ impl<E: CoordinatorEngine> Coordinator<E> {
 
     /// Shows each active engine to `read`, under its lock. Returns the number of engines in each state. For metrics: it
     /// checks no ACLs, and includes uncommitted changes.
-    pub(super) fn inspect(&self, read: &mut dyn FnMut(&E)) -> [(&'static str, usize); 3] {
-        let (mut active, mut failed, mut loading) = (0, 0, 0);
-        for shard in self.shards.load().by_partition.iter().flatten() {
-            match shard.inspect(read) {
-                true => active += 1,
-                false if shard.has_ended() => failed += 1,
-                false => loading += 1,
-            }
-        }
-        [("active", active), ("failed", failed), ("loading", loading)]
+    pub(super) fn inspect(&self, deadline: std::time::Instant, read: &mut dyn FnMut(&E)) -> [(&'static str, usize); 3] {
+        let states: Vec<_> =
+            self.shards.load().by_partition.iter().flatten().map(|it| it.inspect(deadline, read)).collect();
+        ["active", "failed", "loading"].map(|name| (name, states.iter().filter(|state| **state == name).count()))
     }
 
     /// The engine on a partition.

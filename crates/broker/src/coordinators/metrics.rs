@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use milena_metrics::{Collector, Exposition, Labels};
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use milena_replica::metrics::lock_deadline;
 use milena_replica::replicas::Replicas;
 use milena_rpc::Peer;
 use milena_types::BrokerId;
@@ -33,7 +34,7 @@ const STATES: [(&str, &[&str]); 4] = [
 impl Collector for Coordinators {
     fn collect(&self, out: &mut Exposition) {
         self.collect_groups(out);
-        let shards = self.persister.local.inspect(&mut |_| {});
+        let shards = self.persister.local.inspect(lock_deadline(out), &mut |_| {});
         by_state(
             out,
             "kafka_server_share_coordinator_metrics_num_partitions",
@@ -41,8 +42,9 @@ impl Collector for Coordinators {
             shards,
         );
         let mut states = BTreeMap::from([("Ongoing", 0)]);
-        let shards =
-            self.transactions.inspect(&mut |all| all.states().for_each(|it| *states.entry(it).or_default() += 1));
+        let shards = self
+            .transactions
+            .inspect(lock_deadline(out), &mut |all| all.states().for_each(|it| *states.entry(it).or_default() += 1));
         by_state(out, "milena_transaction_coordinator_partitions", "Led partitions of the transaction log.", shards);
         by_state(out, "milena_transactional_ids", "Transactional ids that this broker coordinates.", states);
     }
@@ -69,7 +71,7 @@ impl Coordinators {
         const LEGACY: &str = "kafka_coordinator_group_groupmetadatamanager";
         let zeros = STATES.map(|(protocol, states)| (protocol, states.iter().map(|state| (*state, 0)).collect()));
         let (mut counts, mut offsets) = (BTreeMap::<_, BTreeMap<_, usize>>::from(zeros), 0);
-        let shards = self.groups.inspect(&mut |groups| {
+        let shards = self.groups.inspect(lock_deadline(out), &mut |groups| {
             offsets += groups.committed_keys();
             groups.summaries().for_each(|it| *counts.entry(it.protocol).or_default().entry(it.state).or_default() += 1);
         });
@@ -115,8 +117,9 @@ impl Coordinators {
     /// Writes the number of members of each group, and returns the groups' offsets.
     fn collect_members(&self, out: &mut Exposition) -> Vec<Committed> {
         let (mut committed, mut budget, mut omitted) = (Vec::new(), MAX_LABEL_BYTES, 0);
+        let deadline = lock_deadline(out);
         let mut members = out.gauge("kafka_consumergroup_members", "Members of a group.");
-        self.groups.inspect(&mut |groups| {
+        self.groups.inspect(deadline, &mut |groups| {
             for group in groups.summaries() {
                 let own = Labels::new("consumergroup", group.id);
                 let topics: Vec<_> = groups.committed_offsets(group.id).collect();

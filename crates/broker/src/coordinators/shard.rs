@@ -190,11 +190,16 @@ impl<E: CoordinatorEngine> Shard<E> {
         E::load_buffer_bytes(&self.shared.metadata.config())
     }
 
-    /// Shows the engine to `read` if it is active, and returns whether it is.
-    pub(super) fn inspect(&self, read: &mut dyn FnMut(&E)) -> bool {
-        let State::Active(active) = &*self.state.lock() else { return false };
-        read(active.runtime.engine());
-        true
+    /// Shows the engine to `read` if it is active, and returns the name of its state. One whose write hangs until
+    /// `deadline` is active, and is not shown.
+    pub(super) fn inspect(&self, deadline: std::time::Instant, read: &mut dyn FnMut(&E)) -> &'static str {
+        match self.state.try_lock_until(deadline).as_deref() {
+            Some(State::Active(active)) => read(active.runtime.engine()),
+            Some(State::Ended) => return "failed",
+            Some(_) => return "loading",
+            None => {}
+        }
+        "active"
     }
 
     /// Whether the engine has been stopped.

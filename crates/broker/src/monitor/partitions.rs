@@ -1,15 +1,11 @@
 //! The gauges of each partition, and their sums for the broker.
 
-use std::time::Duration;
-
 use milena_metadata::{Image, PartitionSet};
 use milena_metrics::{Exposition, Labels};
+use milena_replica::metrics::lock_deadline;
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Topics;
 use milena_types::BrokerId;
-
-/// How long a scrape waits for the locks of all logs, because a write to a failing disk can hold one for minutes.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One replica, read once for all gauges.
 struct Row {
@@ -33,7 +29,7 @@ struct Row {
 
 impl Row {
     fn read(replica: &Partition, assigned: &milena_metadata::Partition, topic: &Labels, out: &Exposition) -> Self {
-        let log = replica.log_mutex().try_lock_until(out.now + LOCK_TIMEOUT);
+        let log = replica.log_mutex().try_lock_until(lock_deadline(out));
         let log = log
             .map(|log| [log.size() as i64, log.segment_base_offsets().count() as i64, log.producers().count() as i64]);
         let (is_leader, replicas) = (replica.is_leader(), assigned.replicas.len());

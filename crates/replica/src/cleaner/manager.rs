@@ -71,14 +71,11 @@ impl CleanerManager {
     }
 
     /// The hosted partitions that are marked uncleanable.
-    pub(super) fn uncleanable(&self, replicas: &Replicas) -> Vec<Arc<Partition>> {
+    /// `None` if a search still waits for a log at `deadline`.
+    pub(super) fn uncleanable(&self, replicas: &Replicas, deadline: std::time::Instant) -> Option<Vec<Arc<Partition>>> {
         let topics = replicas.topics();
-        self.0
-            .lock()
-            .uncleanable
-            .iter()
-            .filter_map(|(id, index)| topics.by_id(*id)?.partition(*index).cloned())
-            .collect()
+        let known = self.0.try_lock_until(deadline)?;
+        Some(known.uncleanable.iter().filter_map(|(id, index)| topics.by_id(*id)?.partition(*index).cloned()).collect())
     }
 
     /// Releases a reserved log.

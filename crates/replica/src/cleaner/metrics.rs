@@ -37,7 +37,9 @@ impl CleanerMetrics {
 
 impl Collector for Shared {
     fn collect(&self, out: &mut Exposition) {
-        let uncleanable = self.manager.uncleanable(&self.replicas);
+        let Some(uncleanable) = self.manager.uncleanable(&self.replicas, crate::metrics::lock_deadline(out)) else {
+            return;
+        };
         let name = "kafka_log_logcleanermanager_uncleanable_partitions_count";
         for directory in self.storage.directories() {
             let count = uncleanable.iter().filter(|partition| partition.directory().id == directory.id).count();

@@ -123,6 +123,14 @@ fn get<R>(response: CoordinatorResponse<R>) -> Result<R, ErrorCode> {
 }
 
 #[test]
+fn a_scrape_does_not_wait_for_a_shard_whose_write_hangs() {
+    let world = World::new(&[]);
+    let _held = world.shard.state.lock();
+    let deadline = tokio::time::Instant::now().into_std();
+    assert_eq!(world.shard.inspect(deadline, &mut |_| panic!("the engine is locked")), "active");
+}
+
+#[test]
 fn a_request_during_the_load_gets_load_in_progress() {
     let mut world = World::new(&[]);
     world.commit(id(1), 5);
