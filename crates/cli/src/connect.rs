@@ -27,6 +27,7 @@ const APPLICATION_KEYS: [&str; 4] = ["group.id", "group.instance.id", "enable.au
 const HEADING: &str = "Connection options";
 /// The default bootstrap server.
 const DEFAULT_SERVER: &str = "localhost:9092";
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for closing connections when a command exits.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -44,7 +45,7 @@ pub struct Arguments {
     #[arg(long, value_name = "FILE", global = true, help_heading = HEADING)]
     command_config: Option<PathBuf>,
     /// How long to wait for the cluster, in seconds
-    #[arg(long, value_name = "SECONDS", global = true, default_value_t = 15.0, help_heading = HEADING)]
+    #[arg(long, value_name = "SECONDS", global = true, default_value_t = DEFAULT_TIMEOUT.as_secs_f64(), help_heading = HEADING)]
     timeout: f64,
     /// A Confluent-compatible schema registry (schema.registry.url)
     #[arg(long, value_name = "URL", global = true, help_heading = HEADING)]
@@ -170,6 +171,12 @@ impl Arguments {
             return Err(usage!("--timeout {}: not a valid duration", self.timeout));
         };
         Ok(timeout)
+    }
+
+    /// The time for all requests of a check, which leaves some of `--timeout` to connect and to print. A `--timeout` below
+    /// the default limits only each request, because watching the voters takes seconds.
+    pub(crate) fn budget(&self) -> Result<Duration> {
+        Ok(self.timeout()?.max(DEFAULT_TIMEOUT) / 5 * 4)
     }
 
     /// Builds the connection config. `overrides` overrides the file.

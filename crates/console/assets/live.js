@@ -34,24 +34,42 @@ function patchAttributes(old, fresh) {
   for (const { name, value } of fresh.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
 }
 
+/**
+ * Shows an element as it is in another page.
+ * @param {string} selector
+ * @param {Document} page
+ */
+export function update(selector, page) {
+  patch(find(selector, HTMLElement), find(selector, HTMLElement, page));
+}
+
+/** A slow part comes from another page, where it has the same id. */
+async function include() {
+  for (const part of document.querySelectorAll("[data-include]")) {
+    update(`#${part.id}`, (await load(part.getAttribute("data-include") ?? "")).page);
+  }
+}
+
+/** The alerts, and the badges that are not green. */
+function problems() {
+  const shown = [...document.querySelectorAll("#outage, .badge.error, .badge.warning")];
+  return shown.map((it) => it.textContent).join();
+}
+
 /** Shows the current state of the page's URL. */
 export async function refresh() {
   const url = location.href;
   const { page } = await load(url);
   // A search may have changed the URL meanwhile.
-  if (url === location.href) patch(find("main", HTMLElement), find("main", HTMLElement, page));
+  if (url !== location.href) return;
+  const before = problems();
+  update("main", page);
+  if (problems() !== before) await include();
 }
 
 export function keepUpToDate() {
   if (document.querySelector("main[data-live]")) poll(PAGE_INTERVAL_MS, refresh);
   const pause = document.getElementById("pause");
   pause?.addEventListener("click", () => (pause.ariaPressed = String(pause.ariaPressed !== "true")));
-  // A slow part comes from another page, where it has the same id.
-  for (const part of document.querySelectorAll("[data-include]")) {
-    const include = async () => {
-      const { page } = await load(part.getAttribute("data-include") ?? "");
-      patch(part, find(`#${part.id}`, HTMLElement, page));
-    };
-    attempt(include).then(() => poll(INCLUDE_INTERVAL_MS, include));
-  }
+  if (document.querySelector("[data-include]")) attempt(include).then(() => poll(INCLUDE_INTERVAL_MS, include));
 }

@@ -1,4 +1,5 @@
 // Continues a search until the page is full, and runs the live tail.
+import { update } from "./live.js";
 import { describe, find, load, poll } from "./page.js";
 
 const PAGE_ROWS = 50;
@@ -52,7 +53,9 @@ async function search(records, status) {
 function tail(records, status, url) {
   let [received, skipped] = [0, 0];
   poll(TAIL_INTERVAL_MS, async () => {
-    const { rows, dataset } = recordsOf((await load(url)).page);
+    const { page } = await load(url);
+    for (const notice of ["#outage", "#offline"]) update(notice, page);
+    const { rows, dataset } = recordsOf(page);
     url = dataset.tail ?? url;
     received += rows.length;
     skipped += Number(dataset.remaining);

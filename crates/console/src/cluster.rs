@@ -8,12 +8,12 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
 use milena_client::admin::{GroupListing, OffsetSpec};
 use milena_client::{Admin, Topic, TopicPartition};
-use milena_http::StatusCode;
 use milena_operations::doctor::{self, Findings};
 use milena_operations::groups::{self, PartitionLag};
 use milena_operations::offsets;
 
 use crate::error::{PageError, Result};
+use crate::status::{Probe, Status};
 
 /// A result is kept for this time, plus `COST_FACTOR` times as long as it took, so that polling loads a cluster little.
 const MIN_AGE: Duration = Duration::from_secs(1);
@@ -21,6 +21,8 @@ const COST_FACTOR: u32 = 10;
 const MAX_AGE: Duration = Duration::from_secs(30);
 /// A page is shown without an optional part that takes longer, so that it stays usable during an outage.
 const PART_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for all requests of a page.
+pub(crate) const PAGE_TIMEOUT: Duration = Duration::from_secs(12);
 const MAX_CONCURRENT_GROUPS: usize = 256;
 
 /// A figure for each partition.
@@ -41,8 +43,10 @@ struct CacheEntry<T> {
 /// Locked while loading, so that concurrent pages share one request.
 type Cache<T> = tokio::sync::Mutex<Option<CacheEntry<T>>>;
 
-pub(crate) struct ClusterView {
+/// The client and the caches of a session.
+pub(crate) struct Cluster {
     pub(crate) admin: Admin,
+    probe: tokio::sync::Mutex<Probe>,
     changed: parking_lot::Mutex<Instant>,
     topics: Cache<Vec<Arc<Topic>>>,
     sizes: Cache<PerPartition>,
@@ -52,10 +56,20 @@ pub(crate) struct ClusterView {
     lag_notice: parking_lot::Mutex<String>,
 }
 
-impl ClusterView {
+/// The cluster as one page sees it.
+pub(crate) struct ClusterView {
+    /// Skips the unresponsive brokers, and times out with the page.
+    pub(crate) admin: Admin,
+    pub(crate) status: Arc<Status>,
+    started: Instant,
+    shared: Arc<Cluster>,
+}
+
+impl Cluster {
     pub(crate) fn new(admin: Admin) -> Self {
         let (topics, sizes, groups, findings, ends, lag_notice) = Default::default();
-        Self { admin, changed: Instant::now().into(), topics, sizes, groups, findings, ends, lag_notice }
+        let probe = Probe::new(&admin).into();
+        Self { admin, probe, changed: Instant::now().into(), topics, sizes, groups, findings, ends, lag_notice }
     }
 
     /// Expires the caches after a change.
@@ -63,14 +77,56 @@ impl ClusterView {
         *self.changed.lock() = Instant::now();
     }
 
+    /// Starts a page. One that may wait for a missing controller gets connections of its own.
+    pub(crate) async fn view(self: &Arc<Self>, needs_controller: bool) -> ClusterView {
+        let started = Instant::now();
+        let admin = self.admin.within(PAGE_TIMEOUT);
+        let (status, has_changed) = Box::pin(self.probe.lock().await.status(&self.admin, started)).await;
+        if has_changed {
+            self.invalidate();
+        }
+        let admin = if needs_controller && status.is_stale() { admin.detached() } else { admin };
+        ClusterView { admin: admin.skipping(&status.reports.unresponsive), status, started, shared: Arc::clone(self) }
+    }
+}
+
+impl ClusterView {
+    pub(crate) fn time_left(&self) -> Duration {
+        PAGE_TIMEOUT.saturating_sub(self.started.elapsed())
+    }
+
+    /// The client for a part of the page. Unlike [`optional`], its timeout keeps the results of the other brokers.
+    pub(crate) fn part(&self) -> Admin {
+        self.admin.within(PART_TIMEOUT)
+    }
+
+    /// Warns that a list lacks the contents of an internal topic's offline partitions, or returns an empty text.
+    pub(crate) async fn coordinator_notice(&self, topic: &str, contents: &str) -> String {
+        let topics = self.topics().await.unwrap_or_default();
+        let partitions = topics.iter().filter(|it| *it.name == *topic).flat_map(|it| &it.partitions);
+        match partitions.filter(|it| !self.status.is_online(it)).count() {
+            0 => String::new(),
+            count => {
+                format!("{contents} may be missing: no coordinator responds for {count} of the partitions of {topic}.")
+            }
+        }
+    }
+
     async fn cached<T>(&self, cache: &Cache<T>, load: LocalBoxFuture<'_, Result<T>>) -> Result<Arc<T>> {
         let mut slot = cache.lock().await;
         let requested = Instant::now();
-        if let Some(entry) = slot.as_ref().filter(|it| requested < it.expires && it.requested > *self.changed.lock()) {
+        if let Some(entry) =
+            slot.as_ref().filter(|it| requested < it.expires && it.requested > *self.shared.changed.lock())
+        {
             return entry.result.clone();
         }
         let result = load.await.map(Arc::new);
-        let expires = Instant::now() + MAX_AGE.min(MIN_AGE + requested.elapsed() * COST_FACTOR);
+        // The next page has more time.
+        if self.time_left().is_zero() {
+            return result;
+        }
+        let cost = if result.is_ok() { requested.elapsed() } else { Duration::ZERO };
+        let expires = Instant::now() + MAX_AGE.min(MIN_AGE + cost * COST_FACTOR);
         slot.insert(CacheEntry { requested, expires, result }).result.clone()
     }
 
@@ -81,31 +137,32 @@ impl ClusterView {
             topics.sort_unstable_by(|one, other| one.name.cmp(&other.name));
             Ok(topics)
         };
-        self.cached(&self.topics, Box::pin(load)).await
+        self.cached(&self.shared.topics, Box::pin(load)).await
     }
 
     /// The bytes of each partition's largest replica. Empty without Describe on the cluster.
     pub(crate) async fn sizes(&self) -> Arc<PerPartition> {
         let load = async {
-            let sizes = optional(offsets::sizes(&self.admin)).await?;
+            let sizes = offsets::sizes(&self.part().skipping(&self.status.reports.stalled())).await?;
             Ok(sizes.into_iter().map(|(partition, size)| (partition, size.bytes)).collect())
         };
-        self.cached(&self.sizes, Box::pin(load)).await.unwrap_or_default()
+        self.cached(&self.shared.sizes, Box::pin(load)).await.unwrap_or_default()
     }
 
     /// The groups that the user may describe, sorted by id.
     pub(crate) async fn groups(&self) -> Result<Arc<Vec<GroupOffsets>>> {
         let load = async {
-            let listings = optional(self.admin.list_groups(&[], &[])).await;
-            let report = |error: &PageError| *self.lag_notice.lock() = format!("Groups are unavailable. {error}");
+            let listings = self.part().list_groups(&[], &[]).await.map_err(PageError::from);
+            let report =
+                |error: &PageError| *self.shared.lag_notice.lock() = format!("Groups are unavailable. {error}");
             Ok(self.read_lags(listings.inspect_err(report)?).await)
         };
-        self.cached(&self.groups, Box::pin(load)).await
+        self.cached(&self.shared.groups, Box::pin(load)).await
     }
 
     /// What the last result of [`groups`](Self::groups) lacks, or an empty text.
     pub(crate) fn lag_notice(&self) -> String {
-        self.lag_notice.lock().clone()
+        self.shared.lag_notice.lock().clone()
     }
 
     /// Keeps the groups that respond in time, so that one failed broker does not hide the others.
@@ -123,9 +180,12 @@ impl ClusterView {
             it.lag = it.lag.or_else(|| it.end?.checked_sub(it.committed?));
         }
         let complete = lags.iter().flatten().filter(|group| group.iter().all(|it| it.end.is_some())).count();
-        *self.lag_notice.lock() = match lags.len() - complete {
-            0 => String::new(),
-            count => format!("Lag is incomplete: offsets of {count} of {} groups are unavailable.", lags.len()),
+        let missing = self.coordinator_notice("__consumer_offsets", "Groups").await;
+        *self.shared.lag_notice.lock() = match lags.len() - complete {
+            0 => missing,
+            count => {
+                format!("Lag is incomplete: offsets of {count} of {} groups are unavailable. {missing}", lags.len())
+            }
         };
         let group = |(listing, lags): (_, Option<_>)| GroupOffsets { listing, partitions: lags.unwrap_or_default() };
         listings.into_iter().zip(lags).map(group).collect()
@@ -152,36 +212,36 @@ impl ClusterView {
             let public: Vec<_> = self.topics().await?.iter().filter(|topic| !topic.is_internal).cloned().collect();
             Ok((self.offsets(&public, OffsetSpec::Latest).await, Instant::now()))
         };
-        self.cached(&self.ends, Box::pin(load)).await
+        self.cached(&self.shared.ends, Box::pin(load)).await
     }
 
     pub(crate) async fn findings(&self) -> Result<Arc<Findings>> {
         let load = async {
             let mut findings = Findings::default();
-            doctor::check(&self.admin, &mut findings).await?;
+            doctor::check(&self.shared.admin, self.time_left(), &mut findings).await?;
             Ok(findings)
         };
-        self.cached(&self.findings, Box::pin(load)).await
+        self.cached(&self.shared.findings, Box::pin(load)).await
     }
 
     /// The offsets of the topics' partitions that have a leader.
     pub(crate) async fn offsets(&self, topics: &[Arc<Topic>], spec: OffsetSpec) -> PerPartition {
         let partitions = topics.iter().flat_map(|topic| {
-            let online = topic.partitions.iter().filter(|partition| partition.leader.is_some());
+            let online = topic.partitions.iter().filter(|partition| self.status.is_online(partition));
             online.map(|partition| TopicPartition::new(Arc::clone(&topic.name), partition.index))
         });
         self.list(partitions.collect(), spec).await
     }
 
     async fn list(&self, partitions: Vec<TopicPartition>, spec: OffsetSpec) -> PerPartition {
-        optional(async { Ok(offsets::list(&self.admin, partitions, spec).await) }).await.unwrap_or_default()
+        Box::pin(offsets::list(&self.part(), partitions, spec)).await
     }
 }
 
 /// Runs a request that a page can do without.
 pub(crate) async fn optional<T>(request: impl Future<Output = Result<T, milena_client::Error>>) -> Result<T> {
     let result = tokio::time::timeout(PART_TIMEOUT, Box::pin(request)).await;
-    Ok(result.map_err(|_| PageError::new(StatusCode::GATEWAY_TIMEOUT, "The cluster did not respond in time."))??)
+    Ok(result.map_err(|_| PageError::timed_out())??)
 }
 
 /// The sum over a topic's partitions, unless one is missing.

@@ -17,6 +17,7 @@ use crate::history::{Points, Sample};
 use crate::options::Options;
 use crate::params::{Params, url};
 use crate::session::Session;
+use crate::status::Status;
 
 pub(crate) const PAGE_ROWS: usize = 50;
 
@@ -39,6 +40,7 @@ const CONFIRMATIONS: [&str; 6] = ["Aborted", "Created", "Deleted", "Saved", "Pro
 pub(crate) struct Context {
     pub(crate) options: Arc<Options>,
     pub(crate) session: Arc<Session>,
+    pub(crate) view: ClusterView,
     pub(crate) path: String,
     /// The name of the navigation entry that the page belongs to.
     pub(crate) section: &'static str,
@@ -79,7 +81,11 @@ impl HtmlSafe for Pager {}
 
 impl Context {
     pub(crate) fn cluster(&self) -> &ClusterView {
-        &self.session.cluster
+        &self.view
+    }
+
+    pub(crate) fn status(&self) -> &Status {
+        &self.view.status
     }
 
     pub(crate) fn admin(&self) -> &Admin {
@@ -148,7 +154,7 @@ impl Context {
         let title = match error.status {
             StatusCode::NOT_FOUND => "Not found",
             StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED => "Not allowed",
-            StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT => "The cluster is unavailable",
+            _ if error.is_outage() => "The cluster is unavailable",
             _ => "The request failed",
         };
         self.render(error.status, title, &ErrorPage { title, error }, false)

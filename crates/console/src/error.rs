@@ -34,6 +34,15 @@ impl PageError {
         Self::new(StatusCode::NOT_FOUND, message)
     }
 
+    pub(crate) fn timed_out() -> Self {
+        Self::new(StatusCode::GATEWAY_TIMEOUT, "The cluster did not respond in time.")
+    }
+
+    /// Whether a part of the cluster is unavailable.
+    pub(crate) fn is_outage(&self) -> bool {
+        matches!(self.status, StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT)
+    }
+
     pub(crate) fn internal(message: impl Display) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, message)
     }

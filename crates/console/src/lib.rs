@@ -15,6 +15,7 @@ mod params;
 mod records;
 mod router;
 mod session;
+mod status;
 
 pub use options::{Latency, LocalNode, Options, Segment, Traffic};
 pub use router::Console;

@@ -1,10 +1,13 @@
 //! Maps a request to its page. The Host, login, CSRF and read-only checks are here, so that no page can miss one.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use milena_http::{Method, Request, Response, StatusCode};
+use tokio::time::{Instant, timeout_at};
 
+use crate::cluster::PAGE_TIMEOUT;
 use crate::context::{Context, redirect};
 use crate::error::{PageError, Result};
 use crate::guard;
@@ -15,6 +18,9 @@ use crate::pages::{
 };
 use crate::params::Params;
 use crate::session::Sessions;
+
+/// The time to render a page whose requests have timed out.
+const RENDER_TIME: Duration = Duration::from_secs(1);
 
 struct Route {
     method: Method,
@@ -104,10 +110,12 @@ impl Console {
         if let Some((_, content_type, content)) = ASSETS.iter().find(|(asset, ..)| *asset == path) {
             return Ok(milena_http::response(StatusCode::OK, content_type, *content));
         }
+        let deadline = Instant::now() + PAGE_TIMEOUT + RENDER_TIME;
         let session = if self.options.login.is_empty() {
             self.sessions.shared(&self.options)?
         } else if path == "/login" {
-            return Box::pin(login::handle(&self.options, &self.sessions, request, &params)).await;
+            let login = Box::pin(login::handle(&self.options, &self.sessions, request, &params));
+            return timeout_at(deadline, login).await.unwrap_or_else(|_| Err(PageError::timed_out()));
         } else if let Some(session) = self.sessions.find(login::session_id(request)) {
             session
         } else {
@@ -116,10 +124,15 @@ impl Console {
         };
         let route = ROUTES.iter().find(|route| route.method == method && route.path == path);
         let section = route.map_or("", |route| route.section);
-        let cx = Context { options: Arc::clone(&self.options), session, path: path.to_owned(), section, params };
-        match self.run(&cx, request, route).await {
+        let view = session.cluster.view(method == Method::POST || section == "Reassignments").await;
+        let cx = Context { options: Arc::clone(&self.options), session, view, path: path.to_owned(), section, params };
+        match timeout_at(deadline, self.run(&cx, request, route)).await.unwrap_or_else(|_| Err(PageError::timed_out()))
+        {
             // The credentials have been changed or deleted.
             Err(error) if error.status == StatusCode::UNAUTHORIZED && cx.session.user.is_some() => self.log_out(&cx),
+            Err(error) if method == Method::POST && error.is_outage() => {
+                cx.error_page(&PageError::new(error.status, format!("The change may still take effect. {error}")))
+            }
             Err(error) => cx.error_page(&error),
             response => response,
         }
@@ -138,7 +151,7 @@ impl Console {
             return Err(PageError::forbidden("This console is read-only."));
         }
         let response = page?(cx).await;
-        cx.cluster().invalidate();
+        cx.session.cluster.invalidate();
         response
     }
 

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::cluster::ClusterView;
+use crate::cluster::Cluster;
 use crate::error::{PageError, Result};
 use crate::guard::Token;
 use crate::history::History;
@@ -32,7 +32,7 @@ pub(crate) struct Session {
     pub(crate) csrf: Token,
     /// `None` in the session that all visitors of a console without login share.
     pub(crate) user: Option<String>,
-    pub(crate) cluster: ClusterView,
+    pub(crate) cluster: Arc<Cluster>,
     pub(crate) history: Mutex<History>,
     created: Instant,
 }
@@ -44,7 +44,7 @@ impl Session {
             id: Token::random(),
             csrf: Token::random(),
             user: user.map(str::to_owned),
-            cluster: ClusterView::new(client.admin()),
+            cluster: Arc::new(Cluster::new(client.admin())),
             history: Mutex::default(),
             created: Instant::now(),
         }))

@@ -22,6 +22,10 @@ const MAX_TOPICS: usize = 500;
 /// How to make a static quorum dynamic.
 pub const UPGRADE_QUORUM: &str = "run `milena kafka-features --bootstrap-server … upgrade --feature kraft.version=1`";
 
+/// What to do without an active controller.
+pub const RESTORE_QUORUM: &str = "Check that a majority of the controllers is running, and that the brokers can reach \
+    them. If that majority is gone for good, the last resort is `milena storage recover-quorum`, which may lose metadata.";
+
 /// A node id that the cluster does not have.
 #[derive(Debug, thiserror::Error)]
 #[error("the cluster has no node {0}")]
@@ -42,8 +46,14 @@ pub struct ClusterState {
 impl ClusterState {
     /// Describes the cluster.
     pub async fn read(admin: &Admin) -> Result<Self, Error> {
-        let ClusterDescription { id, brokers, .. } = with_fenced(admin).await?;
-        let quorum = watch_quorum(|| admin.describe_quorum()).await;
+        Self::read_within(admin, Duration::MAX).await
+    }
+
+    /// As [`read`](Self::read), but leaves a third of `budget` if the quorum does not respond.
+    pub async fn read_within(admin: &Admin, budget: Duration) -> Result<Self, Error> {
+        let controller = admin.detached().within(budget / 3 * 2);
+        let ClusterDescription { id, brokers, .. } = with_fenced(&admin.within(budget / 2)).await?;
+        let quorum = watch_quorum(|| controller.describe_quorum()).await;
         Ok(Self { id, brokers, topics: topics(admin).await?, quorum })
     }
 
@@ -172,6 +182,15 @@ pub fn is_caught_up(quorum: &QuorumDescription, replica: &QuorumReplica) -> bool
     replica.id == quorum.leader || times.is_some_and(|(now, then)| now.saturating_sub(then) <= MAX_QUORUM_LAG_MS)
 }
 
+/// Whether the quorum has no leader with a majority. Then no broker is fenced and no ISR shrinks, so the metadata does not
+/// show failures. False if the cluster only declines to describe its quorum.
+pub fn lacks_majority(quorum: &Result<QuorumDescription, Error>) -> bool {
+    match quorum {
+        Ok(quorum) => quorum.voters.iter().filter(|it| is_caught_up(quorum, it)).count() <= quorum.voters.len() / 2,
+        Err(error) => error.is_retriable(),
+    }
+}
+
 /// Whether the voters come from `controller.quorum.voters`, which has no directory ids.
 pub fn is_static(quorum: &QuorumDescription) -> bool {
     quorum.voters.iter().any(|voter| voter.directory_id.is_zero())
@@ -194,6 +213,7 @@ pub mod fixtures {
     use milena_protocol::Uuid;
 
     use super::*;
+    use crate::recovery::{ReplicaCondition, Reports};
 
     /// Combined nodes with ids from 1 and these lags in ms. Node 1 leads the dynamic quorum.
     pub fn cluster(lags: &[i64]) -> ClusterState {
@@ -215,6 +235,13 @@ pub mod fixtures {
         let broker = |id| BrokerDescription { id, host: String::new(), port: 0, rack: None, fenced: false };
         let brokers = quorum.voters.iter().map(|voter| broker(voter.id)).collect();
         ClusterState { id: "c".to_owned(), brokers, topics: Vec::new(), quorum: Ok(quorum) }
+    }
+
+    /// The report of a condition of `t-0` on broker 2.
+    pub fn reports(kind: &str) -> Reports {
+        let partition = TopicPartition::new("t", 0);
+        let condition = ReplicaCondition { kind: kind.to_owned(), partition, broker: 2, detail: "why".to_owned() };
+        Reports { conditions: vec![condition], ..Reports::default() }
     }
 
     /// A topic with one partition on brokers 1 and 2.

@@ -1,7 +1,9 @@
 //! Checks a cluster for problems, and suggests fixes.
 
 mod cluster;
+mod coordinators;
 mod quorum;
+mod replicas;
 mod writes;
 
 pub use cluster::{check, connect_failure};
@@ -67,6 +69,10 @@ impl Findings {
     pub fn failed(&mut self, check: &'static str, error: &impl ToString) {
         let advice = "The other checks still ran.";
         self.add(Level::Warning, check, format!("the check failed: {}", error.to_string()), advice);
+    }
+
+    fn append(&mut self, others: impl IntoIterator<Item = Self>) {
+        self.all.extend(others.into_iter().flat_map(|findings| findings.all));
     }
 
     /// The number of findings of a severity.

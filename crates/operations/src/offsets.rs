@@ -36,25 +36,29 @@ pub fn partitions_of(topics: &[TopicListing]) -> Vec<TopicPartition> {
     partitions
 }
 
-/// Looks up offsets. Partitions that fail are left out, and those without a leader are not waited for.
+/// Looks up offsets. Partitions that fail are left out, and those without a leader or with a skipped one are not
+/// waited for.
 pub async fn list(
     admin: &Admin,
     mut partitions: Vec<TopicPartition>,
     spec: OffsetSpec,
 ) -> BTreeMap<TopicPartition, i64> {
     let known = admin.client().known();
-    if !partitions.iter().all(|partition| has_leader(&known, partition))
+    if !partitions.iter().all(|partition| has_leader(admin, &known, partition))
         && let Ok(fresh) = admin.client().all_topics().await
     {
-        partitions.retain(|partition| has_leader(&fresh, partition));
+        partitions.retain(|partition| has_leader(admin, &fresh, partition));
     }
     let requested = partitions.into_iter().map(|partition| (partition, spec)).collect();
     let listed = admin.list_offsets(requested).await;
     listed.into_iter().filter_map(|(partition, listed)| Some((partition, listed.ok()?.offset?))).collect()
 }
 
-fn has_leader(metadata: &Metadata, partition: &TopicPartition) -> bool {
-    metadata.topic(&partition.topic).is_some_and(|topic| topic.leader(partition.partition).is_some())
+fn has_leader(admin: &Admin, metadata: &Metadata, partition: &TopicPartition) -> bool {
+    metadata
+        .topic(&partition.topic)
+        .and_then(|topic| topic.leader(partition.partition))
+        .is_some_and(|id| !admin.skips(id))
 }
 
 /// The size of every partition on the brokers that respond.
@@ -62,7 +66,8 @@ fn has_leader(metadata: &Metadata, partition: &TopicPartition) -> bool {
 /// # Errors
 /// No broker describes its log directories.
 pub async fn sizes(admin: &Admin) -> Result<BTreeMap<TopicPartition, Size>, Error> {
-    let brokers: Vec<i32> = admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect();
+    let mut brokers: Vec<i32> = admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect();
+    brokers.retain(|id| !admin.skips(*id));
     let requests: Vec<_> = brokers.chunks(1).map(|broker| admin.describe_log_dirs(broker)).collect();
     let described: Vec<_> = join_all(requests).await.into_iter().flatten().flatten().map(|(_, dirs)| dirs).collect();
     if let Some(Err(error)) = described.first().filter(|_| described.iter().all(Result::is_err)) {

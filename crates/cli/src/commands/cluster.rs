@@ -6,6 +6,7 @@ mod health;
 mod moves;
 mod plan;
 mod rebalance;
+mod recover;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -40,6 +41,8 @@ enum Command {
     Describe,
     /// Checks the quorum, the brokers and the partitions. Exits with 0 if all are healthy, and with 1 if not.
     Health(health::Arguments),
+    /// Elects the best available replica of partitions without a leader, which may lose records; a dry run unless --execute.
+    Recover(recover::Arguments),
     /// Spreads replicas and leaders evenly over racks and brokers; a dry run unless --execute.
     Rebalance(rebalance::Arguments),
     /// Moves all replicas off a node and removes it from the cluster; a dry run unless --execute.
@@ -68,6 +71,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
             at.with_admin(async |admin| describe(admin, output).await.context("describing the cluster"))
         }
         Command::Health(arguments) => health::run(arguments, at),
+        Command::Recover(arguments) => recover::run(arguments, at),
         Command::Rebalance(arguments) => at.with_admin(async |admin| rebalance::run(arguments, admin, output).await),
         Command::Decommission(arguments) => {
             at.with_admin(async |admin| decommission::run(arguments, admin, output).await)

@@ -35,18 +35,20 @@ pub type CheckNode = fn(config: Option<PathBuf>, data_dir: Option<String>, findi
 /// Runs the checks and prints the findings. The exit code is 1 if any finding is an error.
 pub fn run(arguments: &Arguments, check_node: CheckNode) -> Result<ExitCode> {
     let mut findings = Findings::default();
+    let budget = arguments.at.budget()?;
     if arguments.config.is_some() || arguments.data_dir.is_some() {
         check_node(arguments.config.clone(), arguments.data_dir.clone(), &mut findings)?;
     } else if let Some(node) = arguments.can_stop {
         arguments.at.with_admin(async |admin| {
-            let state = ClusterState::read(admin).await?;
+            let admin = &admin.within(budget);
+            let state = ClusterState::read_within(admin, budget).await?;
             if state.quorum.is_ok() {
                 state.check_node(node)?;
             }
-            Ok(doctor::can_stop(admin, &state, node, &mut findings).await?)
+            Ok(doctor::can_stop(admin, &state, node, budget / 3, &mut findings).await?)
         })?;
     } else {
-        arguments.at.with_admin(async |admin| Ok(doctor::check(admin, &mut findings).await?))?;
+        arguments.at.with_admin(async |admin| Ok(doctor::check(admin, budget, &mut findings).await?))?;
     }
     report(&findings, arguments.at.output());
     Ok(if findings.count(Level::Error) > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })

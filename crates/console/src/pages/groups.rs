@@ -76,14 +76,14 @@ struct GroupPage<'a> {
 
 /// The group that the request names.
 pub(super) async fn named_group(cx: &Context) -> Result<GroupDescription> {
-    let group = Box::pin(groups::describe(cx.admin(), cx.params.text("id"))).await?;
+    let group = Box::pin(groups::describe(&cx.cluster().part(), cx.params.text("id"))).await?;
     // Brokers before 4.0 report an unknown group this way.
     if group.state == "Dead" { Err(PageError::not_found("The group does not exist.")) } else { Ok(group) }
 }
 
 pub(crate) async fn show(cx: &Context) -> Result<Response> {
     let group = named_group(cx).await?;
-    let lags = groups::partition_lags(cx.admin(), &group).await?;
+    let lags = groups::partition_lags(&cx.cluster().part(), &group).await?;
     let rate = |name: &'static str, offset: fn(&PartitionLag) -> Option<i64>| {
         let offsets = || lags.iter().filter_map(offset).map(|offset| offset as f64);
         (

@@ -1,18 +1,19 @@
 //! A topic's records: seeking, paging, the live tail and the export.
 //!
 //! The fields `at` and `after` are cursors: one offset per selected partition, joined by dots. A page continues from
-//! `at`. The live tail asks for the records from `after` on.
+//! `at`. The live tail asks for the records from `after` on. For a partition that has been offline since the tail began,
+//! `after` has that time in ms, negated, so that its old records do not appear as new when it returns.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use askama::Template;
 use milena_client::admin::OffsetSpec;
 use milena_client::{Topic, TopicPartition};
 use milena_http::Response;
-use milena_operations::time::Position;
+use milena_operations::time::{Position, now_ms};
 
 use super::partition::named_partition;
-use crate::cluster::PerPartition;
 use crate::context::{Context, PAGE_ROWS, download};
 use crate::error::{PageError, Result};
 use crate::figures::Figure;
@@ -43,14 +44,15 @@ struct MessagesPage<'a> {
 struct Selection {
     spans: Spans,
     newest_first: bool,
+    offline: Vec<TopicPartition>,
 }
 
 pub(crate) async fn list(cx: &Context) -> Result<Response> {
     let (topic, query) = (cx.topic().await?, RecordQuery::new(&cx.options, &cx.params)?);
-    let Selection { spans, newest_first } = select(cx, &topic).await?;
+    let Selection { spans, newest_first, offline } = select(cx, &topic).await?;
     let tail = cx.params.has("live").then(|| cx.link("after", cursor(&spans, true)));
     let limit = if cx.params.has("after") { TAIL_ROWS } else { PAGE_ROWS };
-    let offline = spans.iter().filter(|(at, _)| topic.leader(at.partition).is_none()).count();
+    let offline = offline.len();
     let total = length(&spans);
     let (hits, rest) = Scan { client: cx.client(), query, newest_first, limit }.run(spans).await?;
     let (remaining, next) = (length(&rest), cx.link("at", cursor(&rest, newest_first)));
@@ -59,11 +61,12 @@ pub(crate) async fn list(cx: &Context) -> Result<Response> {
 
 pub(crate) async fn export(cx: &Context) -> Result<Response> {
     let (topic, query) = (cx.topic().await?, RecordQuery::new(&cx.options, &cx.params)?);
-    let spans = select(cx, &topic).await?.spans;
-    if let Some((at, _)) = spans.iter().find(|(at, _)| topic.leader(at.partition).is_none()) {
+    let Selection { spans, offline, .. } = select(cx, &topic).await?;
+    if let Some(at) = offline.first() {
         return Err(PageError::invalid(format!("The export would be incomplete, because {at} is offline.")));
     }
-    let body = export::start(cx.client().clone(), query, spans).await?;
+    // The download outlasts the timeout of a page.
+    let body = export::start(cx.session.cluster.admin.client().clone(), query, spans).await?;
     download(&format!("{}.jsonl", topic.name), "application/jsonl", body)
 }
 
@@ -86,24 +89,43 @@ async fn select(cx: &Context, topic: &Topic) -> Result<Selection> {
     } else {
         (parse_cursor(cx, "at")?, Vec::new())
     };
-    let starts = offsets(cx, topic, &partitions, first).await?;
-    let ends = offsets(cx, topic, &partitions, OffsetSpec::Latest).await?;
+    let first = |index: usize| match lower.get(index) {
+        Some(since @ ..0) => OffsetSpec::Timestamp(since.saturating_neg()),
+        _ => first,
+    };
+    // The ends are read first, so that a search by time that finds nothing has covered all records below them.
+    let online = |at: &&TopicPartition| topic.partition(at.partition).is_some_and(|it| cx.status().is_online(it));
+    let ends =
+        offsets(cx, partitions.iter().filter(online).map(|at| (at.clone(), OffsetSpec::Latest)).collect()).await?;
+    let listed = partitions.iter().enumerate().filter(|(_, at)| ends.contains_key(at));
+    let starts = offsets(cx, listed.map(|(index, at)| (at.clone(), first(index))).collect()).await?;
+    let offline = partitions.iter().filter(|at| !starts.contains_key(at)).cloned().collect();
+    let unknown = if cx.params.has("live") { -now_ms() } else { 0 };
     let spans = partitions.into_iter().enumerate().map(|(index, partition)| {
         let (lower, upper) = (lower.get(index).copied(), upper.get(index).copied());
-        // An offline partition is empty, and keeps its place in the cursor.
-        let end = ends.get(&partition).copied().or(lower).or(upper).unwrap_or(0).min(upper.unwrap_or(i64::MAX));
-        let start = starts.get(&partition).map_or(end, |start| floor.max(*start).max(lower.unwrap_or(0)));
+        let (Some(start), Some(&Some(end))) = (starts.get(&partition), ends.get(&partition)) else {
+            // An offline partition is empty, and keeps its place in the cursor.
+            let place = lower.or(upper).unwrap_or(unknown);
+            return (partition, place..place);
+        };
+        let end = end.min(upper.unwrap_or(i64::MAX));
+        let start = start.map_or(end, |start| floor.max(start).max(lower.unwrap_or(0)));
         (partition, start.min(end)..end)
     });
-    Ok(Selection { spans: spans.collect(), newest_first })
+    Ok(Selection { spans: spans.collect(), newest_first, offline })
 }
 
-/// Looks up the partitions that have a leader. An error fails the page, which would otherwise hide records.
-async fn offsets(cx: &Context, topic: &Topic, partitions: &[TopicPartition], spec: OffsetSpec) -> Result<PerPartition> {
-    let online = partitions.iter().filter(|at| topic.leader(at.partition).is_some());
-    let mut offsets = PerPartition::new();
-    for (partition, listed) in cx.admin().list_offsets(online.map(|at| (at.clone(), spec)).collect()).await {
-        offsets.extend(listed?.offset.map(|offset| (partition, offset)));
+/// Leaves out the partitions that are unavailable. Any other error fails the page, which would otherwise hide records.
+async fn offsets(
+    cx: &Context,
+    specs: Vec<(TopicPartition, OffsetSpec)>,
+) -> Result<BTreeMap<TopicPartition, Option<i64>>> {
+    let mut offsets = BTreeMap::new();
+    for (partition, listed) in cx.cluster().part().list_offsets(specs).await {
+        match listed.map_err(PageError::from) {
+            Err(error) if error.is_outage() => {}
+            listed => _ = offsets.insert(partition, listed?.offset),
+        }
     }
     Ok(offsets)
 }

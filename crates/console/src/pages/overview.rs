@@ -8,7 +8,7 @@ use askama::Template;
 use milena_client::admin::{AclOperation, BrokerDescription, QuorumDescription};
 use milena_client::{Partition, Target};
 use milena_http::Response;
-use milena_operations::cluster_state::with_fenced;
+use milena_operations::cluster_state::{is_caught_up, with_fenced};
 use milena_operations::doctor::{Finding, Level};
 use milena_protocol::messages::DescribeClusterRequest;
 
@@ -34,6 +34,9 @@ struct OverviewPage<'a> {
     partitions: usize,
     offline: usize,
     under_replicated: usize,
+    /// Whether all ISRs can be believed.
+    is_confirmed: bool,
+    condition: Option<String>,
     groups: Option<i64>,
     lag: Option<i64>,
     bytes: Option<i64>,
@@ -58,8 +61,7 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
     let records = Sample::Counter { total: ends.values().map(|end| *end as f64).sum(), parts: ends.len() };
     let records = [("produced", cx.session.history.lock().record("records".to_owned(), records, *read_at))];
     let mut charts = vec![Chart::new("Records per second", "cluster", Unit::Count, &records)];
-    let (quorum, sizes, groups, node) =
-        tokio::join!(optional(cx.admin().describe_quorum()), view.sizes(), view.groups(), visible_node(cx));
+    let (sizes, groups, node) = tokio::join!(view.sizes(), view.groups(), visible_node(cx));
     let bytes = sizes.values().copied().reduce(i64::saturating_add);
     charts.extend(node.map_or_else(|| api_charts(cx, bytes, round_trip), |node| node_charts(cx, node)));
     public.sort_by_cached_key(|topic| Reverse(topic_sum(ends, topic)));
@@ -68,11 +70,13 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
         cx,
         id: cluster.id,
         brokers: broker_rows(cluster.brokers, &partitions),
-        quorum,
+        quorum: cx.status().quorum.clone().map_err(Into::into),
         topics: public.len(),
         partitions: partitions.len(),
         offline: partitions.iter().filter(|it| it.leader.is_none()).count(),
         under_replicated: partitions.iter().filter(|it| it.isr.len() < it.replicas.len()).count(),
+        is_confirmed: partitions.iter().all(|it| cx.status().confirms(it)),
+        condition: cx.status().worst(None),
         groups: groups.as_ref().ok().and_then(|groups| groups.len().figure()),
         lag: groups.unwrap_or_default().iter().filter_map(|it| total_lag(&it.partitions)).reduce(i64::saturating_add),
         bytes,

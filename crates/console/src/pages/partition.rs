@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use askama::Template;
 use milena_client::{Partition, Target, Topic, TopicPartition, check};
-use milena_http::Response;
+use milena_http::{Response, StatusCode};
 use milena_operations::groups::PartitionLag;
+use milena_operations::recovery::Election;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 
@@ -34,6 +35,16 @@ struct PartitionPage<'a> {
     segments: &'a [Block],
     pager: Pager,
     groups: Vec<(&'a str, &'a PartitionLag)>,
+}
+
+#[derive(Template)]
+#[template(path = "offline_partition.html")]
+struct OfflinePage<'a> {
+    cx: &'a Context,
+    topic: &'a Topic,
+    partition: &'a Partition,
+    error: PageError,
+    election: Election,
 }
 
 struct Watermarks {
@@ -93,6 +104,17 @@ pub(super) fn named_partition(cx: &Context, topic: &Topic) -> Result<TopicPartit
     Ok(TopicPartition::new(Arc::clone(&topic.name), find(cx, topic)?.index))
 }
 
+/// As [`named_partition`], but fails at once where a request to the leader would time out.
+pub(super) fn online_partition(cx: &Context, topic: &Topic) -> Result<TopicPartition> {
+    let at = named_partition(cx, topic)?;
+    let reason = match topic.leader(at.partition) {
+        Some(id) if cx.status().responds(&id) => return Ok(at),
+        Some(id) => format!("its leader, broker {id}, does not respond"),
+        None => "it has no leader".to_owned(),
+    };
+    Err(PageError::new(StatusCode::BAD_GATEWAY, format!("{at} is offline: {reason}.")))
+}
+
 fn find<'t>(cx: &Context, topic: &'t Topic) -> Result<&'t Partition> {
     let index = cx.params.required_number("partition")?;
     topic.partition(index).ok_or_else(|| PageError::not_found(format!("{} has no partition {index}.", topic.name)))
@@ -102,7 +124,13 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
     let topic = cx.topic().await?;
     let (partition, at) = (find(cx, &topic)?, named_partition(cx, &topic)?);
     // This needs Describe on the topic, and so guards the segments.
-    let log = watermarks(cx, &at).await?;
+    let log = match watermarks(cx, &topic).await {
+        Err(error) if error.is_outage() => {
+            let election = cx.status().reports.elections.get(&at).cloned().unwrap_or_default();
+            return cx.live_page(&at.to_string(), &OfflinePage { cx, topic: &topic, partition, error, election });
+        }
+        log => log?,
+    };
     let (node, replica) = (cx.options.node.clone(), at.clone());
     let read = move || Ok(node.and_then(|node| node.segments(&replica.topic, replica.partition)).unwrap_or_default());
     let segments = blocking(read).await?;
@@ -119,20 +147,23 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
     cx.live_page(&at.to_string(), &page)
 }
 
-async fn watermarks(cx: &Context, at: &TopicPartition) -> Result<Watermarks> {
+async fn watermarks(cx: &Context, topic: &Topic) -> Result<Watermarks> {
     const EARLIEST: i64 = -2;
     const LATEST: i64 = -1;
+    let at = online_partition(cx, topic)?;
+    let admin = cx.cluster().part();
     let mut offsets = [0; 3];
     // The high watermark is read before the last stable offset, so that new records do not look like an open transaction.
     for (offset, (timestamp, isolation_level)) in offsets.iter_mut().zip([(EARLIEST, 0), (LATEST, 0), (LATEST, 1)]) {
         let partitions = vec![ListOffsetsPartition { partition_index: at.partition, timestamp, ..Default::default() }];
         let topics = vec![ListOffsetsTopic { name: (&*at.topic).into(), partitions }];
         let request = ListOffsetsRequest { replica_id: -1, isolation_level, topics, ..Default::default() };
-        let read = cx.client().call(Target::Leader(&at.topic, at.partition), &request).versions(2..).read(|response| {
-            let found = response.topics.first().and_then(|topic| topic.partitions.first());
-            let found = found.ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
-            check(found.error_code, None).map(|()| found.offset)
-        });
+        let read =
+            admin.client().call(Target::Leader(&at.topic, at.partition), &request).versions(2..).read(|response| {
+                let found = response.topics.first().and_then(|topic| topic.partitions.first());
+                let found = found.ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
+                check(found.error_code, None).map(|()| found.offset)
+            });
         *offset = read.await?;
     }
     let [start, high, stable] = offsets;

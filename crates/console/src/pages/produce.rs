@@ -15,8 +15,6 @@ use crate::records::fetch::blocking;
 use crate::records::payload::parse_hex;
 use crate::records::query::RecordPart;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
-
 #[derive(Template)]
 #[template(path = "produce.html")]
 struct ProducePage<'a> {
@@ -47,7 +45,7 @@ pub(crate) async fn send(cx: &Context) -> Result<Response> {
         record = record.partition(named_partition(cx, &topic)?.partition);
     }
     let producer = cx.client().producer().linger(Duration::ZERO).auto_create_topics(false).build()?;
-    let delivered = tokio::time::timeout(TIMEOUT, async { producer.send(&record).await?.await }).await;
+    let delivered = tokio::time::timeout(cx.cluster().time_left(), async { producer.send(&record).await?.await }).await;
     producer.close(Duration::ZERO).await;
     let unknown = |_| PageError::internal("The record was not acknowledged in time. It may have been written.");
     let delivered = delivered.map_err(unknown)??;

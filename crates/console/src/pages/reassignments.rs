@@ -26,13 +26,13 @@ struct MoveRow<'a> {
 }
 
 pub(crate) async fn list(cx: &Context) -> Result<Response> {
-    let all = cx.admin().list_reassignments().await?;
+    let all = cx.cluster().part().list_reassignments().await?;
     let (moves, pager) = cx.paginate(&all);
     let cluster = cx.client().cluster().await?;
     let brokers = cluster.brokers().map(|it| it.id).filter(|id| moves.iter().any(|it| it.replicas.contains(id)));
     let describe =
         async |id| (id, optional(cx.admin().describe_log_dirs(&[id])).await.and_then(single).unwrap_or_default());
-    let dirs = join_all(brokers.map(describe)).await;
+    let dirs = join_all(brokers.filter(|id| cx.status().responds(id)).map(describe)).await;
     let rows = moves.iter().map(|moving| progress(moving, &dirs)).collect();
     cx.live_page("Reassignments", &ReassignmentsPage { rows, pager })
 }

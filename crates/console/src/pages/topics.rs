@@ -17,6 +17,7 @@ use crate::context::{Context, Pager, redirect};
 use crate::error::{PageError, Result, single};
 use crate::figures::Figure;
 use crate::history::Sample;
+use crate::status::Status;
 
 const METADATA_RETRY: Duration = Duration::from_millis(50);
 
@@ -33,6 +34,7 @@ pub(super) struct TopicRow {
     /// The number of offsets, which includes transaction markers and the gaps of compaction.
     pub(super) records: Option<i64>,
     pub(super) bytes: Option<i64>,
+    pub(super) problem: Option<String>,
     pub(super) rate: Line,
     /// Ids and lags.
     pub(super) groups: Vec<(String, Option<i64>)>,
@@ -42,13 +44,17 @@ impl TopicRow {
     pub(super) fn replicas(&self) -> usize {
         self.topic.partitions.first().map_or(0, |partition| partition.replicas.len())
     }
+}
 
-    pub(super) fn problem(&self) -> Option<&'static str> {
-        if self.topic.partitions.iter().any(|it| it.leader.is_none()) {
-            return Some("offline");
-        }
-        self.topic.partitions.iter().any(|it| it.isr.len() < it.replicas.len()).then_some("under-replicated")
+fn problem(status: &Status, topic: &Topic) -> Option<String> {
+    if topic.partitions.iter().any(|it| !status.is_online(it)) {
+        return Some("offline".to_owned());
     }
+    if topic.partitions.iter().any(|it| !status.confirms(it)) {
+        return Some("unknown".to_owned());
+    }
+    let is_under_replicated = topic.partitions.iter().any(|it| it.isr.len() < it.replicas.len());
+    status.worst(Some(&topic.name)).or_else(|| is_under_replicated.then(|| "under-replicated".to_owned()))
 }
 
 pub(crate) async fn list(cx: &Context) -> Result<Response> {
@@ -96,6 +102,7 @@ pub(super) async fn topic_rows(cx: &Context, topics: &[Arc<Topic>]) -> Vec<Topic
             topic: Arc::clone(topic),
             records: end.zip(topic_sum(&starts, topic)).map(|(end, start)| end - start),
             bytes: topic_sum(&sizes, topic),
+            problem: problem(cx.status(), topic),
             rate: Line::spark(&cx.record(&["topic", &topic.name], sample)),
             groups: consumers.remove(&*topic.name).unwrap_or_default(),
         }

@@ -18,6 +18,7 @@ struct TransactionsPage<'a> {
     cx: &'a Context,
     rows: Vec<(String, Result<TransactionDescription, milena_client::Error>)>,
     pager: Pager,
+    notice: String,
 }
 
 /// How long a transaction has been open, in milliseconds.
@@ -34,7 +35,11 @@ pub(crate) async fn list(cx: &Context) -> Result<Response> {
     let (open, other): (Vec<TransactionListing>, _) = listings.into_iter().partition(|it| it.state == ONGOING);
     let ids: Vec<_> = open.into_iter().chain(other).map(|it| it.id).filter(|id| matches(id)).collect();
     let (ids, pager) = cx.paginate(&ids);
-    cx.live_page("Transactions", &TransactionsPage { cx, rows: cx.admin().describe_transactions(ids).await?, pager })
+    let notice = cx.cluster().coordinator_notice("__transaction_state", "Transactions").await;
+    cx.live_page(
+        "Transactions",
+        &TransactionsPage { cx, rows: cx.admin().describe_transactions(ids).await?, pager, notice },
+    )
 }
 
 pub(crate) async fn abort(cx: &Context) -> Result<Response> {

@@ -2,6 +2,7 @@
 
 mod access;
 mod browser;
+mod outages;
 mod pages;
 mod records;
 mod site;

@@ -1,20 +1,22 @@
 //! Checks a cluster through the client APIs: broker addresses, clocks, partitions, disks, groups and transactions.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use milena_client::admin::{
-    BrokerDescription, ConfigResource, GroupListing, Outcomes, ProducerState, QuorumDescription, ResourceType,
-    TopicDescription, TopicPartition, TransactionFilter,
+    BrokerDescription, ConfigResource, Feature, Outcomes, QuorumDescription, ResourceType, TopicDescription,
+    TopicPartition,
 };
 use milena_client::{Admin, Error};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use super::{Findings, Level, check_disk_space, quorum, writes};
+use super::{Findings, Level, check_disk_space, coordinators, quorum, replicas, writes};
 use crate::abbreviate;
-use crate::cluster_state::{active_controller, topic_outcomes, unless_deleted, with_fenced};
-use crate::groups::{lags, total_lag};
+use crate::cluster_state::{
+    RESTORE_QUORUM, UPGRADE_QUORUM, active_controller, lacks_majority, topic_outcomes, unless_deleted, with_fenced,
+};
+use crate::recovery::{self, Reports};
 use crate::throttle::Throttled;
 use crate::time::now_ms;
 
@@ -22,81 +24,136 @@ use crate::time::now_ms;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Clock skew above which a warning and an error are reported. Large skew breaks timestamps and timeouts.
 const SKEW_MS: (i64, i64) = (1000, 60_000);
-/// Age above which a transaction is reported: the default of `transaction.max.timeout.ms`.
-const MAX_TRANSACTION_AGE_MS: i64 = 900_000;
-/// Lag in records at which an active group is reported.
-const HIGH_LAG: i64 = 100_000;
-/// Maximum number of partitions checked for open transactions, with one request each.
-const MAX_PARTITIONS_CHECKED: usize = 1000;
 
-/// Runs all cluster checks.
+/// Runs all cluster checks within `budget`. They run at the same time, so that one that hangs leaves time for the others.
 ///
 /// # Errors
 /// The cluster cannot be described.
-pub async fn check(admin: &Admin, findings: &mut Findings) -> Result<(), Error> {
-    let cluster = with_fenced(admin).await?;
+pub async fn check(admin: &Admin, budget: Duration, findings: &mut Findings) -> Result<(), Error> {
+    let admin = &admin.within(budget);
+    let controller = admin.detached();
+    let cluster = with_fenced(&admin.within(budget / 2)).await?;
     let (fenced, brokers): (Vec<_>, Vec<_>) = cluster.brokers.into_iter().partition(|broker| broker.fenced);
-    let before = now_ms();
-    let quorum = admin.describe_quorum().await;
-    let after = now_ms();
-    let controller = active_controller(&quorum, cluster.controller);
-    let controller = controller.map_or_else(|| "none known".to_owned(), |id| id.to_string());
+    let [mut of_brokers, mut of_data] = <[Findings; 2]>::default();
+    let read_quorum = async {
+        let before = now_ms();
+        let quorum = controller.within(budget / 3 * 2).describe_quorum().await;
+        (quorum, before, now_ms())
+    };
+    let others = async {
+        let topics = topic_outcomes(admin).await;
+        let (responsive, reports) = reach(&admin.within(budget / 3), &brokers, &mut of_brokers).await;
+        let admin = &admin.skipping(&reports.unresponsive);
+        api_versions(admin, &responsive, &mut of_brokers).await;
+        features(admin, &mut of_brokers).await;
+        replicas::check(&reports, &mut of_data);
+        match topics {
+            Err(error) => of_data.failed("topics", &error),
+            Ok(outcomes) => {
+                let topics = described(outcomes, &mut of_data);
+                // The controller places replicas on fenced brokers too.
+                let registered = brokers.len() + fenced.len();
+                let admin = admin.skipping(&reports.stalled());
+                Box::pin(data(&admin, &responsive, registered, &topics, &mut of_data)).await;
+            }
+        }
+        reports
+    };
+    let ((quorum, before, after), reports) = tokio::join!(read_quorum, others);
+    let leader = active_controller(&quorum, cluster.controller);
+    let leader = leader.map_or_else(|| "none known".to_owned(), |id| id.to_string());
     let count = if brokers.len() == 1 { "1 broker".to_owned() } else { format!("{} brokers", brokers.len()) };
-    findings.ok("cluster", format!("{}: {count}, controller {controller}", cluster.id));
+    findings.ok("cluster", format!("{}: {count}, controller {leader}", cluster.id));
     if !fenced.is_empty() {
         let ids = abbreviate(fenced.iter().map(|broker| broker.id));
         let advice = "Start these brokers, or run `milena cluster decommission` for any that are permanently removed.";
         findings.add(Level::Warning, "brokers", format!("fenced: {ids}"), advice);
     }
-    let reachable = addresses(&brokers, findings).await;
-    api_versions(admin, &reachable, findings).await;
-    features(admin, findings).await;
+    findings.append([of_brokers]);
     if let Ok(quorum) = &quorum {
         quorum::lag(quorum, findings);
     }
+    let is_stale = lacks_majority(&quorum) || !reports.unresponsive.is_empty();
     controller_and_clock(quorum, before, after, findings);
-    log_dirs(admin, &reachable, findings).await;
-    match topic_outcomes(admin).await {
-        Err(error) => findings.failed("topics", &error),
-        Ok(outcomes) => {
-            let topics = described(outcomes, findings);
-            partitions(&topics, findings);
-            unreplicated(&topics, brokers.len() + fenced.len(), findings);
-            throttles(admin, &topics, findings).await;
-            let rejecting = writes::check(admin, &reachable, &topics, findings).await;
-            let factors = replication_factors(admin, &reachable).await;
-            let listed = admin.list_groups(&[], &[]).await;
-            let has_share_groups = listed.iter().flatten().any(|group| group.kind.eq_ignore_ascii_case("share"));
-            // The controller places replicas on fenced brokers too.
-            internal_topics(&topics, brokers.len() + fenced.len(), &factors, has_share_groups, findings);
-            transactions(admin, &topics, &rejecting, findings).await;
-            match listed {
-                Ok(listed) => groups(admin, &listed, findings).await,
-                Err(error) => findings.failed("groups", &error),
-            }
-        }
+    findings.append([of_data]);
+    if is_stale {
+        doubt_metadata(findings);
     }
     Ok(())
 }
 
+/// Withdraws the passed checks that rest on the metadata alone.
+fn doubt_metadata(findings: &mut Findings) {
+    let passed = findings.all.iter_mut().filter(|finding| finding.level == Level::Ok);
+    for finding in passed.filter(|finding| ["cluster", "quorum", "partitions"].contains(&finding.check)) {
+        finding.level = Level::Warning;
+        finding.message = format!("unknown; last recorded: {}", finding.message);
+        finding.advice = Some("A failure shows here only once a controller has noticed it.".to_owned());
+    }
+}
+
+/// Reports the brokers that do not respond. Returns the others, and their reports.
+async fn reach(admin: &Admin, brokers: &[BrokerDescription], findings: &mut Findings) -> (Vec<i32>, Reports) {
+    let ids: Vec<i32> = brokers.iter().map(|broker| broker.id).collect();
+    let (reachable, reports) = tokio::join!(addresses(brokers, findings), Reports::read(admin, &ids));
+    let (hung, responsive): (Vec<i32>, _) = reachable.into_iter().partition(|id| reports.unresponsive.contains(id));
+    if !hung.is_empty() {
+        let advice = "They accept connections, so the process may be paused or blocked by its disk. Check their logs.";
+        findings.add(Level::Error, "brokers", format!("not responding: {}", abbreviate(hung)), advice);
+    }
+    (responsive, reports)
+}
+
+/// Checks disks, partitions, transactions and groups, on the brokers that `admin` does not skip.
+async fn data(admin: &Admin, brokers: &[i32], registered: usize, topics: &[TopicDescription], findings: &mut Findings) {
+    let brokers: Vec<i32> = brokers.iter().copied().filter(|id| !admin.skips(*id)).collect();
+    let [mut of_throttles, mut of_writes] = <[Findings; 2]>::default();
+    let mut of_transactions = coordinators::offline(admin, topics, "__transaction_state", "transactions");
+    let mut of_groups = coordinators::offline(admin, topics, "__consumer_offsets", "groups");
+    let groups = async {
+        let listed = admin.list_groups(&[], &[]).await;
+        match &listed {
+            Ok(listed) => coordinators::groups(admin, listed, &mut of_groups).await,
+            Err(error) => of_groups.failed("groups", error),
+        }
+        listed.iter().flatten().any(|group| group.kind.eq_ignore_ascii_case("share"))
+    };
+    let (factors, has_share_groups, open, ..) = tokio::join!(
+        replication_factors(admin, &brokers),
+        groups,
+        writes::check(admin, &brokers, topics, &mut of_writes),
+        coordinators::long_transactions(admin, &mut of_transactions),
+        throttles(admin, topics, &mut of_throttles),
+        log_dirs(admin, &brokers, findings),
+    );
+    partitions(topics, findings);
+    unreplicated(topics, registered, findings);
+    findings.append([of_throttles, of_writes]);
+    internal_topics(topics, registered, &factors, has_share_groups, findings);
+    coordinators::hanging_transactions(&open, &mut of_transactions);
+    findings.append([of_transactions, of_groups]);
+}
+
 /// Why an address accepts no TCP connection, if that is so.
 pub async fn connect_failure(host: &str, port: u16) -> Option<String> {
-    if let Err(error) = lookup_host((host, port)).await {
-        return Some(format!("cannot resolve the host name: {error}"));
-    }
-    match timeout(CONNECT_TIMEOUT, TcpStream::connect((host, port))).await {
-        Err(_) => Some(format!("no connection within {} s", CONNECT_TIMEOUT.as_secs())),
-        Ok(connected) => connected.err().map(|error| error.to_string()),
-    }
+    let connect = async {
+        if let Err(error) = lookup_host((host, port)).await {
+            return Some(format!("cannot resolve the host name: {error}"));
+        }
+        TcpStream::connect((host, port)).await.err().map(|error| error.to_string())
+    };
+    let late = |_| Some(format!("no connection within {} s", CONNECT_TIMEOUT.as_secs()));
+    timeout(CONNECT_TIMEOUT, connect).await.unwrap_or_else(late)
 }
 
 /// Resolves and connects to each broker's advertised address. Returns the ids of the reachable brokers.
 async fn addresses(brokers: &[BrokerDescription], findings: &mut Findings) -> Vec<i32> {
     let mut reachable = Vec::new();
-    for broker in brokers {
+    let attempts: Vec<_> =
+        brokers.iter().map(|it| connect_failure(&it.host, it.port.try_into().unwrap_or(0))).collect();
+    for (broker, failure) in brokers.iter().zip(join_all(attempts).await) {
         let location = format!("broker {} at {}:{}", broker.id, broker.host, broker.port);
-        let port = u16::try_from(broker.port).unwrap_or(0);
-        match connect_failure(&broker.host, port).await {
+        match failure {
             None => {
                 findings.ok("advertised address", format!("{location} accepts connections"));
                 reachable.push(broker.id);
@@ -115,8 +172,9 @@ async fn addresses(brokers: &[BrokerDescription], findings: &mut Findings) -> Ve
 
 async fn api_versions(admin: &Admin, brokers: &[i32], findings: &mut Findings) {
     let mut served = Vec::new();
-    for &broker in brokers {
-        match admin.api_versions(broker).await {
+    let requests: Vec<_> = brokers.iter().map(|&broker| admin.api_versions(broker)).collect();
+    for (&broker, versions) in brokers.iter().zip(join_all(requests).await) {
+        match versions {
             Err(error) => findings.failed("API versions", &format!("broker {broker}: {error}")),
             Ok(versions) => served.push((broker, versions)),
         }
@@ -126,8 +184,7 @@ async fn api_versions(admin: &Admin, brokers: &[i32], findings: &mut Findings) {
     if others.is_empty() {
         findings.ok("API versions", format!("{} APIs, the same on all brokers", first.len()));
     } else {
-        let noun = if others.len() == 1 { "broker" } else { "brokers" };
-        let message = format!("different on {noun} {} than on broker {first_id}", abbreviate(others));
+        let message = format!("different on {} than on broker {first_id}", recovery::brokers(&others));
         let advice = "This is expected during an upgrade, and when Milena runs beside Apache Kafka, which may list other \
                       APIs. `milena cluster api-versions BROKER` lists them.";
         findings.add(Level::Note, "API versions", message, advice);
@@ -135,22 +192,28 @@ async fn api_versions(admin: &Admin, brokers: &[i32], findings: &mut Findings) {
 }
 
 async fn features(admin: &Admin, findings: &mut Findings) {
-    match admin.describe_features().await {
-        Err(error) => findings.failed("features", &error),
-        Ok(found) => {
-            let low = found.features.iter().filter(|feature| feature.finalized < feature.supported_max);
-            let low = low.map(|it| format!("{} {} of {}", it.name, it.finalized, it.supported_max));
-            match abbreviate(low) {
-                none if none.is_empty() => findings.ok("features", "all at the latest level"),
-                low => findings.add(
-                    Level::Note,
-                    "features",
-                    format!("not at the latest level: {low}"),
-                    "Once no older broker will rejoin, run `milena kafka-features --bootstrap-server … upgrade \
-                     --release-version 4.4`.",
-                ),
-            }
-        }
+    let mut low = match admin.describe_features().await {
+        Err(error) => return findings.failed("features", &error),
+        Ok(found) => found.features,
+    };
+    low.retain(|feature| feature.finalized < feature.supported_max);
+    if low.is_empty() {
+        return findings.ok("features", "all at the latest level");
+    }
+    // `--release-version` would also make the quorum dynamic, where a voter with a new disk must be added again.
+    let (kraft, others): (Vec<Feature>, _) = low.into_iter().partition(|feature| feature.name == "kraft.version");
+    let flags: Vec<_> = others.iter().map(|it| format!("--feature {}={}", it.name, it.supported_max)).collect();
+    let upgrade = format!(
+        "Once no older broker will rejoin, run `milena kafka-features --bootstrap-server … upgrade {}`.",
+        flags.join(" ")
+    );
+    let stay_static = format!(
+        "A static quorum needs no upgrade. Only to change its voters, restart the controllers with \
+         controller.quorum.auto.join.enable=true, so that one with a new disk votes again, and then {UPGRADE_QUORUM}."
+    );
+    for (low, advice) in [(others, upgrade), (kraft, stay_static)].into_iter().filter(|(low, _)| !low.is_empty()) {
+        let levels = abbreviate(low.iter().map(|it| format!("{} {} of {}", it.name, it.finalized, it.supported_max)));
+        findings.add(Level::Note, "features", format!("not at the latest level: {levels}"), advice);
     }
 }
 
@@ -159,8 +222,7 @@ async fn features(admin: &Admin, findings: &mut Findings) {
 fn controller_and_clock(quorum: Result<QuorumDescription, Error>, before: i64, after: i64, findings: &mut Findings) {
     let quorum = match quorum {
         Err(error @ Error::Timeout { .. }) => {
-            let advice = "Without one, no leaders are elected and no topics are created. Check that a majority of the \
-                          controllers is running, and that the brokers can reach them.";
+            let advice = format!("Without one, no leaders are elected and no topics are created. {RESTORE_QUORUM}");
             return findings.add(Level::Error, "controller", format!("no active controller responds: {error}"), advice);
         }
         Err(error) => return findings.failed("clock", &error),
@@ -180,11 +242,8 @@ fn controller_and_clock(quorum: Result<QuorumDescription, Error>, before: i64, a
 }
 
 async fn log_dirs(admin: &Admin, brokers: &[i32], findings: &mut Findings) {
-    let described = match admin.describe_log_dirs(brokers).await {
-        Err(error) => return findings.failed("log directories", &error),
-        Ok(described) => described,
-    };
-    for (broker, dirs) in described {
+    let requests: Vec<_> = brokers.chunks(1).map(|broker| admin.describe_log_dirs(broker)).collect();
+    for (broker, dirs) in join_all(requests).await.into_iter().flatten().flatten() {
         let dirs = match dirs {
             Err(error) => {
                 findings.failed("log directories", &format!("broker {broker}: {error}"));
@@ -207,7 +266,7 @@ async fn log_dirs(admin: &Admin, brokers: &[i32], findings: &mut Findings) {
 /// Reports throttles that have outlived their reassignment. A cluster that denies these requests gets no finding.
 async fn throttles(admin: &Admin, topics: &[TopicDescription], findings: &mut Findings) {
     let left = Throttled::read(admin, topics).await.unwrap_or_default().temporary;
-    if !left.is_empty() && admin.list_reassignments().await.is_ok_and(|moving| moving.is_empty()) {
+    if !left.is_empty() && admin.detached().list_reassignments().await.is_ok_and(|moving| moving.is_empty()) {
         let advice = "They slow down replicas that catch up. Run the interrupted `milena cluster` command again, or \
                       `milena kafka-reassign-partitions --verify`.";
         findings.add(
@@ -262,8 +321,7 @@ fn partitions(topics: &[TopicDescription], findings: &mut Findings) {
     if !leaderless.is_empty() {
         let message = format!("{} without a leader: {}", leaderless.len(), abbreviate(leaderless));
         let advice = "They cannot be read or written. Start the brokers that hold their replicas, or check their disks. \
-             If no in-sync replica can return, `milena kafka-leader-election --election-type unclean` elects another, \
-             which may lose records.";
+             If no in-sync replica can return, `milena cluster recover` shows which other one can lead, and what may be lost.";
         findings.add(Level::Error, "partitions", message, advice);
     }
     if !under_replicated.is_empty() {
@@ -331,86 +389,6 @@ fn internal_topics(
             findings.ok("internal topics", message);
         }
     }
-}
-
-async fn transactions(
-    admin: &Admin,
-    topics: &[TopicDescription],
-    rejecting: &BTreeSet<String>,
-    findings: &mut Findings,
-) {
-    let filter = TransactionFilter { longer_than: Some(MAX_TRANSACTION_AGE_MS), ..TransactionFilter::default() };
-    match admin.list_transactions(&filter).await {
-        Err(error) => return findings.failed("transactions", &error),
-        Ok(long) if !long.is_empty() => {
-            let message = format!("running for more than 15 minutes: {}", abbreviate(long.into_iter().map(|it| it.id)));
-            let advice =
-                "`milena txn describe ID` shows their partitions, on which read_committed consumers are blocked.";
-            findings.add(Level::Warning, "transactions", message, advice);
-        }
-        Ok(_) => {}
-    }
-    let led = topics.iter().filter(|topic| !topic.internal).flat_map(led_partitions);
-    // The client would retry these until its timeout.
-    let led: Vec<_> = led.filter(|partition| !rejecting.contains(&partition.to_string())).collect();
-    let (mut hanging, mut checked) = (Vec::new(), 0);
-    let now = now_ms();
-    for partition in led.iter().take(MAX_PARTITIONS_CHECKED) {
-        checked += 1;
-        let Ok(producers) = admin.describe_producers(partition, None).await else { continue };
-        if producers.iter().any(|producer| is_hanging(producer, now)) {
-            hanging.push(format!("{}:{}", partition.topic, partition.partition));
-        }
-    }
-    let skipped = led.len() - checked;
-    if skipped > 0 {
-        let advice = "`milena kafka-transactions find-hanging --broker-id ID` checks all partitions of a broker.";
-        findings.add(Level::Note, "transactions", format!("{skipped} partitions were not checked"), advice);
-    }
-    if hanging.is_empty() {
-        findings.ok("transactions", "no hanging transactions");
-    } else {
-        let message = format!("open for more than 15 minutes on {}", abbreviate(hanging));
-        let advice = "They block read_committed consumers. Run `milena txn producers TOPIC:PARTITION`, then \
-                      `milena txn abort`.";
-        findings.add(Level::Error, "transactions", message, advice);
-    }
-}
-
-async fn groups(admin: &Admin, groups: &[GroupListing], findings: &mut Findings) {
-    let (mut inactive, mut slow) = (Vec::new(), Vec::new());
-    for (group, partitions) in groups.iter().zip(lags(admin, groups).await) {
-        match partitions.as_deref().map(total_lag) {
-            Err(error) => findings.failed("groups", &format!("{}: {error}", group.id)),
-            Ok(lag) if lag > 0 && group.state == "Empty" => inactive.push(format!("{} ({lag} records)", group.id)),
-            Ok(lag) if lag >= HIGH_LAG => slow.push(format!("{} ({lag} records)", group.id)),
-            Ok(_) => {}
-        }
-    }
-    if inactive.is_empty() && slow.is_empty() {
-        findings.ok("groups", format!("{}, none lagging", groups.len()));
-    }
-    if !inactive.is_empty() {
-        let advice = "Start their consumers, or remove unused groups with `milena group delete`.";
-        findings.add(Level::Note, "groups", format!("lagging and without members: {}", abbreviate(inactive)), advice);
-    }
-    if !slow.is_empty() {
-        let advice =
-            "Their consumers are too slow or stuck. `milena group describe GROUP` shows the lag of each partition.";
-        findings.add(Level::Warning, "groups", format!("high lag: {}", abbreviate(slow)), advice);
-    }
-}
-
-/// Partitions of a topic that have a leader.
-fn led_partitions(topic: &TopicDescription) -> impl Iterator<Item = TopicPartition> {
-    let led = topic.partitions.iter().filter(|partition| partition.leader.is_some());
-    led.map(|partition| TopicPartition::new(topic.name.as_str(), partition.partition))
-}
-
-/// Whether a producer's transaction has been open for too long. False if its records have no timestamp.
-fn is_hanging(producer: &ProducerState, now: i64) -> bool {
-    let since = producer.last_timestamp;
-    producer.transaction_start.is_some() && since >= 0 && now.saturating_sub(since) > MAX_TRANSACTION_AGE_MS
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Checks the lag of the voters, and whether the cluster stays available without a node.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use milena_client::admin::QuorumDescription;
 use milena_client::{Admin, Error};
@@ -8,6 +9,7 @@ use milena_client::{Admin, Error};
 use super::{Findings, Level};
 use crate::abbreviate;
 use crate::cluster_state::{ClusterState, is_caught_up, min_isrs};
+use crate::recovery::Reports;
 
 /// Reports the voters that do not keep up with the leader.
 pub(super) fn lag(quorum: &QuorumDescription, findings: &mut Findings) {
@@ -18,6 +20,18 @@ pub(super) fn lag(quorum: &QuorumDescription, findings: &mut Findings) {
         findings.ok("quorum", format!("{voters} voters, all caught up; {spare} can fail"));
     }
     for voter in lagging {
+        let mut running = quorum.observers.iter().filter(|it| it.id == voter.id && is_caught_up(quorum, it));
+        if running.any(|observer| observer.directory_id != voter.directory_id) {
+            let message = format!("node {} runs with a new metadata directory, and does not vote", voter.id);
+            let advice = format!(
+                "Restart it with controller.quorum.auto.join.enable=true. Or run `milena kafka-metadata-quorum \
+                 --bootstrap-server … remove-controller -i {} -d {}`, and then on that node `milena kafka-metadata-quorum \
+                 --bootstrap-server … --command-config server.properties add-controller`. Of the other voters, {spare} can fail.",
+                voter.id, voter.directory_id
+            );
+            findings.add(Level::Warning, "quorum", message, advice);
+            continue;
+        }
         let behind = quorum.high_watermark.saturating_sub(voter.log_end_offset).max(0).unsigned_abs();
         let state = match voter.log_end_offset {
             ..0 => "it has not fetched from this leader".to_owned(),
@@ -29,9 +43,24 @@ pub(super) fn lag(quorum: &QuorumDescription, findings: &mut Findings) {
     }
 }
 
-/// Reports an error for everything that would become unavailable if `node` stopped now.
-pub async fn can_stop(admin: &Admin, state: &ClusterState, node: i32, findings: &mut Findings) -> Result<(), Error> {
-    let (voters, left) = (state.voters().len(), state.healthy_voters_without(node));
+/// Reports an error for everything that would become unavailable if `node` stopped now. A replica does not count if
+/// its broker takes longer than `timeout` to respond.
+pub async fn can_stop(
+    admin: &Admin,
+    state: &ClusterState,
+    node: i32,
+    timeout: Duration,
+    findings: &mut Findings,
+) -> Result<(), Error> {
+    let min_isrs = min_isrs(admin, &state.topics).await?;
+    let others: Vec<i32> = state.active_brokers().into_iter().filter(|&id| id != node).collect();
+    let reports = Reports::read(&admin.within(timeout), &others).await;
+    if !reports.unresponsive.is_empty() {
+        let message = format!("not responding: {}", abbreviate(&reports.unresponsive));
+        findings.add(Level::Warning, "brokers", message, "They count neither as voters nor as in sync.");
+    }
+    let voters = state.voters().len();
+    let left = state.healthy_voters().iter().filter(|id| **id != node && !reports.unresponsive.contains(id)).count();
     if let Err(error) = &state.quorum {
         let advice = "Without an active controller, the node's partitions get no new leaders.";
         findings.add(Level::Error, "quorum", format!("cannot be described: {error}"), advice);
@@ -43,18 +72,25 @@ pub async fn can_stop(admin: &Admin, state: &ClusterState, node: i32, findings: 
             findings.add(Level::Error, "quorum", message, "The quorum needs a majority. Start or add voters first.");
         }
     }
-    partitions_without(state, &min_isrs(admin, &state.topics).await?, node, findings);
+    partitions_without(state, &reports, &min_isrs, node, findings);
     if findings.count(Level::Error) == 0 {
         findings.ok("stop", format!("node {node} is safe to stop now"));
     }
     Ok(())
 }
 
-fn partitions_without(state: &ClusterState, min_isrs: &BTreeMap<String, usize>, node: i32, findings: &mut Findings) {
+fn partitions_without(
+    state: &ClusterState,
+    reports: &Reports,
+    min_isrs: &BTreeMap<String, usize>,
+    node: i32,
+    findings: &mut Findings,
+) {
     let (mut offline, mut read_only) = (Vec::new(), Vec::new());
+    let is_sound = reports.soundness();
     for (name, partition) in state.partitions().filter(|(_, partition)| partition.in_sync.contains(&node)) {
         let min_isr = min_isrs.get(&*name.topic).map_or(1, |&min_isr| min_isr.min(partition.replicas.len()));
-        match partition.in_sync.len() - 1 {
+        match partition.in_sync.iter().filter(|&&id| id != node && is_sound(&name, id)).count() {
             0 => offline.push(name),
             left if left < min_isr => read_only.push(name),
             _ => {}
@@ -75,10 +111,20 @@ fn partitions_without(state: &ClusterState, min_isrs: &BTreeMap<String, usize>, 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster_state::fixtures::{cluster, topic};
+    use crate::cluster_state::fixtures::{cluster, reports, topic};
 
     fn messages(findings: &Findings) -> Vec<&str> {
         findings.all.iter().map(|finding| &*finding.message).collect()
+    }
+
+    #[test]
+    fn a_damaged_replica_in_the_isr_does_not_let_the_other_one_stop() {
+        let state = ClusterState { topics: vec![topic("t", Some(1), &[1, 2])], ..cluster(&[0]) };
+        let mut findings = Findings::default();
+        for kind in ["damaged", "lost"] {
+            partitions_without(&state, &reports(kind), &BTreeMap::new(), 1, &mut findings);
+        }
+        assert_eq!(messages(&findings), ["1 would go offline: t-0", "none depends on node 1"]);
     }
 
     #[test]
@@ -95,7 +141,13 @@ mod tests {
         let isrs = [("last", &[1][..]), ("strict", &[1, 2]), ("spare", &[1, 2]), ("elsewhere", &[2])];
         let topics = isrs.map(|(name, isr)| topic(name, Some(isr[0]), isr)).into();
         let mut findings = Findings::default();
-        partitions_without(&ClusterState { topics, ..cluster(&[0]) }, &[("strict".into(), 2)].into(), 1, &mut findings);
+        partitions_without(
+            &ClusterState { topics, ..cluster(&[0]) },
+            &Reports::default(),
+            &[("strict".into(), 2)].into(),
+            1,
+            &mut findings,
+        );
         assert_eq!(
             messages(&findings),
             ["1 would go offline: last-0", "1 would fall below min.insync.replicas: strict-0"]

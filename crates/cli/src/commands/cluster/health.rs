@@ -9,8 +9,9 @@ use milena_client::Admin;
 use milena_client::admin::{Reassignment, TopicPartition};
 use milena_operations::abbreviate;
 use milena_operations::cluster_state::ClusterState;
+use milena_operations::recovery::{Impact, Reports};
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::POLL_INTERVAL;
 use crate::output::Output;
@@ -46,13 +47,22 @@ struct Health {
     offline: Vec<String>,
     under_replicated: Vec<String>,
     problems: Vec<String>,
+    /// No majority confirms the brokers and partitions above.
+    stale: bool,
+    records_lost: bool,
+    unresponsive_brokers: Vec<i32>,
+    conditions: Vec<Value>,
+    waiting_elections: Vec<Value>,
+    /// Unlike problems, these do not change the exit code.
+    notices: Vec<String>,
 }
 
 /// Prints the cluster's health. The exit code is 1 if it has a problem.
 pub(crate) fn run(arguments: &Arguments, at: &connect::Arguments) -> Result<ExitCode> {
     let started = Instant::now();
+    let budget = at.budget()?;
     loop {
-        let health = at.with_admin(async |admin| check(admin, arguments).await.context("checking the cluster"));
+        let health = at.with_admin(async |admin| check(admin, budget, arguments).await.context("checking the cluster"));
         let may_improve = health.as_ref().map_or_else(|error| failure::code(error) == 3, |health| !health.healthy);
         if !may_improve || started.elapsed() >= Duration::from_secs(arguments.wait) {
             let health = health?;
@@ -63,10 +73,15 @@ pub(crate) fn run(arguments: &Arguments, at: &connect::Arguments) -> Result<Exit
     }
 }
 
-async fn check(admin: &Admin, required: &Arguments) -> Result<Health> {
-    let state = ClusterState::read(admin).await?;
-    let moving = if state.quorum.is_ok() { admin.list_reassignments().await? } else { Vec::new() };
-    let mut health = Health::of(&state, &moving);
+async fn check(admin: &Admin, budget: Duration, required: &Arguments) -> Result<Health> {
+    let admin = &admin.within(budget);
+    let state = ClusterState::read_within(admin, budget).await?;
+    let reports = Reports::read(&admin.within(budget / 3), &state.active_brokers()).await;
+    let admin = admin.skipping(&reports.unresponsive).within(budget / 3);
+    let moving = if state.quorum.is_ok() { admin.list_reassignments().await } else { Ok(Vec::new()) };
+    let mut health = Health::of(&state, moving.as_deref().unwrap_or_default());
+    health.add_reports(&reports);
+    health.problems.extend(moving.err().map(|error| format!("the reassignments cannot be listed: {error}")));
     match &state.quorum {
         Err(error) => health.problems.push(format!("the quorum cannot be described, so this may be stale: {error}")),
         Ok(_) => health.require("voters", health.voters.len(), required.voters),
@@ -115,6 +130,43 @@ impl Health {
         health
     }
 
+    fn add_reports(&mut self, reports: &Reports) {
+        if !reports.unresponsive.is_empty() {
+            self.problems.push(format!("brokers that do not respond: {}", abbreviate(&reports.unresponsive)));
+        }
+        self.problems.extend(reports.waiting_summary());
+        for (condition, summary) in reports.summaries() {
+            self.records_lost |= condition.impact() == Impact::Loss;
+            match condition.impact() {
+                Impact::Unhealthy => self.problems.push(summary),
+                Impact::Loss => self.notices.push(summary),
+                Impact::Unknown => self.notices.push(format!("warning: {summary}")),
+                Impact::Harmless => self.notices.push(format!("note: {summary}")),
+            }
+        }
+        let working =
+            self.voters.iter().filter(|id| !self.lagging_voters.contains(id) && !reports.unresponsive.contains(id));
+        self.stale = working.count() <= self.voters.len() / 2;
+        self.unresponsive_brokers.clone_from(&reports.unresponsive);
+        self.conditions.extend(reports.conditions.iter().map(|it| {
+            let TopicPartition { topic, partition } = &it.partition;
+            json!({ "topic": &**topic, "partition": partition, "broker": it.broker, "kind": it.kind, "detail": it.detail })
+        }));
+        for (name, awaited) in reports.waiting() {
+            self.waiting_elections
+                .push(json!({ "topic": &*name.topic, "partition": name.partition, "awaited": awaited }));
+        }
+    }
+
+    fn status(&self) -> &'static str {
+        match (self.healthy, self.records_lost) {
+            (true, false) => "healthy",
+            (true, true) => "available, but RECORDS WERE LOST",
+            (false, false) => "unhealthy",
+            (false, true) => "unhealthy, and RECORDS WERE LOST",
+        }
+    }
+
     fn require(&mut self, label: &str, found: usize, required: usize) {
         if found < required {
             self.problems.push(format!("number of {label}: {found}, expected at least {required}"));
@@ -126,26 +178,41 @@ impl Health {
             return output.value(&json!(self));
         }
         let (offline, under_replicated) = (self.offline.len(), self.under_replicated.len());
+        let states = if self.stale {
+            "state unknown".to_owned()
+        } else {
+            format!("{offline} offline, {under_replicated} under-replicated, {} reassigning", self.reassigning)
+        };
         output.value(&json!({
             "cluster": self.cluster_id,
             "controller": self.controller,
             "voters": self.voters,
-            "brokers": self.brokers,
-            "partitions": format!(
-                "{}: {offline} offline, {under_replicated} under-replicated, {} reassigning",
-                self.partitions, self.reassigning
-            ),
-            "status": if self.healthy { "healthy" } else { "unhealthy" },
+            "brokers": if self.stale { json!("unknown") } else { json!(self.brokers) },
+            "partitions": format!("{}: {states}", self.partitions),
+            "status": self.status(),
         }));
-        self.problems.iter().for_each(|problem| output.note(&format!("  {problem}")));
+        self.problems.iter().chain(&self.notices).for_each(|line| output.note(&format!("  {line}")));
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use milena_operations::cluster_state::fixtures::{cluster, topic};
+    use milena_operations::cluster_state::fixtures::{cluster, reports, topic};
 
     use super::*;
+
+    #[test]
+    fn every_condition_is_shown_and_only_those_that_end_block_a_restart() {
+        let shown = |kind| {
+            let mut health = Health::default();
+            health.add_reports(&reports(kind));
+            assert_eq!(health.problems.len() + health.notices.len(), 1, "{kind}");
+            Health { healthy: health.problems.is_empty(), ..health }.status()
+        };
+        assert_eq!(["incomplete", "damaged", "stalled", "disk-full", "unreachable"].map(shown), ["unhealthy"; 5]);
+        assert_eq!(["kept", "repaired", "novel"].map(shown), ["healthy"; 3]);
+        assert_eq!(shown("lost"), "available, but RECORDS WERE LOST");
+    }
 
     #[test]
     fn a_new_replica_in_the_isr_does_not_hide_an_old_one_outside_it() {

@@ -57,22 +57,6 @@ async fn an_unreachable_advertised_address_is_an_error() {
 }
 
 #[test]
-fn a_transaction_without_timestamps_is_not_reported_as_hanging() {
-    let producer = |transaction_start, last_timestamp| ProducerState {
-        id: 1,
-        epoch: 0,
-        coordinator_epoch: None,
-        last_sequence: 0,
-        last_timestamp,
-        transaction_start,
-    };
-    let now = 10 * MAX_TRANSACTION_AGE_MS;
-    assert!(is_hanging(&producer(Some(5), 0), now));
-    assert!(!is_hanging(&producer(None, 0), now) && !is_hanging(&producer(Some(5), now), now));
-    assert!(!is_hanging(&producer(Some(5), -1), now) && !is_hanging(&producer(Some(5), i64::MIN), now));
-}
-
-#[test]
 fn a_topic_that_cannot_be_described_does_not_hide_the_others() {
     let denied = Error::from(milena_protocol::ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     let (mut findings, good) = (Findings::default(), topic("b", None, &[]));

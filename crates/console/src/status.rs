@@ -1,0 +1,140 @@
+//! Which parts of the cluster respond. Every page starts with this, so that it neither waits for a failed broker nor
+//! shows stale metadata as healthy.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use milena_client::admin::QuorumDescription;
+use milena_client::{Admin, Error, Partition, Topic};
+use milena_operations::cluster_state::lacks_majority;
+use milena_operations::recovery::{Impact, ReplicaCondition, Reports, brokers};
+
+/// A node that takes longer counts as unresponsive.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a status is kept that has waited for a timeout, or that has made a broker log a denial.
+const MAX_AGE: Duration = Duration::from_secs(5);
+
+pub(crate) struct Status {
+    pub(crate) quorum: Result<QuorumDescription, Error>,
+    pub(crate) reports: Reports,
+    /// The lines at the top of every page.
+    pub(crate) alerts: Vec<String>,
+}
+
+impl Status {
+    fn new(quorum: Result<QuorumDescription, Error>, reports: Reports) -> Self {
+        let mut alerts = Vec::new();
+        if lacks_majority(&quorum) {
+            alerts.push(
+                "No majority of the controllers responds, so the state of brokers and partitions is unknown."
+                    .to_owned(),
+            );
+        }
+        if !reports.unresponsive.is_empty() {
+            let brokers = brokers(&reports.unresponsive);
+            alerts.push(format!("No response from {brokers}. Some records, groups and transactions may be missing."));
+        }
+        alerts.extend(reports.waiting_summary());
+        alerts.extend(reports.summaries().filter(|(it, _)| it.impact() < Impact::Unknown).map(|(_, line)| line));
+        Self { quorum, reports, alerts }
+    }
+
+    /// Whether the metadata may hide any failure.
+    pub(crate) fn is_stale(&self) -> bool {
+        lacks_majority(&self.quorum)
+    }
+
+    pub(crate) fn responds(&self, broker: &i32) -> bool {
+        !self.reports.unresponsive.contains(broker)
+    }
+
+    /// Whether the partition has a leader that responds.
+    pub(crate) fn is_online(&self, partition: &Partition) -> bool {
+        partition.leader.is_some_and(|id| self.responds(&id))
+    }
+
+    /// Whether the partition's ISR can be believed.
+    pub(crate) fn confirms(&self, partition: &Partition) -> bool {
+        !self.is_stale() && partition.isr.iter().all(|id| self.responds(id))
+    }
+
+    /// The conditions of a partition's replicas, each with its CSS class.
+    pub(crate) fn conditions(&self, topic: &Topic, partition: &Partition) -> Vec<(&ReplicaCondition, &'static str)> {
+        let all = self.reports.conditions.iter();
+        let own = all.filter(|it| it.partition.partition == partition.index && it.partition.topic == topic.name);
+        let class = |impact| match impact {
+            Impact::Loss | Impact::Unhealthy => "error",
+            Impact::Unknown => "warning",
+            Impact::Harmless => "note",
+        };
+        own.map(|it| (it, class(it.impact()))).collect()
+    }
+
+    /// The kind of the most severe condition that is not harmless, in one topic or in all.
+    pub(crate) fn worst(&self, topic: Option<&str>) -> Option<String> {
+        let worst = self.reports.conditions.iter().find(|it| topic.is_none_or(|name| *it.partition.topic == *name))?;
+        (worst.impact() < Impact::Unknown).then(|| worst.kind.clone())
+    }
+}
+
+/// Reads the status for one session.
+pub(crate) struct Probe {
+    /// Only for DescribeQuorum, which blocks its connection while there is no controller.
+    controller: Admin,
+    last: Option<Arc<Status>>,
+    brokers: BTreeSet<i32>,
+    expires: Instant,
+}
+
+impl Probe {
+    pub(crate) fn new(admin: &Admin) -> Self {
+        Self { controller: admin.detached(), last: None, brokers: BTreeSet::new(), expires: Instant::now() }
+    }
+
+    /// The status for a page that was `requested` at this time, and whether the alerts or the brokers have changed.
+    pub(crate) async fn status(&mut self, admin: &Admin, requested: Instant) -> (Arc<Status>, bool) {
+        if let Some(last) = self.last.clone().filter(|_| requested < self.expires) {
+            return (last, false);
+        }
+        let started = Instant::now();
+        let admin = admin.skipping(self.last.as_ref().map_or(&[], |last| &last.reports.unresponsive));
+        let (quorum, reports) = tokio::join!(self.quorum(&admin), reports(&admin));
+        let is_costly = quorum.is_err() || started.elapsed() >= PROBE_TIMEOUT;
+        self.expires = Instant::now() + if is_costly { MAX_AGE } else { Duration::ZERO };
+        let status = Arc::new(Status::new(quorum, reports));
+        let brokers = admin.client().known().brokers().map(|broker| broker.id).collect();
+        let has_changed =
+            self.brokers != brokers || self.last.as_ref().is_some_and(|last| last.alerts != status.alerts);
+        self.brokers = brokers;
+        self.last = Some(Arc::clone(&status));
+        (status, has_changed)
+    }
+
+    async fn quorum(&mut self, admin: &Admin) -> Result<QuorumDescription, Error> {
+        match self.controller.within(PROBE_TIMEOUT / 4).describe_quorum().await {
+            // Perhaps only the connected broker has failed.
+            Err(error) if error.is_retriable() => {
+                self.controller = admin.detached();
+                self.controller.within(PROBE_TIMEOUT / 4 * 3).describe_quorum().await
+            }
+            quorum => quorum,
+        }
+    }
+}
+
+async fn reports(admin: &Admin) -> Reports {
+    let admin = admin.within(PROBE_TIMEOUT);
+    let client = admin.client();
+    _ = tokio::time::timeout(PROBE_TIMEOUT / 2, client.cluster()).await;
+    let ids: Vec<i32> = client.known().brokers().map(|broker| broker.id).collect();
+    let mut reports = Reports::read(&admin, &ids).await;
+    // A broker may have left the cluster, and its partitions then have other leaders.
+    let others = admin.skipping(&reports.unresponsive);
+    if !reports.unresponsive.is_empty()
+        && let Ok(Ok(fresh)) = tokio::time::timeout(PROBE_TIMEOUT / 4, others.client().all_topics()).await
+    {
+        reports.unresponsive.retain(|id| fresh.broker(*id).is_some());
+    }
+    reports
+}

@@ -1,0 +1,92 @@
+//! Checks the transactions and the groups of the coordinators that respond.
+
+use milena_client::Admin;
+use milena_client::admin::{GroupListing, TopicDescription, TransactionFilter};
+
+use super::writes::{MAX_TRANSACTION_AGE_MS, OpenTransactions};
+use super::{Findings, Level};
+use crate::abbreviate;
+use crate::groups::{lags, total_lag};
+
+/// Lag in records at which an active group is reported.
+const HIGH_LAG: i64 = 100_000;
+
+/// Reports the partitions of an internal topic that no responding broker leads. Lists omit their contents without an error.
+pub(super) fn offline(admin: &Admin, topics: &[TopicDescription], name: &str, check: &'static str) -> Findings {
+    let mut findings = Findings::default();
+    let partitions = topics.iter().filter(|topic| topic.name == name).flat_map(|topic| &topic.partitions);
+    let count = partitions.filter(|it| it.leader.is_none_or(|id| admin.skips(id))).count();
+    if count > 0 {
+        let message = format!("no coordinator responds for {count} of the partitions of {name}");
+        let advice = format!("Their {check} are unavailable and were not checked. Bring their brokers back.");
+        findings.add(Level::Warning, check, message, advice);
+    }
+    findings
+}
+
+pub(super) async fn long_transactions(admin: &Admin, findings: &mut Findings) {
+    let filter = TransactionFilter { longer_than: Some(MAX_TRANSACTION_AGE_MS), ..TransactionFilter::default() };
+    let listed = match admin.list_transactions(&filter).await {
+        Err(error) => return findings.failed("transactions", &error),
+        Ok(listed) => listed,
+    };
+    // The filter also matches ids whose last transaction has ended, or that never had one.
+    let open = listed.iter().filter(|it| it.state == "Ongoing" || it.state.starts_with("Prepare"));
+    let ids = abbreviate(open.map(|it| &it.id));
+    if !ids.is_empty() {
+        let advice = "`milena txn describe ID` shows their partitions, on which read_committed consumers are blocked.";
+        findings.add(Level::Warning, "transactions", format!("running for more than 15 minutes: {ids}"), advice);
+    }
+}
+
+pub(super) fn hanging_transactions(open: &OpenTransactions, findings: &mut Findings) {
+    if !open.hanging.is_empty() {
+        let message = format!("open for more than 15 minutes on {}", abbreviate(&open.hanging));
+        let advice = "They block read_committed consumers, and in __consumer_offsets the reading of committed offsets. Run \
+                      `milena txn producers TOPIC:PARTITION`, then `milena txn abort TOPIC:PARTITION --start-offset OFFSET`.";
+        findings.add(Level::Error, "transactions", message, advice);
+    }
+    if open.unchecked > 0 {
+        let advice = "The check needs a leader that responds, and the Read permission on the topic.";
+        findings.add(
+            Level::Note,
+            "transactions",
+            format!("partitions that were not checked: {}", open.unchecked),
+            advice,
+        );
+    } else if open.hanging.is_empty() {
+        findings.ok("transactions", "no hanging transactions");
+    }
+}
+
+/// Passes only if `findings`, which are those about groups, stay empty.
+pub(super) async fn groups(admin: &Admin, groups: &[GroupListing], findings: &mut Findings) {
+    let (mut inactive, mut slow) = (Vec::new(), Vec::new());
+    let mut unknown = Vec::new();
+    for (group, partitions) in groups.iter().zip(lags(admin, groups).await) {
+        match partitions.as_deref().map(total_lag) {
+            Err(error) => unknown.push(format!("{}: {error}", group.id)),
+            Ok(lag) if lag > 0 && group.state == "Empty" => inactive.push(format!("{} ({lag} records)", group.id)),
+            Ok(lag) if lag >= HIGH_LAG => slow.push(format!("{} ({lag} records)", group.id)),
+            Ok(_) if partitions.iter().flatten().any(|it| it.end.is_none()) => {
+                unknown.push(format!("{}: some end offsets are unavailable", group.id));
+            }
+            Ok(_) => {}
+        }
+    }
+    if !unknown.is_empty() {
+        findings.failed("groups", &abbreviate(unknown));
+    }
+    if inactive.is_empty() && slow.is_empty() && findings.all.is_empty() {
+        findings.ok("groups", format!("{}, none lagging", groups.len()));
+    }
+    if !inactive.is_empty() {
+        let advice = "Start their consumers, or remove unused groups with `milena group delete`.";
+        findings.add(Level::Note, "groups", format!("lagging and without members: {}", abbreviate(inactive)), advice);
+    }
+    if !slow.is_empty() {
+        let advice =
+            "Their consumers are too slow or stuck. `milena group describe GROUP` shows the lag of each partition.";
+        findings.add(Level::Warning, "groups", format!("high lag: {}", abbreviate(slow)), advice);
+    }
+}

@@ -1,0 +1,59 @@
+//! Explains what the brokers report about their replicas.
+
+use super::{Findings, Level};
+use crate::recovery::{Impact, Reports};
+
+pub(super) fn check(reports: &Reports, findings: &mut Findings) {
+    if let Some(message) = reports.waiting_summary() {
+        let advice = "These brokers may have records that the running replicas lack, so start them. If they are gone for \
+                      good, `milena cluster recover` shows what an election without them may lose.";
+        findings.add(Level::Error, "elections", message, advice);
+    }
+    for (condition, message) in reports.summaries() {
+        let level = match condition.impact() {
+            Impact::Loss | Impact::Unhealthy => Level::Error,
+            Impact::Unknown => Level::Warning,
+            Impact::Harmless => Level::Note,
+        };
+        findings.add(level, "replicas", message, advice(&condition.kind));
+    }
+}
+
+fn advice(kind: &str) -> &'static str {
+    match kind {
+        "incomplete" => {
+            "They catch up by themselves once their partitions have a leader. Keep the other replicas running."
+        }
+        "damaged" => {
+            "They are repaired from another replica that has these records, so start any that is down. Check the disk."
+        }
+        "stalled" => "A write or an fsync does not return. Check the disk. They return by themselves when it responds.",
+        "disk-full" => "Free space on that broker's disk. They then return by themselves.",
+        "unreachable" => {
+            "Their followers do not fetch. Check that the other brokers can connect to this broker's inter-broker listener."
+        }
+        "lost" => {
+            "No replica had these records. Produce them again from their source. A broker reports this until it restarts."
+        }
+        "kept" => {
+            "The files hold records that were cut from the log. Save any that you need, and then delete the files."
+        }
+        "repaired" => "Their records were restored from another replica. If this recurs, replace the disk.",
+        _ => "Run the `milena doctor` of that broker's release.",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster_state::fixtures::reports;
+
+    #[test]
+    fn a_loss_is_an_error_an_unknown_condition_a_warning_and_a_repair_a_note() {
+        let mut findings = Findings::default();
+        ["lost", "damaged", "novel", "kept", "repaired"].iter().for_each(|kind| check(&reports(kind), &mut findings));
+        let levels: Vec<_> = findings.all.iter().map(|finding| finding.level.name()).collect();
+        assert_eq!(levels, ["error", "error", "warning", "note", "note"]);
+        assert_eq!(findings.all[1].message, "damaged replicas: t-0 on broker 2 (why)");
+    }
+}

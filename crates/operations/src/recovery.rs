@@ -1,0 +1,181 @@
+//! The conditions of replicas and the elections that wait, from Milena's tagged fields in DescribeLogDirs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use futures_util::future::join_all;
+use milena_client::{Admin, Error, Target, TopicPartition, check};
+use milena_protocol::ErrorCode;
+use milena_protocol::extended::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+
+use crate::abbreviate;
+
+/// What a condition means for the cluster's health, the most severe first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Impact {
+    /// Committed records are gone. Waiting does not bring them back, so this blocks no restart.
+    Loss,
+    /// The replica cannot be relied on.
+    Unhealthy,
+    /// A newer broker has reported it.
+    Unknown,
+    /// The trace of an accident that is over.
+    Harmless,
+}
+
+/// One condition of one replica.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ReplicaCondition {
+    /// The broker's name for it, such as `damaged`.
+    pub kind: String,
+    /// The replica's partition.
+    pub partition: TopicPartition,
+    /// The replica's broker.
+    pub broker: i32,
+    /// The broker's description. It can be any text.
+    pub detail: String,
+}
+
+impl ReplicaCondition {
+    /// Classifies the kind.
+    pub fn impact(&self) -> Impact {
+        match &*self.kind {
+            "lost" => Impact::Loss,
+            "incomplete" | "damaged" | "stalled" | "disk-full" | "unreachable" => Impact::Unhealthy,
+            "kept" | "repaired" => Impact::Harmless,
+            _ => Impact::Unknown,
+        }
+    }
+}
+
+impl fmt::Display for ReplicaCondition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} on broker {} ({})", self.partition, self.broker, self.detail)
+    }
+}
+
+/// How far a replica reaches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogEnd {
+    /// The leader epoch of the last record, if it is known.
+    pub last_epoch: Option<i32>,
+    /// The log end offset.
+    pub offset: i64,
+}
+
+impl fmt::Display for LogEnd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ends at offset {}", self.offset)?;
+        self.last_epoch.map_or(Ok(()), |epoch| write!(f, " in leader epoch {epoch}"))
+    }
+}
+
+/// A partition without a leader, according to its running replicas.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Election {
+    /// By broker.
+    pub ends: BTreeMap<i32, LogEnd>,
+    /// The highest high watermark that any of them knows.
+    pub committed: Option<i64>,
+    /// The brokers whose replicas may have more records.
+    pub awaited: BTreeSet<i32>,
+    /// The winner of an unclean election, if the controller has named one.
+    pub best: Option<i32>,
+}
+
+/// The reports of several brokers. Kafka and older Milena brokers report nothing.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Reports {
+    /// Sorted by impact, and then by kind.
+    pub conditions: Vec<ReplicaCondition>,
+    /// The leaderless partitions.
+    pub elections: BTreeMap<TopicPartition, Election>,
+    /// The brokers that did not respond, sorted.
+    pub unresponsive: Vec<i32>,
+}
+
+impl Reports {
+    /// Sends one request to each broker, all at the same time.
+    pub async fn read(admin: &Admin, brokers: &[i32]) -> Self {
+        let request = DescribeLogDirsRequest { topics: Some(Vec::new()), include_recovery: true };
+        let calls: Vec<_> =
+            brokers.iter().map(|&id| admin.client().call(Target::Broker(id), &request).once().reply()).collect();
+        let mut reports = Self::default();
+        for (&broker, reply) in brokers.iter().zip(join_all(calls).await) {
+            match reply.and_then(|reply| reports.add(broker, &reply.decode()?)) {
+                Ok(()) | Err(Error::UnsupportedVersion { .. }) => {}
+                Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {}
+                Err(_) => reports.unresponsive.push(broker),
+            }
+        }
+        reports.conditions.sort_by(|one, other| (one.impact(), one).cmp(&(other.impact(), other)));
+        reports.unresponsive.sort_unstable();
+        reports
+    }
+
+    fn add(&mut self, broker: i32, response: &DescribeLogDirsResponse<'_>) -> Result<(), Error> {
+        check(response.error_code, None)?;
+        self.conditions.extend(response.conditions.iter().flatten().map(|it| ReplicaCondition {
+            kind: it.kind.to_string(),
+            partition: TopicPartition::new(&*it.topic, it.partition),
+            broker,
+            detail: it.detail.to_string(),
+        }));
+        for log in &response.leaderless {
+            let election = self.elections.entry(TopicPartition::new(&*log.topic, log.partition)).or_default();
+            let last_epoch = (log.last_epoch >= 0).then_some(log.last_epoch);
+            election.ends.insert(broker, LogEnd { last_epoch, offset: log.end_offset });
+            election.committed = election.committed.max(Some(log.committed_offset));
+            election.awaited.extend(log.awaited.iter());
+            election.best = election.best.or((log.best >= 0).then_some(log.best));
+        }
+        Ok(())
+    }
+
+    /// For each kind, its first condition and a line about all of them.
+    pub fn summaries(&self) -> impl Iterator<Item = (&ReplicaCondition, String)> {
+        self.conditions.chunk_by(|one, other| one.kind == other.kind).map(|all| {
+            let label = match &*all[0].kind {
+                "lost" => "COMMITTED RECORDS WERE LOST".to_owned(),
+                "kept" => "replicas with *.cut files".to_owned(),
+                "disk-full" => "replicas on a full disk".to_owned(),
+                kind if all[0].impact() == Impact::Unknown => format!("replicas in the unknown condition {kind}"),
+                kind => format!("{kind} replicas"),
+            };
+            (&all[0], format!("{label}: {}", abbreviate(all)))
+        })
+    }
+
+    /// The elections that wait, with the brokers that they wait for.
+    pub fn waiting(&self) -> impl Iterator<Item = (&TopicPartition, &BTreeSet<i32>)> {
+        self.elections.iter().map(|(name, it)| (name, &it.awaited)).filter(|(_, awaited)| !awaited.is_empty())
+    }
+
+    /// A line about the elections that wait, if any do.
+    pub fn waiting_summary(&self) -> Option<String> {
+        let list = abbreviate(self.waiting().map(|(name, awaited)| format!("{name} (for {})", brokers(awaited))));
+        (!list.is_empty()).then(|| format!("elections that wait: {list}"))
+    }
+
+    /// The brokers with a hung disk. A request that locks their logs would hang too.
+    pub fn stalled(&self) -> Vec<i32> {
+        let stalled = self.conditions.iter().filter(|it| it.kind == "stalled");
+        Vec::from_iter(stalled.map(|it| it.broker).collect::<BTreeSet<_>>())
+    }
+
+    /// A test of whether a replica's broker responds, and reports no unhealthy condition for it.
+    pub fn soundness(&self) -> impl Fn(&TopicPartition, i32) -> bool {
+        let unhealthy = self.conditions.iter().filter(|it| it.impact() == Impact::Unhealthy);
+        let unhealthy: BTreeSet<_> = unhealthy.map(|it| (it.partition.clone(), it.broker)).collect();
+        move |partition, broker| {
+            !self.unresponsive.contains(&broker) && !unhealthy.contains(&(partition.clone(), broker))
+        }
+    }
+}
+
+/// `broker 1` or `brokers 1, 2`.
+pub fn brokers<'a>(ids: impl IntoIterator<Item = &'a i32>) -> String {
+    let ids = Vec::from_iter(ids);
+    let noun = if ids.len() == 1 { "broker" } else { "brokers" };
+    format!("{noun} {}", abbreviate(ids))
+}
