@@ -26,6 +26,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} knows no active controller, so its view of brokers and partitions may be stale.'
+      - alert: MilenaMetadataNotRepaired
+        expr: milena_metadata_log_damaged + milena_metadata_log_incomplete > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: 'The metadata log of {{ $labels.instance }} is still damaged or incomplete. Start all voters.'
       - alert: MilenaFrequentControllerElections
         expr: max by (job) (changes(kafka_server_raft_metrics_current_epoch[15m])) > 5
         for: 5m
