@@ -85,7 +85,8 @@ impl Cluster {
         if has_changed {
             self.invalidate();
         }
-        let admin = if needs_controller && status.is_stale() { admin.detached() } else { admin };
+        let may_wait = needs_controller && (status.is_stale() || !status.reports.unresponsive.is_empty());
+        let admin = if may_wait { admin.detached() } else { admin };
         ClusterView { admin: admin.skipping(&status.reports.unresponsive), status, started, shared: Arc::clone(self) }
     }
 }
