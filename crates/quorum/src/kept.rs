@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use milena_io::{Disk, File, FileExt, OpenMode};
 use milena_raft::OffsetAndEpoch;
 use milena_records::batches;
-use milena_types::Offset;
+use milena_types::{LeaderEpoch, Offset};
 
 use crate::batches::{MAX_BATCH_BYTES, begins_epoch, continues, end_of};
 use crate::error::{IoContext, QuorumError};
@@ -19,7 +19,7 @@ const MAX_RUNS: usize = 10_000;
 struct Run {
     path: PathBuf,
     bytes: Range<u64>,
-    /// The end of the batch before them, if that is intact.
+    /// The end of the batch before them, if that is known.
     previous: Option<OffsetAndEpoch>,
     start: Offset,
     end: OffsetAndEpoch,
@@ -38,17 +38,22 @@ impl KeptRecords {
         let entries = disk.list(dir).context("cannot list", dir)?;
         for entry in entries.iter().filter(|entry| entry.name.contains(".log.") && entry.name.ends_with(".cut")) {
             let path = dir.join(&entry.name);
+            let mut intact_to = 0;
             for_each_intact(disk, &path, 0, |position, batch| {
                 let end = end_of(batch);
                 let previous = last.replace(end).filter(|last| continues(*last, batch));
                 let bytes = position..position + batch.size() as u64;
+                let skipped = std::mem::replace(&mut intact_to, bytes.end)..position;
+                let start = Offset(batch.base_offset());
+                let previous = previous
+                    .or_else(|| Some(OffsetAndEpoch { end_offset: start, epoch: stated_epoch(disk, &path, skipped)? }));
                 let is_adjacent = |run: &&mut Run| Some(run.end) == previous && run.bytes.end == position;
                 let run = runs.last_mut().filter(is_adjacent).filter(|run| run.path == path);
                 if let Some(run) = run.filter(|run| position - run.bytes.start < MAX_BATCH_BYTES as u64) {
                     run.bytes.end = bytes.end;
                     run.end = end;
                 } else if end.end_offset > offset && runs.len() < MAX_RUNS {
-                    runs.push(Run { path: path.clone(), bytes, previous, start: Offset(batch.base_offset()), end });
+                    runs.push(Run { path: path.clone(), bytes, previous, start, end });
                 }
             })?;
         }
@@ -80,6 +85,15 @@ impl KeptRecords {
         }
         Ok(Vec::new())
     }
+}
+
+/// The epoch in the header of a damaged batch, if that batch fills the `range` of the file.
+fn stated_epoch(disk: &dyn Disk, path: &Path, range: Range<u64>) -> Option<LeaderEpoch> {
+    let len = usize::try_from(range.end - range.start).ok()?;
+    let mut bytes = vec![0; len.min(MAX_BATCH_BYTES)];
+    disk.open(path, OpenMode::Read).ok()?.read_exact_at(&mut bytes, range.start).ok()?;
+    let batch = batches(&bytes).next()?.ok()?;
+    (batch.size() == len).then(|| end_of(&batch).epoch)
 }
 
 /// Moves everything from the corruption of a checked log on into `*.cut` files. The log must be opened afterwards.

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use milena_io::{Disk, OpenMode};
+use milena_io::{Disk, OpenMode, Rng, SimRng};
 use milena_quorum::{QuorumError, write_bootstrap_snapshot};
 use milena_raft::{RaftError, VoterSet};
 
@@ -86,6 +86,50 @@ fn one_intact_voter_restores_the_other_two() {
         cluster.replicas[..2].iter().for_each(lose);
         cluster.start_all();
         assert_whole(&mut cluster, 1);
+    }
+}
+
+#[test]
+fn an_emptied_leader_and_two_voters_with_the_same_damage_elect_a_leader() {
+    let (mut cluster, leader) = running(1, 3, 0, true);
+    (2..4).for_each(|n| cluster.commit(&topic(&format!("t{n}"), uuid(n), 1)));
+    cluster.run_until(Cluster::has_converged);
+    for index in 0..3 {
+        cluster.crash(index, false);
+        let replica = &cluster.replicas[index];
+        flip(replica, batch_positions(replica).len() - 2, 70);
+    }
+    empty(&cluster.replicas[leader]);
+    cluster.start_all();
+    assert_whole(&mut cluster, 1);
+}
+
+#[test]
+fn random_losses_on_a_faulty_network_lose_no_batch_that_some_voter_has() {
+    for seed in 0..24 {
+        eprintln!("seed {seed}");
+        let mut cluster = if seed % 2 == 0 { running(seed, 3, 0, true).0 } else { dynamic(3, 0).0 };
+        for n in 2..5 {
+            cluster.crash(cluster.leader().unwrap(), false);
+            cluster.start_all();
+            cluster.commit(&topic(&format!("t{n}"), uuid(n), 1));
+            cluster.run_until(Cluster::has_converged);
+        }
+        let mut rng = SimRng::new(seed);
+        let first = rng.below(3) as usize;
+        let count = cluster.replicas.iter().map(|replica| batch_positions(replica).len()).min().unwrap();
+        let mut intact = Vec::from_iter(0..count);
+        (0..3).for_each(|index| cluster.crash(index, false));
+        LOSSES[rng.below(5) as usize](&cluster.replicas[first]);
+        for other in [1, 2].map(|step| &cluster.replicas[(first + step) % 3]) {
+            flip(other, intact.remove(rng.below(intact.len() as u64) as usize), 70);
+        }
+        cluster.fault_percent = 10;
+        for index in 0..3 {
+            cluster.start(index);
+            cluster.run_for(Duration::from_millis(rng.below(5000)));
+        }
+        assert_whole(&mut cluster, 4);
     }
 }
 

@@ -83,6 +83,12 @@ impl Raft {
             self.discover(Some(&leader), step);
         }
         let request = match download {
+            // A leader that has lost its disk never ends its epoch, and this voter may be unable to.
+            _ if self.incomplete.is_some()
+                && self.outbound.last_error(&leader) == Some(ErrorCode::NOT_LEADER_OR_FOLLOWER) =>
+            {
+                self.discovery_request(&leader, step.log)
+            }
             Some((snapshot, position)) => Request::FetchSnapshot(FetchSnapshot {
                 replica: self.local,
                 epoch: self.epoch(),
@@ -107,15 +113,19 @@ impl Raft {
         }
         let first = self.outbound.discovery_cursor;
         for index in (first..first + addresses.len()).map(|index| index % addresses.len()) {
-            let request = if self.needs_repair_from(&addresses[index], step.log) {
-                self.batch_request(REPAIR_ID, step.log.end())
-            } else {
-                self.fetch_request(None, step.log)
-            };
+            let request = self.discovery_request(&addresses[index], step.log);
             if self.try_send(&addresses[index], request, step) {
                 self.outbound.discovery_cursor = index + 1;
                 return;
             }
+        }
+    }
+
+    fn discovery_request(&self, address: &Address, log: &dyn LogView) -> Request {
+        if self.needs_repair_from(address, log) {
+            self.batch_request(REPAIR_ID, log.end())
+        } else {
+            self.fetch_request(None, log)
         }
     }
 
