@@ -51,6 +51,12 @@ dispatch! {
     /// Loads up to `len` bytes into the page cache. Returns their number, which is 0 at the end of the file.
     pub fn prefetch(file: &File, position: u64, len: usize) -> io::Result<usize>;
 
+    /// Makes reads through this handle load only the requested pages, where that is possible.
+    pub fn disable_readahead(file: &File);
+
+    /// Removes the clean pages between two positions from the page cache, where that is possible.
+    pub fn evict(file: &File, start: u64, end: u64);
+
     /// Keeps reads from updating the file's access time, where that is possible.
     pub(crate) fn disable_atime(file: &File);
 

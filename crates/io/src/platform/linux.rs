@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 
-use rustix::fs::{FallocateFlags, OFlags, SeekFrom};
+use rustix::fs::{Advice, FallocateFlags, OFlags, SeekFrom};
 use rustix::io::{Errno, ReadWriteFlags, preadv2, retry_on_intr};
 use rustix::net::SendFlags;
 
@@ -50,6 +50,14 @@ pub(super) fn prefetch(file: &File, position: u64, len: usize) -> io::Result<usi
         Err(error) if error.kind() == io::ErrorKind::Unsupported => portable::prefetch(file, position, len),
         loaded => loaded,
     }
+}
+
+pub(super) fn disable_readahead(file: &File) {
+    let _ = rustix::fs::fadvise(file, 0, None, Advice::Random);
+}
+
+pub(super) fn evict(file: &File, start: u64, end: u64) {
+    let _ = rustix::fs::fadvise(file, start, std::num::NonZeroU64::new(end - start), Advice::DontNeed);
 }
 
 pub(super) fn disable_atime(file: &File) {

@@ -40,6 +40,10 @@ pub(super) fn prefetch(file: &File, position: u64, len: usize) -> io::Result<usi
     Ok(retry_on_intr(|| rustix::io::pread(file, &mut discarded[..len.min(PREFETCH_READ_BYTES)], position))?)
 }
 
+pub(super) fn disable_readahead(_file: &File) {}
+
+pub(super) fn evict(_file: &File, _start: u64, _end: u64) {}
+
 pub(super) fn disable_atime(_file: &File) {}
 
 /// `posix_fallocate` would change the file's length.
