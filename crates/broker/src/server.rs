@@ -316,6 +316,9 @@ impl Components {
         let (maintenance, task) = Maintenance::start(Arc::clone(storage), Arc::clone(replicas), Arc::clone(live))?;
         self.log_tasks.push(task);
         self.cleaner = Some(LogCleaner::start(Arc::clone(storage), Arc::clone(replicas), Arc::clone(live))?);
+        let metadata = Arc::clone(&self.metadata);
+        let image = Box::new(move || Image::clone(&metadata.image()));
+        self.log_tasks.push(milena_replica::repair::start(storage, replicas, live, image)?);
         let (isr_changes, task) = IsrChanges::start(&self.env, &self.channel, &self.metadata, replicas)?;
         self.log_tasks.push(task);
         let routes = handlers::routes();

@@ -69,6 +69,11 @@ pub trait CleanerHost {
     /// The high watermark of the log: the batch that ends there keeps its header.
     fn high_watermark(&self) -> Offset;
 
+    /// Whether expired tombstones and markers must stay, because a replica may not have copied them.
+    fn has_absent_replica(&self) -> bool {
+        false
+    }
+
     /// The time since any fixed moment, for the durations in [`CleanStats`].
     fn monotonic_time(&self) -> Duration;
 
@@ -355,6 +360,7 @@ impl Cleaner {
                     now_ms: round.task.now_ms,
                     delete_retention_ms: round.task.delete_retention_ms,
                     high_watermark,
+                    has_absent_replica: round.host.has_absent_replica(),
                     keeps_legacy_tombstones: modified_ms > round.legacy_horizon_ms,
                     producers: &producers,
                 };

@@ -100,6 +100,16 @@ impl EpochCache {
         }
     }
 
+    /// Adds the epochs of restored batches. An epoch that both have starts at the lower offset.
+    pub(crate) fn merge(&mut self, other: &Self) {
+        let mut all = [&self.entries[..], &other.entries].concat();
+        all.sort_by_key(|entry| (entry.start_offset, entry.epoch));
+        let mut merged = Self::default();
+        all.iter().for_each(|entry| merged.assign_if_newer(Some(entry.epoch), entry.start_offset));
+        let before = std::mem::replace(&mut self.entries, merged.entries);
+        self.changed(before != self.entries);
+    }
+
     /// Counts a change, if there was one, and checks that epochs and offsets still increase.
     fn changed(&mut self, changed: bool) {
         self.version += u64::from(changed);

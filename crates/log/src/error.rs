@@ -52,6 +52,15 @@ pub enum LogError {
         /// What is wrong.
         reason: String,
     },
+    /// The records are being restored from another replica.
+    #[error("the records at offset {offset} wait for a repair")]
+    Damaged {
+        /// The requested offset.
+        offset: Offset,
+    },
+    /// A repair was aborted by its host or by a change to the log. It can be retried.
+    #[error("the repair was interrupted")]
+    Interrupted,
     /// A record can't be read. Its batch was either accepted that way or corrupted later.
     #[error("a record of the batch at byte {position} of {} can't be read: {reason}", path.display())]
     BadRecord {
@@ -132,6 +141,22 @@ impl LogError {
     /// A file or directory does not exist.
     pub fn is_not_found(&self) -> bool {
         matches!(self, LogError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
+    }
+
+    /// A file does not exist or ends early.
+    pub fn is_missing_data(&self) -> bool {
+        self.is_not_found()
+            || matches!(self, LogError::Io { source, .. } if source.kind() == io::ErrorKind::UnexpectedEof)
+    }
+
+    /// The base offset of the segment whose files are corrupt, short or gone.
+    pub fn damaged_segment(&self) -> Option<Offset> {
+        let path = match self {
+            LogError::Corrupt { path, .. } | LogError::BadRecord { path, .. } => path,
+            LogError::Io { path, .. } if self.is_missing_data() => path,
+            _ => return None,
+        };
+        path.file_stem()?.to_str()?.parse().ok()
     }
 
     /// The disk has failed, so its log directory must go offline.

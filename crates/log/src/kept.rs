@@ -1,6 +1,7 @@
 //! Saves possibly valid data that recovery truncates. It goes into `.cut` files in the partition's directory, which
 //! both Kafka and Milena ignore.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use milena_io::{Disk, FileExt, OpenMode};
@@ -63,7 +64,20 @@ pub(crate) fn keep_tail(
     if from >= len || !(force || has_valid_batch_after(&**file, from, len, end).context("reading", &path)?) {
         return Ok(None);
     }
-    let to = free_name(files, end)?;
+    keep_bytes(files, segment, from..len, end).map(Some)
+}
+
+/// Durably copies bytes of a segment, which begin at `offset`.
+pub(crate) fn keep_bytes(
+    files: &PartitionFiles,
+    segment: &Segment,
+    bytes: Range<u64>,
+    offset: Offset,
+) -> Result<PathBuf> {
+    let Range { start: from, end: len } = bytes;
+    let path = segment.path(files);
+    let file = segment.file(files)?;
+    let to = free_name(files, offset)?;
     let copy = files.disk.open(&to, OpenMode::CreateNew).context("creating", &to)?;
     let mut at = from;
     let mut chunk = vec![0; CHUNK.min(len - from) as usize];
@@ -80,5 +94,5 @@ pub(crate) fn keep_tail(
     }
     copy.sync_data().context("syncing", &to)?;
     files.disk.sync_dir(&files.dir).context("syncing", &files.dir)?;
-    Ok(Some(to))
+    Ok(to)
 }

@@ -10,6 +10,8 @@ mod aborted;
 mod cleaner;
 /// The topic configs that apply to a log.
 mod config;
+/// The damaged ranges of a log.
+mod damage;
 /// A log directory: its lock, metadata files and partitions.
 mod directory;
 /// The leader epoch cache.
@@ -48,10 +50,12 @@ mod verify;
 pub use aborted::AbortedTxn;
 pub use cleaner::{CleanError, CleanStats, CleanTask, Cleaned, Cleaner, CleanerConfig, CleanerHost};
 pub use config::LogConfig;
+pub use damage::{Damage, DamageKind};
 pub use directory::{Checkpoint, CheckpointOffsets, CleanMarker, LogDirectory, PartitionDir};
 pub use epochs::{EpochEnd, EpochEntry};
 pub use error::{LogError, Result};
 pub use kept::kept_bytes;
+pub use log::{Accepted, Patch, RepairHost, ReplicaParams, ScrubCursor, Scrubbed, replay_restored, scrub};
 pub use log::{
     Appended, Cleanable, CleaningLimits, DueSegments, FetchedBatches, Flush, Log, LogView, MissingRecords, OpenParams,
     Preparation, Recovery, Removal, Slice, TimestampOffset, TxnMarker, read_optimistically,

@@ -14,6 +14,7 @@ mod prepare;
 mod read;
 mod recent;
 mod remove;
+mod repair;
 mod retention;
 mod roll;
 mod timestamps;
@@ -29,6 +30,7 @@ use milena_io::Disk;
 use milena_types::{LeaderEpoch, Offset};
 
 use crate::config::LogConfig;
+use crate::damage::DamageList;
 use crate::epochs::{EpochCache, EpochEnd, EpochEntry};
 use crate::error::{IoContext, LogError, Result};
 use crate::names::PartitionFiles;
@@ -41,12 +43,13 @@ pub(crate) use close::remove_partition_dir;
 pub use flush::Flush;
 use flush::{ChangeCounters, Shared};
 pub use follower::FetchedBatches;
-pub use open::{OpenParams, Recovery};
+pub use open::{OpenParams, Recovery, ReplicaParams};
 pub use prepare::Preparation;
 use prepare::Requested;
 pub use read::{MissingRecords, Slice};
 use recent::Recent;
 pub use remove::Removal;
+pub use repair::{Accepted, Patch, RepairHost, ScrubCursor, Scrubbed, replay_restored, scrub};
 pub use retention::DueSegments;
 pub use timestamps::TimestampOffset;
 pub use transactions::TxnMarker;
@@ -99,6 +102,11 @@ pub struct Log {
     /// Everything below is durable.
     flushed_to: Offset,
     epochs: EpochCache,
+    damage: DamageList,
+    /// The content of the damage checkpoint.
+    saved_damage: DamageList,
+    /// Number of segments that were swapped in.
+    swaps: u64,
     recent: Recent,
     producers: Producers,
     /// Offset of a producer snapshot that is durable.

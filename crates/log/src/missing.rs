@@ -1,6 +1,7 @@
 //! Finds durable records that a log's files have lost, as after a file system repair or an incomplete copy.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -8,12 +9,18 @@ use milena_io::Disk;
 use milena_types::Offset;
 
 use crate::config::LogConfig;
+use crate::damage::{Damage, DamageKind};
+use crate::epochs::EpochCache;
 use crate::error::{IoContext, LogError, Result};
 use crate::log::OpenParams;
-use crate::names::{INDEX, LOG, PartitionFiles, SNAPSHOT, SWAP, TIME_INDEX, segment_offset};
+use crate::names::{EPOCHS, INDEX, LOG, PartitionFiles, SNAPSHOT, SWAP, TIME_INDEX, segment_offset};
 use crate::recover::{has_gaps, valid_prefix};
 use crate::scan::{Window, check_batch};
 use crate::segment::Segment;
+use crate::text::read_text;
+
+/// More records than a batch has in practice.
+const MAX_BATCH_RECORDS: i64 = 1 << 24;
 
 /// The first offset that is missing because a segment of the log in `dir` ends early or is gone. Changes no file, and
 /// reads only the end of an intact segment. After a crash, the segments that recovery will scan are left to it.
@@ -27,60 +34,104 @@ pub fn first_missing_offset(
     params: OpenParams,
 ) -> Result<Option<Offset>> {
     let files = PartitionFiles { disk, dir: dir.to_owned() };
-    let entries = files.disk.list(dir).context("listing", dir)?;
-    if entries.iter().any(|entry| entry.name.ends_with(SWAP)) {
-        // The segments do not join until opening the log has completed the compaction.
-        return Ok(None);
-    }
-    let offsets_of = |suffix| entries.iter().filter_map(move |entry| segment_offset(&entry.name, suffix));
-    let logs: BTreeSet<Offset> = offsets_of(LOG).collect();
-    let mut bases = logs.clone();
-    // A crash can leave the indexes of a deleted segment behind, and a late reader can create empty ones.
-    for base in offsets_of(TIME_INDEX).filter(|base| params.clean && !logs.contains(base)) {
-        if Segment::existing(base, 0).index_bytes(&files)?.1 > 0 {
-            bases.insert(base);
-        }
-    }
-    // A clean shutdown leaves both the recovery point and a snapshot at the log end.
-    let durable_end = offsets_of(SNAPSHOT).filter(|_| params.clean).fold(params.recovery_point, Offset::max);
-    for (&base, &next) in bases.iter().zip(bases.iter().skip(1)) {
-        if next <= params.log_start_offset || (!params.clean && next > durable_end) {
-            continue;
-        }
-        if !logs.contains(&base) {
-            return Ok(Some(base));
-        }
-        let segment = Segment::load(&files, base)?;
-        // An interrupted cleaning has not advanced the checkpoint.
-        let is_emptied = config.compact && segment.size == 0 && offsets_of(INDEX).any(|indexed| indexed == base);
-        let is_compacted = is_emptied || next <= params.cleaned_to;
-        if let Some(end) = lost_tail(&files, segment, next, is_compacted)? {
-            return Ok(Some(end));
-        }
-    }
-    let end = match bases.last() {
-        _ if !params.clean => return Ok(None),
-        Some(&base) => SegmentEnd::of(&files, &Segment::load(&files, base)?)?.offset,
-        None => params.log_start_offset,
-    };
-    Ok((end < durable_end).then_some(end))
+    let survey = Survey::of(&files, config, params)?;
+    let gaps = survey.gaps.iter().filter(|gap| gap.kind == DamageKind::Missing).map(|gap| gap.offsets.start);
+    let tail = survey.unexpected_end.filter(|end| *end < survey.durable_end);
+    Ok(gaps.chain(survey.corrupt).chain(tail).min())
 }
 
-/// The end of a rolled segment, if that is below the `next` segment's base offset and compaction is not the cause.
-fn lost_tail(files: &PartitionFiles, segment: Segment, next: Offset, is_compacted: bool) -> Result<Option<Offset>> {
-    let end = SegmentEnd::of(files, &segment)?;
-    if end.offset >= next {
-        return Ok(None);
+/// The losses that the names of a log's files and the ends of its segments show.
+#[derive(Default)]
+pub(crate) struct Survey {
+    /// The offsets between segments, and before the first one.
+    pub(crate) gaps: Vec<Damage>,
+    /// The first corrupt offset of each rolled segment that does not end with an intact batch.
+    pub(crate) corrupt: Vec<Offset>,
+    /// A base offset for the oldest records, if their segments are gone.
+    pub(crate) lost_head: Option<Offset>,
+    /// Where the intact batches end, if a clean shutdown has not left them so.
+    pub(crate) unexpected_end: Option<Offset>,
+    durable_end: Offset,
+}
+
+impl Survey {
+    pub(crate) fn of(files: &PartitionFiles, config: &LogConfig, params: OpenParams) -> Result<Self> {
+        let mut survey = Self::default();
+        let entries = files.disk.list(&files.dir).context("listing", &files.dir)?;
+        if entries.iter().any(|entry| entry.name.ends_with(SWAP)) {
+            // The segments do not join until opening the log has completed the compaction.
+            return Ok(survey);
+        }
+        let offsets_of = |suffix| entries.iter().filter_map(move |entry| segment_offset(&entry.name, suffix));
+        let logs: BTreeSet<Offset> = offsets_of(LOG).collect();
+        let mut orphans = BTreeSet::new();
+        // A crash can leave the indexes of a deleted segment behind, and a late reader can create empty ones.
+        for base in offsets_of(TIME_INDEX).filter(|base| params.clean && !logs.contains(base)) {
+            if Segment::existing(base, 0).index_bytes(files)?.1 > 0 {
+                orphans.insert(base);
+            }
+        }
+        // A clean shutdown leaves both the recovery point and a snapshot at the log end.
+        survey.durable_end = offsets_of(SNAPSHOT).filter(|_| params.clean).fold(params.recovery_point, Offset::max);
+        if let Some(&first) = logs.first().filter(|first| **first > params.log_start_offset && !config.tiered) {
+            survey.lost_head = orphans.range(..first).next().copied().or_else(|| former_start(files, params, first));
+            survey.gaps.extend(survey.lost_head.map(|base| Damage { offsets: base..first, kind: DamageKind::Missing }));
+        }
+        for (&base, &next) in logs.iter().zip(logs.iter().skip(1)) {
+            if next <= params.log_start_offset || (!params.clean && next > survey.durable_end) {
+                continue;
+            }
+            let segment = Segment::load(files, base)?;
+            let end = SegmentEnd::of(files, &segment)?;
+            let offsets = end.offset..next;
+            if offsets.is_empty() {
+                continue;
+            }
+            // An interrupted cleaning has not advanced the checkpoint.
+            let is_emptied = config.compact && segment.size == 0 && offsets_of(INDEX).any(|indexed| indexed == base);
+            if end.is_torn {
+                survey.corrupt.push(end.offset);
+            } else if orphans.range(offsets.clone()).next().is_some() || is_indexed(files, &segment, &offsets)? {
+                survey.gaps.push(Damage { offsets, kind: DamageKind::Missing });
+            } else if next > params.cleaned_to {
+                // A follower has no cleaner checkpoint for what its leader has compacted.
+                let is_explained = is_emptied || has_gaps(&[segment, Segment::load(files, next)?], files)?;
+                let kind = if is_explained { DamageKind::Suspect } else { DamageKind::Missing };
+                survey.gaps.push(Damage { offsets, kind });
+            }
+        }
+        let (end, is_unexpected) = match logs.last() {
+            _ if !params.clean => return Ok(survey),
+            Some(&base) => {
+                let end = SegmentEnd::of(files, &Segment::load(files, base)?)?;
+                (end.offset, end.is_torn || (survey.durable_end > base && end.offset > survey.durable_end))
+            }
+            None => (params.log_start_offset, false),
+        };
+        survey.unexpected_end = (is_unexpected || end < survey.durable_end).then_some(end);
+        Ok(survey)
     }
-    // Compaction leaves neither a partial batch nor an index entry for a batch that it has removed.
+}
+
+/// A base offset for the records before the `first` segment, if the leader epochs cover any. Retention and DeleteRecords
+/// remove the epochs with the records.
+fn former_start(files: &PartitionFiles, params: OpenParams, first: Offset) -> Option<Offset> {
+    let path = files.dir.join(EPOCHS);
+    let epochs = EpochCache::parse(&path, &read_text(&*files.disk, &path).ok()??).ok()?;
+    let start = epochs.entries().first().map(|entry| entry.start_offset).filter(|start| *start < first)?;
+    // A checkpointed log start offset can lie inside a batch.
+    Some(if start > params.log_start_offset {
+        start
+    } else {
+        (params.log_start_offset - MAX_BATCH_RECORDS).max(Offset::ZERO)
+    })
+}
+
+/// Whether a segment's indexes end within these offsets. Compaction leaves no entry for a batch that it has removed.
+fn is_indexed(files: &PartitionFiles, segment: &Segment, offsets: &Range<Offset>) -> Result<bool> {
     let indexes = segment.indexes(files)?;
     let indexed = [indexes.offsets.last().map(|entry| entry.offset), indexes.times.last().map(|entry| entry.offset)];
-    if end.is_torn || indexed.iter().flatten().any(|offset| (end.offset..next).contains(offset)) {
-        return Ok(Some(end.offset));
-    }
-    // A follower has no cleaner checkpoint for what its leader has compacted.
-    let is_explained = is_compacted || has_gaps(&[segment, Segment::load(files, next)?], files)?;
-    Ok((!is_explained).then_some(end.offset))
+    Ok(indexed.iter().flatten().any(|offset| offsets.contains(offset)))
 }
 
 /// Where the valid batches of a segment end.

@@ -1,14 +1,14 @@
 //! Segment recovery: validates every batch and rebuilds the indexes. Uses one bounded buffer, whatever the length
 //! fields claim.
 
-use milena_types::Offset;
+use milena_types::{LeaderEpoch, Offset};
 
 use crate::epochs::EpochCache;
 use crate::error::{IoContext, Result};
 use crate::index::{Index, OffsetEntry, TimeEntry};
 use crate::names::PartitionFiles;
 use crate::producers::{ProducerBatch, Producers};
-use crate::scan::{Header, Window, check_batch, end_transaction};
+use crate::scan::{Header, Hole, Step, Walk, Window, check_batch, end_transaction};
 use crate::segment::{Indexes, Segment};
 
 /// The result of recovering a segment.
@@ -30,6 +30,60 @@ pub(crate) struct RecoveredSegment {
     pub(crate) ends_with_legacy: bool,
 }
 
+/// Tells the holes of a replicated log, which recovery passes, from a torn tail.
+pub(crate) struct Tolerance {
+    /// A hole begins below this offset.
+    pub(crate) committed: Offset,
+    /// The recovery point, up to which `epochs` is complete.
+    pub(crate) durable: Offset,
+    /// The base offset of the next segment, if records follow this one.
+    pub(crate) next_segment: Option<Offset>,
+    /// The epoch of that segment's first batch.
+    pub(crate) next_epoch: Option<LeaderEpoch>,
+    pub(crate) leader_epoch: LeaderEpoch,
+    pub(crate) is_compacted: bool,
+    /// The content of the epoch checkpoint.
+    pub(crate) epochs: EpochCache,
+}
+
+impl Tolerance {
+    fn walk<'w>(&'w self, file: &'w dyn milena_io::File, segment: &Segment) -> Walk<'w> {
+        let limit = segment.base_offset.saturating_add(1 << 31);
+        let offsets = segment.base_offset..self.next_segment.map_or(limit, |next| next.min(limit));
+        let mut walk = Walk::new(file, segment.size, offsets, &self.epochs);
+        walk.epochs_end = self.durable;
+        walk.next_epoch = self.next_epoch;
+        walk
+    }
+
+    /// Accepts the next step in a segment of `size` bytes, or returns the reason to truncate there.
+    fn judge(
+        &self,
+        step: Step,
+        size: u64,
+        so_far: &RecoveredSegment,
+        epochs: &EpochCache,
+    ) -> std::result::Result<Step, String> {
+        let is_last = |end: u64| end == size && self.next_segment.is_none();
+        match step {
+            Step::Hole(Hole { offsets, bytes, reason })
+                if is_last(bytes.end) || offsets.is_empty() || offsets.start >= self.committed =>
+            {
+                Err(reason)
+            }
+            // No neighbour vouches for the fields that the CRC does not cover.
+            Step::Batch(batch) if is_last(batch.end()) && !batch.is_legacy() => {
+                let may_skip = so_far.has_gaps || (self.is_compacted && batch.last_offset < self.durable);
+                let skips = batch.base_offset > so_far.next_offset && !may_skip;
+                let is_future =
+                    batch.leader_epoch > Some(self.leader_epoch).max(epochs.latest()).max(self.epochs.latest());
+                if skips || is_future { Err("a wrong base offset or leader epoch".to_owned()) } else { Ok(step) }
+            }
+            step => Ok(step),
+        }
+    }
+}
+
 /// Reads the segment, rebuilds its indexes in memory and adds any newer epochs to `epochs`.
 ///
 /// The index files are overwritten rather than truncated: the entries are mostly the same, and freeing blocks is slow.
@@ -44,6 +98,7 @@ pub(crate) fn rebuild(
     interval: u64,
     epochs: &mut EpochCache,
     mut producers: Option<&mut Producers>,
+    tolerance: Option<&Tolerance>,
 ) -> Result<RecoveredSegment> {
     let path = segment.path(files);
     let base = segment.base_offset;
@@ -63,10 +118,29 @@ pub(crate) fn rebuild(
     let mut last_entry = 0;
     let file = std::sync::Arc::clone(segment.file(files)?);
     let mut window = Window::new(&*file, segment.size);
+    let mut walk = tolerance.map(|tolerance| (tolerance, tolerance.walk(&*file, segment)));
     while rebuilt.valid < segment.size {
-        let batch = check_batch(&mut window, rebuilt.valid, segment.size).context("reading", &path)?;
-        let batch = match batch.and_then(|batch| check_offsets(batch, base, rebuilt.next_offset)) {
-            Ok(batch) => batch,
+        let step = if let Some((tolerance, walk)) = &mut walk {
+            let step = walk.next().context("reading", &path)?.expect("bytes are left");
+            tolerance.judge(step, segment.size, &rebuilt, epochs)
+        } else {
+            let batch = check_batch(&mut window, rebuilt.valid, segment.size).context("reading", &path)?;
+            batch.and_then(|batch| check_offsets(batch, base, rebuilt.next_offset)).map(Step::Batch)
+        };
+        let batch = match step {
+            Ok(Step::Batch(batch)) => batch,
+            Ok(Step::Hole(hole)) => {
+                let known = tolerance
+                    .iter()
+                    .flat_map(|it| it.epochs.entries().iter().filter(|entry| entry.start_offset < it.durable));
+                for entry in known.filter(|entry| hole.offsets.contains(&entry.start_offset)) {
+                    epochs.assign_if_newer(Some(entry.epoch), entry.start_offset);
+                }
+                rebuilt.next_offset = hole.offsets.end;
+                rebuilt.valid = hole.bytes.end;
+                segment.add_hole(hole);
+                continue;
+            }
             Err(reason) => {
                 rebuilt.reason = Some(reason);
                 indexes.offsets.trim(files)?;

@@ -1,5 +1,6 @@
 //! Scans the batch headers of a segment file with few reads, skipping the records.
 
+mod walk;
 mod window;
 
 use std::io;
@@ -14,6 +15,7 @@ use milena_records::legacy::{self, LegacyHeader};
 use milena_records::{AnyBatch, Batch, EndTransaction};
 use milena_types::{LeaderEpoch, Offset};
 
+pub(crate) use walk::{Hole, Step, Walk};
 pub(crate) use window::{Window, check_batch, end_transaction, has_valid_batch_after, peek_base_offset};
 
 use crate::text::counted;

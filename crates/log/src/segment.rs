@@ -1,6 +1,7 @@
 //! A segment: a `.log` file of batches and its indexes. Files are opened and indexes loaded lazily, so an idle segment
 //! costs only this struct.
 
+mod holes;
 mod truncate;
 
 use std::hint::black_box;
@@ -14,7 +15,7 @@ use crate::aborted::AbortedTxn;
 use crate::error::{IoContext, LogError, Result};
 use crate::index::{Index, IndexEntry, OffsetEntry, TimeEntry, WRITE_OUT};
 use crate::names::{INDEX, LOG, PartitionFiles, TIME_INDEX, TXN_INDEX};
-use crate::scan::{Header, HeaderScan, ScanError};
+use crate::scan::{Header, HeaderScan, Hole, ScanError};
 
 /// No space is preallocated for a segment below this size, because most partitions are small.
 pub(crate) const RESERVE_FROM: u64 = 32 << 10;
@@ -32,6 +33,8 @@ pub(crate) struct Segment {
     /// Largest timestamp and the last offset of its batch; -1 without one.
     newest: OnceLock<TimeEntry>,
     tail: Option<Tail>,
+    /// The damage that is known, by position.
+    holes: Vec<Hole>,
     /// Space may still be reserved past the end. Cleared once the index files are durable.
     spare: bool,
     sealed: bool,
@@ -72,6 +75,7 @@ impl Segment {
             aborted: None,
             newest: OnceLock::new(),
             tail: None,
+            holes: Vec::new(),
             spare: false,
             sealed: false,
             indexes_synced: true,
@@ -285,11 +289,12 @@ impl Segment {
     /// The first batch whose last offset is at or after `offset`; `None` when this segment has no such batch.
     ///
     /// If the index entry does not match the batch it points to, the index is ignored and the scan starts at the
-    /// beginning of the segment.
+    /// beginning of the segment, or after the last hole.
     pub(crate) fn locate(&self, files: &PartitionFiles, offset: Offset) -> Result<Option<Header>> {
         let offsets = &self.indexes(files)?.offsets;
+        let start = self.after_holes(offset);
         if let Ok(Some(entry)) = offsets.floor(files, offset)
-            && entry.position < self.size
+            && (start..self.size).contains(&entry.position)
         {
             let mut scan = self.scan(files, entry.position)?;
             // Batches longer than the index interval have an entry each; a wrong guess costs one read.
@@ -300,7 +305,7 @@ impl Segment {
                 return self.walk_to(files, &mut scan, first, offset);
             }
         }
-        let mut scan = self.scan(files, 0)?;
+        let mut scan = self.scan(files, start)?;
         match self.next_header(files, &mut scan)? {
             Some(first) => self.walk_to(files, &mut scan, first, offset),
             None => Ok(None),
@@ -482,7 +487,7 @@ impl Segment {
     }
 }
 
-fn remove_if_exists(files: &PartitionFiles, path: &Path) -> Result<()> {
+pub(crate) fn remove_if_exists(files: &PartitionFiles, path: &Path) -> Result<()> {
     match files.disk.remove_file(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         result => result.context("removing", path),

@@ -176,6 +176,7 @@ impl Shared {
                 partition.note_error(&error);
                 false
             }
+            Ok(Err(CleanError::Log(_))) if partition.find_damage() => false,
             Ok(Err(error)) => self.mark_uncleanable(&partition, &error),
             // The panic itself has been printed.
             Err(_) => self.mark_uncleanable(&partition, &"a bug, see the panic before this line"),
@@ -206,6 +207,9 @@ impl Shared {
         let mut cleaning = Cleaning { shared: self, partition, number, yielded_at: self.storage.env().monotonic() };
         let cleaned = cleaner.clean(partition.log_mutex(), task, &mut cleaning)?;
         let log = partition.log();
+        if log.awaits_repair() {
+            return Err(CleanError::Aborted);
+        }
         // A follower may have been truncated since the last segment was replaced.
         partition.set_cleaned_to(log.segment_base_offsets().last().min(Some(cleaned.end)));
         drop(log);
@@ -269,7 +273,11 @@ impl CleanerHost for Cleaning<'_> {
         let until = now + shared.throttler.lock().charge(bytes, charged_at, now);
         loop {
             let must_stop = partition.is_retired() || partition.directory().is_offline() || partition.is_moving();
-            if must_stop || !partition.settings().log.compact || !shared.should_run(self.number) {
+            if must_stop
+                || partition.awaits_repair()
+                || !partition.settings().log.compact
+                || !shared.should_run(self.number)
+            {
                 return false;
             }
             let left = until.saturating_sub(env.monotonic());
@@ -283,6 +291,10 @@ impl CleanerHost for Cleaning<'_> {
 
     fn high_watermark(&self) -> Offset {
         self.partition.high_watermark()
+    }
+
+    fn has_absent_replica(&self) -> bool {
+        self.partition.has_absent_replica()
     }
 
     fn monotonic_time(&self) -> Duration {

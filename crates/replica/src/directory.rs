@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 
 use crate::conditions::Conditions;
 use crate::evidence::EVIDENCE_FILE;
+use crate::suspects::Suspects;
 
 /// One log directory.
 pub struct Directory {
@@ -136,6 +137,7 @@ pub(crate) struct DirectoryHealth {
     /// Notified when there is something to report to the controller.
     pub(crate) changed: Notify,
     pub(crate) conditions: Conditions,
+    pub(crate) suspects: Suspects,
     fatal: FatalErrors,
 }
 
@@ -150,6 +152,7 @@ impl DirectoryHealth {
             failed: Notify::new(),
             changed: Notify::new(),
             conditions: Conditions::default(),
+            suspects: Suspects::default(),
             fatal: fatal.clone(),
         })
     }

@@ -1,6 +1,7 @@
 //! Replica fetchers, which copy the logs of followed partitions from their leaders. This file assigns partitions to
 //! fetchers. Each fetcher has a thread and a connection to one leader, and exists only while it has partitions.
 
+mod continuity;
 mod followed;
 mod inbox;
 mod session;

@@ -12,9 +12,11 @@ pub mod metrics;
 pub mod millis;
 pub mod mover;
 pub mod partition;
+pub mod repair;
 pub mod replicas;
 mod retention;
 pub mod settings;
 pub mod storage;
+pub mod suspects;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

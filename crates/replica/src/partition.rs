@@ -1,6 +1,7 @@
 //! A hosted partition: its log behind a briefly held lock, and the offsets that readers load without the lock.
 //! `replicas` tracks which partitions exist, and the handlers implement requests on them.
 
+mod damage;
 mod failure;
 mod flush;
 mod flusher;
@@ -104,10 +105,7 @@ pub struct Partition {
     is_deleting_records: AtomicBool,
     /// The first dirty offset; -1 while nothing is compacted.
     cleaned_to: AtomicI64,
-    /// See [`first_missing`](Self::first_missing); -1 for none.
-    first_missing: AtomicI64,
-    /// It was elected although records are missing.
-    has_led_incomplete: AtomicBool,
+    repair: damage::RepairFlags,
     /// A bit for each checkpoint that still covers truncated offsets. Set under the log's lock.
     stale_checkpoints: AtomicU8,
     /// Reads from this offset on are served from memory.
@@ -163,8 +161,7 @@ impl Partition {
             written_to: AtomicOffset::new(log.log_end_offset()),
             is_deleting_records: AtomicBool::new(false),
             cleaned_to: AtomicI64::new(-1),
-            first_missing: AtomicI64::new(-1),
-            has_led_incomplete: AtomicBool::new(false),
+            repair: damage::RepairFlags::default(),
             stale_checkpoints: AtomicU8::new(0),
             recent_from: AtomicOffset::new(log.recent_from()),
             settings: ArcSwap::new(settings),

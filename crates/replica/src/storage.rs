@@ -65,9 +65,8 @@ pub struct Storage {
     checkpointed: Mutex<Checkpointed>,
     /// Partitions that could not be created or take their role, by topic id and index.
     missing: Mutex<BTreeSet<(Uuid, i32)>>,
-    /// The first missing offset of each replica that startup found incomplete, by topic id and index. `None` if its
-    /// directory is gone.
-    incomplete: Mutex<BTreeMap<(Uuid, i32), Option<Offset>>>,
+    /// The replicas that startup found incomplete, by topic id and index.
+    incomplete: Mutex<BTreeSet<(Uuid, i32)>>,
     /// The directories that AlterReplicaLogDirs requested for replicas that do not exist yet, by topic name and index.
     preferred: Mutex<BTreeMap<(Arc<str>, i32), Uuid>>,
     /// A checkpoint could not be written after a truncation.
@@ -104,6 +103,10 @@ impl Storage {
     /// The conditions of all replicas.
     pub fn conditions(&self) -> &Conditions {
         &self.health.conditions
+    }
+
+    pub(crate) fn suspects(&self) -> &crate::suspects::Suspects {
+        &self.health.suspects
     }
 
     /// The directories, in the order of the configuration.

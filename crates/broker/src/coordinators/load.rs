@@ -16,7 +16,7 @@ use milena_replica::partition::Partition;
 /// Limit on the decompressed size of a batch.
 const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
 
-/// Backoff before retrying a load that ran out of file descriptors.
+/// Backoff before retrying a load that ran out of file descriptors or awaits a repair.
 const RETRY_BACKOFF_MS: i64 = 100;
 
 /// Why a partition can't be loaded.
@@ -55,6 +55,10 @@ pub(super) fn has_records(partition: &Partition) -> bool {
 /// Loads a partition. Its engine then serves requests, or stops for good if the load fails.
 pub(super) fn load<E: CoordinatorEngine>(shard: &Arc<Shard<E>>) {
     let (partition, started) = (&shard.partition, Instant::now());
+    // The replay would not notice a wrong base offset.
+    if partition.find_damage() {
+        return shard.retry_load(RETRY_BACKOFF_MS);
+    }
     let end = partition.log().log_end_offset();
     match read(shard, end) {
         Ok((loader, bytes)) => {
@@ -68,6 +72,9 @@ pub(super) fn load<E: CoordinatorEngine>(shard: &Arc<Shard<E>>) {
         // A follower may truncate the log under the load.
         Err(_) if !shard.is_current() => shard.end(),
         Err(Failure::Ended) => {}
+        Err(error) if matches!(error, Failure::Log(LogError::Damaged { .. })) || partition.find_damage() => {
+            shard.retry_load(RETRY_BACKOFF_MS)
+        }
         Err(error) => {
             tracing::error!(%partition, %error, "a coordinator can't be loaded; its groups or transactions are not served");
             shard.end();

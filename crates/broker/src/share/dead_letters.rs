@@ -15,6 +15,7 @@ use milena_protocol::messages::create_topics_request::{CreatableTopic, Creatable
 use milena_records::{AnyBatch, BATCH_OVERHEAD, Batch, BatchBuilder, Decompressor};
 use milena_replica::partition::Isolation;
 use milena_replica::settings::MAX_DECOMPRESSED_BYTES;
+use milena_replica::suspects::Suspicion;
 use tokio::time::{Instant, sleep};
 
 use super::{HostedShare, ShareContext};
@@ -156,7 +157,7 @@ impl LetterBatch {
         let (mut bytes, mut decompressor) = (vec![0; found.slice.len], Decompressor::new(MAX_DECOMPRESSED_BYTES));
         found.slice.file.read_exact_at(&mut bytes, found.slice.position)?;
         let stored = AnyBatch::first(&bytes)?;
-        stored.verify_crc()?;
+        stored.verify_crc().inspect_err(|_| self.share.partition.suspect(Suspicion::Read(first.offset, 0)))?;
         if let AnyBatch::Legacy(message) = stored {
             bytes = message.to_batch(&mut decompressor)?;
         }

@@ -14,6 +14,7 @@ use milena_protocol::messages::share_fetch_response::AcquiredRecords;
 use milena_records::layout::{LAST_OFFSET_DELTA_AT, LENGTH_AT, MAGIC_AT, PRODUCER_ID_AT};
 use milena_records::{BATCH_OVERHEAD, LOG_OVERHEAD, MAGIC};
 use milena_replica::partition::FetchedSlice;
+use milena_replica::suspects::Suspicion;
 use milena_types::Offset;
 
 use super::{HostedShare, SessionMember, ShareGroupConfig};
@@ -138,6 +139,7 @@ impl HostedShare {
             // A follower may have truncated the file.
             _ if !self.partition.is_leader() => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             Ok(batches) if batches.is_empty() => {
+                self.partition.suspect(Suspicion::Read(offsets.start, 0));
                 Err(self.read_error(&format!("the batch at offset {} has an invalid header", offsets.start), true))
             }
             Ok(batches) => Ok(batches),
@@ -151,7 +153,11 @@ impl HostedShare {
 
     fn read_error(&self, error: &dyn std::fmt::Display, is_corrupt: bool) -> ErrorCode {
         tracing::error!(partition = %self.partition, %error, "a read failed");
-        if is_corrupt { ErrorCode::CORRUPT_MESSAGE } else { self.partition.failure_error() }
+        if is_corrupt && !self.partition.may_be_repaired() {
+            ErrorCode::CORRUPT_MESSAGE
+        } else {
+            self.partition.failure_error()
+        }
     }
 }
 

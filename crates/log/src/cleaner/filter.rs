@@ -24,6 +24,8 @@ pub(super) struct Rules<'c> {
     pub(super) delete_retention_ms: i64,
     /// As of the start of the segment being cleaned.
     pub(super) high_watermark: Offset,
+    /// No tombstone or marker expires.
+    pub(super) has_absent_replica: bool,
     /// Whether tombstones of formats 0 and 1 stay in this segment.
     pub(super) keeps_legacy_tombstones: bool,
     /// The producers that are still known, by their ids.
@@ -110,7 +112,9 @@ impl Rules<'_> {
             true => transactions.marker(batch, control_kind(batch)?),
             false => transactions.batch(batch),
         };
-        let discard = dead && (!control || batch.delete_horizon().is_some_and(|horizon| horizon <= self.now_ms));
+        let is_expired =
+            !self.has_absent_replica && batch.delete_horizon().is_some_and(|horizon| horizon <= self.now_ms);
+        let discard = dead && (!control || is_expired);
         let keeps_header = self.is_last_of_producer(batch) || Offset(batch.next_offset()) == self.high_watermark;
         if discard && !keeps_header {
             return Ok(Kept::Nothing);
@@ -123,8 +127,8 @@ impl Rules<'_> {
         let (mut kept, mut tombstones) = (0, false);
         let (mut first_delta, mut last_delta) = (None, 0);
         let keeps_tombstones = match legacy_codec {
-            Some(_) => self.keeps_legacy_tombstones,
-            None => batch.delete_horizon().is_none_or(|horizon| self.now_ms < horizon),
+            Some(_) => self.keeps_legacy_tombstones || self.has_absent_replica,
+            None => !is_expired,
         };
         scratch.is_retained.clear();
         self.map.look_up(batch, records.clone(), |record, superseded| {
@@ -229,6 +233,7 @@ mod tests {
             delete_retention_ms: 0,
             high_watermark: Offset(9),
             keeps_legacy_tombstones: true,
+            has_absent_replica: false,
             producers: &HashMap::new(),
         };
         let (mut no_decompression, mut stats) = (Scratch::new(0), CleanStats::default());

@@ -189,14 +189,15 @@ impl Log {
         self.producers().map(last).collect()
     }
 
-    /// Creates the files of a cleaned segment. `None` if the log was truncated or closed.
+    /// Creates the files of a cleaned segment. `None` if the log was truncated or closed, or awaits a repair.
     pub(crate) fn create_target(&self, version: &LogVersion, base_offset: Offset) -> Result<Option<Target>> {
-        if !self.is_version(version) {
-            return Ok(None);
-        }
+        (self.is_version(version) && !self.awaits_repair()).then(|| self.new_target(base_offset)).transpose()
+    }
+
+    pub(super) fn new_target(&self, base_offset: Offset) -> Result<Target> {
         self.check_open()?;
         let config = &self.config;
-        Target::create(&self.files, base_offset, config.index_interval_bytes, config.segment_index_bytes).map(Some)
+        Target::create(&self.files, base_offset, config.index_interval_bytes, config.segment_index_bytes)
     }
 
     /// Adds to the new segment's transaction index.
@@ -255,6 +256,7 @@ impl Log {
         }
         self.recent.clear();
         self.changes.names += 1;
+        self.swaps += 1;
         self.closed_cleanly = false;
         self.assert_invariants();
         loaded.map(|()| true)

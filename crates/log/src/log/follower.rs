@@ -57,6 +57,21 @@ impl<'a> FetchedBatches<'a> {
         self.bytes
     }
 
+    /// Whether offsets are missing from `offset` on: between the batches, or with `is_inside` also in them.
+    pub fn has_gap(&self, mut offset: Offset, is_inside: bool) -> bool {
+        self.bytes.batches().any(|batch| {
+            let expected = std::mem::replace(&mut offset, Offset(batch.next_offset()));
+            let is_sparse = matches!(batch, AnyBatch::Batch(batch) if batch.count() <= batch.last_offset_delta());
+            Offset(batch.base_offset()) > expected || (is_inside && is_sparse)
+        })
+    }
+
+    /// Whether a batch has a lower leader epoch than its predecessor. That of the first one is `epoch`.
+    pub fn has_descending_epoch(&self, epoch: Option<LeaderEpoch>) -> bool {
+        let epochs = self.bytes.batches().map(|batch| LeaderEpoch::from_wire(batch.partition_leader_epoch()));
+        !std::iter::once(epoch).chain(epochs).is_sorted()
+    }
+
     /// Whether no batch was accepted.
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()

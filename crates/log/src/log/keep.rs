@@ -14,11 +14,15 @@ impl Log {
     /// As `truncate_to`. If there is no space for the copy, the log is unchanged.
     pub fn truncate_committed(&mut self, offset: Offset) -> Result<bool> {
         self.writable()?;
+        let offset = self.before_holes(offset);
         let at = self.segment_at(offset);
         let segment = &self.segments[at];
-        if let Some(first) = segment.locate(&self.files, offset)? {
-            let remaining = Segment::existing(segment.base_offset, first.position);
-            keep_tail(&self.files, &remaining, segment.size, first.base_offset, true)?;
+        let first = match segment.hole_at(offset) {
+            Some(hole) => Some((hole.bytes.start, hole.offsets.start)),
+            None => segment.locate(&self.files, offset)?.map(|batch| (batch.position, batch.base_offset)),
+        };
+        if let Some((position, base_offset)) = first {
+            keep_tail(&self.files, &Segment::existing(segment.base_offset, position), segment.size, base_offset, true)?;
         }
         self.keep_segments_after(at).inspect_err(|_| self.poison())?;
         self.truncate_to(offset)

@@ -1,6 +1,7 @@
 //! Opens a log: lists its files, recovers from a crash and finds the log end offset.
 
 mod listing;
+mod replica;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,18 +10,20 @@ use milena_io::Disk;
 use milena_types::Offset;
 
 use listing::DirContents;
+pub use replica::ReplicaParams;
 
 use super::Log;
 use super::flush::ChangeCounters;
 use super::prepare::Requested;
 use crate::config::LogConfig;
+use crate::damage::DamageList;
 use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::{IoContext, LogError, Result};
 use crate::index::{Index, IndexEntry};
 use crate::kept::{keep_segment, keep_tail};
 use crate::names::{EPOCHS, PartitionFiles, TXN_INDEX};
 use crate::producers::{Producers, RestoreSource, replay, restore, state_at};
-use crate::recover::{RecoveredSegment, has_batches, has_gaps, rebuild};
+use crate::recover::{RecoveredSegment, Tolerance, has_batches, has_gaps, rebuild};
 use crate::segment::Segment;
 use crate::text::{read_text, replace_file};
 
@@ -75,7 +78,16 @@ impl Log {
         config: Arc<LogConfig>,
         params: OpenParams,
     ) -> Result<(Log, Recovery)> {
-        let files = PartitionFiles { disk, dir: dir.to_owned() };
+        Self::load(PartitionFiles { disk, dir: dir.to_owned() }, config, params, None)
+    }
+
+    fn load(
+        files: PartitionFiles,
+        config: Arc<LogConfig>,
+        params: OpenParams,
+        replica: Option<ReplicaParams>,
+    ) -> Result<(Log, Recovery)> {
+        let dir = &files.dir;
         let fresh = files.disk.metadata(dir).context("checking", dir)?.is_none();
         if fresh {
             files.disk.create_dir(dir).context("creating", dir)?;
@@ -84,6 +96,8 @@ impl Log {
             files,
             config,
             params,
+            replica,
+            damage: DamageList::default(),
             recovery: Recovery::default(),
             epochs: EpochCache::default(),
             epochs_in_file: None,
@@ -102,6 +116,10 @@ struct Loader {
     files: PartitionFiles,
     config: Arc<LogConfig>,
     params: OpenParams,
+    /// `None` for a sole replica.
+    replica: Option<ReplicaParams>,
+    /// The holes that recovery has passed.
+    damage: DamageList,
     recovery: Recovery,
     epochs: EpochCache,
     /// The entries of the epoch checkpoint; `None` if it is missing or corrupt.
@@ -168,8 +186,14 @@ impl Loader {
         segments.partition_point(|segment| segment.base_offset <= self.params.recovery_point).saturating_sub(1)
     }
 
-    fn rebuild(&mut self, segment: &mut Segment, producers: Option<&mut Producers>) -> Result<RecoveredSegment> {
-        let rebuilt = rebuild(segment, &self.files, self.config.index_interval_bytes, &mut self.epochs, producers)?;
+    fn rebuild(
+        &mut self,
+        segment: &mut Segment,
+        producers: Option<&mut Producers>,
+        tolerance: Option<&Tolerance>,
+    ) -> Result<RecoveredSegment> {
+        let rebuilt =
+            rebuild(segment, &self.files, self.config.index_interval_bytes, &mut self.epochs, producers, tolerance)?;
         self.recovery.segments_scanned += 1;
         self.recovery.bytes_scanned += rebuilt.read;
         Ok(rebuilt)
@@ -186,7 +210,11 @@ impl Loader {
     /// Rebuilds the indexes of the last segment, and truncates it at an invalid batch. Returns the log end offset.
     fn reindex_last(&mut self, segment: &mut Segment) -> Result<Offset> {
         let size = segment.size;
-        let rebuilt = self.rebuild(segment, None)?;
+        let tolerance = self.tolerance(&[])?;
+        let rebuilt = self.rebuild(segment, None, tolerance.as_ref())?;
+        if let Some(tolerance) = &tolerance {
+            self.record_holes(segment, rebuilt.next_offset, false, tolerance);
+        }
         self.record_corruption(segment, rebuilt.valid, rebuilt.reason.as_ref());
         self.record_truncation(rebuilt.reason, rebuilt.next_offset, size - rebuilt.valid);
         self.keep_tail(segment, size, rebuilt.next_offset, false)?;
@@ -208,10 +236,20 @@ impl Loader {
         let mut compacted = self.config.compact;
         for at in from..segments.len() {
             let size = segments[at].size;
-            let rebuilt = self.rebuild(&mut segments[at], Some(&mut producers))?;
+            if self.damage.0.last().is_some_and(|hole| hole.offsets.end > segments[at - 1].base_offset)
+                && found.snapshots.contains(&segments[at].base_offset)
+            {
+                // The snapshot includes the batches of the hole.
+                producers = state_at(&self.source(segments, first), at, &found.snapshots)?;
+            }
+            let tolerance = self.tolerance(&segments[at + 1..])?;
+            let rebuilt = self.rebuild(&mut segments[at], Some(&mut producers), tolerance.as_ref())?;
             end = rebuilt.next_offset;
             compacted |= rebuilt.has_gaps;
-            let gap = self.gap(end, &segments[at + 1..], compacted)?;
+            let mut gap = self.gap(end, &segments[at + 1..], compacted)?;
+            if tolerance.is_some_and(|it| self.record_holes(&segments[at], end, gap.is_some(), &it)) {
+                gap = None;
+            }
             if rebuilt.reason.is_some() || gap.is_some() {
                 let later: u64 = segments[at + 1..].iter().map(|segment| segment.size).sum();
                 let reason = rebuilt.reason.or(gap);
@@ -280,7 +318,7 @@ impl Loader {
     fn index_missing_before(&mut self, segments: &mut [Segment], unindexed: &[Offset]) -> Result<()> {
         for segment in segments.iter_mut().filter(|segment| unindexed.contains(&segment.base_offset)) {
             let size = segment.size;
-            let rebuilt = self.rebuild(segment, None)?;
+            let rebuilt = self.rebuild(segment, None, None)?;
             self.record_corruption(segment, rebuilt.valid, rebuilt.reason.as_ref());
             segment.size = size;
             segment.finish(&self.files)?;
@@ -343,7 +381,7 @@ impl Loader {
     }
 
     /// The log end offset after a clean shutdown. Uses the recovery point if a producer snapshot confirms it, so that a
-    /// leader reuses no offset of [missing](crate::first_missing_offset) records. Otherwise scans the headers after the
+    /// sole replica reuses no offset of [missing](crate::first_missing_offset) records. Otherwise scans the headers after the
     /// last index entry.
     fn end_of(&mut self, last: &mut Segment, snapshots: &[Offset]) -> Result<Offset> {
         let point = self.params.recovery_point;
@@ -395,16 +433,17 @@ impl Loader {
         let mut restored = restore(&self.source(&segments, end), &found.snapshots)?;
         // Without a valid snapshot, recovery misses producers whose batches were deleted. A later snapshot may have
         // them.
-        let recovered_producers = self
-            .producers
-            .take()
-            .filter(|recovered_producers| recovered_producers.states().eq(restored.producers.states()));
+        let recovered_producers = self.producers.take().filter(|recovered| {
+            // The replay stops at a corrupt header, whereas recovery continues after it.
+            let has_stopped = self.damage.0.iter().any(|hole| Some(hole.offsets.end) > restored.snapshot);
+            has_stopped || recovered.states().eq(restored.producers.states())
+        });
         restored.producers = recovered_producers.unwrap_or(restored.producers);
         if !initial.created {
             // Close files that only startup needed: there may be thousands of logs.
             segments.iter_mut().for_each(Segment::release);
         }
-        let Loader { files, config, params, recovery, mut epochs, epochs_in_file, .. } = self;
+        let Loader { files, config, params, recovery, mut epochs, epochs_in_file, damage, .. } = self;
         let at_end = restored.snapshot == Some(end);
         let complete = at_end || (segments.iter().all(|segment| segment.size == 0) && restored.producers.is_empty());
         let lost = epochs_in_file.is_none() && !epochs.entries().is_empty();
@@ -422,6 +461,9 @@ impl Loader {
             log_end_offset: end,
             flushed_to: if params.clean { end } else { params.recovery_point.clamp(first, end) },
             epochs,
+            damage,
+            saved_damage: DamageList::default(),
+            swaps: 0,
             recent: super::Recent::default(),
             producers: restored.producers,
             synced_snapshot: (params.clean && at_end).then_some(end),

@@ -226,6 +226,9 @@ impl Read<'_> {
         if let Some(start) = known.filter(|start| start.segment == segment.base_offset) {
             return Ok(start.position);
         }
+        if let Some(hole) = segment.hole_at(end_offset) {
+            return Ok(hole.bytes.start);
+        }
         Ok(self.locate(End::Last, at, end_offset)?.map_or(segment.size, |(start, _)| start.position))
     }
 }

@@ -1,15 +1,11 @@
 //! Log truncation.
 
-use std::path::PathBuf;
-
 use milena_types::Offset;
 
 use super::Log;
 use crate::error::{IoContext, LogError, Result};
-use crate::kept::{keep_segment, keep_tail};
 use crate::names::{SNAPSHOT, segment_offset};
 use crate::producers::{Producers, RestoreSource, remove_snapshots, restore};
-use crate::recover::valid_prefix;
 use crate::segment::Segment;
 
 impl Log {
@@ -34,6 +30,7 @@ impl Log {
             self.closed_cleanly &= self.epochs.version() == before;
             return Ok(false);
         }
+        let offset = self.before_holes(offset);
         let first = self.segments[0].base_offset;
         let cut = if offset < first {
             self.restart_at(offset.max(Offset::ZERO))
@@ -51,46 +48,6 @@ impl Log {
         );
         self.assert_invariants();
         Ok(true)
-    }
-
-    /// Truncates to the [first missing offset](crate::first_missing_offset), so that a follower fetches the rest again.
-    /// Returns the `.cut` files that keep the later records, which may be their last copy.
-    ///
-    /// A compacted log is emptied. The leader may have removed tombstones and markers that apply to the records before
-    /// the gap.
-    ///
-    /// # Errors
-    /// As [`truncate_to`](Self::truncate_to).
-    pub fn truncate_to_missing(&mut self, offset: Offset) -> Result<Vec<PathBuf>> {
-        self.writable()?;
-        let offset = if self.config.compact { offset.min(self.segments[0].base_offset) } else { offset };
-        self.truncate_and_keep(offset).inspect_err(|_| self.poison())
-    }
-
-    fn truncate_and_keep(&mut self, offset: Offset) -> Result<Vec<PathBuf>> {
-        self.supersede_flushes();
-        let at = self.segment_at(offset);
-        let files = &self.files;
-        let mut kept = Vec::new();
-        while self.segments.len() > at + 1 {
-            kept.extend(keep_segment(files, self.active())?);
-            self.segments.pop();
-        }
-        files.disk.sync_dir(&files.dir).context("syncing", &files.dir)?;
-        let last = &mut self.segments[at];
-        let (valid, end) = valid_prefix(last, files, offset)?;
-        let len = std::mem::replace(&mut last.size, valid);
-        kept.extend(keep_tail(files, last, len, end, valid == 0 || !kept.is_empty())?);
-        last.truncate_at(files, valid, end)?;
-        if offset < end {
-            self.restart_at(offset)?;
-        } else {
-            self.truncate_log(end)?;
-            self.truncate_gap()?;
-            self.seal_active()?;
-        }
-        self.assert_invariants();
-        Ok(kept)
     }
 
     /// Removes all records and restarts the log at `offset`.
@@ -120,6 +77,7 @@ impl Log {
         self.flushed_to = self.flushed_to.min(self.log_end_offset);
         self.epochs.truncate_from_end(self.log_end_offset);
         self.closed_cleanly = false;
+        self.damage.subtract(&(self.log_end_offset..Offset::MAX), |_| true);
         self.restore_producers()
     }
 
@@ -160,6 +118,7 @@ impl Log {
         self.supersede_flushes();
         self.recent.clear();
         self.producers = Producers::default();
+        self.damage.0.clear();
         self.synced_snapshot = None;
         self.written_snapshot = None;
         remove_snapshots(&self.files)?;

@@ -55,30 +55,35 @@ pub(crate) fn end_transaction(window: &mut Window<'_>, header: &Header) -> io::R
 /// Whether a valid batch with offsets from `min` on lies between the corruption at `from` and `end`. Assumes so if
 /// there are too many false candidates, to bound the startup time.
 pub(crate) fn has_valid_batch_after(file: &dyn File, from: u64, end: u64, min: Offset) -> io::Result<bool> {
+    Ok(next_valid_batch(file, from, end, min)?.is_some())
+}
+
+/// The position of the batch that [`has_valid_batch_after`] finds, or of the candidate at which it gives up.
+pub(super) fn next_valid_batch(file: &dyn File, from: u64, end: u64, min: Offset) -> io::Result<Option<u64>> {
     let buf = vec![0; BUFFER.min((end - from) as usize)];
     let mut window = Window { file, buf, start: 0, len: 0 };
     let mut left_to_sum = (end - from).saturating_mul(MAX_CHECKSUM_FACTOR);
-    let Some(mut at) = skip_hole(file, from)? else { return Ok(false) };
+    let Some(mut at) = skip_hole(file, from)? else { return Ok(None) };
     while at + legacy::HEADER_SIZE as u64 <= end {
         let bytes = window.at(at, BATCH_OVERHEAD)?;
         let Some(ahead) = find_header(bytes, min) else {
             let searched = at + bytes.len().saturating_sub(MAGIC_AT).max(1) as u64;
-            let Some(next) = skip_hole(file, searched)? else { return Ok(false) };
+            let Some(next) = skip_hole(file, searched)? else { return Ok(None) };
             at = next;
             continue;
         };
         at += ahead as u64;
         let header = Header::parse(window.at(at, BATCH_OVERHEAD)?, at, end).ok().filter(|_| at > from);
         if let Some(header) = header.filter(|header| header.base_offset >= min) {
-            let Some(left) = left_to_sum.checked_sub(header.size) else { return Ok(true) };
+            let Some(left) = left_to_sum.checked_sub(header.size) else { return Ok(Some(at)) };
             left_to_sum = left;
             if check_batch(&mut window, at, end)?.is_ok() {
-                return Ok(true);
+                return Ok(Some(at));
             }
         }
         at += 1;
     }
-    Ok(false)
+    Ok(None)
 }
 
 /// The first position in `bytes` at which a header may begin. A magic of 0 or 1 is too common to go by, so the offset must be near `min`
@@ -106,11 +111,16 @@ fn skip_hole(file: &dyn File, at: u64) -> io::Result<Option<u64>> {
 
 /// The base offset at `position`, if a plausible batch header starts there.
 pub(crate) fn peek_base_offset(window: &mut Window<'_>, position: u64, end: u64) -> io::Result<Option<Offset>> {
+    Ok(peek_header(window, position, end)?.map(|header| header.base_offset))
+}
+
+/// The header at `position`, if it is plausible.
+pub(super) fn peek_header(window: &mut Window<'_>, position: u64, end: u64) -> io::Result<Option<Header>> {
     if position >= end {
         return Ok(None);
     }
     let bytes = window.at(position, BATCH_OVERHEAD)?;
-    Ok(Header::parse(bytes, position, end).ok().map(|header| header.base_offset))
+    Ok(Header::parse(bytes, position, end).ok())
 }
 
 /// Reads the batch at `position` and checks length, magic and checksum. The inner error says what is wrong with it.

@@ -44,6 +44,10 @@ impl Segment {
 
     /// Removes the batch that holds `offset` and all later ones. Returns the base offset of the first one removed.
     pub(crate) fn truncate_to_offset(&mut self, files: &PartitionFiles, offset: Offset) -> Result<Option<Offset>> {
+        if let Some(hole) = self.hole_at(offset).cloned() {
+            self.truncate_at(files, hole.bytes.start, hole.offsets.start)?;
+            return Ok(Some(hole.offsets.start));
+        }
         let Some(first) = self.locate(files, offset)? else {
             // A retry of an interrupted truncation comes here too.
             self.finish_truncation(files)?;
@@ -63,6 +67,7 @@ impl Segment {
         indexes.times.truncate_to_offset(files, offset)?;
         self.truncate_aborted(files, offset)?;
         self.size = position;
+        self.holes.retain(|hole| hole.bytes.start < position);
         self.indexes_synced = false;
         self.finish_truncation(files)
     }
@@ -100,6 +105,7 @@ impl Segment {
     fn newest_after(&self, files: &PartitionFiles, last: Option<TimeEntry>) -> Result<TimeEntry> {
         let mut newest = last.unwrap_or(TimeEntry { timestamp: -1, offset: self.base_offset });
         let from = match last {
+            _ if !self.holes.is_empty() => self.after_holes(Offset::MAX),
             Some(last) => self.locate(files, last.offset)?.map_or(0, |header| header.position),
             None => 0,
         };

@@ -11,6 +11,7 @@ mod missing;
 mod model;
 mod prepare;
 mod producers;
+mod repair;
 mod retention;
 mod tiered;
 mod timestamps;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::common::*;
+use crate::repair::{open_replica, repair};
 use milena_io::{Disk, SimDisk};
 use milena_log::{LogConfig, OpenParams, first_missing_offset};
 use milena_types::Offset;
@@ -49,19 +50,19 @@ fn remove(disk: &SimDisk, part: &str) {
     }
 }
 
-/// Truncates the log and copies the rest back, as a follower does. Returns where it was truncated.
+/// Copies the missing records back, and returns the first of them.
 fn restore(disk: &SimDisk, config: &LogConfig, recovery_point: i64, bytes: &[u8]) -> i64 {
     let missing = first_missing(disk, config, true, recovery_point).expect("the loss is not found");
-    let (mut log, _) = open(disk, config, true, recovery_point);
-    log.truncate_to_missing(Offset(missing)).unwrap();
-    let end = log.log_end_offset().0;
-    let (kept, fetched) = bytes.split_at(end as usize / 2 * BATCH);
-    assert_eq!(Vec::from_iter(log.producers()), producers_of(kept));
-    log.append_copy(fetched, 0).unwrap();
+    // Opening must not hide the loss from the next start.
+    open_replica(disk, config, true, recovery_point).lock().close().unwrap();
+    let log = open_replica(disk, config, true, recovery_point);
+    repair(&log, bytes).unwrap();
+    let mut log = log.into_inner();
+    assert_eq!(Vec::from_iter(log.producers()), producers_of(bytes));
     log.close().unwrap();
     assert_eq!(first_missing(disk, config, true, END), None);
     assert!(read_from(&open(disk, config, true, END).0, 0, 200) == bytes);
-    end
+    missing
 }
 
 #[test]
@@ -84,7 +85,8 @@ fn a_lost_tail_of_any_segment_is_found_and_restored() {
 
 #[test]
 fn lost_segments_are_found_and_restored() {
-    for (lost, end) in [("100.", 100), ("100.log", 100), ("50.", 50), ("000.log", 0), (".log", 0), ("", 0)] {
+    for (lost, end) in [("100.", 100), ("100.log", 100), ("50.", 50), ("000.log", 0), ("000.", 0), (".log", 0), ("", 0)]
+    {
         let (disk, bytes) = closed();
         remove(&disk, lost);
         assert_eq!(restore(&disk, &small(), END, &bytes), end, "{lost}");
@@ -95,17 +97,16 @@ fn lost_segments_are_found_and_restored() {
 fn the_records_after_a_gap_are_kept() {
     let (disk, bytes) = closed();
     remove(&disk, "50.");
-    restore(&disk, &small(), END, &bytes);
-    assert!(file(&disk, "00000000000000000100.log.1.cut") == bytes[50 * BATCH..]);
+    assert!(read_from(&open_replica(&disk, &small(), true, END).lock(), 100, 200) == bytes[50 * BATCH..]);
 }
 
 #[test]
-fn a_compacted_log_with_a_short_segment_is_copied_from_its_start() {
+fn a_short_segment_of_a_compacted_log_is_found_and_restored() {
     for (base, len, also_lost) in [(50, 4, "nothing"), (50, 4, "index"), (50, 0, "index"), (100, 4, "nothing")] {
         let (disk, bytes) = closed();
         edit(&disk, base, |bytes| bytes.truncate(len * BATCH));
         remove(&disk, also_lost);
-        assert_eq!(restore(&disk, &LogConfig { compact: true, ..small() }, END, &bytes), 0);
+        assert_eq!(restore(&disk, &LogConfig { compact: true, ..small() }, END, &bytes), base + 2 * len as i64);
     }
 }
 

@@ -43,7 +43,7 @@ impl CleanerManager {
         let mut dirtiest: Option<LogToClean> = None;
         for partition in topics.partitions().filter(|partition| partition.settings().log.compact) {
             let id = id(partition);
-            let kept = partition.directory().is_offline() || partition.is_moving() || partition.is_incomplete();
+            let kept = partition.directory().is_offline() || partition.is_moving() || partition.awaits_repair();
             if kept || known.taken.contains(&id) || known.uncleanable.contains(&id) {
                 continue;
             }
@@ -55,6 +55,7 @@ impl CleanerManager {
                 }
                 Ok(None) => {}
                 Err(error) if error.is_disk_failure() => partition.note_error(&error),
+                Err(error) if error.damaged_segment().is_some() && partition.find_damage() => {}
                 Err(error) => {
                     tracing::warn!(%partition, %error, "the log can't be scanned for cleaning; it is left as it is until the next start");
                     known.uncleanable.insert(id);

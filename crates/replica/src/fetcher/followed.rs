@@ -12,6 +12,7 @@ use milena_types::{BrokerId, LeaderEpoch, Offset};
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
+use super::continuity::Continuity;
 use super::inbox::Assignment;
 use super::session::{FetchSession, PartitionId};
 use super::settings::Failures;
@@ -29,6 +30,8 @@ pub(super) enum PartitionError {
     Leader(ErrorCode),
     #[error("the leader's response has no complete batch of its epoch or an earlier one")]
     NoBatch,
+    #[error("the leader's batches skip offsets or return to an earlier leader epoch")]
+    Discontinuous,
     #[error(transparent)]
     Follower(#[from] FollowerError),
 }
@@ -50,7 +53,7 @@ impl PartitionError {
             Self::NoBatch | Self::Follower(FollowerError::Superseded) => true,
             // The partition's previous fetcher may be between a truncation and its checkpoints.
             Self::Follower(FollowerError::Log(LogError::StaleCheckpoint { .. })) => true,
-            Self::Follower(_) => false,
+            Self::Discontinuous | Self::Follower(_) => false,
         }
     }
 }
@@ -76,6 +79,7 @@ struct Followed {
     is_in_sync: bool,
     /// Whether the leader has accepted a position, so that the log is a prefix of the leader's.
     is_matched: bool,
+    continuity: Continuity,
     failures: Failures,
     delayed_until: Option<Instant>,
 }
@@ -105,8 +109,15 @@ impl FollowedPartitions {
             return;
         };
         let (failures, delayed_until) = Default::default();
-        let followed =
-            Followed { partition, leader_epoch, is_in_sync: is_in_isr, is_matched: false, failures, delayed_until };
+        let followed = Followed {
+            partition,
+            leader_epoch,
+            is_in_sync: is_in_isr,
+            is_matched: false,
+            continuity: Continuity::default(),
+            failures,
+            delayed_until,
+        };
         self.partitions.insert(id, followed);
         self.delay(id, Duration::ZERO);
     }
@@ -145,13 +156,10 @@ impl FollowedPartitions {
             let Some(from) = self.resume(id) else { continue };
             let Followed { partition, is_matched, .. } = self.followed(id);
             let may_diverge = !*is_matched && from.last_epoch.is_none() && partition.high_watermark() < from.offset;
-            let truncation = match partition.first_missing() {
-                Some(offset) if may_diverge => Truncation::Missing(offset.min(partition.high_watermark())),
-                Some(offset) => Truncation::Missing(offset),
-                None if may_diverge => Truncation::HighWatermark,
-                None => continue,
-            };
-            truncations.push(TruncationRequest { partition: Arc::clone(partition), from, truncation });
+            if may_diverge {
+                let truncation = Truncation::HighWatermark;
+                truncations.push(TruncationRequest { partition: Arc::clone(partition), from, truncation });
+            }
         }
     }
 
@@ -225,8 +233,11 @@ impl FollowedPartitions {
         }
         round.has_appended |= !batches.is_empty();
         let (node_id, leader, high_watermark) = (self.node_id, self.leader, Offset(data.high_watermark));
-        let Followed { partition, is_in_sync, is_matched, failures, .. } = self.followed(id);
+        let Followed { partition, is_in_sync, is_matched, continuity, failures, .. } = self.followed(id);
         let fetched = Fetched { batches, high_watermark, log_start: Offset(data.log_start_offset) };
+        if !continuity.admits(partition, from, &fetched, now_ms).map_err(FollowerError::Log)? {
+            return Err(PartitionError::Discontinuous);
+        }
         let (next, awaits_flush) = partition.append_as_follower(from, &fetched, now_ms)?;
         if awaits_flush {
             round.flushing.push((Arc::clone(partition), from.leader_epoch));

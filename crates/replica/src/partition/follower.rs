@@ -45,8 +45,6 @@ pub(crate) enum Truncation {
     LeaderEnd(Offset),
     /// The leader's log starts at this offset, after the follower's ends.
     LeaderStart(Offset),
-    /// The follower's files have lost records at this offset.
-    Missing(Offset),
 }
 
 /// Why a follower's log was not changed as the leader's response requires.
@@ -79,21 +77,6 @@ impl CommitListener for FlushListener {
 }
 
 impl Partition {
-    /// The offset at which startup found records missing, until the log is truncated there. That waits for a leader to
-    /// follow: if this replica were elected with a truncated log, the others would truncate theirs.
-    pub(crate) fn first_missing(&self) -> Option<Offset> {
-        Offset::from_wire(self.first_missing.load(Ordering::Acquire))
-    }
-
-    /// Whether the log lacks records. Compacting or moving it would hide their gap from the next startup.
-    pub(crate) fn is_incomplete(&self) -> bool {
-        self.first_missing().is_some() || self.has_led_incomplete.load(Ordering::Acquire)
-    }
-
-    pub(crate) fn set_first_missing(&self, offset: Option<Offset>) {
-        self.first_missing.store(Offset::to_wire(offset), Ordering::Release);
-    }
-
     /// Where to fetch from the leader of `leader_epoch`.
     pub(crate) fn fetch_position(&self, leader_epoch: LeaderEpoch) -> Result<FetchPosition, FollowerError> {
         Ok(FetchPosition::of(&*self.lock_as_follower(leader_epoch)?, leader_epoch))
@@ -172,8 +155,7 @@ impl Partition {
         let mut log = self.lock_at(from)?;
         let offset = self.truncation_offset(&log, truncation);
         let restarts = matches!(truncation, Truncation::LeaderStart(_));
-        let is_incomplete = matches!(truncation, Truncation::Missing(_));
-        if !restarts && !is_incomplete && !(Offset::ZERO..from.offset).contains(&offset) {
+        if !restarts && !(Offset::ZERO..from.offset).contains(&offset) {
             return Err(FollowerError::NothingToTruncate(offset));
         }
         let (future, high_watermark, log_start) = (self.future(), self.high_watermark(), log.log_start_offset());
@@ -181,7 +163,6 @@ impl Partition {
         future.iter().for_each(|future| future.discard_chunk());
         let truncated = match truncation {
             Truncation::LeaderStart(_) => log.truncate_fully_and_start_at(offset),
-            Truncation::Missing(_) => self.truncate_to_missing(&mut log, offset),
             _ if offset < high_watermark => log.truncate_committed(offset).map(drop),
             _ => log.truncate_to(offset).map(drop),
         };
@@ -193,9 +174,9 @@ impl Partition {
         if is_dirty_again {
             self.set_cleaned_to(active);
         }
-        self.set_stale(Checkpoint::RecoveryPoint, is_incomplete || flushed_to > end);
+        self.set_stale(Checkpoint::RecoveryPoint, flushed_to > end);
         self.set_stale(Checkpoint::LogStart, log_start > end);
-        self.set_stale(Checkpoint::HighWatermark, is_incomplete || high_watermark > end);
+        self.set_stale(Checkpoint::HighWatermark, high_watermark > end);
         self.set_stale(Checkpoint::Cleaner, is_dirty_again);
         if let Err(error) = &truncated {
             self.note_error(error);
@@ -208,29 +189,19 @@ impl Partition {
         Ok(())
     }
 
-    fn truncate_to_missing(&self, log: &mut Log, offset: Offset) -> Result<(), LogError> {
-        for kept in log.truncate_to_missing(offset)? {
-            tracing::warn!(file = %kept.display(), "truncated records are kept in this file, in case the leader lacks them");
-        }
-        self.set_first_missing(None);
-        Ok(())
-    }
-
     fn truncation_offset(&self, log: &Log, truncation: Truncation) -> Offset {
         match truncation {
             Truncation::DivergingEpoch(EpochEnd { epoch, end_offset }) => {
                 log.end_offset_for_epoch(epoch).map_or(end_offset, |own| own.end_offset.min(end_offset))
             }
             Truncation::HighWatermark => self.high_watermark(),
-            Truncation::LeaderEnd(offset) | Truncation::LeaderStart(offset) | Truncation::Missing(offset) => offset,
+            Truncation::LeaderEnd(offset) | Truncation::LeaderStart(offset) => offset,
         }
     }
 
     fn log_truncation(&self, truncation: Truncation, Offset(from): Offset, Offset(to): Offset, committed: Offset) {
         if matches!(truncation, Truncation::LeaderStart(_)) {
             tracing::info!(partition = %self, from, to, "the log restarts at the leader's log start offset");
-        } else if matches!(truncation, Truncation::Missing(_)) {
-            tracing::info!(partition = %self, from, to, "the log is truncated before its missing records");
         } else if to < committed.0 {
             tracing::warn!(partition = %self, from, to, high_watermark = committed.0, "the log is truncated below its high watermark: the records are kept in *.cut files");
             self.report_loss(Offset(to)..committed);

@@ -12,6 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::Partition;
 use crate::directory::Directory;
+use crate::suspects::Suspicion;
 
 /// Bytes copied per chunk, unless a batch is larger.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -99,6 +100,9 @@ impl FutureReplica {
     /// emptied and restarts there.
     fn find(&self, source: &Log) -> Result<Option<Chunk>, LogError> {
         let (mut log, start) = (self.log(), source.local_log_start_offset());
+        if source.awaits_repair() {
+            return Err(LogError::Damaged { offset: log.log_end_offset() });
+        }
         if log.log_end_offset() < start {
             let restarted = log.truncate_fully_and_start_at(start);
             restarted.inspect_err(|error| self.directory.note_error(error))?;
@@ -162,7 +166,11 @@ impl Partition {
             source,
         })
         .inspect_err(|error| self.note_error(error))?;
-        log.append_copy(&bytes, now_ms).inspect_err(|error| future.directory.note_error(error))
+        let copied = log.append_copy(&bytes, now_ms).inspect_err(|error| future.directory.note_error(error));
+        if matches!(copied, Err(LogError::Malformed(_) | LogError::OutOfOrder { .. })) {
+            self.suspect(Suspicion::Segment(slice.segment));
+        }
+        copied
     }
 
     /// Replaces the log with the future replica. Returns the location of the old log, which awaits deletion, or `None`

@@ -8,12 +8,15 @@ use milena_types::Offset;
 use parking_lot::MutexGuard;
 
 use super::Partition;
+use crate::suspects::Suspicion;
 
 /// Which records a reader may see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Isolation {
     /// Every record, for a follower.
     LogEnd,
+    /// Every record, for another replica's repair. It passes no gap that may be a loss.
+    Repair,
     /// The records below the high watermark.
     Uncommitted,
     /// The records before the first open transaction.
@@ -48,7 +51,7 @@ impl ReadParams {
     ) -> Result<Option<FetchedSlice>, LogError> {
         let Some(slice) = read(log, self.offset, self.max_bytes, self.end, self.at_least_one)? else { return Ok(None) };
         let aborted = match self.isolation {
-            Isolation::LogEnd | Isolation::Uncommitted => Vec::new(),
+            Isolation::LogEnd | Isolation::Repair | Isolation::Uncommitted => Vec::new(),
             Isolation::Committed => aborted(log, self.offset, &slice, self.end)?,
         };
         Ok(Some(FetchedSlice { slice, aborted }))
@@ -70,6 +73,7 @@ impl Partition {
     ) -> Result<Option<FetchedSlice>, LogError> {
         self.check_online()?;
         let end = self.readable_to(isolation);
+        let end = if self.has_damage() { self.end_before_damage(offset, end, isolation)? } else { end };
         let params = ReadParams { offset, max_bytes, end, at_least_one, isolation };
         let mut found = self.find(&params).inspect_err(|error| self.note_error(error))?;
         if let Some(FetchedSlice { slice, .. }) = &mut found {
@@ -78,6 +82,7 @@ impl Partition {
             slice.missing.take_if(|missing| self.cleaned_to().is_some_and(|cleaned_to| missing.from < cleaned_to));
             if let Some(missing) = &slice.missing {
                 tracing::warn!(partition = %self, "{missing}");
+                self.suspect(Suspicion::Read(offset, 0));
             }
         }
         Ok(found)
@@ -86,7 +91,7 @@ impl Partition {
     fn find(&self, params: &ReadParams) -> Result<Option<FetchedSlice>, LogError> {
         if !self.is_recent(params.offset) {
             let view = |log: &Log| match params.isolation {
-                Isolation::LogEnd | Isolation::Uncommitted => log.view_from(params.offset),
+                Isolation::LogEnd | Isolation::Repair | Isolation::Uncommitted => log.view_from(params.offset),
                 Isolation::Committed => log.view_of_committed_from(params.offset),
             };
             let (found, log) = self
@@ -105,6 +110,7 @@ impl Partition {
     /// # Errors
     /// [`LogError::OffsetOutOfRange`] outside of the log; a damaged file.
     pub fn read_written(&self, offset: Offset, max_bytes: usize, end: Offset) -> Result<Option<Slice>, LogError> {
+        let end = if self.has_damage() { self.end_before_damage(offset, end, Isolation::LogEnd)? } else { end };
         let (found, log) =
             self.read_optimistically(|log| log.view_from(offset), |view| view.read(offset, max_bytes, end, true));
         match found? {
@@ -117,7 +123,7 @@ impl Partition {
     #[inline]
     pub fn readable_to(&self, isolation: Isolation) -> Offset {
         match isolation {
-            Isolation::LogEnd => self.log_end_offset(),
+            Isolation::LogEnd | Isolation::Repair => self.log_end_offset(),
             Isolation::Uncommitted => self.high_watermark(),
             Isolation::Committed => self.last_stable_offset(),
         }

@@ -33,13 +33,8 @@ impl Partition {
             let (transition, log_end) = (state.transition(leadership), log.log_end_offset());
             if transition == Transition::Leader {
                 log.assign_epoch(leadership.leader_epoch, log_end)?;
-                if let Some(Offset(from)) = self.first_missing() {
-                    tracing::error!(partition = %self, from, "a replica that has lost records is elected; restart this broker once another replica is in sync");
-                    // A member of the ISR must not truncate committed records.
-                    self.has_led_incomplete.store(true, Ordering::Release);
-                    self.set_first_missing(None);
-                }
             }
+            self.repair.apply(leadership);
             state.apply(leadership, log_end);
             if transition != Transition::SameEpoch {
                 // Before the high watermark moves, so that it can't complete a ticket of the previous epoch. A reader

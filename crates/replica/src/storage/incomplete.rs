@@ -13,7 +13,6 @@ use super::{AssignedReplica, Storage};
 
 impl Storage {
     /// Checks, on `threads` threads, the assigned replicas that another broker can restore. It changes no file.
-    /// [`open_all`](Self::open_all) passes the results to the partitions.
     ///
     /// # Errors
     /// The first log that can't be read for a reason other than a directory failure.
@@ -32,7 +31,7 @@ impl Storage {
             None => {
                 let durable = |lines: &Lines| lines.get(Checkpoint::RecoveryPoint, &replica.topic.name, replica.index);
                 if lines.iter().filter_map(durable).any(|end| end > Offset::ZERO) {
-                    self.incomplete.lock().insert((replica.topic.id, replica.index), None);
+                    self.incomplete.lock().insert((replica.topic.id, replica.index));
                 }
                 Ok(())
             }
@@ -45,8 +44,8 @@ impl Storage {
         if let Some(offset) = missing
             && read_topic_id(&*self.disk, &log.path)?.is_none_or(|id| id == replica.topic.id.to_string())
         {
-            tracing::error!(log = %log.path.display(), from = offset.0, "a replica has lost records; it will fetch them from the leader");
-            self.incomplete.lock().insert((replica.topic.id, replica.index), missing);
+            tracing::error!(log = %log.path.display(), from = offset.0, "a replica has lost records; it will fetch them from another replica");
+            self.incomplete.lock().insert((replica.topic.id, replica.index));
         }
         Ok(())
     }

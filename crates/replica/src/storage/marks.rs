@@ -21,6 +21,8 @@ pub(super) struct EvidenceState {
     current: Evidence,
     saved: Option<Evidence>,
     needs_review: bool,
+    /// The directories' cache ids in the previous run.
+    previous_cache_ids: BTreeMap<Uuid, String>,
     /// What opening each replicated log has shown, until all are open.
     found: BTreeMap<PartitionId, Marks>,
 }
@@ -46,6 +48,7 @@ impl Storage {
         let has_replicas = self.replicated(image).next().is_some();
         let lines: Vec<_> = self.online().filter(|_| has_replicas).map(|directory| Lines::read(directory)).collect();
         if let Some(before) = &before {
+            self.evidence.lock().previous_cache_ids = before.cache_ids.clone();
             // Opening removes torn batches and creates missing logs, so a crash from here on must leave all doubtful.
             self.save_evidence(&Evidence { cache_ids: BTreeMap::new(), ..before.clone() });
         }
@@ -78,6 +81,12 @@ impl Storage {
         self.review_marks(replicas, image);
         self.retry_stale_checkpoints(replicas);
         Ok(opened)
+    }
+
+    /// Whether the kernel has kept the unsynced writes of the previous run, so that only a log's last batch can be torn.
+    pub(super) fn has_same_cache(&self, directory: &Directory) -> bool {
+        let previous = self.evidence.lock().previous_cache_ids.get(&directory.id).cloned();
+        previous.is_some() && previous == self.disk.cache_id(directory.path())
     }
 
     /// Compares an opened log with its checkpoints.

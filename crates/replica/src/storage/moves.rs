@@ -70,7 +70,7 @@ impl Storage {
             return Ok(());
         }
         // A failed directory may already hold a future replica of the partition.
-        if self.online().count() < self.directories.len() || partition.is_incomplete() {
+        if self.online().count() < self.directories.len() || partition.awaits_repair() {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         if !*prepared {
@@ -178,8 +178,8 @@ impl Storage {
         let FoundLog { path, params, .. } = found_log;
         let missing = milena_log::first_missing_offset(Arc::clone(&self.disk), path, &settings.log, *params);
         let resumed = missing.and_then(|missing| {
-            if let Some(offset) = missing.or(partition.first_missing()) {
-                let reason = format!("the copy or its source has lost the records from offset {offset}");
+            if let Some(offset) = missing {
+                let reason = format!("the copy has lost the records from offset {offset}");
                 return Err(LogError::BadFile { path: path.clone(), reason });
             }
             let (log, _) = Log::open(Arc::clone(&self.disk), path, Arc::clone(&settings.log), *params)?;

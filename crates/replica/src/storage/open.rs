@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use milena_io::Disk;
 use milena_log::{
-    Checkpoint, DirKind, Log, LogError, OpenParams, PartitionDir, PartitionDirName, Recovery, read_topic_id,
-    write_topic_id,
+    Checkpoint, DirKind, Log, LogError, OpenParams, PartitionDir, PartitionDirName, Recovery, ReplicaParams,
+    read_topic_id, write_topic_id,
 };
 use milena_types::Offset;
 use parking_lot::Mutex;
@@ -274,8 +274,19 @@ impl Storage {
         if directory.is_offline() {
             return Err(LogError::Offline { dir: directory.path().to_owned() });
         }
-        let (log, recovery) =
-            Log::open(Arc::clone(&self.disk), &found_log.path, Arc::clone(&replica.settings.log), found_log.params)?;
+        let disk = Arc::clone(&self.disk);
+        let config = Arc::clone(&replica.settings.log);
+        let (log, recovery) = if replica.leadership.replicas.len() > 1 {
+            let is_untorn = found_log.params.clean || self.has_same_cache(directory);
+            let committed = if is_untorn { Offset::MAX } else { found_log.high_watermark };
+            let known = ReplicaParams { committed, leader_epoch: replica.leadership.leader_epoch };
+            Log::open_replica(disk, &found_log.path, config, found_log.params, known)?
+        } else {
+            Log::open(disk, &found_log.path, config, found_log.params)?
+        };
+        for damage in log.damage().filter(|damage| damage.kind.needs_records()) {
+            tracing::error!(log = %found_log.path.display(), "{damage} are damaged; they will be repaired");
+        }
         log_recovery(&found_log.path, &recovery);
         if log.log_end_offset() < found_log.params.recovery_point {
             tracing::error!(
@@ -293,7 +304,7 @@ impl Storage {
         }
         self.assign_if_moved(replica, directory, true);
         partition.set_cleaned_to(found_log.cleaned_to);
-        partition.set_first_missing(self.incomplete.lock().get(&(replica.topic.id, replica.index)).copied().flatten());
+        partition.report_damage(&mut partition.log());
         Ok(OpenOutcome::Open(Arc::new(partition), recovery))
     }
 }

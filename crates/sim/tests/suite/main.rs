@@ -7,6 +7,7 @@ mod failover;
 mod history;
 mod load;
 mod reauthentication;
+mod repair;
 mod scenario;
 mod share;
 mod short_replica;

@@ -253,6 +253,9 @@ impl Lookup {
         let expected = Some(timestamp).filter(|&timestamp| timestamp != MAX_TIMESTAMP);
         let view = |log: &Log| log.view_since(expected);
         let found = partition.read_optimistically(view, |view| self.search(expected, view)).0;
+        let found = found.and_then(|found| {
+            partition.check_intact(found.filter(|_| expected.is_some()).map(|it| it.offset)).map(|()| found)
+        });
         Ok(found.map_err(|error| code_of(partition, &error))?.filter(|found| found.offset < limit))
     }
 
@@ -285,7 +288,8 @@ fn code_of(partition: &Partition, error: &LogError) -> ErrorCode {
     tracing::error!(%partition, %error, "a timestamp can't be looked up");
     partition.note_error(error);
     match error {
-        LogError::Io { .. } => partition.failure_error(),
+        LogError::Io { .. } | LogError::Damaged { .. } => partition.failure_error(),
+        LogError::Corrupt { .. } if partition.may_be_repaired() => partition.failure_error(),
         LogError::BadRecord { .. } => ErrorCode::INVALID_RECORD,
         _ => ErrorCode::UNKNOWN_SERVER_ERROR,
     }

@@ -119,14 +119,23 @@ impl Target {
 
     /// Accounts for the next batch to be written.
     pub(crate) fn note(&mut self, batch: &Batch<'_>) -> Result<()> {
-        let last_offset = Offset(batch.last_offset());
-        let size = batch.size() as u64;
+        self.note_header(Offset(batch.last_offset()), batch.max_timestamp(), batch.size() as u64)
+    }
+
+    /// Accounts for bytes that are no batch, and returns their positions.
+    pub(crate) fn note_unindexed(&mut self, size: u64) -> std::ops::Range<u64> {
+        self.noted += size;
+        self.noted - size..self.noted
+    }
+
+    /// As [`note`](Self::note).
+    pub(crate) fn note_header(&mut self, last_offset: Offset, max_timestamp: i64, size: u64) -> Result<()> {
         if self.noted + size > MAX_BYTES || last_offset - self.base_offset > i64::from(i32::MAX) {
             let reason = format!("offset {last_offset} in {} bytes is too far for a segment", self.noted + size);
             return Err(LogError::Corrupt { path: self.log.path.clone(), position: self.noted, reason });
         }
-        if batch.max_timestamp() > self.newest.timestamp {
-            self.newest = TimeEntry { timestamp: batch.max_timestamp(), offset: last_offset };
+        if max_timestamp > self.newest.timestamp {
+            self.newest = TimeEntry { timestamp: max_timestamp, offset: last_offset };
         }
         if self.since_entry > self.index_interval_bytes && self.has_index_capacity() {
             let entry = OffsetEntry { offset: last_offset, position: self.noted };

@@ -366,9 +366,9 @@ fn a_move_whose_copy_has_lost_records_is_not_resumed() {
 }
 
 #[test]
-fn a_replica_that_was_elected_with_missing_records_is_not_moved() {
+fn a_leader_that_awaits_a_repair_is_not_moved() {
     let node = node(1);
-    node.partition(0).set_first_missing(Some(Offset(0)));
+    node.partition(0).mark_stale(Offset(1)).unwrap();
     node.partition(0).apply_leadership(&led_by(1, 1, &[1])).unwrap();
     assert_eq!(node.alter("/b"), ErrorCode::KAFKA_STORAGE_ERROR);
 }

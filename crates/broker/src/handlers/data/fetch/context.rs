@@ -57,6 +57,8 @@ pub(super) struct Fetch {
     pub isolation: i8,
     /// The fetching replica; `None` for a consumer.
     pub follower: Option<Follower>,
+    /// It comes from another broker's repair.
+    pub is_repair: bool,
     /// Whether a follower may serve it.
     pub allows_follower: bool,
     /// The brokers that the consumer would rather read from.
@@ -86,6 +88,7 @@ impl Fetch {
     pub(super) fn isolation(&self) -> Isolation {
         match self.isolation {
             _ if self.follower.is_some() => Isolation::LogEnd,
+            _ if self.is_repair => Isolation::Repair,
             0 => Isolation::Uncommitted,
             _ => Isolation::Committed,
         }
@@ -93,7 +96,7 @@ impl Fetch {
 
     /// Limits a consumer's response to what its quota can admit. Followers have no quotas.
     fn apply_quota(&mut self) {
-        if self.follower.is_some() {
+        if self.follower.is_some() || self.is_repair {
             self.throttle_ms = None;
             return self.client.throttle.exempt();
         }
@@ -141,8 +144,11 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, Request
     let replica =
         if version >= FIRST_REPLICA_STATE_VERSION { request.replica_state.replica_id } else { request.replica_id };
     let caller = &call.session.caller;
-    let broker = if replica < 0 { None } else { caller.cluster(Operation::ClusterAction).ok() };
-    let topics = if replica < 0 {
+    let claims_repair =
+        replica == DEBUGGING && call.header.client_id.as_deref() == Some(milena_replica::repair::CLIENT_ID);
+    let broker = if replica < 0 && !claims_repair { None } else { caller.cluster(Operation::ClusterAction).ok() };
+    let is_repair = claims_repair && broker.is_some();
+    let topics = if replica < 0 && !is_repair {
         state.replicas.topics(caller, Operation::Read)
     } else {
         state.replicas.for_follower(broker.as_ref())
@@ -160,6 +166,7 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, Request
         follower: BrokerId::from_wire(replica)
             .zip(broker)
             .map(|(id, broker)| Follower::new(broker, id, BrokerEpoch::from_wire(request.replica_state.replica_epoch))),
+        is_repair,
         allows_follower: replica == DEBUGGING || (replica < 0 && version >= FIRST_RACK_VERSION),
         closer_brokers: if replica < 0 && !request.rack_id.is_empty() {
             closer_brokers(&request.rack_id, call.session, &state.metadata)

@@ -51,6 +51,9 @@ pub(super) fn record_progress(fetch: &Fetch, state: &FetchState) {
         if recorded.is_ok_and(|recorded| recorded.has_proposed) {
             state.isr_changes.submit(partition);
         }
+        if slot.sent_high_watermark < 0 && recorded.is_ok() {
+            partition.note_resumed_fetch(id, slot.offset, slot.max_bytes);
+        }
         let is_in_sync = recorded.is_ok_and(|recorded| recorded.is_in_sync);
         slot.is_throttled = is_exceeded && !is_in_sync && is_listed_as_throttled(partition, state);
         slot.follower_error = recorded.err();

@@ -230,19 +230,22 @@ fn read_partition(
         return Ok(read);
     }
     let found = partition.read(slot.offset, limit, at_least_one, isolation);
-    if let Some(FetchedSlice { slice, aborted }) = found.map_err(|error| code_of(partition, &error))? {
+    if let Some(FetchedSlice { slice, aborted }) = found.map_err(|error| code_of(partition, fetch, &error))? {
         (read.slice, read.partition, read.aborted) = (Some(slice), Some(Arc::clone(partition)), aborted);
     }
     Ok(read)
 }
 
-fn code_of(partition: &Partition, error: &LogError) -> ErrorCode {
-    if matches!(error, LogError::OffsetOutOfRange { .. }) {
-        return ErrorCode::OFFSET_OUT_OF_RANGE;
+fn code_of(partition: &Partition, fetch: &Fetch, error: &LogError) -> ErrorCode {
+    match error {
+        LogError::OffsetOutOfRange { .. } => return ErrorCode::OFFSET_OUT_OF_RANGE,
+        LogError::Damaged { .. } if fetch.is_repair => return ErrorCode::CORRUPT_MESSAGE,
+        LogError::Damaged { .. } => return partition.failure_error(),
+        _ => {}
     }
     tracing::error!(%partition, %error, "a read failed");
     match error {
-        LogError::Corrupt { .. } => ErrorCode::CORRUPT_MESSAGE,
+        LogError::Corrupt { .. } if !partition.may_be_repaired() => ErrorCode::CORRUPT_MESSAGE,
         _ => partition.failure_error(),
     }
 }

@@ -1,0 +1,141 @@
+//! The damaged offset ranges of a log, and their file. It is a text checkpoint with the lines `START END KIND`, and exists
+//! only while there are any.
+
+use std::fmt;
+use std::ops::Range;
+
+use milena_types::Offset;
+
+use crate::error::{IoContext, Result};
+use crate::names::PartitionFiles;
+use crate::segment::remove_if_exists;
+use crate::text::{format_checkpoint, parse_checkpoint, read_file, replace_file};
+
+pub(crate) const DAMAGE: &str = "damage-checkpoint";
+/// Further ranges are found again when these are repaired.
+pub(crate) const MAX_RANGES: usize = 1024;
+
+/// What is wrong with a range, in the order of repair.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DamageKind {
+    /// Records whose tombstones or markers may have been removed before this replica copied them.
+    Stale,
+    /// Corrupt or missing records.
+    Missing,
+    /// As `Missing`, found by recovery above the recovery point. The leader epochs of the range are unknown.
+    Torn,
+    /// A gap that compaction may have left.
+    Suspect,
+    /// A suspect gap for which no replica has responded. Readers pass it.
+    Unconfirmed,
+    /// A segment with intact records, whose files must be rewritten.
+    Files,
+    /// Restored records that the transaction indexes and the producer state may lack.
+    Restored,
+    /// Records that no replica has.
+    Lost,
+}
+
+impl DamageKind {
+    const NAMES: [(Self, &str); 8] = [
+        (Self::Stale, "stale"),
+        (Self::Missing, "missing"),
+        (Self::Torn, "torn"),
+        (Self::Suspect, "suspect"),
+        (Self::Unconfirmed, "unconfirmed"),
+        (Self::Files, "files"),
+        (Self::Restored, "restored"),
+        (Self::Lost, "lost"),
+    ];
+
+    /// Whether the log is known to need records from another replica.
+    pub fn needs_records(self) -> bool {
+        matches!(self, Self::Stale | Self::Missing | Self::Torn)
+    }
+
+    /// Whether compaction and moves must wait.
+    pub fn is_pending(self) -> bool {
+        !matches!(self, Self::Unconfirmed | Self::Lost)
+    }
+
+    /// Whether it is repaired without another replica.
+    pub fn is_local(self) -> bool {
+        matches!(self, Self::Files | Self::Restored)
+    }
+
+    fn is_hole(self) -> bool {
+        !self.is_local() && self != Self::Stale
+    }
+}
+
+/// A damaged range of a log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Damage {
+    /// Both ends are batch boundaries.
+    pub offsets: Range<Offset>,
+    /// What is wrong.
+    pub kind: DamageKind,
+}
+
+impl fmt::Display for Damage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "offsets {} to {}", self.offsets.start, self.offsets.end - 1)
+    }
+}
+
+pub(crate) fn overlap(one: &Range<Offset>, other: &Range<Offset>) -> bool {
+    one.start.max(other.start) < one.end.min(other.end)
+}
+
+/// Ranges may overlap.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct DamageList(pub(crate) Vec<Damage>);
+
+impl DamageList {
+    /// A corrupt file counts as empty, which leaves its ranges to the scrubber.
+    pub(crate) fn read(files: &PartitionFiles) -> Result<Self> {
+        let path = files.dir.join(DAMAGE);
+        let bytes = read_file(&*files.disk, &path)?.unwrap_or_default();
+        let ranges = parse_checkpoint(&path, &String::from_utf8_lossy(&bytes), |fields| {
+            let &[start, end, name] = fields else { return None };
+            let (kind, _) = DamageKind::NAMES.into_iter().find(|(_, known)| *known == name)?;
+            Some(Damage { offsets: start.parse().ok()?..end.parse().ok()?, kind })
+        });
+        Ok(Self(ranges.unwrap_or_default()))
+    }
+
+    pub(crate) fn write(&self, files: &PartitionFiles) -> Result<()> {
+        let path = files.dir.join(DAMAGE);
+        if self.0.is_empty() {
+            remove_if_exists(files, &path)?;
+            return files.disk.sync_dir(&files.dir).context("syncing", &files.dir);
+        }
+        let line = |Damage { offsets, kind }: &Damage| {
+            format!("{} {} {}", offsets.start, offsets.end, DamageKind::NAMES[*kind as usize].1)
+        };
+        replace_file(&*files.disk, &path, format_checkpoint(self.0.iter().map(line)).as_bytes())
+    }
+
+    /// Returns whether the range is new.
+    pub(crate) fn add(&mut self, offsets: Range<Offset>, kind: DamageKind) -> bool {
+        let covers = |known: &Damage| {
+            let is_alike = known.kind == kind || (known.kind.is_hole() && kind.is_hole());
+            is_alike && known.offsets.start <= offsets.start && offsets.end <= known.offsets.end
+        };
+        let is_full = self.0.iter().filter(|known| known.kind == kind).count() >= MAX_RANGES;
+        let is_new = !offsets.is_empty() && !is_full && !self.0.iter().any(covers);
+        if is_new {
+            self.0.push(Damage { offsets, kind });
+        }
+        is_new
+    }
+
+    /// Removes these offsets from the ranges of some kinds.
+    pub(crate) fn subtract(&mut self, offsets: &Range<Offset>, applies: impl Fn(DamageKind) -> bool) {
+        let affected = Vec::from_iter(self.0.extract_if(.., |it| applies(it.kind) && overlap(&it.offsets, offsets)));
+        for Damage { offsets: old, kind } in affected {
+            self.add(old.start..offsets.start, kind);
+            self.add(offsets.end..old.end, kind);
+        }
+    }
+}

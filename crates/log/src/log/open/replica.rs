@@ -1,0 +1,115 @@
+//! Opens a log that other replicas can repair. It ends where its files do, and a hole is recorded instead of truncated.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use milena_io::Disk;
+use milena_types::{LeaderEpoch, Offset};
+
+use super::{Loader, OpenParams, Recovery};
+use crate::config::LogConfig;
+use crate::damage::{DamageKind, DamageList};
+use crate::epochs::EpochCache;
+use crate::error::Result;
+use crate::log::Log;
+use crate::missing::Survey;
+use crate::names::PartitionFiles;
+use crate::recover::{Tolerance, has_batches};
+use crate::segment::Segment;
+
+/// What the broker knows of a replicated log.
+#[derive(Debug, Clone, Copy)]
+pub struct ReplicaParams {
+    /// Damage below this offset is no torn tail if intact batches follow. At least the checkpointed high watermark.
+    pub committed: Offset,
+    /// The partition's current leader epoch.
+    pub leader_epoch: LeaderEpoch,
+}
+
+impl Log {
+    /// As [`open`](Self::open), for an existing log with other replicas. See [`damage`](Self::damage) for its holes.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub fn open_replica(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        config: Arc<LogConfig>,
+        mut params: OpenParams,
+        mut replica: ReplicaParams,
+    ) -> Result<(Log, Recovery)> {
+        let files = PartitionFiles { disk, dir: dir.to_owned() };
+        let survey = Survey::of(&files, &config, params)?;
+        let mut damage = DamageList::read(&files)?;
+        // Opening removes the index files and the epochs that show a loss.
+        if survey.gaps.iter().filter(|gap| damage.add(gap.offsets.clone(), gap.kind)).count() > 0 {
+            damage.write(&files)?;
+        }
+        if let Some(base_offset) = survey.lost_head {
+            // It holds the log start offset down. Followers would adopt a higher one, and delete their copies.
+            Segment::create(&files, base_offset, 0)?;
+        }
+        replica.committed = if params.clean { Offset::MAX } else { replica.committed.max(params.recovery_point) };
+        replica.committed = damage.0.iter().map(|known| known.offsets.end).fold(replica.committed, Offset::max);
+        params.clean &= survey.unexpected_end.is_none();
+        let (mut log, recovery) = Self::load(files, config, params, Some(replica))?;
+        log.saved_damage = damage.clone();
+        for found in std::mem::replace(&mut log.damage, damage).0 {
+            log.damage.add(found.offsets, found.kind);
+        }
+        log.damage.subtract(&(log.log_end_offset..Offset::MAX), |_| true);
+        let holes = log.damage().filter(|it| it.kind.needs_records()).map(|it| it.offsets.start);
+        let mut unread = Vec::from_iter(holes.chain(survey.corrupt).map(|offset| log.segment_at(offset)));
+        unread.sort_unstable();
+        unread.dedup();
+        for at in unread {
+            log.scrub_segment(log.segments[at].base_offset)?;
+        }
+        log.save_damage()?;
+        Ok((log, recovery))
+    }
+}
+
+impl Loader {
+    /// The damage that recovery passes in a segment which the `later` ones follow; `None` for a sole replica.
+    pub(super) fn tolerance(&self, later: &[Segment]) -> Result<Option<Tolerance>> {
+        let Some(replica) = self.replica else { return Ok(None) };
+        let is_followed = later.iter().filter(|it| it.size > 0).count() > 1 || has_batches(later, &self.files)?;
+        let holds_committed = |next: &&Segment| is_followed || (next.size > 0 && next.base_offset < replica.committed);
+        let mut epochs = EpochCache::default();
+        self.epochs_in_file.iter().flatten().for_each(|entry| epochs.assign(entry.epoch, entry.start_offset));
+        let next_batch = later.first().and_then(|next| next.scan(&self.files, 0).ok()?.next().ok()?);
+        Ok(Some(Tolerance {
+            committed: replica.committed,
+            durable: self.params.recovery_point,
+            next_segment: later.first().filter(holds_committed).map(|next| next.base_offset),
+            next_epoch: next_batch.and_then(|batch| batch.leader_epoch),
+            leader_epoch: replica.leader_epoch,
+            is_compacted: self.config.compact,
+            epochs,
+        }))
+    }
+
+    /// Records the holes of a recovered segment that ends at `end`. `has_gap` if compaction does not explain the offsets
+    /// up to the next one. Returns whether recovery continues in spite of that.
+    pub(super) fn record_holes(
+        &mut self,
+        segment: &Segment,
+        end: Offset,
+        has_gap: bool,
+        tolerance: &Tolerance,
+    ) -> bool {
+        let kind = |end| if end <= tolerance.durable { DamageKind::Missing } else { DamageKind::Torn };
+        for hole in segment.holes() {
+            self.damage.add(hole.offsets.clone(), kind(hole.offsets.end));
+        }
+        let Some(next) = tolerance.next_segment.filter(|next| *next > end.max(self.params.cleaned_to)) else {
+            return false;
+        };
+        let is_hole = has_gap && end < tolerance.committed;
+        if is_hole || !has_gap {
+            self.damage.add(end..next, if is_hole { kind(next) } else { DamageKind::Suspect });
+        }
+        is_hole
+    }
+}

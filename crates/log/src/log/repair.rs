@@ -1,0 +1,153 @@
+//! The log's side of a repair: it records damage, and keeps readers out of it.
+//!
+//! A repair collects another replica's batches in a [`Patch`], rewrites the affected segments as compaction does, and
+//! [replays](replay_restored) the transactions. The damage checkpoint names the range until the last step is durable.
+
+mod indexes;
+mod patch;
+mod replay;
+mod rewrite;
+mod scrub;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use milena_io::File;
+use milena_types::Offset;
+
+pub use patch::{Accepted, Patch};
+pub use replay::replay_restored;
+pub use rewrite::RepairHost;
+pub use scrub::{ScrubCursor, Scrubbed, scrub};
+
+use super::{Log, LogVersion};
+use crate::damage::{Damage, DamageKind};
+use crate::epochs::EpochCache;
+use crate::error::{IoContext, Result};
+use crate::names::PartitionFiles;
+use crate::scan::Walk;
+use crate::segment::Segment;
+
+/// A segment that is read without the log's lock.
+struct SegmentView {
+    files: PartitionFiles,
+    segment: Segment,
+    offsets: Range<Offset>,
+    epochs: EpochCache,
+    version: LogVersion,
+    /// The log's count of replaced segments.
+    swaps: u64,
+}
+
+impl SegmentView {
+    fn walk<'v>(&'v self, file: &'v dyn File) -> Walk<'v> {
+        Walk::new(file, self.segment.size, self.offsets.clone(), &self.epochs)
+    }
+
+    /// `None` if the file was removed, and the log does not hold it open.
+    fn file(&self) -> Result<Option<Arc<dyn File>>> {
+        let opened = self.segment.file(&self.files);
+        match opened.and_then(|file| self.reading(file.len()).map(|_| Arc::clone(file))) {
+            Err(error) if error.is_missing_data() => Ok(None),
+            opened => opened.map(Some),
+        }
+    }
+
+    fn reading<T>(&self, result: std::io::Result<T>) -> Result<T> {
+        result.context_at("reading", || self.segment.path(&self.files))
+    }
+}
+
+impl Log {
+    /// The damaged ranges that reach above the log start offset.
+    pub fn damage(&self) -> impl Iterator<Item = &Damage> {
+        self.damage.0.iter().filter(|damage| damage.offsets.end > self.local_log_start_offset())
+    }
+
+    /// Whether a repair is [pending](DamageKind::is_pending).
+    pub fn awaits_repair(&self) -> bool {
+        self.damage().any(|damage| damage.kind.is_pending())
+    }
+
+    /// Records a damaged range, in memory.
+    pub fn add_damage(&mut self, offsets: Range<Offset>, kind: DamageKind) {
+        self.damage.add(offsets, kind);
+    }
+
+    /// Changes the kind of a range or forgets it, in memory. Returns whether the log still had it.
+    pub fn reclassify(&mut self, damage: &Damage, kind: Option<DamageKind>) -> bool {
+        let Some(at) = self.damage.0.iter().position(|known| known == damage) else { return false };
+        match kind {
+            Some(kind) => self.damage.0[at].kind = kind,
+            None => drop(self.damage.0.remove(at)),
+        }
+        true
+    }
+
+    /// Writes the damage checkpoint, if it has changed.
+    ///
+    /// # Errors
+    /// [`LogError::Io`](crate::LogError::Io), or the log is closed.
+    pub fn save_damage(&mut self) -> Result<()> {
+        self.damage.0 = self.damage().cloned().collect();
+        if self.damage != self.saved_damage {
+            self.check_open()?;
+            self.damage.write(&self.files)?;
+            self.saved_damage = self.damage.clone();
+        }
+        Ok(())
+    }
+
+    /// Whether the log shows signs of transactions.
+    pub fn has_transactions(&self) -> bool {
+        self.segments.iter().any(|segment| segment.aborted().is_some())
+            || self.producers().any(|state| state.coordinator_epoch >= 0 || state.current_txn_first_offset.is_some())
+    }
+
+    /// When the last record was written, ms since 1970: its timestamp, unless its file is older. `None` without records.
+    ///
+    /// # Errors
+    /// [`LogError::Io`](crate::LogError::Io).
+    pub fn last_written_ms(&self) -> Result<Option<i64>> {
+        let Some(last) = self.segments.iter().rfind(|segment| segment.size > 0) else { return Ok(None) };
+        let path = last.path(&self.files);
+        let modified_ms = self.files.disk.modified_ms(&path).context("reading the modification time of", &path)?;
+        Ok(Some(last.newest(&self.files)?.timestamp.min(modified_ms)))
+    }
+
+    /// Rolls the active segment if it begins below `offset`, because only a finished segment can be replaced.
+    ///
+    /// # Errors
+    /// As [`roll`](Self::roll).
+    pub fn roll_below(&mut self, offset: Offset, now_ms: i64) -> Result<()> {
+        self.writable()?;
+        if self.active().base_offset < offset { self.roll_to(self.log_end_offset, now_ms) } else { Ok(()) }
+    }
+
+    /// Lowers the offset of a truncation, so that the log does not end in a hole.
+    pub(super) fn before_holes(&self, mut offset: Offset) -> Offset {
+        let holes = || self.damage().filter(|it| matches!(it.kind, DamageKind::Missing | DamageKind::Torn));
+        while let Some(hole) = holes().find(|hole| hole.offsets.contains(&(offset - 1))) {
+            offset = hole.offsets.start;
+        }
+        offset
+    }
+
+    fn segment_view(&self, offset: Offset) -> SegmentView {
+        let at = self.segment_at(offset);
+        SegmentView {
+            files: self.files.clone(),
+            segment: self.segments[at].clone(),
+            offsets: self.segments[at].base_offset..self.segment_end(at),
+            epochs: self.epochs.clone(),
+            version: self.version(),
+            swaps: self.swaps,
+        }
+    }
+
+    /// The index of a view's segment; `None` if it may have been truncated, replaced or removed.
+    fn index_of(&self, view: &SegmentView) -> Option<usize> {
+        let at = self.segments.binary_search_by_key(&view.offsets.start, |segment| segment.base_offset).ok()?;
+        (self.is_version(&view.version) && self.swaps == view.swaps && !self.is_poisoned()).then_some(at)
+    }
+}

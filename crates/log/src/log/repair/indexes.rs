@@ -1,0 +1,115 @@
+//! Compares a segment's indexes with consecutive intact batches.
+
+use std::collections::BTreeMap;
+
+use milena_records::EndTransaction;
+use milena_types::Offset;
+
+use super::SegmentView;
+use crate::error::{IoContext, Result};
+use crate::names::{INDEX, TIME_INDEX, TXN_INDEX};
+use crate::scan::Header;
+
+pub(super) struct CheckedBatch {
+    pub(super) header: Header,
+    /// Set for a transaction marker.
+    pub(super) end: Option<EndTransaction>,
+}
+
+/// Kafka has indexed formats 0 and 1 in several ways, so those always match.
+pub(super) fn indexes_match(view: &SegmentView, batches: &[CheckedBatch]) -> Result<bool> {
+    let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return Ok(true) };
+    if batches.iter().any(|batch| batch.header.is_legacy()) {
+        return Ok(true);
+    }
+    let run = Run { view, batches, first: first.header, last: last.header };
+    match run.matches_lookups().and_then(|matches| Ok(matches && run.matches_aborted()?)) {
+        Err(error) if !error.is_out_of_files() => Ok(false),
+        matches => matches,
+    }
+}
+
+struct Run<'r> {
+    view: &'r SegmentView,
+    batches: &'r [CheckedBatch],
+    first: Header,
+    last: Header,
+}
+
+impl Run<'_> {
+    fn matches_lookups(&self) -> Result<bool> {
+        let SegmentView { files, segment, offsets, .. } = self.view;
+        for suffix in [INDEX, TIME_INDEX, TXN_INDEX] {
+            let path = files.segment_file(offsets.start, suffix);
+            let is_expected = suffix != TXN_INDEX || segment.aborted().is_some_and(|it| it.len() > it.pending() as u64);
+            if is_expected
+                && self.first.position == 0
+                && files.disk.metadata(&path).context("checking", &path)?.is_none()
+            {
+                return Ok(false);
+            }
+        }
+        let indexes = segment.indexes(files)?;
+        let newest = segment.newest(files)?.timestamp;
+        let mut matches = self.batches.iter().all(|batch| batch.header.max_timestamp <= newest);
+        indexes.offsets.for_each_after(
+            files,
+            |entry| entry.position < self.first.position,
+            |entry| {
+                matches &= entry.position < segment.size && entry.offset < offsets.end;
+                let is_here = entry.position < self.last.end();
+                let at = self.batches.binary_search_by_key(&entry.position, |batch| batch.header.position);
+                // Kafka's followers have indexed several batches by the last offset of all.
+                matches &= !is_here || at.is_ok_and(|at| self.batches[at].header.base_offset <= entry.offset);
+                matches && is_here
+            },
+        )?;
+        indexes.times.for_each_after(
+            files,
+            |entry| entry.offset < self.first.base_offset,
+            |entry| {
+                let batch = self.batches.get(self.batches.partition_point(|it| it.header.last_offset < entry.offset));
+                matches &=
+                    entry.offset < offsets.end && batch.is_none_or(|it| it.header.max_timestamp == entry.timestamp);
+                matches && batch.is_some()
+            },
+        )?;
+        Ok(matches)
+    }
+
+    fn matches_aborted(&self) -> Result<bool> {
+        let mut entries = BTreeMap::new();
+        if let Some(index) = self.view.segment.aborted() {
+            index.for_each_after(
+                &self.view.files,
+                |entry| entry.last_offset < self.first.base_offset,
+                |entry| {
+                    entry.last_offset <= self.last.last_offset && entries.insert(entry.last_offset, entry).is_none()
+                },
+            )?;
+        }
+        let mut first_offsets = BTreeMap::<i64, Offset>::new();
+        let mut markers = BTreeMap::<i64, Offset>::new();
+        for CheckedBatch { header, end } in self.batches {
+            let Some(end) = end else {
+                if header.is_transactional() && !header.is_control() && header.count > 0 {
+                    first_offsets.entry(header.producer_id).or_insert(header.base_offset);
+                }
+                continue;
+            };
+            let first_offset = first_offsets.remove(&header.producer_id);
+            let previous_marker = markers.insert(header.producer_id, header.last_offset);
+            let matches =
+                entries.remove(&header.last_offset).map_or(end.committed || first_offset.is_none(), |entry| {
+                    !end.committed
+                        && entry.producer_id == header.producer_id
+                        && previous_marker < Some(entry.first_offset)
+                        && first_offset.is_none_or(|first| entry.first_offset <= first)
+                });
+            if !matches {
+                return Ok(false);
+            }
+        }
+        Ok(entries.is_empty())
+    }
+}

@@ -1,0 +1,182 @@
+//! Verifies other replicas' batches for a damaged range, and collects them in a temporary file.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use milena_io::{File, FileExt, OpenMode};
+use milena_records::{AnyBatch, any_batches};
+use milena_types::{LeaderEpoch, Offset};
+
+use crate::damage::{Damage, DamageKind};
+use crate::epochs::EpochCache;
+use crate::error::{IoContext, Result};
+use crate::log::append::check_offsets;
+use crate::log::{Log, LogVersion};
+use crate::names::PartitionFiles;
+use crate::segment::remove_if_exists;
+
+/// The outcome of a replica's response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Accepted {
+    /// The patch has advanced.
+    Progress,
+    /// The next batch is missing, corrupt or of another lineage.
+    Nothing,
+    /// The next batch may diverge, which is known once the replica has committed it.
+    Uncommitted,
+}
+
+/// The replacement for consecutive offsets of a log. A log has at most one for each kind of damage.
+#[derive(Debug)]
+pub struct Patch {
+    pub(super) files: PartitionFiles,
+    pub(super) version: LogVersion,
+    pub(super) damage: Damage,
+    /// The offsets that it replaces so far.
+    pub(super) offsets: Range<Offset>,
+    /// `None` until there is a batch.
+    pub(super) file: Option<Arc<dyn File>>,
+    pub(super) size: u64,
+    /// The epochs of its batches.
+    pub(super) epochs: EpochCache,
+    lineage: EpochCache,
+    is_compacted: bool,
+    records: i64,
+    /// The size of the damaged bytes, if it is known.
+    hole_size: Option<u64>,
+}
+
+impl Log {
+    /// Starts a patch at the batch that holds `from`. Only if the range `is_compacted` may offsets be missing.
+    pub fn begin_patch(&self, damage: &Damage, from: Offset, is_compacted: bool) -> Patch {
+        let hole = self.segments[self.segment_at(from)].hole_at(from).filter(|hole| hole.offsets == damage.offsets);
+        Patch {
+            files: self.files.clone(),
+            version: self.version(),
+            damage: damage.clone(),
+            offsets: from..from,
+            file: None,
+            size: 0,
+            epochs: EpochCache::default(),
+            lineage: self.epochs.clone(),
+            is_compacted,
+            records: 0,
+            hole_size: hole.map(|hole| hole.bytes.end - hole.bytes.start),
+        }
+    }
+}
+
+impl Patch {
+    /// The offsets that it replaces so far.
+    pub fn offsets(&self) -> Range<Offset> {
+        self.offsets.clone()
+    }
+
+    /// The offset to fetch; `None` at the end of the damage.
+    pub fn next_offset(&self) -> Option<Offset> {
+        Some(self.offsets.end).filter(|next| *next < self.damage.offsets.end)
+    }
+
+    /// Bytes of its batches.
+    pub fn size(&self) -> u64 {
+        self.size
+    }
+
+    /// An estimate of the bytes that are still to be fetched.
+    pub fn remaining_bytes(&self) -> Option<u64> {
+        self.hole_size?.checked_sub(self.size).filter(|left| *left > 0)
+    }
+
+    /// Whether compaction has removed the same records from it as from the damaged range, in a log that is compacted
+    /// below `cleaned_to`.
+    pub fn is_equivalent(&self, cleaned_to: Offset) -> bool {
+        let is_dense = self.records == self.offsets.end - self.offsets.start;
+        self.hole_size == Some(self.size) || (is_dense && self.offsets.start >= cleaned_to)
+    }
+
+    /// Gives up the remaining records, so that the patch removes their damaged bytes.
+    pub fn skip_rest(&mut self) {
+        self.offsets.end = self.damage.offsets.end;
+    }
+
+    /// Adds the leading valid batches of a response for the [next offset](Self::next_offset), from a replica with this
+    /// high watermark.
+    ///
+    /// # Errors
+    /// [`LogError::Io`](crate::LogError::Io). The patch is then unusable.
+    pub fn accept(&mut self, records: &[u8], high_watermark: Offset) -> Result<Accepted> {
+        let before = self.offsets.end;
+        let mut outcome = Accepted::Nothing;
+        let mut len = 0;
+        for batch in any_batches(records).map_while(std::result::Result::ok) {
+            let min = if self.offsets.is_empty() { self.damage.offsets.start } else { self.offsets.end };
+            let Some(offsets) = batch.verify_crc().ok().and_then(|()| check_offsets(&batch, min).ok()) else { break };
+            if offsets.end <= self.offsets.end || (offsets.start > self.offsets.end && !self.is_compacted) {
+                break;
+            }
+            // In a compacted log, only the next batch shows a base offset that is too high.
+            let next = AnyBatch::first(&records[len + batch.size()..]);
+            if offsets.start > self.offsets.end && next.is_ok_and(|next| Offset(next.base_offset()) < offsets.end) {
+                break;
+            }
+            if offsets.end > self.damage.offsets.end {
+                if offsets.start >= self.damage.offsets.end && offsets.start <= high_watermark {
+                    self.skip_rest();
+                }
+                break;
+            }
+            let epoch = LeaderEpoch::from_wire(batch.partition_leader_epoch());
+            outcome = self.check_epoch(epoch, offsets.end - 1, high_watermark);
+            if outcome != Accepted::Progress {
+                break;
+            }
+            self.epochs.assign_if_newer(epoch, offsets.start);
+            self.records += if let AnyBatch::Batch(batch) = batch { i64::from(batch.count()) } else { 1 };
+            self.offsets = self.offsets.start.min(offsets.start)..offsets.end;
+            len += batch.size();
+        }
+        if len > 0 {
+            self.write(&records[..len])?;
+        }
+        Ok(if self.offsets.end > before { Accepted::Progress } else { outcome })
+    }
+
+    /// An epoch and an offset identify a record. But the log knows an epoch only from the first batch that it has seen,
+    /// so an epoch may have begun earlier, in a hole or in a gap.
+    fn check_epoch(&self, epoch: Option<LeaderEpoch>, offset: Offset, high_watermark: Offset) -> Accepted {
+        let end = self.damage.offsets.end;
+        let known = self.lineage.epoch_of(offset);
+        let next = self.lineage.entries().iter().find(|entry| (offset + 1..=end).contains(&entry.start_offset));
+        let max = next.map(|next| next.epoch).or(known);
+        if epoch < known.max(self.epochs.latest()) || (max.is_some() && epoch > max) {
+            return Accepted::Nothing;
+        }
+        let is_certain = epoch == max || (epoch == known && self.damage.kind != DamageKind::Torn);
+        if is_certain || offset < high_watermark { Accepted::Progress } else { Accepted::Uncommitted }
+    }
+
+    /// Startup removes a file with this suffix, also Kafka's.
+    pub(super) fn path(&self) -> std::path::PathBuf {
+        self.files.dir.join(format!("patch-{}.deleted", self.damage.kind as u8))
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> Result<()> {
+        let path = self.path();
+        let file = match &mut self.file {
+            Some(file) => file,
+            none => none.insert(self.files.disk.open(&path, OpenMode::Create).context("creating", &path)?),
+        };
+        file.write_at(bytes, self.size).context("writing", &path)?;
+        self.size += bytes.len() as u64;
+        Ok(())
+    }
+}
+
+impl Drop for Patch {
+    fn drop(&mut self) {
+        if self.file.is_some() {
+            // The next patch overwrites a leftover.
+            let _ = remove_if_exists(&self.files, &self.path());
+        }
+    }
+}

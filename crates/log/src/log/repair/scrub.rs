@@ -1,0 +1,187 @@
+//! Checks a log's files a piece at a time, and records the damage.
+
+use std::ops::Range;
+
+use milena_io::{File, OpenMode, platform};
+use milena_types::Offset;
+use parking_lot::Mutex;
+
+use super::SegmentView;
+use super::indexes::{CheckedBatch, indexes_match};
+use crate::damage::{DamageKind, overlap};
+use crate::error::{IoContext, Result};
+use crate::log::Log;
+use crate::scan::{Header, Hole, Step, Walk, Window, check_batch};
+
+/// Bytes checked in one step, unless a batch or a hole is larger.
+const STEP_BYTES: u64 = 1 << 20;
+
+/// Where a check continues.
+#[derive(Debug, Clone, Copy)]
+pub struct ScrubCursor {
+    offset: Offset,
+    /// The batch that ends there.
+    previous: Option<Header>,
+    evicts: bool,
+}
+
+impl ScrubCursor {
+    /// Starts at or shortly before `offset`.
+    pub fn at(offset: Offset) -> Self {
+        Self { offset, previous: None, evicts: false }
+    }
+
+    /// Removes the bytes that the check loads from the page cache again.
+    #[must_use]
+    pub fn uncached(self) -> Self {
+        Self { evicts: true, ..self }
+    }
+
+    /// The first offset that is not checked.
+    pub fn offset(&self) -> Offset {
+        self.offset
+    }
+}
+
+/// The result of one step.
+#[derive(Debug, Default)]
+pub struct Scrubbed {
+    /// Bytes checked.
+    pub bytes: u64,
+    /// The file and the cause of each new damage.
+    pub findings: Vec<String>,
+}
+
+struct Checked {
+    next: ScrubCursor,
+    bytes: Range<u64>,
+    holes: Vec<Hole>,
+    has_wrong_files: bool,
+}
+
+/// Checks the next piece of a log without holding its lock. `None` at the log end.
+///
+/// # Errors
+/// [`LogError::Io`](crate::LogError::Io) if no descriptor is free or the log's directory can't be read.
+pub fn scrub(log: &Mutex<Log>, cursor: &mut ScrubCursor) -> Result<Option<Scrubbed>> {
+    let view = {
+        let log = log.lock();
+        cursor.offset = cursor.offset.max(log.local_log_start_offset());
+        if cursor.offset >= log.log_end_offset || log.check_open().is_err() {
+            return Ok(None);
+        }
+        log.segment_view(cursor.offset)
+    };
+    let checked = view.check(*cursor);
+    let mut log = log.lock();
+    let Some(at) = log.index_of(&view) else { return Ok(Some(Scrubbed::default())) };
+    let checked = checked?;
+    *cursor = checked.next;
+    Ok(Some(log.record_check(at, checked)))
+}
+
+impl Log {
+    /// Checks the segment that holds `offset`.
+    pub(in crate::log) fn scrub_segment(&mut self, offset: Offset) -> Result<()> {
+        let view = self.segment_view(offset);
+        let mut cursor = ScrubCursor::at(view.offsets.start);
+        while cursor.offset < view.offsets.end {
+            let checked = view.check(cursor)?;
+            cursor = checked.next;
+            self.record_check(self.segment_at(offset), checked);
+        }
+        Ok(())
+    }
+
+    fn record_check(&mut self, at: usize, checked: Checked) -> Scrubbed {
+        let path = self.segments[at].path(&self.files);
+        let offsets = self.segments[at].base_offset..self.segment_end(at);
+        let has_wrong_files = checked.has_wrong_files || checked.holes.iter().any(|hole| hole.offsets.is_empty());
+        let mut findings = Vec::new();
+        for hole in checked.holes {
+            let is_needed = hole.offsets.end > self.log_start_offset;
+            if is_needed && self.damage.add(hole.offsets.clone(), DamageKind::Missing) {
+                findings.push(format!("{} is corrupt at byte {}: {}", path.display(), hole.bytes.start, hole.reason));
+            }
+            self.segments[at].add_hole(hole);
+        }
+        if has_wrong_files && !self.damage().any(|damage| overlap(&damage.offsets, &offsets)) {
+            self.damage.add(offsets, DamageKind::Files);
+            findings.push(format!("{} is removed, or does not match its indexes", path.display()));
+        }
+        Scrubbed { bytes: checked.bytes.end - checked.bytes.start, findings }
+    }
+}
+
+impl SegmentView {
+    fn check(&self, cursor: ScrubCursor) -> Result<Checked> {
+        let path = self.segment.path(&self.files);
+        // A handle of its own shows that the name exists, and leaves the readers' readahead alone.
+        let checked = match self.files.disk.open(&path, OpenMode::Read).context("opening", &path) {
+            Ok(file) => self.check_file(&*file, cursor),
+            Err(error) if error.is_not_found() => self
+                .file()?
+                .ok_or(error)
+                .and_then(|held| Ok(Checked { has_wrong_files: true, ..self.check_file(&*held, cursor)? })),
+            Err(error) => return Err(error),
+        };
+        match checked {
+            Err(error) if error.is_disk_failure() => {
+                self.files.disk.list(&self.files.dir).context("listing", &self.files.dir)?;
+                let hole =
+                    Hole { offsets: self.offsets.clone(), bytes: 0..self.segment.size, reason: error.to_string() };
+                let next = ScrubCursor { offset: self.offsets.end, previous: None, ..cursor };
+                Ok(Checked { next, bytes: 0..0, holes: vec![hole], has_wrong_files: false })
+            }
+            checked => checked,
+        }
+    }
+
+    fn check_file(&self, file: &dyn File, cursor: ScrubCursor) -> Result<Checked> {
+        let os_file = file.os_file().ok().filter(|_| cursor.evicts);
+        os_file.iter().for_each(|file| platform::disable_readahead(file));
+        let mut walk = self.walk(file);
+        let first = self.seek(file, &mut walk, cursor)?;
+        let start = walk.position;
+        let limit = self.segment.size.min(start + STEP_BYTES);
+        let cold = os_file.filter(|file| !platform::is_cached(file, limit.saturating_sub(1)));
+        let mut next = ScrubCursor { offset: self.offsets.end, previous: None, ..cursor };
+        let mut batches = Vec::new();
+        let mut holes = Vec::new();
+        while let Some(step) = self.reading(walk.next())? {
+            match step {
+                Step::Hole(hole) => holes.push(hole),
+                Step::Batch(header) => {
+                    batches.push(CheckedBatch { header, end: self.reading(walk.end_transaction(&header))? });
+                    if (limit..self.segment.size).contains(&walk.position) {
+                        next = ScrubCursor { offset: walk.offsets.start, previous: Some(header), ..cursor };
+                        break;
+                    }
+                }
+            }
+        }
+        // The walk has read ahead.
+        cold.iter().for_each(|file| platform::evict(file, first - first % STEP_BYTES, walk.position + STEP_BYTES));
+        let has_wrong_files = holes.is_empty() && !indexes_match(self, &batches)?;
+        Ok(Checked { next, bytes: start..walk.position, holes, has_wrong_files })
+    }
+
+    /// Moves a new walk behind an intact batch below the cursor, if one is known. Returns that batch's position.
+    fn seek(&self, file: &dyn File, walk: &mut Walk<'_>, cursor: ScrubCursor) -> Result<u64> {
+        let indexed = || {
+            let entry =
+                self.segment.indexes(&self.files).ok()?.offsets.floor(&self.files, cursor.offset - 1).ok()??;
+            Some((entry.position, entry.offset))
+        };
+        let known = cursor.previous.map(|batch| (batch.position, batch.last_offset)).or_else(indexed);
+        let size = self.segment.size;
+        if let Some((position, last_offset)) = known.filter(|(position, _)| *position < size)
+            && let Ok(batch) = self.reading(check_batch(&mut Window::new(file, 16 << 10), position, size))?
+            && batch.last_offset == last_offset
+        {
+            walk.pass(batch);
+            return Ok(position);
+        }
+        Ok(0)
+    }
+}

@@ -1,0 +1,165 @@
+//! Reads a segment's intact batches, and continues after the damage between them. The CRC covers neither the base offset
+//! nor the leader epoch, so those are compared with the neighbours and with the log's epochs.
+
+use std::io;
+use std::ops::Range;
+
+use milena_io::File;
+use milena_records::EndTransaction;
+use milena_types::{LeaderEpoch, Offset};
+
+use super::window::{next_valid_batch, peek_header};
+use super::{Header, HeaderScan, Window, check_batch, end_transaction};
+use crate::epochs::EpochCache;
+
+/// Bytes of a segment that hold no intact batch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Hole {
+    /// From the end of the previous intact batch to the start of the next one.
+    pub(crate) offsets: Range<Offset>,
+    pub(crate) bytes: Range<u64>,
+    pub(crate) reason: String,
+}
+
+pub(crate) enum Step {
+    Batch(Header),
+    Hole(Hole),
+}
+
+/// A rejected batch.
+struct Rejection {
+    reason: String,
+    /// The position of the last batch that is in doubt.
+    last: u64,
+}
+
+pub(crate) struct Walk<'w> {
+    file: &'w dyn File,
+    window: Window<'w>,
+    /// The segment's size. The file may be shorter.
+    size: u64,
+    pub(crate) position: u64,
+    /// The offsets that the remaining batches can have.
+    pub(crate) offsets: Range<Offset>,
+    epochs: &'w EpochCache,
+    /// `epochs` may lack entries from this offset on.
+    pub(crate) epochs_end: Offset,
+    /// The epoch of the next segment's first batch, if that is needed in place of `epochs`.
+    pub(crate) next_epoch: Option<LeaderEpoch>,
+    previous: Option<Header>,
+}
+
+impl<'w> Walk<'w> {
+    pub(crate) fn new(file: &'w dyn File, size: u64, offsets: Range<Offset>, epochs: &'w EpochCache) -> Self {
+        let window = Window::new(file, size);
+        Self {
+            file,
+            window,
+            size,
+            position: 0,
+            offsets,
+            epochs,
+            epochs_end: Offset::MAX,
+            next_epoch: None,
+            previous: None,
+        }
+    }
+
+    /// Continues after an intact batch.
+    pub(crate) fn pass(&mut self, batch: Header) {
+        self.position = batch.end();
+        self.offsets.start = batch.last_offset + 1;
+        self.previous = Some(batch);
+    }
+
+    pub(crate) fn next(&mut self) -> io::Result<Option<Step>> {
+        if self.position >= self.size {
+            return Ok(None);
+        }
+        let Rejection { reason, last } = match self.check(self.position)? {
+            Ok(batch) => {
+                self.pass(batch);
+                return Ok(Some(Step::Batch(batch)));
+            }
+            Err(rejection) => rejection,
+        };
+        let (position, offset) = match self.intact_after(last)? {
+            Some(batch) => (batch.position, HeaderScan::new(self.file, 0, self.size).first_offset(&batch)?),
+            None => (self.size, self.offsets.end),
+        };
+        let hole = Hole { offsets: self.offsets.start..offset, bytes: self.position..position, reason };
+        self.position = position;
+        Ok(Some(Step::Hole(hole)))
+    }
+
+    pub(crate) fn end_transaction(&mut self, batch: &Header) -> io::Result<Option<EndTransaction>> {
+        end_transaction(&mut self.window, batch)
+    }
+
+    fn intact_after(&mut self, mut position: u64) -> io::Result<Option<Header>> {
+        let end = self.size.min(self.file.len()?);
+        while position < end {
+            // The length comes first, because a record's value may look like a batch.
+            if let Some(damaged) = peek_header(&mut self.window, position, end)?
+                && let Ok(batch) = self.check(damaged.end())?
+                && batch.base_offset == damaged.last_offset + 1
+            {
+                return Ok(Some(batch));
+            }
+            let Some(found) = next_valid_batch(self.file, position, end, self.offsets.start)? else { break };
+            if check_batch(&mut self.window, found, end)?.is_err() {
+                break;
+            }
+            match self.check(found)? {
+                Ok(batch) => return Ok(Some(batch)),
+                Err(rejection) => position = rejection.last,
+            }
+        }
+        Ok(None)
+    }
+
+    fn check(&mut self, position: u64) -> io::Result<Result<Header, Rejection>> {
+        let reject = |reason, last| Ok(Err(Rejection { reason, last }));
+        let batch = match check_batch(&mut self.window, position, self.size)? {
+            Ok(batch) => batch,
+            Err(reason) => return reject(reason, position),
+        };
+        let Range { start, end } = self.offsets;
+        if batch.base_offset < start || batch.last_offset >= end {
+            return reject(format!("base offset {} where {start} is next", batch.base_offset), position);
+        }
+        let next = peek_header(&mut self.window, batch.end(), self.size)?;
+        let previous_epoch = self.previous.and_then(|previous| previous.leader_epoch);
+        // If a neighbour differs in the same way, the epoch checkpoint is at fault.
+        let agrees = |other: &Header| other.leader_epoch == batch.leader_epoch && self.differs(other);
+        let is_wrong = match self.known_epoch(&batch) {
+            Some(_) => self.differs(&batch) && !self.previous.iter().chain(&next).any(agrees),
+            None => {
+                let is_last = batch.end() == self.size && self.next_epoch.is_some();
+                let is_too_high = is_last && (previous_epoch..batch.leader_epoch).contains(&self.next_epoch);
+                is_too_high || (!batch.is_legacy() && batch.leader_epoch < previous_epoch)
+            }
+        };
+        if is_wrong {
+            return reject(format!("a wrong leader epoch at offset {}", batch.base_offset), position);
+        }
+        let Some(next) = next else { return Ok(Ok(batch)) };
+        // Either batch of such a pair may be the damaged one.
+        let overlaps = batch.base_offset > start && (start + 1..=batch.last_offset).contains(&next.base_offset);
+        let descends = self.known_epoch(&batch).is_none()
+            && !next.is_legacy()
+            && (previous_epoch..batch.leader_epoch).contains(&next.leader_epoch);
+        if (overlaps || descends) && check_batch(&mut self.window, next.position, self.size)?.is_ok() {
+            return reject(format!("the offsets or leader epochs after offset {start} descend"), next.position);
+        }
+        Ok(Ok(batch))
+    }
+
+    fn known_epoch(&self, batch: &Header) -> Option<LeaderEpoch> {
+        self.epochs.epoch_of(batch.last_offset).filter(|_| batch.last_offset < self.epochs_end && !batch.is_legacy())
+    }
+
+    fn differs(&self, batch: &Header) -> bool {
+        self.known_epoch(batch).is_some_and(|known| Some(known) != batch.leader_epoch)
+    }
+}

@@ -1,0 +1,29 @@
+//! The known damage of a segment, which lookups must not scan.
+
+use milena_types::Offset;
+
+use super::Segment;
+use crate::damage::MAX_RANGES;
+use crate::scan::Hole;
+
+impl Segment {
+    pub(crate) fn holes(&self) -> &[Hole] {
+        &self.holes
+    }
+
+    /// Replaces the holes that the new one overlaps.
+    pub(crate) fn add_hole(&mut self, hole: Hole) {
+        self.holes.retain(|known| known.bytes.end <= hole.bytes.start || hole.bytes.end <= known.bytes.start);
+        self.holes.insert(self.holes.partition_point(|known| known.bytes.start < hole.bytes.start), hole);
+        self.holes.truncate(MAX_RANGES);
+    }
+
+    pub(crate) fn hole_at(&self, offset: Offset) -> Option<&Hole> {
+        self.holes.iter().find(|hole| hole.offsets.contains(&offset))
+    }
+
+    /// The position after the last hole below `offset`; 0 without one.
+    pub(crate) fn after_holes(&self, offset: Offset) -> u64 {
+        self.holes.iter().rfind(|hole| hole.offsets.end <= offset).map_or(0, |hole| hole.bytes.end)
+    }
+}

@@ -1,0 +1,224 @@
+//! Damage in a replicated log is found, and patched with another replica's batches.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use milena_io::{Disk, SimDisk};
+use milena_log::{Accepted, DamageKind, Log, LogConfig, OpenParams, RepairHost, ReplicaParams, Result, ScrubCursor};
+use milena_log::{replay_restored, scrub};
+use milena_records::{EndTransaction, batches};
+use milena_types::{LeaderEpoch, Offset};
+use parking_lot::Mutex;
+
+use crate::common::*;
+
+const END: i64 = 30;
+
+struct Host;
+
+impl RepairHost for Host {
+    fn should_continue(&self) -> bool {
+        true
+    }
+
+    fn remove_later(&self, _: Vec<PathBuf>) {}
+}
+
+pub(crate) fn open_replica(disk: &SimDisk, config: &LogConfig, clean: bool, recovery_point: i64) -> Mutex<Log> {
+    open_committed(disk, config, clean, recovery_point, END)
+}
+
+fn open_committed(disk: &SimDisk, config: &LogConfig, clean: bool, recovery_point: i64, committed: i64) -> Mutex<Log> {
+    let zero = Offset::ZERO;
+    let params = OpenParams {
+        clean,
+        recovery_point: Offset(recovery_point),
+        log_start_offset: zero,
+        cleaned_to: zero,
+        now_ms: 0,
+    };
+    let replica = ReplicaParams { committed: Offset(committed), leader_epoch: LeaderEpoch(3) };
+    Mutex::new(Log::open_replica(Arc::new(disk.clone()), &dir(), Arc::new(config.clone()), params, replica).unwrap().0)
+}
+
+fn from_offset(bytes: &[u8], offset: Offset) -> &[u8] {
+    let below = batches(bytes).map(|batch| batch.unwrap()).take_while(|batch| batch.last_offset() < offset.0);
+    &bytes[below.map(|batch| batch.size()).sum()..]
+}
+
+fn scrub_all(log: &Mutex<Log>) -> Result<()> {
+    let mut cursor = ScrubCursor::at(Offset::ZERO);
+    while scrub(log, &mut cursor)?.is_some() {}
+    Ok(())
+}
+
+/// Repairs the known damage and fetches a lost tail from a replica with these bytes, as a broker does.
+pub(crate) fn repair(log: &Mutex<Log>, bytes: &[u8]) -> Result<()> {
+    let next = || log.lock().damage().min_by_key(|damage| damage.kind).cloned();
+    while let Some(damage) = next() {
+        if damage.kind == DamageKind::Restored {
+            replay_restored(log, &damage, false, &Host)?;
+            log.lock().reclassify(&damage, None);
+        } else {
+            log.lock().roll_below(damage.offsets.end, 0)?;
+            log.lock().flush()?;
+            let mut patch = log.lock().begin_patch(&damage, damage.offsets.start, false);
+            if damage.kind != DamageKind::Files {
+                patch.accept(from_offset(bytes, damage.offsets.start), Offset::MAX)?;
+                assert_eq!(patch.offsets(), damage.offsets);
+            }
+            patch.apply(log, &Host)?;
+        }
+        log.lock().flush()?;
+        log.lock().save_damage()?;
+    }
+    let end = log.lock().log_end_offset();
+    log.lock().append_copy(from_offset(bytes, end), 0).map(drop)
+}
+
+/// Transactions of two batches, of which every second one aborts. The epochs 1, 2 and 3 have twelve offsets each.
+fn stored(offset: i64) -> Vec<u8> {
+    let end = EndTransaction { committed: offset % 2 == 0, coordinator_epoch: 0 };
+    let bytes = match offset % 3 {
+        2 => end.marker(7, 0, 1000 + offset).build().unwrap(),
+        _ => transactional(sent_by(7, 0, (offset - offset / 3) as i32, batch(1, 17, 1000 + offset))),
+    };
+    placed(offset, 1 + offset as i32 / 12, bytes)
+}
+
+const BATCH: u64 = 78;
+
+fn config() -> LogConfig {
+    LogConfig { segment_bytes: 10 * BATCH, index_interval_bytes: 200, ..small() }
+}
+
+fn whole() -> Vec<u8> {
+    (0..END).flat_map(stored).collect()
+}
+
+/// Three segments, after a clean shutdown or a kill.
+fn written(clean: bool) -> SimDisk {
+    let disk = disk(1);
+    let (mut log, _) = open(&disk, &config(), true, 0);
+    log.append_copy(&whole(), 0).unwrap();
+    if clean {
+        log.close().unwrap();
+    }
+    disk
+}
+
+fn flip(disk: &SimDisk, offset: i64, byte: u64, bit: u8) {
+    disk.flip_bit(&dir().join(format!("{:020}.log", offset / 10 * 10)), offset as u64 % 10 * BATCH + byte, bit);
+}
+
+fn assert_heals(log: &Mutex<Log>, case: &str) {
+    scrub_all(log).unwrap();
+    repair(log, &whole()).unwrap();
+    scrub_all(log).unwrap();
+    let mut log = log.lock();
+    assert_eq!(log.damage().next(), None, "{case}");
+    assert!(read_from(&log, 0, 100) == whole(), "{case}");
+    assert_eq!(log.last_stable_offset(Offset(END)), Offset(END), "{case}");
+    assert_eq!(Vec::from_iter(log.leader_epochs().iter().map(|entry| entry.start_offset.0)), [0, 12, 24], "{case}");
+    for first in (3..END).step_by(6).map(Offset) {
+        let slice = log.read(first, 1, Offset(END), true).unwrap().unwrap();
+        let aborted = log.aborted_transactions(first, &slice, Offset(END)).unwrap();
+        assert_eq!(aborted.first().map(|it| it.first_offset..it.last_offset), Some(first..first + 2), "{case}");
+    }
+}
+
+#[test]
+fn a_flipped_bit_in_any_field_is_repaired_and_nothing_after_it_is_truncated() {
+    for clean in [true, false] {
+        for offset in [0, 5, 9, 10, 11, 12, 21, 23, 24, 29] {
+            for (byte, bit) in
+                [(0, 7), (5, 0), (7, 0), (7, 2), (8, 0), (11, 0), (11, 7), (15, 4), (16, 1), (18, 0), (26, 0), (70, 0)]
+            {
+                let case = format!("clean {clean}, offset {offset}, byte {byte}, bit {bit}");
+                let disk = written(clean);
+                flip(&disk, offset, byte, bit);
+                let log = open_replica(&disk, &config(), clean, if clean { END } else { 0 });
+                assert!(offset == END - 1 || log.lock().log_end_offset() == Offset(END), "{case}");
+                assert_heals(&log, &case);
+            }
+        }
+    }
+}
+
+#[test]
+fn several_holes_of_a_segment_are_repaired_and_the_batches_between_them_stay_readable() {
+    let disk = written(true);
+    [11, 13, 17].into_iter().for_each(|offset| flip(&disk, offset, 8, 0));
+    let log = open_replica(&disk, &config(), true, END);
+    scrub_all(&log).unwrap();
+    assert_eq!(log.lock().read(Offset(12), 1000, Offset(13), true).unwrap().unwrap().len as u64, BATCH);
+    assert_heals(&log, "three holes");
+}
+
+#[test]
+fn damage_above_the_high_watermark_is_a_torn_tail() {
+    let disk = written(false);
+    flip(&disk, 25, 70, 0);
+    assert_eq!(open_committed(&disk, &config(), false, 0, 25).lock().log_end_offset(), Offset(25));
+}
+
+#[test]
+fn a_truncation_leaves_no_hole_at_the_log_end() {
+    let disk = written(false);
+    flip(&disk, 25, 8, 0);
+    let log = open_replica(&disk, &config(), false, 0);
+    log.lock().truncate_to(Offset(26)).unwrap();
+    assert_eq!(log.lock().log_end_offset(), Offset(25));
+    assert_heals(&log, "truncated");
+}
+
+#[test]
+fn files_that_are_removed_or_changed_while_the_log_is_open_are_restored() {
+    for suffix in ["log", "index", "timeindex", "txnindex"] {
+        for is_removed in [false, true] {
+            let disk = written(true);
+            let log = open_replica(&disk, &config(), true, END);
+            let name = format!("{:020}.{suffix}", 10);
+            let original = file(&disk, &name);
+            match is_removed {
+                true => disk.remove_file(&dir().join(&name)).unwrap(),
+                false => disk.flip_bit(&dir().join(&name), 7, 0),
+            }
+            assert_heals(&log, &name);
+            assert!(file(&disk, &name) == original, "{name}");
+        }
+    }
+}
+
+#[test]
+fn a_patch_takes_no_corrupt_misplaced_or_divergent_batch() {
+    let disk = written(true);
+    flip(&disk, 15, 70, 0);
+    let log = open_replica(&disk, &config(), true, END);
+    scrub_all(&log).unwrap();
+    let damage = log.lock().damage().next().cloned().unwrap();
+    let mut patch = log.lock().begin_patch(&damage, Offset(15), false);
+    let mut corrupt = stored(15);
+    corrupt[70] ^= 1;
+    for bytes in [corrupt, stored(14), stored(16), placed(15, 1, stored(15)), placed(15, 3, stored(15))] {
+        assert_eq!(patch.accept(&bytes, Offset(END)).unwrap(), Accepted::Nothing);
+    }
+    assert_eq!(patch.remaining_bytes(), Some(BATCH));
+    assert_eq!(patch.accept(&stored(15), Offset(END)).unwrap(), Accepted::Progress);
+}
+
+#[test]
+fn a_repair_survives_a_power_loss_at_any_step() {
+    for step in 1.. {
+        let disk = written(true);
+        flip(&disk, 9, 8, 0);
+        disk.remove_file(&dir().join(format!("{:020}.log", 10))).unwrap();
+        let log = open_replica(&disk, &config(), true, END);
+        disk.crash_at(Some(disk.steps() + step));
+        if repair(&log, &whole()).is_ok() {
+            return assert!(step > 20, "{step} steps");
+        }
+        disk.restart();
+        assert_heals(&open_replica(&disk, &config(), false, END), &format!("step {step}"));
+    }
+}

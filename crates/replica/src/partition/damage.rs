@@ -1,0 +1,176 @@
+//! Reports a replicated partition's damage to the repair thread, and keeps readers out of it.
+
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use milena_log::{Checkpoint, Damage, DamageKind, Log, LogError, ScrubCursor, scrub};
+use milena_types::{BrokerId, Offset};
+
+use super::{Isolation, Leadership, Partition};
+use crate::conditions::Condition;
+use crate::suspects::Suspicion;
+
+/// The repair state that is read without the log's lock.
+#[derive(Default)]
+pub(super) struct RepairFlags {
+    has_peers: AtomicBool,
+    has_absent_replica: AtomicBool,
+    /// The log may have damage of any kind.
+    has_damage: AtomicBool,
+    /// One more than the offset at which a follower last added the partition to its session, by broker id.
+    resumed_at: [AtomicI64; 7],
+}
+
+impl RepairFlags {
+    pub(super) fn apply(&self, Leadership { replicas, isr, .. }: &Leadership) {
+        self.has_peers.store(replicas.len() > 1, Ordering::Relaxed);
+        let is_absent = replicas.len() > 1 && replicas.iter().any(|replica| !isr.contains(replica));
+        self.has_absent_replica.store(is_absent, Ordering::Relaxed);
+    }
+}
+
+impl Partition {
+    /// Whether other replicas are assigned.
+    pub fn has_peers(&self) -> bool {
+        self.repair.has_peers.load(Ordering::Relaxed)
+    }
+
+    /// Whether an assigned replica is not in the ISR.
+    pub(crate) fn has_absent_replica(&self) -> bool {
+        self.repair.has_absent_replica.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    pub(super) fn has_damage(&self) -> bool {
+        self.repair.has_damage.load(Ordering::Acquire)
+    }
+
+    /// See [`Log::awaits_repair`].
+    pub fn awaits_repair(&self) -> bool {
+        self.has_damage() && self.log().awaits_repair()
+    }
+
+    /// Whether a reader that meets corrupt bytes should retry: there are other replicas, and no repair has given up.
+    pub fn may_be_repaired(&self) -> bool {
+        self.has_peers() && self.log().damage().all(|damage| damage.kind != DamageKind::Lost)
+    }
+
+    /// Has a part of the log checked, if another replica could repair it.
+    pub fn suspect(&self, suspicion: Suspicion) {
+        if self.has_peers() {
+            self.directory().health.suspects.add(self.id(), Some(suspicion));
+        }
+    }
+
+    /// Call when a follower adds this partition to its fetch session, as it does after it has rejected a batch.
+    pub fn note_resumed_fetch(&self, follower: BrokerId, offset: Offset, max_bytes: i32) {
+        let slots = &self.repair.resumed_at;
+        let slot = &slots[follower.0.unsigned_abs() as usize % slots.len()];
+        if offset < self.log_end_offset() && slot.swap(offset.0 + 1, Ordering::Relaxed) == offset.0 + 1 {
+            self.suspect(Suspicion::Read(offset, max_bytes.unsigned_abs().into()));
+        }
+    }
+
+    /// Suspects the segment that an error names. Returns false if the error is not left to the repair.
+    pub(super) fn suspect_error(&self, error: &LogError) -> bool {
+        let Some(segment) = error.damaged_segment().filter(|_| self.has_peers()) else { return false };
+        self.suspect(Suspicion::Segment(segment));
+        let directory = self.directory();
+        let exists =
+            || matches!(directory.files.disk().metadata(&directory.path().join(self.to_string())), Ok(Some(_)));
+        !error.is_not_found() || exists()
+    }
+
+    /// Checks the next piece of the log and reports its damage. Returns the bytes read; `None` at the end or after an error.
+    pub(crate) fn scrub(&self, cursor: &mut ScrubCursor) -> Option<u64> {
+        if !self.has_peers() || self.is_retired() || self.directory().is_offline() {
+            return None;
+        }
+        let scrubbed = scrub(&self.log, cursor).inspect_err(|error| self.note_error(error)).ok()??;
+        for finding in &scrubbed.findings {
+            tracing::error!(partition = %self, "{finding}; it will be repaired");
+        }
+        if !scrubbed.findings.is_empty() {
+            self.report_damage(&mut self.log());
+        }
+        Some(scrubbed.bytes)
+    }
+
+    /// Checks the whole log, and returns whether it awaits a repair. Blocks on disk I/O.
+    pub fn find_damage(&self) -> bool {
+        let end = self.log_end_offset();
+        let mut cursor = ScrubCursor::at(Offset::ZERO);
+        if !self.awaits_repair() {
+            while cursor.offset() < end && self.scrub(&mut cursor).is_some() {}
+        }
+        self.awaits_repair()
+    }
+
+    /// Hands the damage of the locked log to the repair thread.
+    pub(crate) fn report_damage(&self, log: &mut Log) {
+        if log.damage().next().is_some() {
+            self.publish_damage(log);
+            self.directory().health.suspects.add(self.id(), None);
+        }
+    }
+
+    /// Brings readers and the condition in line with the locked log, whose producer state a repair may have replaced.
+    pub(crate) fn publish_damage(&self, log: &mut Log) {
+        self.repair.has_damage.store(log.damage().next().is_some(), Ordering::Release);
+        self.publish_log_start(log);
+        match log.damage().find(|damage| damage.kind.needs_records()) {
+            Some(damage) => self.set_condition(Condition::Damaged, format!("{damage} wait for another replica's copy")),
+            None => self.clear_condition(Condition::Damaged),
+        };
+    }
+
+    /// Durably marks the records below `end` as [stale](DamageKind::Stale).
+    pub(crate) fn mark_stale(&self, end: Offset) -> Result<(), LogError> {
+        let mut log = self.log();
+        let start = log.local_log_start_offset();
+        log.add_damage(start..end, DamageKind::Stale);
+        self.report_damage(&mut log);
+        log.save_damage()
+    }
+
+    /// Makes a future replica copy the log again from `offset` on. Returns the checkpoint to write then.
+    pub(crate) fn rewind_future(&self, offset: Offset) -> Option<Checkpoint> {
+        let _log = self.log();
+        let future = self.future()?;
+        future.discard_chunk();
+        future.truncate_to(offset);
+        Some(Checkpoint::RecoveryPoint)
+    }
+
+    /// Checks that a search which has ended at `last`, or else at the log end, has passed no damage.
+    ///
+    /// # Errors
+    /// [`LogError::Damaged`].
+    pub fn check_intact(&self, last: Option<Offset>) -> Result<(), LogError> {
+        let end = last.map_or(Offset::MAX, |last| last + 1);
+        let offset =
+            if self.has_damage() { self.end_before_damage(Offset::ZERO, end, Isolation::LogEnd)? } else { end };
+        if offset < end { Err(LogError::Damaged { offset }) } else { Ok(()) }
+    }
+
+    /// Lowers the `end` of a read to the start of the next damage.
+    #[cold]
+    pub(super) fn end_before_damage(
+        &self,
+        offset: Offset,
+        end: Offset,
+        isolation: Isolation,
+    ) -> Result<Offset, LogError> {
+        let log = self.log();
+        // The marker of an earlier record may be among the damaged ones.
+        let needs_markers = isolation == Isolation::Committed && log.has_transactions();
+        let blocks = |damage: &&Damage| match isolation {
+            Isolation::Repair => !damage.kind.is_local(),
+            _ => damage.kind.is_pending() && (needs_markers || !damage.kind.is_local()),
+        };
+        let ahead = log.damage().filter(blocks).filter(|damage| damage.offsets.end > offset);
+        match ahead.map(|damage| damage.offsets.start).min() {
+            Some(start) if start <= offset || needs_markers => Err(LogError::Damaged { offset }),
+            start => Ok(start.map_or(end, |start| start.min(end))),
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! The repair thread: it scrubs the replicated logs, checks the parts that readers suspect, and restores damaged ranges
+//! from other replicas.
+
+mod job;
+mod scrubber;
+mod sources;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use milena_log::ScrubCursor;
+use milena_metadata::{Image, PartitionId};
+use milena_metrics::{Collector, Exposition};
+use milena_runtime::{Shutdown, Task};
+use tokio::time::{Instant, timeout_at};
+
+use crate::partition::Partition;
+use crate::replicas::Replicas;
+use crate::settings::LiveConfig;
+use crate::storage::Storage;
+use crate::suspects::Suspicion;
+use job::Job;
+use scrubber::Scrubber;
+use sources::Sources;
+
+/// The client id of a repair's Fetch requests. With ClusterAction, it may read any replica up to its log end.
+pub const CLIENT_ID: &str = "milena-repair";
+
+/// The backoff grows by this much with each attempt.
+const BACKOFF_STEP: Duration = Duration::from_millis(200);
+const MAX_BACKOFF: Duration = Duration::from_secs(3);
+/// How often the other replicas are asked for records that readers do not wait for.
+const SLOW_BACKOFF: Duration = Duration::from_secs(20);
+/// A suspicion is not checked again for this long, or for ten times as long as its check took.
+const RECHECK_DELAY: Duration = Duration::from_secs(2);
+
+struct Context {
+    storage: Arc<Storage>,
+    replicas: Arc<Replicas>,
+    config: LiveConfig,
+    image: Box<dyn Fn() -> Image + Send + Sync>,
+    metrics: Arc<Metrics>,
+}
+
+#[derive(Default)]
+struct Metrics {
+    scrubbed_bytes: AtomicU64,
+    passes: AtomicU64,
+    fetched_bytes: AtomicU64,
+    repairs: AtomicU64,
+}
+
+impl Collector for Metrics {
+    fn collect(&self, out: &mut Exposition) {
+        let mut count = |name, help, value: &AtomicU64| out.counter(name, help).value(value.load(Ordering::Relaxed));
+        count("milena_log_scrubber_bytes_total", "Bytes that the scrubber has checked.", &self.scrubbed_bytes);
+        count("milena_log_scrubber_passes_total", "Completed passes over the replicated logs.", &self.passes);
+        count("milena_log_repair_fetched_bytes_total", "Bytes fetched for repairs.", &self.fetched_bytes);
+        count("milena_log_repairs_total", "Ranges restored from other replicas.", &self.repairs);
+    }
+}
+
+/// Starts the thread. `image` returns the current metadata.
+///
+/// # Errors
+/// When no thread can be started.
+pub fn start(
+    storage: &Arc<Storage>,
+    replicas: &Arc<Replicas>,
+    config: &LiveConfig,
+    image: Box<dyn Fn() -> Image + Send + Sync>,
+) -> std::io::Result<Task> {
+    let context = Context {
+        storage: Arc::clone(storage),
+        replicas: Arc::clone(replicas),
+        config: Arc::clone(config),
+        image,
+        metrics: Arc::default(),
+    };
+    storage.env().metrics().register(Arc::clone(&context.metrics));
+    storage.env().spawn_networked("repair", |shutdown| async move {
+        let mut scrubber = Scrubber::new(&context);
+        let mut queue =
+            Queue { context: &context, shutdown: &shutdown, retries: BTreeMap::new(), checked: BTreeMap::new() };
+        shutdown.unless_requested(async { tokio::join!(biased; queue.run(), scrubber.run()) }).await;
+        scrubber.save_place();
+    })
+}
+
+impl Context {
+    fn partition(&self, (topic_id, index): PartitionId) -> Option<Arc<Partition>> {
+        let partition = Arc::clone(self.replicas.topics().by_id(topic_id)?.partition(index)?);
+        (!partition.is_retired() && !partition.directory().is_offline()).then_some(partition)
+    }
+}
+
+/// The next attempt at a damaged partition.
+struct Retry {
+    due: Instant,
+    /// Consecutive attempts without progress.
+    failures: u32,
+}
+
+struct Queue<'q> {
+    context: &'q Context,
+    shutdown: &'q Shutdown,
+    retries: BTreeMap<PartitionId, Retry>,
+    /// Until when a suspicion is ignored.
+    checked: BTreeMap<(PartitionId, Suspicion), Instant>,
+}
+
+impl Queue<'_> {
+    async fn run(&mut self) {
+        let suspects = self.context.storage.suspects();
+        loop {
+            self.checked.retain(|_, until| *until > Instant::now());
+            for (id, suspicion) in suspects.take() {
+                let Some(partition) = self.context.partition(id) else { continue };
+                suspicion.into_iter().for_each(|suspicion| self.check(&partition, suspicion));
+                let retry = self.retries.entry(id).or_insert(Retry { due: Instant::now(), failures: 0 });
+                if partition.awaits_repair() && retry.failures == 0 {
+                    retry.due = Instant::now();
+                }
+            }
+            self.repair_due().await;
+            // Lets the scrubber and a shutdown in.
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            match self.retries.values().map(|retry| retry.due).min() {
+                Some(due) => _ = timeout_at(due, suspects.added.notified()).await,
+                None => suspects.added.notified().await,
+            }
+        }
+    }
+
+    fn check(&mut self, partition: &Partition, suspicion: Suspicion) {
+        if self.checked.contains_key(&(partition.id(), suspicion)) {
+            return;
+        }
+        let started = Instant::now();
+        let (offset, max_bytes) = match suspicion {
+            Suspicion::Segment(offset) => (offset, u64::MAX),
+            Suspicion::Read(offset, bytes) => (offset, bytes),
+        };
+        let next_segment = partition.log().segment_base_offsets().find(|base| *base > offset);
+        let end = next_segment.unwrap_or(partition.log_end_offset());
+        let mut cursor = ScrubCursor::at(offset);
+        let mut bytes = 0;
+        while cursor.offset() < end && bytes <= max_bytes && !self.shutdown.is_requested() {
+            // The check starts at an index entry, which may lie far below the offset.
+            let counts = cursor.offset() > offset;
+            let Some(read) = partition.scrub(&mut cursor) else { break };
+            bytes += if counts { read } else { 0 };
+        }
+        self.checked.insert((partition.id(), suspicion), Instant::now() + RECHECK_DELAY.max(started.elapsed() * 10));
+    }
+
+    async fn repair_due(&mut self) {
+        let mut sources = Sources::new(self.context);
+        let due = Vec::from_iter(self.retries.extract_if(.., |_, retry| retry.due <= Instant::now()));
+        for (id, Retry { failures, .. }) in due {
+            let Some(partition) = self.context.partition(id) else { continue };
+            let job = Job { context: self.context, shutdown: self.shutdown, partition: &partition, failures };
+            let has_progressed = job.run(&mut sources).await;
+            let (backoff, failures) = match partition.awaits_repair() {
+                _ if has_progressed => (Duration::ZERO, 0),
+                true => (MAX_BACKOFF.min(BACKOFF_STEP * (failures + 1)), failures + 1),
+                false if partition.log().damage().next().is_some() => (SLOW_BACKOFF, 0),
+                false => continue,
+            };
+            self.retries.insert(id, Retry { due: Instant::now() + backoff, failures });
+        }
+    }
+}

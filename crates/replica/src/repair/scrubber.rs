@@ -1,0 +1,110 @@
+//! Reads all replicated logs at a limited rate, in the order of their ids. The file `scrubber-checkpoint` in the first
+//! working log directory has the place of an unfinished pass: topic id, partition and offset.
+
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use milena_log::{ScrubCursor, read_file, replace_file};
+use milena_metadata::PartitionId;
+use milena_types::Offset;
+use tokio::time::{Instant, sleep};
+
+use super::Context;
+
+const FILE: &str = "scrubber-checkpoint";
+/// The delay before the first pass, and between two.
+const PAUSE: Duration = Duration::from_secs(10);
+const SAVE_INTERVAL: Duration = Duration::from_secs(60);
+/// The least that a step is charged, bytes, because it opens a file and may seek.
+const MIN_STEP_BYTES: u64 = 32 << 10;
+
+type Place = (PartitionId, Offset);
+
+pub(super) struct Scrubber<'s> {
+    context: &'s Context,
+    /// `None` between passes.
+    place: Option<Place>,
+    saved: Option<Place>,
+}
+
+impl<'s> Scrubber<'s> {
+    pub(super) fn new(context: &'s Context) -> Self {
+        let place = read_place(context);
+        Self { context, place, saved: place }
+    }
+
+    pub(super) async fn run(&mut self) {
+        loop {
+            sleep(PAUSE).await;
+            if self.rate() > 0 {
+                self.pass().await;
+                self.save_place();
+            }
+        }
+    }
+
+    fn rate(&self) -> u64 {
+        self.context.config.load().milena_log_scrubber_bytes_per_second().unsigned_abs()
+    }
+
+    async fn pass(&mut self) {
+        let context = self.context;
+        let mut ids =
+            Vec::from_iter(context.replicas.topics().partitions().filter(|it| it.has_peers()).map(|it| it.id()));
+        ids.retain(|id| self.place.is_none_or(|(resumed, _)| *id >= resumed));
+        ids.sort_unstable();
+        let mut saved_at = Instant::now();
+        for id in ids {
+            // A log may grow faster than it is read.
+            let Some(end) = context.partition(id).map(|it| it.log_end_offset()) else { continue };
+            let start = self.place.filter(|(resumed, _)| *resumed == id).map_or(Offset::ZERO, |(_, offset)| offset);
+            let mut cursor = ScrubCursor::at(start).uncached();
+            while cursor.offset() < end {
+                let Some(bytes) = context.partition(id).and_then(|it| it.scrub(&mut cursor)) else { break };
+                context.metrics.scrubbed_bytes.fetch_add(bytes, Ordering::Relaxed);
+                self.place = Some((id, cursor.offset()));
+                if saved_at.elapsed() >= SAVE_INTERVAL {
+                    self.save_place();
+                    saved_at = Instant::now();
+                }
+                self.throttle(bytes.max(MIN_STEP_BYTES)).await;
+            }
+        }
+        self.place = None;
+        context.metrics.passes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Waits in steps of at most a second, so that a new rate applies soon.
+    async fn throttle(&self, mut bytes: u64) {
+        while bytes > 0 {
+            let rate = self.rate();
+            let paid = bytes.min(rate);
+            sleep(if rate == 0 { PAUSE } else { Duration::from_secs_f64(paid as f64 / rate as f64) }).await;
+            bytes -= paid;
+        }
+    }
+
+    /// A failure only makes the next start repeat some reads.
+    pub(super) fn save_place(&mut self) {
+        let Some(path) = path(self.context).filter(|_| self.place != self.saved) else { return };
+        let disk = &**self.context.storage.env().disk();
+        match self.place {
+            Some(((topic_id, index), offset)) => {
+                _ = replace_file(disk, &path, format!("{topic_id} {index} {offset}\n").as_bytes())
+            }
+            None => _ = disk.remove_file(&path),
+        }
+        self.saved = self.place;
+    }
+}
+
+fn path(context: &Context) -> Option<PathBuf> {
+    context.storage.directories().iter().find(|it| !it.is_offline()).map(|directory| directory.path().join(FILE))
+}
+
+fn read_place(context: &Context) -> Option<Place> {
+    let bytes = read_file(&**context.storage.env().disk(), &path(context)?).ok()??;
+    let mut fields = std::str::from_utf8(&bytes).ok()?.split_whitespace();
+    Some(((fields.next()?.parse().ok()?, fields.next()?.parse().ok()?), fields.next()?.parse().ok()?))
+}

@@ -1,0 +1,137 @@
+//! Fetches ranges from the other replicas, whatever their role.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use milena_log::{Accepted, LogError, Patch};
+use milena_metadata::Image;
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::FetchRequest;
+use milena_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use milena_protocol::messages::fetch_response::PartitionData;
+use milena_rpc::{Peer, TcpConnector};
+use milena_types::{BrokerId, Offset};
+
+use super::{CLIENT_ID, Context};
+use crate::partition::Partition;
+
+/// The replica id with which followers serve a Fetch too.
+const DEBUGGING: i32 = -2;
+/// The first version with topic ids. Every supported broker has it.
+const FETCH_VERSION: i16 = 13;
+const MAX_FETCH_BYTES: u64 = 1 << 20;
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Why a replica has not completed a patch, by rising precedence.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Shortfall {
+    /// It does not have the next batch intact.
+    Lacks,
+    /// It may have the batch, but does not serve it now.
+    Unavailable,
+    /// Its log starts at this offset, after the batch.
+    Deleted(Offset),
+}
+
+/// The connections of one round of repairs.
+pub(super) struct Sources<'s> {
+    context: &'s Context,
+    image: Image,
+    /// `None` after a failure, so that a round waits at most once for each broker.
+    peers: BTreeMap<BrokerId, Option<Peer>>,
+}
+
+impl<'s> Sources<'s> {
+    pub(super) fn new(context: &'s Context) -> Self {
+        Self { context, image: (context.image)(), peers: BTreeMap::new() }
+    }
+
+    /// The other replicas on registered brokers: the leader, the ISR, and then the rest.
+    pub(super) fn of(&self, partition: &Partition) -> Vec<BrokerId> {
+        let topic = self.image.topics().get_by_id(partition.topic.id);
+        let Some(metadata) = topic.and_then(|topic| topic.partition(partition.index)) else { return Vec::new() };
+        let is_source =
+            |id: &BrokerId| *id != self.context.storage.node_id() && self.image.cluster().broker(*id).is_some();
+        let mut sources = Vec::from_iter(metadata.replicas.iter().copied().filter(is_source));
+        sources.sort_by_key(|id| (metadata.leader != Some(*id), !metadata.isr.contains(id)));
+        sources
+    }
+
+    /// Extends a patch as far as one replica allows. `None` if it is then complete.
+    pub(super) async fn fill(
+        &mut self,
+        source: BrokerId,
+        partition: &Partition,
+        patch: &mut Patch,
+    ) -> Result<Option<Shortfall>, LogError> {
+        while let Some(offset) = patch.next_offset() {
+            let max_bytes = patch.remaining_bytes().map_or(MAX_FETCH_BYTES, |left| left.min(MAX_FETCH_BYTES));
+            let accept = |data: &PartitionData<'_>| {
+                let records = data.records.map(|records| records.bytes()).filter(|bytes| !bytes.is_empty());
+                records.map(|records| patch.accept(records, Offset(data.high_watermark)))
+            };
+            let shortfall = match self.fetch(source, partition, offset, max_bytes, accept).await {
+                Ok(Some(accepted)) => match accepted? {
+                    Accepted::Progress => continue,
+                    Accepted::Nothing => Shortfall::Lacks,
+                    Accepted::Uncommitted => Shortfall::Unavailable,
+                },
+                // Either its log or its committed records end here.
+                Ok(None) => match self.fetch(source, partition, offset + 1, 1, |_| ()).await {
+                    Err(ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::CORRUPT_MESSAGE) => Shortfall::Lacks,
+                    _ => Shortfall::Unavailable,
+                },
+                Err(ErrorCode::OFFSET_OUT_OF_RANGE) => {
+                    let log_start = |data: &PartitionData<'_>| Offset(data.log_start_offset);
+                    let start = self.fetch(source, partition, partition.high_watermark(), 1, log_start).await;
+                    start.ok().filter(|start| *start > offset).map_or(Shortfall::Lacks, Shortfall::Deleted)
+                }
+                Err(ErrorCode::CORRUPT_MESSAGE) => Shortfall::Lacks,
+                Err(error) => {
+                    tracing::debug!(%partition, %source, %error, "a replica serves no records for a repair");
+                    Shortfall::Unavailable
+                }
+            };
+            return Ok(Some(shortfall));
+        }
+        Ok(None)
+    }
+
+    async fn fetch<T>(
+        &mut self,
+        source: BrokerId,
+        partition: &Partition,
+        offset: Offset,
+        max_bytes: u64,
+        read: impl FnOnce(&PartitionData<'_>) -> T,
+    ) -> Result<T, ErrorCode> {
+        const UNREACHABLE: ErrorCode = ErrorCode::BROKER_NOT_AVAILABLE;
+        let Context { storage, config, metrics, .. } = self.context;
+        let broker = self.image.cluster().broker(source).filter(|broker| !broker.fenced).ok_or(UNREACHABLE)?;
+        let endpoint = broker.listener(config.load().inter_broker_listener_name()).ok_or(UNREACHABLE)?;
+        let connect =
+            || Some(Peer::new(storage.env().broker_connector(TcpConnector::default()), CLIENT_ID.to_owned(), TIMEOUT));
+        let slot = self.peers.entry(source).or_insert_with(connect);
+        let mut peer = slot.take().ok_or(UNREACHABLE)?;
+        let max_bytes = max_bytes as i32;
+        let wanted = FetchPartition {
+            partition: partition.index,
+            fetch_offset: offset.0,
+            partition_max_bytes: max_bytes,
+            ..Default::default()
+        };
+        let topics = vec![FetchTopic { topic_id: partition.topic.id, partitions: vec![wanted], ..Default::default() }];
+        let request = FetchRequest { replica_id: DEBUGGING, max_bytes, topics, ..Default::default() };
+        let response =
+            peer.call(&endpoint.host, endpoint.port, &request, FETCH_VERSION).await.map_err(|_| UNREACHABLE)?;
+        let response = response.decode().map_err(|_| UNREACHABLE)?;
+        *slot = Some(peer);
+        let data = response.responses.first().and_then(|topic| topic.partitions.first()).ok_or(UNREACHABLE)?;
+        metrics.fetched_bytes.fetch_add(data.records.map_or(0, |it| it.bytes().len() as u64), Ordering::Relaxed);
+        match ErrorCode(data.error_code) {
+            ErrorCode::NONE => Ok(read(data)),
+            error => Err(error),
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! Damaged replicas heal each other, and compaction brings no deleted key back.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use milena_client::Record;
+use milena_client::admin::NewTopic;
+use milena_io::{Disk, Fault, FaultKind, OpenMode, StepKind};
+use milena_records::Batch;
+use milena_sim::{Crash, Simulation, run};
+
+use crate::cluster::replicas::read;
+use crate::topology::{Node, Quorum, Topology};
+use crate::watcher::Watcher;
+use crate::workload::client;
+
+const NODES: [Node; 3] = ["node-1", "node-2", "node-3"];
+const COMPACTED: [(&str, &str); 3] =
+    [("cleanup.policy", "compact"), ("delete.retention.ms", "100"), ("min.cleanable.dirty.ratio", "0")];
+const NO_SCRUBBER: &str = "milena.log.scrubber.bytes.per.second=0\n";
+/// Bytes of a batch in its length and in its records.
+const LENGTH: u64 = 8;
+const RECORD: u64 = 65;
+
+/// Starts three brokers and a controller, and writes the keys 0 to 15 to the topic `t`.
+fn start(sim: &mut Simulation, settings: &str, configs: &'static [(&str, &str)]) -> Watcher {
+    let topology = Topology::new(4, 3, 1, Quorum::Static);
+    let common =
+        "log.dirs=/data\nlog.roll.ms=1000\nlog.retention.ms=-1\nlog.cleaner.backoff.ms=200\nmin.insync.replicas=2";
+    topology.start(sim, &format!("{common}\n{settings}"));
+    sim.block_on(async move |clients| {
+        let configs = configs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        let topic = NewTopic { assignments: vec![vec![1, 2, 3]], configs, ..NewTopic::named("t") };
+        client(&clients).admin().create_topics(vec![topic], false).await.unwrap();
+    });
+    write(sim, 0..16, |offset| (offset, true));
+    Watcher::start(sim, topology.brokers)
+}
+
+/// Writes segments of eight batches. `content` gives an offset's key, and whether it has a value.
+fn write(sim: &mut Simulation, offsets: Range<i64>, content: fn(i64) -> (i64, bool)) {
+    sim.block_on(async move |clients| {
+        let producer = client(&clients).producer().build().unwrap();
+        for offset in offsets {
+            let (key, has_value) = content(offset);
+            let key = [key as u8];
+            let record = Record::to("t").timestamp(offset / 8 * 2000 + offset).key(&key);
+            producer.send(&if has_value { record.value("value") } else { record }).await.unwrap().await.unwrap();
+        }
+    });
+}
+
+/// Makes the cleaner pass the whole log three times.
+fn clean(sim: &mut Simulation, from: i64) {
+    for start in (from..).step_by(8).take(3) {
+        write(sim, start..start + 8, |_| (100, true));
+        sim.run_for(Duration::from_secs(1));
+    }
+}
+
+fn batches(sim: &Simulation, node: Node) -> BTreeMap<i64, Vec<u8>> {
+    read(sim.disk(node), &("t".to_owned(), 0)).batches
+}
+
+/// Whether each record of a key has a value.
+fn versions(sim: &Simulation, node: Node, key: u8) -> Vec<bool> {
+    let batches = batches(sim, node);
+    let records = batches.values().flat_map(|bytes| Batch::parse(bytes).unwrap().plain_records().unwrap());
+    records.map(Result::unwrap).filter(|record| record.key == Some(&[key])).map(|it| it.value.is_some()).collect()
+}
+
+fn segment(base_offset: i64) -> PathBuf {
+    PathBuf::from(format!("/data/t-0/{base_offset:020}.log"))
+}
+
+fn flip(sim: &Simulation, node: Node, offset: i64, byte: u64) {
+    let base_offset = offset / 8 * 8;
+    let position: usize = batches(sim, node).range(base_offset..offset).map(|(_, batch)| batch.len()).sum();
+    sim.disk(node).flip_bit(&segment(base_offset), position as u64 + byte, 1);
+}
+
+fn damage(sim: &Simulation, node: Node) -> Option<String> {
+    let bytes = sim.disk(node).read_durable(Path::new("/data/t-0/damage-checkpoint"))?;
+    Some(String::from_utf8(bytes).unwrap())
+}
+
+/// Long enough for a pass of the scrubber, and for a last resort.
+fn await_repairs(sim: &mut Simulation) {
+    sim.run_for(Duration::from_secs(20));
+    assert_eq!(NODES.map(|node| damage(sim, node)), [None, None, None]);
+}
+
+#[test]
+fn three_replicas_that_are_damaged_in_one_segment_all_heal() {
+    for (configs, base_offset, is_killed) in [(&[][..], 0, false), (&COMPACTED, 0, false), (&[], 8, true)] {
+        run(0, |sim| {
+            start(sim, "", configs);
+            sim.run_for(Duration::from_secs(6));
+            let original = batches(sim, NODES[0]);
+            for (node, at) in NODES.into_iter().zip(1..) {
+                flip(sim, node, base_offset + at, LENGTH);
+            }
+            if is_killed {
+                NODES.iter().for_each(|node| sim.crash_node_now(node, Crash::Kill));
+                NODES.iter().for_each(|node| sim.start_node(node));
+            }
+            await_repairs(sim);
+            NODES.iter().for_each(|node| assert!(batches(sim, node) == original, "{node}"));
+        });
+    }
+}
+
+#[test]
+fn a_follower_copies_no_damage_and_makes_the_leader_repair_it() {
+    // The base offset of a segment's last batch has no successor in its response.
+    for (offset, byte) in [(3, RECORD), (7, 6), (3, 14)] {
+        run(0, |sim| {
+            let watcher = start(sim, NO_SCRUBBER, &[]);
+            let original = batches(sim, NODES[0]);
+            flip(sim, NODES[0], offset, byte);
+            sim.stop_node(NODES[2]);
+            sim.disk(NODES[2]).remove_dir_all(Path::new("/data/t-0")).unwrap();
+            sim.start_node(NODES[2]);
+            await_repairs(sim);
+            watcher.await_full_isr(sim);
+            NODES.iter().for_each(|node| assert!(batches(sim, node) == original, "{node}"));
+        });
+    }
+}
+
+#[test]
+fn only_a_batch_that_every_replica_lacks_is_lost() {
+    run(0, |sim| {
+        start(sim, "", &[]);
+        sim.stop_node(NODES[2]);
+        NODES[1..].iter().for_each(|node| flip(sim, node, 2, RECORD));
+        sim.disk(NODES[0]).open(&segment(0), OpenMode::Write).unwrap().truncate(0).unwrap();
+        sim.run_for(Duration::from_secs(20));
+        assert!(damage(sim, NODES[0]).unwrap().contains("\n2 3 missing\n"));
+        sim.start_node(NODES[2]);
+        sim.run_until("the loss", |sim| damage(sim, NODES[0]).as_deref() == Some("0\n1\n2 3 lost\n"));
+        assert!(batches(sim, NODES[0]).into_keys().eq((0..16).filter(|offset| *offset != 2)));
+    });
+}
+
+#[test]
+fn tombstones_stay_on_all_replicas_until_an_absent_one_is_back() {
+    run(0, |sim| {
+        let watcher = start(sim, NO_SCRUBBER, &COMPACTED);
+        sim.stop_node(NODES[0]);
+        write(sim, 16..24, |offset| (offset - 16, false));
+        clean(sim, 24);
+        NODES[1..].iter().for_each(|node| assert_eq!(versions(sim, node, 0), [false]));
+        sim.start_node(NODES[0]);
+        watcher.await_full_isr(sim);
+        clean(sim, 48);
+        NODES.iter().for_each(|node| assert_eq!(versions(sim, node, 0), [false; 0]));
+    });
+}
+
+#[test]
+fn a_replica_that_has_lost_tombstones_keeps_no_value_that_they_delete() {
+    // A hole, and a lost tail.
+    for lost in [&[16][..], &[16, 24, 32, 40]] {
+        run(0, |sim| {
+            start(sim, NO_SCRUBBER, &COMPACTED);
+            let disk = sim.disk(NODES[2]).clone();
+            // This replica can't compact.
+            disk.fail(Fault {
+                kind: FaultKind::NoSpace,
+                on: StepKind::Truncate,
+                path_contains: ".cleaned".into(),
+                times: u64::MAX,
+            });
+            write(sim, 16..24, |offset| (offset - 16, false));
+            clean(sim, 24);
+            assert_eq!(versions(sim, NODES[0], 0), [false; 0]);
+            assert_eq!(versions(sim, NODES[2], 0), [true, false]);
+            sim.stop_node(NODES[2]);
+            disk.clear_faults();
+            lost.iter().for_each(|base_offset| disk.remove_file(&segment(*base_offset)).unwrap());
+            sim.start_node(NODES[2]);
+            await_repairs(sim);
+            assert_eq!(versions(sim, NODES[2], 0), [false; 0]);
+            assert_eq!(versions(sim, NODES[2], 8), [true]);
+        });
+    }
+}
+
+#[test]
+fn the_scrubber_keeps_its_place_across_a_restart() {
+    run(0, |sim| {
+        start(sim, "milena.log.scrubber.bytes.per.second=1\n", &[]);
+        for offset in [" 0 8\n", " 0 16\n"] {
+            sim.run_for(Duration::from_secs(15));
+            sim.stop_node(NODES[0]);
+            let place = sim.disk(NODES[0]).read_durable(Path::new("/data/scrubber-checkpoint")).unwrap();
+            assert!(place.ends_with(offset.as_bytes()));
+            sim.start_node(NODES[0]);
+        }
+    });
+}
