@@ -27,8 +27,8 @@ use oracle::Oracle;
 use writes::Writer;
 
 const BROKERS: [Node; 3] = ["node-1", "node-2", "node-3"];
-/// The simulated time that a cluster has for each recovery.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(40);
+/// The simulated time that a cluster has for each recovery. It covers two passes of the metadata log's scrubber.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(80);
 
 /// Short timeouts keep a run short, and few periodic requests keep it cheap.
 const PROPERTIES: &str = "\
