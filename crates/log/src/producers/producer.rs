@@ -113,7 +113,9 @@ impl Producer {
         let sequence = batch.base_sequence;
         if let Some(verification) = verification {
             let must_be_first = verification.epoch_bumps && self.count == 0;
-            if (must_be_first && sequence != 0) || sequence > verification.lowest_sequence {
+            // The next sequence of a known producer overtakes nothing. A lower one is a late copy of a written batch.
+            let overtakes = self.epoch < 0 && sequence > verification.lowest_sequence;
+            if (must_be_first && sequence != 0) || overtakes {
                 return false;
             }
         }

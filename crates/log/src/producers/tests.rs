@@ -263,6 +263,17 @@ fn nothing_is_verified_for_an_epoch_that_is_over() {
 }
 
 #[test]
+fn a_late_copy_of_a_committed_batch_does_not_block_the_next_transaction() {
+    let mut producers = Producers::default();
+    producers.apply(&in_transaction(7, 0, 0, 0));
+    producers.apply(&marker(7, 0, true, 0, 1));
+    producers.verify(&start(0, 0)).unwrap();
+    let guard = producers.verify(&start(0, 1)).unwrap();
+    let outcomes = [1, 2].map(|sequence| producers.validate(&in_transaction(7, 0, sequence, 2), true, guard));
+    assert_eq!(outcomes, [Ok(()), Err(ProducerAppendError::OutOfOrderSequence)]);
+}
+
+#[test]
 fn no_batch_overtakes_an_earlier_one_that_is_being_verified() {
     let mut producers = Producers::default();
     let guard = producers.verify(&start(0, 3)).unwrap();
