@@ -68,6 +68,8 @@ struct Follower {
     /// Not in the ISR, but eligible and within the lag limit. The high watermark waits for it, or it might never reach a
     /// busy leader's.
     is_joining: bool,
+    /// See [`Leadership::lost`].
+    is_lost: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -118,8 +120,18 @@ impl Leader {
         self.followers.retain(|follower| leadership.replicas.contains(&follower.id));
         for &id in &leadership.replicas {
             if id != self.id && !self.has_follower(id) {
-                self.followers.push(Follower { id, last_fetch: None, caught_up_at: None, is_joining: false });
+                self.followers.push(Follower {
+                    id,
+                    last_fetch: None,
+                    caught_up_at: None,
+                    is_joining: false,
+                    is_lost: false,
+                });
             }
+        }
+        for follower in &mut self.followers {
+            follower.is_lost = leadership.lost.contains(&follower.id);
+            follower.is_joining &= !follower.is_lost;
         }
         if leadership.partition_epoch > self.partition_epoch {
             // The controller has accepted the proposal by now, or never will.
@@ -146,7 +158,7 @@ impl Leader {
         // On a busy partition a follower is always behind, but it has caught up with the time of its previous fetch.
         let reached = previous.filter(|previous| offset >= previous.leader_end).map(|previous| previous.at);
         follower.caught_up_at = follower.caught_up_at.max(if offset == log.log_end { Some(now) } else { reached });
-        let may_join = fetch.is_eligible && !self.isr.contains(&id);
+        let may_join = fetch.is_eligible && !self.isr.contains(&id) && !follower.is_lost;
         follower.is_joining = may_join && follower.is_within_lag(log.log_end, now, max_lag);
         // The previous leader may have committed records that are above this one's high watermark.
         let has_committed_records = offset >= log.high_watermark.max(self.epoch_start);
@@ -236,6 +248,11 @@ impl Leader {
         let fetches = in_sync.filter_map(|follower| Some(follower.last_fetch?.fetch));
         let has_offset = fetches.filter(|fetch| (fetch.log_start..=fetch.offset).contains(&offset));
         has_offset.max_by_key(|fetch| fetch.offset).map(|fetch| fetch.id)
+    }
+
+    /// When a follower last fetched in this leader epoch.
+    pub fn last_fetch_time(&self, id: BrokerId) -> Option<Duration> {
+        Some(self.follower(id)?.last_fetch?.at)
     }
 
     /// The log end offset at which this leader epoch began.

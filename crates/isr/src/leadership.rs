@@ -15,4 +15,6 @@ pub struct Leadership {
     pub replicas: Vec<BrokerId>,
     /// The in-sync replicas, including the leader.
     pub isr: Vec<BrokerId>,
+    /// The replicas whose directory is LOST. They may fetch, but not join the ISR.
+    pub lost: Vec<BrokerId>,
 }

@@ -97,6 +97,7 @@ pub(crate) mod tests {
             partition_epoch: PartitionEpoch(0),
             replicas: BrokerId::list_from_wire(&[1, 2, 3]).to_vec(),
             isr: BrokerId::list_from_wire(isr).to_vec(),
+            lost: Vec::new(),
         }
     }
 

@@ -116,3 +116,16 @@ fn followers_report_their_log_start_and_serve_the_offsets_that_they_have() {
     let chosen = [1, 2, 3, 15, 16].map(|offset| BrokerId::to_wire(leader.most_caught_up(&both, Offset(offset))));
     assert_eq!(chosen, [-1, 2, 3, 3, -1]);
 }
+
+#[test]
+fn a_lost_follower_is_neither_awaited_nor_proposed() {
+    let mut leader = leader(&[1]);
+    fetch(&mut leader, request(3, 5), [10, 10], 0);
+    fetch(&mut leader, request(3, 10), [15, 20], 1);
+    assert_eq!(leader.high_watermark_limit(1), Offset(10));
+    leader.apply(&Leadership { lost: vec![BrokerId(3)], ..leadership(1, 0, &[1]) });
+    assert_eq!(leader.high_watermark_limit(1), Offset::MAX);
+    assert!(!fetch(&mut leader, request(3, 20), [20, 20], 2));
+    leader.apply(&leadership(1, 0, &[1]));
+    assert!(fetch(&mut leader, request(3, 20), [20, 20], 3));
+}

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use milena_isr::{CommitTicket, Leadership, Transition};
 use milena_log::{EpochEnd, Log, LogError};
+use milena_metadata::directory_lost;
 use milena_protocol::ErrorCode;
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 
@@ -18,6 +19,12 @@ pub fn leadership(metadata: &milena_metadata::Partition) -> Leadership {
         partition_epoch: metadata.partition_epoch,
         replicas: metadata.replicas.clone(),
         isr: metadata.isr.clone(),
+        lost: metadata
+            .replicas
+            .iter()
+            .copied()
+            .filter(|id| metadata.directory_of(*id) == Some(directory_lost()))
+            .collect(),
     }
 }
 

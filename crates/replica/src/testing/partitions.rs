@@ -32,6 +32,7 @@ pub fn led_by(leader: i32, epoch: i32, isr: &[i32]) -> Leadership {
         partition_epoch: PartitionEpoch(0),
         replicas: isr.clone(),
         isr,
+        lost: Vec::new(),
     }
 }
 
