@@ -46,6 +46,8 @@ pub(crate) struct ControllerChannel {
     transport: Arc<dyn ControllerTransport>,
     /// This broker's id.
     pub broker_id: BrokerId,
+    /// Whether the heartbeats of the running broker ask for it to be fenced.
+    pub wants_fence: AtomicBool,
     broker_epoch: AtomicI64,
     correlation_id: AtomicI32,
     compares_logs: AtomicBool,
@@ -84,6 +86,7 @@ impl ControllerChannel {
         Arc::new(Self {
             transport,
             broker_id,
+            wants_fence: AtomicBool::new(false),
             broker_epoch: AtomicI64::new(-1),
             correlation_id: AtomicI32::new(0),
             compares_logs: AtomicBool::new(false),
@@ -91,7 +94,6 @@ impl ControllerChannel {
     }
 
     /// Whether the controller of the last heartbeat compares logs. Only such a one holds an election when a LOST replica returns.
-    #[allow(dead_code)]
     pub(crate) fn compares_logs(&self) -> bool {
         self.compares_logs.load(Ordering::Relaxed)
     }

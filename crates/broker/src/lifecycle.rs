@@ -22,7 +22,7 @@ use crate::controller_channel::ControllerChannel;
 use crate::metadata_cache::MetadataCache;
 use crate::publisher::{PublisherHandle, RecoveredLeaders};
 use reports::PendingAssignments;
-pub(crate) use requests::Registration;
+pub(crate) use requests::{MAX_PARTITIONS, Registration};
 pub(crate) use state::BrokerState;
 use state::{BrokerFacts, Effect, Event, Lifecycle, Timeouts, is_unanswered};
 

@@ -6,10 +6,10 @@ mod task;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use milena_config::broker::DynamicConfig;
 use milena_config::{BrokerConfig, Overrides};
-use milena_log::LogError;
 use milena_metadata::{ConfigResource, ConfigResourceType, Delta, Image, LeaderRecoveryState, Loaded, Topic, Update};
 use milena_net::Connections;
 use milena_protocol::ErrorCode;
@@ -26,6 +26,11 @@ use crate::listeners::Listeners;
 use crate::metadata_cache::MetadataCache;
 use crate::settings::{changes_connection_limits, connection_limits};
 pub(crate) use task::{PublisherHandle, PublisherQueue, RecoveredLeaders};
+
+/// How long a new role waits for a log's lock, at first and in each retry. A write that hangs under the lock must not
+/// keep the other partitions' metadata from being applied.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+const RETRY_LOCK_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// Applies metadata changes to the broker.
 pub(crate) struct Publisher {
@@ -74,6 +79,7 @@ impl Publisher {
     fn publish(&self, image: &Image, delta: &Delta) {
         self.publish_broker_config(image, &delta.configs);
         self.delete(delta);
+        self.storage.remove_unassigned(image);
         self.update_partitions(image, delta);
         self.publish_topic_configs(image, &delta.configs);
         self.update_fetchers(image, delta);
@@ -161,11 +167,6 @@ impl Publisher {
         self.replicas.add(added);
     }
 
-    fn create(&self, new: &AssignedReplica) -> Result<Partition, LogError> {
-        self.storage.forget_earlier(&self.replicas, &new.topic)?;
-        self.storage.create(new)
-    }
-
     /// Retries the partitions that could not be created or take their role.
     fn retry_missing(&self) {
         let image = Arc::clone(&self.metadata.image());
@@ -193,11 +194,15 @@ impl Publisher {
         };
         let (node_id, settings) =
             (self.metadata.node.id, PartitionSettings::of_topic(&self.metadata.config(), image, &topic.name));
+        let lock_timeout = if is_retry { RETRY_LOCK_TIMEOUT } else { LOCK_TIMEOUT };
         let (mut created, mut remote, mut removed) = (Vec::new(), Vec::new(), Vec::new());
         for (index, registration) in changed.iter().filter_map(|&index| Some((index, topic.partition(index)?))) {
             let leadership = leadership(registration);
             match (hosted.as_ref().map(|hosted| hosted.replica(index)), registration.directory_of(node_id)) {
                 (Some(Ok(partition)), None) => removed.push(Arc::clone(partition)),
+                (Some(Ok(partition)), Some(_)) if partition.log_mutex().try_lock_for(lock_timeout).is_none() => {
+                    self.storage.add_missing(topic.id, index);
+                }
                 (Some(Ok(partition)), Some(_)) => {
                     if let Err(error) = partition.apply_leadership(&leadership) {
                         if !is_retry {
@@ -214,8 +219,11 @@ impl Publisher {
                 (_, None) => remote.push((Arc::clone(&identity), index)),
                 (_, Some(directory)) => {
                     let (topic, settings) = (Arc::clone(&identity), Arc::clone(&settings));
-                    match self.create(&AssignedReplica { topic, index, leadership, settings, directory }) {
-                        Ok(partition) => created.push(Arc::new(partition)),
+                    match self.storage.create_or_open(
+                        &self.replicas,
+                        &AssignedReplica { topic, index, leadership, settings, directory },
+                    ) {
+                        Ok(partition) => created.push(partition),
                         Err(error) => {
                             if !is_retry {
                                 tracing::error!(topic = %identity.name, index, %error, "a partition can't be created; it will be retried");

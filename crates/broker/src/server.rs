@@ -32,9 +32,11 @@ use crate::coordinators::Coordinators;
 use crate::forwarder::Forwarder;
 use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedReplicas};
 use crate::handlers::{self, Checkpoints, Readers, Services};
+use crate::handover::Handover;
 use crate::isr_changes::IsrChanges;
 use crate::lifecycle::{LifecycleDriver, LifecycleHandle, Registration, explain};
 use crate::listeners::Listeners;
+use crate::log_progress::LogProgress;
 use crate::metadata_cache::{MetadataCache, NodeIdentity, Published};
 use crate::monitor::{BrokerMonitor, BrokerState};
 use crate::producer_ids::ProducerIds;
@@ -67,6 +69,8 @@ pub struct BrokerSetup {
     pub kraft_version: i16,
     /// The committed changes from there on.
     pub updates: mpsc::Receiver<Update>,
+    /// The state of the metadata log, which may be ahead of `updates`.
+    pub progress: Arc<LogProgress>,
 }
 
 /// Why a broker fails to start or to shut down cleanly.
@@ -179,10 +183,19 @@ impl Broker {
         let producer_ids = ProducerIds::new(Arc::clone(&channel));
         let prefetcher = producer_ids.clone();
         let creator = (Arc::clone(&auto_topics), Arc::clone(&channel), Arc::clone(&metadata), handle.clone());
+        storage.note_deleted_topics(setup.progress.take_deleted_topics());
+        let handover = Handover {
+            channel: Arc::clone(&channel),
+            metadata: Arc::clone(&metadata),
+            progress: setup.progress,
+            replicas: Arc::clone(&replicas),
+            storage: Arc::clone(&storage),
+        };
         let task = env.spawn("lifecycle", |shutdown| async move {
             let (auto_topics, channel, metadata, publisher) = &creator;
             let create_topics = auto_topics.run(channel, metadata, publisher);
-            let all = async { tokio::join!(biased; run_lifecycle(), create_topics, prefetcher.prefetch()) };
+            let all =
+                async { tokio::join!(biased; run_lifecycle(), create_topics, prefetcher.prefetch(), handover.run()) };
             shutdown.unless_requested(all).await;
         })?;
         let (live, registered) = (Arc::clone(metadata.live_config()), Arc::clone(&channel));
@@ -281,7 +294,7 @@ impl Components {
         auto_topics: Arc<AutoTopics>,
         policies: Arc<Policies>,
     ) -> Result<(Server, OpenReport), BrokerError> {
-        let caught_up = recovery::catch_up(&self.lifecycle, &self.metadata, &mut updates).await;
+        let caught_up = recovery::catch_up(&self.lifecycle, &self.metadata, &self.storage, &mut updates).await;
         caught_up.map_err(|error| BrokerError::Controller { step: "register", error })?;
         self.has_logs = true;
         self.monitor.set_state(BrokerState::Recovery);

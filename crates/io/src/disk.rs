@@ -90,6 +90,11 @@ pub trait Disk: Send + Sync + std::fmt::Debug {
     /// end of a process without an fsync. `None` if that is not known, as on a network file system.
     fn cache_id(&self, dir: &Path) -> Option<String>;
 
+    /// Whether the simulator lets the fsyncs in a directory hang. It has one thread, so the caller must wait in their place.
+    fn is_hung(&self, _dir: &Path) -> bool {
+        false
+    }
+
     /// Whether the path is a symbolic link, dangling or not. All other calls follow links, except renames and removals.
     fn is_link(&self, path: &Path) -> bool;
 

@@ -106,6 +106,8 @@ struct State {
     holds: Vec<(StepKind, String)>,
     /// The calls currently blocked.
     held: Vec<StepKind>,
+    /// A substring of the paths that are [hung](Disk::is_hung).
+    hung: Option<String>,
     /// The machine's clock, ms since 1970.
     now_ms: i64,
     ignores_syncfs: bool,
@@ -129,6 +131,7 @@ impl SimDisk {
             trace: Vec::new(),
             holds: Vec::new(),
             held: Vec::new(),
+            hung: None,
             now_ms: 0,
             ignores_syncfs: false,
         };
@@ -209,6 +212,11 @@ impl SimDisk {
         self.released.notify_all();
     }
 
+    /// Makes the directories whose path contains this [hung](Disk::is_hung), until the process ends. `None` ends it.
+    pub fn set_hung(&self, path_contains: Option<&str>) {
+        self.state.lock().hung = path_contains.map(str::to_owned);
+    }
+
     /// How many calls are held.
     pub fn held(&self, kind: StepKind) -> usize {
         self.state.lock().held.iter().filter(|held| **held == kind).count()
@@ -269,6 +277,7 @@ impl State {
         self.crash_at = None;
         self.generation += 1;
         self.locks.clear();
+        self.hung = None;
     }
 
     fn check_power(&self) -> io::Result<()> {
@@ -419,6 +428,10 @@ impl Disk for SimDisk {
 
     fn cache_id(&self, _dir: &Path) -> Option<String> {
         Some(self.state.lock().power_losses.to_string())
+    }
+
+    fn is_hung(&self, dir: &Path) -> bool {
+        self.state.lock().hung.as_ref().is_some_and(|part| dir.to_string_lossy().contains(part))
     }
 
     fn is_link(&self, _path: &Path) -> bool {

@@ -103,6 +103,7 @@ impl Node {
                 image: loaded.image,
                 kraft_version,
                 updates,
+                progress: member.quorum.progress(),
                 config,
                 cluster_id,
                 incarnation_id: member.incarnation_id,

@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use milena_api::Policies;
+use milena_broker::LogProgress;
 use milena_config::BrokerConfig;
 use milena_metadata::Update;
 use milena_protocol::{ApiKey, Uuid};
@@ -43,6 +44,7 @@ const MAX_REQUESTS_PER_ROUND: usize = 100;
 pub(crate) struct Quorum {
     task: Task<Result<(), QuorumError>>,
     controller: ControllerHandle,
+    progress: Arc<LogProgress>,
     policies: Arc<Policies>,
     leader: LeaderHandle,
     is_killed: Arc<AtomicBool>,
@@ -78,6 +80,7 @@ impl Quorum {
         let driver = Driver::start(env.clone(), log, config, cluster_id, incarnation_id, is_listening)?;
         let (controller, queues) = ControllerHandle::new(&driver);
         let (mut publisher, updates) = Publisher::new();
+        let progress = Arc::clone(&publisher.progress);
         publish_policies(&policies, driver.log());
         publisher.start(driver.log());
         let leader = LeaderHandle::default();
@@ -102,7 +105,14 @@ impl Quorum {
         let run = move |shutdown| task.run(shutdown);
         let task = if is_alone { env.spawn(name, run) } else { env.spawn_networked(name, run) };
         Ok((
-            Self { task: task.map_err(ControllerTaskError::Thread)?, controller, policies, leader, is_killed },
+            Self {
+                task: task.map_err(ControllerTaskError::Thread)?,
+                controller,
+                progress,
+                policies,
+                leader,
+                is_killed,
+            },
             updates,
         ))
     }
@@ -110,6 +120,11 @@ impl Quorum {
     /// A handle for sending requests to the controller in this process.
     pub(crate) fn controller(&self) -> ControllerHandle {
         self.controller.clone()
+    }
+
+    /// The newest committed image, and whether the task is blocked.
+    pub(crate) fn progress(&self) -> Arc<LogProgress> {
+        Arc::clone(&self.progress)
     }
 
     /// The committed ACLs and quotas. A change applies here before its request gets a response.
@@ -155,6 +170,7 @@ struct QuorumTask {
 
 impl QuorumTask {
     async fn run(mut self, shutdown: Shutdown) -> Result<(), QuorumError> {
+        let progress = Arc::clone(&self.publisher.progress);
         let serve = async {
             while !shutdown.is_requested() {
                 self.run_round().await;
@@ -162,7 +178,7 @@ impl QuorumTask {
                 self.snapshots.take_if_due(self.driver.log_mut());
             }
         };
-        shutdown.unless_requested(serve).await;
+        shutdown.unless_requested(progress.watch(serve)).await;
         if self.is_killed.load(Ordering::Acquire) {
             self.snapshots.stop();
             return Ok(());

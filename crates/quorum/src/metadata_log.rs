@@ -1,6 +1,7 @@
 //! One replica of the metadata log. A record is appended or fetched, then committed, then loaded. Only loaded records
 //! are visible in the image.
 
+mod deletions;
 mod inspection;
 mod snapshots;
 mod unconfirmed;
@@ -59,6 +60,7 @@ pub struct MetadataLog {
     /// The encoded bootstrap records of a new cluster.
     bootstrap: Vec<Vec<u8>>,
     caught_up: bool,
+    deletions: deletions::Deletions,
     /// The last epoch in which this replica led and had committed all that precedes its controller's records.
     activated: Option<LeaderEpoch>,
 }
@@ -85,10 +87,13 @@ impl MetadataLog {
         let Inspection { range, recovered, is_only_voter, is_damaged, former, committed } =
             inspect(&*disk, &dir, &options, &mut checkpoint, stored.epoch)?;
         let Recovered { mut loader, voters, bootstrap, snapshots, restart_at, .. } = recovered;
+        let mut deletions = deletions::Deletions::default();
         if is_only_voter && restart_at.is_none() {
             // The whole log counts as committed: no other voter can make this one truncate it.
             let start = loader.position.end_offset;
-            integrity::replay(&*disk, &dir, &range, start, |batch| loader.load(&dir, batch).map(drop))?;
+            integrity::replay(&*disk, &dir, &range, start, |batch| {
+                loader.load(&dir, batch).map(|it| deletions.add(&it))
+            })?;
         }
         kept::cut(&*disk, &dir, &range)?;
         let mut log = open_log(&disk, &dir, &options, now_ms)?;
@@ -119,6 +124,7 @@ impl MetadataLog {
             scrubber: Scrubber::default(),
             bootstrap,
             caught_up: false,
+            deletions,
             activated: None,
         };
         while is_only_voter && opened.active_epoch().is_none() {
@@ -338,6 +344,7 @@ impl MetadataLog {
         response: Response,
         payload: &[u8],
     ) -> Result<(), QuorumError> {
+        self.remember_replaced_image(&response);
         self.raft.on_response(now, from, response, payload)
     }
 
@@ -373,6 +380,7 @@ impl MetadataLog {
     fn load(&mut self, updates: &mut Vec<Update>) -> Result<(), QuorumError> {
         if let Some((id, snapshot)) = self.raft.take_installed() {
             let before = self.loader.load_snapshot(id, snapshot);
+            self.find_deletions_in_snapshot();
             if self.caught_up {
                 let loaded = Loaded { image: self.image().clone(), delta: Delta::between(&before, self.image()) };
                 updates.push(Update { loaded, kraft_version: self.kraft_version() });
@@ -388,7 +396,7 @@ impl MetadataLog {
             let valid = batches(&bytes).map_while(Result::ok);
             for batch in valid.take_while(|batch| Offset(batch.next_offset()) <= high_watermark) {
                 let loaded = self.loader.load(&self.dir, &batch)?;
-                updates.extend(loaded.into_iter().filter(|_| self.caught_up));
+                if self.caught_up { updates.extend(loaded) } else { self.deletions.add(&loaded) }
             }
             if self.loader.position.end_offset == offset {
                 let reason = format!("it is corrupt, or it contains the high watermark {high_watermark}");

@@ -1,5 +1,7 @@
 //! One log directory and its health. This is the only place that marks a directory as failed.
 
+mod calls;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -14,6 +16,7 @@ use tokio::sync::Notify;
 use crate::conditions::Conditions;
 use crate::evidence::EVIDENCE_FILE;
 use crate::suspects::Suspects;
+pub use calls::PendingCalls;
 
 /// One log directory.
 pub struct Directory {
@@ -25,6 +28,8 @@ pub struct Directory {
     /// The directory's position in the configuration.
     pub(crate) index: usize,
     holds_metadata: bool,
+    /// The writes and fsyncs in progress.
+    pub calls: PendingCalls,
     /// The partitions that [`Storage::scan_log_dirs`](crate::storage::Storage::scan_log_dirs) has found in it, until they are opened.
     pub(crate) found: Mutex<Vec<PartitionDir>>,
     /// Whether the directory is in `cordoned.log.dirs`.
@@ -49,6 +54,7 @@ impl Directory {
             id,
             index,
             holds_metadata,
+            calls: PendingCalls::default(),
             found: Mutex::default(),
             cordoned: AtomicBool::new(false),
             partitions: AtomicUsize::new(0),

@@ -93,6 +93,8 @@ pub struct Partition {
     is_under_min_isr: AtomicBool,
     /// How far the ISR lets the high watermark advance.
     high_watermark_limit: AtomicOffset,
+    /// See [`resign`](Self::resign); -1 for none.
+    resigned_epoch: AtomicI32,
     high_watermark: AtomicOffset,
     /// Stored after the high watermark, so a reader that loads it first never sees it above the high watermark.
     last_stable_offset: AtomicOffset,
@@ -115,6 +117,8 @@ pub struct Partition {
     /// Retired because other brokers have taken over.
     reassigned: AtomicBool,
     failing: AtomicBool,
+    /// Whether it has the condition `DiskFull`.
+    is_full: AtomicBool,
     /// When the disk last rejected an append, in ms since 1970, and why. Valid while `failing` is set.
     last_failure: Mutex<Option<(i64, String)>>,
     waiters: Waiters,
@@ -151,6 +155,7 @@ impl Partition {
             state: Mutex::new(ReplicaState::new(node_id)),
             leader_epoch: AtomicI32::new(-1),
             is_leader: AtomicBool::new(false),
+            resigned_epoch: AtomicI32::new(-1),
             is_under_min_isr: AtomicBool::new(false),
             high_watermark_limit: AtomicOffset::new(Offset::MIN),
             high_watermark: AtomicOffset::new(high_watermark),
@@ -168,6 +173,7 @@ impl Partition {
             retired: AtomicBool::new(false),
             reassigned: AtomicBool::new(false),
             failing: AtomicBool::new(false),
+            is_full: AtomicBool::new(false),
             last_failure: Mutex::default(),
             waiters: Waiters::default(),
             flushes: Flushes::since(flusher.now_ms()),

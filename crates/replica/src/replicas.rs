@@ -42,7 +42,7 @@ impl HostedTopic {
     #[inline]
     pub fn leader(&self, index: i32) -> Result<&Arc<Partition>, ErrorCode> {
         let partition = self.replica(index)?;
-        if partition.is_leader() { Ok(partition) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
+        partition.check_leader(None).map(|()| partition)
     }
 
     /// Looks up this broker's replica of a partition, in any role.

@@ -9,6 +9,7 @@
 //! write the clean-shutdown marker, release the locks.
 
 mod checkpoints;
+mod deferred;
 mod incomplete;
 mod lock;
 mod marks;
@@ -16,6 +17,7 @@ mod moves;
 mod open;
 mod placement;
 mod truncation;
+mod unassigned;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -63,6 +65,10 @@ pub struct Storage {
     /// New partitions whose directory entries and topic ids are not fsynced yet.
     created: Mutex<Vec<PathBuf>>,
     checkpointed: Mutex<Checkpointed>,
+    /// The replicas that wait for space, by topic id and index.
+    deferred: Mutex<BTreeMap<(Uuid, i32), deferred::Deferred>>,
+    /// The ids of the topics that were deleted before the logs were opened.
+    deleted_topics: Mutex<BTreeSet<String>>,
     /// Partitions that could not be created or take their role, by topic id and index.
     missing: Mutex<BTreeSet<(Uuid, i32)>>,
     /// The replicas that startup found incomplete, by topic id and index.
@@ -240,6 +246,7 @@ impl Storage {
     }
 
     fn sync_created_in(&self, directory: &Directory, partitions: &[&Path], many: bool) -> Result<(), LogError> {
+        let _call = directory.calls.begin();
         let root = directory.path();
         // The broker has just created them, so none is a link.
         if many && self.disk.syncs_together(root, &[]) {
@@ -277,6 +284,7 @@ impl Storage {
         for deletion in due {
             let (Deleted::Partition(path, _) | Deleted::Directory(path) | Deleted::File(path)) = &deletion.what;
             let Some(directory) = self.directory_of(path).filter(|directory| !directory.is_offline()) else { continue };
+            let _call = directory.calls.begin();
             let removed = match &deletion.what {
                 Deleted::Partition(path, _) | Deleted::Directory(path) => directory.files.remove_partition(path),
                 Deleted::File(path) => self.disk.remove_file(path),
@@ -329,7 +337,8 @@ impl Storage {
         self.forget_deleted(replicas);
         for (directory, closed) in online.into_iter().zip(closed) {
             closed?;
-            if synced && !directory.unsynced.load(Ordering::Relaxed) && !directory.is_offline() {
+            let needs_recovery = directory.unsynced.load(Ordering::Relaxed) || self.has_deferred_log(&directory);
+            if synced && !needs_recovery && !directory.is_offline() {
                 directory.files.write_clean_marker(Some(broker_epoch))?;
             }
             directory.files.unlock()?;

@@ -223,6 +223,13 @@ impl Simulation {
         self.processes.iter().position(|(_, machine)| machine.as_ref().is_some_and(|machine| machine.name == node))
     }
 
+    /// Keeps the fsyncs of a node's partitions from returning, if their path contains this. It lasts until a call with
+    /// `None`, or until the process ends. With `flush.messages=1` every write waits for such an fsync.
+    pub fn hang_fsyncs(&mut self, name: &str, path_contains: Option<&str>) {
+        self.record(format_args!("hung fsyncs on {name}: {path_contains:?}"));
+        self.disk(name).set_hung(path_contains);
+    }
+
     /// Makes a node's wall clock jump, so that it is ahead of the true time by `skew_ms`.
     pub fn set_clock_skew(&mut self, name: &str, skew_ms: i64) {
         self.record(format_args!("the clock of {name} is off by {skew_ms} ms"));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use milena_metadata::{LeaderRecoveryState, Partition, features};
 use milena_protocol::extended::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
@@ -19,7 +20,7 @@ use crate::controller_channel::{ControllerChannel, check};
 use crate::listeners::Advertised;
 
 /// Limit on the partitions in one request, each of which may take a metadata record.
-pub(super) const MAX_PARTITIONS: usize = 5_000;
+pub(crate) const MAX_PARTITIONS: usize = 5_000;
 /// First version of BrokerRegistration whose controllers accept a feature with minimum level 0.
 const FIRST_LEVEL_0_VERSION: i16 = 4;
 /// First version of BrokerHeartbeat with offline directories.
@@ -87,7 +88,7 @@ impl ControllerChannel {
             broker_id: self.broker_id.0,
             broker_epoch: BrokerEpoch::to_wire(self.broker_epoch()),
             current_metadata_offset: Offset::to_wire(heartbeat.metadata_offset),
-            want_fence: heartbeat.want_fence,
+            want_fence: heartbeat.want_fence || self.wants_fence.load(Ordering::Relaxed),
             want_shut_down: heartbeat.want_shut_down,
             offline_log_dirs: if version >= FIRST_OFFLINE_VERSION { &heartbeat.offline_dirs[..] } else { &[] }.into(),
             cordoned_log_dirs: heartbeat
@@ -108,7 +109,7 @@ impl ControllerChannel {
 
     /// AssignReplicasToDirs, for replicas as directory id, topic id and partition. The error of a single partition
     /// means that it is no longer this broker's, and is ignored.
-    pub(super) async fn assign_directories(&self, replicas: &[(Uuid, Uuid, i32)]) -> Result<(), ErrorCode> {
+    pub(crate) async fn assign_directories(&self, replicas: &[(Uuid, Uuid, i32)]) -> Result<(), ErrorCode> {
         let mut directories: BTreeMap<Uuid, BTreeMap<Uuid, Vec<assign::PartitionData>>> = BTreeMap::new();
         for &(directory, topic, partition_index) in replicas {
             directories

@@ -424,3 +424,18 @@ fn metadata_that_was_received_before_shutdown_is_applied() {
     let disk = milena_runtime::block_on(|| Env::real().spawn("metadata", run).unwrap().stop()).unwrap();
     assert_eq!(disk.metadata(&Path::new(DIR).join("t-0")).unwrap(), None);
 }
+
+#[test]
+fn a_log_that_stays_locked_takes_its_role_later_and_holds_up_no_other() {
+    let cluster = Cluster::new();
+    cluster.create(1, &[&[1, 2], &[1, 2]]);
+    let partitions = [0, 1].map(|index| cluster.partition(index).unwrap());
+    let depose =
+        |partition_id| PartitionChangeRecord { topic_id: id(1), partition_id, leader: 2, ..Default::default() };
+    let writing = partitions[0].log();
+    cluster.follow(&[depose(0).into(), depose(1).into()]);
+    assert!(partitions[0].is_leader() && !partitions[1].is_leader());
+    drop(writing);
+    cluster.publisher.retry_missing();
+    assert!(!partitions[0].is_leader());
+}

@@ -32,12 +32,16 @@ pub(super) fn find_incomplete(config: &BrokerConfig, image: &Image, storage: &St
 pub(super) async fn catch_up(
     lifecycle: &LifecycleHandle,
     metadata: &MetadataCache,
+    storage: &Storage,
     updates: &mut mpsc::Receiver<Update>,
 ) -> Result<(), ErrorCode> {
     loop {
         tokio::select! {
             biased;
-            Some(update) = updates.recv() => metadata.publish(update.loaded.image, update.kraft_version),
+            Some(update) = updates.recv() => {
+                storage.note_deleted_topics(update.loaded.delta.topics.deleted.into_keys());
+                metadata.publish(update.loaded.image, update.kraft_version);
+            }
             reached = lifecycle.reached(BrokerState::Recovery) => return reached,
         }
     }

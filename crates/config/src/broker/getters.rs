@@ -120,6 +120,7 @@ getters! {
     milena_console_read_only: bool = "milena.console.read.only";
     milena_fast_failover_enable: bool = "milena.fast.failover.enable";
     milena_log_scrubber_bytes_per_second: i64 = "milena.log.scrubber.bytes.per.second";
+    milena_log_stall_timeout: Duration = "milena.log.stall.timeout.ms";
     min_insync_replicas: i32 = "min.insync.replicas";
     node_id: BrokerId = "node.id";
     num_io_threads: i32 = "num.io.threads";

@@ -1,7 +1,9 @@
 //! Sends committed metadata to this node's broker.
 
 use std::future::pending;
+use std::sync::Arc;
 
+use milena_broker::LogProgress;
 use milena_metadata::{Delta, Image, Loaded, Update};
 use milena_quorum::MetadataLog;
 use tokio::sync::mpsc;
@@ -16,30 +18,33 @@ pub(super) struct Publisher {
     last_sent: Option<Image>,
     /// The newest change, if the queue was full. Its delta does not cover the changes that it has replaced.
     backlog: Option<Update>,
+    pub(super) progress: Arc<LogProgress>,
 }
 
 impl Publisher {
     pub(super) fn new() -> (Self, mpsc::Receiver<Update>) {
         let (sender, updates) = mpsc::channel(MAX_QUEUED_UPDATES);
-        (Self { sender: Some(sender), last_sent: None, backlog: None }, updates)
+        (Self { sender: Some(sender), last_sent: None, backlog: None, progress: Arc::default() }, updates)
     }
 
     /// Sends the whole image, if the log has caught up.
     pub(super) fn start(&mut self, log: &MetadataLog) {
         if log.has_caught_up() {
+            self.progress.set_deleted_topics(log.deleted_topics().clone());
             let loaded = Loaded { image: log.image().clone(), delta: Delta::default() };
             self.send_or_merge(Update { loaded, kraft_version: log.kraft_version() });
         }
     }
 
-    /// The only voter waits for space in the queue. Any other replica must keep up with its quorum, also while its
-    /// broker opens its logs.
+    /// A single node waits for space in the queue. Any other must keep up with its quorum and serve the other brokers,
+    /// also while its own broker opens its logs or is stalled.
     pub(super) async fn publish(&mut self, log: &MetadataLog, updates: Vec<Update>) {
         if self.last_sent.is_none() {
             return self.start(log);
         }
+        let is_single = || log.is_only_voter() && log.image().cluster().brokers().count() <= 1;
         for update in updates {
-            if let Some(sender) = self.sender.as_ref().filter(|_| log.is_only_voter()) {
+            if let Some(sender) = self.sender.as_ref().filter(|_| is_single()) {
                 drop(sender.reserve().await);
             }
             self.send_or_merge(update);
@@ -48,6 +53,7 @@ impl Publisher {
 
     fn send_or_merge(&mut self, mut update: Update) {
         let Some(sender) = &self.sender else { return };
+        self.progress.set_image(update.loaded.image.clone());
         match sender.try_reserve() {
             Ok(permit) => {
                 let image = &update.loaded.image;

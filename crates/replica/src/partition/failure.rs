@@ -73,10 +73,23 @@ impl Partition {
         }
     }
 
-    /// Call for an error that blocks appends. A full disk fails the directory of a leader with other ISR members.
+    /// Call for an error that blocks appends. A full disk fails the directory of a leader with other ISR members. A
+    /// follower has the condition `DiskFull` until it appends again.
     pub(crate) fn resign_if_full(&self, error: &LogError) {
-        if error.is_disk_full() && self.is_leader() && self.is_replaceable() {
+        if !error.is_disk_full() {
+            return;
+        }
+        if !self.is_leader() {
+            self.set_condition(Condition::DiskFull, error.to_string());
+            self.is_full.store(true, Ordering::Release);
+        } else if self.is_replaceable() {
             self.directory().fail(error);
+        }
+    }
+
+    pub(super) fn clear_disk_full(&self) {
+        if self.is_full.load(Ordering::Relaxed) && self.is_full.swap(false, Ordering::AcqRel) {
+            self.clear_condition(Condition::DiskFull);
         }
     }
 

@@ -189,6 +189,7 @@ impl Partition {
         let begin = if with_active_segment { Log::begin_flush } else { Log::begin_flush_of_finished };
         let begun = begin(&mut self.log.lock())?;
         if let Some(flush) = &begun {
+            let _call = self.directory().calls.begin();
             self.flusher.timed(|| flush.sync())?;
         }
         let mut log = self.log.lock();

@@ -95,6 +95,7 @@ impl Flusher {
         self.preparers.run(move || {
             let preparation = partition.log.lock().begin_preparation(partition.flusher.now_ms());
             if let Some(preparation) = preparation.filter(|_| partition.check_online().is_ok()) {
+                let _call = partition.directory().calls.begin();
                 preparation.run();
             }
         });
@@ -158,6 +159,23 @@ impl Flusher {
 fn flush(partition: &Arc<Partition>) {
     // After a panic the partition would never be queued again, and its producers would wait for ever.
     let _guard = partition.flusher.env.fatal().guard("flusher");
+    if is_hung(partition) {
+        return drop(tokio::task::spawn_local(flush_after_hang(Arc::clone(partition))));
+    }
+    partition.flush_now();
+}
+
+fn is_hung(partition: &Partition) -> bool {
+    let env = &partition.flusher.env;
+    env.is_simulated() && env.disk().is_hung(partition.log().dir())
+}
+
+/// The simulator's counterpart of a thread that is blocked in an fsync.
+async fn flush_after_hang(partition: Arc<Partition>) {
+    let _call = partition.directory().calls.begin();
+    while is_hung(&partition) {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
     partition.flush_now();
 }
 

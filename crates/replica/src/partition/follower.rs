@@ -115,8 +115,13 @@ impl Partition {
             // An empty log may have restarted at the first batch.
             self.publish_offsets(&mut log, self.high_watermark());
             self.note_error(&error);
+            self.resign_if_full(&error);
             self.fail_if_poisoned(&log);
             return Err(error.into());
+        }
+        // A response that is empty because of its size limit does not show that there is space.
+        if !fetched.batches.is_empty() || from.offset >= fetched.high_watermark {
+            self.clear_disk_full();
         }
         self.traffic.local()[Traffic::ReplicationBytesIn as usize].add(fetched.batches.bytes().len() as u64);
         self.follower_lag.store(fetched.high_watermark.saturating_since(log.log_end_offset()), Ordering::Relaxed);

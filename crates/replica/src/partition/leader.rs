@@ -92,6 +92,13 @@ impl Partition {
         self.change_leader(|leader, log| leader.check_lag(log.log_end_offset(), now, max_lag, is_active)) == Some(true)
     }
 
+    /// When one of these followers last fetched from this leader, on the monotonic clock. It waits for no lock.
+    pub fn last_fetch_time(&self, followers: &[BrokerId]) -> Option<Duration> {
+        let mut state = self.state.try_lock()?;
+        let leader = state.leading()?;
+        followers.iter().filter_map(|id| leader.last_fetch_time(*id)).max()
+    }
+
     /// The ISR, and the change to it that waits for the controller.
     pub fn isr_proposal(&self) -> Option<(Vec<BrokerId>, IsrProposal)> {
         let mut state = self.state.lock();

@@ -40,6 +40,8 @@ impl Partition {
             let (transition, log_end) = (state.transition(leadership), log.log_end_offset());
             if transition == Transition::Leader {
                 log.assign_epoch(leadership.leader_epoch, log_end)?;
+                // A leader reports a full disk by `write_error`.
+                self.clear_disk_full();
             }
             self.repair.apply(leadership);
             state.apply(leadership, log_end);
@@ -101,7 +103,14 @@ impl Partition {
     #[inline]
     pub fn check_leader(&self, current_epoch: Option<LeaderEpoch>) -> Result<(), ErrorCode> {
         current_epoch.map_or(Ok(()), |epoch| self.check_leader_epoch(epoch))?;
-        if self.is_leader() { Ok(()) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
+        let leads = self.is_leader() && self.leader_epoch().0 > self.resigned_epoch.load(Ordering::Relaxed);
+        if leads { Ok(()) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
+    }
+
+    /// Stops serving as the leader of `epoch` or an earlier one, which the controller has ended. It takes no lock,
+    /// because a stalled disk may keep the new role from being applied.
+    pub fn resign(&self, epoch: LeaderEpoch) {
+        self.resigned_epoch.fetch_max(epoch.0, Ordering::Relaxed);
     }
 
     /// Largest known leader epoch that is not above `epoch`, and where it ended. A leader's current epoch ends at the log

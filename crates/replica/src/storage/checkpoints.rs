@@ -7,6 +7,7 @@ use milena_log::{Checkpoint, CheckpointOffsets, LogError};
 use milena_protocol::Uuid;
 use milena_types::Offset;
 
+use super::deferred::Deferred;
 use super::open::Job;
 use super::{Directory, Storage};
 use crate::partition::TopicIdentity;
@@ -115,6 +116,14 @@ impl Storage {
         let mut topics = HashMap::new();
         let mut offsets: Vec<CheckpointOffsets> =
             self.directories.iter().map(|_| CheckpointOffsets::default()).collect();
+        for (&(id, index), Deferred { topic, found_log }) in self.deferred.lock().iter() {
+            if let Some(log) = found_log
+                && let Some(offset) = log.checkpointed(which)
+            {
+                offsets[log.directory].insert(&topic.name, index, offset);
+                note_line(&mut topics, &topic.name, id, offset > Offset::ZERO);
+            }
+        }
         let mut stale = Vec::new();
         for partition in replicas.topics().partitions() {
             // Before the offsets are read, so that they are those after the truncation.
@@ -125,6 +134,7 @@ impl Storage {
             }
         }
         let write = |(directory, offsets): (&Arc<Directory>, &CheckpointOffsets)| {
+            let _call = directory.calls.begin();
             let written =
                 if directory.is_offline() { Ok(()) } else { directory.files.write_checkpoint(which, offsets) };
             written.inspect_err(|error| directory.note_error(error))

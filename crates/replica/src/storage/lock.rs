@@ -36,6 +36,8 @@ impl Storage {
             deletions: Mutex::default(),
             created: Mutex::default(),
             checkpointed: Mutex::default(),
+            deferred: Mutex::default(),
+            deleted_topics: Mutex::default(),
             missing: Mutex::default(),
             incomplete: Mutex::default(),
             preferred: Mutex::default(),
@@ -123,8 +125,10 @@ impl Storage {
     pub fn take_clean_markers(&self) {
         for directory in self.online() {
             let taken = directory.files.take_clean_marker().and_then(|marker| {
-                directory.files.create_checkpoints(&Checkpoint::ALL)?;
-                Ok(marker)
+                match directory.files.create_checkpoints(&Checkpoint::ALL) {
+                    Err(error) if !error.is_disk_full() => Err(error),
+                    _ => Ok(marker),
+                }
             });
             match taken {
                 Ok(marker) => *directory.clean.lock() = marker,

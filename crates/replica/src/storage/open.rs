@@ -30,12 +30,25 @@ pub struct OpenReport {
 }
 
 /// A partition's directory, and how to open it.
+#[derive(Clone)]
 pub(super) struct FoundLog {
     pub(super) directory: usize,
     pub(super) path: PathBuf,
     pub(super) params: OpenParams,
     cleaned_to: Option<Offset>,
     pub(super) high_watermark: Offset,
+}
+
+impl FoundLog {
+    /// The offset that startup has read from a checkpoint.
+    pub(super) fn checkpointed(&self, which: Checkpoint) -> Option<Offset> {
+        match which {
+            Checkpoint::RecoveryPoint => Some(self.params.recovery_point),
+            Checkpoint::HighWatermark => Some(self.high_watermark),
+            Checkpoint::LogStart => Some(self.params.log_start_offset),
+            Checkpoint::Cleaner => self.cleaned_to,
+        }
+    }
 }
 
 /// The directories of partitions, by topic and index.
@@ -51,6 +64,8 @@ pub(super) struct Job {
     pub(super) found_log: Option<FoundLog>,
     /// Its future replica.
     future: Option<FoundLog>,
+    /// Whether it is in no failed directory, if it was not found.
+    is_new: bool,
 }
 
 /// The result of opening the partitions.
@@ -67,7 +82,7 @@ pub struct Opened {
 impl Storage {
     /// Opens the assigned partitions that [`scan_log_dirs`](Self::scan_log_dirs) has found, on `threads` threads.
     /// Missing ones are created, unless they may be in a failed directory. Partitions on disk that are not assigned are
-    /// set aside as strays.
+    /// set aside as strays, unless their topic was deleted. Those that lack space are left to a retry.
     ///
     /// # Errors
     /// The first partition that can't be opened for a reason other than a directory failure.
@@ -82,26 +97,34 @@ impl Storage {
         let mut jobs = Vec::with_capacity(assigned.len());
         for replica in assigned {
             let name = (replica.topic.name.clone(), replica.index);
+            // The metadata names the target of a move before the source is renamed.
+            let is_new = self.is_new(&replica) && !logs.future.contains_key(&name);
             let found_log = logs.current.remove(&name);
             let found_log = found_log.map(|found_log| self.own_log(&replica, found_log)).transpose()?.flatten();
             let (found_log, future) =
                 self.settle_move(&replica, found_log, logs.future.remove(&name).unwrap_or_default())?;
-            if found_log.is_none() {
-                self.fail_dangling_links(&replica);
-            }
+            let is_dangling = found_log.is_none() && self.fail_dangling_links(&replica);
             let durable = || lines.iter().find_map(|lines| lines.get(Checkpoint::RecoveryPoint, &name.0, name.1));
             let is_gone = found_log.is_none() && self.online().count() == self.directories.len();
             if let Some(end) = is_gone.then(durable).flatten().filter(|end| *end > Offset::ZERO) {
                 tracing::error!(topic = %name.0, index = name.1, "the directory of a partition is gone, with its records below offset {end}");
             }
-            jobs.push(Job { replica, found_log, future });
+            jobs.push(Job { replica, found_log, future, is_new: is_new && !is_dangling });
         }
         for ((topic, index), found_log) in &logs.current {
-            let aside = self.mark_stray(topic, *index, &found_log.path);
+            let aside = self.delete_or_mark_stray(topic, *index, &found_log.path);
             self.pass_failure(found_log.directory, aside)?;
         }
         logs.future.into_values().flatten().for_each(|found_log| self.delete_soon(found_log.path));
-        self.forget_missing(&mut lines, &jobs)?;
+        self.deleted_topics.lock().clear();
+        match self.forget_missing(&mut lines, &jobs) {
+            Err(error) if error.is_disk_full() => {
+                lines = self.directories.iter().map(|directory| Lines::read(directory)).collect();
+                let new = jobs.extract_if(.., |job| job.found_log.is_none() && self.may_create(job));
+                new.for_each(|job| self.defer(&job.replica, None, &error));
+            }
+            forgotten => forgotten?,
+        }
         self.learn_checkpointed(&lines, &jobs);
         self.log_recovery_plan(&jobs);
         let begun = self.env.monotonic();
@@ -134,7 +157,7 @@ impl Storage {
     fn own_log(&self, replica: &AssignedReplica, found_log: FoundLog) -> Result<Option<FoundLog>, LogError> {
         let own = belongs_to(&*self.disk, &found_log, &replica.topic);
         if self.pass_failure(found_log.directory, own)? == Some(false) {
-            let aside = self.mark_stray(&replica.topic.name, replica.index, &found_log.path);
+            let aside = self.delete_or_mark_stray(&replica.topic.name, replica.index, &found_log.path);
             self.pass_failure(found_log.directory, aside)?;
             return Ok(None);
         }
@@ -220,7 +243,15 @@ impl Storage {
     fn open_parallel(&self, jobs: Vec<Job>, threads: usize) -> Result<Opened, LogError> {
         let done = AtomicUsize::new(0);
         let open = |job: &Job| {
-            let opened = self.open_one(job);
+            let opened = match self.open_one(job) {
+                Err(error) if error.is_disk_full() => {
+                    tracing::error!(%error, "a partition can't be opened; it will be retried when there is space");
+                    self.defer(&job.replica, job.found_log.clone(), &error);
+                    job.future.iter().for_each(|future| self.delete_soon(future.path.clone()));
+                    Ok(OpenOutcome::Deferred)
+                }
+                opened => opened,
+            };
             let done = done.fetch_add(1, Ordering::Relaxed) + 1;
             if let Ok(OpenOutcome::Open(partition, recovery)) = &opened
                 && recovery.segments_scanned > 0
@@ -241,18 +272,23 @@ impl Storage {
                     all.found.bytes_truncated += recovery.bytes_truncated;
                 }
                 OpenOutcome::Offline(topic, index) => all.offline.push((topic, index)),
+                OpenOutcome::Deferred => {}
             }
         }
         Ok(all)
     }
 
+    fn may_create(&self, job: &Job) -> bool {
+        job.is_new || self.online().count() == self.directories.len()
+    }
+
     /// Opens or creates one partition.
     fn open_one(&self, job: &Job) -> Result<OpenOutcome, LogError> {
-        let Job { replica, found_log, future } = job;
+        let Job { replica, found_log, future, .. } = job;
         let AssignedReplica { topic, index, directory, .. } = replica;
         let offline = || OpenOutcome::Offline(Arc::clone(topic), *index);
         let Some(found_log) = found_log else {
-            if self.online().count() < self.directories.len() {
+            if !self.may_create(job) {
                 tracing::error!(topic = %topic.name, index, "a partition is offline: it is not in any log directory that works");
                 return Ok(offline());
             }
@@ -262,14 +298,19 @@ impl Storage {
             }
             return Ok(OpenOutcome::Open(Arc::new(partition), Recovery::default()));
         };
-        let opened = self.open_log(replica, found_log);
+        let opened =
+            self.open_log(replica, found_log).map(|(partition, recovery)| OpenOutcome::Open(partition, recovery));
         if let (Ok(OpenOutcome::Open(partition, _)), Some(future)) = (&opened, future) {
             self.resume_move(partition, future);
         }
         Ok(self.pass_failure(found_log.directory, opened)?.unwrap_or_else(offline))
     }
 
-    fn open_log(&self, replica: &AssignedReplica, found_log: &FoundLog) -> Result<OpenOutcome, LogError> {
+    pub(super) fn open_log(
+        &self,
+        replica: &AssignedReplica,
+        found_log: &FoundLog,
+    ) -> Result<(Arc<Partition>, Recovery), LogError> {
         let directory = &self.directories[found_log.directory];
         if directory.is_offline() {
             return Err(LogError::Offline { dir: directory.path().to_owned() });
@@ -305,7 +346,7 @@ impl Storage {
         self.assign_if_moved(replica, directory, true);
         partition.set_cleaned_to(found_log.cleaned_to);
         partition.report_damage(&mut partition.log());
-        Ok(OpenOutcome::Open(Arc::new(partition), recovery))
+        Ok((Arc::new(partition), recovery))
     }
 }
 
@@ -313,6 +354,7 @@ impl Storage {
 enum OpenOutcome {
     Open(Arc<Partition>, Recovery),
     Offline(Arc<TopicIdentity>, i32),
+    Deferred,
 }
 
 /// Logs the damage that recovery found and how it was handled.

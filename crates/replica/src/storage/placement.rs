@@ -38,7 +38,7 @@ pub struct DirectoryAssignment {
 
 impl Storage {
     /// Creates a partition in the directory that AlterReplicaLogDirs or else the metadata names, or else in the one with
-    /// the fewest partitions. If that directory goes offline, the next one is tried.
+    /// the fewest partitions. If that directory is full or goes offline, the next one is tried.
     ///
     /// # Errors
     /// When the partition's files can't be created.
@@ -46,7 +46,8 @@ impl Storage {
         let mut failed = None;
         let name = (Arc::from(new.topic.name.as_str()), new.index);
         let preferred = self.preferred.lock().get(&name).copied();
-        for directory in self.candidates(preferred.unwrap_or(new.directory)) {
+        let mut candidates = self.candidates(preferred.unwrap_or(new.directory)).into_iter().peekable();
+        while let Some(directory) = candidates.next() {
             match self.create_in(directory, new) {
                 Ok(log) => {
                     let partition = self.host(new, directory, (log, Offset::ZERO))?;
@@ -56,14 +57,23 @@ impl Storage {
                 }
                 Err(error) => {
                     directory.note_error(&error);
-                    failed = Some(error);
-                    if !directory.is_offline() {
-                        break;
+                    let has_other = candidates.peek().is_some_and(|next| !next.is_cordoned());
+                    let may_try_next =
+                        directory.is_offline() || (error.is_disk_full() && has_other && self.is_absent(directory, new));
+                    if !may_try_next {
+                        return Err(error);
                     }
+                    failed = Some(error);
                 }
             }
         }
         Err(failed.unwrap_or_else(|| LogError::Offline { dir: self.directories[0].path().to_owned() }))
+    }
+
+    /// Whether a failed creation has durably left nothing behind. Startup rejects a partition that is in two directories.
+    fn is_absent(&self, directory: &Directory, new: &AssignedReplica) -> bool {
+        let path = directory.path().join(PartitionDirName::format(&new.topic.name, new.index, DirKind::Current, 0));
+        matches!(self.disk.metadata(&path), Ok(None)) && self.disk.sync_dir(directory.path()).is_ok()
     }
 
     /// Remembers where to create a replica that does not exist yet. A reassignment tool requests this before the
@@ -88,19 +98,33 @@ impl Storage {
         directories
     }
 
+    /// Whether a replica that startup has not found may be created although a directory has failed. The metadata must not
+    /// place it there. A report of its directory may have been lost, so other brokers must have its records as well.
+    pub(super) fn is_new(&self, replica: &AssignedReplica) -> bool {
+        let Leadership { leader, replicas, isr, .. } = &replica.leadership;
+        let is_unassigned = replica.directory == milena_metadata::directory_unassigned();
+        let is_online = leader.is_some() && self.online().any(|directory| directory.id == replica.directory);
+        (is_unassigned || is_online) && replicas.len() > 1 && !isr.contains(&self.node_id)
+    }
+
     /// Fails each log directory in which a partition is a link to nothing, as Kafka does. The target may be on a disk that is not
-    /// mounted yet, so the partition must not begin empty in another directory.
-    pub(super) fn fail_dangling_links(&self, replica: &AssignedReplica) {
+    /// mounted yet, so the partition must not begin empty in another directory. Returns whether there is such a link.
+    pub(super) fn fail_dangling_links(&self, replica: &AssignedReplica) -> bool {
+        let mut is_dangling = false;
         let name = PartitionDirName::format(&replica.topic.name, replica.index, DirKind::Current, 0);
-        for directory in self.online() {
+        // Another partition's link may have failed the directory already.
+        for directory in &self.directories {
             let path = directory.path().join(&name);
             if self.disk.is_link(&path) {
                 directory.fail(&format_args!("{} is a link to no directory; is its disk mounted?", path.display()));
+                is_dangling = true;
             }
         }
+        is_dangling
     }
 
     fn create_in(&self, directory: &Directory, new: &AssignedReplica) -> Result<Log, LogError> {
+        let _call = directory.calls.begin();
         let AssignedReplica { ref topic, index, ref settings, .. } = *new;
         let name = PartitionDirName::format(&topic.name, index, DirKind::Current, 0);
         let path = directory.path().join(name);

@@ -2,6 +2,7 @@
 
 mod accidents;
 mod cluster;
+mod disks;
 mod elections;
 mod failover;
 mod history;

@@ -1,0 +1,221 @@
+//! Gives up the partitions that this broker can't serve, and returns to them. A replica that is reported in the
+//! directory LOST (KIP-858) leaves the ISR and the leadership, and is not elected.
+//!
+//! Each round compares the replicas' conditions with the newest committed metadata, so it also corrects a report that
+//! was late or has raced with another. It waits neither for a log's lock nor for the `metadata` thread.
+
+mod policy;
+#[cfg(test)]
+mod tests;
+mod watchdog;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use milena_metadata::{Image, PartitionId, PartitionSet, Topic, directory_lost, directory_unassigned};
+use milena_protocol::{ErrorCode, Uuid};
+use milena_replica::conditions::Condition;
+use milena_replica::partition::Partition;
+use milena_replica::replicas::Replicas;
+use milena_replica::settings::PartitionSettings;
+use milena_replica::storage::Storage;
+use tokio::sync::Notify;
+
+use crate::controller_channel::ControllerChannel;
+use crate::lifecycle::MAX_PARTITIONS;
+use crate::log_progress::LogProgress;
+use crate::metadata_cache::MetadataCache;
+use policy::{Cause, History, Replica};
+use watchdog::Watchdog;
+
+/// The longest time between two rounds.
+const MAX_INTERVAL: Duration = Duration::from_secs(1);
+/// A stall is seen in at least this many samples, so that a busy lock is not taken for one.
+const MIN_SAMPLES: u32 = 20;
+
+/// The components that a handover involves.
+pub(crate) struct Handover {
+    pub channel: Arc<ControllerChannel>,
+    pub metadata: Arc<MetadataCache>,
+    pub progress: Arc<LogProgress>,
+    pub replicas: Arc<Replicas>,
+    pub storage: Arc<Storage>,
+}
+
+/// A directory to report.
+struct Report<'i> {
+    topic: &'i Topic,
+    index: i32,
+    replica: Replica<'i>,
+    directory: Uuid,
+    /// `None` for a real directory.
+    cause: Option<Cause>,
+}
+
+#[derive(Default)]
+struct State {
+    watchdog: Watchdog,
+    histories: BTreeMap<PartitionId, History>,
+    /// The broker asks to be fenced until it is. Every controller elects for leaderless partitions when it unfences one.
+    wants_election: bool,
+}
+
+impl Handover {
+    /// Runs until it is dropped. The watchdog goes on while a report waits for the controller.
+    pub(crate) async fn run(&self) {
+        let state = RefCell::<State>::default();
+        let sampled = Notify::new();
+        let interval = MAX_INTERVAL.min(self.metadata.config().milena_log_stall_timeout() / MIN_SAMPLES);
+        let watch = async {
+            loop {
+                tokio::time::sleep(interval).await;
+                state.borrow_mut().watchdog.sample(self, interval);
+                sampled.notify_one();
+            }
+        };
+        let reconcile = async {
+            loop {
+                sampled.notified().await;
+                if let Err(error) = self.reconcile(&state).await {
+                    tracing::debug!(%error, "a replica's directory was not recorded; it will be retried");
+                }
+            }
+        };
+        tokio::join!(biased; watch, reconcile);
+    }
+
+    async fn reconcile(&self, state: &RefCell<State>) -> Result<(), ErrorCode> {
+        let image = self.progress.image();
+        let reports = self.plan(&image, &mut state.borrow_mut());
+        self.channel.wants_fence.store(self.wants_fence(&image, &state.borrow()), Ordering::Relaxed);
+        for reports in reports.chunks(MAX_PARTITIONS) {
+            let replicas: Vec<_> = reports.iter().map(|it| (it.directory, it.topic.id, it.index)).collect();
+            self.channel.assign_directories(&replicas).await?;
+            reports.iter().for_each(|report| self.accepted(report, &mut state.borrow_mut()));
+        }
+        Ok(())
+    }
+
+    fn replica(&self, (topic, index): PartitionId) -> Result<Arc<Partition>, ErrorCode> {
+        self.replicas.topics().by_id(topic).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?.replica(index).cloned()
+    }
+
+    fn assigned<'i>(&self, image: &'i Image) -> impl Iterator<Item = (&'i Topic, i32, Replica<'i>)> {
+        let broker = self.metadata.node.id;
+        let elects_on_return = self.channel.compares_logs();
+        image.topics().partitions_in(PartitionSet::OnBroker(broker)).map(move |(topic, index, partition)| {
+            (topic, index, Replica { broker, partition, cluster: image.cluster(), elects_on_return })
+        })
+    }
+
+    /// A broker that can't follow the metadata would never serve its new partitions. Fencing prevents their election.
+    fn wants_fence(&self, image: &Image, state: &State) -> bool {
+        let is_needed = |it: Replica<'_>| it.leads() && it.successors(&it.partition.isr).is_empty();
+        state.wants_election
+            || (state.watchdog.is_metadata_log_stalled() && !self.assigned(image).any(|(.., it)| is_needed(it)))
+    }
+
+    fn plan<'i>(&self, image: &'i Image, state: &mut State) -> Vec<Report<'i>> {
+        let own = image.cluster().broker(self.metadata.node.id);
+        let own = own.filter(|own| !own.fenced && Some(own.epoch) == self.channel.broker_epoch());
+        state.wants_election &= own.is_some();
+        // A registration without directories has every directory online.
+        if own.is_none_or(|own| own.has_online(directory_lost())) {
+            return Vec::new();
+        }
+        let now = state.watchdog.now;
+        let mut before = std::mem::take(&mut state.histories);
+        let mut reports = Vec::new();
+        for (topic, index, replica) in self.assigned(image) {
+            let id = (topic.id, index);
+            let mut history = before.remove(&id).unwrap_or_default();
+            let is_unreachable = self.check_reachability(id, &replica, &mut history, now);
+            let cause = if is_unreachable { Some(Cause::Unreachable) } else { self.cause(id, &state.watchdog) };
+            if history.needs_election(&replica, cause != Some(Cause::Blocked), now) {
+                tracing::warn!(topic = %topic.name, index, "this broker has itself fenced briefly, so that the controller elects a leader");
+                state.wants_election = true;
+            }
+            if cause.is_none() && history.is_over(&replica, now) {
+                continue;
+            }
+            let lost_for = cause.filter(|&cause| {
+                let may_leave = !replica.leads() || history.may_hand_over(cause, now);
+                may_leave && replica.should_be_lost(cause, self.min_isr(image, topic, index))
+            });
+            if lost_for.is_some() != replica.is_lost()
+                && history.reported != Some((replica.partition.partition_epoch, lost_for.is_some()))
+                && let Some(real) = self.real_directory(id, cause)
+            {
+                let directory = lost_for.map_or(real, |_| directory_lost());
+                reports.push(Report { topic, index, replica, directory, cause: lost_for });
+            }
+            state.histories.insert(id, history);
+        }
+        reports
+    }
+
+    fn cause(&self, id: PartitionId, watchdog: &Watchdog) -> Option<Cause> {
+        const CAUSES: [(Condition, Cause); 3] = [
+            (Condition::DiskFull, Cause::DiskFull),
+            (Condition::Damaged, Cause::Damaged),
+            (Condition::Stalled, Cause::Slow),
+        ];
+        if watchdog.blocks_all || watchdog.blocked.contains(&id) {
+            return Some(Cause::Blocked);
+        }
+        CAUSES.into_iter().find(|(condition, _)| self.storage.conditions().has(id, *condition)).map(|(_, cause)| cause)
+    }
+
+    /// Sets or clears the condition `Unreachable`, and returns whether it holds. There is an ELR only below min ISR.
+    fn check_reachability(&self, id: PartitionId, replica: &Replica<'_>, history: &mut History, now: Duration) -> bool {
+        let eligible = replica.successors(&replica.partition.eligible_leader_replicas);
+        let last_fetch = (replica.leads() && !eligible.is_empty()).then(|| {
+            (replica.partition.leader_epoch, self.replica(id).ok().and_then(|it| it.last_fetch_time(&eligible)))
+        });
+        let silence = history.silence(last_fetch, now);
+        // A follower that is dead is fenced sooner.
+        let limit = || self.metadata.config().broker_session_timeout() * 3 / 2;
+        let is_unreachable = !silence.is_zero() && silence >= limit();
+        if !is_unreachable {
+            self.storage.conditions().clear(id, Condition::Unreachable);
+        } else if let Ok(partition) = self.replica(id) {
+            let ids = Vec::from_iter(eligible.iter().map(ToString::to_string)).join(", ");
+            partition.set_condition(Condition::Unreachable, format!("no fetch arrives from the live replicas {ids}"));
+        }
+        is_unreachable
+    }
+
+    fn min_isr(&self, image: &Image, topic: &Topic, index: i32) -> usize {
+        match self.replica((topic.id, index)) {
+            Ok(partition) => partition.settings().min_isr,
+            Err(_) => PartitionSettings::of_topic(&self.metadata.config(), image, &topic.name).min_isr,
+        }
+    }
+
+    /// `None` for a replica that is in a failed directory, or about to be created.
+    fn real_directory(&self, id: PartitionId, cause: Option<Cause>) -> Option<Uuid> {
+        match self.replica(id) {
+            Ok(partition) => Some(partition.directory()).filter(|it| !it.is_offline()).map(|it| it.id),
+            Err(ErrorCode::KAFKA_STORAGE_ERROR) => None,
+            Err(_) => cause.map(|_| directory_unassigned()),
+        }
+    }
+
+    fn accepted(&self, &Report { topic, index, replica, cause, .. }: &Report<'_>, state: &mut State) {
+        let history = state.histories.entry((topic.id, index)).or_default();
+        history.reported = Some((replica.partition.partition_epoch, cause.is_some()));
+        let Some(cause) = cause else {
+            return tracing::info!(topic = %topic.name, index, "this broker returns to a partition");
+        };
+        tracing::warn!(topic = %topic.name, index, ?cause, "this broker gives up a partition");
+        if replica.leads() {
+            history.handed_over(cause, state.watchdog.now);
+        }
+        if let Ok(partition) = self.replica((topic.id, index)) {
+            partition.resign(replica.partition.leader_epoch);
+        }
+    }
+}

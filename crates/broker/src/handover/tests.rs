@@ -1,0 +1,149 @@
+use std::path::Path;
+
+use milena_io::{SimClock, SimDisk};
+use milena_protocol::messages::{AssignReplicasToDirsResponse, PartitionChangeRecord};
+use milena_replica::testing::image::{broker, id, image, topic};
+use milena_replica::testing::partitions::{self, EPOCH, NODE};
+use milena_runtime::Env;
+use milena_types::{BrokerEpoch, BrokerId};
+
+use super::*;
+use crate::controller_channel::testing::Scripted;
+
+/// Broker 1, which leads three partitions under Kafka's controller. The last has no other replica.
+struct Node {
+    handover: Handover,
+    state: State,
+}
+
+impl Node {
+    fn new() -> Self {
+        let env = Env::threaded(Arc::new(SimClock::new(0)), Arc::new(SimDisk::new(0)));
+        let storage = Storage::lock(&env, NODE, vec![("/d".into(), Ok(id(101)))], Path::new("/d")).unwrap();
+        let image = image((1..=3).map(|id| broker(id, false)).chain(topic("t", 1, &[&[1, 2, 3], &[1, 2, 3], &[1]])));
+        let handover = Handover {
+            channel: ControllerChannel::new(Scripted::new(|_| Ok(AssignReplicasToDirsResponse::default())), NODE),
+            metadata: MetadataCache::for_test(image.clone(), &[]),
+            progress: Arc::default(),
+            replicas: Arc::new(partitions::topic(&[&[], &[], &[]])),
+            storage: Arc::new(storage),
+        };
+        handover.channel.set_broker_epoch(BrokerEpoch(5));
+        handover.progress.set_image(image);
+        let node = Self { handover, state: State::default() };
+        (0..EPOCH).for_each(|_| node.change(1, &[1, 2, 3], &[], id(101)));
+        node
+    }
+
+    /// Changes partition 0.
+    fn change(&self, leader: i32, isr: &[i32], elr: &[i32], directory: Uuid) {
+        let record = PartitionChangeRecord {
+            topic_id: id(1),
+            leader,
+            isr: Some(isr.into()),
+            eligible_leader_replicas: Some(elr.into()),
+            directories: Some(vec![directory, id(102), id(103)].into()),
+            ..Default::default()
+        };
+        let progress = &self.handover.progress;
+        progress.set_image(progress.image().apply(&[record.into()]).unwrap().0);
+    }
+
+    /// The partitions and directories that are reported within this time.
+    fn run(&mut self, seconds: u32) -> Vec<(i32, Uuid)> {
+        let image = self.handover.progress.image();
+        let mut reported = Vec::new();
+        for _ in 0..seconds {
+            self.state.watchdog.sample(&self.handover, MAX_INTERVAL);
+            for report in self.handover.plan(&image, &mut self.state) {
+                self.handover.accepted(&report, &mut self.state);
+                reported.push((report.index, report.directory));
+            }
+        }
+        reported
+    }
+
+    fn partition(&self, index: i32) -> Arc<Partition> {
+        self.handover.replica((id(1), index)).unwrap()
+    }
+}
+
+#[test]
+fn a_write_that_hangs_on_a_leader_gives_up_all_replicated_partitions_until_it_returns() {
+    let mut node = Node::new();
+    let hung = node.partition(1);
+    let writing = hung.log();
+    assert_eq!(node.run(30), []);
+    assert_eq!(node.run(10), [(0, directory_lost()), (1, directory_lost())]);
+    assert!(node.partition(2).has_condition(Condition::Stalled));
+    assert_eq!([0, 2].map(|index| node.partition(index).check_leader(None).is_ok()), [false, true]);
+    node.change(2, &[2, 3], &[], directory_lost());
+    assert_eq!(node.run(10), []);
+    drop(writing);
+    assert_eq!(node.run(10), [(0, id(101))]);
+    assert!(!node.partition(2).has_condition(Condition::Stalled));
+}
+
+#[test]
+fn a_log_that_is_always_locked_but_grows_is_not_stalled() {
+    let mut node = Node::new();
+    let busy = node.partition(0);
+    for _ in 0..3 {
+        partitions::append(&busy, &[1]);
+        let _writing = busy.log();
+        assert_eq!(node.run(20), []);
+    }
+}
+
+#[tokio::test]
+async fn a_hung_metadata_log_does_not_fence_a_broker_that_has_a_sole_replica() {
+    let mut node = Node::new();
+    let progress = Arc::clone(&node.handover.progress);
+    progress.watch(async { assert_eq!(node.run(31).len(), 2) }).await;
+    assert!(!node.handover.wants_fence(&progress.image(), &node.state));
+    assert!(node.handover.wants_fence(&image([]), &node.state));
+}
+
+#[test]
+fn a_lost_replica_of_a_leaderless_partition_returns_and_requests_one_election() {
+    let mut node = Node::new();
+    node.handover.storage.conditions().set(&node.partition(0).topic, 0, Condition::DiskFull, String::new());
+    node.change(-1, &[], &[1, 2], directory_lost());
+    assert_eq!(node.run(10), [(0, id(101))]);
+    node.change(-1, &[], &[1, 2], id(101));
+    for is_requested in [true, false] {
+        assert_eq!(node.run(10), []);
+        assert_eq!(std::mem::take(&mut node.state.wants_election), is_requested);
+    }
+}
+
+#[test]
+fn an_unreachable_leader_that_is_elected_again_waits_ever_longer() {
+    let mut node = Node::new();
+    let waits = [(); 6].map(|()| {
+        node.change(1, &[1], &[2, 3], id(101));
+        (1..100).find(|_| !node.run(1).is_empty()).unwrap()
+    });
+    assert_eq!(waits, [15, 15, 15, 20, 40, 80]);
+}
+
+#[test]
+fn a_replica_that_still_replicates_does_not_stay_away_from_an_isr_that_needs_it() {
+    use Cause::{Blocked, Damaged, DiskFull, Slow};
+    let node = Node::new();
+    let causes = |leader, isr: &[i32]| {
+        node.change(leader, isr, &[], id(101));
+        let image = node.handover.progress.image();
+        let (.., replica) = node.handover.assigned(&image).next().unwrap();
+        assert_eq!(replica.partition.leader, BrokerId::from_wire(leader));
+        Vec::from_iter([Blocked, DiskFull, Damaged, Slow].into_iter().filter(|it| replica.should_be_lost(*it, 2)))
+    };
+    assert_eq!(causes(1, &[1, 2, 3]), [Blocked, DiskFull, Damaged, Slow]);
+    assert_eq!(causes(1, &[1, 2]), [Blocked, DiskFull, Damaged]);
+    assert_eq!(causes(1, &[1]), []);
+    assert_eq!(causes(2, &[1, 2, 3]), [DiskFull]);
+    assert_eq!(causes(2, &[1, 2]), []);
+    assert_eq!(causes(2, &[2, 3]), [Blocked, DiskFull, Damaged, Slow]);
+    assert_eq!(causes(2, &[2]), [Blocked, DiskFull]);
+    assert_eq!(causes(-1, &[]), []);
+}

@@ -1,0 +1,58 @@
+//! The state of this node's metadata log, as the broker sees it without its `metadata` thread.
+
+use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use arc_swap::ArcSwap;
+use milena_metadata::Image;
+use milena_protocol::Uuid;
+use parking_lot::Mutex;
+
+/// Written by the task that owns the metadata log.
+#[derive(Default)]
+pub struct LogProgress {
+    image: ArcSwap<Image>,
+    /// Counts the beginnings and ends of that task's polls.
+    polls: AtomicU64,
+    deleted_topics: Mutex<BTreeSet<Uuid>>,
+}
+
+impl LogProgress {
+    /// Records the newest committed image.
+    pub fn set_image(&self, image: Image) {
+        self.image.store(Arc::new(image));
+    }
+
+    pub(crate) fn image(&self) -> Arc<Image> {
+        self.image.load_full()
+    }
+
+    /// Records the topics that were deleted before the broker's first image.
+    pub fn set_deleted_topics(&self, ids: BTreeSet<Uuid>) {
+        *self.deleted_topics.lock() = ids;
+    }
+
+    pub(crate) fn take_deleted_topics(&self) -> BTreeSet<Uuid> {
+        std::mem::take(&mut self.deleted_topics.lock())
+    }
+
+    /// Runs the log's task, so that the watchdog notices when it blocks.
+    pub async fn watch(&self, task: impl Future<Output = ()>) {
+        let mut task = pin!(task);
+        let watched = poll_fn(|context| {
+            self.polls.fetch_add(1, Ordering::Relaxed);
+            let polled = task.as_mut().poll(context);
+            self.polls.fetch_add(1, Ordering::Relaxed);
+            polled
+        });
+        watched.await;
+    }
+
+    /// The number of the poll that is in progress.
+    pub(crate) fn current_poll(&self) -> Option<u64> {
+        Some(self.polls.load(Ordering::Relaxed)).filter(|count| count % 2 == 1)
+    }
+}
