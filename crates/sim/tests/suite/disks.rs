@@ -235,6 +235,9 @@ fn topics_that_were_deleted_while_a_broker_was_down_leave_its_disk() {
             });
             create(sim, "t");
             sim.run_for(absence);
+            let offsets = |node| read(sim.disk(node), &("__cluster_metadata".to_owned(), 0)).batches.into_keys();
+            let needs_snapshot = offsets("node-4").min().is_none_or(|start| Some(start) > offsets("node-3").max());
+            assert_eq!(needs_snapshot, properties == short_log);
             start(sim, "node-3");
             sim.run_for(2 * SECOND);
             assert_whole(sim, "t", 0);
