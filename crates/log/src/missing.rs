@@ -66,7 +66,7 @@ impl Survey {
         let logs: BTreeSet<Offset> = offsets_of(LOG).collect();
         let mut orphans = BTreeSet::new();
         // A crash can leave the indexes of a deleted segment behind, and a late reader can create empty ones.
-        for base in offsets_of(TIME_INDEX).filter(|base| params.clean && !logs.contains(base)) {
+        for base in offsets_of(TIME_INDEX).filter(|base| !logs.contains(base)) {
             if Segment::existing(base, 0).index_bytes(files)?.1 > 0 {
                 orphans.insert(base);
             }
@@ -74,7 +74,12 @@ impl Survey {
         // A clean shutdown leaves both the recovery point and a snapshot at the log end.
         survey.durable_end = offsets_of(SNAPSHOT).filter(|_| params.clean).fold(params.recovery_point, Offset::max);
         if let Some(&first) = logs.first().filter(|first| **first > params.log_start_offset && !config.tiered) {
-            survey.lost_head = orphans.range(..first).next().copied().or_else(|| former_start(files, params, first));
+            survey.lost_head = orphans
+                .range(..first)
+                .next()
+                .copied()
+                .filter(|_| params.clean)
+                .or_else(|| former_start(files, params, first));
             survey.gaps.extend(survey.lost_head.map(|base| Damage { offsets: base..first, kind: DamageKind::Missing }));
         }
         for (&base, &next) in logs.iter().zip(logs.iter().skip(1)) {
@@ -89,15 +94,18 @@ impl Survey {
             }
             // An interrupted cleaning has not advanced the checkpoint.
             let is_emptied = config.compact && segment.size == 0 && offsets_of(INDEX).any(|indexed| indexed == base);
+            let has_orphan = orphans.range(offsets.clone()).next().is_some();
             if end.is_torn {
                 survey.corrupt.push(end.offset);
-            } else if orphans.range(offsets.clone()).next().is_some() || is_indexed(files, &segment, &offsets)? {
+            } else if (has_orphan && params.clean) || is_indexed(files, &segment, &offsets)? {
                 survey.gaps.push(Damage { offsets, kind: DamageKind::Missing });
             } else if next > params.cleaned_to {
                 // A follower has no cleaner checkpoint for what its leader has compacted.
                 let is_explained = is_emptied || has_gaps(&[segment, Segment::load(files, next)?], files)?;
                 let kind = if is_explained { DamageKind::Suspect } else { DamageKind::Missing };
                 survey.gaps.push(Damage { offsets, kind });
+            } else if has_orphan {
+                survey.gaps.push(Damage { offsets, kind: DamageKind::Suspect });
             }
         }
         let (end, is_unexpected) = match logs.last() {

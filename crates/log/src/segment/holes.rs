@@ -1,5 +1,7 @@
 //! The known damage of a segment, which lookups must not scan.
 
+use std::ops::Range;
+
 use milena_types::Offset;
 
 use super::Segment;
@@ -13,9 +15,13 @@ impl Segment {
 
     /// Replaces the holes that the new one overlaps.
     pub(crate) fn add_hole(&mut self, hole: Hole) {
-        self.holes.retain(|known| known.bytes.end <= hole.bytes.start || hole.bytes.end <= known.bytes.start);
+        self.remove_holes(&hole.bytes);
         self.holes.insert(self.holes.partition_point(|known| known.bytes.start < hole.bytes.start), hole);
         self.holes.truncate(MAX_RANGES);
+    }
+
+    pub(crate) fn remove_holes(&mut self, bytes: &Range<u64>) {
+        self.holes.retain(|known| known.bytes.end <= bytes.start || bytes.end <= known.bytes.start);
     }
 
     pub(crate) fn hole_at(&self, offset: Offset) -> Option<&Hole> {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use milena_io::{Disk, SimDisk};
+use milena_io::{Disk, Fault, FaultKind, SimDisk, StepKind};
 use milena_log::{Accepted, DamageKind, Log, LogConfig, OpenParams, RepairHost, ReplicaParams, Result, ScrubCursor};
 use milena_log::{replay_restored, scrub};
 use milena_records::{EndTransaction, batches};
@@ -187,6 +187,25 @@ fn files_that_are_removed_or_changed_while_the_log_is_open_are_restored() {
             assert_heals(&log, &name);
             assert!(file(&disk, &name) == original, "{name}");
         }
+    }
+}
+
+#[test]
+fn a_segment_that_is_removed_before_its_first_flush_is_restored() {
+    let disk = written(false);
+    let log = open_replica(&disk, &config(), false, 0);
+    disk.remove_file(&dir().join(format!("{:020}.log", 20))).unwrap();
+    assert_heals(&log, "removed");
+}
+
+#[test]
+fn a_segment_is_damaged_only_while_it_is_unreadable() {
+    let disk = written(true);
+    let log = open_replica(&disk, &config(), true, END);
+    disk.fail(Fault { kind: FaultKind::Io, on: StepKind::Read, path_contains: "10.log".into(), times: 1 });
+    for is_damaged in [true, false] {
+        scrub_all(&log).unwrap();
+        assert_eq!(log.lock().awaits_repair(), is_damaged);
     }
 }
 

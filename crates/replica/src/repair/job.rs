@@ -39,6 +39,7 @@ impl Job<'_> {
     /// Returns whether it has made progress.
     pub(super) async fn run(&self, sources: &mut Sources<'_>) -> bool {
         let partition = self.partition;
+        let directory = partition.directory().index();
         let result = self.repair_all(sources).await;
         let mut log = partition.log();
         partition.publish_damage(&mut log);
@@ -47,7 +48,10 @@ impl Job<'_> {
             Err(error) => error,
         };
         // A deletion or a move may have renamed the directory.
-        if self.should_continue() && !matches!(error, LogError::Interrupted) {
+        if self.should_continue()
+            && partition.directory().index() == directory
+            && !matches!(error, LogError::Interrupted)
+        {
             if self.failures == 0 {
                 tracing::error!(%partition, %error, "a repair has failed and will be retried");
             }

@@ -105,10 +105,7 @@ fn a_short_replica_that_stopped_last_and_returns_first_is_not_elected() {
             let watcher = start(sim, loss, 2);
             OTHERS.iter().for_each(|node| sim.stop_node(node));
             restart_short(sim, loss);
-            // Opening the log removes the index files that show this loss.
-            if loss[0].0 != "oldest-gone" {
-                restart_short(sim, &[]);
-            }
+            restart_short(sim, &[]);
             OTHERS.iter().for_each(|node| sim.start_node(node));
             assert_whole(sim, &watcher, &[SHORT]);
         });

@@ -11,8 +11,8 @@ use crate::aborted::AbortedTxn;
 use crate::damage::{Damage, DamageKind, overlap};
 use crate::error::{IoContext, LogError, Result};
 use crate::index::{Index, IndexEntry};
-use crate::log::Log;
-use crate::names::{SNAPSHOT, TXN_INDEX, segment_offset};
+use crate::log::{Log, segment_at};
+use crate::names::{PartitionFiles, SNAPSHOT, TXN_INDEX, segment_offset};
 use crate::producers::{ProducerBatch, ProducerState, Producers, RestoreSource, snapshot, state_at};
 use crate::scan::Step;
 use crate::segment::remove_if_exists;
@@ -70,10 +70,10 @@ fn state_before(log: &Mutex<Log>, offset: Offset) -> Result<Producers> {
     let view = log.lock().view_of_all();
     let source =
         RestoreSource { files: &view.files, segments: &view.segments, end: offset, clean: false, expire: None };
-    state_at(&source, crate::log::segment_at(&view.segments, offset), &snapshots(&view.files)?)
+    state_at(&source, segment_at(&view.segments, offset), &snapshots(&view.files)?)
 }
 
-fn snapshots(files: &crate::names::PartitionFiles) -> Result<Vec<Offset>> {
+fn snapshots(files: &PartitionFiles) -> Result<Vec<Offset>> {
     let entries = files.disk.list(&files.dir).context("listing", &files.dir)?;
     Ok(entries.iter().filter_map(|entry| segment_offset(&entry.name, SNAPSHOT)).collect())
 }

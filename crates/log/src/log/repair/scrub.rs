@@ -57,6 +57,10 @@ struct Checked {
     bytes: Range<u64>,
     holes: Vec<Hole>,
     has_wrong_files: bool,
+    /// The offsets of the checked batches, if there was no hole among them.
+    intact: Option<Range<Offset>>,
+    /// The segment's file does not exist.
+    is_gone: bool,
 }
 
 /// Checks the next piece of a log without holding its lock. `None` at the log end.
@@ -76,6 +80,13 @@ pub fn scrub(log: &Mutex<Log>, cursor: &mut ScrubCursor) -> Result<Option<Scrubb
     let mut log = log.lock();
     let Some(at) = log.index_of(&view) else { return Ok(Some(Scrubbed::default())) };
     let checked = checked?;
+    if checked.is_gone {
+        // Flushes need a file until the repair.
+        let path = view.segment.path(&view.files);
+        view.files.disk.open(&path, OpenMode::Create).context("creating", &path)?;
+        log.segments[at].release();
+    }
+    log.forget_outdated(at, cursor.offset, &checked);
     *cursor = checked.next;
     Ok(Some(log.record_check(at, checked)))
 }
@@ -91,6 +102,18 @@ impl Log {
             self.record_check(self.segment_at(offset), checked);
         }
         Ok(())
+    }
+
+    /// Forgets damage that is readable again, as after a transient I/O error. The check has started at `from`.
+    fn forget_outdated(&mut self, at: usize, from: Offset, checked: &Checked) {
+        let Some(intact) = &checked.intact else { return };
+        let applies = |kind| matches!(kind, DamageKind::Missing | DamageKind::Lost);
+        if self.damage().any(|it| applies(it.kind) && it.offsets.start <= intact.start && intact.end <= it.offsets.end)
+        {
+            let offsets = if self.config.compact { from..checked.next.offset } else { intact.clone() };
+            self.damage.subtract(&offsets, applies);
+            self.segments[at].remove_holes(&checked.bytes);
+        }
     }
 
     fn record_check(&mut self, at: usize, checked: Checked) -> Scrubbed {
@@ -131,7 +154,14 @@ impl SegmentView {
                 let hole =
                     Hole { offsets: self.offsets.clone(), bytes: 0..self.segment.size, reason: error.to_string() };
                 let next = ScrubCursor { offset: self.offsets.end, previous: None, ..cursor };
-                Ok(Checked { next, bytes: 0..0, holes: vec![hole], has_wrong_files: false })
+                Ok(Checked {
+                    next,
+                    bytes: 0..0,
+                    holes: vec![hole],
+                    has_wrong_files: false,
+                    intact: None,
+                    is_gone: error.is_not_found(),
+                })
             }
             checked => checked,
         }
@@ -163,7 +193,9 @@ impl SegmentView {
         // The walk has read ahead.
         cold.iter().for_each(|file| platform::evict(file, first - first % STEP_BYTES, walk.position + STEP_BYTES));
         let has_wrong_files = holes.is_empty() && !indexes_match(self, &batches)?;
-        Ok(Checked { next, bytes: start..walk.position, holes, has_wrong_files })
+        let intact =
+            batches.first().filter(|_| holes.is_empty()).map(|first| first.header.base_offset..walk.offsets.start);
+        Ok(Checked { next, bytes: start..walk.position, holes, has_wrong_files, intact, is_gone: false })
     }
 
     /// Moves a new walk behind an intact batch below the cursor, if one is known. Returns that batch's position.
