@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use milena_client::Record;
-use milena_client::admin::NewTopic;
+use milena_client::admin::{CommittedOffset, NewTopic};
+use milena_client::{Record, TopicPartition};
 use milena_io::{Disk, Fault, FaultKind, OpenMode, StepKind};
 use milena_records::Batch;
 use milena_sim::{Crash, Simulation, run};
@@ -128,6 +128,33 @@ fn a_follower_copies_no_damage_and_makes_the_leader_repair_it() {
             NODES.iter().for_each(|node| assert!(batches(sim, node) == original, "{node}"));
         });
     }
+}
+
+#[test]
+fn a_coordinator_loads_its_log_once_it_is_repaired() {
+    run(0, |sim| {
+        start(sim, &format!("{NO_SCRUBBER}offsets.topic.num.partitions=1\n"), &[]);
+        sim.block_on(async |clients| {
+            let committed = CommittedOffset { offset: 7, leader_epoch: None, metadata: String::new() };
+            let offsets = [(TopicPartition::new("t", 0), committed)];
+            for group in ["a", "b", "c", "d"] {
+                client(&clients).admin().alter_offsets(group, &offsets).await.unwrap();
+            }
+        });
+        for (at, node) in NODES.into_iter().enumerate() {
+            sim.stop_node(node);
+            let stored = read(sim.disk(node), &("__consumer_offsets".to_owned(), 0)).batches;
+            let position: usize = stored.values().take(at).map(Vec::len).sum();
+            let path = format!("/data/__consumer_offsets-0/{:020}.log", 0);
+            sim.disk(node).flip_bit(Path::new(&path), position as u64 + RECORD, 0);
+        }
+        NODES.iter().for_each(|node| sim.start_node(node));
+        sim.block_on(async |clients| {
+            for group in ["a", "b", "c", "d"] {
+                assert_eq!(client(&clients).admin().committed_offsets(group).await.unwrap()[0].1.offset, 7);
+            }
+        });
+    });
 }
 
 #[test]

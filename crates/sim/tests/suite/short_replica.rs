@@ -113,20 +113,13 @@ fn a_short_replica_that_stopped_last_and_returns_first_is_not_elected() {
 }
 
 #[test]
-fn a_short_replica_that_alone_is_eligible_erases_nothing_and_is_restored_by_a_restart() {
+fn a_short_replica_that_alone_is_eligible_erases_nothing_and_is_restored() {
     run(0, |sim| {
         let watcher = start(sim, &LOSSES, 1);
         OTHERS.iter().for_each(|node| sim.stop_node(node));
-        // The losses that change neither the log start offset nor the log end offset.
-        let losses = Vec::from_iter(
-            LOSSES
-                .into_iter()
-                .filter(|(name, _)| !["oldest-gone", "torn-without-snapshot", "directory-gone"].contains(name)),
-        );
-        restart_short(sim, &losses);
+        restart_short(sim, &LOSSES);
         OTHERS.iter().for_each(|node| sim.start_node(node));
         assert_whole(sim, &watcher, &OTHERS);
-        restart_short(sim, &[]);
         assert_whole(sim, &watcher, &[SHORT]);
     });
 }
