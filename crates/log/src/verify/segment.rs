@@ -243,7 +243,7 @@ impl Partition<'_> {
         if self.will_be_recovered(is_last) {
             "the next startup truncates the log there and saves the removed data in files that end with .cut"
         } else {
-            "a follower fetches the end of a segment again, but otherwise a startup does not repair it"
+            "the broker copies it from another replica, but without one a startup does not repair it"
         }
     }
 
