@@ -38,7 +38,7 @@ impl MetadataLog {
         }
     }
 
-    /// Adopts a written snapshot, and removes the snapshots and segments that are damaged or beyond the retention limits.
+    /// Adopts a written snapshot, and removes the files that are damaged or beyond the retention limits.
     ///
     /// # Errors
     /// When a file cannot be removed.

@@ -1,5 +1,5 @@
 //! A voter that may have lost records that it acknowledged. Its log no longer shows what a candidate must have, so it
-//! judges by how far the log had reached, or by the logs of all other voters. Their Vote and Fetch requests state those.
+//! judges by how far the log had reached, or by the logs of all other voters, which their requests state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
