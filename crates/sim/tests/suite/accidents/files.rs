@@ -35,7 +35,7 @@ pub(super) struct Replica {
     pub(super) batches: Vec<StoredBatch>,
     /// The checkpointed one.
     pub(super) recovery_point: i64,
-    /// The file and position of the first invalid batch.
+    /// The file and position of the first invalid batch that DeleteRecords has not removed.
     pub(super) damage: Option<(PathBuf, usize)>,
 }
 
@@ -57,9 +57,9 @@ pub(super) fn replica_dirs(disk: &SimDisk) -> BTreeMap<String, PathBuf> {
     dirs
 }
 
-fn recovery_point(disk: &SimDisk, dir: &Path) -> Option<i64> {
+fn checkpointed(disk: &SimDisk, dir: &Path, file: &str) -> Option<i64> {
     let (topic, _) = dir.file_name()?.to_str()?.split_once("-0")?;
-    let checkpoint = disk.read_durable(&dir.with_file_name("recovery-point-offset-checkpoint"))?;
+    let checkpoint = disk.read_durable(&dir.with_file_name(file))?;
     str::from_utf8(&checkpoint)
         .ok()?
         .lines()
@@ -85,7 +85,9 @@ pub(super) fn cut_writes(disk: &SimDisk, dir: &Path) -> Vec<WriteId> {
 impl Replica {
     /// `flipped` has the bytes of each batch with a flipped bit, which may be in its length or outside its checksum.
     pub(super) fn read(disk: &SimDisk, dir: PathBuf, flipped: &[Vec<u8>]) -> Self {
-        let mut replica = Self { recovery_point: recovery_point(disk, &dir).unwrap_or(0), dir, ..Self::default() };
+        let recovery_point = checkpointed(disk, &dir, "recovery-point-offset-checkpoint").unwrap_or(0);
+        let log_start_offset = checkpointed(disk, &dir, "log-start-offset-checkpoint");
+        let mut replica = Self { recovery_point, dir, ..Self::default() };
         // Unknown at the start, and after a flipped batch.
         let mut next_offset = None;
         let mut is_stranded = false;
@@ -108,6 +110,9 @@ impl Replica {
                     next_offset = next_offset.or(Some(replica.recovery_point));
                     break;
                 };
+                if log_start_offset >= Some(batch.base_offset()) {
+                    replica.damage = None;
+                }
                 is_stranded |= next_offset.is_some_and(|next| batch.base_offset() > replica.recovery_point.max(next));
                 next_offset = next_offset.max(Some(batch.next_offset()));
                 replica.batches.push(StoredBatch {
