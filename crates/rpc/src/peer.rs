@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use milena_protocol::Request;
+use milena_protocol::{ErrorCode, Message, Request};
 use tokio::task::unconstrained;
+use tokio::time::Instant;
 
 use crate::connection::response::Response;
 use crate::connection::{Connection, ConnectionConfig, RequestFrame};
@@ -22,6 +23,8 @@ use crate::versions::NodeApiVersions;
 const MAX_SETUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Below the default `connections.max.idle.ms`, so that the other side does not close a connection as it is reused.
 const MAX_IDLE: Duration = Duration::from_secs(9 * 60);
+/// How long a connection may return nothing but errors. Those of an election or a metadata change end sooner.
+const MAX_FAILING: Duration = Duration::from_secs(1);
 
 /// Connects on demand, and does its I/O while a call is awaited, so it needs no task. It does not retry. Cancelling a
 /// call closes the connection.
@@ -35,6 +38,8 @@ pub struct Peer {
 struct OpenConnection {
     connection: Connection,
     driver: BoxFuture<'static, RpcError>,
+    /// The time of the first error since the last success.
+    failing_since: Option<Instant>,
 }
 
 impl Peer {
@@ -89,6 +94,25 @@ impl Peer {
         .await
     }
 
+    /// Records whether the last request succeeded. A connection on which errors persist is closed, so that the name is
+    /// resolved again: it may have led to another node.
+    #[inline]
+    pub fn note_outcome(&mut self, is_success: bool) {
+        let Some(open) = &mut self.open else { return };
+        if is_success {
+            open.failing_since = None;
+        } else if open.failing_since.get_or_insert_with(Instant::now).elapsed() >= MAX_FAILING {
+            self.close();
+        }
+    }
+
+    /// [`note_outcome`](Self::note_outcome) for a response, which is a success if it has no error code at any level.
+    pub fn note_response<'r>(&mut self, response: &impl Message<'r>) {
+        let mut is_success = true;
+        response.for_each_error_code(&mut |code| is_success &= code == ErrorCode::NONE.0);
+        self.note_outcome(is_success);
+    }
+
     /// Closes the connection.
     pub fn close(&mut self) {
         self.open = None;
@@ -119,6 +143,9 @@ impl Peer {
             .await
         };
         self.open = (!is_closed).then_some(open);
+        if result.is_err() {
+            self.note_outcome(false);
+        }
         result
     }
 
@@ -146,7 +173,7 @@ impl Peer {
         Box::pin(async move {
             let (connection, driver) =
                 Connection::open(connector, host, port, config, &ConnectionMetrics::noop).await?;
-            Ok(OpenConnection { connection, driver: Box::pin(driver) })
+            Ok(OpenConnection { connection, driver: Box::pin(driver), failing_since: None })
         })
     }
 }

@@ -77,6 +77,7 @@ impl RequestEntry for PendingEndOffset {
         let response = link.call(&request, MAX_VERSION).await?;
         let (frame, version) = (response.frame().clone(), response.version());
         let decoded = decode_response::<ListOffsetsRequest<'_>>(&frame, version)?;
+        link.note_response(&decoded);
         let mut results = BTreeMap::new();
         for topic in &decoded.topics {
             results.extend(

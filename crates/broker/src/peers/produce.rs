@@ -34,8 +34,9 @@ impl RequestEntry for PendingProduce {
             let topic_data = vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }];
             let request = ProduceRequest { transactional_id: None, acks: -1, timeout_ms: TIMEOUT_MS, topic_data };
             let response = link.call(&request, MAX_VERSION).await?;
-            let topics = response.decode()?.responses;
-            let result = topics.first().and_then(|topic| topic.partition_responses.first());
+            let decoded = response.decode()?;
+            link.note_response(&decoded);
+            let result = decoded.responses.first().and_then(|topic| topic.partition_responses.first());
             result.map_or(ErrorCode::UNKNOWN_SERVER_ERROR, |result| ErrorCode(result.error_code))
         };
         // The share partition may have been unloaded.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_metadata::Endpoint;
-use milena_protocol::{ErrorCode, Request};
+use milena_protocol::{ErrorCode, Message, Request};
 use milena_rpc::{Peer, Response, RpcError};
 use milena_runtime::Env;
 use milena_types::BrokerId;
@@ -166,6 +166,11 @@ impl BrokerLink {
             response = peer.call(&endpoint.host, endpoint.port, request, max_version) => response,
             () = gone => Err(ErrorCode::BROKER_NOT_AVAILABLE.into()),
         }
+    }
+
+    /// Must follow each call, so that a connection to the wrong broker is [closed](Peer::note_outcome).
+    pub(crate) fn note_response<'r>(&mut self, response: &impl Message<'r>) {
+        self.peer.note_response(response);
     }
 }
 

@@ -121,6 +121,9 @@ impl Network {
                 .and_then(|(_, mut body)| wire::decode_response(*key, *version, &mut body));
             decoded.map_err(|source| RpcError::Decode { message: "a Raft response", source })
         });
+        if let Some(peer) = self.idle.get_mut(address) {
+            peer.note_outcome(decoded.as_ref().is_ok_and(|(response, _)| response.result.is_ok()));
+        }
         let is_fetch = [ApiKey::FETCH, ApiKey::FETCH_SNAPSHOT].contains(key);
         match &decoded {
             _ if log.engine().is_leader() => self.on_contact(),

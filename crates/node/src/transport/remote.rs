@@ -6,13 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_config::BrokerConfig;
-use milena_protocol::{ApiKey, ErrorCode, framing};
+use milena_protocol::messages::{CreateTopicsResponse, EnvelopeResponse};
+use milena_protocol::{ApiKey, DecodeError, ErrorCode, Message, framing};
 use milena_rpc::{NodeApiVersions, Peer, RpcError};
 use milena_runtime::{Env, Task};
 use milena_types::BrokerId;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
+
+use crate::controller::top_level_error;
 
 /// Limit on the requests that wait for one connection. Further callers wait to enqueue.
 const MAX_QUEUED_REQUESTS: usize = 1000;
@@ -157,8 +160,21 @@ async fn exchange(peer: &mut Peer, request: Request, last_versions: &LastVersion
     let Request { host, port, key, version, frame } = request;
     let versions = peer.connect(&host, port).await?;
     *last_versions.lock() = Some(Arc::clone(&versions));
-    versions.highest(key, &(version..=version))?;
-    Ok(peer.call_frame(&host, port, frame).await?.into())
+    versions.highest(key, &(version..=version)).inspect_err(|_| peer.note_outcome(false))?;
+    let response = peer.call_frame(&host, port, frame).await?;
+    // The caller reports a malformed response.
+    note_response(peer, key, version, &response).unwrap_or_else(|_| peer.note_outcome(false));
+    Ok(response.into())
+}
+
+fn note_response(peer: &mut Peer, key: ApiKey, version: i16, frame: &[u8]) -> Result<(), DecodeError> {
+    let (_, mut body) = framing::decode_response_header(frame, key, version)?;
+    match key {
+        ApiKey::ENVELOPE => peer.note_response(&EnvelopeResponse::decode(&mut body, version)?),
+        ApiKey::CREATE_TOPICS => peer.note_response(&CreateTopicsResponse::decode(&mut body, version)?),
+        _ => peer.note_outcome(top_level_error(&frame[frame.len() - body.remaining()..]) == ErrorCode::NONE),
+    }
+    Ok(())
 }
 
 #[cfg(test)]

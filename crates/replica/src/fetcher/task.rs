@@ -175,8 +175,12 @@ impl Fetcher {
     fn receive(&mut self, response: &Response<FetchRequest<'static>>, round: &mut Round) -> Result<(), RpcError> {
         let (response, env) = (response.decode()?, self.context.storage.env());
         if response.error_code != ErrorCode::NONE.0 {
+            self.peer.note_outcome(false);
             return Err(ErrorCode(response.error_code).into());
         }
+        let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+        self.peer
+            .note_outcome(response.responses.is_empty() || partitions.any(|it| it.error_code == ErrorCode::NONE.0));
         self.followed.session.advance(response.session_id);
         let now_ms = env.now_ms();
         (round.throttled_bytes, round.has_appended) = (0, false);

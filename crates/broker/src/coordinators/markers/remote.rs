@@ -54,6 +54,7 @@ impl RequestEntry for RemoteMarkers {
         let response = link.call(&request, MAX_VERSION).await?;
         let (frame, version) = (response.frame().clone(), response.version());
         let decoded = decode_response::<WriteTxnMarkersRequest<'_>>(&frame, version)?;
+        link.note_response(&decoded);
         let errors = errors(&decoded);
         for markers in batch.drain(..) {
             let producer_id = markers.transaction.marker.producer_id;

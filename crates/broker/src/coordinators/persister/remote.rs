@@ -78,7 +78,9 @@ async fn call(
             });
             let request = $module::$request { group_id: (*first.key.group).into(), topics: topics.collect() };
             let response = link.call(&request, $version).await?;
-            for topic in response.decode()?.results {
+            let decoded = response.decode()?;
+            link.note_response(&decoded);
+            for topic in decoded.results {
                 for $result in topic.partitions {
                     let state = check($result.error_code, $result.error_message.as_deref())
                         .map(|()| ShareState { $($state)* ..Default::default() });

@@ -57,6 +57,7 @@ impl RequestEntry for RemoteVerification {
             link.call(&AddPartitionsToTxnRequest { transactions, ..Default::default() }, MAX_VERSION).await?;
         let (frame, version) = (response.frame().clone(), response.version());
         let decoded = decode_response::<AddPartitionsToTxnRequest<'_>>(&frame, version)?;
+        link.note_response(&decoded);
         let errors = errors(&decoded);
         let mut is_sent = is_sent.into_iter();
         for entry in batch.extract_if(.., |_| is_sent.next() == Some(true)) {

@@ -19,7 +19,7 @@ const APIS: [ApiKey; 5] = [
 ];
 
 /// Controllers that support the oldest version of [`APIS`]. The one on the host `silent` responds only to ApiVersions,
-/// and nothing listens on the host `down`.
+/// and nothing listens on the host `down`. A host that is a number responds with that top-level error code.
 #[derive(Debug)]
 struct Controllers;
 
@@ -30,7 +30,7 @@ impl Connector for Controllers {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
             let (ours, theirs) = duplex(1 << 16);
-            tokio::spawn(respond(theirs, host == "silent"));
+            tokio::spawn(respond(theirs, host == "silent", host.parse().ok()));
             Ok(plain_transport(ours))
         })
     }
@@ -40,7 +40,7 @@ fn oldest(key: ApiKey) -> i16 {
     milena_protocol::api_info(key).unwrap().min
 }
 
-async fn respond(mut stream: DuplexStream, is_silent: bool) -> io::Result<()> {
+async fn respond(mut stream: DuplexStream, is_silent: bool, code: Option<i16>) -> io::Result<()> {
     loop {
         let mut frame = vec![0; stream.read_u32().await? as usize];
         stream.read_exact(&mut frame).await?;
@@ -50,6 +50,10 @@ async fn respond(mut stream: DuplexStream, is_silent: bool) -> io::Result<()> {
             let response = ApiVersionsResponse { api_keys: APIS.map(api).into(), ..Default::default() };
             framing::encode_response(&mut out, header.correlation_id, header.request_api_version, &response).unwrap();
             stream.write_all(&out.into_bytes()).await?;
+        } else if let Some(code) = code {
+            // The zeros are the header's tagged fields and the throttle time.
+            let head = [11, header.correlation_id].map(i32::to_be_bytes).concat();
+            stream.write_all(&[&head[..], &[0; 5], &code.to_be_bytes()].concat()).await?;
         } else if !is_silent {
             stream.write_all(&[4, header.correlation_id].map(i32::to_be_bytes).concat()).await?;
         }
@@ -110,6 +114,25 @@ async fn a_version_that_the_controller_lacks_is_not_sent_and_its_versions_are_le
         assert!(remote.api_versions().is_none());
         assert_eq!(send(&remote, "up", key, 2).await.0, Err(ErrorCode::UNSUPPORTED_VERSION));
         assert_eq!(remote.api_versions().unwrap().highest(key, &(0..=2)).unwrap(), 0);
+    };
+    LocalSet::new().run_until(test).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_connection_on_which_errors_persist_is_replaced() {
+    let test = async {
+        for (code, expected) in [(ErrorCode::NONE, 1), (ErrorCode::NOT_CONTROLLER, 2)] {
+            let remote = remote();
+            // Each connection has its own copy of the versions.
+            let mut connections = Vec::new();
+            for _ in 0..6 {
+                send(&remote, &code.0.to_string(), ApiKey::BROKER_HEARTBEAT, 0).await.0.unwrap();
+                connections.push(remote.api_versions().unwrap());
+                tokio::time::sleep(Duration::from_millis(400)).await;
+            }
+            connections.dedup_by(|next, last| Arc::ptr_eq(next, last));
+            assert_eq!(connections.len(), expected, "{code}");
+        }
     };
     LocalSet::new().run_until(test).await;
 }
