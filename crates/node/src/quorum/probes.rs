@@ -3,6 +3,8 @@
 //! A broker counts as dead if it has no heartbeat connection to the active controller, and refuses connections at an
 //! address where this controller has reached it before. That last condition keeps a firewall, or an advertised address
 //! that only clients can use, from fencing a live broker. Standby controllers establish it in advance.
+//!
+//! If another broker refuses connections at the same time, the network is the likelier cause, and the sessions decide.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,6 +15,7 @@ use milena_metadata::Endpoint;
 use milena_quorum::MetadataLog;
 use milena_rpc::Connector;
 use milena_types::{BrokerEpoch, BrokerId, Offset};
+use parking_lot::Mutex;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
@@ -23,8 +26,14 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
 const MAX_SUSPECT_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_UNREACHED_BACKOFF: Duration = Duration::from_secs(60);
+/// Limit on the other brokers that are probed when one refuses.
+const MAX_COMPARED: usize = 8;
+/// How long their refusals are awaited. Only a silent broker delays a failover by this much.
+const COMPARE_TIMEOUT: Duration = Duration::from_millis(100);
 
 type Registration = (BrokerId, BrokerEpoch);
+/// The IP address and port at which each watched broker has accepted a connection.
+type Reached = Arc<Mutex<BTreeMap<Registration, (String, u16)>>>;
 
 /// One task for each unfenced broker in another process.
 pub(super) struct Probes {
@@ -35,6 +44,7 @@ pub(super) struct Probes {
     connections: HeartbeatConnections,
     followed_offset: Offset,
     watched: BTreeMap<Registration, AbortHandle>,
+    reached: Reached,
     tasks: JoinSet<Registration>,
 }
 
@@ -45,7 +55,15 @@ impl Probes {
         connections: HeartbeatConnections,
     ) -> Self {
         let (watched, tasks) = (BTreeMap::new(), JoinSet::new());
-        Self { connector, preferred_listener, connections, followed_offset: Offset::ZERO, watched, tasks }
+        Self {
+            connector,
+            preferred_listener,
+            connections,
+            followed_offset: Offset::ZERO,
+            watched,
+            reached: Reached::default(),
+            tasks,
+        }
     }
 
     /// Matches the tasks to the committed metadata.
@@ -60,12 +78,20 @@ impl Probes {
         let cluster = log.image().cluster();
         let is_gone = |&(id, epoch): &Registration| cluster.broker(id).is_none_or(|it| it.fenced || it.epoch != epoch);
         self.watched.extract_if(.., |registration, _| is_gone(registration)).for_each(|(_, task)| task.abort());
+        self.reached.lock().retain(|registration, _| !is_gone(registration));
         for broker in cluster.brokers().filter(|broker| !broker.fenced && broker.id != log.options().node_id) {
             let registration = (broker.id, broker.epoch);
             self.watched.entry(registration).or_insert_with(|| {
                 let others = cluster.brokers().filter(|other| other.id != broker.id).flat_map(|other| &other.listeners);
                 let listeners = own_listeners(&broker.listeners, &self.preferred_listener, others);
-                self.tasks.spawn_local(await_exit(registration, listeners, connector.clone(), self.connections.clone()))
+                let connections = self.connections.clone();
+                self.tasks.spawn_local(await_exit(
+                    registration,
+                    listeners,
+                    connector.clone(),
+                    connections,
+                    self.reached.clone(),
+                ))
             });
         }
     }
@@ -75,6 +101,7 @@ impl Probes {
         loop {
             if let Ok(registration) = self.tasks.join_next().await? {
                 self.watched.remove(&registration).inspect(AbortHandle::abort);
+                self.reached.lock().remove(&registration);
                 return Some(registration);
             }
         }
@@ -94,21 +121,48 @@ async fn await_exit(
     listeners: Vec<Endpoint>,
     connector: Arc<dyn Connector>,
     connections: HeartbeatConnections,
+    reached: Reached,
 ) -> Registration {
-    let (ip, port) = reach(&*connector, &listeners).await;
+    let address = reach(&*connector, &listeners).await;
+    reached.lock().insert((id, epoch), address.clone());
     loop {
         connections.until_missing(id).await;
         let mut backoff = MIN_BACKOFF;
+        // It lasts until the next heartbeat, because the network may recover for one broker after the other.
+        let mut doubts_network = false;
         while connections.is_missing(id) {
-            let result = connect(&*connector, &ip, port).await;
-            if result.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) && connections.is_missing(id)
-            {
-                return (id, epoch);
+            if !doubts_network && refuses(connector.clone(), address.clone()).await {
+                doubts_network = another_refuses(&address, &connector, &connections, &reached).await;
+                if doubts_network {
+                    tracing::warn!(broker = id.0, "several brokers refuse connections; waiting for this one's session");
+                } else if connections.is_missing(id) {
+                    return (id, epoch);
+                }
             }
             sleep(backoff).await;
             backoff = MAX_SUSPECT_BACKOFF.min(backoff * 2);
         }
     }
+}
+
+/// Whether a broker at another address than `suspect` refuses connections.
+async fn another_refuses(
+    suspect: &(String, u16),
+    connector: &Arc<dyn Connector>,
+    connections: &HeartbeatConnections,
+    reached: &Reached,
+) -> bool {
+    let mut others = Vec::from_iter(reached.lock().clone().into_iter().filter(|(_, address)| address != suspect));
+    others.sort_by_cached_key(|((id, _), _)| !connections.is_missing(*id));
+    let mut probes = JoinSet::new();
+    for (_, address) in others.into_iter().take(MAX_COMPARED) {
+        probes.spawn_local(timeout(COMPARE_TIMEOUT, refuses(Arc::clone(connector), address)));
+    }
+    probes.join_all().await.contains(&Ok(true))
+}
+
+async fn refuses(connector: Arc<dyn Connector>, (ip, port): (String, u16)) -> bool {
+    connect(&*connector, &ip, port).await.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 /// Returns the first address that accepts a connection. Kafka's brokers listen only after they are unfenced.
@@ -140,12 +194,15 @@ mod tests {
 
     use super::*;
 
-    /// Accepts at most one connection, and then fails in one way.
+    /// Accepts at most one connection, and then fails in one way. The host `silent` never responds.
     #[derive(Debug)]
     struct Listener(AtomicBool, io::ErrorKind);
 
     impl Connector for Listener {
-        fn connect<'a>(&'a self, _: &'a str, _: u16) -> Connecting<'a> {
+        fn connect<'a>(&'a self, host: &'a str, _: u16) -> Connecting<'a> {
+            if host == "silent" {
+                return Box::pin(std::future::pending());
+            }
             let stream = self.0.swap(false, Ordering::Relaxed).then(|| plain_transport(tokio::io::empty()));
             Box::pin(async { stream.ok_or(self.1.into()) })
         }
@@ -160,12 +217,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_disconnected_broker_that_was_reached_and_now_refuses_is_dead() {
-        for (was_reached, is_connected, error, is_dead) in [
-            (true, false, ConnectionRefused, true),
-            (false, false, ConnectionRefused, false),
-            (true, true, ConnectionRefused, false),
-            (true, false, TimedOut, false),
+    async fn only_a_disconnected_broker_that_was_reached_and_now_refuses_alone_is_dead() {
+        for (was_reached, is_connected, error, other_broker, is_dead) in [
+            (true, false, ConnectionRefused, None, true),
+            (false, false, ConnectionRefused, None, false),
+            (true, true, ConnectionRefused, None, false),
+            (true, false, TimedOut, None, false),
+            (true, false, ConnectionRefused, Some("refusing"), false),
+            (true, false, ConnectionRefused, Some("silent"), true),
+            (true, false, ConnectionRefused, Some("h"), true),
         ] {
             let connections = HeartbeatConnections::default();
             connections.set_active(true);
@@ -174,8 +234,11 @@ mod tests {
             }
             let listeners = vec![Endpoint { name: "L".into(), host: "h".into(), port: 1, security_protocol: 0 }];
             let connector = Arc::new(Listener(was_reached.into(), error));
-            let exit = await_exit((BrokerId(2), BrokerEpoch(1)), listeners, connector, connections);
-            assert_eq!(timeout(Duration::from_secs(9), exit).await.is_ok(), is_dead);
+            let reached = Reached::default();
+            reached.lock().extend(other_broker.map(|host| ((BrokerId(3), BrokerEpoch(2)), (host.to_owned(), 1))));
+            let exit = await_exit((BrokerId(2), BrokerEpoch(1)), listeners, connector, connections, reached);
+            let limit = if is_dead { 2 * COMPARE_TIMEOUT } else { Duration::from_secs(9) };
+            assert_eq!(tokio::task::LocalSet::new().run_until(timeout(limit, exit)).await.is_ok(), is_dead);
         }
     }
 }
