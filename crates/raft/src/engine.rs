@@ -1,5 +1,6 @@
 //! The state machine of one replica: its inputs and effects, and the transitions between its roles.
 
+mod detour;
 mod failover;
 mod follower;
 mod incomplete;
@@ -16,7 +17,7 @@ use milena_types::{BrokerId, LeaderEpoch, Offset};
 use crate::config::RaftConfig;
 use crate::election::ElectionState;
 use crate::log::{LogView, OffsetAndEpoch};
-use crate::message::{CurrentLeader, FetchSnapshot, Reply, Request, Response};
+use crate::message::{CurrentLeader, Fetch, FetchSnapshot, Reply, Request, Response};
 use crate::voters::{Address, ReplicaKey, VoterSet};
 use follower::Follower;
 pub use incomplete::FormerLog;
@@ -168,6 +169,8 @@ pub struct Raft {
     shutting_down: bool,
     /// A voter that was last found to lack pre-votes. Without them, early elections would depose leaders.
     legacy_voter: Option<BrokerId>,
+    /// An epoch, and another address than the advertised one at which its leader responds.
+    detour: Option<(LeaderEpoch, Address)>,
 }
 
 impl Raft {
@@ -192,6 +195,7 @@ impl Raft {
             deadline: Some(Duration::ZERO),
             shutting_down: false,
             legacy_voter: None,
+            detour: None,
         }
     }
 
@@ -225,7 +229,7 @@ impl Raft {
     /// The epoch and its leader. The address is known only to the leader and its followers.
     pub fn current_leader(&self) -> CurrentLeader {
         let address = match &self.role {
-            Role::Follower(follower) => Some(follower.leader.clone()),
+            Role::Follower(follower) => Some(self.detour().unwrap_or(&follower.leader).clone()),
             Role::Leader(_) => self.config.address(&self.config.endpoints),
             _ => None,
         };
@@ -235,8 +239,9 @@ impl Raft {
     /// The leader for a response. A Kafka node that knows no voters yet fails on a leader without an address.
     fn reported_leader(&self) -> CurrentLeader {
         let leader = self.current_leader();
-        match self.role {
-            Role::Leader(_) | Role::Follower(_) => leader,
+        match &self.role {
+            Role::Leader(_) => leader,
+            Role::Follower(follower) => CurrentLeader { address: Some(follower.leader.clone()), ..leader },
             Role::Resigned(_) => CurrentLeader { address: self.config.address(&self.config.endpoints), ..leader },
             _ => CurrentLeader { id: None, ..leader },
         }
@@ -341,6 +346,11 @@ impl Raft {
         let result = result.and_then(|reply| {
             if responder_epoch == self.epoch() { Ok(reply) } else { Err(ErrorCode::UNKNOWN_LEADER_EPOCH) }
         });
+        if let Request::Fetch(Fetch { replica, .. }) | Request::FetchSnapshot(FetchSnapshot { replica, .. }) = request
+            && replica.id != REPAIR_ID
+        {
+            self.track_detour(from, result.is_ok());
+        }
         match request {
             Request::Fetch(fetch) if fetch.replica.id == REPAIR_ID && responder_epoch == self.epoch() => {
                 self.on_repair_response(from, fetch, result, step);

@@ -25,8 +25,8 @@ pub(super) struct Follower {
     pub(super) has_fetched: bool,
     /// The last one reported. It is set only once the log is known to be a prefix of the leader's.
     pub(super) leader_high_watermark: Option<Offset>,
-    /// Whether the last request to the leader failed.
-    leader_failed: bool,
+    /// Whether the last request to the address `leader` failed.
+    pub(super) leader_failed: bool,
     /// The snapshot being fetched, and the number of bytes received.
     download: Option<(OffsetAndEpoch, u64)>,
 }
@@ -49,7 +49,8 @@ impl Follower {
     }
 
     fn heard_from_leader(&mut self, deadline: Duration) {
-        (self.deadline, self.has_fetched, self.leader_failed) = (deadline, true, false);
+        self.deadline = deadline;
+        self.has_fetched = true;
     }
 }
 
@@ -71,6 +72,8 @@ impl Raft {
         let Role::Follower(follower) = &mut self.role else { return };
         // A voter that may not stand still gives up on a silent leader.
         follower.has_fetched &= self.incomplete.is_none() || step.now < follower.deadline;
+        // A request to a silent address fails only after this replica has started an election.
+        follower.leader_failed |= self.outbound.last_error(&follower.leader) == Some(ErrorCode::NETWORK_EXCEPTION);
         let Follower { deadline, leader_high_watermark, leader_failed, download, .. } = *follower;
         let leader = follower.leader.clone();
         if let Some(committed) = leader_high_watermark {
@@ -79,7 +82,10 @@ impl Raft {
         if self.may_start_election(step) && self.is_due(deadline, step.now) {
             return self.become_prospective(step);
         }
-        if leader_failed {
+        let detour = self.detour().filter(|detour| **detour != leader).cloned();
+        if detour.is_some() {
+            self.try_send(&leader, self.fetch_request(None, step.log), step);
+        } else if leader_failed {
             self.discover(Some(&leader), step);
         }
         let request = match download {
@@ -101,7 +107,7 @@ impl Raft {
                 None => self.fetch_request(leader_high_watermark.map(|_| self.high_watermark), step.log),
             },
         };
-        self.try_send(&leader, request, step);
+        self.try_send(&detour.unwrap_or(leader), request, step);
     }
 
     /// Sends a Fetch to one controller at a time, in turn. Its response names the leader.
@@ -239,6 +245,7 @@ impl Raft {
         let Role::Follower(follower) = &mut self.role else { return };
         follower.leader_failed = true;
         if self.config.is_controller
+            && self.detour().is_none()
             && matches!(error, ErrorCode::BROKER_NOT_AVAILABLE | ErrorCode::NOT_LEADER_OR_FOLLOWER)
         {
             self.hasten_election(step);

@@ -3,7 +3,7 @@
 use milena_protocol::Uuid;
 
 use super::*;
-use crate::message::{Fetch, Vote};
+use crate::message::Vote;
 use crate::voters::{Voter, VoterEndpoint, VoterSet};
 
 /// A log whose records all have one epoch.
@@ -197,6 +197,23 @@ fn a_response_names_no_leader_without_its_address() {
     replica.poll();
     let leader = request_pre_vote(&mut replica, 0).leader;
     assert_eq!((leader.id, leader.address), (None, None));
+}
+
+#[test]
+fn a_follower_uses_the_address_at_which_the_leader_responds_until_the_advertised_one_works() {
+    let served = Ok(Reply::Records { high_watermark: None, log_start_offset: Offset::ZERO });
+    let mut replica = follower_of_2();
+    replica.raft.config.bootstrap_servers = vec![Address { host: String::new(), port: 9 }];
+    for _ in 0..3 {
+        replica.respond(2, Err(ErrorCode::BROKER_NOT_AVAILABLE));
+        replica.poll();
+        replica.respond(9, served);
+        replica.now += Duration::from_secs(1);
+        replica.poll();
+        assert_eq!(replica.raft.current_leader().address.unwrap().port, 9);
+    }
+    replica.respond(2, served);
+    assert_eq!(replica.raft.current_leader().address.unwrap().port, 2);
 }
 
 #[test]
