@@ -28,7 +28,7 @@ pub fn net_config(config: &BrokerConfig) -> NetConfig {
         max_receive_memory_bytes: receive_memory.unwrap_or(defaults.max_receive_memory_bytes),
         inter_broker_listener: Some(config.inter_broker_listener_name().to_uppercase().into()),
         // A start that waits for other nodes can take long. Refused clients go to another broker meanwhile.
-        refuse_until_started: !config.is_controller() || config.quorum_voters().len() > 1,
+        refuse_until_started: true,
         ..defaults
     }
 }

@@ -64,6 +64,14 @@ impl ListenerSet {
         Ok(address)
     }
 
+    /// Lets connections wait in the backlog until the server starts, despite [`NetConfig::refuse_until_started`].
+    ///
+    /// # Errors
+    /// When another process has taken a port since it was bound.
+    pub fn listen(&self) -> Result<(), NetError> {
+        lock(&self.open).iter().filter_map(|entry| entry.listener.as_ref()).try_for_each(|it| it.listen(&self.config))
+    }
+
     /// Closes a listener, and its connections with the next sweep. Its security may be unloaded only afterwards.
     pub fn remove(&self, name: &str) {
         lock(&self.open).retain(|entry| *entry.name != *name);

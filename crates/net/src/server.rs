@@ -81,10 +81,10 @@ impl BoundServer {
     /// [`NetError::Reactor`], or with [`NetConfig::refuse_until_started`] those of [`bind`](Self::bind). No reactor is
     /// left running.
     pub fn start<S: Service>(self, service: Arc<S>) -> Result<Server, NetError> {
-        let listeners = self.listeners.take_new();
         if self.shared.config.refuse_until_started {
-            listeners.iter().try_for_each(|(listener, _)| listener.listen(&self.shared.config))?;
+            self.listeners.listen()?;
         }
+        let listeners = self.listeners.take_new();
         let count = self.reactors();
         let mut server = Server { addresses: self.local_addrs(), connections: self.limits(), reactors: Vec::new() };
         let (queues, receivers): (Vec<_>, Vec<_>) = (0..count).map(|_| mpsc::channel(MAX_QUEUED_CONNECTIONS)).unzip();

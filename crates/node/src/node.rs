@@ -86,6 +86,10 @@ impl Node {
         let log = open_metadata(&env, options, &storage).inspect_err(|_| storage.unlock())?;
         let is_alone = log.is_only_voter();
         let listener = check_reachable(&config, &env, listener, is_alone).inspect_err(|_| storage.unlock())?;
+        if is_alone && log.image().cluster().brokers().all(|broker| broker.id == node_id) {
+            // Clients have no other broker to turn to.
+            bound.listeners().listen().inspect_err(|_| storage.unlock())?;
+        }
         let mut interrupt = pin!(async { if is_alone { pending().await } else { interrupt.await } });
 
         let cluster_id = directories.cluster_id;

@@ -1,4 +1,4 @@
-//! A broker-only node whose quorum does not respond.
+//! A node whose quorum does not respond.
 
 use std::net::{TcpListener, TcpStream};
 
@@ -50,6 +50,18 @@ fn a_broker_that_waits_for_the_quorum_refuses_clients_and_stops_at_sigterm() {
     assert!(output.status.success() && log.ends_with("milena: stopped before it was ready\n"), "{output:?}");
     assert!(!log.contains("there is 1 broker") && output.stderr.is_empty(), "{output:?}");
     assert!(marker.exists());
+}
+
+#[test]
+fn a_controller_that_waits_for_a_dynamic_quorum_refuses_clients() {
+    let joining = Joining::new("initial.broker.registration.timeout.ms=3600000");
+    let listeners = format!("PLAINTEXT://127.0.0.1:{},CONTROLLER://127.0.0.1:{}", joining.port, ports::free());
+    let overrides = format!("--override process.roles=broker,controller --override listeners={listeners}");
+    let node = joining.run(&format!("start server.properties {overrides}"));
+    let _fetching = joining.controller.accept().unwrap();
+    let connected = TcpStream::connect(("127.0.0.1", joining.port));
+    terminate(node);
+    assert!(connected.is_err());
 }
 
 #[test]

@@ -27,7 +27,10 @@ impl ControllerListener {
         }
         // The limits on connections are meant for clients.
         let connections = ConnectionLimits::default();
-        Ok(Self(BoundServer::bind(NetConfig { listeners, reactors: Some(1), connections, ..net_config(config) }, env)?))
+        // The only voter runs without this listener if its port is taken, so it must find that out now.
+        let refuse_until_started = config.quorum_voters().len() > 1;
+        let net = NetConfig { listeners, reactors: Some(1), connections, refuse_until_started, ..net_config(config) };
+        Ok(Self(BoundServer::bind(net, env)?))
     }
 
     /// Starts serving.
