@@ -79,6 +79,8 @@ spec:
             - {name: KAFKA_PROCESS_ROLES, value: "broker,controller"}
             - name: KAFKA_CONTROLLER_QUORUM_VOTERS
               value: 0@milena-0.$(DOMAIN):9093,1@milena-1.$(DOMAIN):9093,2@milena-2.$(DOMAIN):9093
+            # Once the quorum is dynamic, a pod that is not a voter adds itself.
+            - {name: KAFKA_CONTROLLER_QUORUM_AUTO_JOIN_ENABLE, value: "true"}
             - {name: KAFKA_CONTROLLER_LISTENER_NAMES, value: CONTROLLER}
             - {name: KAFKA_LISTENERS, value: "PLAINTEXT://:9092,CONTROLLER://:9093"}
             - name: KAFKA_ADVERTISED_LISTENERS

@@ -50,6 +50,9 @@ impl Monitor {
     /// broker stays ready without a quorum, because it still serves its partitions.
     pub fn unready_reason(&self, in_sync: bool) -> Option<&'static str> {
         match (self.registry.find::<BrokerMonitor>(), self.registry.find::<QuorumMetrics>()) {
+            (_, Some(quorum)) if in_sync && quorum.has_lost_vote() => {
+                Some("not a voter with this disk: set controller.quorum.auto.join.enable=true")
+            }
             (Some(broker), _) => broker.unready_reason(in_sync),
             (None, Some(quorum)) if !quorum.has_joined() => Some("waiting for the controller quorum"),
             (None, Some(_)) if !self.is_broker => None,

@@ -1,5 +1,7 @@
 //! The requests with which a controller keeps the leader informed about itself: ControllerRegistration, UpdateRaftVoter
 //! when its endpoints have changed, and with `controller.quorum.auto.join.enable` RemoveRaftVoter and AddRaftVoter.
+//! A voter of `controller.quorum.voters` that has lost its disk takes its place again without that setting, as it did
+//! while the quorum was static.
 
 use std::time::Duration;
 
@@ -12,7 +14,7 @@ use milena_protocol::messages::{
 use milena_protocol::{ApiKey, ErrorCode, Uuid};
 use milena_quorum::MetadataLog;
 use milena_raft::Voter;
-use milena_types::LeaderEpoch;
+use milena_types::{LeaderEpoch, Offset};
 
 use super::own_request;
 use super::registration::LocalController;
@@ -37,6 +39,10 @@ pub(super) struct Membership {
     local: LocalController,
     /// Cleared once this process has been a voter, so that it does not undo its removal.
     wants_to_join: bool,
+    /// Whether it may add itself although no voter has its id.
+    may_add: bool,
+    /// Whether the log was empty before the first fetch.
+    started_empty: Option<bool>,
     /// The epoch of the request that is in flight.
     in_flight: Option<LeaderEpoch>,
     retry_at: Option<Duration>,
@@ -48,8 +54,18 @@ pub(super) struct Membership {
 impl Membership {
     pub(super) fn new(config: &BrokerConfig, incarnation_id: Uuid) -> Self {
         let local = LocalController::new(config, incarnation_id);
-        let wants_to_join = config.controller_quorum_auto_join_enable();
-        Self { local, wants_to_join, in_flight: None, retry_at: None, failures: 0, reported_in: None }
+        let may_add = config.controller_quorum_auto_join_enable();
+        let wants_to_join = may_add || config.quorum_voters().iter().any(|voter| voter.id == config.node_id());
+        Self {
+            local,
+            wants_to_join,
+            may_add,
+            started_empty: None,
+            in_flight: None,
+            retry_at: None,
+            failures: 0,
+            reported_in: None,
+        }
     }
 
     pub(super) fn next_deadline(&self) -> Option<Duration> {
@@ -64,6 +80,7 @@ impl Membership {
     /// The request that is due to a leader on another node. Its outcome must be reported.
     pub(super) fn next_request(&mut self, log: &MetadataLog, cluster_id: &str, now: Duration) -> Option<Request> {
         self.retry_at.take_if(|time| *time <= now);
+        let started_empty = *self.started_empty.get_or_insert(log.end_offset() == Offset::ZERO);
         let engine = log.engine();
         if !log.options().raft.is_controller || !log.has_caught_up() || !engine.is_caught_up() {
             return None;
@@ -72,6 +89,13 @@ impl Membership {
         self.wants_to_join &= !log.voters().contains(local.key) || engine.outgoing_voters(log.view()).is_some();
         if engine.is_leader() || self.in_flight.is_some() || self.retry_at.is_some() {
             return None;
+        }
+        if let Some(other) = log.voters().get(local.key.id).filter(|listed| !listed.key.matches(local.key)) {
+            // A replaced machine that returns with its disk must not evict its successor.
+            if !started_empty && !other.endpoints.iter().any(|endpoint| local.endpoints.contains(endpoint)) {
+                return None;
+            }
+            self.may_add = true;
         }
         let request = self.registration(log).or_else(|| self.voter_request(&local, log, cluster_id))?;
         self.in_flight = Some(log.epoch());
@@ -107,6 +131,7 @@ impl Membership {
                     RemoveRaftVoterRequest { cluster_id, voter_id, voter_directory_id: stale.key.directory_id };
                 Some(own_request(&request, 0))
             }
+            None if !self.may_add => None,
             None => {
                 let request = AddRaftVoterRequest {
                     cluster_id,

@@ -31,6 +31,7 @@ struct State {
     is_active: bool,
     has_caught_up: bool,
     condition: LogCondition,
+    has_lost_vote: bool,
     /// The last epoch whose leader was known.
     led_epoch: Option<i32>,
     new_leaders: i64,
@@ -66,9 +67,16 @@ impl QuorumMetrics {
         };
         (state.image, state.voters) = (log.image().clone(), log.voters().iter().count());
         state.condition = log.condition();
+        let key = log.engine().local();
+        state.has_lost_vote = self.is_controller && log.voters().get(key.id).is_some() && !log.voters().contains(key);
         (state.leader, state.epoch) = (leader.id, leader.epoch.0);
         (state.high_watermark, state.end_offset) = (log.high_watermark(), log.end_offset());
         (state.is_active, state.has_caught_up) = (log.active_epoch().is_some(), log.has_caught_up());
+    }
+
+    /// Whether the voters include this controller's id only with another directory.
+    pub(crate) fn has_lost_vote(&self) -> bool {
+        self.state().has_lost_vote
     }
 
     /// Whether the node knows the quorum's leader, and has loaded the committed metadata.
