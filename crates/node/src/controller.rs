@@ -19,8 +19,7 @@ use milena_raft::wire;
 use tokio::sync::{mpsc, oneshot};
 
 pub(crate) use connections::HeartbeatConnections;
-pub(crate) use driver::Driver;
-use driver::Responder;
+pub(crate) use driver::{Driver, Responder};
 
 /// Limit on the requests in each queue. Further callers wait to enqueue.
 const MAX_QUEUED_REQUESTS: usize = 1000;

@@ -18,4 +18,5 @@ pub use endpoints::{controller_listener, standalone_voter};
 pub use error::NodeError;
 pub use monitor::{Monitor, Totals};
 pub use node::{Node, StartReport};
+pub use quorum::FormerCluster;
 pub use supported::check_supported;

@@ -23,7 +23,7 @@ use tokio::sync::mpsc;
 
 use crate::controller_apis::{ControllerListener, InProcess};
 use crate::error::NodeError;
-use crate::quorum::metadata_options;
+use crate::quorum::{FormerCluster, metadata_options};
 use crate::quorum_member::QuorumMember;
 use crate::transport::ActiveController;
 use crate::{directories, supported};
@@ -183,6 +183,11 @@ impl Node {
     /// Waits for a fatal error, which may never occur.
     pub fn failed(&self) -> impl Future<Output = Fatal> + use<> {
         self.env.fatal().wait()
+    }
+
+    /// The cluster that this node may have belonged to before it lost its disk.
+    pub fn former_cluster(&self) -> Arc<FormerCluster> {
+        Arc::clone(&self.member.quorum.former_cluster)
     }
 
     /// Stops the broker while the controller goes on, so that a cluster can stop all its brokers before it loses its

@@ -1,6 +1,7 @@
 //! The task that owns the metadata log. It exchanges Raft requests with other nodes, runs the controller while this node
 //! leads, and publishes committed metadata. All requests that are queued when a round starts share one fsync.
 
+mod former_cluster;
 mod leader;
 mod metrics;
 mod network;
@@ -27,7 +28,8 @@ use milena_runtime::{Env, Shutdown, Task};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::controller::{ControllerHandle, ControllerTaskError, Driver, RequestQueues};
+use crate::controller::{ControllerHandle, ControllerTaskError, Driver, RequestQueues, Responder};
+pub use former_cluster::FormerCluster;
 pub(crate) use leader::{Leader, LeaderHandle};
 pub(crate) use metrics::{QuorumMetrics, note_top_level_error};
 use network::{Network, Outcome};
@@ -47,6 +49,7 @@ pub(crate) struct Quorum {
     progress: Arc<LogProgress>,
     policies: Arc<Policies>,
     leader: LeaderHandle,
+    pub(crate) former_cluster: Arc<FormerCluster>,
     is_killed: Arc<AtomicBool>,
 }
 
@@ -76,6 +79,7 @@ impl Quorum {
         let policies = env.metrics().register(Policies::new(&config));
         let metrics = QuorumMetrics::new(env, config.is_controller());
         let network = Network::new(env, &config, &cluster_id);
+        let former_cluster = Arc::new(FormerCluster::new(cluster_id.clone()));
         let listener = config.inter_broker_listener_name().to_owned();
         let driver = Driver::start(env.clone(), log, config, cluster_id, incarnation_id, is_listening)?;
         let (controller, queues) = ControllerHandle::new(&driver);
@@ -93,6 +97,7 @@ impl Quorum {
             snapshots: Snapshots::new(env),
             calls: JoinSet::new(),
             leader: leader.clone(),
+            former_cluster: Arc::clone(&former_cluster),
             policies: Arc::clone(&policies),
             is_killed: Arc::clone(&is_killed),
             driver,
@@ -104,17 +109,8 @@ impl Quorum {
         };
         let run = move |shutdown| task.run(shutdown);
         let task = if is_alone { env.spawn(name, run) } else { env.spawn_networked(name, run) };
-        Ok((
-            Self {
-                task: task.map_err(ControllerTaskError::Thread)?,
-                controller,
-                progress,
-                policies,
-                leader,
-                is_killed,
-            },
-            updates,
-        ))
+        let task = task.map_err(ControllerTaskError::Thread)?;
+        Ok((Self { task, controller, progress, policies, leader, former_cluster, is_killed }, updates))
     }
 
     /// A handle for sending requests to the controller in this process.
@@ -162,6 +158,7 @@ struct QuorumTask {
     /// At most one request about this controller's membership, and one to a prospective voter.
     calls: JoinSet<(ApiKey, Result<Vec<u8>, RpcError>)>,
     probes: Probes,
+    former_cluster: Arc<FormerCluster>,
     metrics: Arc<QuorumMetrics>,
     snapshots: Snapshots,
     is_killed: Arc<AtomicBool>,
@@ -206,7 +203,7 @@ impl QuorumTask {
             Some(Ok((key, response))) = self.calls.join_next() => self.driver.on_call_response(key, response),
             written = self.snapshots.written() => self.snapshots.finish(self.driver.log_mut(), written),
             Some(outcome) = self.network.next() => self.on_outcome(&outcome),
-            Some((request, responder)) = self.queues.raft.recv() => self.driver.on_raft_request(&request, responder),
+            Some((request, responder)) = self.queues.raft.recv() => self.on_raft_request(&request, responder),
             Some(request) = self.queues.controller.recv(), if accepts_requests => first = Some(request),
             () = self.publisher.send_backlog() => {}
             () = sleep(self.driver.time_to_deadline()) => {}
@@ -214,7 +211,7 @@ impl QuorumTask {
         // A request that was taken must be handled before another input can make the driver stop accepting them.
         for _ in 0..if first.is_some() { 0 } else { self.queues.raft.len() } {
             let Ok((request, responder)) = self.queues.raft.try_recv() else { break };
-            self.driver.on_raft_request(&request, responder);
+            self.on_raft_request(&request, responder);
         }
         let requests = first.into_iter().chain(std::iter::from_fn(|| self.queues.controller.try_recv().ok()));
         let output = self.driver.run_round(requests.take(MAX_REQUESTS_PER_ROUND));
@@ -234,6 +231,11 @@ impl QuorumTask {
             // The caller's connection may have closed.
             let _ = responder.send(response);
         }
+    }
+
+    fn on_raft_request(&mut self, request: &milena_controller::Request, responder: Responder) {
+        self.former_cluster.observe(request, self.driver.log());
+        self.driver.on_raft_request(request, responder);
     }
 
     fn on_outcome(&mut self, outcome: &Outcome) {

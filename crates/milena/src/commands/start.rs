@@ -1,16 +1,20 @@
 //! `milena start`.
 
 mod console;
+mod founding;
 mod http;
 mod local;
 mod logging;
 mod member;
 mod process;
+mod rejoin;
 mod routes;
 mod secure;
 mod systemd;
 
 use std::fmt;
+use std::io;
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
@@ -19,15 +23,16 @@ use anyhow::{Context, Result, bail};
 use milena::local_cluster::{node_count, stored_cluster_id};
 use milena_broker::BrokerError;
 use milena_cli::failure::usage;
-use milena_cli::output::warn;
+use milena_cli::output::{escape, warn};
 use milena_cli::signal::{Signal, Signals};
-use milena_config::BrokerConfig;
+use milena_config::{BrokerConfig, Settings};
 use milena_node::{Monitor, Node, NodeError, check_supported};
 use milena_runtime::Env;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::settings;
 use http::{DefaultListeners, HttpServers};
+use rejoin::Rejoin;
 
 const INTERRUPTED: &str = "milena: stopped before it was ready";
 const STOPPED: &str = "milena: stopped in order; the next start has nothing to recover";
@@ -43,7 +48,7 @@ pub struct Arguments {
     /// Runs one node of a cluster, with its controller on the port after that of --listen. Topics get three replicas.
     #[arg(long, value_name = "ID", conflicts_with_all = ["nodes", "config", "file"])]
     node_id: Option<i32>,
-    /// Joins the cluster of these controllers, separated by commas. The first node of a cluster omits it.
+    /// Joins the cluster of these controllers, separated by commas. All nodes can take the same list: if they are all new, they create the cluster.
     #[arg(long, value_name = "HOST:PORT", requires = "node_id", conflicts_with_all = ["nodes", "config", "file"])]
     join: Option<String>,
     /// Runs a node with TLS, the user `admin` and ACLs. The first start writes its certificates and settings to --data-dir, by default ./milena-secure.
@@ -73,6 +78,25 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     if arguments.secure {
         secure::prepare(&mut sources)?;
     }
+    let mut signals = None;
+    while run_node(arguments, sources.clone(), &mut signals, started)? == Stopped::ToRejoin {}
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Why a node has stopped.
+#[derive(PartialEq, Eq)]
+enum Stopped {
+    BySignal,
+    ToRejoin,
+}
+
+/// Runs one node. The `signals` are installed once it is formatted, and outlive it so that none is missed.
+fn run_node(
+    arguments: &Arguments,
+    sources: settings::Arguments,
+    signals: &mut Option<Signals>,
+    started: Instant,
+) -> Result<Stopped> {
     let may_format = sources.config.is_none();
     let (config, defaults) = configure(arguments, sources)?;
     if arguments.secure {
@@ -82,16 +106,19 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let mut http = HttpServers::start(&[(&config, &monitor)], &defaults)?;
     let join = |at| member::prepare_to_join(&config, at).with_context(|| format!("--join {at}"));
     let joined = arguments.join.as_deref().map(join).transpose()?;
-    let mut signals = listen_for_signals()?;
+    let signals = match signals {
+        Some(signals) => signals,
+        None => signals.insert(listen_for_signals()?),
+    };
     let data_dirs = config.log_dirs().join(", ");
     let node = signals.block_on(async |signal| {
         let interrupt = async { report_signal(signal.await) };
         Node::start_unless(config.clone(), monitor.attach(Env::real()), may_format, interrupt).await
     });
-    let node = match node {
+    let mut node = match node {
         Err(NodeError::Broker(BrokerError::Interrupted)) => {
             print_line(format_args!("{INTERRUPTED}"));
-            return Ok(ExitCode::SUCCESS);
+            return Ok(Stopped::BySignal);
         }
         node => node?,
     };
@@ -107,16 +134,45 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     }
     report_start(&node, &mut http, &data_dirs, started);
     // A failed broker skips the clean shutdown, so that the next start runs recovery.
-    report_signal(signals.wait_unless(node.failed())?);
+    let failed = node.failed();
+    let rejoin = signals.block_on(async |signal| {
+        tokio::select! {
+            rejoin = serve(&mut node, arguments.node_id.is_some(), signal) => Ok(rejoin),
+            fatal = failed => Err(fatal),
+        }
+    })?;
     node.stop_blocking()?;
+    if let Some(rejoin) = rejoin {
+        rejoin.write(&config)?;
+        return Ok(Stopped::ToRejoin);
+    }
     print_line(format_args!("{STOPPED}"));
-    Ok(ExitCode::SUCCESS)
+    Ok(Stopped::BySignal)
+}
+
+/// Waits for a signal, or until a node that `may_rejoin` has found the leader of its former cluster.
+async fn serve(node: &mut Node, may_rejoin: bool, signal: impl Future<Output = Signal>) -> Option<Rejoin> {
+    let former = node.former_cluster();
+    let mut stop = std::pin::pin!(async { report_signal(signal.await) });
+    let cluster_id = tokio::select! {
+        () = &mut stop => return None,
+        id = former.id(), if may_rejoin => id.to_owned(),
+    };
+    print_line(format_args!(
+        "milena: this node is a voter of cluster {}; it gives up its new cluster, and rejoins once that one has a leader",
+        escape(&cluster_id)
+    ));
+    node.stop_broker().await;
+    tokio::select! {
+        () = stop => None,
+        leader = former.leader() => Some(Rejoin { leader: leader.to_string(), cluster_id }),
+    }
 }
 
 /// Loads and checks the configuration of one node.
 fn configure(arguments: &Arguments, sources: settings::Arguments) -> Result<(BrokerConfig, DefaultListeners)> {
     let mut settings = match arguments.node_id {
-        Some(id) => member::settings(id, arguments.join.as_deref(), sources)?,
+        Some(id) => member_settings(id, arguments.join.as_deref(), sources)?,
         None => sources.settings()?,
     };
     let defaults = DefaultListeners::apply(arguments.secure || !settings.has_file(), &mut settings);
@@ -133,6 +189,28 @@ fn configure(arguments: &Arguments, sources: settings::Arguments) -> Result<(Bro
         bail!("{dir} holds a local cluster: use --nodes {count}, or another --data-dir");
     }
     Ok((config, defaults))
+}
+
+/// The settings of `--node-id`. A node that returns to its former cluster is formatted for it, and joins it.
+fn member_settings(id: i32, join: Option<&str>, sources: settings::Arguments) -> Result<Settings> {
+    let settings = member::settings(id, join, sources.clone())?;
+    // The caller reports invalid settings.
+    let Ok(config) = BrokerConfig::load(&settings) else { return Ok(settings) };
+    let Some(rejoin) = Rejoin::read(&config)? else { return Ok(settings) };
+    rejoin.prepare(&config)?;
+    let controllers = Vec::from_iter(
+        join.into_iter().flat_map(|list| list.split(',')).filter(|it| *it != rejoin.leader).chain([&*rejoin.leader]),
+    );
+    member::settings(id, Some(&controllers.join(",")), sources)
+}
+
+/// Opens a listener. An empty host means all interfaces.
+fn bind(host: &str, port: u16) -> io::Result<TcpListener> {
+    if host.is_empty() {
+        return TcpListener::bind(("::", port)).or_else(|_| TcpListener::bind(("0.0.0.0", port)));
+    }
+    let found = (host.trim_matches(['[', ']']), port).to_socket_addrs()?.min_by_key(SocketAddr::is_ipv6);
+    TcpListener::bind(found.ok_or(io::ErrorKind::AddrNotAvailable)?)
 }
 
 /// Parses `--listen` for the modes that derive other addresses from it.

@@ -36,6 +36,15 @@ impl Machines {
         self.spawn(id, &format!("--node-id {id} --join {}", self.controller(1)))
     }
 
+    /// Starts a node with the list of the first three.
+    fn join_all(&self, id: u16) -> Process {
+        self.spawn(id, &format!("--node-id {id} --join {}", [3, 1, 2].map(|id| self.controller(id)).join(",")))
+    }
+
+    fn lose_disk(&self, id: u16) {
+        std::fs::remove_dir_all(self.dir.path().join(id.to_string())).unwrap();
+    }
+
     /// Starts node 1 from a properties file.
     fn start_configured(&self, quorum: &str) -> Process {
         let text = format!(
@@ -115,13 +124,55 @@ fn voters_restart_after_the_node_that_they_joined_has_created_another_cluster() 
     wait_until_healthy(&server, 3);
     create_t(&server, "--replica-assignment 2", "one\n");
     drop(nodes);
-    std::fs::remove_dir_all(machines.dir.path().join("1")).unwrap();
+    machines.lose_disk(1);
     let mut first = machines.spawn(1, "--node-id 1").ready();
     first.line("created the new cluster");
+    create_t(&at(&machines.address(1)), "--replica-assignment 1", "other\n");
     let [mut second, _third] = [2, 3].map(|id| machines.join(id)).map(Process::ready);
     second.line("If that node has lost its disk");
+    first.line("but the node holds data of cluster");
+    await_output(&at(&machines.address(1)), "consume t --from beginning -e", 0, "other\n");
     first.stop();
     await_output(&server, "consume t --from beginning -e", 0, "one\n");
+}
+
+#[test]
+fn nodes_with_the_same_list_create_a_cluster_only_if_all_are_new() {
+    let machines = Machines::new();
+    let nodes = [1, 2, 3].map(|id| machines.join_all(id)).map(Process::ready);
+    let server = at(&machines.address(1));
+    wait_until_healthy(&server, 3);
+    create_t(&server, "--replica-assignment 2", "one\n");
+    drop(nodes);
+    machines.lose_disk(1);
+    let mut first = machines.join_all(1);
+    first.line("a new cluster needs all listed nodes");
+    let nodes = [first, machines.join_all(2), machines.join_all(3)].map(Process::ready);
+    assert!(!nodes[0].log().contains("created the new cluster"));
+    wait_until_healthy(&server, 3);
+    await_output(&server, "consume t --from beginning -e", 0, "one\n");
+}
+
+#[test]
+fn an_emptied_first_node_gives_up_its_new_cluster_and_rejoins() {
+    let machines = Machines::new();
+    let start_first = || machines.spawn(1, "--node-id 1").ready();
+    let nodes = [start_first(), machines.join(2), machines.join(3)].map(Process::ready);
+    let server = at(&machines.address(2));
+    wait_until_healthy(&server, 3);
+    create_t(&server, "--replica-assignment 2", "one\n");
+    drop(nodes);
+    machines.lose_disk(1);
+    let mut first = start_first();
+    // One voter is no majority, and only requests votes.
+    let second = machines.join(2);
+    first.line("it gives up its new cluster");
+    let _others = [second, machines.join(3)].map(Process::ready);
+    wait_until_healthy(&server, 3);
+    wait_until("the second start", || first.log().matches("milena: ready").count() == 2);
+    first.stop();
+    let _first = start_first();
+    await_output(&at(&machines.address(1)), "consume t --from beginning -e", 0, "one\n");
 }
 
 #[test]
@@ -131,7 +182,7 @@ fn a_killed_voter_rejoins_at_once_with_an_empty_directory() {
     let [_second, third] = [2, 3].map(|id| machines.join(id)).map(Process::ready);
     wait_until_healthy(&server, 3);
     drop(third);
-    std::fs::remove_dir_all(machines.dir.path().join("3")).unwrap();
+    machines.lose_disk(3);
     let _third = machines.join(3).ready();
     wait_until_healthy(&server, 3);
 }
@@ -174,7 +225,7 @@ fn a_broker_only_node_joins_and_a_voter_returns_with_an_empty_directory() {
     wait_until_healthy(&server, 3);
     create_t(&server, "--partitions 1", "one\n");
     drop(third);
-    std::fs::remove_dir_all(machines.dir.path().join("3")).unwrap();
+    machines.lose_disk(3);
     wait_until("the warning", || outcome(&server, "doctor").1.contains("voter 3 is down or lagging"));
     let broker_only = format!("--node-id 4 --join {} --override process.roles=broker", machines.controller(1));
     let _joined = [machines.join(3), machines.spawn(4, &broker_only)].map(Process::ready);

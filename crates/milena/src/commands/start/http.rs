@@ -1,8 +1,7 @@
 //! The HTTP listeners of the metrics and the console. They open before the node starts, so that probes get a response
 //! during log recovery.
 
-use std::io;
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
@@ -14,8 +13,8 @@ use milena_node::Monitor;
 use milena_security::{ListenerSpec, NodeSecurity, Protocol};
 
 use super::console::PendingConsole;
-use super::print_line;
 use super::routes::Routes;
+use super::{bind, print_line};
 
 const METRICS: &str = "milena.metrics.listener";
 const CONSOLE: &str = "milena.console.listener";
@@ -67,14 +66,6 @@ impl<'a> Address<'a> {
         let (host, port) = rest.trim_end_matches('/').rsplit_once(':')?;
         let is_valid = ["http", "https"].contains(&scheme) && !host.contains([',', '/']);
         is_valid.then_some(Self { is_tls: scheme == "https", host, port: port.parse().ok()? })
-    }
-
-    fn bind(self) -> io::Result<TcpListener> {
-        if self.host.is_empty() {
-            return TcpListener::bind(("::", self.port)).or_else(|_| TcpListener::bind(("0.0.0.0", self.port)));
-        }
-        let found = (self.host.trim_matches(['[', ']']), self.port).to_socket_addrs()?.min_by_key(SocketAddr::is_ipv6);
-        TcpListener::bind(found.ok_or(io::ErrorKind::AddrNotAvailable)?)
     }
 
     fn url(self, bound: SocketAddr) -> String {
@@ -133,7 +124,7 @@ impl HttpServers {
         ensure!(port == 0 || own.all(|listener| listener.port != port), "a Kafka listener has the port {port}");
         let options = Options { tls: is_tls.then(|| tls(nodes[0].0)).transpose()?, ..Options::default() };
         let hosts = [nodes[0].0.milena_console_allowed_hosts(), &["localhost".into(), host.into()]].concat();
-        let server = address.bind().and_then(|listener| {
+        let server = bind(host, port).and_then(|listener| {
             let hosts = listener.local_addr()?.ip().is_loopback().then_some(hosts);
             Server::start(listener, options, routes(hosts))
         });
@@ -172,6 +163,8 @@ fn tls(config: &BrokerConfig) -> Result<TlsSource> {
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+
     use super::*;
 
     #[test]

@@ -1,5 +1,5 @@
-//! `milena start --node-id ID [--join CONTROLLERS]`: one node of a cluster, without a configuration file. The first node
-//! is a dynamic quorum of one. The others get the cluster id from it, and add themselves as voters.
+//! `milena start --node-id ID [--join CONTROLLERS]`: one node of a cluster, without a configuration file. One node
+//! creates a dynamic quorum of one. The others get the cluster id from it, and add themselves as voters.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,10 +13,12 @@ use milena_client::Error;
 use milena_client::admin::QuorumDescription;
 use milena_config::{BrokerConfig, Settings};
 use milena_format::QuorumMode;
-use milena_node::{NodeError, controller_listener};
+use milena_io::{RealRng, Rng};
+use milena_node::{NodeError, controller_listener, standalone_voter};
 use milena_operations::cluster_state::{UPGRADE_QUORUM, is_caught_up, is_static};
-use milena_protocol::ErrorCode;
+use milena_protocol::{ErrorCode, Uuid};
 
+use super::founding::NewNode;
 use super::{host_and_port, print_line};
 use crate::settings;
 
@@ -28,6 +30,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 const ID_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const EXPECTED_ADDRESS: &str = "expected the controller listener of a running node, by default on port 9093";
+const EXPECTED_NODES: &str = "a new cluster needs all listed nodes, and an existing one a majority of its voters";
 
 /// The cluster at the addresses of `--join`, compared with that of the node's directories.
 pub(super) enum Joined {
@@ -60,8 +63,8 @@ pub(super) fn settings(id: i32, join: Option<&str>, mut sources: settings::Argum
     Ok(settings)
 }
 
-/// Formats a new node for the cluster of `controllers`. A formatted node starts even if they are down or belong to another
-/// cluster, because the other voters may need it for a majority.
+/// Formats a new node for the cluster of `controllers`, or creates it if they are all new. A formatted node starts even if
+/// they are down or belong to another cluster, because the other voters may need it for a majority.
 pub(super) fn prepare_to_join(config: &BrokerConfig, controllers: &str) -> Result<Joined> {
     let connection = connection(controllers)?;
     if let Some(stored) = stored_cluster_id(config) {
@@ -81,7 +84,18 @@ pub(super) fn prepare_to_join(config: &BrokerConfig, controllers: &str) -> Resul
     if let Some(dir) = config.all_dirs().into_iter().find(|dir| !is_empty(dir)) {
         return Err(NodeError::Foreign { dir }.into());
     }
-    let (cluster_id, mut quorum) = wait_for_cluster(&connection)?;
+    let own = NewNode::new(config);
+    let found = std::thread::scope(|scope| {
+        let _announced = own.announce(config, scope).context("cannot open the controller listener")?;
+        wait_for_cluster(controllers, own)
+    });
+    let Some((cluster_id, mut quorum)) = found? else {
+        let cluster_id = Uuid::random(|bytes| RealRng.fill(bytes)).to_string();
+        let mode = QuorumMode::Standalone { endpoint: standalone_voter(config) };
+        format(config, &cluster_id, mode, BTreeMap::new(), Vec::new())?;
+        print_line(format_args!("milena: created the new cluster {cluster_id}; all nodes of --join are new"));
+        return Ok(Joined::Same);
+    };
     let (id, started) = (config.node_id().0, Instant::now());
     // Auto-join would take the place of a voter with this id.
     while quorum.voters.iter().chain(&quorum.observers).any(|it| it.id == id && is_caught_up(&quorum, it)) {
@@ -90,7 +104,7 @@ pub(super) fn prepare_to_join(config: &BrokerConfig, controllers: &str) -> Resul
             "node {id} is running in this cluster: choose another --node-id"
         );
         std::thread::sleep(RETRY_INTERVAL);
-        quorum = wait_for_cluster(&connection)?.1;
+        quorum = wait_for_cluster(controllers, own)?.map_or(quorum, |(_, quorum)| quorum);
     }
     ensure!(
         !config.is_controller() || !is_static(&quorum),
@@ -130,14 +144,31 @@ fn describe(connection: &Connection) -> Result<(String, QuorumDescription), Erro
     connect::run(connection, async |admin| Ok((admin.describe_cluster().await?.id, admin.describe_quorum().await?)))
 }
 
-fn wait_for_cluster(connection: &Connection) -> Result<(String, QuorumDescription)> {
+/// Returns `None` if this node is to create the cluster.
+fn wait_for_cluster(controllers: &str, own: NewNode) -> Result<Option<(String, QuorumDescription)>> {
     let (started, limit, mut is_first) = (Instant::now(), JOIN_TIMEOUT.as_secs(), true);
     loop {
-        let error = match describe(connection) {
-            Err(error) if is_temporary(&error) => error,
-            outcome => return outcome.context(EXPECTED_ADDRESS),
+        let mut new_nodes = Vec::new();
+        let mut others = Vec::new();
+        for address in controllers.split(',').map(str::trim).filter(|address| !address.is_empty()) {
+            match NewNode::at(address) {
+                Some(node) => new_nodes.push(node),
+                None => others.push(address),
+            }
+        }
+        let error = if others.is_empty() {
+            if own.is_founder(&new_nodes)? {
+                return Ok(None);
+            }
+            ErrorCode::NOT_CONTROLLER.into()
+        } else {
+            match describe(&connection(&others.join(","))?) {
+                Err(error) if is_temporary(&error) => error,
+                outcome => return outcome.map(Some).context(EXPECTED_ADDRESS),
+            }
         };
         let advice = match error {
+            _ if !new_nodes.is_empty() => EXPECTED_NODES,
             Error::Connect { .. } => EXPECTED_ADDRESS,
             _ => "a majority of the voters must be running, with plaintext controller listeners",
         };
