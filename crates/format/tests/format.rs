@@ -1,5 +1,8 @@
 //! Formatting: written bytes, output lines, errors, and a crash at every step.
 
+#[path = "format/recover_quorum.rs"]
+mod recover_quorum;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;

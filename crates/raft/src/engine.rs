@@ -7,6 +7,7 @@ mod incomplete;
 mod invariants;
 mod leader;
 mod outbound;
+mod rebuilt;
 mod voting;
 
 use std::time::Duration;
@@ -25,6 +26,7 @@ use incomplete::{Incomplete, REPAIR_ID};
 use leader::Leader;
 pub use leader::ReplicaProgress;
 use outbound::Outbound;
+pub use rebuilt::{REBUILD_EPOCH_STEP, rebuilt_epoch};
 use voting::{Ballot, Resigned};
 
 /// Matches a response to its request. The driver chooses it.
@@ -465,6 +467,7 @@ impl Raft {
         self.config.is_controller
             && !self.shutting_down
             && !self.is_observer(step.log)
+            && !self.predates_rebuild(step.log)
             && self.covers_loss(step.log.end(), step)
     }
 

@@ -13,7 +13,7 @@ pub mod wire;
 
 pub use config::RaftConfig;
 pub use election::{ElectionState, ElectionStateError};
-pub use engine::{Effect, FormerLog, Raft, RaftError, ReplicaProgress, RequestId};
+pub use engine::{Effect, FormerLog, REBUILD_EPOCH_STEP, Raft, RaftError, ReplicaProgress, RequestId, rebuilt_epoch};
 pub use log::{LogView, OffsetAndEpoch};
 pub use message::{
     BeginQuorumEpoch, CurrentLeader, EndQuorumEpoch, Fetch, FetchSnapshot, Reply, Request, Response, Vote,

@@ -1,4 +1,6 @@
-//! `milena storage`: kafka-storage with the same commands and flags.
+//! `milena storage`: kafka-storage with the same commands and flags, and `recover-quorum`.
+
+mod recover_quorum;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -23,6 +25,8 @@ pub enum Command {
     Format(Format),
     /// Shows information about the log directories of a configuration.
     Info(settings::Arguments),
+    /// Rebuilds a controller quorum whose majority is gone for good.
+    RecoverQuorum(recover_quorum::Arguments),
     /// Prints a random UUID, such as a cluster id.
     RandomUuid,
     /// Shows the default feature levels of a Kafka release.
@@ -75,6 +79,7 @@ pub fn run(command: &Command) -> Result<ExitCode> {
     match command {
         Command::Format(arguments) => arguments.run(),
         Command::Info(settings) => info(settings),
+        Command::RecoverQuorum(arguments) => recover_quorum::run(arguments),
         Command::RandomUuid => {
             print(&format!("{}\n", random_id()));
             Ok(ExitCode::SUCCESS)

@@ -1,5 +1,7 @@
 //! Clusters of `milena start --node-id` processes grow and shrink.
 
+mod lost_voters;
+
 use tempfile::TempDir;
 
 use super::nodes::*;

@@ -150,9 +150,15 @@ impl Driver {
 
     /// Handles the outcome of a Raft request. A round must follow.
     pub(crate) fn on_raft_response(&mut self, from: &Address, response: milena_raft::Response, payload: &[u8]) {
-        if !self.log.has_failed() {
+        // To a running broker, the topics that a rebuilt quorum has lost would look deleted.
+        let must_restart = |log: &MetadataLog| log.has_caught_up() && log.engine().predates_rebuild(log.view());
+        if !self.log.has_failed() && !must_restart(&self.log) {
             self.attempt(|driver| driver.log.on_response(driver.now(), from, response, payload));
             self.deactivate_if_deposed();
+        }
+        if must_restart(&self.log) {
+            let reason = "the controller quorum has been rebuilt, and this node joins it after a restart".to_owned();
+            self.env.fatal().report(Fatal::Quorum { reason });
         }
     }
 

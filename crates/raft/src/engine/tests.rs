@@ -217,6 +217,18 @@ fn a_follower_uses_the_address_at_which_the_leader_responds_until_the_advertised
 }
 
 #[test]
+fn a_voter_that_knows_the_epoch_of_a_rebuilt_quorum_stands_only_with_its_log() {
+    let epoch = rebuilt_epoch(LeaderEpoch(7)).unwrap();
+    for (log_end, stands) in [(end(0, 0), false), (end(900, 5000), false), (end(900, epoch.0), true)] {
+        let mut replica = Replica::new(&[1, 2, 3], ElectionState { epoch, ..ElectionState::default() }, log_end);
+        replica.poll();
+        replica.now = Duration::from_secs(60);
+        replica.poll();
+        assert_eq!(matches!(replica.raft.role, Role::Prospective(_)), stands, "{log_end:?}");
+    }
+}
+
+#[test]
 fn one_request_cannot_exhaust_the_epochs() {
     assert_eq!(request_pre_vote(&mut follower_of_2(), i32::MAX - 1).result, Err(ErrorCode::INVALID_REQUEST));
 }
