@@ -217,15 +217,19 @@ fn a_leader_that_its_followers_cannot_reach_resigns() {
 
 fn directories(sim: &Simulation, node: Node) -> Vec<String> {
     let entries = sim.disk(node).list(Path::new("/data")).unwrap();
-    entries.into_iter().filter(|entry| entry.is_dir).map(|entry| entry.name).collect()
+    entries.into_iter().filter(|entry| entry.is_dir && !entry.name.starts_with("__")).map(|entry| entry.name).collect()
 }
 
 #[test]
 fn topics_that_were_deleted_while_a_broker_was_down_leave_its_disk() {
     let short_log =
-        "metadata.log.max.snapshot.interval.ms=5000\nmetadata.log.segment.ms=1000\nmetadata.max.retention.ms=1";
-    for (properties, absence) in [("", SECOND), (short_log, 130 * SECOND)] {
-        with_cluster(properties, |sim| {
+        "metadata.log.max.snapshot.interval.ms=2000\nmetadata.log.segment.ms=1000\nmetadata.max.retention.bytes=1";
+    for properties in ["", short_log] {
+        run(0, |sim| {
+            // The only voter would keep its whole log.
+            Topology::new(4, 3, 3, Quorum::Static).start(sim, &format!("log.dirs=/data\n{properties}"));
+            create(sim, "t");
+            assert!(write(sim, "t"));
             create(sim, "gone");
             await_isr(sim, "gone", 3);
             sim.stop_node("node-3");
@@ -234,7 +238,7 @@ fn topics_that_were_deleted_while_a_broker_was_down_leave_its_disk() {
                 clients.build(Client::builder()).admin().delete_topics(&["t".into(), "gone".into()]).await.unwrap();
             });
             create(sim, "t");
-            sim.run_for(absence);
+            sim.run_for(8 * SECOND);
             let offsets = |node| read(sim.disk(node), &("__cluster_metadata".to_owned(), 0)).batches.into_keys();
             let needs_snapshot = offsets("node-4").min().is_none_or(|start| Some(start) > offsets("node-3").max());
             assert_eq!(needs_snapshot, properties == short_log);
