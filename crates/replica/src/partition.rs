@@ -93,7 +93,7 @@ pub struct Partition {
     is_under_min_isr: AtomicBool,
     /// How far the ISR lets the high watermark advance.
     high_watermark_limit: AtomicOffset,
-    /// See [`resign`](Self::resign); -1 for none.
+    /// See [`resign`](Self::resign).
     resigned_epoch: AtomicI32,
     high_watermark: AtomicOffset,
     /// Stored after the high watermark, so a reader that loads it first never sees it above the high watermark.
@@ -155,7 +155,7 @@ impl Partition {
             state: Mutex::new(ReplicaState::new(node_id)),
             leader_epoch: AtomicI32::new(-1),
             is_leader: AtomicBool::new(false),
-            resigned_epoch: AtomicI32::new(-1),
+            resigned_epoch: AtomicI32::new(i32::MIN),
             is_under_min_isr: AtomicBool::new(false),
             high_watermark_limit: AtomicOffset::new(Offset::MIN),
             high_watermark: AtomicOffset::new(high_watermark),

@@ -31,7 +31,7 @@ impl Node {
         handover.channel.set_broker_epoch(BrokerEpoch(5));
         handover.progress.set_image(image);
         let node = Self { handover, state: State::default() };
-        (0..EPOCH).for_each(|_| node.change(1, &[1, 2, 3], &[], id(101)));
+        (0..=EPOCH).for_each(|_| node.change(1, &[1, 2, 3], &[], id(101)));
         node
     }
 
@@ -39,6 +39,7 @@ impl Node {
     fn change(&self, leader: i32, isr: &[i32], elr: &[i32], directory: Uuid) {
         let record = PartitionChangeRecord {
             topic_id: id(1),
+            partition_id: 0,
             leader,
             isr: Some(isr.into()),
             eligible_leader_replicas: Some(elr.into()),

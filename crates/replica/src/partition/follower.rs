@@ -185,6 +185,7 @@ impl Partition {
         self.set_stale(Checkpoint::Cleaner, is_dirty_again);
         if let Err(error) = &truncated {
             self.note_error(error);
+            self.resign_if_full(error);
             self.fail_if_poisoned(&log);
         }
         drop(log);
