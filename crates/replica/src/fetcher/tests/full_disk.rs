@@ -82,7 +82,7 @@ fn a_promoted_replica_takes_no_records_until_its_checkpoint_is_written() {
 fn a_failed_truncation_fails_the_directory() {
     run(0, &[], async |world| {
         world.follow(1, &[2, 2]).await;
-        world.fill(StepKind::Sync, ".log");
+        world.fill(StepKind::Sync, "00.log");
         world.elect_with(2, &[3]);
         until("the directory is offline", || world.is_offline()).await;
     });
