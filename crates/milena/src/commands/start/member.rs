@@ -121,7 +121,12 @@ impl Joined {
             return Ok(());
         }
         let own = controller_listener(config);
-        let Ok((stored, quorum)) = describe(&connection(&format!("{}:{}", own.host, own.port))?) else { return Ok(()) };
+        let own = format!("{}:{}", own.host, own.port);
+        // A node of the list may have created or rebuilt the quorum that the others have yet to join.
+        if matches!(self, Self::Unreachable) && config.controller_quorum_bootstrap_servers().contains(&own) {
+            return Ok(());
+        }
+        let Ok((stored, quorum)) = describe(&connection(&own)?) else { return Ok(()) };
         if quorum.voters.iter().any(|voter| voter.id != config.node_id().0) {
             return Ok(());
         }

@@ -136,7 +136,8 @@ fn a_former_majority_submits_to_the_rebuilt_quorum_and_keeps_its_newer_records()
 
     let join = quoted(&machines.run_locally("storage recover-quorum 1 --execute", 0), "--join");
     let start = |id| machines.spawn(id, &format!("--node-id {id} {join}"));
-    let _first = start(1).ready();
+    let first = start(1).ready();
+    assert!(!first.log().contains("--join has no effect"));
     majority.into_iter().for_each(|node| node.exits(1, "the controller quorum has been rebuilt"));
     await_output(&server, "cluster recover", 0, "t-0 waits for");
     let _returned = [2, 3].map(start).map(Process::ready);
