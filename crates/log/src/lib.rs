@@ -6,6 +6,8 @@
 
 /// The transaction index, `.txnindex`.
 mod aborted;
+/// The segments that compaction has left.
+mod cleaned_segments;
 /// Log compaction.
 mod cleaner;
 /// The topic configs that apply to a log.
@@ -48,6 +50,7 @@ mod text;
 mod verify;
 
 pub use aborted::AbortedTxn;
+pub use cleaned_segments::write_cleaned_segments;
 pub use cleaner::{CleanError, CleanStats, CleanTask, Cleaned, Cleaner, CleanerConfig, CleanerHost};
 pub use config::LogConfig;
 pub use damage::{Damage, DamageKind};

@@ -1,5 +1,6 @@
 //! Finds durable records that a log's files have lost, as after a file system repair or an incomplete copy.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
@@ -8,6 +9,7 @@ use std::sync::Arc;
 use milena_io::Disk;
 use milena_types::Offset;
 
+use crate::cleaned_segments::read_cleaned_segments;
 use crate::config::LogConfig;
 use crate::damage::{Damage, DamageKind};
 use crate::epochs::EpochCache;
@@ -82,6 +84,7 @@ impl Survey {
                 .or_else(|| former_start(files, params, first));
             survey.gaps.extend(survey.lost_head.map(|base| Damage { offsets: base..first, kind: DamageKind::Missing }));
         }
+        let cleaned = LazyCell::new(|| read_cleaned_segments(files, params.cleaned_to).unwrap_or_default());
         for (&base, &next) in logs.iter().zip(logs.iter().skip(1)) {
             if next <= params.log_start_offset || (!params.clean && next > survey.durable_end) {
                 continue;
@@ -95,9 +98,10 @@ impl Survey {
             // An interrupted cleaning has not advanced the checkpoint.
             let is_emptied = config.compact && segment.size == 0 && offsets_of(INDEX).any(|indexed| indexed == base);
             let has_orphan = orphans.range(offsets.clone()).next().is_some();
+            let is_removed = cleaned.iter().any(|listed| *listed > base && offsets.contains(listed));
             if end.is_torn {
                 survey.corrupt.push(end.offset);
-            } else if (has_orphan && params.clean) || is_indexed(files, &segment, &offsets)? {
+            } else if is_removed || (has_orphan && params.clean) || is_indexed(files, &segment, &offsets)? {
                 survey.gaps.push(Damage { offsets, kind: DamageKind::Missing });
             } else if next > params.cleaned_to {
                 // A follower has no cleaner checkpoint for what its leader has compacted.

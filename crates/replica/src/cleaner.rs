@@ -205,6 +205,7 @@ impl Shared {
         };
         let mut cleaner = Cleaner::new(self.cleaner_config(settings.records.max_decompressed_bytes()));
         let mut cleaning = Cleaning { shared: self, partition, number, yielded_at: self.storage.env().monotonic() };
+        record_segments(partition, Offset::ZERO)?;
         let cleaned = cleaner.clean(partition.log_mutex(), task, &mut cleaning)?;
         let log = partition.log();
         if log.awaits_repair() {
@@ -213,6 +214,7 @@ impl Shared {
         // A follower may have been truncated since the last segment was replaced.
         partition.set_cleaned_to(log.segment_base_offsets().last().min(Some(cleaned.end)));
         drop(log);
+        record_segments(partition, cleaned.end)?;
         self.storage.checkpoint(&self.replicas, Checkpoint::Cleaner)?;
         Ok(cleaned)
     }
@@ -250,6 +252,23 @@ impl Shared {
                 self.manager.release(partition);
             }
         }
+    }
+}
+
+/// Lists a replicated log's segments below `cleaned_to`, so that startup notices the loss of one.
+fn record_segments(partition: &Partition, cleaned_to: Offset) -> Result<(), CleanError> {
+    if !partition.has_peers() {
+        return Ok(());
+    }
+    let log = partition.log();
+    let disk = Arc::clone(log.disk());
+    let dir = log.dir().to_owned();
+    let base_offsets = log.segment_base_offsets().collect();
+    drop(log);
+    match milena_log::write_cleaned_segments(disk, &dir, base_offsets, cleaned_to) {
+        // A deletion or a move has renamed the directory.
+        Err(error) if error.is_not_found() => Err(CleanError::Aborted),
+        written => Ok(written?),
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::common::*;
 use crate::repair::{open_replica, repair};
 use milena_io::{Disk, SimDisk};
-use milena_log::{LogConfig, OpenParams, first_missing_offset};
+use milena_log::{LogConfig, OpenParams, first_missing_offset, write_cleaned_segments};
 use milena_types::Offset;
 
 const BATCH: usize = 161;
@@ -118,6 +118,23 @@ fn an_index_without_its_segment_shows_a_loss_among_compacted_segments() {
     assert_eq!(first_missing(&disk, &small(), true, END), Some(50));
     write_file(&disk, "00000000000000000050.timeindex", &[]);
     assert_eq!(first_missing(&disk, &small(), true, END), None);
+}
+
+#[test]
+fn a_removed_segment_is_found_if_the_last_compaction_has_left_it() {
+    for (recorded_at, expected) in [(100, Some(Offset(50))), (90, None)] {
+        let (disk, _) = closed();
+        write_cleaned_segments(Arc::new(disk.clone()), &dir(), BASES.map(Offset).into(), Offset(recorded_at)).unwrap();
+        remove(&disk, "50.");
+        let params = OpenParams {
+            clean: true,
+            recovery_point: Offset(END),
+            log_start_offset: Offset::ZERO,
+            cleaned_to: Offset(100),
+            now_ms: 0,
+        };
+        assert_eq!(first_missing_offset(Arc::new(disk), &dir(), &small(), params).unwrap(), expected);
+    }
 }
 
 #[test]
