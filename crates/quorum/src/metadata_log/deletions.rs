@@ -5,12 +5,9 @@ use std::collections::BTreeSet;
 
 use milena_metadata::{Image, Update};
 use milena_protocol::Uuid;
-use milena_raft::{Reply, Response};
+use milena_raft::{REBUILD_EPOCH_STEP, Reply, Response};
 
 use super::MetadataLog;
-
-/// A rebuilt quorum skips more epochs than this.
-const MAX_EPOCH_GAP: i32 = 1 << 20;
 
 #[derive(Default)]
 pub(super) struct Deletions {
@@ -44,8 +41,10 @@ impl MetadataLog {
         let snapshot = self.loader.images.image();
         let registration = |image: &Image| image.cluster().broker(self.options.local().id).map(|it| it.incarnation_id);
         let epochs = self.loader.position.epoch.0.saturating_sub(replaced.provenance().last_contained_epoch.0);
+        let is_continued =
+            (0..REBUILD_EPOCH_STEP / 2).contains(&epochs) && self.loaded_offset() >= replaced.provenance().end_offset();
         // A quorum that has lost metadata also lacks topics. Their directories may be the last copies.
-        if registration(&replaced) == registration(snapshot) && epochs <= MAX_EPOCH_GAP {
+        if registration(&replaced) == registration(snapshot) && is_continued {
             let known = replaced.topics().iter().map(|topic| topic.id);
             self.deletions.topics.extend(known.filter(|id| snapshot.topics().get_by_id(*id).is_none()));
         }

@@ -156,6 +156,25 @@ fn the_longest_log_leads_if_all_are_short_and_a_broker_keeps_its_copy() {
 }
 
 #[test]
+fn a_topic_that_the_quorum_has_lost_does_not_count_as_deleted() {
+    let mut cluster = Cluster::new(1, 3, 1);
+    cluster.start_all();
+    cluster.commit(&topic("lost", uuid(1), 9));
+    cluster.run_until(Cluster::has_converged);
+    (0..4).for_each(|index| cluster.crash(index, false));
+    cluster.replicas[..3].iter().for_each(drop_last_batch);
+    (0..3).for_each(|index| cluster.start(index));
+    assert_whole(&mut cluster, 0);
+    // The repair leaves the leader nothing but a snapshot to serve.
+    let leader = cluster.leader().unwrap();
+    flip(&cluster.replicas[leader], 1, 70);
+    cluster.run_until(|cluster| cluster.log(leader).log_start_offset().0 > 0);
+    cluster.start(3);
+    assert_whole(&mut cluster, 0);
+    assert!(cluster.log(3).deleted_topics().is_empty());
+}
+
+#[test]
 fn two_of_three_found_a_cluster_even_if_both_crash_after_the_first_election() {
     let mut cluster = Cluster::new(1, 3, 0);
     (0..2).for_each(|index| cluster.start(index));
