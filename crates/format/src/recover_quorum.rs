@@ -14,7 +14,7 @@ use milena_io::Disk;
 use milena_log::{DirKind, LogDirectory, LogError, MetaProperties, PartitionDir, PartitionDirName, read_topic_id};
 use milena_metadata::{Endpoint, Image};
 use milena_protocol::Uuid;
-use milena_quorum::{KRAFT_VERSIONS, QuorumError, StoredMetadata, create_log};
+use milena_quorum::{KRAFT_VERSIONS, QuorumError, StoredMetadata, checkpointed_epoch, create_log};
 use milena_raft::wire::METADATA_TOPIC;
 use milena_raft::{OffsetAndEpoch, REBUILD_EPOCH_STEP, ReplicaKey, Voter, VoterEndpoint, VoterSet, rebuilt_epoch};
 use milena_types::BrokerId;
@@ -122,11 +122,12 @@ impl QuorumRecovery {
         let readable = || copies.iter().filter_map(|copy| Some((&copy.path, copy.content.as_ref().ok()?)));
         let usable = readable().filter(|(_, it)| it.image.features().has_metadata_version());
         // As in an election: a longer log of an earlier epoch ends with records that were never committed.
-        let Some((source, longest)) = usable.rev().max_by_key(|(_, it)| (it.end.epoch, it.end.end_offset)) else {
+        let Some((source, longest)) = usable.rev().max_by_key(|(_, it)| it.end.rank()) else {
             let cause = copies.into_iter().find_map(|copy| copy.content.map_or_else(Some, |it| it.damage));
             return Err(RecoveryError::NoMetadata(cause.map(Box::new)));
         };
-        let highest = readable().map(|(_, it)| it.epoch).fold(longest.epoch, Ord::max);
+        let checkpointed = survivors().filter_map(|it| checkpointed_epoch(&**disk, it.dir.path(), it.key.directory_id));
+        let highest = readable().map(|(_, it)| it.epoch).chain(checkpointed).fold(longest.epoch, Ord::max);
         let epoch = rebuilt_epoch(highest).ok_or(RecoveryError::EpochOverflow)?;
         let skips = epoch.0 / REBUILD_EPOCH_STEP - longest.end.epoch.0 / REBUILD_EPOCH_STEP;
         let end_offset = longest.end.end_offset + i64::from(skips) * records::SKIPPED_OFFSETS;

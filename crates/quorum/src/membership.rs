@@ -22,7 +22,8 @@ pub fn starts_without_metadata(disk: &dyn Disk, options: &MetadataLogOptions) ->
     if !options.raft.is_controller || !holds_no_metadata(disk, &options.metadata_dir)? {
         return Ok(false);
     }
-    if checkpoint::read(disk, options)?.is_some_and(|stored| !stored.log.voters.is_empty()) {
+    let stored = checkpoint::read(disk, &options.metadata_dir, options.directory_id)?;
+    if stored.is_some_and(|stored| !stored.log.voters.is_empty()) {
         // The leader will announce itself.
         return Ok(false);
     }

@@ -24,7 +24,7 @@ use crate::error::QuorumError;
 use crate::files::{METADATA_DIR, create_dir, open_segments};
 use crate::loader::MetadataLoader;
 use crate::options::MetadataLogOptions;
-use crate::raft_log::{Now, Outgoing, RaftLog, read_election};
+use crate::raft_log::{Now, Outgoing, RaftLog};
 use crate::recovery::Recovered;
 use crate::replicated_log::ReplicatedLog;
 use crate::scrubber::Scrubber;
@@ -82,10 +82,9 @@ impl MetadataLog {
         let dir = options.metadata_dir.join(METADATA_DIR);
         let (local, is_controller) = (options.local(), options.raft.is_controller);
         // Run the read-only checks first, so that their failure changes nothing.
-        let stored = read_election(&*disk, &dir)?.unwrap_or_default();
         let mut checkpoint = CheckpointFile::open(Arc::clone(&disk), &options)?;
-        let Inspection { range, recovered, is_only_voter, is_damaged, former, committed } =
-            inspect(&*disk, &dir, &options, &mut checkpoint, stored.epoch)?;
+        let Inspection { range, recovered, is_only_voter, is_damaged, former, committed, election } =
+            inspect(&*disk, &dir, &options, &mut checkpoint)?;
         let Recovered { mut loader, voters, bootstrap, snapshots, restart_at, .. } = recovered;
         let mut deletions = deletions::Deletions::default();
         if is_only_voter && restart_at.is_none() {
@@ -106,10 +105,10 @@ impl MetadataLog {
         if is_damaged || former.as_ref().is_some_and(|former| former.end.is_some()) {
             log.damage.found += 1;
             log.find_kept()?;
-            log.append_kept(stored.epoch, now_ms)?;
+            log.append_kept(election.epoch, now_ms)?;
         }
         let mut rng = SimRng::new(options.seed);
-        let mut engine = Raft::new(local, options.raft.clone(), stored, Box::new(move || rng.next_u64()));
+        let mut engine = Raft::new(local, options.raft.clone(), election, Box::new(move || rng.next_u64()));
         engine.restore_committed(committed, log.end_before_batch(committed));
         let mut raft = RaftLog::new(engine, log, checkpoint);
         if let Some(former) = former {

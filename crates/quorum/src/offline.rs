@@ -12,11 +12,11 @@ use milena_types::{BrokerId, LeaderEpoch};
 use crate::batches::encode_value;
 use crate::error::QuorumError;
 use crate::files::create_dir;
-use crate::integrity;
 use crate::options::MetadataLogOptions;
 use crate::raft_log::{QUORUM_STATE, read_election};
 use crate::recovery::{self, Recovered};
 use crate::snapshot::{self, QuorumRecords};
+use crate::{checkpoint, integrity};
 
 /// The content of a stopped replica's log, whether it was committed or not.
 #[derive(Debug)]
@@ -61,6 +61,11 @@ impl StoredMetadata {
             damage: range.corruption,
         })
     }
+}
+
+/// The last epoch that the replica of a metadata directory knew, if it has a checkpoint. That outlives its log.
+pub fn checkpointed_epoch(disk: &dyn Disk, metadata_dir: &Path, directory_id: Uuid) -> Option<LeaderEpoch> {
+    Some(checkpoint::read(disk, metadata_dir, directory_id).ok()??.epoch)
 }
 
 /// Creates `dir` as the log of a dynamic quorum that begins with a snapshot of `records` at `start`.

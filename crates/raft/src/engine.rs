@@ -112,7 +112,8 @@ pub enum RaftError {
     #[error(
         "the leader's metadata log diverges from this node's at or before offset {offset}, but the records below \
          {high_watermark} are committed: the controller quorum has lost data or was formatted again. This node's \
-         copy is unchanged: rebuild the quorum from it, or move its __cluster_metadata-0 away to accept the loss"
+         copy is unchanged: rebuild the quorum from it, or move its __cluster_metadata-0 and metadata-log-checkpoint \
+         away to accept the loss"
     )]
     DivergesBelowHighWatermark {
         /// Where the leader's epoch or snapshot ends.
@@ -380,8 +381,7 @@ impl Raft {
     /// A restarted leader never resumes leadership in its old epoch.
     fn start(&mut self, step: &mut Step<'_>) {
         self.poll_incomplete(step);
-        let former_end = self.former_log().and_then(|former| former.end).unwrap_or_default();
-        let log_epoch = step.log.end().epoch.max(former_end.epoch);
+        let log_epoch = step.log.end().epoch;
         if self.election.epoch < log_epoch {
             // The file is missing or has lost a write.
             self.election = ElectionState { epoch: log_epoch, leader_id: None, voted: None };

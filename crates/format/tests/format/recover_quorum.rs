@@ -85,6 +85,24 @@ fn a_longer_copy_replaces_a_rebuilt_log_only_until_that_is_used() {
 }
 
 #[test]
+fn a_recovery_skips_past_an_earlier_one_whose_log_is_lost() {
+    let (_, disk) = sim();
+    create_copy(&disk, "/d", CLUSTER, 1);
+    recover(&disk, &[]).unwrap();
+    let mut log = open(&disk, "/d");
+    let mut second = log.local_voter();
+    second.key.id = BrokerId(2);
+    log.change_voters(log.voters().with(second)).unwrap();
+    log.flush(Now { monotonic: Duration::ZERO, wall_ms: NOW }).unwrap();
+    log.close().unwrap();
+    disk.remove_dir_all(Path::new("/d/__cluster_metadata-0")).unwrap();
+    recover(&disk, &[]).unwrap();
+    let log = open(&disk, "/d");
+    assert_eq!(log.image().next_producer_id(), 20_000_000_000_000);
+    assert!(log.active_epoch().is_some());
+}
+
+#[test]
 fn another_cluster_is_rejected_and_a_damaged_copy_counts_up_to_its_damage() {
     let (sim, disk) = sim();
     create_copy(&disk, "/d", CLUSTER, 2);

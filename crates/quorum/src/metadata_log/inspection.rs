@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use milena_io::Disk;
-use milena_raft::{FormerLog, OffsetAndEpoch};
+use milena_raft::{ElectionState, ElectionStateError, FormerLog, OffsetAndEpoch};
 use milena_types::{LeaderEpoch, Offset};
 
 use crate::checkpoint::{Checkpoint, CheckpointFile};
@@ -11,6 +11,7 @@ use crate::error::QuorumError;
 use crate::files::create_dir;
 use crate::integrity::{self, ValidRange};
 use crate::options::MetadataLogOptions;
+use crate::raft_log::read_election;
 use crate::recovery::{self, Recovered};
 use crate::{kept, membership, snapshot};
 
@@ -22,19 +23,31 @@ pub(super) struct Inspection {
     /// Set if a controller may lack records that it has acknowledged.
     pub(super) former: Option<FormerLog>,
     pub(super) committed: Offset,
+    pub(super) election: ElectionState,
 }
 
-/// Changes no file of the only voter, which cannot fetch anything again. `epoch` is that of `quorum-state`.
+/// What `quorum-state` and the checkpoint show together.
+struct Election {
+    state: ElectionState,
+    /// The file is damaged, and no checkpoint shows in which epochs this replica may have voted.
+    is_forgotten: bool,
+    /// The log's directory is older than the checkpoint, as after a restore from a backup.
+    is_rolled_back: bool,
+}
+
+/// Changes nothing in the log of the only voter, which cannot fetch anything again.
 pub(super) fn inspect(
     disk: &dyn Disk,
     dir: &Path,
     options: &MetadataLogOptions,
     file: &mut CheckpointFile,
-    epoch: LeaderEpoch,
 ) -> Result<Inspection, QuorumError> {
+    let mut range = integrity::check(disk, dir)?;
+    let Election { state: election, is_forgotten, is_rolled_back } =
+        recover_election(disk, dir, options, file, range.epoch)?;
+    let epoch = election.epoch;
     let had_peers = file.get().is_some_and(|stored| !stored.log.voters.is_empty());
     let has_peers = had_peers || !options.raft.is_controller || options.static_voters.len() > 1;
-    let mut range = integrity::check(disk, dir)?;
     if let Some(offset) = range.wrong_epoch_at.filter(|_| has_peers) {
         range = integrity::check_below(disk, dir, offset)?;
     }
@@ -69,7 +82,8 @@ pub(super) fn inspect(
     // The records that added the other voters may be among the lost ones.
     let has_lost_peers = had_peers && (is_damaged || file.get().is_some_and(is_short));
     let is_only_voter = options.is_only_voter(recovered.voters.latest()) && !has_lost_peers;
-    let mut found = Inspection { range, recovered, is_only_voter, is_damaged, former: None, committed: Offset::ZERO };
+    let mut found =
+        Inspection { range, recovered, is_only_voter, is_damaged, former: None, committed: Offset::ZERO, election };
     if is_only_voter {
         return found.range.corruption.take().map_or(Ok(found), Err);
     }
@@ -85,7 +99,15 @@ pub(super) fn inspect(
         found.is_damaged = true;
     }
     let log = FormerLog { end: (end.end_offset > Offset::ZERO).then_some(end), voters: Vec::new() };
-    let mut stored = file.get().cloned().unwrap_or(Checkpoint { log, committed: Offset::ZERO });
+    let mut stored = file.get().cloned().unwrap_or(Checkpoint { log, ..Checkpoint::default() });
+    stored.epoch = epoch.max(end.epoch);
+    if is_forgotten {
+        stored.log.end = None;
+    }
+    if is_rolled_back {
+        // The log may end with records that a leader has replaced since.
+        stored.committed = Offset::ZERO;
+    }
     let was_only_voter = membership::was_only_voter(disk, dir, options, &found.recovered.voters)?;
     stored.committed = if was_only_voter { end.end_offset } else { stored.committed.min(end.end_offset) };
     found.committed = stored.committed;
@@ -95,6 +117,43 @@ pub(super) fn inspect(
         file.store(stored)?;
     }
     Ok(found)
+}
+
+/// Reads `quorum-state`, and lets the checkpoint stand in for a missing, damaged or older one. Removes a checkpoint that
+/// was not kept up to date, because Kafka or an earlier release has run since.
+fn recover_election(
+    disk: &dyn Disk,
+    dir: &Path,
+    options: &MetadataLogOptions,
+    file: &mut CheckpointFile,
+    log_epoch: LeaderEpoch,
+) -> Result<Election, QuorumError> {
+    let read = read_election(disk, dir);
+    let is_damaged = read.is_err();
+    let stored = match read {
+        Err(QuorumError::QuorumState { path, source }) if !matches!(source, ElectionStateError::Version(_)) => {
+            tracing::warn!("{} is damaged, and will be written again: {source}", path.display());
+            None
+        }
+        read => read?,
+    };
+    // No checksum covers either epoch, so both must be later.
+    let reached = stored.map_or(log_epoch, |stored| stored.epoch.min(log_epoch));
+    if file.get().is_some_and(|checkpoint| checkpoint.epoch < reached) {
+        file.remove()?;
+    }
+    let mut state = stored.unwrap_or_default();
+    let epoch = file.get().map_or(state.epoch, |checkpoint| checkpoint.epoch);
+    let is_behind = state.epoch < epoch;
+    if is_behind && options.raft.is_controller {
+        // It may have voted in that epoch. A vote for itself, which it never counts, keeps it from voting again.
+        state = ElectionState { epoch, leader_id: None, voted: Some(options.local()) };
+    }
+    Ok(Election {
+        state,
+        is_forgotten: is_damaged && file.get().is_none(),
+        is_rolled_back: is_behind && stored.is_some(),
+    })
 }
 
 /// Raises the checkpoint to the end of all that the files hold or once held, and returns that end.
@@ -116,6 +175,7 @@ fn record_end(
     if end != OffsetAndEpoch::ZERO && file.get().is_none_or(|stored| stored.log.end.is_some()) {
         let mut stored = file.get().cloned().unwrap_or_default();
         stored.log.end = Some(end);
+        stored.epoch = epoch.max(end.epoch);
         file.store(stored)?;
     }
     Ok(end)

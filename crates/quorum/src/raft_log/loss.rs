@@ -31,7 +31,7 @@ impl RaftLog {
             end: Some(if self.log.fsyncs_appends { self.log.end() } else { OffsetAndEpoch::ZERO }),
             voters: if is_dynamic { self.log.voters().ids_except(self.engine.local().id) } else { Vec::new() },
         });
-        Checkpoint { log, committed: self.engine.committed() }
+        Checkpoint { log, committed: self.engine.committed(), epoch: self.engine.epoch() }
     }
 
     /// Follows every call of the engine, before its messages are sent. `had_lost` is whether records were known to be
@@ -39,7 +39,9 @@ impl RaftLog {
     pub(super) fn update_checkpoint(&mut self, now: Now, had_lost: bool) -> Result<(), QuorumError> {
         if self.engine.former_log().is_some() {
             self.report_wait(now);
-            return Ok(());
+            // A write in place could be torn, and take the record of the loss with it.
+            let is_current = self.checkpoint.get().is_some_and(|stored| stored.epoch == self.engine.epoch());
+            return if is_current { Ok(()) } else { self.checkpoint.store(self.current_checkpoint()) };
         }
         if self.awaited.take().is_some() || had_lost {
             let offset = self.log.end().end_offset;

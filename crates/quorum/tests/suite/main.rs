@@ -1,5 +1,6 @@
 //! The metadata log over a simulated disk.
 
+mod checkpoint;
 mod cluster;
 mod common;
 mod damage;

@@ -74,9 +74,9 @@ fn a_failed_start_changes_no_file() {
 
 #[test]
 fn a_start_with_unreadable_files_changes_no_file() {
-    fn corrupt_election(disk: &Arc<dyn Disk>, dir: &Path) {
+    fn unknown_election_version(disk: &Arc<dyn Disk>, dir: &Path) {
         let state = disk.open(&dir.join("quorum-state"), OpenMode::Write).unwrap();
-        state.write_at(b"nonsense", 0).unwrap();
+        state.write_at(b"9}", state.len().unwrap() - 2).unwrap();
     }
     fn append_garbage(disk: &Arc<dyn Disk>, dir: &Path) {
         let log = disk.open(&dir.join("00000000000000000000.log"), OpenMode::Write).unwrap();
@@ -89,7 +89,7 @@ fn a_start_with_unreadable_files_changes_no_file() {
         log.write_at(&[&bytes[..], &bytes[..50]].concat(), valid_len).unwrap();
     }
     type Corrupt = fn(&Arc<dyn Disk>, &Path);
-    for corrupt in [corrupt_election as Corrupt, append_garbage] {
+    for corrupt in [unknown_election_version as Corrupt, append_garbage] {
         let disk = left_by_a_kill(QuorumMode::StaticVoters);
         corrupt(&disk, &Path::new(DIR).join("__cluster_metadata-0"));
         let before = files(&disk, Path::new(DIR));
