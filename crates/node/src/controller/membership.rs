@@ -92,7 +92,8 @@ impl Membership {
         }
         if let Some(other) = log.voters().get(local.key.id).filter(|listed| !listed.key.matches(local.key)) {
             // A replaced machine that returns with its disk must not evict its successor.
-            if !started_empty && !other.endpoints.iter().any(|endpoint| local.endpoints.contains(endpoint)) {
+            let is_successor = started_empty || self.local.has_registered_last(log.image());
+            if !is_successor && !other.endpoints.iter().any(|endpoint| local.endpoints.contains(endpoint)) {
                 return None;
             }
             self.may_add = true;

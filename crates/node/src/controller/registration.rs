@@ -32,6 +32,12 @@ impl LocalController {
             && registered.is_none_or(|controller| controller.incarnation_id != self.incarnation_id)
     }
 
+    /// Whether the last controller to register with this id had one of this node's listeners.
+    pub(super) fn has_registered_last(&self, image: &Image) -> bool {
+        let registered = image.cluster().controller(self.id);
+        registered.is_some_and(|controller| controller.listeners.iter().any(|it| self.listeners.contains(it)))
+    }
+
     pub(super) fn registration(&self) -> Request {
         let listeners = self.listeners.iter().map(|listener| controller_registration_request::Listener {
             name: listener.name.as_str().into(),

@@ -64,6 +64,22 @@ fn a_configured_voter_returns_with_a_new_disk_after_the_quorum_has_become_dynami
 }
 
 #[test]
+fn a_replacement_at_another_address_becomes_a_voter_when_it_is_restarted_with_auto_join() {
+    let machines = Machines::new();
+    let [_first, _second, third] = [1, 2, 3].map(|id| machines.join_all(id)).map(Process::ready);
+    let server = at(&machines.address(1));
+    wait_until_healthy(&server, 3);
+    third.stop();
+    let join = format!("--node-id 3 --join {},{}", machines.controller(1), machines.controller(2));
+    let observer = machines.spawn(4, &format!("{join} --override controller.quorum.auto.join.enable=false")).ready();
+    let controllers = format!("kafka-cluster list-endpoints --bootstrap-controller {}", machines.controller(1));
+    await_output(&server, &controllers, 0, machines.controller(4).split_once(':').unwrap().1);
+    observer.stop();
+    let _voter = machines.spawn(4, &join).ready();
+    await_output(&server, "kafka-metadata-quorum {at} describe --status", 0, &machines.controller(4));
+}
+
+#[test]
 fn a_static_quorum_is_rebuilt_from_a_brokers_copy_and_gets_new_voters() {
     let machines = Machines::new();
     let [first, others @ ..] = [1, 2, 3, 4].map(|id| machines.start_static(id)).map(Process::ready);
