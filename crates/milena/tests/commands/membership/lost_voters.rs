@@ -60,6 +60,12 @@ fn a_configured_voter_returns_with_a_new_disk_after_the_quorum_has_become_dynami
     third.stop();
     machines.lose_disk(3);
     let _third = machines.start_static(3).ready();
+    let properties = std::fs::read_to_string(machines.dir.path().join("3/meta.properties")).unwrap();
+    let directory_id = properties.lines().find_map(|line| line.strip_prefix("directory.id=")).unwrap();
+    wait_until("the new disk to vote", || {
+        let status = outcome(&server, "kafka-metadata-quorum {at} describe --status").1;
+        status.lines().any(|line| line.starts_with("CurrentVoters") && line.contains(directory_id))
+    });
     wait_until_healthy(&server, 3);
 }
 
