@@ -30,6 +30,8 @@ pub(crate) struct BrokerReports {
 struct Heard {
     epoch: BrokerEpoch,
     first_at: Duration,
+    /// When it last reported a log for the first time in an epoch.
+    new_log_at: Duration,
     /// `None` once the process has ended.
     last_at: Option<Duration>,
     /// `None` for Kafka and older releases.
@@ -53,16 +55,22 @@ impl BrokerReports {
         self.has_survivor |= !broker.fenced && broker.epoch.0 < self.active_since.1.0;
         let earlier = self.brokers.remove(&id).filter(|heard| heard.epoch == broker.epoch);
         let first_at = earlier.as_ref().map_or(self.now, |heard| heard.first_at);
+        let mut new_log_at = earlier.as_ref().map_or(self.now, |heard| heard.new_log_at);
         let logs = heartbeat.logs.map(|new| {
             let mut logs = earlier.and_then(|heard| heard.logs).unwrap_or_default();
-            logs.extend(new.into_iter().filter_map(into_entry));
+            for (id, log) in new.into_iter().filter_map(into_entry) {
+                let epoch = log.leader_epoch;
+                if logs.insert(id, log).is_none_or(|known| known.leader_epoch != epoch) {
+                    new_log_at = self.now;
+                }
+            }
             logs.retain(|&(topic, index), log| {
                 let partition = image.topics().get_by_id(topic).and_then(|topic| topic.partition(index));
                 partition.is_some_and(|it| it.leader.is_none() && it.leader_epoch.0 == log.leader_epoch)
             });
             logs
         });
-        self.brokers.insert(id, Heard { epoch: broker.epoch, first_at, last_at: Some(self.now), logs });
+        self.brokers.insert(id, Heard { epoch: broker.epoch, first_at, new_log_at, last_at: Some(self.now), logs });
     }
 
     pub(crate) fn record_exit(&mut self, id: BrokerId) {
@@ -95,6 +103,11 @@ impl BrokerReports {
     /// Whether the broker has run for so long that the nodes that were started with it have been heard too.
     pub(crate) fn has_settled(&self, broker: &Broker) -> bool {
         self.of(broker).is_some_and(|heard| self.now.saturating_sub(heard.first_at) >= self.session_timeout / 5)
+    }
+
+    /// Whether all of the broker's logs have waited for an election for a whole session.
+    pub(crate) fn has_waited(&self, broker: &Broker) -> bool {
+        self.of(broker).is_some_and(|heard| self.now.saturating_sub(heard.new_log_at) >= self.session_timeout)
     }
 
     /// Whether an unfenced broker has probably crashed.

@@ -53,8 +53,11 @@ pub(crate) fn heartbeat(
         _ if is_fenced && !broker.fenced => fence(view, broker),
         BrokerState::Unfenced if broker.fenced => unfence(view, broker),
         // The previous controller may have committed only the first batch of the unfencing.
-        BrokerState::Unfenced if is_first => elect_leaderless(view, broker),
-        BrokerState::Unfenced if view.reports.logs(broker).is_some() => elect_replicated(view, broker),
+        BrokerState::Unfenced if is_first => elect_leaderless(view, broker, |_| true),
+        // A new log, or the time that has passed, may decide a comparison.
+        BrokerState::Unfenced if view.reports.logs(broker).is_some() => {
+            elect_leaderless(view, broker, |it| it.replicas.len() > 1)
+        }
         BrokerState::ControlledShutdown if !broker.in_controlled_shutdown => {
             let records = begin_controlled_shutdown(view, broker);
             sessions.touch(broker, now).shutdown_offset = Some(view.next_offset + (records.len() as i64 - 1));
@@ -117,21 +120,13 @@ pub(crate) fn fence(view: View<'_>, broker: &Broker) -> Records {
 /// Unfences a broker, then elects leaders for the leaderless partitions that can now have one.
 fn unfence(view: View<'_>, broker: &Broker) -> Records {
     let mut records = vec![BrokerRegistrationChangeRecord { fenced: UNFENCE, ..change_of(broker) }.into()];
-    records.extend(elect_leaderless(view, broker));
+    records.extend(elect_leaderless(view, broker, |_| true));
     records
 }
 
-fn elect_leaderless(view: View<'_>, broker: &Broker) -> Records {
-    if view.image.topics().partitions_in(PartitionSet::Leaderless).next().is_none() {
-        return Records::new();
-    }
-    elect_all(view, BrokerChange::Unfenced(broker.id), |p| p.leader.is_none())
-}
-
-/// Repeats the elections that a heartbeat with logs may decide.
-fn elect_replicated(view: View<'_>, broker: &Broker) -> Records {
+fn elect_leaderless(view: View<'_>, broker: &Broker, affected: fn(&Partition) -> bool) -> Records {
     let leaderless = view.image.topics().partitions_in(PartitionSet::Leaderless);
-    let own = leaderless.filter(|(.., it)| it.replicas.len() > 1 && it.replicas.contains(&broker.id));
+    let own = leaderless.filter(|(.., it)| affected(it) && it.replicas.contains(&broker.id));
     let changes = own.filter_map(|(topic, index, partition)| {
         PartitionChangeBuilder::new(view, topic, index, partition)
             .broker_change(BrokerChange::Unfenced(broker.id))

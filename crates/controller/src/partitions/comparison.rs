@@ -131,7 +131,14 @@ impl<'a> Comparison<'a> {
         let is_running =
             replica.has_directory && !broker.in_controlled_shutdown && self.view.reports.is_running(broker);
         let is_covered = self.members().filter_map(|member| member.log).any(|log| log.covered.contains(&broker.id.0));
-        is_running || !(self.has_intact_member() || (is_covered && !replica.was_in_sync))
+        let cannot_help = is_covered && !replica.was_in_sync;
+        let is_expected = if self.cannot_report(replica) { !cannot_help } else { !self.is_overdue() };
+        (is_running && is_expected) || !(self.has_intact_member() || cannot_help)
+    }
+
+    /// Whether a running replica without a report counts as absent. Its disk may be full or hang.
+    fn is_overdue(&self) -> bool {
+        self.candidates().any(|candidate| self.view.reports.has_waited(candidate.broker))
     }
 
     /// The leader that loses nothing that another replica has. If a log cannot be compared, Kafka's choice stands in:
@@ -162,7 +169,9 @@ impl<'a> Comparison<'a> {
 
     /// Whether an available replica is about to report a log that could change the [`unclean_winner`](Self::unclean_winner).
     pub(super) fn expects_report(&self) -> bool {
-        self.available().count() > 1 && self.available().any(|it| it.log.is_none() && !self.cannot_report(it))
+        self.available().count() > 1
+            && !self.is_overdue()
+            && self.available().any(|it| it.log.is_none() && !self.cannot_report(it))
     }
 
     /// The best of the available replicas. As in Kafka it is the first, if that one's log cannot be compared.

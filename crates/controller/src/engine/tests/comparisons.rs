@@ -88,6 +88,30 @@ fn a_broker_that_is_opening_its_logs_is_awaited() {
 }
 
 #[test]
+fn a_running_broker_that_never_reports_counts_as_absent_after_a_session() {
+    for (log, outcome) in [(intact(5), Ok(2)), (doubtful(5), Err(vec![4]))] {
+        let mut cluster = Cluster::new().crashed(&[2, 4]);
+        let log = ReplicaLog { covered: vec![3].into(), ..log };
+        cluster.register_again(2);
+        cluster.register_again(4);
+        for _ in 0..3 {
+            cluster.report(4, None).unwrap_err();
+            assert_eq!(cluster.report(2, Some(log.clone())), Err(vec![4]));
+            cluster.advance(SESSION_TIMEOUT / 3);
+        }
+        assert_eq!(cluster.report(2, Some(log)), outcome);
+    }
+}
+
+#[test]
+fn a_kafka_broker_that_left_long_ago_does_not_beat_an_incomplete_leader() {
+    let mut cluster = Cluster::new().crashed(&[2]);
+    cluster.register_again(3);
+    cluster.heartbeat(3, |_| {});
+    assert_eq!(cluster.returns(2, ReplicaLog { covered: vec![3, 4].into(), ..incomplete(5) }), Ok(2));
+}
+
+#[test]
 fn a_replica_from_outside_of_the_isr_wins_only_if_it_extends_the_members_log() {
     for (start_offset, leader) in [(9, 3), (10, 4)] {
         let mut cluster = Cluster::new().crashed(&[2, 3]);
