@@ -69,7 +69,11 @@ impl LeaderlessLogs {
         if unsent.is_empty() || logs.len() <= MAX_REPORTS {
             unsent.extend(logs.keys());
         }
-        std::iter::from_fn(|| unsent.pop_first()).take(MAX_REPORTS).map(|id| logs[&id].report.clone()).collect()
+        let mut next = Vec::from_iter(unsent.iter().copied());
+        // Without ELR, an incomplete replica that is not reported is elected.
+        next.sort_by_key(|id| !logs[id].report.is_incomplete);
+        *unsent = next.split_off(next.len().min(MAX_REPORTS)).into_iter().collect();
+        next.iter().map(|id| logs[id].report.clone()).collect()
     }
 
     /// Records the controller's response.

@@ -23,8 +23,6 @@ pub(super) struct EvidenceState {
     needs_review: bool,
     /// The directories' cache ids in the previous run.
     previous_cache_ids: BTreeMap<Uuid, String>,
-    /// What opening each replicated log has shown, until all are open.
-    found: BTreeMap<PartitionId, Marks>,
 }
 
 impl Storage {
@@ -45,42 +43,42 @@ impl Storage {
         open: impl FnOnce() -> Result<T, LogError>,
     ) -> Result<T, LogError> {
         let before = self.read_evidence();
-        let has_replicas = self.replicated(image).next().is_some();
-        let lines: Vec<_> = self.online().filter(|_| has_replicas).map(|directory| Lines::read(directory)).collect();
-        if let Some(before) = &before {
-            self.evidence.lock().previous_cache_ids = before.cache_ids.clone();
-            // Opening removes torn batches and creates missing logs, so a crash from here on must leave all doubtful.
-            self.save_evidence(&Evidence { cache_ids: BTreeMap::new(), ..before.clone() });
+        let has_file = before.is_some();
+        let mut current = before.unwrap_or_default();
+        let previous_cache_ids = std::mem::take(&mut current.cache_ids);
+        if self.replicated(image).next().is_some() {
+            self.mark_missing(image, has_file, &mut current);
+            // Opening removes torn batches and creates missing logs. Without cache ids, a crash leaves all doubtful.
+            self.save_evidence(&current);
         }
+        *self.evidence.lock() = EvidenceState { current, previous_cache_ids, ..EvidenceState::default() };
         let opened = open()?;
-        let cache_ids =
-            BTreeMap::from_iter(self.online().filter_map(|it| Some((it.id, self.disk.cache_id(it.path())?))));
-        let has_kept_writes = |directory: &Directory| {
-            let Some(before) = &before else { return false };
-            let cache_id = cache_ids.get(&directory.id);
-            directory.clean().is_some() || (cache_id.is_some() && cache_id == before.cache_ids.get(&directory.id))
-        };
-        let mut found = std::mem::take(&mut self.evidence.lock().found);
-        let mut all = BTreeMap::new();
-        for (topic, index, registration) in self.replicated(image) {
-            let id = (topic.id, index);
-            let partition = hosted(replicas, id);
-            let new = found.remove(&id).unwrap_or_else(|| {
-                let is_gone = registration.was_in_sync(self.node_id) && !is_offline(replicas, id);
-                let committed = lines.iter().filter_map(|it| it.get(Checkpoint::HighWatermark, &topic.name, index));
-                let incomplete = is_gone.then(|| committed.max().unwrap_or(Offset::ZERO));
-                Marks { is_doubtful: true, incomplete, ..Marks::default() }
-            });
-            let mut marks = before.as_ref().and_then(|before| before.replicas.get(&id)).cloned().unwrap_or_default();
-            marks.is_doubtful |=
-                new.is_doubtful || !partition.as_ref().is_some_and(|it| has_kept_writes(&it.directory()));
-            marks.incomplete = marks.incomplete.max(new.incomplete);
-            all.insert(id, marks);
-        }
-        self.evidence.lock().current = Evidence { cache_ids, replicas: all };
+        let cache_ids = self.online().filter_map(|it| Some((it.id, self.disk.cache_id(it.path())?))).collect();
+        self.evidence.lock().current.cache_ids = cache_ids;
         self.review_marks(replicas, image);
         self.retry_stale_checkpoints(replicas);
         Ok(opened)
+    }
+
+    /// Marks the replicas whose directory is gone, and all if the previous marks are unknown.
+    fn mark_missing(&self, image: &Image, has_file: bool, evidence: &mut Evidence) {
+        let lines: Vec<_> = self.online().map(|directory| Lines::read(directory)).collect();
+        let mut on_disk = BTreeSet::new();
+        for directory in self.online() {
+            let found = directory.found.lock();
+            let live = found.iter().filter(|found| matches!(found.name.kind, DirKind::Current | DirKind::Future));
+            on_disk.extend(live.map(|found| (found.name.topic.clone(), found.name.partition)));
+        }
+        for (topic, index, registration) in self.replicated(image) {
+            let is_missing = !on_disk.contains(&(topic.name.to_string(), index));
+            let marks = evidence.replicas.entry((topic.id, index)).or_default();
+            marks.is_doubtful |= is_missing || !has_file;
+            // Otherwise it may be new, or in a failed directory.
+            if is_missing && registration.was_in_sync(self.node_id) && lines.len() == self.directories.len() {
+                let committed = lines.iter().filter_map(|it| it.get(Checkpoint::HighWatermark, &topic.name, index));
+                marks.incomplete = Some(committed.chain(marks.incomplete).max().unwrap_or(Offset::ZERO));
+            }
+        }
     }
 
     /// Whether the kernel has kept the unsynced writes of the previous run, so that only a log's last batch can be torn.
@@ -99,9 +97,11 @@ impl Storage {
         }
         // A kill rarely tears a write.
         let is_torn = recovery.bytes_truncated > 0 && !partition.settings().log.preallocate;
-        let incomplete = is_short.then_some(found.high_watermark);
-        let marks = Marks { is_doubtful: is_short || is_torn, incomplete, ..Marks::default() };
-        self.evidence.lock().found.insert(partition.id(), marks);
+        let has_kept_writes = found.params.clean || self.has_same_cache(&partition.directory());
+        let mut state = self.evidence.lock();
+        let marks = state.current.replicas.entry(partition.id()).or_default();
+        marks.is_doubtful |= is_short || is_torn || !has_kept_writes;
+        marks.incomplete = marks.incomplete.max(is_short.then_some(found.high_watermark));
     }
 
     /// Call when partitions, brokers or log directories have changed.
@@ -123,7 +123,10 @@ impl Storage {
         for (topic, index, registration) in self.replicated(image) {
             let id = (topic.id, index);
             let mut marks = before.remove(&id).unwrap_or_default();
-            marks.departures.retain(|broker, departure| is_still_offline(image, registration, *broker, departure));
+            // A replica that has returned since this one led has found no leader to fetch from.
+            if registration.leader.is_some() || registration.last_known_elr != [self.node_id] {
+                marks.departures.retain(|broker, departure| is_still_offline(image, registration, *broker, departure));
+            }
             if let Some(partition) = hosted(replicas, id) {
                 let is_in_isr = registration.isr.contains(&self.node_id);
                 if is_in_isr && registration.leader.is_some() {
@@ -134,6 +137,8 @@ impl Storage {
                 if registration.leader.is_none() && (!is_eligible || marks.incomplete.is_some()) {
                     leaderless.insert(id, describe(topic, &partition, &marks));
                 }
+            } else {
+                marks.is_doubtful = true;
             }
             if marks != Marks::default() {
                 state.current.replicas.insert(id, marks);
@@ -178,10 +183,6 @@ impl Storage {
 
 fn hosted(replicas: &Replicas, (topic, index): PartitionId) -> Option<Arc<Partition>> {
     replicas.topics().by_id(topic)?.partition(index).cloned()
-}
-
-fn is_offline(replicas: &Replicas, (topic, index): PartitionId) -> bool {
-    replicas.topics().by_id(topic).is_some_and(|it| it.replica(index).err() == Some(ErrorCode::KAFKA_STORAGE_ERROR))
 }
 
 /// Whether a replica cannot have fetched since its `departure`. One that has withdrawn as LOST goes on fetching.
