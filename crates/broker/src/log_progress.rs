@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use milena_metadata::Image;
@@ -17,6 +17,7 @@ pub struct LogProgress {
     image: ArcSwap<Image>,
     /// Counts the beginnings and ends of that task's polls.
     polls: AtomicU64,
+    is_damaged: AtomicBool,
     deleted_topics: Mutex<BTreeSet<Uuid>>,
 }
 
@@ -28,6 +29,15 @@ impl LogProgress {
 
     pub(crate) fn image(&self) -> Arc<Image> {
         self.image.load_full()
+    }
+
+    /// Records whether the log has damage that is not repaired yet.
+    pub fn set_damaged(&self, is_damaged: bool) {
+        self.is_damaged.store(is_damaged, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.is_damaged.load(Ordering::Relaxed)
     }
 
     /// Records the topics that were deleted before the broker's first image.

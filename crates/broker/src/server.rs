@@ -187,7 +187,7 @@ impl Broker {
         let handover = Handover {
             channel: Arc::clone(&channel),
             metadata: Arc::clone(&metadata),
-            progress: setup.progress,
+            progress: Arc::clone(&setup.progress),
             replicas: Arc::clone(&replicas),
             storage: Arc::clone(&storage),
         };
@@ -225,7 +225,7 @@ impl Broker {
         let started = tokio::select! {
             biased;
             fatal = failed => Err(fatal.into()),
-            started = components.serve(bound, pending, auto_topics, setup.policies) => started,
+            started = components.serve(bound, pending, auto_topics, setup.policies, setup.progress) => started,
             () = interrupt => Err(BrokerError::Interrupted),
         };
         match started {
@@ -293,6 +293,7 @@ impl Components {
         Pending { mut updates, handle, queue, recovered, listeners }: Pending,
         auto_topics: Arc<AutoTopics>,
         policies: Arc<Policies>,
+        progress: Arc<LogProgress>,
     ) -> Result<(Server, OpenReport), BrokerError> {
         let caught_up = recovery::catch_up(&self.lifecycle, &self.metadata, &self.storage, &mut updates).await;
         caught_up.map_err(|error| BrokerError::Controller { step: "register", error })?;
@@ -342,6 +343,7 @@ impl Components {
             storage: Arc::clone(storage),
             metadata: Arc::clone(&self.metadata),
             coordinators: Arc::clone(&self.coordinators),
+            progress,
             forwarder,
             auto_topics,
             isr_changes,

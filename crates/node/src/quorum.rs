@@ -172,6 +172,7 @@ impl QuorumTask {
             while !shutdown.is_requested() {
                 self.run_round().await;
                 self.probes.follow(self.driver.log());
+                progress.set_damaged(self.driver.log().condition().is_damaged);
                 self.snapshots.take_if_due(self.driver.log_mut());
             }
         };

@@ -13,6 +13,7 @@ use crate::coordinators::Coordinators;
 use crate::forwarder::Forwarder;
 use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedReplicas};
 use crate::isr_changes::IsrChanges;
+use crate::log_progress::LogProgress;
 use crate::metadata_cache::MetadataCache;
 use crate::publisher::PublisherHandle;
 use crate::share::ShareSessions;
@@ -48,6 +49,7 @@ services! {
     replicas: Arc<Replicas>,
     storage: Arc<Storage>,
     metadata: Arc<MetadataCache>,
+    progress: Arc<LogProgress>,
     coordinators: Arc<Coordinators>,
     forwarder: Arc<Forwarder>,
     auto_topics: Arc<AutoTopics>,

@@ -1,12 +1,12 @@
 //! DescribeLogDirs. v2: flexible. v3: top-level error. v4: total and usable bytes. v5: cordoned directories.
-//! A tagged field of Milena's requests the replicas' conditions and the logs that wait for an election.
+//! A tagged field of Milena's requests the replicas' conditions and the logs that wait for an election instead.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use milena_api::run_on;
+use milena_api::{frame, run_on};
 use milena_log::Log;
 use milena_net::Outgoing;
 use milena_protocol::extended::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
@@ -19,15 +19,20 @@ use milena_types::BrokerId;
 use rustc_hash::FxHashSet;
 
 use crate::handlers::services::Readers;
+use crate::log_progress::LogProgress;
 use milena_api::{Access, ListenerKind, Operation};
 use milena_api::{Api, Handler, HandlerFuture};
 use milena_api::{Call, OwnedRequest, RequestError};
+use milena_replica::conditions::Condition;
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Replicas;
 use milena_replica::replicas::Topics;
 use milena_replica::storage::Storage;
 
-type State = (Arc<Replicas>, Arc<Storage>, Readers);
+type State = (Arc<Replicas>, Arc<Storage>, Arc<LogProgress>, Readers);
+
+/// A request for only the conditions is no longer, so decoding it on the reactor is cheap.
+const MAX_RECOVERY_REQUEST_BYTES: usize = 16;
 
 /// Reports each log directory's space and the sizes of its replicas.
 pub(in crate::handlers) const API: Api<State> = Api::new(
@@ -38,13 +43,23 @@ pub(in crate::handlers) const API: Api<State> = Api::new(
     Handler::Later(serve),
 );
 
-/// Runs on a reader thread, because `statvfs` can be slow and each partition's lock is taken.
+/// Runs on a reader thread, because `statvfs` can be slow and each partition's lock is taken. The conditions need
+/// neither, so they are served while a disk hangs.
 fn serve(request: OwnedRequest, state: State) -> HandlerFuture {
-    let (.., Readers(readers)) = &state;
+    let (_, storage, progress, Readers(readers)) = &state;
+    let call = request.call();
+    if call.body.len() <= MAX_RECOVERY_REQUEST_BYTES
+        && call.request().is_ok_and(|it: DescribeLogDirsRequest<'_>| it.include_recovery)
+    {
+        let conditions = Some(conditions(storage, progress));
+        let response =
+            DescribeLogDirsResponse { conditions, leaderless: leaderless_logs(storage), ..Default::default() };
+        return Box::pin(std::future::ready(frame(|out| call.respond(out, &response))));
+    }
     run_on(readers, request, &state, handle)
 }
 
-fn handle(call: &Call<'_>, (replicas, storage, _): &State, out: &mut Outgoing) -> Result<(), RequestError> {
+fn handle(call: &Call<'_>, (replicas, storage, ..): &State, out: &mut Outgoing) -> Result<(), RequestError> {
     let request: DescribeLogDirsRequest<'_> = call.request()?;
     let topics = replicas.topics();
     let mut hosted = hosted_by_directory(&requested(request.topics.as_deref(), &topics), storage.directories().len());
@@ -53,22 +68,23 @@ fn handle(call: &Call<'_>, (replicas, storage, _): &State, out: &mut Outgoing) -
         result.is_cordoned = directory.is_cordoned();
         result
     });
-    let mut response = DescribeLogDirsResponse { results: results.collect(), ..Default::default() };
-    if request.include_recovery {
-        response.conditions = Some(conditions(storage));
-        response.leaderless = leaderless_logs(storage);
-    }
-    call.respond(out, &response)
+    call.respond(out, &DescribeLogDirsResponse { results: results.collect(), ..Default::default() })
 }
 
-fn conditions(storage: &Storage) -> Vec<ReplicaCondition<'static>> {
+fn conditions(storage: &Storage, progress: &LogProgress) -> Vec<ReplicaCondition<'static>> {
     let conditions = storage.conditions().list().into_iter().map(|it| ReplicaCondition {
         topic: it.topic.name.clone().into(),
         partition: it.index,
         kind: it.condition.name().into(),
         detail: it.detail.into(),
     });
-    conditions.collect()
+    let metadata = progress.is_damaged().then(|| ReplicaCondition {
+        topic: "__cluster_metadata".into(),
+        partition: 0,
+        kind: Condition::Damaged.name().into(),
+        detail: "the node's log names the file".into(),
+    });
+    conditions.chain(metadata).collect()
 }
 
 fn leaderless_logs(storage: &Storage) -> Vec<LeaderlessLog<'static>> {
