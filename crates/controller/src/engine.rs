@@ -60,8 +60,10 @@ pub enum Event {
     WriteFailed,
     /// The leader has appended a Voters control record, which takes one offset.
     VotersAppended,
-    /// The process of the broker with this epoch has ended, so its session need not time out.
+    /// This node has seen the process of the broker with this epoch end, so its session need not time out.
     BrokerExited(BrokerId, BrokerEpoch),
+    /// A new process has replaced that of a broker. The listed brokers have no connection, and may have crashed with it.
+    BrokerReplaced(BrokerId, BrokerEpoch, Vec<BrokerId>),
     /// A NoOpRecord is due.
     Idle,
     /// A request. It gets exactly one [`Effect::Respond`].
@@ -197,7 +199,17 @@ impl Engine {
                 }
             }
             Event::VotersAppended => self.active.as_mut().expect("only the leader appends").pending.end_offset += 1,
-            Event::BrokerExited(id, epoch) => self.on_broker_exited(now, id, epoch, effects),
+            Event::BrokerExited(id, epoch) => {
+                self.active.iter_mut().for_each(|active| active.reports.record_survivor());
+                self.on_broker_exited(now, id, epoch, effects);
+            }
+            Event::BrokerReplaced(id, epoch, disconnected) => {
+                if let Some(active) = &mut self.active {
+                    let remote = disconnected.into_iter().filter(|id| *id != self.static_config.node_id());
+                    remote.for_each(|id| active.reports.record_silence(id));
+                }
+                self.on_broker_exited(now, id, epoch, effects);
+            }
             Event::Idle => self.append_own(now, vec![NoOpRecord {}.into()], effects),
             Event::Request(id, request) => self.on_request(now, id, request, effects),
             Event::Tick => self.on_tick(now, effects),
@@ -292,7 +304,7 @@ impl Engine {
         let Some(Active { pending, sessions, reports, .. }) = &mut self.active else { return };
         let broker = pending.image.cluster().broker(id).filter(|broker| broker.epoch == epoch);
         let Some(broker) = broker.filter(|it| !sessions.is_local(id, it.incarnation_id)) else { return };
-        reports.record_exit(id);
+        reports.record_silence(id);
         sessions.end(id);
         if !broker.fenced {
             tracing::info!(broker = id.0, "fencing a broker whose process has ended");

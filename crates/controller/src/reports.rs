@@ -21,7 +21,7 @@ pub(crate) struct BrokerReports {
     session_timeout: Duration,
     /// When, and at which offset, this controller became active.
     active_since: (Duration, Offset),
-    /// Whether a broker has run since before then. Otherwise all nodes may have crashed together.
+    /// Whether a node has run since before then. Otherwise all nodes may have crashed together.
     has_survivor: bool,
     now: Duration,
 }
@@ -32,7 +32,7 @@ struct Heard {
     first_at: Duration,
     /// When it last reported a log for the first time in an epoch.
     new_log_at: Duration,
-    /// `None` once the process has ended.
+    /// `None` if the process seems to have ended.
     last_at: Option<Duration>,
     /// `None` for Kafka and older releases.
     logs: Option<BTreeMap<PartitionId, ReplicaLog>>,
@@ -73,7 +73,13 @@ impl BrokerReports {
         self.brokers.insert(id, Heard { epoch: broker.epoch, first_at, new_log_at, last_at: Some(self.now), logs });
     }
 
-    pub(crate) fn record_exit(&mut self, id: BrokerId) {
+    /// This node has outlived a broker, so not all nodes have crashed.
+    pub(crate) fn record_survivor(&mut self) {
+        self.has_survivor = true;
+    }
+
+    /// The broker does not count as running until its next heartbeat.
+    pub(crate) fn record_silence(&mut self, id: BrokerId) {
         self.brokers.entry(id).and_modify(|heard| heard.last_at = None);
     }
 

@@ -216,7 +216,13 @@ impl Driver {
         if request.key == ApiKey::BROKER_REGISTRATION
             && let Some(broker) = request.decode().ok().and_then(|it| self.connections.predecessor(&it, self.image()))
         {
-            self.on_broker_exited(broker.id, broker.epoch);
+            let ids = self.image().cluster().brokers().map(|broker| broker.id);
+            let event = Event::BrokerReplaced(
+                broker.id,
+                broker.epoch,
+                ids.filter(|id| self.connections.is_missing(*id)).collect(),
+            );
+            self.attempt(|driver| driver.step(event));
         }
         let id = self.next_request_id();
         self.responders.insert(id, responder);

@@ -23,7 +23,11 @@ const SEGMENT: &str = "/data/t-0/00000000000000000000.log";
 const A_WHILE: Duration = Duration::from_secs(12);
 
 fn start(sim: &mut Simulation, replicas: &'static [i32], min_isr: u32) {
-    Topology::new(3, 3, 3, Quorum::Static).start(sim, "log.dirs=/data\n");
+    start_in(sim, Topology::new(3, 3, 3, Quorum::Static), replicas, min_isr);
+}
+
+fn start_in(sim: &mut Simulation, topology: Topology, replicas: &'static [i32], min_isr: u32) {
+    topology.start(sim, "log.dirs=/data\n");
     sim.block_on(async move |clients| {
         let configs = vec![("min.insync.replicas".to_owned(), min_isr.to_string())];
         let topic = NewTopic { assignments: vec![replicas.to_vec()], configs, ..NewTopic::named("t") };
@@ -94,9 +98,13 @@ fn assert_records(sim: &mut Simulation, records: i64) {
 
 #[test]
 fn any_two_nodes_that_return_after_a_kill_elect_a_leader_at_once() {
-    for (returning, min_isr) in [([1, 2], 1), ([2, 3], 1), ([3, 1], 2)] {
+    let combined = Topology::new(3, 3, 3, Quorum::Static);
+    let separate = Topology::new(4, 3, 1, Quorum::Static);
+    for (topology, returning, min_isr) in
+        [(combined, [1, 2], 1), (combined, [2, 3], 1), (combined, [3, 1], 2), (separate, [2, 3], 1)]
+    {
         run(0, |sim| {
-            start(sim, &[1, 2, 3], min_isr);
+            start_in(sim, topology, &[1, 2, 3], min_isr);
             NODES[..3].iter().for_each(|node| sim.crash_node_now(node, Crash::Kill));
             restart(sim, &returning);
             assert!(returning.contains(&leader_after(sim, Duration::from_millis(500), returning[0])));
