@@ -4,9 +4,9 @@ use milena_types::Offset;
 
 use super::Log;
 use crate::error::{IoContext, LogError, Result};
-use crate::names::{SNAPSHOT, segment_offset};
+use crate::names::{EPOCHS, SNAPSHOT, segment_offset};
 use crate::producers::{Producers, RestoreSource, remove_snapshots, restore};
-use crate::segment::Segment;
+use crate::segment::{Segment, remove_if_exists};
 
 impl Log {
     /// Removes every record at and above `offset`. Returns whether any was removed.
@@ -122,6 +122,10 @@ impl Log {
         self.synced_snapshot = None;
         self.written_snapshot = None;
         remove_snapshots(&self.files)?;
+        if !self.config.tiered {
+            // After a crash, epochs below the first segment would count as lost records.
+            remove_if_exists(&self.files, &self.files.dir.join(EPOCHS))?;
+        }
         let dropped = self.drop_segments(|_| true);
         if self.segments.is_empty() {
             // A placeholder until the files are created. It stays if that fails.

@@ -241,3 +241,19 @@ fn a_repair_survives_a_power_loss_at_any_step() {
         assert_heals(&open_replica(&disk, &config(), false, END), &format!("step {step}"));
     }
 }
+
+#[test]
+fn recorded_damage_is_forgotten_if_another_program_has_restored_the_records() {
+    let disk = written(true);
+    write_file(&disk, "damage-checkpoint", b"0\n1\n13 15 missing\n");
+    assert_eq!(open_replica(&disk, &config(), true, END).lock().damage().next(), None);
+}
+
+#[test]
+fn a_log_that_restarts_at_a_later_offset_has_lost_nothing_after_a_kill() {
+    let disk = written(true);
+    open_replica(&disk, &config(), true, END).lock().truncate_fully_and_start_at(Offset(100)).unwrap();
+    let log = open_replica(&disk, &config(), false, END).into_inner();
+    assert_eq!(log.damage().next(), None);
+    assert_eq!(log.log_start_offset(), Offset(100));
+}

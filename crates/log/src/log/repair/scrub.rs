@@ -59,6 +59,8 @@ struct Checked {
     has_wrong_files: bool,
     /// The offsets of the checked batches, if there was no hole among them.
     intact: Option<Range<Offset>>,
+    /// No offset is missing between them.
+    is_dense: bool,
     /// The segment's file does not exist.
     is_gone: bool,
 }
@@ -98,19 +100,22 @@ impl Log {
         let mut cursor = ScrubCursor::at(view.offsets.start);
         while cursor.offset < view.offsets.end {
             let checked = view.check(cursor)?;
+            self.forget_outdated(self.segment_at(offset), cursor.offset, &checked);
             cursor = checked.next;
             self.record_check(self.segment_at(offset), checked);
         }
         Ok(())
     }
 
-    /// Forgets damage that is readable again, as after a transient I/O error. The check has started at `from`.
+    /// Forgets damage that is readable again, as after a transient I/O error or a restore from a backup. The check has
+    /// started at `from`.
     fn forget_outdated(&mut self, at: usize, from: Offset, checked: &Checked) {
         let Some(intact) = &checked.intact else { return };
         let applies = |kind| matches!(kind, DamageKind::Missing | DamageKind::Lost);
-        if self.damage().any(|it| applies(it.kind) && it.offsets.start <= intact.start && intact.end <= it.offsets.end)
-        {
-            let offsets = if self.config.compact { from..checked.next.offset } else { intact.clone() };
+        let known = || self.damage().filter(|it| applies(it.kind)).map(|it| &it.offsets);
+        let is_inside = known().any(|damaged| damaged.start <= intact.start && intact.end <= damaged.end);
+        if is_inside || (checked.is_dense && known().any(|damaged| overlap(damaged, intact))) {
+            let offsets = if is_inside && self.config.compact { from..checked.next.offset } else { intact.clone() };
             self.damage.subtract(&offsets, applies);
             self.segments[at].remove_holes(&checked.bytes);
         }
@@ -160,6 +165,7 @@ impl SegmentView {
                     holes: vec![hole],
                     has_wrong_files: false,
                     intact: None,
+                    is_dense: false,
                     is_gone: error.is_not_found(),
                 })
             }
@@ -173,6 +179,7 @@ impl SegmentView {
         let mut walk = self.walk(file);
         let first = self.seek(file, &mut walk, cursor)?;
         let start = walk.position;
+        let from = walk.offsets.start;
         let limit = self.segment.size.min(start + STEP_BYTES);
         let cold = os_file.filter(|file| !platform::is_cached(file, limit.saturating_sub(1)));
         let mut next = ScrubCursor { offset: self.offsets.end, previous: None, ..cursor };
@@ -195,7 +202,9 @@ impl SegmentView {
         let has_wrong_files = holes.is_empty() && !indexes_match(self, &batches)?;
         let intact =
             batches.first().filter(|_| holes.is_empty()).map(|first| first.header.base_offset..walk.offsets.start);
-        Ok(Checked { next, bytes: start..walk.position, holes, has_wrong_files, intact, is_gone: false })
+        let covered: i64 = batches.iter().map(|it| it.header.last_offset - it.header.base_offset + 1).sum();
+        let is_dense = covered == walk.offsets.start - from;
+        Ok(Checked { next, bytes: start..walk.position, holes, has_wrong_files, intact, is_dense, is_gone: false })
     }
 
     /// Moves a new walk behind an intact batch below the cursor, if one is known. Returns that batch's position.
