@@ -55,8 +55,8 @@ pub(super) fn has_records(partition: &Partition) -> bool {
 /// Loads a partition. Its engine then serves requests, or stops for good if the load fails.
 pub(super) fn load<E: CoordinatorEngine>(shard: &Arc<Shard<E>>) {
     let (partition, started) = (&shard.partition, Instant::now());
-    // The replay would not notice a wrong base offset.
-    if partition.find_damage() {
+    // The replay would not notice a wrong base offset. It does not wait for the rewrite of an index.
+    if partition.find_damage() && partition.check_intact(None).is_err() {
         return shard.retry_load(RETRY_BACKOFF_MS);
     }
     let end = partition.log().log_end_offset();

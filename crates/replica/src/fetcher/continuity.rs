@@ -10,7 +10,7 @@ const MAX_REJECTIONS: u8 = 4;
 
 #[derive(Default)]
 pub(super) struct Continuity {
-    /// Since the follower last caught up.
+    /// Consecutive ones. Once a gap counts as genuine, so do all until the follower has caught up.
     rejections: u8,
     /// When the last response for a compacted log came, ms since 1970.
     last_response_ms: Option<i64>,
@@ -37,7 +37,7 @@ impl Continuity {
             if self.rejections <= MAX_REJECTIONS {
                 return Ok(false);
             }
-        } else if !is_behind {
+        } else if !is_behind || (self.rejections <= MAX_REJECTIONS && !batches.is_empty()) {
             self.rejections = 0;
         }
         if settings.log.compact {

@@ -99,7 +99,7 @@ impl Partition {
     pub fn find_damage(&self) -> bool {
         let end = self.log_end_offset();
         let mut cursor = ScrubCursor::at(Offset::ZERO);
-        if !self.awaits_repair() {
+        if self.check_intact(None).is_ok() {
             while cursor.offset() < end && self.scrub(&mut cursor).is_some() {}
         }
         self.awaits_repair()

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use milena_isr::{AlterPartitionOutcome, FollowerFetch, IsrProposal, Leader, LogOffsets};
-use milena_log::{EpochEnd, Log};
+use milena_log::{Damage, DamageKind, EpochEnd, Log};
 use milena_protocol::ErrorCode;
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 
@@ -79,12 +79,19 @@ impl Partition {
     /// record of the epoch `last_fetched`.
     ///
     /// # Errors
-    /// OFFSET_OUT_OF_RANGE if this log does not know that epoch.
+    /// OFFSET_OUT_OF_RANGE if this log does not know that epoch, and KAFKA_STORAGE_ERROR until a repair shows its end.
     pub fn diverging_epoch(&self, last_fetched: LeaderEpoch, offset: Offset) -> Result<Option<EpochEnd>, ErrorCode> {
         if last_fetched == self.leader_epoch() && self.is_leader() && offset <= self.log_end_offset() {
             return Ok(None);
         }
-        divergence(self.end_offset_for_epoch(last_fetched), last_fetched, offset)
+        let log = self.log();
+        let diverging = divergence(self.epoch_end(&log, last_fetched), last_fetched, offset)?;
+        // The epoch may lie in the hole, and the follower would truncate the last copy of its records.
+        let may_hide_epoch = |Damage { offsets, kind }: &Damage| {
+            let ends_there = diverging.is_some_and(|end| (offsets.start..=offsets.end).contains(&end.end_offset));
+            *kind == DamageKind::Torn && offsets.start < offset && ends_there
+        };
+        if log.damage().any(may_hide_epoch) { Err(ErrorCode::KAFKA_STORAGE_ERROR) } else { Ok(diverging) }
     }
 
     /// Finds the followers that lag too far. Returns whether there is a new [`isr_proposal`](Self::isr_proposal).

@@ -77,7 +77,7 @@ impl Job<'_> {
                 DamageKind::Stale => self.refresh(damage, sources).await?,
                 DamageKind::Files => self.rewrite_files(damage)?,
                 DamageKind::Restored => self.replay(damage)?,
-                _ => self.restore(damage, sources).await?,
+                _ => self.restore_same_size(damage, sources).await? || self.restore(damage, sources).await?,
             };
         }
         Ok(has_progressed)
@@ -97,14 +97,37 @@ impl Job<'_> {
         self.partition.log().reclassify(damage, kind)
     }
 
+    /// Fills a hole with batches of the same total size, whatever offsets they skip. A replica has no other sign that
+    /// its topic was compacted before it copied the log.
+    async fn restore_same_size(&self, damage: &Damage, sources: &mut Sources<'_>) -> Result<bool, LogError> {
+        for source in sources.of(self.partition) {
+            let mut patch = self.partition.log().begin_patch(damage, damage.offsets.start, true);
+            if self.is_compacted(damage) || patch.remaining_bytes().is_none() {
+                break;
+            }
+            if sources.fill(source, self.partition, &mut patch).await?.is_none() && patch.fills_hole() {
+                return self.install(patch, damage).map(|()| true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Fills a hole, or the first part of it that a replica has.
     async fn restore(&self, damage: &Damage, sources: &mut Sources<'_>) -> Result<bool, LogError> {
         let partition = self.partition;
         let is_suspect = matches!(damage.kind, DamageKind::Suspect | DamageKind::Unconfirmed);
         let start = damage.offsets.start.max(partition.local_log_start_offset());
         let mut shortfall = Shortfall::Lacks;
-        for from in probes(start, damage.offsets.end) {
+        let round = |is_last_resort| probes(start, damage.offsets.end).map(move |from| (from, is_last_resort));
+        for (from, is_last_resort) in round(false).chain(round(true)) {
             let mut patch = self.begin_patch(damage, from);
+            if is_last_resort {
+                if shortfall != Shortfall::Uncommitted || !partition.is_leader() || self.failures < MAX_FAILURES {
+                    break;
+                }
+                // A follower whose log ends in the leader's hole can't learn the high watermark.
+                patch.accept_uncommitted();
+            }
             for source in sources.of(partition) {
                 shortfall =
                     sources.fill(source, partition, &mut patch).await?.map_or(shortfall, |it| it.max(shortfall));
@@ -135,7 +158,7 @@ impl Job<'_> {
             }
             return self.install(patch, damage).map(|()| true);
         }
-        let may_exist = shortfall == Shortfall::Unavailable;
+        let may_exist = shortfall.is_transient();
         match damage.kind {
             DamageKind::Suspect if may_exist => Ok(self.reclassify(damage, Some(DamageKind::Unconfirmed))),
             _ if may_exist => Ok(false),
@@ -169,7 +192,7 @@ impl Job<'_> {
         candidates.retain(|id| partition.is_leader() || partition.leader().is_none_or(|leader| leader == *id));
         match self.copy_log(damage, &candidates, sources).await? {
             None => Ok(true),
-            Some(shortfall) if shortfall == Shortfall::Unavailable || self.failures < 2 * MAX_FAILURES => Ok(false),
+            Some(shortfall) if shortfall.is_transient() || self.failures < 2 * MAX_FAILURES => Ok(false),
             Some(_) => {
                 tracing::warn!(%partition, "no replica has an intact log to copy; {damage} are kept, and may have deleted keys");
                 Ok(self.reclassify(damage, None))
@@ -250,11 +273,17 @@ impl Job<'_> {
     }
 
     fn replay(&self, damage: &Damage) -> Result<bool, LogError> {
-        if self.partition.log().damage().any(|other| other.kind.needs_records()) {
+        let known = || Vec::from_iter(self.partition.log().damage().cloned());
+        let before = known();
+        if before.iter().any(|other| other.kind.needs_records()) {
             return Ok(false);
         }
         replay_restored(self.partition.log_mutex(), damage, self.is_compacted(damage), self)?;
         self.flush()?;
+        // The replay has marked the segments that it went on to. Each would replay a compacted log from its start again.
+        for passed in known().iter().filter(|it| it.kind == DamageKind::Restored && !before.contains(it)) {
+            self.reclassify(passed, None);
+        }
         Ok(self.reclassify(damage, None))
     }
 }

@@ -28,10 +28,19 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) enum Shortfall {
     /// It does not have the next batch intact.
     Lacks,
+    /// It has a batch there, which may be of a divergent lineage.
+    Uncommitted,
     /// It may have the batch, but does not serve it now.
     Unavailable,
     /// Its log starts at this offset, after the batch.
     Deleted(Offset),
+}
+
+impl Shortfall {
+    /// Whether a later attempt may get the batch.
+    pub(super) fn is_transient(self) -> bool {
+        matches!(self, Self::Uncommitted | Self::Unavailable)
+    }
 }
 
 /// The connections of one round of repairs.
@@ -75,7 +84,7 @@ impl<'s> Sources<'s> {
                 Ok(Some(accepted)) => match accepted? {
                     Accepted::Progress => continue,
                     Accepted::Nothing => Shortfall::Lacks,
-                    Accepted::Uncommitted => Shortfall::Unavailable,
+                    Accepted::Uncommitted => Shortfall::Uncommitted,
                 },
                 // Either its log or its committed records end here.
                 Ok(None) => match self.fetch(source, partition, offset + 1, 1, |_| ()).await {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use milena_client::admin::{CommittedOffset, NewTopic};
 use milena_client::{Record, TopicPartition};
-use milena_io::{Disk, Fault, FaultKind, OpenMode, StepKind};
+use milena_io::{Disk, Fault, FaultKind, FileExt, OpenMode, StepKind};
 use milena_records::Batch;
 use milena_sim::{Crash, Simulation, run};
 
@@ -92,6 +92,28 @@ fn await_repairs(sim: &mut Simulation) {
     assert_eq!(NODES.map(|node| damage(sim, node)), [None, None, None]);
 }
 
+fn commit_offsets(sim: &mut Simulation) {
+    sim.block_on(async |clients| {
+        let committed = CommittedOffset { offset: 7, leader_epoch: None, metadata: String::new() };
+        let offsets = [(TopicPartition::new("t", 0), committed)];
+        for group in ["a", "b", "c", "d"] {
+            client(&clients).admin().alter_offsets(group, &offsets).await.unwrap();
+        }
+    });
+}
+
+fn assert_committed_offsets(sim: &mut Simulation) {
+    sim.block_on(async |clients| {
+        for group in ["a", "b", "c", "d"] {
+            assert_eq!(client(&clients).admin().committed_offsets(group).await.unwrap()[0].1.offset, 7);
+        }
+    });
+}
+
+fn no_space_to_rewrite() -> Fault {
+    Fault { kind: FaultKind::NoSpace, on: StepKind::Truncate, path_contains: ".cleaned".into(), times: u64::MAX }
+}
+
 #[test]
 fn three_replicas_that_are_damaged_in_one_segment_all_heal() {
     for (configs, base_offset, is_killed) in [(&[][..], 0, false), (&COMPACTED, 0, false), (&[], 8, true)] {
@@ -134,13 +156,7 @@ fn a_follower_copies_no_damage_and_makes_the_leader_repair_it() {
 fn a_coordinator_loads_its_log_once_it_is_repaired() {
     run(0, |sim| {
         start(sim, &format!("{NO_SCRUBBER}offsets.topic.num.partitions=1\n"), &[]);
-        sim.block_on(async |clients| {
-            let committed = CommittedOffset { offset: 7, leader_epoch: None, metadata: String::new() };
-            let offsets = [(TopicPartition::new("t", 0), committed)];
-            for group in ["a", "b", "c", "d"] {
-                client(&clients).admin().alter_offsets(group, &offsets).await.unwrap();
-            }
-        });
+        commit_offsets(sim);
         for (at, node) in NODES.into_iter().enumerate() {
             sim.stop_node(node);
             let stored = read(sim.disk(node), &("__consumer_offsets".to_owned(), 0)).batches;
@@ -149,11 +165,7 @@ fn a_coordinator_loads_its_log_once_it_is_repaired() {
             sim.disk(node).flip_bit(Path::new(&path), position as u64 + RECORD, 0);
         }
         NODES.iter().for_each(|node| sim.start_node(node));
-        sim.block_on(async |clients| {
-            for group in ["a", "b", "c", "d"] {
-                assert_eq!(client(&clients).admin().committed_offsets(group).await.unwrap()[0].1.offset, 7);
-            }
-        });
+        assert_committed_offsets(sim);
     });
 }
 
@@ -195,12 +207,7 @@ fn a_replica_that_has_lost_tombstones_keeps_no_value_that_they_delete() {
             start(sim, NO_SCRUBBER, &COMPACTED);
             let disk = sim.disk(NODES[2]).clone();
             // This replica can't compact.
-            disk.fail(Fault {
-                kind: FaultKind::NoSpace,
-                on: StepKind::Truncate,
-                path_contains: ".cleaned".into(),
-                times: u64::MAX,
-            });
+            disk.fail(no_space_to_rewrite());
             write(sim, 16..24, |offset| (offset - 16, false));
             clean(sim, 24);
             assert_eq!(versions(sim, NODES[0], 0), [false; 0]);
@@ -227,5 +234,68 @@ fn the_scrubber_keeps_its_place_across_a_restart() {
             assert!(place.ends_with(offset.as_bytes()));
             sim.start_node(NODES[0]);
         }
+    });
+}
+
+#[test]
+fn a_leader_whose_hole_hides_an_epoch_takes_the_records_of_a_follower_that_ends_there() {
+    run(0, |sim| {
+        let watcher = start(sim, "replica.high.watermark.checkpoint.interval.ms=3600000\n", &[]);
+        let write_in_new_epoch = |sim: &mut Simulation, leader: Node, offset: i64| {
+            sim.crash_node_now(leader, Crash::Kill);
+            sim.run_for(Duration::from_secs(12));
+            sim.start_node(leader);
+            write(sim, offset..offset + 1, |offset| (offset, true));
+        };
+        write(sim, 16..17, |offset| (offset, true));
+        write_in_new_epoch(sim, NODES[0], 17);
+        watcher.await_full_isr(sim);
+        sim.crash_node_now(NODES[2], Crash::Kill);
+        write_in_new_epoch(sim, NODES[1], 18);
+        let original = batches(sim, NODES[0]);
+        for node in &NODES[..2] {
+            sim.crash_node_now(node, Crash::Kill);
+            flip(sim, node, 17, RECORD);
+        }
+        NODES.iter().for_each(|node| sim.start_node(node));
+        sim.run_for(Duration::from_secs(12));
+        await_repairs(sim);
+        NODES.iter().for_each(|node| assert!(batches(sim, node) == original, "{node}"));
+    });
+}
+
+#[test]
+fn a_batch_between_the_gaps_of_a_formerly_compacted_log_is_repaired() {
+    run(0, |sim| {
+        start(sim, "", &[]);
+        let mut original = batches(sim, NODES[0]);
+        original.retain(|offset, _| ![2, 4].contains(offset));
+        let bytes = Vec::from_iter(original.range(..8).flat_map(|(_, batch)| batch).copied());
+        for node in NODES {
+            sim.stop_node(node);
+            let file = sim.disk(node).open(&segment(0), OpenMode::Write).unwrap();
+            file.truncate(0).unwrap();
+            file.write_at(&bytes, 0).unwrap();
+        }
+        flip(sim, NODES[0], 3, RECORD);
+        NODES.iter().for_each(|node| sim.start_node(node));
+        await_repairs(sim);
+        assert!(batches(sim, NODES[0]) == original);
+    });
+}
+
+#[test]
+fn a_coordinator_loads_an_intact_log_whose_index_can_not_be_rewritten() {
+    run(0, |sim| {
+        start(sim, &format!("{NO_SCRUBBER}offsets.topic.num.partitions=1\n"), &[]);
+        commit_offsets(sim);
+        for node in NODES {
+            sim.stop_node(node);
+            let index = format!("/data/__consumer_offsets-0/{:020}.timeindex", 0);
+            sim.disk(node).flip_bit(Path::new(&index), 7, 0);
+            sim.disk(node).fail(no_space_to_rewrite());
+        }
+        NODES.iter().for_each(|node| sim.start_node(node));
+        assert_committed_offsets(sim);
     });
 }

@@ -41,6 +41,7 @@ pub struct Patch {
     pub(super) epochs: EpochCache,
     lineage: EpochCache,
     is_compacted: bool,
+    accepts_uncommitted: bool,
     records: i64,
     /// The size of the damaged bytes, if it is known.
     hole_size: Option<u64>,
@@ -60,6 +61,7 @@ impl Log {
             epochs: EpochCache::default(),
             lineage: self.epochs.clone(),
             is_compacted,
+            accepts_uncommitted: false,
             records: 0,
             hole_size: hole.map(|hole| hole.bytes.end - hole.bytes.start),
         }
@@ -87,11 +89,21 @@ impl Patch {
         self.hole_size?.checked_sub(self.size).filter(|left| *left > 0)
     }
 
+    /// Whether it is exactly as large as the damaged bytes.
+    pub fn fills_hole(&self) -> bool {
+        self.hole_size == Some(self.size)
+    }
+
     /// Whether compaction has removed the same records from it as from the damaged range, in a log that is compacted
     /// below `cleaned_to`.
     pub fn is_equivalent(&self, cleaned_to: Offset) -> bool {
         let is_dense = self.records == self.offsets.end - self.offsets.start;
-        self.hole_size == Some(self.size) || (is_dense && self.offsets.start >= cleaned_to)
+        self.fills_hole() || (is_dense && self.offsets.start >= cleaned_to)
+    }
+
+    /// Also takes the batches that would be [`Accepted::Uncommitted`].
+    pub fn accept_uncommitted(&mut self) {
+        self.accepts_uncommitted = true;
     }
 
     /// Gives up the remaining records, so that the patch removes their damaged bytes.
@@ -152,7 +164,11 @@ impl Patch {
             return Accepted::Nothing;
         }
         let is_certain = epoch == max || (epoch == known && self.damage.kind != DamageKind::Torn);
-        if is_certain || offset < high_watermark { Accepted::Progress } else { Accepted::Uncommitted }
+        if is_certain || offset < high_watermark || self.accepts_uncommitted {
+            Accepted::Progress
+        } else {
+            Accepted::Uncommitted
+        }
     }
 
     /// Startup removes a file with this suffix, also Kafka's.
