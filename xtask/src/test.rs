@@ -13,6 +13,7 @@ mod security;
 mod servers;
 mod syscalls;
 mod turns;
+mod upgrade;
 
 use std::fmt::Display;
 use std::path::PathBuf;
@@ -133,12 +134,15 @@ const STEPS: &[Step] = &[
     Step::new("monitoring", monitoring::run).after(BINARY),
     Step::new("syscalls", syscalls::run).after(BINARY),
     Step::new("clippy", rust::clippy).after(BUILD),
+    Step::new("previous", upgrade::build).after(&["release"]).in_background().from(Level::Full),
+    Step::new("upgrade", upgrade::run).after(&["binary", "previous", "cluster"]).from(Level::Full),
     // The counts include the server's timers, which fire more often per turn on a busy machine.
     Step::new("instructions", instructions::release).after(&[
         "release",
         "simulation",
         "tests",
         "cluster",
+        "upgrade",
         "files",
         "compat",
     ]),

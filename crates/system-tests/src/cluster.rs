@@ -22,7 +22,7 @@ use milena_testkit::server::{Kind, Options};
 
 use crate::Level;
 use network::Network;
-pub use runs::run_level;
+pub use runs::{run_level, run_upgrade};
 use scenarios::Plan;
 pub use scenarios::Summary;
 pub use workload::Programs;
@@ -42,13 +42,16 @@ pub struct Args {
     /// Format a dynamic quorum instead of a static one
     #[arg(long)]
     dynamic: bool,
-    /// Run each node in its own network namespace, for the scenario `partitions`. Needs root and iproute2
+    /// Run each node in its own network namespace, for `partitions` and some accidents. Needs root and iproute2
     #[arg(long, requires = "test")]
     namespaces: bool,
     /// Use Apache Kafka 3.9 for the Kafka nodes
     #[arg(long)]
     oldest_kafka: bool,
-    /// Run these comma-separated scenarios, or all that fit the cluster, and exit
+    /// An earlier build of Milena, for the nodes named `previous`. Scenarios change nodes to it instead of Kafka
+    #[arg(long, value_name = "BINARY", required_if_eq_any = [("brokers", "previous"), ("controllers", "previous")])]
+    previous: Option<PathBuf>,
+    /// Run these comma-separated scenarios, or all that fit the cluster, and exit. `accidents` names the recovery scenarios
     #[arg(long, value_name = "SCENARIOS", value_delimiter = ',', num_args = 0..=1, conflicts_with_all = ["dir", "overrides"])]
     test: Option<Vec<String>>,
     /// Add random faults to the scenario `faults`
@@ -66,6 +69,7 @@ pub struct Args {
 pub(crate) enum Implementation {
     Kafka,
     Milena,
+    Previous,
 }
 
 /// The nodes of a cluster.
@@ -83,6 +87,10 @@ impl Layout<'_> {
         (1..).zip(self.brokers.iter().copied()).chain((CONTROLLER_ID..).zip(self.controllers.iter().copied()))
     }
 
+    fn is_all_milena(&self) -> bool {
+        self.nodes().all(|(_, implementation)| matches!(implementation, Implementation::Milena))
+    }
+
     /// Starts the cluster. `configure` gets the id and the options of each node.
     fn start(&self, kinds: &Implementations, configure: impl Fn(i32, Options) -> Result<Options>) -> Result<Cluster> {
         let nodes = self.nodes().map(|(id, implementation)| configure(id, Options::new(kinds.kind(implementation))));
@@ -96,6 +104,8 @@ impl Layout<'_> {
 pub struct Implementations {
     kafka: Kind,
     milena: Kind,
+    /// An earlier build of Milena.
+    previous: Option<Kind>,
     /// Whether Kafka has [`oracle::OLDEST_VERSION`].
     is_oldest: bool,
 }
@@ -104,20 +114,27 @@ impl Implementations {
     /// Fetches Kafka's jars if necessary.
     pub fn new(binary: PathBuf, is_oldest: bool) -> Result<Self> {
         let libs = if is_oldest { oracle::ensure_oldest_jars()? } else { oracle::ensure_jars()? };
-        Ok(Self { kafka: Kind::Kafka(libs), milena: Kind::Milena(binary), is_oldest })
+        Ok(Self { kafka: Kind::Kafka(libs), milena: Kind::Milena(binary), previous: None, is_oldest })
+    }
+
+    /// The implementation that scenarios exchange with the binary under test.
+    fn other(&self) -> &Kind {
+        self.previous.as_ref().unwrap_or(&self.kafka)
     }
 
     pub(crate) fn kind(&self, implementation: Implementation) -> Kind {
         match implementation {
             Implementation::Kafka => self.kafka.clone(),
             Implementation::Milena => self.milena.clone(),
+            Implementation::Previous => self.previous.as_ref().unwrap_or(&self.milena).clone(),
         }
     }
 }
 
 /// Runs the scenarios, or else commands from standard input until it ends.
 pub fn run(args: &Args, binary: PathBuf) -> Result<()> {
-    let kinds = Implementations::new(binary, args.oldest_kafka)?;
+    let previous = args.previous.as_deref().map(std::path::absolute).transpose()?.map(Kind::Milena);
+    let kinds = Implementations { previous, ..Implementations::new(binary, args.oldest_kafka)? };
     let layout = Layout {
         quorum: if args.dynamic { Quorum::Dynamic } else { Quorum::Static },
         controllers: if args.combined { &[] } else { &args.controllers },
@@ -129,7 +146,8 @@ pub fn run(args: &Args, binary: PathBuf) -> Result<()> {
     let only = &only.iter().map(String::as_str).collect::<Vec<_>>();
     let network = args.namespaces.then(|| Network::create(&layout)).transpose()?;
     let programs = Programs::install(oracle::ensure_jars()?)?;
-    if !layout.brokers.is_empty() {
+    let has_only_accidents = !only.is_empty() && only.iter().all(|name| scenarios::is_accident(name));
+    if !layout.brokers.is_empty() && !has_only_accidents {
         programs.build()?;
     }
     let level = if args.full { Level::Full } else { Level::Quick };

@@ -4,6 +4,7 @@ pub mod cluster;
 pub mod compat;
 pub mod parts;
 pub mod security;
+mod small_disk;
 mod storage;
 pub mod system;
 mod tools;

@@ -2,6 +2,7 @@
 //! stopped, killed, paused, or restarted as the other implementation on the same directory.
 
 mod admin;
+mod crashes;
 mod quorum;
 
 use std::collections::BTreeMap;

@@ -131,11 +131,20 @@ pub(super) fn compat(settings: &Settings) -> Result<Outcome> {
 /// Scenarios on clusters of Milena and Kafka nodes, one cluster at a time.
 pub(super) fn cluster(settings: &Settings) -> Result<Outcome> {
     settings.milena()?;
+    Ok(cluster::run_level(&settings.binary, &programs()?, settings.level)?.into())
+}
+
+/// Builds the clients that put load on a cluster.
+pub(super) fn programs() -> Result<Programs> {
     let programs = or_skip(Programs::install(kafka_libs()?))?;
     programs.build()?;
-    let Summary { passed, repeats, failures, skipped } =
-        cluster::run_level(&settings.binary, &programs, settings.level)?;
-    Ok(Outcome { passed, repeats, failures, skipped })
+    Ok(programs)
+}
+
+impl From<Summary> for Outcome {
+    fn from(Summary { passed, repeats, failures, skipped }: Summary) -> Self {
+        Self { passed, repeats, failures, skipped }
+    }
 }
 
 /// Apache Kafka's tools and broker on the files that Milena wrote, and Milena's on Kafka's.

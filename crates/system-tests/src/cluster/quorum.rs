@@ -22,7 +22,7 @@ const MAX_FETCH_WAIT: Duration = Duration::from_millis(500);
 
 /// A metadata record with a unique value, which was sent to a controller.
 pub(super) struct Marker {
-    value: String,
+    pub(super) value: String,
     client: RawClient,
     correlation: i32,
 }
@@ -193,12 +193,13 @@ fn file_offsets(node: &Server, extension: &str) -> Result<Vec<i64>> {
     Ok(files.iter().filter_map(|path| path.file_stem()?.to_str()?.split('-').next()?.parse().ok()).collect())
 }
 
-/// Commits records until each controller has taken a snapshot that includes all earlier records.
+/// Commits records until each running controller has taken a snapshot that includes all earlier records.
 pub(super) fn force_snapshot(cluster: &Cluster) -> Result<()> {
     let high_watermark = cluster.wait_for_voters()?.high_watermark;
     let grow = || {
         (0..10).try_for_each(|_| Marker::commit(cluster).map(drop))?;
-        Ok(cluster.controller_ids().into_iter().map(|id| expect_snapshot(cluster.node(id)).unwrap_or(0)).min())
+        let controllers = cluster.controller_ids().into_iter().map(|id| cluster.node(id));
+        Ok(controllers.filter(|node| node.is_running()).map(|node| expect_snapshot(node).unwrap_or(0)).min())
     };
     poll("a snapshot of each controller", grow, |end| *end > Some(high_watermark)).map(drop)
 }

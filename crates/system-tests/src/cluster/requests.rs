@@ -1,10 +1,12 @@
 //! Raw requests about one partition to one broker. They use versions that Apache Kafka 3.9 has too.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context, Result, ensure};
 use milena_testkit::batch::{Batch, Record, Stored};
 use milena_testkit::client::RawClient;
 use milena_testkit::cluster::Cluster;
-use milena_testkit::requests::{Fetch, Produce};
+use milena_testkit::requests::{Fetch, Produce, fetch_all};
 use milena_testkit::{ready, wire};
 use serde_json::{Value, json};
 
@@ -59,11 +61,15 @@ pub(super) fn batch(value: &str) -> Batch {
     Batch::new(TIMESTAMP, vec![Record::text(0, 0, "key", value)])
 }
 
+/// The records of these batches.
+pub(super) fn records(batches: &[u8]) -> Result<Vec<Value>> {
+    Ok(Stored::split(batches)?.iter().map(Stored::records).collect::<Result<Vec<_>>>()?.concat())
+}
+
 /// The values of the records in the response of [`Replica::fetch`].
 pub(super) fn values(response: &Value) -> Result<Vec<String>> {
     let bytes = wire::from_base64(response["records"].as_str().unwrap_or_default())?;
-    let records = Stored::split(&bytes)?.iter().map(Stored::records).collect::<Result<Vec<_>>>()?.concat();
-    Ok(records.iter().map(|record| record["v"].as_str().unwrap_or_default().to_owned()).collect())
+    Ok(records(&bytes)?.iter().map(|record| record["v"].as_str().unwrap_or_default().to_owned()).collect())
 }
 
 /// Each method returns the partition's part of the response, without its index.
@@ -120,6 +126,20 @@ impl Replica<'_> {
         let mut response = client.call("Fetch", 16, &change(fetch).body())?;
         let partition = response["responses"][0]["partitions"][0].take();
         Ok(with_endpoints(partition, "partitionIndex", &response))
+    }
+
+    /// The last value of each key that is not deleted, as a consumer reads them from offset 0.
+    pub(super) fn table(&self, cluster: &Cluster) -> Result<BTreeMap<String, String>> {
+        let bytes = fetch_all(&mut self.client(cluster)?, self.topic, self.partition as i32)?;
+        let mut table = BTreeMap::new();
+        for record in records(&bytes)? {
+            let key = record["k"].as_str().unwrap_or_default().to_owned();
+            match record["v"].as_str() {
+                Some(value) => table.insert(key, value.to_owned()),
+                None => table.remove(&key),
+            };
+        }
+        Ok(table)
     }
 
     /// The offset for [`EARLIEST`] or [`LATEST`].

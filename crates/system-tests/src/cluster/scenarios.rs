@@ -1,6 +1,7 @@
 //! Scenarios that run one after the other on one cluster. Brokers 1 and 2 are the two implementations, as are the
 //! controllers 100 and 101, so a scenario compares their responses and replicates in both directions between them.
 
+mod accidents;
 mod controller_tools;
 mod faults;
 mod leader;
@@ -24,6 +25,7 @@ use milena_testkit::cluster::{CONTROLLER_ID, Cluster, Quorum};
 use super::workload::Programs;
 use super::{Implementations, Layout, Network, quorum, watchdog};
 use crate::Level;
+pub(super) use accidents::ACCIDENTS;
 use stage::Stage;
 
 struct Scenario {
@@ -43,7 +45,7 @@ struct Group {
     scenarios: &'static [Scenario],
 }
 
-/// All scenarios, in the order in which they run.
+/// The scenarios, in the order in which they run. The accidents follow, and run only by name.
 const GROUPS: &[Group] = &[
     Group {
         needs: "three brokers and one controller-only node, on loopback",
@@ -152,7 +154,7 @@ pub(crate) struct Plan<'a> {
     /// The nodes' namespaces. Without them, the nodes run on loopback.
     pub(crate) network: Option<&'a Network>,
     pub(crate) programs: &'a Programs,
-    /// The names of the scenarios; if empty, all that fit the cluster.
+    /// The names of the scenarios; if empty, all that fit the cluster, except for the accidents.
     pub(crate) only: &'a [&'a str],
     pub(crate) level: Level,
 }
@@ -213,8 +215,9 @@ fn run_selected(plan: &Plan<'_>) -> Result<Summary> {
 }
 
 fn select(plan: &Plan<'_>) -> Result<Vec<&'static Scenario>> {
-    let all = || GROUPS.iter().flat_map(|group| group.scenarios.iter().map(move |scenario| (group, scenario)));
-    for name in plan.only {
+    let groups = || GROUPS.iter().chain(accidents::GROUPS);
+    let all = || groups().flat_map(|group| group.scenarios.iter().map(move |scenario| (group, scenario)));
+    for name in plan.only.iter().filter(|name| **name != ACCIDENTS) {
         let Some((group, _)) = all().find(|(_, scenario)| scenario.name == *name) else {
             let names: Vec<_> = all().map(|(_, scenario)| scenario.name).collect();
             bail!("unknown scenario {name}; the scenarios are {}", names.join(", "));
@@ -222,10 +225,16 @@ fn select(plan: &Plan<'_>) -> Result<Vec<&'static Scenario>> {
         ensure!((group.fits)(plan), "{name} needs {}", group.needs);
     }
     let fitting = all().filter(|(group, _)| (group.fits)(plan)).map(|(_, scenario)| scenario);
+    let is_implied = |name| if is_accident(name) { plan.only.contains(&ACCIDENTS) } else { plan.only.is_empty() };
     let selected: Vec<_> =
-        fitting.filter(|scenario| plan.only.is_empty() || plan.only.contains(&scenario.name)).collect();
+        fitting.filter(|scenario| is_implied(scenario.name) || plan.only.contains(&scenario.name)).collect();
     ensure!(!selected.is_empty(), "no scenario fits this cluster; most need three brokers or three controllers");
     Ok(selected)
+}
+
+/// Whether a name selects only accidents, which need no client programs.
+pub(super) fn is_accident(name: &str) -> bool {
+    name == ACCIDENTS || accidents::GROUPS.iter().flat_map(|group| group.scenarios).any(|it| it.name == name)
 }
 
 fn start_cluster(plan: &Plan<'_>) -> Result<Cluster> {

@@ -4,7 +4,6 @@
 //! offset. The test is repeated on a disk that is often full.
 
 mod partition;
-mod small;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,8 +17,8 @@ use milena_testkit::server::{Options, Server};
 use milena_testkit::wait::wait_for;
 use serde_json::{Value, json};
 
+use crate::small_disk::SmallDisk;
 use partition::{Kind, Partition};
-use small::SmallDisk;
 
 /// How often the process is killed in one round.
 const KILLS: u64 = 4;

@@ -129,7 +129,7 @@ fn change_implementation(stage: &mut Stage<'_>, workload: &mut Workload, id: i32
     let kinds = stage.plan.kinds;
     let node = stage.stop(id)?;
     ensure!(node.data_dir().join(".kafka_cleanshutdown").exists(), "an unclean shutdown:\n{}", node.log_tail(10));
-    let other = if *node.kind() == kinds.kafka { &kinds.milena } else { &kinds.kafka };
+    let other = if *node.kind() == kinds.milena { kinds.other() } else { &kinds.milena };
     node.set_kind(other.clone());
     workload.slowed(|| node.start())?;
     Ok(other.name())

@@ -1,5 +1,7 @@
 //! The running cluster and the steps that scenarios share.
 
+use std::process::Command;
+
 use anyhow::{Context, Result, ensure};
 use milena_testkit::cluster::{CONTROLLER_ID, Cluster};
 use milena_testkit::server::{Kind, Server};
@@ -86,6 +88,16 @@ impl Stage<'_> {
         // A JVM reports the signal that stopped it.
         ensure!(status.success() || matches!(node.kind(), Kind::Kafka(_)), "{status}:\n{}", node.log_tail(10));
         Ok(node)
+    }
+
+    /// Runs one of Milena's commands, which must exit with `code`, and returns its JSON output.
+    pub(super) fn milena(&self, arguments: &[&str], code: i32) -> Result<Value> {
+        let Kind::Milena(binary) = &self.plan.kinds.milena else { unreachable!("it is the binary under test") };
+        let output =
+            Command::new(binary).args(arguments).args(["-o", "json", "-b", &self.cluster.bootstrap()]).output()?;
+        let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+        ensure!(output.status.code() == Some(code), "{arguments:?} ended with {}: {stdout}{stderr}", output.status);
+        serde_json::from_str(&stdout).with_context(|| format!("{arguments:?}: {stdout}{stderr}"))
     }
 
     /// Describes the nodes that have exited by themselves.

@@ -17,13 +17,13 @@ const MOUNTED: &str = "/tmp";
 const PIECE: usize = 16 << 10;
 
 /// The disk. Dropping it removes the file system.
-pub(super) struct SmallDisk {
+pub(crate) struct SmallDisk {
     keeper: Child,
 }
 
 impl SmallDisk {
     /// Mounts a disk. Returns `None` where that is not permitted.
-    pub(super) fn mount() -> Result<Option<Self>> {
+    pub(crate) fn mount() -> Result<Option<Self>> {
         let script = format!("mount -t tmpfs -o size={MIB}m tmpfs {MOUNTED} && echo mounted && exec cat");
         let mut command = Command::new("unshare");
         command.args(["-Urm", "sh", "-c", &script]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
@@ -35,16 +35,21 @@ impl SmallDisk {
     }
 
     /// The path of the disk from outside the namespace.
-    pub(super) fn path(&self) -> PathBuf {
+    pub(crate) fn path(&self) -> PathBuf {
         PathBuf::from(format!("/proc/{}/root{MOUNTED}", self.keeper.id()))
     }
 
-    /// Fills all free space and releases it after a few milliseconds.
-    pub(super) fn fill_for_a_while(&self, random: &mut fastrand::Rng) -> Result<()> {
+    /// Fills all free space with a file, and returns its path.
+    pub(crate) fn fill(&self) -> Result<PathBuf> {
         let path = self.path().join("filler");
         let mut file = fs::File::create(&path)?;
         while file.write_all(&[1; PIECE]).is_ok() {}
-        drop(file);
+        Ok(path)
+    }
+
+    /// Fills all free space and releases it after a few milliseconds.
+    pub(crate) fn fill_for_a_while(&self, random: &mut fastrand::Rng) -> Result<()> {
+        let path = self.fill()?;
         std::thread::sleep(Duration::from_millis(random.u64(..60)));
         fs::remove_file(&path)?;
         std::thread::sleep(Duration::from_millis(random.u64(..60)));

@@ -1,0 +1,63 @@
+//! Voters that have lost all or part of the metadata log.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use milena_testkit::cluster::{Cluster, METADATA_TOPIC};
+use milena_testkit::wait::wait_for;
+
+use super::damage::flip_bit;
+use super::ledger::{Ledger, MIN_ISR, OFFSETS_TOPIC, committed_offset};
+use crate::cluster::quorum::{self, Marker};
+use crate::cluster::requests::Replica;
+use crate::cluster::scenarios::stage::Stage;
+
+/// The time in which two voters would elect a leader. A correct cluster passes with any value.
+const ELECTION_TIME: Duration = Duration::from_secs(8);
+
+/// Only nodes 1 and 2 know a topic. Node 1 gets a new disk, and must not elect node 3 before node 2 is back.
+pub(super) fn emptied_voter(stage: &mut Stage<'_>) -> Result<String> {
+    // The coordinator's topic needs three brokers.
+    wait_for("the coordinator", || committed_offset(&stage.cluster, &stage.topic))?;
+    stage.stop(3)?;
+    stage.cluster.wait_for_partitions(OFFSETS_TOPIC, "a smaller ISR", |_, state| state.isr == [1, 2])?;
+    let ledger = Ledger::create(stage, &[&[1, 2], &[2, 1]], &[MIN_ISR])?;
+    stage.cluster.kill_all()?;
+    stage.cluster.node_mut(1).replace_disks(&[])?;
+    for id in [1, 3] {
+        stage.cluster.node_mut(id).launch()?;
+        wait_for("the controller listener", || stage.cluster.controller_client(id))?;
+    }
+    std::thread::sleep(ELECTION_TIME);
+    if stage.plan.layout.is_all_milena() {
+        return ledger.expect_recovery(stage, ledger.count);
+    }
+    // The topic must exist, but Kafka's controller may elect the empty replica. Then the group has no offset.
+    ledger.expect_recovery(stage, -1)
+}
+
+/// A committed batch is damaged on the leader before a follower has fetched it, and then one on a stopped voter.
+pub(super) fn damaged_log(stage: &mut Stage<'_>) -> Result<String> {
+    let ledger = Ledger::create(stage, &[&[1, 2, 3]], &[MIN_ISR])?;
+    quorum::elect(&mut stage.cluster, 1)?;
+    stage.stop(3)?;
+    let damaged = Marker::commit(&stage.cluster)?;
+    let last = Marker::commit(&stage.cluster)?;
+    damage(&stage.cluster, 1, &damaged)?;
+    stage.restore()?;
+    last.wait_until_applied(&stage.cluster, 3)?;
+    quorum::expect_identical_logs(&stage.cluster)?;
+
+    let damaged = Marker::commit(&stage.cluster)?;
+    let last = Marker::commit(&stage.cluster)?;
+    last.wait_until_applied(&stage.cluster, 2)?;
+    stage.stop(2)?;
+    damage(&stage.cluster, 2, &damaged)?;
+    stage.restore()?;
+    last.wait_until_applied(&stage.cluster, 2)?;
+    ledger.expect_recovery(stage, ledger.count)
+}
+
+fn damage(cluster: &Cluster, voter: i32, marker: &Marker) -> Result<()> {
+    flip_bit(cluster, Replica { broker: voter, topic: METADATA_TOPIC, partition: 0 }, &marker.value)
+}
