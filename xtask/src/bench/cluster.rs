@@ -3,6 +3,7 @@
 
 mod cells;
 mod operations;
+mod recovery;
 mod table;
 mod writers;
 
@@ -21,6 +22,7 @@ use serde_json::{Value, json};
 use super::{Args, JVM, kbench, milena};
 use cells::{CELLS, Cell, Load};
 use operations::OPERATIONS;
+use recovery::COMPARISONS;
 
 /// The topic that a cell copies.
 const FILLED_TOPIC: &str = "kbench-filled";
@@ -71,7 +73,12 @@ struct Bench<'a> {
 /// Builds, starts the clusters, and prints each cell's rows as soon as it is measured. A failed cell stops no other.
 pub(super) fn run(args: &Args) -> Result<()> {
     let names: Vec<_> = args.cells.iter().flat_map(|names| names.split(',')).collect();
-    let known = [&OPERATIONS.map(|operation| operation.name)[..], &CELLS.map(|cell| cell.name)].concat();
+    let known = [
+        &OPERATIONS.map(|operation| operation.name)[..],
+        &CELLS.map(|cell| cell.name),
+        &COMPARISONS.map(|(name, _)| name),
+    ]
+    .concat();
     if let Some(unknown) = names.iter().find(|name| !known.contains(name)) {
         bail!("no cell named {unknown}; the cells are {}", known.join(", "));
     }
@@ -93,6 +100,9 @@ pub(super) fn run(args: &Args) -> Result<()> {
             failed.push(name);
         }
     };
+    for (name, compare) in COMPARISONS.into_iter().filter(|(name, _)| names.contains(name)) {
+        note(name, compare(&bench, &temp.path().join(name)));
+    }
     let operations: Vec<_> = OPERATIONS.iter().filter(|operation| is_selected(operation.name)).collect();
     if !operations.is_empty() {
         note("operations", operations::run(&bench, &servers, &operations, temp.path()));
@@ -120,7 +130,7 @@ fn start<'a>(args: &Args, name: &'a str, dir: &Path) -> Result<Side<'a>> {
 }
 
 /// Measures each side, in reverse order if the round's number is even. The results have the order of `sides`.
-fn take_turns<S, T>(number: u32, sides: &[S], measure: impl Fn(&S) -> Result<T>) -> Result<Vec<T>> {
+fn take_turns<S, T>(number: u32, sides: &[S], measure: impl FnMut(&S) -> Result<T>) -> Result<Vec<T>> {
     if number % 2 == 1 {
         return sides.iter().map(measure).collect();
     }

@@ -64,7 +64,7 @@ pub(super) fn run(bench: &Bench<'_>, servers: &[&str], operations: &[&Operation]
 }
 
 /// The median and the range.
-fn summary(figures: impl Iterator<Item = f64> + Clone) -> String {
+pub(super) fn summary(figures: impl Iterator<Item = f64> + Clone) -> String {
     let [min, max] = [f64::min, f64::max].map(|pick| table::digits(figures.clone().fold(f64::NAN, pick)));
     format!("{} [{min}..{max}]", table::digits(median(figures)))
 }
