@@ -23,7 +23,7 @@ pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage)
     }
     let due = |view: &LogView| view.due_segments(partition.high_watermark(), now_ms);
     let (due, mut log) = partition.read_optimistically(Log::view_of_all, due);
-    let due = due?;
+    let due = log.exclude_damaged(due?);
     if due.count() == 0 || partition.is_retired() {
         return Ok(DueSegments::default());
     }
@@ -148,6 +148,16 @@ mod tests {
         world.clock.advance(Duration::from_millis(1));
         world.storage.delete_due();
         assert_eq!(world.deleted(), 0);
+    }
+
+    #[test]
+    fn a_damaged_segment_expires_only_with_a_later_one() {
+        for (damaged, expired) in [(0, 3), (2, 2)] {
+            let world = World::new(&[("log.retention.ms", "60000")]);
+            world.partition.log().add_damage(Offset(damaged)..Offset(damaged + 1), milena_log::DamageKind::Missing);
+            world.clock.advance(DAY);
+            assert_eq!(world.run().count(), expired);
+        }
     }
 
     #[test]

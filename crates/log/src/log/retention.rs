@@ -3,6 +3,7 @@
 use milena_types::Offset;
 
 use super::{Log, LogView};
+use crate::damage::overlap;
 use crate::error::{IoContext, Result};
 
 /// The number of oldest segments due for deletion, by reason. Each reason applies to the segments left by the previous
@@ -33,6 +34,18 @@ impl Log {
         let view = self.view_of_all();
         let due = view.due_segments(high_watermark, now_ms);
         assert!(self.is_intact(&view), "nothing has changed the log");
+        due
+    }
+
+    /// Keeps a damaged segment until a later one is too old. Its newest records may be the missing ones.
+    pub fn exclude_damaged(&self, mut due: DueSegments) -> DueSegments {
+        let is_damaged = |at: usize| {
+            let offsets = self.segments[at].base_offset..self.segment_end(at);
+            self.damage().any(|damage| damage.kind.needs_records() && overlap(&damage.offsets, &offsets))
+        };
+        while due.by_age > 0 && is_damaged(due.count() - 1) {
+            due.by_age -= 1;
+        }
         due
     }
 }
