@@ -1,13 +1,14 @@
-//! Lists the segments that the last compaction has left, because a removed one looks like a gap of that compaction. The file
-//! is a text checkpoint of their base offsets, followed by the cleaner's checkpoint.
+//! Lists the segments that the last compaction has left, because a removed or shortened one looks like a gap of that
+//! compaction. The file is a text checkpoint with the lines `BASE_OFFSET BYTES`. The last has the cleaner's checkpoint and 0.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use milena_io::Disk;
 use milena_types::Offset;
 
-use crate::error::Result;
+use crate::error::{IoContext, Result};
 use crate::names::PartitionFiles;
 use crate::segment::remove_if_exists;
 use crate::text::{format_checkpoint, parse_checkpoint, read_text, replace_file};
@@ -21,23 +22,26 @@ const FILE: &str = "cleaned-segments-checkpoint";
 pub fn write_cleaned_segments(
     disk: Arc<dyn Disk>,
     dir: &Path,
-    mut base_offsets: Vec<Offset>,
+    mut sizes: BTreeMap<Offset, u64>,
     cleaned_to: Offset,
 ) -> Result<()> {
     let path = dir.join(FILE);
-    base_offsets.retain(|base| *base < cleaned_to);
-    // The leader epochs show the loss of the first segment.
-    if base_offsets.len() < 2 {
-        return remove_if_exists(&PartitionFiles { disk, dir: dir.to_owned() }, &path);
+    sizes.retain(|base, _| *base < cleaned_to);
+    if sizes.is_empty() {
+        let files = PartitionFiles { disk, dir: dir.to_owned() };
+        remove_if_exists(&files, &path)?;
+        return files.disk.sync_dir(dir).context("syncing", dir);
     }
-    base_offsets.push(cleaned_to);
-    replace_file(&*disk, &path, format_checkpoint(base_offsets.iter().map(Offset::to_string)).as_bytes())
+    sizes.insert(cleaned_to, 0);
+    let lines = sizes.iter().map(|(base, size)| format!("{base} {size}"));
+    replace_file(&*disk, &path, format_checkpoint(lines).as_bytes())
 }
 
 /// `None` without a valid file for this cleaner checkpoint, as after a compaction by Kafka.
-pub(crate) fn read_cleaned_segments(files: &PartitionFiles, cleaned_to: Offset) -> Option<Vec<Offset>> {
+pub(crate) fn read_cleaned_segments(files: &PartitionFiles, cleaned_to: Offset) -> Option<BTreeMap<Offset, u64>> {
     let path = files.dir.join(FILE);
     let text = read_text(&*files.disk, &path).ok()??;
-    let mut offsets = parse_checkpoint(&path, &text, |fields| fields.first()?.parse().ok()).ok()?;
-    (offsets.pop() == Some(cleaned_to)).then_some(offsets)
+    let lines = parse_checkpoint(&path, &text, |fields| fields.first()?.parse().ok().zip(fields.get(1)?.parse().ok()));
+    let mut sizes = BTreeMap::from_iter(lines.ok()?);
+    (sizes.pop_last() == Some((cleaned_to, 0))).then_some(sizes)
 }

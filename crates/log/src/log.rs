@@ -206,6 +206,11 @@ impl Log {
         &self.files.disk
     }
 
+    /// The base offset and the bytes of each segment.
+    pub fn segment_bytes(&self) -> impl Iterator<Item = (Offset, u64)> {
+        self.segments.iter().map(|segment| (segment.base_offset, segment.size))
+    }
+
     /// The current config.
     pub fn config(&self) -> &Arc<LogConfig> {
         &self.config

@@ -98,10 +98,15 @@ impl Survey {
             // An interrupted cleaning has not advanced the checkpoint.
             let is_emptied = config.compact && segment.size == 0 && offsets_of(INDEX).any(|indexed| indexed == base);
             let has_orphan = orphans.range(offsets.clone()).next().is_some();
-            let is_removed = cleaned.iter().any(|listed| *listed > base && offsets.contains(listed));
+            let is_removed = cleaned.range(offsets.clone()).any(|(listed, _)| *listed > base);
+            let is_shortened = cleaned.get(&base).is_some_and(|size| segment.size < *size);
             if end.is_torn {
                 survey.corrupt.push(end.offset);
-            } else if is_removed || (has_orphan && params.clean) || is_indexed(files, &segment, &offsets)? {
+            } else if is_removed
+                || is_shortened
+                || (has_orphan && params.clean)
+                || is_indexed(files, &segment, &offsets)?
+            {
                 survey.gaps.push(Damage { offsets, kind: DamageKind::Missing });
             } else if next > params.cleaned_to {
                 // A follower has no cleaner checkpoint for what its leader has compacted.

@@ -255,7 +255,7 @@ impl Shared {
     }
 }
 
-/// Lists a replicated log's segments below `cleaned_to`, so that startup notices the loss of one.
+/// Lists a replicated log's segments below `cleaned_to`, so that startup notices a loss in them.
 fn record_segments(partition: &Partition, cleaned_to: Offset) -> Result<(), CleanError> {
     if !partition.has_peers() {
         return Ok(());
@@ -263,9 +263,9 @@ fn record_segments(partition: &Partition, cleaned_to: Offset) -> Result<(), Clea
     let log = partition.log();
     let disk = Arc::clone(log.disk());
     let dir = log.dir().to_owned();
-    let base_offsets = log.segment_base_offsets().collect();
+    let sizes = log.segment_bytes().collect();
     drop(log);
-    match milena_log::write_cleaned_segments(disk, &dir, base_offsets, cleaned_to) {
+    match milena_log::write_cleaned_segments(disk, &dir, sizes, cleaned_to) {
         // A deletion or a move has renamed the directory.
         Err(error) if error.is_not_found() => Err(CleanError::Aborted),
         written => Ok(written?),

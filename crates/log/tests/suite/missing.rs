@@ -121,11 +121,15 @@ fn an_index_without_its_segment_shows_a_loss_among_compacted_segments() {
 }
 
 #[test]
-fn a_removed_segment_is_found_if_the_last_compaction_has_left_it() {
-    for (recorded_at, expected) in [(100, Some(Offset(50))), (90, None)] {
+fn a_removed_or_shortened_segment_is_found_if_the_last_compaction_has_left_it() {
+    for (lost, recorded_at, expected) in
+        [("50.", 100, Some(50)), ("50.", 90, None), ("index", 100, Some(52)), ("index", 90, None)]
+    {
         let (disk, _) = closed();
-        write_cleaned_segments(Arc::new(disk.clone()), &dir(), BASES.map(Offset).into(), Offset(recorded_at)).unwrap();
-        remove(&disk, "50.");
+        let sizes = BASES.map(|base| (Offset(base), 25 * BATCH as u64));
+        write_cleaned_segments(Arc::new(disk.clone()), &dir(), sizes.into(), Offset(recorded_at)).unwrap();
+        edit(&disk, 50, |bytes| bytes.truncate(BATCH));
+        remove(&disk, lost);
         let params = OpenParams {
             clean: true,
             recovery_point: Offset(END),
@@ -133,7 +137,7 @@ fn a_removed_segment_is_found_if_the_last_compaction_has_left_it() {
             cleaned_to: Offset(100),
             now_ms: 0,
         };
-        assert_eq!(first_missing_offset(Arc::new(disk), &dir(), &small(), params).unwrap(), expected);
+        assert_eq!(first_missing_offset(Arc::new(disk), &dir(), &small(), params).unwrap(), expected.map(Offset));
     }
 }
 
