@@ -214,7 +214,8 @@ impl<'a> PartitionChangeBuilder<'a> {
         if let Some(leader) = clean {
             if clean != current && elr.contains(&leader) {
                 self.isr = vec![leader];
-                elr.retain(|id| *id != leader);
+                // A leader that may commit alone leaves no other replica eligible.
+                elr.retain(|id| *id != leader && self.min_isr() > 1);
             }
             return clean;
         }
