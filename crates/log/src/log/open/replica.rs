@@ -49,7 +49,8 @@ impl Log {
             // It holds the log start offset down. Followers would adopt a higher one, and delete their copies.
             Segment::create(&files, base_offset, 0)?;
         }
-        replica.committed = if params.clean { Offset::MAX } else { replica.committed.max(params.recovery_point) };
+        let checkpointed = params.recovery_point.max(params.log_start_offset);
+        replica.committed = if params.clean { Offset::MAX } else { replica.committed.max(checkpointed) };
         replica.committed = damage.0.iter().map(|known| known.offsets.end).fold(replica.committed, Offset::max);
         params.clean &= survey.unexpected_end.is_none();
         let (mut log, recovery) = Self::load(files, config, params, Some(replica))?;

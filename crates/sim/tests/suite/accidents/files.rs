@@ -66,6 +66,10 @@ fn checkpointed(disk: &SimDisk, dir: &Path, file: &str) -> Option<i64> {
         .find_map(|line| line.strip_prefix(topic)?.strip_prefix(" 0 ")?.parse().ok())
 }
 
+fn valid_batch(bytes: &[u8]) -> Option<Batch<'_>> {
+    batches(bytes).next()?.ok().filter(|batch| batch.verify_crc().is_ok())
+}
+
 fn writes_in(batch: &Batch<'_>) -> Vec<(WriteId, i64)> {
     let records = batch.plain_records().unwrap().map(Result::unwrap);
     records.filter_map(|record| Some((WriteId::of(&record)?, record.offset(batch)))).collect()
@@ -105,10 +109,15 @@ impl Replica {
                     next_offset = None;
                     continue;
                 }
-                let Some(batch) = batches(rest).next().and_then(Result::ok).filter(|it| it.verify_crc().is_ok()) else {
+                let Some(batch) = valid_batch(rest) else {
                     replica.damage.get_or_insert((path.clone(), position));
                     next_offset = next_offset.or(Some(replica.recovery_point));
-                    break;
+                    // Nothing restores the records below the log start offset, so the log continues after them.
+                    let resumes = |at: &usize| {
+                        valid_batch(&bytes[*at..]).is_some_and(|it| log_start_offset >= Some(it.base_offset()))
+                    };
+                    position = (position..bytes.len()).find(resumes).unwrap_or(bytes.len());
+                    continue;
                 };
                 if log_start_offset >= Some(batch.base_offset()) {
                     replica.damage = None;
