@@ -16,6 +16,8 @@ use crate::partition::Partition;
 
 /// Failed attempts before a last resort. The other replicas may be repairing their own damage meanwhile.
 const MAX_FAILURES: u32 = 5;
+/// Failed attempts before stale records are kept. Until then, they are not served to another replica.
+const MAX_STALE_FAILURES: u32 = 2 * MAX_FAILURES;
 
 pub(super) struct Job<'j> {
     pub context: &'j Context,
@@ -144,7 +146,7 @@ impl Job<'_> {
                 continue;
             }
             // The other replica has the same gap.
-            if patch.size() == 0 && !damage.kind.needs_records() {
+            if patch.size() == 0 && patch.remaining_bytes().is_none() && !damage.kind.needs_records() {
                 return Ok(is_suspect && self.reclassify(damage, None));
             }
             if self.is_compacted(damage) && !patch.is_equivalent(partition.cleaned_to().unwrap_or(Offset::ZERO)) {
@@ -163,6 +165,8 @@ impl Job<'_> {
             DamageKind::Suspect if may_exist => Ok(self.reclassify(damage, Some(DamageKind::Unconfirmed))),
             _ if may_exist => Ok(false),
             _ if is_suspect => Ok(self.reclassify(damage, None)),
+            // A stale replica may have the records.
+            DamageKind::Missing if self.is_compacted(damage) && self.failures <= MAX_STALE_FAILURES + 1 => Ok(false),
             DamageKind::Missing | DamageKind::Torn if self.failures >= MAX_FAILURES => self.give_up(damage),
             _ => Ok(false),
         }
@@ -192,7 +196,7 @@ impl Job<'_> {
         candidates.retain(|id| partition.is_leader() || partition.leader().is_none_or(|leader| leader == *id));
         match self.copy_log(damage, &candidates, sources).await? {
             None => Ok(true),
-            Some(shortfall) if shortfall.is_transient() || self.failures < 2 * MAX_FAILURES => Ok(false),
+            Some(shortfall) if shortfall.is_transient() || self.failures < MAX_STALE_FAILURES => Ok(false),
             Some(_) => {
                 tracing::warn!(%partition, "no replica has an intact log to copy; {damage} are kept, and may have deleted keys");
                 Ok(self.reclassify(damage, None))

@@ -299,3 +299,23 @@ fn a_coordinator_loads_an_intact_log_whose_index_can_not_be_rewritten() {
         assert_committed_offsets(sim);
     });
 }
+
+#[test]
+fn a_corrupt_batch_that_was_given_up_goes_once_another_replica_has_compacted_it() {
+    run(0, |sim| {
+        start(sim, "", &COMPACTED);
+        sim.run_for(Duration::from_secs(1));
+        sim.disk(NODES[2]).fail(no_space_to_rewrite());
+        write(sim, 16..24, |_| (2, true));
+        clean(sim, 24);
+        sim.stop_node(NODES[2]);
+        sim.disk(NODES[2]).clear_faults();
+        flip(sim, NODES[2], 2, RECORD);
+        let checkpoint = sim.disk(NODES[2]).open(Path::new("/data/t-0/damage-checkpoint"), OpenMode::Create).unwrap();
+        checkpoint.write_at(b"0\n1\n2 3 lost\n", 0).unwrap();
+        sim.start_node(NODES[2]);
+        sim.run_for(Duration::from_secs(5));
+        await_repairs(sim);
+        assert_eq!(versions(sim, NODES[2], 2), [true]);
+    });
+}
