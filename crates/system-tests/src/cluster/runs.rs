@@ -63,7 +63,7 @@ const RUNS: &[Run] = &[
     ]),
     run(Quick, Dynamic, COMBINED, &[Milena; 3]).only(&[
         "short-returns-last",
-        "recover-command",
+        "power-loss",
         "flipped-bit",
         "lost-segment",
         "deleted-key",
@@ -75,7 +75,9 @@ const RUNS: &[Run] = &[
     run(Full, Static, COMBINED, &[Milena; 3]).only(&["share"]),
     run(Full, Static, &[Milena], MOSTLY_MILENA).only(&["share"]),
     run(Full, Static, COMBINED, &[Milena; 3]).only(&["partitions"]).in_namespaces(),
-    run(Full, Static, COMBINED, MOSTLY_MILENA).only(&["partitions"]).in_namespaces(),
+    // Kafka is the node that is never cut off: after a late retry from an earlier transaction, it rejects the correct next
+    // sequence number, which is fatal for librdkafka.
+    run(Full, Static, COMBINED, KAFKA_LAST).only(&["partitions"]).in_namespaces(),
     run(Full, Dynamic, MOSTLY_MILENA, &[Kafka, Milena]),
     run(Full, Static, MOSTLY_MILENA, &[Milena]),
     run(Full, Static, &[Milena, Kafka, Milena], &[Kafka]).only(&["kraft-upgrade"]),

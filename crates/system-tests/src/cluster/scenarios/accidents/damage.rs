@@ -98,7 +98,8 @@ pub(super) fn deleted_key(stage: &mut Stage<'_>) -> Result<String> {
     stage.restore()?;
     stage.wait_for_leaders(topic)?;
     for leader in serving_leaders(&stage.cluster, topic)? {
-        let table = leader.table(&stage.cluster)?;
+        // Reads get a retriable error while a replica copies its log afresh.
+        let table = wait_for("the records", || leader.table(&stage.cluster))?;
         ensure!(table.keys().eq(["kept", "other"]), "{leader:?} serves {table:?}");
     }
     Ok(String::new())
