@@ -183,3 +183,17 @@ fn committed_records_that_an_operators_election_has_lost_are_reported_and_kept()
         assert_eq!(status(sim, 3), ["lost"]);
     });
 }
+
+#[test]
+fn a_replica_is_no_longer_eligible_once_another_may_commit_alone() {
+    run(0, |sim| {
+        start_in(sim, Topology::new(4, 3, 1, Quorum::Static), &[1, 2], 1);
+        NODES[..2].iter().for_each(|node| sim.set_suspended(node, true));
+        assert_eq!(leader_after(sim, A_WHILE, 3), -1);
+        sim.set_suspended(node(1), false);
+        assert_eq!(leader_after(sim, A_WHILE, 3), 1);
+        sim.stop_node(node(1));
+        sim.set_suspended(node(2), false);
+        assert_eq!(leader_after(sim, A_WHILE, 3), -1);
+    });
+}
