@@ -366,8 +366,13 @@ impl Segment {
             self.newest(files)?;
             self.file(files)?;
             let last = self.indexes(files)?.offsets.last();
+            let first_timestamp = match self.first_timestamp(files) {
+                // It decides only when the segment rolls.
+                Err(LogError::Corrupt { .. }) => None,
+                read => read?,
+            };
             let tail = Tail {
-                first_timestamp: self.first_timestamp(files)?,
+                first_timestamp,
                 bytes_since_index: self.size - last.map_or(0, |last| last.position.min(self.size)),
                 reserved: self.size,
                 first_position: self.size,

@@ -257,3 +257,13 @@ fn a_log_that_restarts_at_a_later_offset_has_lost_nothing_after_a_kill() {
     assert_eq!(log.damage().next(), None);
     assert_eq!(log.log_start_offset(), Offset(100));
 }
+
+#[test]
+fn damage_in_the_first_header_of_the_active_segment_fails_no_append() {
+    let disk = written(false);
+    let mut log = open_replica(&disk, &config(), false, 0).into_inner();
+    let active = log.segment_base_offsets().last().unwrap();
+    disk.flip_bit(&dir().join(format!("{active:020}.log")), 16, 6);
+    log.append_copy(&placed(END, 3, batch(1, 10, 0)), 0).unwrap();
+    assert_eq!(log.log_end_offset(), Offset(END + 1));
+}
