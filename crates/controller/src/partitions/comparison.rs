@@ -156,15 +156,19 @@ impl<'a> Comparison<'a> {
     }
 
     fn beside_kafka<'s>(&'s self, last_leader: &'s Replica<'a>) -> Option<&'s Replica<'a>> {
-        if self.cannot_report(last_leader) {
-            return Some(last_leader);
-        }
-        if !last_leader.log?.is_incomplete {
-            return self.best();
+        // Otherwise it only stands in for a leader that has lost its disk.
+        if last_leader.was_in_sync {
+            if self.cannot_report(last_leader) {
+                return Some(last_leader);
+            }
+            if !last_leader.log?.is_incomplete {
+                return self.best();
+            }
         }
         let unknown = self.available().filter(|replica| self.cannot_report(replica));
         let others = self.best().filter(|best| !best.is_incomplete()).into_iter().chain(unknown);
-        others.min_by_key(|replica| !replica.was_in_sync)
+        let awaits_member = self.replicas.iter().any(|replica| replica.was_in_sync && self.awaits(replica));
+        others.min_by_key(|replica| !replica.was_in_sync).filter(|replica| replica.was_in_sync || !awaits_member)
     }
 
     /// Whether an available replica is about to report a log that could change the [`unclean_winner`](Self::unclean_winner).

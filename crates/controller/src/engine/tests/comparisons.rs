@@ -174,6 +174,19 @@ fn beside_a_kafka_broker_the_last_leader_wins_unless_it_is_incomplete() {
 }
 
 #[test]
+fn a_kafka_broker_from_outside_of_the_isr_does_not_win_while_a_member_may_report() {
+    for directory in [20, 21] {
+        let mut cluster = Cluster::new().crashed(&[2, 4]);
+        (3..=4).for_each(|id| cluster.register_again(id));
+        cluster.heartbeat(3, |_| {});
+        let emptied = BrokerRegistrationRequest { log_dirs: vec![uuid(directory)].into(), ..cluster.registration(2) };
+        cluster.register(&BrokerRegistrationRequest { incarnation_id: uuid(101), ..emptied }).unwrap();
+        cluster.report(2, Some(incomplete(0))).unwrap_err();
+        assert_eq!(cluster.report(4, Some(intact(10))), Ok(4));
+    }
+}
+
+#[test]
 fn without_elr_an_incomplete_last_member_of_the_isr_is_compared_with_the_others() {
     let mut cluster = Cluster::of_release(Some("3.9")).crashed(&[2]);
     assert_eq!(cluster.returns(2, incomplete(5)), Err(vec![3, 4]));
