@@ -309,7 +309,7 @@ impl ImageBuilder {
     }
 
     fn clear_topic_elr(&mut self, id: Uuid) -> Result<(), ReplayError> {
-        let has_elr = |p: &Arc<Partition>| p.has_elr() || !p.former_elr.is_empty();
+        let has_elr = |p: &Arc<Partition>| p.has_elr() || (p.leader.is_some() && !p.former_elr.is_empty());
         let untouched = !self.topics.contains_key(&id);
         if untouched && self.image.topics.get_by_id(id).is_some_and(|t| !t.partitions.iter().any(has_elr)) {
             return Ok(());
