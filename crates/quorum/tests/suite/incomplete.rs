@@ -61,6 +61,21 @@ fn assert_waits_for_the_last_copy((mut cluster, leader): (Cluster, usize), lose:
 }
 
 #[test]
+fn an_emptied_voter_does_not_keep_a_leader_that_it_may_have_deposed() {
+    let (mut cluster, leader) = running(1, 3, 0, true);
+    let [emptied, silent] = [1, 2].map(|step| (leader + step) % 3);
+    cluster.crash(silent, false);
+    cluster.run_for(LONG);
+    cluster.crash(emptied, false);
+    empty(&cluster.replicas[emptied]);
+    cluster.start(emptied);
+    cluster.run_for(LONG);
+    assert_eq!(cluster.leader(), None);
+    cluster.start(silent);
+    assert_whole(&mut cluster, 1);
+}
+
+#[test]
 fn a_voter_that_has_lost_records_waits_for_the_voter_that_has_them() {
     for lose in LOSSES {
         assert_waits_for_the_last_copy(running(1, 3, 0, true), lose);

@@ -205,6 +205,9 @@ impl Raft {
             step.effects.push(Effect::RespondWithRecords { id, response, offset, max_bytes });
             return Ok(None);
         }
+        if offset == Offset::ZERO && self.may_have_deposed(fetch.replica, step) {
+            return Err(ErrorCode::REQUEST_TIMED_OUT);
+        }
         let is_local = fetch.replica.id == self.local.id;
         let leader = self.accept_fetch(fetch.replica, fetch.epoch, step)?;
         if let Some(reply) = mismatch(fetch.log_end, step.log) {
@@ -216,6 +219,21 @@ impl Raft {
         let deadline = if leader.waiting.len() < MAX_WAITING_FETCHES { step.now + max_wait } else { step.now };
         leader.waiting.push(WaitingFetch { id, offset, max_bytes, high_watermark, deadline });
         Ok(None)
+    }
+
+    /// Whether a voter that returns `empty` may have elected another leader, together with the silent voters. It has
+    /// forgotten that epoch, and would let this leader commit again.
+    fn may_have_deposed(&self, empty: ReplicaKey, step: &Step<'_>) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let peers = Vec::from_iter(self.peers(step.log).into_iter().map(|(voter, _)| voter));
+        let had_records =
+            |voter: &ReplicaKey| leader.replicas.get(voter).is_some_and(|it| it.end_offset > Offset::ZERO);
+        let is_silent = |voter: &ReplicaKey| {
+            leader.last_contact.get(&voter.id).is_none_or(|at| step.now > *at + self.config.fetch_timeout / 2)
+        };
+        let electors = peers.iter().filter(|voter| voter.matches(empty) || is_silent(voter));
+        peers.iter().any(|voter| voter.matches(empty) && had_records(voter))
+            && electors.count() >= step.log.voters().majority()
     }
 
     pub(super) fn on_fetch_snapshot(
