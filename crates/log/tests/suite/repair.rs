@@ -267,3 +267,24 @@ fn damage_in_the_first_header_of_the_active_segment_fails_no_append() {
     log.append_copy(&placed(END, 3, batch(1, 10, 0)), 0).unwrap();
     assert_eq!(log.log_end_offset(), Offset(END + 1));
 }
+
+#[test]
+fn a_crash_leaves_no_log_that_ends_in_a_compacted_gap() {
+    let disk = disk(1);
+    let config = LogConfig { compact: true, ..config() };
+    let (mut log, _) = open(&disk, &config, true, 0);
+    append(&mut log, batch(1, 10, 0));
+    log.close().unwrap();
+    write_file(&disk, "00000000000000000002.log", b"");
+    let gap_end = Offset(2);
+    let params = OpenParams {
+        clean: false,
+        recovery_point: gap_end,
+        log_start_offset: Offset::ZERO,
+        cleaned_to: gap_end,
+        now_ms: 0,
+    };
+    let replica = ReplicaParams { committed: gap_end, leader_epoch: LeaderEpoch(3) };
+    let (log, _) = Log::open_replica(Arc::new(disk), &dir(), Arc::new(config), params, replica).unwrap();
+    assert_eq!(log.log_end_offset(), Offset(1));
+}

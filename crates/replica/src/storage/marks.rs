@@ -91,6 +91,11 @@ impl Storage {
     pub(super) fn note_opened(&self, partition: &Partition, found: &FoundLog, recovery: &Recovery) {
         let is_short = partition.log_end_offset() < found.params.recovery_point.max(found.high_watermark);
         if is_short {
+            let end = Some(partition.log_end_offset());
+            if partition.cleaned_to() > end {
+                partition.set_cleaned_to(partition.log().segment_base_offsets().last());
+                partition.set_stale(Checkpoint::Cleaner, true);
+            }
             partition.set_stale(Checkpoint::RecoveryPoint, true);
             partition.set_stale(Checkpoint::HighWatermark, true);
             self.has_stale_checkpoints.store(true, Ordering::Release);

@@ -336,6 +336,7 @@ impl Storage {
             );
         }
         let partition = self.host(replica, directory, (log, found_log.high_watermark))?;
+        partition.set_cleaned_to(found_log.cleaned_to);
         let is_replicated = replica.leadership.replicas.len() > 1;
         if is_replicated {
             self.note_opened(&partition, found_log, &recovery);
@@ -344,7 +345,6 @@ impl Storage {
             partition.check_kept_files();
         }
         self.assign_if_moved(replica, directory, true);
-        partition.set_cleaned_to(found_log.cleaned_to);
         partition.report_damage(&mut partition.log());
         Ok((Arc::new(partition), recovery))
     }

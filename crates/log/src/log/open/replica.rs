@@ -67,7 +67,18 @@ impl Log {
             log.scrub_segment(log.segments[at].base_offset)?;
         }
         log.save_damage()?;
+        if !params.clean && log.config.compact && log.damage().next().is_none() && log.ends_in_gap() {
+            // The batches after a compacted range were not fsynced. No follower could reach this log end.
+            log.truncate_to(log.log_end_offset - 1)?;
+        }
         Ok((log, recovery))
+    }
+
+    fn ends_in_gap(&self) -> bool {
+        let start = self.local_log_start_offset();
+        let last = self.segments.iter().rfind(|segment| segment.size > 0);
+        let end = || last.map_or(Ok(start), |last| last.end_offset(&self.files));
+        self.active().size == 0 && end().is_ok_and(|end| end.max(start) < self.log_end_offset)
     }
 }
 
