@@ -137,6 +137,16 @@ fn address(plan: &QuorumRecovery) -> Address {
     Address { host, port }
 }
 
+/// The addresses of the new voter and of the other registered controllers. A node that lists only itself would create a new
+/// cluster after losing its disk.
+fn controllers(plan: &QuorumRecovery) -> String {
+    let others = plan.image.cluster().controllers().filter(|it| it.id != plan.voter.key.id);
+    let listeners = others.filter_map(|it| it.listeners.iter().find(|it| it.name == plan.voter.endpoints[0].name));
+    let mut addresses = vec![address(plan).to_string()];
+    addresses.extend(listeners.map(|it| Address { host: it.host.clone(), port: it.port }.to_string()));
+    addresses.join(",")
+}
+
 /// The registered brokers whose directories were not given.
 fn missing_brokers(plan: &QuorumRecovery) -> Vec<i32> {
     let ids = plan.image.cluster().brokers().map(|broker| broker.id);
@@ -171,11 +181,13 @@ fn losses(plan: &QuorumRecovery) -> Vec<String> {
 fn next_steps(plan: &QuorumRecovery) -> Vec<String> {
     let voter = plan.voter.key.id;
     let address = address(plan);
+    let controllers = controllers(plan);
     vec![
         format!(
             "In each node's configuration file, remove controller.quorum.voters and set \
              `controller.quorum.bootstrap.servers={address}`, and on controllers `controller.quorum.auto.join.enable=true`. \
-             Start a node without a file with `--join {address}`. Both lists may name the other controllers too."
+             Start a node without a file with `--join {controllers}`. Complete both lists so that they name all \
+             controllers, including the replacements."
         ),
         format!(
             "Start node {voter}, with the controller role and the listener {}://{address}.",

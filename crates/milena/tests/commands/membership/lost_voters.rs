@@ -157,6 +157,7 @@ fn a_former_majority_submits_to_the_rebuilt_quorum_and_keeps_its_newer_records()
     await_output(&other, "offsets late", 0, "PARTITION");
 
     let join = quoted(&machines.run_locally("storage recover-quorum 1 --execute", 0), "--join");
+    assert_eq!(join, format!("--join {}", [1, 2, 3].map(|id| machines.controller(id)).join(",")));
     let start = |id| machines.spawn(id, &format!("--node-id {id} {join}"));
     let first = start(1).ready();
     assert!(!first.log().contains("--join has no effect"));
