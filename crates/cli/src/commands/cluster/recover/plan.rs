@@ -69,15 +69,19 @@ impl Plan {
         ))
     }
 
+    /// The last offset that is known to be committed, if the candidate lacks it.
+    fn last_lost_offset(&self) -> Option<i64> {
+        let end = self.election.ends.get(&self.candidate?)?;
+        self.election.committed.filter(|&committed| committed > end.offset).map(|committed| committed - 1)
+    }
+
     fn loss(&self) -> Option<String> {
         let candidate = self.candidate?;
         let Some(&LogEnd { offset, .. }) = self.election.ends.get(&candidate) else {
             return Some(format!("any records that broker {candidate} lacks"));
         };
-        Some(match self.election.committed.filter(|&committed| committed > offset) {
-            Some(committed) => {
-                format!("the committed offsets {offset} to {} for certain, and any later records", committed - 1)
-            }
+        Some(match self.last_lost_offset() {
+            Some(last) => format!("the committed offsets {offset} to {last}, and any later records"),
             None => format!("any records that only other replicas have, such as those from offset {offset} on"),
         })
     }
@@ -101,7 +105,8 @@ impl Plan {
             lines.push(format!("  no election: {error}"));
         } else {
             lines.extend(self.candidate.map(|id| format!("  to elect: broker {id}")));
-            lines.extend(self.loss().map(|loss| format!("  may be lost: {loss}")));
+            let verb = if self.last_lost_offset().is_some() { "will" } else { "may" };
+            lines.extend(self.loss().map(|loss| format!("  {verb} be lost: {loss}")));
         }
         lines
     }
@@ -169,7 +174,9 @@ mod tests {
     #[test]
     fn a_plan_names_the_awaited_broker_and_a_certain_loss() {
         let shown = text(&[1], &[(Some(0), 5)], Some(1));
-        assert!(shown.starts_with("t-0 waits for broker 2") && shown.contains("offsets 5 to 7 for certain"), "{shown}");
+        assert!(shown.starts_with("t-0 waits for broker 2"), "{shown}");
+        assert!(shown.ends_with("will be lost: the committed offsets 5 to 7, and any later records"), "{shown}");
+        assert!(text(&[1], &[(Some(0), 8)], Some(1)).contains("may be lost: any records"));
         assert!(text(&[], &[], None).contains("no election: no replica is available"));
     }
 }
