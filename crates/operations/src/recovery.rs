@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use futures_util::future::join_all;
+use milena_client::admin::{PartitionDescription, TopicDescription};
 use milena_client::{Admin, Error, Target, TopicPartition, check};
 use milena_protocol::ErrorCode;
 use milena_protocol::extended::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
 use crate::abbreviate;
+use crate::cluster_state::partitions;
 
 /// What a condition means for the cluster's health, the most severe first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -155,6 +157,33 @@ impl Reports {
     pub fn waiting_summary(&self) -> Option<String> {
         let list = abbreviate(self.waiting().map(|(name, awaited)| format!("{name} (for {})", brokers(awaited))));
         (!list.is_empty()).then(|| format!("elections that wait: {list}"))
+    }
+
+    /// A line about the damaged partitions that have replicas on `fenced` or unresponsive brokers, if there are any.
+    pub fn repair_summary(&self, topics: &[TopicDescription], fenced: &[i32]) -> Option<String> {
+        let damaged: BTreeSet<_> =
+            self.conditions.iter().filter(|it| it.kind == "damaged").map(|it| &it.partition).collect();
+        let list =
+            abbreviate(partitions(topics).filter(|(name, _)| damaged.contains(name)).filter_map(|(name, it)| {
+                let absent: Vec<_> =
+                    it.replicas.iter().filter(|id| fenced.contains(id) || self.unresponsive.contains(id)).collect();
+                (!absent.is_empty()).then(|| format!("{name} (for {})", brokers(absent)))
+            }));
+        (!list.is_empty()).then(|| format!("repairs that may wait: {list}"))
+    }
+
+    /// A test of whether the replicas on the given brokers may have the only intact copy of some records: another replica
+    /// is damaged, incomplete or unresponsive, and no intact one is in sync.
+    pub fn last_copy(&self) -> impl Fn(&TopicPartition, &PartitionDescription, &[i32]) -> bool {
+        let lacking = self.conditions.iter().filter(|it| matches!(&*it.kind, "damaged" | "incomplete"));
+        let lacking: BTreeSet<_> = lacking.map(|it| (it.partition.clone(), it.broker)).collect();
+        move |name, partition, leaving| {
+            let may_lack = |id: &i32| self.unresponsive.contains(id) || lacking.contains(&(name.clone(), *id));
+            let stays = |id: &&i32| !leaving.contains(id);
+            partition.replicas.iter().any(|id| leaving.contains(id))
+                && partition.replicas.iter().filter(stays).any(may_lack)
+                && partition.in_sync.iter().filter(stays).all(may_lack)
+        }
     }
 
     /// The brokers with a hung disk. A request that locks their logs would hang too.

@@ -126,8 +126,8 @@ fn directories(info: Info, has_file: bool, findings: &mut Findings) {
         let cut = cut_files(&dir);
         if !cut.is_empty() {
             let message = format!("files with data truncated by recovery ({}): {}", cut.len(), abbreviate(cut));
-            let advice = "They may hold the only copy of some records. Check the partition with `milena log verify`, and \
-                          delete them if no records are missing.";
+            let advice = "They may hold the only copy of some records, which `milena log dump --print-data-log FILE` prints. \
+                          Check the partition with `milena log verify`, and delete them if no records are missing.";
             findings.add(Level::Warning, "recovery", message, advice);
         }
     }

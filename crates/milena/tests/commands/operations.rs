@@ -1,5 +1,7 @@
 //! `cluster health`, `cluster rebalance`, `cluster decommission` and `doctor` on a cluster.
 
+use std::os::unix::fs::FileExt;
+
 use milena::testing::Cluster;
 
 use super::nodes::*;
@@ -33,12 +35,46 @@ fn health_and_doctor_follow_the_loss_and_the_return_of_a_node() {
     );
     await_output(&server, "doctor --can-stop 2", 1, "1 would fall below min.insync.replicas: t-0");
     await_output(&server, "cluster decommission 3 --reduce-replicas", 1, "offline partitions cannot move: single-0");
+    assert_output(&server, "cluster decommission 3 --reduce-replicas", 1, "`milena cluster recover`");
 
     let waiting = command(&at(&cluster.address(3)), "cluster health --wait 60 -o json").spawn().unwrap();
     cluster.restart(3);
     let health: Value = serde_json::from_slice(&waiting.wait_with_output().unwrap().stdout).unwrap();
     assert_eq!((&health["healthy"], &health["brokers"]), (&json!(true), &json!([1, 2, 3])), "{health}");
     await_output(&server, "cluster decommission 3 --reduce-replicas", 0, "kraft.version=1");
+}
+
+#[test]
+fn the_only_intact_copy_is_not_decommissioned_until_it_is_given_up() {
+    let mut cluster = Cluster::start(3);
+    let server = at(&cluster.address(1));
+    create_t(&server, "--replica-assignment 1:2:3", "one\n");
+    produce(&server, "t", "two\n");
+    wait_until_healthy(&server, 3);
+    cluster.stop(3);
+    for id in [1, 2] {
+        let segment = cluster.data_dir(id).join("t-0/00000000000000000000.log");
+        std::fs::File::options().write(true).open(segment).unwrap().write_all_at(b"X", 68).unwrap();
+    }
+    await_output(&server, "doctor --can-stop 3", 1, "node 3 may have the only intact copy of records in t-0");
+    for line in ["cluster health", "doctor"] {
+        await_output(&server, line, 1, "repairs that may wait: t-0 (for broker 3)");
+    }
+    let decommission = "cluster decommission 3 --reduce-replicas";
+    assert_output(&server, decommission, 1, "start broker 3");
+    assert_output(&server, &format!("{decommission} --execute"), 1, "`milena cluster unregister 3`");
+    run(&server, "cluster unregister 3");
+    await_output(&server, decommission, 0, "nothing was changed");
+}
+
+#[test]
+fn a_cut_file_is_dumped_as_a_segment() {
+    let server = server();
+    topic(&server, "t", 1, "one\n");
+    let segment = server.data_dir().join("t-0/00000000000000000000.log");
+    let cut = segment.with_extension("log.1.cut");
+    std::fs::copy(segment, &cut).unwrap();
+    assert_output(&server, &format!("log dump --print-data-log {}", cut.display()), 0, "payload: one");
 }
 
 #[test]

@@ -51,6 +51,12 @@ pub async fn check(admin: &Admin, budget: Duration, findings: &mut Findings) -> 
             Err(error) => of_data.failed("topics", &error),
             Ok(outcomes) => {
                 let topics = described(outcomes, &mut of_data);
+                let absent: Vec<i32> = fenced.iter().map(|broker| broker.id).collect();
+                if let Some(message) = reports.repair_summary(&topics, &absent) {
+                    let advice = "These brokers may have the only intact copy, so start them. If one is gone for good, \
+                                  `milena cluster unregister` gives its records up.";
+                    of_data.add(Level::Error, "replicas", message, advice);
+                }
                 // The controller places replicas on fenced brokers too.
                 let registered = brokers.len() + fenced.len();
                 let admin = admin.skipping(&reports.stalled());

@@ -96,7 +96,17 @@ fn partitions_without(
             _ => {}
         }
     }
-    if offline.is_empty() && read_only.is_empty() {
+    let has_last_copy = reports.last_copy();
+    let waiting = state.partitions().filter(|(name, partition)| {
+        let is_awaited = reports.elections.get(name).is_some_and(|election| election.awaited.contains(&node));
+        !partition.in_sync.contains(&node) && (is_awaited || has_last_copy(name, partition, &[node]))
+    });
+    let waiting = abbreviate(waiting.map(|(name, _)| name));
+    if !waiting.is_empty() {
+        let message = format!("node {node} may have the only intact copy of records in {waiting}");
+        let advice = "Start it, and keep it running until these partitions have a leader and are repaired.";
+        findings.add(Level::Error, "partitions", message, advice);
+    } else if offline.is_empty() && read_only.is_empty() {
         findings.ok("partitions", format!("none depends on node {node}"));
     }
     let advice = "Wait until their other replicas are in sync, or add some with `milena cluster rebalance -r 3`.";
@@ -125,6 +135,19 @@ mod tests {
             partitions_without(&state, &reports(kind), &BTreeMap::new(), 1, &mut findings);
         }
         assert_eq!(messages(&findings), ["1 would go offline: t-0", "none depends on node 1"]);
+    }
+
+    #[test]
+    fn a_repair_or_an_election_depends_on_a_node_outside_the_isr() {
+        let state = ClusterState { topics: vec![topic("t", Some(2), &[2])], ..cluster(&[0]) };
+        let mut election = Reports::default();
+        election.elections.entry(milena_client::TopicPartition::new("t", 0)).or_default().awaited.insert(1);
+        let mut findings = Findings::default();
+        for reports in [reports("damaged"), reports("incomplete"), election, reports("lost")] {
+            partitions_without(&state, &reports, &BTreeMap::new(), 1, &mut findings);
+        }
+        let needed = "node 1 may have the only intact copy of records in t-0";
+        assert_eq!(messages(&findings), [needed, needed, needed, "none depends on node 1"]);
     }
 
     #[test]

@@ -33,10 +33,12 @@ fn advice(kind: &str) -> &'static str {
             "Their followers do not fetch. Check that the other brokers can connect to this broker's inter-broker listener."
         }
         "lost" => {
-            "No replica had these records. Produce them again from their source. A broker reports this until it restarts."
+            "The log lacks these records, but a replica may keep them in *.cut files, which `milena log dump --print-data-log` \
+             prints. Produce them again from there or from their source. A broker reports this until it restarts."
         }
         "kept" => {
-            "The files hold records that were cut from the log. Save any that you need, and then delete the files."
+            "The files hold records that were cut from the log. Save any that you need with \
+             `milena log dump --print-data-log FILE`, and then delete the files."
         }
         "repaired" => "Their records were restored from another replica. If this recurs, replace the disk.",
         _ => "Run the `milena doctor` of that broker's release.",
@@ -55,5 +57,7 @@ mod tests {
         let levels: Vec<_> = findings.all.iter().map(|finding| finding.level.name()).collect();
         assert_eq!(levels, ["error", "error", "warning", "note", "note"]);
         assert_eq!(findings.all[1].message, "damaged replicas: t-0 on broker 2 (why)");
+        let advice = |index: usize| findings.all[index].advice.as_deref().unwrap();
+        assert!(advice(0).contains("*.cut") && advice(3).contains("milena log dump"));
     }
 }

@@ -81,6 +81,7 @@ async fn check(admin: &Admin, budget: Duration, required: &Arguments) -> Result<
     let moving = if state.quorum.is_ok() { admin.list_reassignments().await } else { Ok(Vec::new()) };
     let mut health = Health::of(&state, moving.as_deref().unwrap_or_default());
     health.add_reports(&reports);
+    health.problems.extend(reports.repair_summary(&state.topics, &health.fenced_brokers));
     health.problems.extend(moving.err().map(|error| format!("the reassignments cannot be listed: {error}")));
     match &state.quorum {
         Err(error) => health.problems.push(format!("the quorum cannot be described, so this may be stale: {error}")),

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use indicatif::HumanBytes;
 use milena_client::Admin;
 use milena_client::admin::{Reassignment, TopicPartition};
 use milena_operations::abbreviate;
 use milena_operations::cluster_state::ClusterState;
+use milena_operations::recovery::{self, Reports};
 use milena_operations::throttle::Assignment;
 use serde_json::{Value, json};
 
@@ -63,8 +64,10 @@ impl Moves {
         let offline = abbreviate(offline.map(|(name, _)| name));
         ensure!(
             offline.is_empty(),
-            "offline partitions cannot move: {offline}; start their brokers or delete the topics"
+            "offline partitions cannot move: {offline}; start their brokers. If those are gone for good, \
+             `milena cluster recover` shows which other replicas can lead"
         );
+        keep_last_copies(&state, &Reports::read(admin, &state.active_brokers()).await, &target)?;
         let elections = state.partitions().filter(|(name, partition)| {
             let replicas = target.get(name).or(current.get(name).filter(|_| drained.is_none()));
             let preferred = replicas.and_then(|replicas| replicas.first());
@@ -152,6 +155,29 @@ impl Moves {
         }
         table
     }
+}
+
+/// Rejects a plan that removes a replica which the remaining ones may need for their repair.
+fn keep_last_copies(state: &ClusterState, reports: &Reports, target: &Assignment) -> Result<()> {
+    let has_last_copy = reports.last_copy();
+    let mut names = Vec::new();
+    let mut needed = BTreeSet::new();
+    for (name, partition) in state.partitions() {
+        let Some(replicas) = target.get(&name) else { continue };
+        let leaving: Vec<i32> = partition.replicas.iter().copied().filter(|id| !replicas.contains(id)).collect();
+        if has_last_copy(&name, partition, &leaving) {
+            names.push(name);
+            needed.extend(leaving);
+        }
+    }
+    let Some(first) = needed.first() else { return Ok(()) };
+    let holders = recovery::brokers(&needed);
+    bail!(
+        "{holders} may have the only intact copy of records in {}, because no remaining replica is intact and in sync; \
+         start {holders} if down, and wait until `milena cluster health` shows the repair. To give up the records of a \
+         broker that is gone for good, first run `milena cluster unregister {first}`",
+        abbreviate(names)
+    )
 }
 
 /// The numbers of replicas and of preferred leaders by broker.

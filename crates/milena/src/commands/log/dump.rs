@@ -32,7 +32,7 @@ end, and 4 if it does not exist.
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Arguments {
-    /// Files to print: .log, .index, .timeindex, .txnindex, .snapshot, .checkpoint
+    /// Files to print: .log, .index, .timeindex, .txnindex, .snapshot, .checkpoint, .cut
     #[arg(value_name = "FILE", required_unless_present = "files")]
     paths: Vec<String>,
     /// Comma-separated files to print
@@ -101,7 +101,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
 fn dump(name: &str, arguments: &Arguments, out: &mut dyn Write, findings: &mut Findings) -> Result<()> {
     writeln!(out, "Dumping {name}")?;
     let path = Path::new(name);
-    let file_name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    let file_name = original_name(path);
     let Some(dot) = file_name.rfind('.') else {
         bail!("{name}: cannot determine the file type, because the name has no suffix")
     };
@@ -132,6 +132,13 @@ fn dump(name: &str, arguments: &Arguments, out: &mut dyn Write, findings: &mut F
         _ => writeln!(io::stderr(), "Ignoring unknown file {name}")?,
     }
     Ok(())
+}
+
+/// A file's name without the `.<n>.cut` that recovery appends to a segment or snapshot.
+fn original_name(path: &Path) -> &str {
+    let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    let parts = name.strip_suffix(".cut").and_then(|rest| rest.rsplit_once('.'));
+    parts.filter(|(_, number)| number.parse::<u64>().is_ok()).map_or(name, |(original, _)| original)
 }
 
 /// The offset that a file's name begins with.

@@ -17,7 +17,7 @@ use milena_records::{
 
 use super::batches::{Entry, LogFile, view};
 use super::decoders::Parser;
-use super::{Findings, base_offset, entry_for, legacy};
+use super::{Findings, base_offset, entry_for, legacy, original_name};
 
 /// What is printed.
 pub(super) struct Options {
@@ -57,8 +57,7 @@ pub(super) fn dump(
 }
 
 fn heading(path: &Path, out: &mut dyn Write) -> Result<()> {
-    let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let Some(stem) = name.strip_suffix(".checkpoint") else {
+    let Some(stem) = original_name(path).strip_suffix(".checkpoint") else {
         writeln!(out, "Log starting offset: {}", base_offset(path)?)?;
         return Ok(());
     };
