@@ -22,6 +22,8 @@ use crate::trace::Trace;
 
 /// The port of every broker's client listener.
 pub const PORT: u16 = 9092;
+/// From the error of a node whose metadata log is damaged both below and above the loaded offset.
+const RESTART_ADVICE: &str = "a restart fetches it again";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NodeState {
@@ -43,6 +45,8 @@ pub(crate) struct Machine {
     pub(crate) stop: RefCell<Rc<Notify>>,
     /// Whether the current process has been given a reason to exit with an error.
     pub(crate) may_fail: Cell<bool>,
+    /// The process has exited so that its service manager restarts it.
+    pub(crate) needs_restart: Cell<bool>,
     /// The disk's count of steps when it was last traced.
     traced_steps: Cell<u64>,
 }
@@ -58,6 +62,7 @@ impl Machine {
             state: Cell::new(NodeState::Down),
             stop: RefCell::default(),
             may_fail: Cell::new(false),
+            needs_restart: Cell::new(false),
             traced_steps: Cell::new(0),
         }
     }
@@ -94,7 +99,8 @@ impl Machine {
                 return;
             }
             if let Err(error) = result {
-                assert!(self.may_fail.get(), "{} has failed: {error}", self.name);
+                self.needs_restart.set(error.to_string().contains(RESTART_ADVICE));
+                assert!(self.may_fail.get() || self.needs_restart.get(), "{} has failed: {error}", self.name);
                 tracing::info!("{} exits: {error}", self.name);
             }
             self.state.set(NodeState::Down);

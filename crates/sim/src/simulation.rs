@@ -371,6 +371,9 @@ impl Simulation {
                 index += 1;
             } else if let (process, Some(machine)) = self.processes.remove(index) {
                 machine.end_process(Some(process));
+                if machine.needs_restart.take() {
+                    self.start_node(&machine.name);
+                }
             }
         }
         if let Some(message) = PANIC.take() {
