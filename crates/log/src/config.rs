@@ -1,4 +1,22 @@
-//! The topic configs that apply to a log. The broker resolves their values.
+//! The topic configs that apply to a log. The broker resolves their values, and supplies its checkpoints.
+
+use milena_types::Offset;
+
+/// Parameters for opening a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OpenParams {
+    /// The log directory was shut down cleanly, so file sizes are trusted and nothing is scanned.
+    pub clean: bool,
+    /// From `recovery-point-offset-checkpoint`; 0 without an entry.
+    pub recovery_point: Offset,
+    /// From `log-start-offset-checkpoint`; 0 without an entry. A new log starts here.
+    pub log_start_offset: Offset,
+    /// From `cleaner-offset-checkpoint`; 0 without an entry. Offsets below it were compacted, whatever the current
+    /// cleanup policy.
+    pub cleaned_to: Offset,
+    /// Wall clock, ms since 1970.
+    pub now_ms: i64,
+}
 
 /// A log's settings, by Kafka's names.
 #[derive(Debug, Clone, PartialEq, Eq)]

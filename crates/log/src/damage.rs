@@ -8,12 +8,10 @@ use milena_types::Offset;
 
 use crate::error::{IoContext, Result};
 use crate::names::PartitionFiles;
-use crate::segment::remove_if_exists;
+use crate::segment::{MAX_RANGES, remove_if_exists};
 use crate::text::{format_checkpoint, parse_checkpoint, read_file, replace_file};
 
 pub(crate) const DAMAGE: &str = "damage-checkpoint";
-/// Further ranges are found again when these are repaired.
-pub(crate) const MAX_RANGES: usize = 1024;
 
 /// What is wrong with a range, in the order of repair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

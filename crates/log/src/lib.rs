@@ -52,7 +52,7 @@ mod verify;
 pub use aborted::AbortedTxn;
 pub use cleaned_segments::write_cleaned_segments;
 pub use cleaner::{CleanError, CleanStats, CleanTask, Cleaned, Cleaner, CleanerConfig, CleanerHost};
-pub use config::LogConfig;
+pub use config::{LogConfig, OpenParams};
 pub use damage::{Damage, DamageKind};
 pub use directory::{Checkpoint, CheckpointOffsets, CleanMarker, LogDirectory, PartitionDir};
 pub use epochs::{EpochEnd, EpochEntry};
@@ -60,8 +60,8 @@ pub use error::{LogError, Result};
 pub use kept::kept_bytes;
 pub use log::{Accepted, Patch, RepairHost, ReplicaParams, ScrubCursor, Scrubbed, replay_restored, scrub};
 pub use log::{
-    Appended, Cleanable, CleaningLimits, DueSegments, FetchedBatches, Flush, Log, LogView, MissingRecords, OpenParams,
-    Preparation, Recovery, Removal, Slice, TimestampOffset, TxnMarker, read_optimistically,
+    Appended, Cleanable, CleaningLimits, DueSegments, FetchedBatches, Flush, Log, LogView, MissingRecords, Preparation,
+    Recovery, Removal, Slice, TimestampOffset, TxnMarker, read_optimistically,
 };
 pub use missing::first_missing_offset;
 pub use names::{DirKind, PartitionDirName};

@@ -43,7 +43,7 @@ pub(crate) use close::remove_partition_dir;
 pub use flush::Flush;
 use flush::{ChangeCounters, Shared};
 pub use follower::FetchedBatches;
-pub use open::{OpenParams, Recovery, ReplicaParams};
+pub use open::{Recovery, ReplicaParams};
 pub use prepare::Preparation;
 use prepare::Requested;
 pub use read::{MissingRecords, Slice};

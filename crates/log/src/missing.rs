@@ -10,11 +10,10 @@ use milena_io::Disk;
 use milena_types::Offset;
 
 use crate::cleaned_segments::read_cleaned_segments;
-use crate::config::LogConfig;
+use crate::config::{LogConfig, OpenParams};
 use crate::damage::{Damage, DamageKind};
 use crate::epochs::EpochCache;
 use crate::error::{IoContext, LogError, Result};
-use crate::log::OpenParams;
 use crate::names::{EPOCHS, INDEX, LOG, PartitionFiles, SNAPSHOT, SWAP, TIME_INDEX, segment_offset};
 use crate::recover::{has_gaps, valid_prefix};
 use crate::scan::{Window, check_batch};

@@ -17,6 +17,8 @@ use crate::index::{Index, IndexEntry, OffsetEntry, TimeEntry, WRITE_OUT};
 use crate::names::{INDEX, LOG, PartitionFiles, TIME_INDEX, TXN_INDEX};
 use crate::scan::{Header, HeaderScan, Hole, ScanError};
 
+/// Limit on the damaged ranges that are known. Further ones are found again when these are repaired.
+pub(crate) const MAX_RANGES: usize = 1024;
 /// No space is preallocated for a segment below this size, because most partitions are small.
 pub(crate) const RESERVE_FROM: u64 = 32 << 10;
 

@@ -3,6 +3,8 @@
 
 pub mod cluster_state;
 pub mod doctor;
+#[doc(hidden)]
+pub mod fixtures;
 pub mod groups;
 pub mod offsets;
 pub mod record_json;

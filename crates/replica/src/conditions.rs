@@ -6,7 +6,7 @@ use std::sync::Arc;
 use milena_metadata::PartitionId;
 use parking_lot::Mutex;
 
-use crate::partition::TopicIdentity;
+use crate::topic::TopicIdentity;
 
 /// A state of a replica that an operator should know of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -20,3 +20,4 @@ pub mod storage;
 pub mod suspects;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+mod topic;

@@ -27,13 +27,14 @@ pub use milena_isr::{CommitTicket, Leadership};
 use milena_log::{Appended, Checkpoint, Log, LogError, ProducerAppendError, TxnMarker};
 use milena_log::{VerificationGuard, VerificationStart};
 use milena_metadata::PartitionId;
-use milena_protocol::{ErrorCode, Uuid};
+use milena_protocol::ErrorCode;
 use milena_types::{AtomicOffset, BrokerId, LeaderEpoch, Offset};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::directory::Directory;
 use crate::metrics::TopicTraffic;
 use crate::settings::PartitionSettings;
+pub use crate::topic::TopicIdentity;
 use flush::Flushes;
 pub use flusher::Flusher;
 pub use future::FutureReplica;
@@ -41,15 +42,6 @@ pub use leader::{FetchEpochs, FetchRecorded};
 pub use read::{FetchedSlice, Isolation};
 pub use role::leadership;
 pub use waiters::{Interest, Waiter, Waiters, WokenList};
-
-/// The name and id of a topic, shared by its partitions.
-#[derive(Debug, PartialEq, Eq)]
-pub struct TopicIdentity {
-    /// The topic name.
-    pub name: String,
-    /// The topic id.
-    pub id: Uuid,
-}
 
 /// Why an append failed. Nothing was written.
 #[derive(Debug, thiserror::Error)]

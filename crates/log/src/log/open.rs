@@ -15,7 +15,7 @@ pub use replica::ReplicaParams;
 use super::Log;
 use super::flush::ChangeCounters;
 use super::prepare::Requested;
-use crate::config::LogConfig;
+use crate::config::{LogConfig, OpenParams};
 use crate::damage::DamageList;
 use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::{IoContext, LogError, Result};
@@ -26,22 +26,6 @@ use crate::producers::{Producers, RestoreSource, replay, restore, state_at};
 use crate::recover::{RecoveredSegment, Tolerance, has_batches, has_gaps, rebuild};
 use crate::segment::Segment;
 use crate::text::{read_text, replace_file};
-
-/// Parameters for opening a log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct OpenParams {
-    /// The log directory was shut down cleanly, so file sizes are trusted and nothing is scanned.
-    pub clean: bool,
-    /// From `recovery-point-offset-checkpoint`; 0 without an entry.
-    pub recovery_point: Offset,
-    /// From `log-start-offset-checkpoint`; 0 without an entry. A new log starts here.
-    pub log_start_offset: Offset,
-    /// From `cleaner-offset-checkpoint`; 0 without an entry. Offsets below it were compacted, whatever the current
-    /// cleanup policy.
-    pub cleaned_to: Offset,
-    /// Wall clock, ms since 1970.
-    pub now_ms: i64,
-}
 
 /// The recovery work done while opening a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -4,8 +4,7 @@ use std::ops::Range;
 
 use milena_types::Offset;
 
-use super::Segment;
-use crate::damage::MAX_RANGES;
+use super::{MAX_RANGES, Segment};
 use crate::scan::Hole;
 
 impl Segment {

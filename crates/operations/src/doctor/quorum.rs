@@ -121,7 +121,7 @@ fn partitions_without(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster_state::fixtures::{cluster, reports, topic};
+    use crate::fixtures::{cluster, reports, topic};
 
     fn messages(findings: &Findings) -> Vec<&str> {
         findings.all.iter().map(|finding| &*finding.message).collect()

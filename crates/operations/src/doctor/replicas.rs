@@ -48,7 +48,7 @@ fn advice(kind: &str) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster_state::fixtures::reports;
+    use crate::fixtures::reports;
 
     #[test]
     fn a_loss_is_an_error_an_unknown_condition_a_warning_and_a_repair_a_note() {

@@ -125,7 +125,7 @@ fn partitions_below(topic: &TopicDescription, min_isr: usize) -> Rejecting {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster_state::fixtures::topic;
+    use crate::fixtures::topic;
 
     #[test]
     fn a_transaction_without_timestamps_is_not_reported_as_hanging() {

@@ -153,7 +153,7 @@ fn ignore(outcome: Result<(), Error>, codes: &[ErrorCode]) -> Result<(), Error> 
 
 #[cfg(test)]
 mod tests {
-    use milena_operations::cluster_state::fixtures::cluster;
+    use milena_operations::fixtures::cluster;
 
     use super::*;
 

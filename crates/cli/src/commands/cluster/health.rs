@@ -198,7 +198,7 @@ impl Health {
 
 #[cfg(test)]
 mod tests {
-    use milena_operations::cluster_state::fixtures::{cluster, reports, topic};
+    use milena_operations::fixtures::{cluster, reports, topic};
 
     use super::*;
 

@@ -1,5 +1,5 @@
 use super::*;
-use crate::cluster_state::fixtures::topic;
+use crate::fixtures::topic;
 
 #[test]
 fn leaderless_partitions_are_an_error_and_under_replicated_ones_a_warning() {

@@ -146,7 +146,7 @@ impl Plan {
 
 #[cfg(test)]
 mod tests {
-    use milena_operations::cluster_state::fixtures::topic;
+    use milena_operations::fixtures::topic;
 
     use super::*;
 
