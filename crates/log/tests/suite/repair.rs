@@ -288,3 +288,13 @@ fn a_crash_leaves_no_log_that_ends_in_a_compacted_gap() {
     let (log, _) = Log::open_replica(Arc::new(disk), &dir(), Arc::new(config), params, replica).unwrap();
     assert_eq!(log.log_end_offset(), Offset(1));
 }
+
+#[test]
+fn a_removed_segment_is_noticed_after_a_corrupt_one() {
+    let disk = written(true);
+    let segments = Vec::from_iter(names(&disk).into_iter().filter(|name| name.ends_with(".log")));
+    disk.flip_bit(&dir().join(&segments[0]), 8, 2);
+    write_file(&disk, &segments[0].replace(".log", ".index"), b"");
+    disk.remove_file(&dir().join(&segments[1])).unwrap();
+    assert_heals(&open_replica(&disk, &config(), true, END), "two faults");
+}

@@ -8,7 +8,7 @@ use milena_types::{LeaderEpoch, Offset};
 
 use super::{Loader, OpenParams, Recovery};
 use crate::config::LogConfig;
-use crate::damage::{DamageKind, DamageList};
+use crate::damage::{DamageKind, DamageList, overlap};
 use crate::epochs::EpochCache;
 use crate::error::Result;
 use crate::log::Log;
@@ -60,11 +60,18 @@ impl Log {
         }
         log.damage.subtract(&(log.log_end_offset..Offset::MAX), |_| true);
         let holes = log.damage().filter(|it| it.kind.needs_records()).map(|it| it.offsets.start);
-        let mut unread = Vec::from_iter(holes.chain(survey.corrupt).map(|offset| log.segment_at(offset)));
+        let mut unread =
+            Vec::from_iter(holes.chain(survey.corrupt.iter().copied()).map(|offset| log.segment_at(offset)));
         unread.sort_unstable();
         unread.dedup();
         for at in unread {
-            log.scrub_segment(log.segments[at].base_offset)?;
+            let gap = log.scrub_segment(log.segments[at].base_offset)?;
+            // The survey could not find the end of a corrupt segment.
+            let is_corrupt = survey.corrupt.iter().any(|offset| log.segment_at(*offset) == at);
+            if is_corrupt && !gap.is_empty() && !log.damage().any(|known| overlap(&known.offsets, &gap)) {
+                let is_compacted = log.config.compact || gap.end <= params.cleaned_to;
+                log.damage.add(gap, if is_compacted { DamageKind::Suspect } else { DamageKind::Missing });
+            }
         }
         log.save_damage()?;
         if !params.clean && log.config.compact && log.damage().next().is_none() && log.ends_in_gap() {

@@ -54,6 +54,8 @@ pub struct Scrubbed {
 
 struct Checked {
     next: ScrubCursor,
+    /// The offset after the last batch or hole.
+    end: Offset,
     bytes: Range<u64>,
     holes: Vec<Hole>,
     has_wrong_files: bool,
@@ -94,17 +96,19 @@ pub fn scrub(log: &Mutex<Log>, cursor: &mut ScrubCursor) -> Result<Option<Scrubb
 }
 
 impl Log {
-    /// Checks the segment that holds `offset`.
-    pub(in crate::log) fn scrub_segment(&mut self, offset: Offset) -> Result<()> {
+    /// Checks the segment that holds `offset`. Returns the offsets between its end and the next segment.
+    pub(in crate::log) fn scrub_segment(&mut self, offset: Offset) -> Result<Range<Offset>> {
         let view = self.segment_view(offset);
         let mut cursor = ScrubCursor::at(view.offsets.start);
+        let mut end = view.offsets.start;
         while cursor.offset < view.offsets.end {
             let checked = view.check(cursor)?;
             self.forget_outdated(self.segment_at(offset), cursor.offset, &checked);
             cursor = checked.next;
+            end = checked.end;
             self.record_check(self.segment_at(offset), checked);
         }
-        Ok(())
+        Ok(end..view.offsets.end)
     }
 
     /// Forgets damage that is readable again, as after a transient I/O error or a restore from a backup. The check has
@@ -161,6 +165,7 @@ impl SegmentView {
                 let next = ScrubCursor { offset: self.offsets.end, previous: None, ..cursor };
                 Ok(Checked {
                     next,
+                    end: self.offsets.end,
                     bytes: 0..0,
                     holes: vec![hole],
                     has_wrong_files: false,
@@ -204,7 +209,16 @@ impl SegmentView {
             batches.first().filter(|_| holes.is_empty()).map(|first| first.header.base_offset..walk.offsets.start);
         let covered: i64 = batches.iter().map(|it| it.header.last_offset - it.header.base_offset + 1).sum();
         let is_dense = covered == walk.offsets.start - from;
-        Ok(Checked { next, bytes: start..walk.position, holes, has_wrong_files, intact, is_dense, is_gone: false })
+        Ok(Checked {
+            next,
+            end: walk.offsets.start,
+            bytes: start..walk.position,
+            holes,
+            has_wrong_files,
+            intact,
+            is_dense,
+            is_gone: false,
+        })
     }
 
     /// Moves a new walk behind an intact batch below the cursor, if one is known. Returns that batch's position.
