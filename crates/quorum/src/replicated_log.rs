@@ -136,8 +136,17 @@ impl ReplicatedLog {
             "truncating the metadata log from offset {} to {offset}, to match the leader",
             self.end.end_offset
         );
-        self.log.truncate_to(offset)?;
-        self.finish_truncation()
+        match self.log.truncate_to(offset) {
+            Ok(_) => self.finish_truncation(),
+            Err(LogError::Corrupt { .. }) => Err(self.damaged_below(offset)),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// The error of a truncation to `offset` that has met earlier damage.
+    pub(crate) fn damaged_below(&self, offset: Offset) -> QuorumError {
+        let reason = "the log before it was found damaged during a truncation; a restart fetches it again".to_owned();
+        QuorumError::Batch { path: self.dir().to_owned(), offset, reason }
     }
 
     fn finish_truncation(&mut self) -> Result<(), QuorumError> {

@@ -22,7 +22,7 @@ use crate::trace::Trace;
 
 /// The port of every broker's client listener.
 pub const PORT: u16 = 9092;
-/// From the error of a node whose metadata log is damaged both below and above the loaded offset.
+/// From the error of a node that meets damage while it truncates its metadata log.
 const RESTART_ADVICE: &str = "a restart fetches it again";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

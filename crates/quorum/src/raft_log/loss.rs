@@ -111,13 +111,7 @@ impl RaftLog {
 
     fn truncate_and_keep(&mut self, offset: Offset, loaded: Offset, now: Now) -> Result<(), QuorumError> {
         self.log.truncate_and_keep(offset, now.wall_ms)?;
-        let end = self.log.end().end_offset;
-        if end < loaded {
-            let reason =
-                format!("it was found damaged during a truncation to offset {offset}; a restart fetches it again");
-            return Err(QuorumError::Batch { path: self.log.dir().to_owned(), offset: end, reason });
-        }
-        Ok(())
+        if self.log.end().end_offset < loaded { Err(self.log.damaged_below(offset)) } else { Ok(()) }
     }
 
     /// Truncates at damage that no snapshot can replace, because the records were never `loaded`.
