@@ -156,19 +156,22 @@ impl<'a> Comparison<'a> {
     }
 
     fn beside_kafka<'s>(&'s self, last_leader: &'s Replica<'a>) -> Option<&'s Replica<'a>> {
-        // Otherwise it only stands in for a leader that has lost its disk.
-        if last_leader.was_in_sync {
-            if self.cannot_report(last_leader) {
-                return Some(last_leader);
-            }
-            if !last_leader.log?.is_incomplete {
-                return self.best();
-            }
+        let mut members = self.replicas.iter().filter(|replica| replica.was_in_sync && self.awaits(replica));
+        let complete = self.best().filter(|best| !best.is_incomplete());
+        if last_leader.is_incomplete() {
+            let unknown = self.available().filter(|replica| self.cannot_report(replica));
+            let other = complete.into_iter().chain(unknown).min_by_key(|replica| !replica.was_in_sync);
+            return other.filter(|other| other.was_in_sync || members.next().is_none());
         }
-        let unknown = self.available().filter(|replica| self.cannot_report(replica));
-        let others = self.best().filter(|best| !best.is_incomplete()).into_iter().chain(unknown);
-        let awaits_member = self.replicas.iter().any(|replica| replica.was_in_sync && self.awaits(replica));
-        others.min_by_key(|replica| !replica.was_in_sync).filter(|replica| replica.was_in_sync || !awaits_member)
+        // It has taken the place of a leader that has lost its disk.
+        let is_substitute = !last_leader.was_in_sync;
+        if is_substitute && members.any(|member| !self.cannot_report(member)) {
+            return None;
+        }
+        if self.cannot_report(last_leader) {
+            return complete.filter(|best| is_substitute && best.was_in_sync).or(Some(last_leader));
+        }
+        last_leader.log.and(self.best())
     }
 
     /// Whether an available replica is about to report a log that could change the [`unclean_winner`](Self::unclean_winner).
