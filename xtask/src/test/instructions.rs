@@ -12,8 +12,8 @@ use super::turns::{self, Fixture, LONG, Turn};
 use super::{Outcome, Settings, or_skip};
 use crate::bench;
 
-/// Number of measured turns.
-const TURNS: u64 = 200;
+/// Number of measured turns. They share the cost of the timers that fire while callgrind takes its two commands.
+const TURNS: u64 = 600;
 
 /// The instruction limit per turn. It is above the measured count, to allow for other compiler versions.
 fn limit(turn: &str) -> u64 {

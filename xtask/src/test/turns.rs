@@ -141,6 +141,7 @@ fn cluster(measured: Options) -> Result<Fixture> {
     let [controller, measured, other] = [other.clone(), measured, other].map(|options| {
         // No timeout may change the ISR or end a fetch while a slow, measured broker runs its turns.
         let options = quiet(options).set("broker.session.timeout.ms", "3600000");
+        let options = options.set("milena.log.scrubber.bytes.per.second", "0");
         let options = options.set("broker.heartbeat.interval.ms", "1000");
         let options = options.set("replica.high.watermark.checkpoint.interval.ms", "3600000");
         options.set("replica.lag.time.max.ms", "3600000").set("replica.fetch.wait.max.ms", "10000")
