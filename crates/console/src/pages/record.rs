@@ -61,7 +61,8 @@ impl HeaderField {
 
 pub(crate) async fn show(cx: &Context) -> Result<Response> {
     let (topic, query) = (cx.topic().await?, RecordQuery::new(&cx.options, &cx.params)?);
-    let (at, offset) = (online_partition(cx, &topic)?, cx.params.required_number("offset")?);
+    let at = online_partition(cx, &topic)?;
+    let offset = cx.params.required_number("offset")?;
     let fetched = fetch(cx.client(), &at, offset, MAX_FETCH_BYTES).await?;
     if let Some(part) = [RecordPart::Key, RecordPart::Value].into_iter().find(|it| cx.params.is("raw", it.name())) {
         let read = move || first(fetched, offset, |it| (it.offset, part.of(&it.record).unwrap_or_default().to_vec()));
@@ -75,7 +76,8 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
 /// Redirects to the last record below an offset. Compaction may have left a gap between the two.
 pub(crate) async fn previous(cx: &Context) -> Result<Response> {
     let (topic, query) = (cx.topic().await?, RecordQuery::new(&cx.options, &cx.params)?);
-    let (at, offset) = (online_partition(cx, &topic)?, cx.params.required_number("offset")?);
+    let at = online_partition(cx, &topic)?;
+    let offset = cx.params.required_number("offset")?;
     let start = single(cx.admin().list_offsets(vec![(at.clone(), OffsetSpec::Earliest)]).await)?.offset.unwrap_or(0);
     let scan = Scan { client: cx.client(), query, newest_first: true, limit: 1 };
     let (mut hits, mut spans) = (Vec::new(), vec![(at, start..offset)]);

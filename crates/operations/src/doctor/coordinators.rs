@@ -61,7 +61,8 @@ pub(super) fn hanging_transactions(open: &OpenTransactions, findings: &mut Findi
 
 /// Passes only if `findings`, which are those about groups, stay empty.
 pub(super) async fn groups(admin: &Admin, groups: &[GroupListing], findings: &mut Findings) {
-    let (mut inactive, mut slow) = (Vec::new(), Vec::new());
+    let mut inactive = Vec::new();
+    let mut slow = Vec::new();
     let mut unknown = Vec::new();
     for (group, partitions) in groups.iter().zip(lags(admin, groups).await) {
         match partitions.as_deref().map(total_lag) {
