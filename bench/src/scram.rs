@@ -3,9 +3,9 @@
 use std::sync::OnceLock;
 
 use anyhow::{Context, Result, ensure};
+use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ring::{digest, hmac, pbkdf2};
 
 use crate::messages::{self, api};
 use crate::wire::{Put, Reader};

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result, ensure};
 use rustls::client::Resumption;
+use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
@@ -26,9 +27,11 @@ pub(crate) fn secure(authority: Option<&Path>, login: Option<(String, String)>) 
     if let Some(path) = authority {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(path).with_context(|| path.display().to_string())?)?;
-        #[allow(deprecated, reason = "ring has no post-quantum key exchange, and neither has Java 17")]
-        let builder = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
-            .with_protocol_versions(&[&rustls::version::TLS13])?;
+        let mut provider = aws_lc_rs::default_provider();
+        // Both servers do the same work: Java 17 has no post-quantum key exchange.
+        provider.kx_groups = vec![aws_lc_rs::kx_group::X25519];
+        let builder =
+            ClientConfig::builder_with_provider(provider.into()).with_protocol_versions(&[&rustls::version::TLS13])?;
         let mut config = builder.with_root_certificates(roots).with_no_client_auth();
         // Each connection stands for a new client.
         config.resumption = Resumption::disabled();

@@ -29,7 +29,7 @@ fn program() -> OsString {
 
 fn in_repository(mut command: Command, args: &[&str]) -> Command {
     command.args(args).current_dir(cache::repository());
-    // `cargo run` has set these for xtask. ring's build script watches them, and would cause a rebuild of most crates.
+    // `cargo run` has set these for xtask. A build script that watches them would cause a rebuild of most crates.
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     for name in names.filter(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
         command.env_remove(name);

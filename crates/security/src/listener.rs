@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
+use aws_lc_rs::digest;
 use parking_lot::Mutex;
-use ring::digest;
 use rustls::ClientConfig;
 
 use crate::client::ClientSecurity;

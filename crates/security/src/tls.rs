@@ -108,9 +108,8 @@ pub(crate) fn trusts_itself(stores: &Stores) -> bool {
     Trust::new(trusted.clone()).verify_server(&own.certificate.der, &own.key.cert[1..], UnixTime::now()).is_ok()
 }
 
-#[allow(deprecated, reason = "ring has no post-quantum key exchange, but it builds in seconds")]
 pub(crate) fn default_provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    rustls::crypto::aws_lc_rs::default_provider()
 }
 
 /// Suites that rustls lacks are left out.

@@ -124,6 +124,8 @@ pub(super) fn portable(settings: &Settings) -> Result<Outcome> {
 /// Type-checks Milena for macOS, which needs that target's standard library but no linker or SDK.
 pub(super) fn macos(_: &Settings) -> Result<Outcome> {
     const TARGET: &str = "aarch64-apple-darwin";
+    /// The `links` name of aws-lc-sys. Its build script also selects the bindings, and tells aws-lc-rs of the headers.
+    const AWS_LC: &str = "aws_lc_0_48_0";
     let libdir = system::output(Command::new("rustc").args(["--print", "target-libdir", "--target", TARGET]))?;
     if !Path::new(&libdir).exists() {
         return Err(Skip(format!("the target is missing; run `rustup target add {TARGET}`")).into());
@@ -132,9 +134,11 @@ pub(super) fn macos(_: &Settings) -> Result<Outcome> {
     let mut command = cargo_at(LOWEST_PRIORITY, &["check", "--quiet", "--locked", "--target", TARGET, "--target-dir"]);
     command.arg(target_dir().join("macos"));
     // These overrides replace the build scripts that compile C.
-    for library in ["zstd", "lz4", "ring_core_0_17_14_"] {
+    for library in ["zstd", "lz4", AWS_LC] {
         command.args(["--config", &format!("target.{TARGET}.{library}.rustc-link-lib=[]")]);
     }
+    command.args(["--config", &format!("target.{TARGET}.{AWS_LC}.rustc-cfg=['universal']")]);
+    command.args(["--config", &format!("target.{TARGET}.{AWS_LC}.include=''")]);
     single(&mut command)
 }
 

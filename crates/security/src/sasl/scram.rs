@@ -3,9 +3,9 @@
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 
+use aws_lc_rs::{digest, hmac, pbkdf2, rand};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ring::{digest, hmac, pbkdf2, rand};
 
 /// A hash function that SCRAM is used with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,9 +3,9 @@
 
 use std::num::NonZeroU32;
 
+use aws_lc_rs::{digest, hmac, pbkdf2};
 use cbc::cipher::block_padding::Pkcs7;
 use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt, KeyInit, KeyIvInit};
-use ring::{digest, hmac, pbkdf2};
 use subtle::ConstantTimeEq;
 
 use super::StoreError;

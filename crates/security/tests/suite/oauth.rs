@@ -5,12 +5,12 @@ use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{self, EcdsaKeyPair, KeyPair, RsaEncoding, RsaKeyPair, RsaPublicKeyComponents};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use milena_security::sasl::{SaslError, SaslServer, Step};
 use milena_security::{ClientSecurity, NodeSecurity, Protocol};
-use ring::rand::SystemRandom;
-use ring::signature::{self, EcdsaKeyPair, KeyPair, RsaEncoding, RsaKeyPair, RsaPublicKeyComponents};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ServerConnection, StreamOwned};
@@ -24,14 +24,13 @@ const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
 
 fn key_pairs() -> (RsaKeyPair, EcdsaKeyPair) {
     let [rsa, ec] = ["rsa-pkcs1", "ec"].map(|name| PrivateKeyDer::from_pem_file(format!("{DATA}{name}.key")).unwrap());
-    let ec =
-        EcdsaKeyPair::from_pkcs8(&signature::ECDSA_P256_SHA256_FIXED_SIGNING, ec.secret_der(), &SystemRandom::new());
+    let ec = EcdsaKeyPair::from_pkcs8(&signature::ECDSA_P256_SHA256_FIXED_SIGNING, ec.secret_der());
     (RsaKeyPair::from_der(rsa.secret_der()).unwrap(), ec.unwrap())
 }
 
 fn jwks(rsa_id: &str) -> Value {
     let (rsa, ec) = key_pairs();
-    let (RsaPublicKeyComponents::<Vec<u8>> { n, e }, point) = (rsa.public().into(), ec.public_key().as_ref());
+    let (RsaPublicKeyComponents::<Vec<u8>> { n, e }, point) = (rsa.public_key().into(), ec.public_key().as_ref());
     let [n, e, x, y] = [&n, &e, &point[1..33], &point[33..]].map(|bytes| BASE64.encode(bytes));
     json!({"keys": [
         {"kty": "RSA", "kid": rsa_id, "n": n, "e": e},

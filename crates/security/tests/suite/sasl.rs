@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use milena_security::sasl::{
     Login, SaslError, SaslServer, ScramAccount, ScramCredential, ScramMechanism, ScramName, Step,
 };
 use milena_security::{ClientSecurity, Protocol, Target};
-use ring::hmac;
 
 use crate::{assert_invalid, node, properties};
 

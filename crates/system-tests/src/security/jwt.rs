@@ -4,10 +4,10 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use anyhow::{Context, Result};
+use aws_lc_rs::hmac;
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{self, EcdsaKeyPair, KeyPair, RsaKeyPair, RsaPublicKeyComponents};
 use milena_testkit::wire;
-use ring::hmac;
-use ring::rand::SystemRandom;
-use ring::signature::{self, EcdsaKeyPair, KeyPair, RsaKeyPair, RsaPublicKeyComponents};
 use serde_json::{Value, json};
 
 use super::responses::{merge, text};
@@ -17,8 +17,7 @@ fn keys(dir: &Path) -> Result<(RsaKeyPair, EcdsaKeyPair)> {
         let pem = std::fs::read_to_string(dir.join(name))?;
         wire::from_base64(&pem.lines().filter(|line| !line.starts_with('-')).collect::<String>())
     };
-    let ec =
-        EcdsaKeyPair::from_pkcs8(&signature::ECDSA_P256_SHA256_FIXED_SIGNING, &der("ec.key")?, &SystemRandom::new());
+    let ec = EcdsaKeyPair::from_pkcs8(&signature::ECDSA_P256_SHA256_FIXED_SIGNING, &der("ec.key")?);
     RsaKeyPair::from_pkcs8(&der("rsa.key")?).ok().zip(ec.ok()).context("a signing key is invalid")
 }
 
@@ -29,7 +28,7 @@ fn base64url(bytes: &[u8]) -> String {
 /// The public keys as a JWKS.
 pub(super) fn key_set(dir: &Path) -> Result<Value> {
     let (rsa, ec) = keys(dir)?;
-    let RsaPublicKeyComponents::<Vec<u8>> { n, e } = rsa.public().into();
+    let RsaPublicKeyComponents::<Vec<u8>> { n, e } = rsa.public_key().into();
     let (x, y) = ec.public_key().as_ref()[1..].split_at(32);
     Ok(json!({"keys": [
         {"kty": "RSA", "kid": "rsa", "n": base64url(&n), "e": base64url(&e)},
@@ -53,12 +52,12 @@ pub(super) fn sign(dir: &Path, changes: &Value) -> Result<String> {
     let ((rsa, ec), random, message) = (keys(dir)?, SystemRandom::new(), signed.as_bytes());
     let signature = match text(&header["alg"]) {
         "none" => Vec::new(),
-        "HS256" => hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, rsa.public().as_ref()), message).as_ref().to_vec(),
+        "HS256" => hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, rsa.public_key().as_ref()), message).as_ref().to_vec(),
         "ES256" => ec.sign(&random, message).ok().context("ECDSA failed")?.as_ref().to_vec(),
         algorithm => {
             let padding =
                 if algorithm == "RS512" { &signature::RSA_PKCS1_SHA512 } else { &signature::RSA_PKCS1_SHA256 };
-            let mut signature = vec![0; rsa.public().modulus_len()];
+            let mut signature = vec![0; rsa.public_key().modulus_len()];
             rsa.sign(padding, &random, message, &mut signature).ok().context("RSA failed")?;
             signature
         }

@@ -9,8 +9,8 @@
 //! | `nonce` | `client` or `doubled`, for a wrong nonce in SCRAM's final message | |
 
 use anyhow::{Context, Result, ensure};
+use aws_lc_rs::{digest, hmac, pbkdf2};
 use milena_testkit::wire;
-use ring::{digest, hmac, pbkdf2};
 use serde_json::{Value, json};
 
 use super::connection::Connection;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use aws_lc_rs::digest;
 use parking_lot::Mutex;
-use ring::digest;
 
 use super::config::Config;
 use super::crypto::{Key, Usage};

@@ -1,10 +1,10 @@
 //! The AES encryption types: with SHA-1 (RFC 3962) and with SHA-2 (RFC 8009).
 
 use aes::{Aes128, Aes256};
+use aws_lc_rs::hmac::{self, HMAC_SHA1_FOR_LEGACY_USE_ONLY as HMAC_SHA1, HMAC_SHA256, HMAC_SHA384};
+use aws_lc_rs::rand;
 use cts::{CbcCs3, Decrypt, Encrypt, KeyIvInit};
 use picky_krb::crypto::aes::{AesSize, derive_key};
-use ring::hmac::{self, HMAC_SHA1_FOR_LEGACY_USE_ONLY as HMAC_SHA1, HMAC_SHA256, HMAC_SHA384};
-use ring::rand;
 use subtle::ConstantTimeEq;
 
 const BLOCK_BYTES: usize = 16;

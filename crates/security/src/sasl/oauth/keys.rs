@@ -1,8 +1,8 @@
 //! The public keys of a JWKS (RFC 7517), and the signatures that they verify (RFC 7518).
 
+use aws_lc_rs::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
 use serde_json::Value;
 
 pub(super) struct Key {

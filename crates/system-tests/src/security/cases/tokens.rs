@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use aws_lc_rs::hmac;
 use milena_testkit::wire;
-use ring::hmac;
 use serde_json::{Value, json};
 
 use super::Procedures;
