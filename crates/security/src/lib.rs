@@ -4,6 +4,7 @@
 mod asn1;
 mod certificate;
 mod client;
+mod jvm;
 mod listener;
 mod node;
 mod properties;

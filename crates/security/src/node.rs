@@ -23,6 +23,7 @@ pub struct NodeSecurity {
 impl NodeSecurity {
     /// Loads the listeners with the node's settings.
     pub fn new(specs: Vec<ListenerSpec>, properties: &Properties) -> Self {
+        crate::jvm::include_server_options();
         let node = Self::default();
         let secured = specs.into_iter().filter(|spec| spec.protocol != Protocol::default());
         *node.listeners.lock() = secured.map(|spec| (spec.clone(), node.load(spec, properties))).collect();

@@ -1,11 +1,15 @@
-//! Finds the JAAS entries of a mechanism: in `sasl.jaas.config`, or in the file that `KAFKA_OPTS` names.
+//! Finds the JAAS entries of a mechanism: in `sasl.jaas.config`, or in the file that the JVM would read.
 
 mod syntax;
 
 use std::collections::BTreeMap;
+use std::path::Path;
+
+use percent_encoding::percent_decode_str;
 
 use super::Mechanism;
 use super::oauth::{LOGIN_HANDLER, UNSECURED_LOGIN};
+use crate::jvm::{expand, system_property};
 use crate::properties::{Properties, SecurityError, kafka_class, read_file};
 
 const SETTING: &str = "sasl.jaas.config";
@@ -56,16 +60,12 @@ pub(super) fn load(
         ),
         None => (SETTING.to_owned(), vec!["KafkaClient".to_owned()]),
     };
-    let options = java_options();
-    let mut context = match (properties.get(&key), system_property(&options, FILE)) {
+    let mut context = match (properties.get(&key), system_property(FILE).or_else(default_file)) {
         (Some(text), _) => {
             let module = syntax::parse_setting(text).map_err(|error| properties.error(&key, error))?;
             Context { source: SETTING, modules: vec![module] }
         }
-        // A second `=` tells Java to read no other file.
-        (None, Some(path)) => {
-            read_section(path.trim_start_matches('=').trim_start_matches("file:"), &sections, &options)?
-        }
+        (None, Some(location)) => read_section(&location, &sections)?,
         (None, None) => return Err(properties.error(&key, format!("it is not set, and KAFKA_OPTS has no -D{FILE}"))),
     };
     context.modules.sort_by_key(|module| !module.is_for(mechanism));
@@ -81,40 +81,44 @@ pub(super) fn load(
     }
 }
 
+fn default_file() -> Option<String> {
+    Some(system_property("user.home")? + "/.java.login.config").filter(|path| Path::new(path).is_file())
+}
+
+/// The path of a location, which is a path or a URL, and may refer to system properties.
+fn file_path(location: &str) -> Result<String, &'static str> {
+    // A second `=` tells Java to read no other file.
+    let location = expand(location.trim_start_matches('='), &system_property);
+    let location = location.ok_or("it refers to a property that KAFKA_OPTS does not set")?;
+    let (scheme, rest) = location.split_once(':').unwrap_or_default();
+    match &*scheme.to_ascii_lowercase() {
+        "file" => {
+            let path = rest.strip_prefix("//localhost").unwrap_or(rest);
+            let decoded = percent_decode_str(path).decode_utf8_lossy();
+            Ok(if Path::new(&*decoded).exists() { decoded.into_owned() } else { path.to_owned() })
+        }
+        "http" | "https" | "ftp" | "jar" => Err("only local files are read; copy it to one"),
+        _ => Ok(location),
+    }
+}
+
 /// The first of `sections` that the file has.
-fn read_section(path: &str, sections: &[String], options: &str) -> Result<Context, SecurityError> {
+fn read_section(location: &str, sections: &[String]) -> Result<Context, SecurityError> {
+    // The error omits the location, because a URL may have a password.
+    let path =
+        file_path(location).map_err(|reason| SecurityError { key: FILE.to_owned(), reason: reason.to_owned() })?;
     let error =
         |reason: String| SecurityError { key: FILE.to_owned(), reason: format!("cannot use {path:?}: {reason}") };
-    let bytes = read_file(path).map_err(|cause| error(cause.to_string()))?;
+    let bytes = read_file(&path).map_err(|cause| error(cause.to_string()))?;
     let mut file = syntax::parse_file(&String::from_utf8_lossy(&bytes)).map_err(|cause| error(cause.to_string()))?;
-    let modules = sections.iter().find_map(|name| file.remove(name)).filter(|modules| !modules.is_empty());
+    let modules = sections.iter().find_map(|name| file.remove(name).filter(|modules| !modules.is_empty()));
     let mut modules = modules.ok_or_else(|| error(format!("it has no section {}", sections.join(" or "))))?;
     for (option, value) in modules.iter_mut().flat_map(|module| &mut module.options) {
         let unset = || error(format!("the option {option:?} refers to a property that KAFKA_OPTS does not set"));
-        *value = expand(value, options).ok_or_else(unset)?;
+        // As in Java, an empty property must not become an empty password.
+        *value = expand(value, &system_property).filter(|it| value.is_empty() || !it.is_empty()).ok_or_else(unset)?;
     }
     Ok(Context { source: FILE, modules })
-}
-
-pub(super) fn java_options() -> String {
-    std::env::var("KAFKA_OPTS").unwrap_or_default()
-}
-
-/// The value of `-Dname=value` among a JVM's options.
-pub(super) fn system_property<'a>(options: &'a str, name: &str) -> Option<&'a str> {
-    options.split_whitespace().rev().find_map(|option| option.strip_prefix("-D")?.strip_prefix(name)?.strip_prefix('='))
-}
-
-/// Replaces each `${name}` with that system property.
-fn expand(mut value: &str, options: &str) -> Option<String> {
-    let mut expanded = String::new();
-    while let Some((before, rest)) = value.split_once("${")
-        && let Some((name, after)) = rest.split_once('}')
-    {
-        expanded.extend([before, system_property(options, name)?]);
-        value = after;
-    }
-    Some(expanded + value)
 }
 
 #[cfg(test)]
@@ -123,11 +127,27 @@ mod tests {
     use crate::seeded::{assert_mixed, mutate, rounds};
 
     #[test]
+    fn the_location_is_a_path_or_a_file_url() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("a b"), "A { }; B { c required d='${file.separator}' e=''; };").unwrap();
+        let read = |location: &str| {
+            read_section(&location.replace("DIR", dir.path().to_str().unwrap()), &["A", "B"].map(str::to_owned))
+        };
+        for location in ["DIR/a b", "=DIR${/}a b", "file:DIR/a b", "FILE://DIR/a%20b", "file://localhostDIR/a%20b"] {
+            assert_eq!(read(location).unwrap().modules[0].options["d"], "/", "{location}");
+        }
+        for (location, reason) in [("DIR/a%20b", "No such"), ("${unset}", "not set"), ("jar:file:a!/b", "local files")]
+        {
+            assert!(read(location).err().unwrap().reason.contains(reason), "{location}");
+        }
+    }
+
+    #[test]
     fn damaged_files_cause_no_panic() {
         let file = "A { b.C required d='é${e}' /* f */; g optional; }; // h\n'i' { };";
         assert_mixed(rounds(3000).map(|mut rng| {
             let text = String::from_utf8_lossy(&mutate(&mut rng, file.as_bytes())).into_owned();
-            syntax::parse_file(&text).ok().and(expand(&text, "-De=x")).is_some()
+            syntax::parse_file(&text).ok().and(expand(&text, &|name| (name == "e").then(String::new))).is_some()
         }));
     }
 }

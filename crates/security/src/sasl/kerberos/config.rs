@@ -6,8 +6,8 @@ use std::path::Path;
 use jiff::{SignedDuration, Span, SpanRelativeTo};
 
 use super::{KerberosError, Name};
+use crate::jvm::system_property;
 use crate::properties::{Properties, read_file};
-use crate::sasl::jaas::{java_options, system_property};
 
 const DEFAULT_PATH: &str = "/etc/krb5.conf";
 const DEFAULT_SKEW_SECONDS: i64 = 300;
@@ -21,14 +21,14 @@ pub(super) struct Config(Vec<(Vec<String>, String)>);
 
 impl Config {
     pub(super) fn load() -> Result<Self, KerberosError> {
-        let (options, mut config) = (java_options(), Self::default());
-        let property = |name| system_property(&options, &format!("java.security.krb5.{name}"));
+        let mut config = Self::default();
+        let property = |name| system_property(&format!("java.security.krb5.{name}"));
         if let Some((realm, hosts)) = property("realm").zip(property("kdc")) {
-            config.add(&["libdefaults"], "default_realm", realm);
-            hosts.split(':').for_each(|host| config.add(&["realms", realm], "kdc", host));
+            config.add(&["libdefaults"], "default_realm", &realm);
+            hosts.split(':').for_each(|host| config.add(&["realms", &realm], "kdc", host));
         }
         if let Some(path) = property("conf") {
-            config.include(path, 0)?;
+            config.include(&path, 0)?;
         } else {
             // As in MIT Kerberos, these files are optional.
             let paths = std::env::var("KRB5_CONFIG").unwrap_or_else(|_| DEFAULT_PATH.to_owned());
