@@ -1,7 +1,6 @@
 //! Reads schemas from a Confluent-compatible registry, and caches them.
 
 mod http;
-mod tls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -1,9 +1,10 @@
 //! TLS and SASL from Kafka's settings, for the server and the client. The crate reads stores and JAAS files, and builds
-//! rustls configurations and SASL state machines. It logs nothing, and connects only to an OAuth provider or a KDC.
+//! rustls configurations and SASL state machines. It logs nothing, and connects only to an HTTP server or a KDC.
 
 mod asn1;
 mod certificate;
 mod client;
+pub mod http;
 mod jvm;
 mod listener;
 mod node;

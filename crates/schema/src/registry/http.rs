@@ -4,16 +4,12 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use milena_security::{ClientSecurity, Protocol};
+use milena_security::ClientSecurity;
+use milena_security::http::{Backoff, Client, HttpError, Options, Uri};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
-use ureq::Agent;
-use ureq::http::{StatusCode, Uri};
-use ureq::unversioned::resolver::DefaultResolver;
-use ureq::unversioned::transport::{Connector, TcpConnector};
 
 use super::MAX_SOURCE_BYTES;
-use super::tls::TlsConnector;
 use crate::{Result, SchemaError};
 
 /// Required for the TLS settings, and optional for the credentials.
@@ -23,7 +19,8 @@ const USER_INFO: &str = "basic.auth.user.info";
 const TOKEN: &str = "bearer.auth.token";
 /// Accepted, although the other settings imply them.
 const SOURCES: [&str; 2] = ["basic.auth.credentials.source", "bearer.auth.credentials.source"];
-const TIMEOUT: Duration = Duration::from_secs(10);
+/// Short, because a command or a page of the console waits.
+const BACKOFF: Backoff = Backoff { initial: Duration::from_millis(100), total: Duration::from_secs(1), min_retries: 0 };
 
 pub(super) fn reads(key: &str) -> bool {
     let name = key.trim_start_matches(PREFIX);
@@ -32,7 +29,7 @@ pub(super) fn reads(key: &str) -> bool {
 }
 
 pub(super) struct Http {
-    agent: Agent,
+    client: Client,
     servers: Vec<Server>,
 }
 
@@ -67,53 +64,52 @@ impl Http {
         let servers: Option<Vec<_>> = urls.split(',').map(|url| Server::parse(url, authorization.clone())).collect();
         let servers =
             servers.ok_or_else(|| SchemaError::Config(format!("{URL}: expected http:// or https:// URLs")))?;
-        let protocol = Protocol { tls: servers.iter().any(|server| server.url.starts_with("https:")), sasl: false };
         let settings = properties.iter().filter_map(|(key, value)| Some((key.strip_prefix(PREFIX)?, value))).collect();
-        let security =
-            ClientSecurity::new(protocol, &settings).map_err(|it| SchemaError::Config(format!("{PREFIX}{it}")))?;
-        // The credentials go to these URLs and nowhere else.
-        let config = Agent::config_builder().proxy(None).max_redirects(0).max_idle_connections(0);
-        let config = config.http_status_as_error(false).timeout_global(Some(TIMEOUT)).build();
-        let connector = ().chain(TcpConnector::default()).chain(TlsConnector(security.tls));
-        Ok(Some(Self { agent: Agent::with_parts(config, connector, DefaultResolver::default()), servers }))
+        let strictest = servers.iter().find(|server| server.url.starts_with("https:")).unwrap_or(&servers[0]);
+        let client =
+            Client::new(&strictest.url, &settings, Options { max_body_bytes: MAX_SOURCE_BYTES, ..Options::default() });
+        Ok(Some(Self { client: client.map_err(|it| SchemaError::Config(format!("{PREFIX}{it}")))?, servers }))
     }
 
     /// Tries the servers in order, until one accepts or rejects the request.
     pub(super) fn get(&self, path: &str) -> Result<Value> {
-        let mut failures = Vec::new();
-        for server in &self.servers {
-            let url = format!("{}{path}", server.url);
-            match self.request(&url, server.authorization.as_deref()) {
-                Ok((StatusCode::OK, body)) if body.is_object() => return Ok(body),
-                Ok((status, body)) => {
-                    let detail = body["message"].as_str().unwrap_or("not a response of a schema registry");
-                    let message = format!("{url}: {status}: {detail:.200}");
-                    match status.as_u16() {
-                        401 => {
-                            return Err(SchemaError::Rejected(format!(
-                                "{url}: {status}; check {USER_INFO} or {TOKEN}"
-                            )));
-                        }
-                        404 => return Err(SchemaError::NotFound(message)),
-                        400..429 => return Err(SchemaError::Rejected(message)),
-                        _ => failures.push(message),
+        let outcome = BACKOFF.retry(|| {
+            let mut failures = Vec::new();
+            let mut is_retriable = false;
+            for server in &self.servers {
+                match self.request(server, path) {
+                    Ok(verdict) => return Ok(verdict),
+                    Err(error) => {
+                        is_retriable |= error.is_retriable;
+                        failures.push(format!("{}: {error}", server.url));
                     }
                 }
-                Err(error) => failures.push(format!("{}: {error}", server.url)),
             }
-        }
-        Err(SchemaError::Unavailable(failures.join("; ")))
+            Err(HttpError { is_retriable, reason: failures.join("; ") })
+        });
+        outcome.map_err(|error| SchemaError::Unavailable(error.reason))?
     }
 
-    /// A body that is not JSON becomes null.
-    fn request(&self, url: &str, authorization: Option<&str>) -> Result<(StatusCode, Value), ureq::Error> {
-        let mut request =
-            self.agent.get(url).header("Accept", "application/vnd.schemaregistry.v1+json, application/json");
-        if let Some(authorization) = authorization {
-            request = request.header("Authorization", authorization);
+    /// The inner error is a rejection, which the other servers would repeat.
+    fn request(&self, server: &Server, path: &str) -> Result<Result<Value>, HttpError> {
+        let url = format!("{}{path}", server.url);
+        let mut headers = vec![("Accept", "application/vnd.schemaregistry.v1+json, application/json")];
+        headers.extend(server.authorization.as_deref().map(|value| ("Authorization", value)));
+        let response = self.client.get(&url, &headers)?;
+        let status = response.status;
+        if status == 200
+            && let Ok(body @ Value::Object(_)) = serde_json::from_slice(&response.body)
+        {
+            return Ok(Ok(body));
         }
-        let mut response = request.call()?;
-        let body = response.body_mut().with_config().limit(MAX_SOURCE_BYTES as u64).read_to_vec()?;
-        Ok((response.status(), serde_json::from_slice(&body).unwrap_or_default()))
+        let secret = server.authorization.as_deref().and_then(|value| value.rsplit(' ').next());
+        let detail = response.reason(secret.as_slice());
+        let reason = format!("{status}: {}", detail.as_deref().unwrap_or("not a response of a schema registry"));
+        Ok(Err(match status.as_u16() {
+            401 => SchemaError::Rejected(format!("{url}: {status}; check {USER_INFO} or {TOKEN}")),
+            404 => SchemaError::NotFound(format!("{url}: {reason}")),
+            400..=407 | 409..=428 => SchemaError::Rejected(format!("{url}: {reason}")),
+            code => return Err(HttpError { is_retriable: code >= 400, reason }),
+        }))
     }
 }
