@@ -164,6 +164,8 @@ impl Authenticator {
                 (response.auth_bytes, response.session_lifetime_ms) = (token.into(), lifetime_ms);
                 self.proceed(frame(|out| call.respond(out, &response))?, workers, replies);
             }
+            // A client retries after a closed connection, but not after a rejection.
+            Err(error @ SaslError::NoKeys) => self.fail(Reply::close(error.to_string()), replies),
             // As in Kafka, the connection closes without a response.
             Err(error @ SaslError::Unmapped(_)) => self.fail(Reply::close(error.to_string()), replies),
             Err(error) => {

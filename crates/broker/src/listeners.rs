@@ -1,6 +1,7 @@
 //! Opens, closes and advertises the broker's listeners as the dynamic value of `listeners` changes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use milena_config::BrokerConfig;
@@ -13,6 +14,9 @@ use milena_security::{ListenerSpec, NodeSecurity, Protocol, Target};
 use parking_lot::Mutex;
 
 use crate::settings::listener_config;
+
+/// How long a config change waits for an identity provider: longer than the retries, and shorter than a client's request timeout.
+const KEYS_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The endpoints of the broker's registration.
 pub(crate) type Advertised = Arc<ArcSwap<Vec<Endpoint>>>;
@@ -82,7 +86,10 @@ impl Listeners {
 /// Checks that the listeners which `new` adds can be opened.
 pub(crate) fn check_added(old: &BrokerConfig, new: &BrokerConfig, env: &Env) -> Result<(), NetError> {
     new.broker_listeners().filter(|listener| !old.listeners().contains(listener)).try_for_each(|listener| {
-        secure(&NodeSecurity::default(), listener, new)?;
+        let security = NodeSecurity::default();
+        secure(&security, listener, new)?;
+        let fetched = security.wait_for_keys(KEYS_TIMEOUT);
+        fetched.map_err(|error| NetError::Security { listener: listener.name.as_str().into(), error })?;
         let listeners = vec![listener_config(listener)];
         BoundServer::bind(NetConfig { listeners, refuse_until_started: true, ..NetConfig::default() }, env).map(drop)
     })

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rustls::ClientConfig;
 
 use crate::properties::{Properties, Protocol, SecurityError};
-use crate::sasl::Login;
+use crate::sasl::{Login, is_token_setting};
 use crate::store::{STORE_KEYS, Stores};
 use crate::tls::client_config;
 
@@ -29,7 +29,7 @@ impl fmt::Debug for ClientSecurity {
 impl ClientSecurity {
     /// Whether [`new`](Self::new) reads the setting.
     pub fn reads(key: &str) -> bool {
-        const OTHER_KEYS: [&str; 20] = [
+        const OTHER_KEYS: [&str; 15] = [
             "sasl.client.callback.handler.class",
             "sasl.jaas.config",
             "sasl.kerberos.min.time.before.relogin",
@@ -39,11 +39,6 @@ impl ClientSecurity {
             "sasl.login.callback.handler.class",
             "sasl.login.class",
             "sasl.mechanism",
-            "sasl.oauthbearer.client.credentials.client.id",
-            "sasl.oauthbearer.client.credentials.client.secret",
-            "sasl.oauthbearer.jwt.retriever.class",
-            "sasl.oauthbearer.scope",
-            "sasl.oauthbearer.token.endpoint.url",
             "security.providers",
             "ssl.cipher.suites",
             "ssl.enabled.protocols",
@@ -51,7 +46,7 @@ impl ClientSecurity {
             "ssl.engine.factory.class",
             "ssl.protocol",
         ];
-        STORE_KEYS.contains(&key) || OTHER_KEYS.contains(&key)
+        STORE_KEYS.contains(&key) || OTHER_KEYS.contains(&key) || is_token_setting(key)
     }
 
     /// Reads a client's stores and credentials.

@@ -1,6 +1,7 @@
 //! The security of all listeners of a node.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -21,12 +22,17 @@ pub struct NodeSecurity {
 }
 
 impl NodeSecurity {
-    /// Loads the listeners with the node's settings.
+    /// Loads the listeners with the node's settings, and waits for their identity providers.
     pub fn new(specs: Vec<ListenerSpec>, properties: &Properties) -> Self {
         crate::jvm::include_server_options();
         let node = Self::default();
         let secured = specs.into_iter().filter(|spec| spec.protocol != Protocol::default());
         *node.listeners.lock() = secured.map(|spec| (spec.clone(), node.load(spec, properties))).collect();
+        for (_, listener) in node.listeners.lock().iter_mut() {
+            if let Some(error) = listener.as_ref().ok().and_then(|it| it.sasl()?.wait_for_keys(Duration::MAX).err()) {
+                *listener = Err(error);
+            }
+        }
         node
     }
 
@@ -112,7 +118,15 @@ impl NodeSecurity {
         self.with_tls().filter_map(|(name, listener)| Some((name, listener.reload(latest.as_ref())?))).collect()
     }
 
-    /// Fetches the keys for OAUTHBEARER that are due, and returns the failures. It blocks.
+    /// Waits up to `limit` for each fetch of OAUTHBEARER keys. [`insert`](Self::insert) and [`restore`](Self::restore) only start it.
+    ///
+    /// # Errors
+    /// When one has failed or has not ended.
+    pub fn wait_for_keys(&self, limit: Duration) -> Result<(), SecurityError> {
+        self.valid().try_for_each(|(_, listener)| listener.sasl().map_or(Ok(()), |sasl| sasl.wait_for_keys(limit)))
+    }
+
+    /// Reloads the SASL keys that are due, without waiting for a provider. Returns the failures since the last call.
     pub fn refresh_keys(&self) -> Vec<SecurityError> {
         self.valid().filter_map(|(_, listener)| listener.sasl()?.refresh_keys().err()).collect()
     }

@@ -12,6 +12,7 @@ use std::fmt;
 
 pub use client::{ClientExchange, Login};
 pub use delegation::{TokenSecret, token_password};
+pub(crate) use oauth::is_token_setting;
 pub use scram::{ScramCredential, ScramMechanism};
 pub use server::{SaslServer, ScramAccount, ScramLookup, ScramName, ServerExchange, Step};
 
@@ -75,6 +76,9 @@ impl fmt::Display for Mechanism {
 /// Why an exchange fails. The server's messages for PLAIN and SCRAM are Kafka's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SaslError {
+    /// The listener cannot validate a token yet.
+    #[error("the identity provider's keys have not been fetched yet")]
+    NoKeys,
     /// A PLAIN message has this many parts.
     #[error("Invalid SASL/PLAIN response: expected 3 tokens, got {0}")]
     PlainParts(usize),

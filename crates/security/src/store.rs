@@ -2,6 +2,7 @@
 //! called, and Java reads that as type JKS.
 
 mod jks;
+pub(crate) mod key_file;
 mod pbe;
 mod pem;
 mod pkcs12;

@@ -1,6 +1,10 @@
 //! OAUTHBEARER (RFC 7628) with signed JWTs (KIP-768), or with unsigned ones.
 
+mod assertion;
 mod endpoint;
+mod fetcher;
+mod grant;
+mod jwks;
 mod keys;
 mod source;
 mod unsecured;
@@ -9,6 +13,7 @@ mod validator;
 use std::collections::BTreeMap;
 
 pub(super) use source::TokenSource;
+pub(crate) use source::is_token_setting;
 pub(super) use unsecured::{UNSECURED_LOGIN, UnsecuredLogin, UnsecuredValidator};
 pub(super) use validator::Validator;
 

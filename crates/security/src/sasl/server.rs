@@ -186,10 +186,18 @@ impl SaslServer {
         self.unsecured.is_some()
     }
 
-    /// A warning about the settings for the log. It is returned once.
+    /// Whether the identity provider's JWKS has no key that can verify a token.
+    pub fn has_empty_jwks(&self) -> bool {
+        self.validator.as_ref().is_some_and(|validator| validator.jwks.count() == Some(0))
+    }
+
+    /// A warning for the log. It is returned once each time that its cause arises.
     pub fn take_warning(&self) -> Option<&'static str> {
-        let is_due = self.accepts_unsigned_tokens() && !self.has_warned.swap(true, Ordering::Relaxed);
-        is_due.then_some("OAUTHBEARER accepts unsigned tokens, so any client can log in as any user")
+        const UNSIGNED: &str = "OAUTHBEARER accepts unsigned tokens, so any client can log in as any user";
+        const EMPTY: &str = "the JWKS at sasl.oauthbearer.jwks.endpoint.url has no usable signing key, so OAUTHBEARER rejects \
+                             every token; publish RSA with 2048 bits or more, P-256, P-384, P-521 or Ed25519";
+        let warning = self.accepts_unsigned_tokens().then_some(UNSIGNED).or(self.has_empty_jwks().then_some(EMPTY));
+        if self.has_warned.swap(warning.is_some(), Ordering::Relaxed) { None } else { warning }
     }
 
     /// The enabled mechanisms.
@@ -235,7 +243,11 @@ impl SaslServer {
     /// Reads the keytab, and fetches the keys for OAUTHBEARER if that is due. It blocks.
     pub(crate) fn refresh_keys(&self) -> Result<(), SecurityError> {
         self.acceptor.as_ref().map_or(Ok(()), Acceptor::refresh)?;
-        self.validator.as_ref().map_or(Ok(()), Validator::refresh)
+        self.validator.as_ref().map_or(Ok(()), |validator| validator.jwks.refresh())
+    }
+
+    pub(crate) fn wait_for_keys(&self, limit: Duration) -> Result<(), SecurityError> {
+        self.validator.as_ref().map_or(Ok(()), |validator| validator.jwks.wait(limit))
     }
 
     fn check_token(&self, exchange: &mut ServerExchange, message: &str) -> Result<Step, SaslError> {
@@ -243,6 +255,7 @@ impl SaslServer {
         let invalid = || SaslError::Credentials(Mechanism::OAuthBearer);
         let (acts_as, token) = oauth::parse_message(message).ok_or_else(invalid)?;
         let validated = match &self.validator {
+            Some(validator) if validator.jwks.count().is_none() => return Err(SaslError::NoKeys),
             Some(validator) => validator.validate(token),
             None => self.unsecured.as_ref().ok_or_else(invalid)?.validate(token),
         };

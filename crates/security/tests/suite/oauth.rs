@@ -1,16 +1,19 @@
 //! OAUTHBEARER, with an identity provider on the loopback interface.
 
+mod grants;
+mod key_sets;
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{self, EcdsaKeyPair, KeyPair, RsaEncoding, RsaKeyPair, RsaPublicKeyComponents};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use milena_security::sasl::{SaslError, SaslServer, Step};
-use milena_security::{ClientSecurity, NodeSecurity, Protocol};
+use milena_security::sasl::{Login, SaslError, SaslServer, Step};
+use milena_security::{ClientSecurity, NodeSecurity, Protocol, SecurityError};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ServerConnection, StreamOwned};
@@ -64,11 +67,12 @@ fn token(changes: &Value) -> String {
     format!("{signed}.{}", BASE64.encode(signature))
 }
 
-/// An HTTPS server that gives every request the same status and body, and records the requests.
+/// An HTTPS server that records the requests. It responds with each of `failures`, and then always with `response`.
 #[derive(Clone)]
 struct Provider {
     url: String,
     response: Arc<Mutex<(u16, Value)>>,
+    failures: Arc<Mutex<Vec<u16>>>,
     requests: Arc<Mutex<Vec<String>>>,
 }
 
@@ -76,7 +80,12 @@ impl Provider {
     fn start(body: Value) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("https://{}/", listener.local_addr().unwrap());
-        let provider = Self { url, response: Arc::new(Mutex::new((200, body))), requests: Arc::default() };
+        let provider = Self {
+            url,
+            response: Arc::new(Mutex::new((200, body))),
+            failures: Arc::default(),
+            requests: Arc::default(),
+        };
         let tls = node("SSL", None, &properties(&identity("ec"))).listener("L").unwrap().unwrap().tls().unwrap();
         let serving = provider.clone();
         std::thread::spawn(move || {
@@ -95,6 +104,7 @@ impl Provider {
         (&mut stream).take(length.unwrap_or(0)).read_to_string(&mut request)?;
         self.requests.lock().unwrap().push(request);
         let (status, body) = self.response.lock().map(|it| (it.0, it.1.to_string())).unwrap();
+        let status = self.failures.lock().unwrap().pop().unwrap_or(status);
         stream
             .get_mut()
             .write_all(format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n{body}", body.len()).as_bytes())
@@ -126,6 +136,13 @@ fn settings(url: &str, more: &str) -> String {
 fn start(url: &str, more: &str) -> (Arc<SaslServer>, NodeSecurity) {
     let node = node("SASL_PLAINTEXT", None, &properties(&settings(url, more)));
     (Arc::clone(node.listener("L").unwrap().unwrap().sasl().unwrap()), node)
+}
+
+fn login(url: &str, options: &str, more: &str) -> Result<Arc<Login>, SecurityError> {
+    let text = format!("sasl.mechanism=OAUTHBEARER|{}|~token.endpoint.url={url}|{more}", jaas(options));
+    let text = text.replace("|~", "|sasl.oauthbearer.");
+    assert!(text.split('|').filter_map(|it| it.split_once('=')).all(|(key, _)| ClientSecurity::reads(key)), "{text}");
+    Ok(ClientSecurity::new(Protocol::from_name("SASL_PLAINTEXT").unwrap(), &properties(&text))?.login.unwrap())
 }
 
 fn message(changes: &Value) -> String {
@@ -190,14 +207,15 @@ fn an_unknown_key_id_causes_a_fetch_and_a_failure_keeps_the_keys() {
     let provider = Provider::start(jwks("old"));
     let (server, node) = start(&provider.url, "~jwks.endpoint.retry.backoff.max.ms=0");
     let accepted = |server| ["old", "new"].map(|id| attempt(server, message(&json!({"kid": id}))).is_ok());
-    assert_eq!((node.refresh_keys(), provider.requests().len(), accepted(&server)), (vec![], 1, [true, false]));
+    let refresh = |node: &NodeSecurity| (node.refresh_keys().len(), node.wait_for_keys(Duration::MAX).is_ok());
+    assert_eq!((refresh(&node), provider.requests().len(), accepted(&server)), ((0, true), 1, [true, false]));
     provider.respond(503, json!({}));
-    assert_eq!((node.refresh_keys().len(), accepted(&server)), (1, [true, false]));
+    assert_eq!((refresh(&node), provider.requests().len(), accepted(&server)), ((0, false), 5, [true, false]));
     provider.respond(200, jwks("new"));
-    assert_eq!((node.refresh_keys(), accepted(&server)), (vec![], [false, true]));
+    assert_eq!((refresh(&node), accepted(&server)), ((1, true), [false, true]));
 
     let (limited, node) = start(&provider.url, "~jwks.endpoint.retry.backoff.max.ms=3600000");
-    assert_eq!((accepted(&limited), node.refresh_keys(), provider.requests().len()), ([false, true], vec![], 4));
+    assert_eq!((accepted(&limited), refresh(&node), provider.requests().len()), ([false, true], (0, true), 7));
 }
 
 #[test]
@@ -206,12 +224,9 @@ fn a_client_gets_its_token_from_a_file_or_with_its_credentials() {
     let file_url = format!("file://{}", file.path().display());
     std::fs::write(&file, jwks("rsa").to_string()).unwrap();
     let (server, _) = start(&file_url, "");
-    let [from_file, granted] = [&file_url, &provider.url].map(|url| {
-        let jaas = jaas("clientId=id clientSecret=secret scope='a&b' extension_pool=p");
-        let settings =
-            properties(&format!("sasl.mechanism=OAUTHBEARER|{jaas}|sasl.oauthbearer.token.endpoint.url={url}"));
-        ClientSecurity::new(Protocol::from_name("SASL_PLAINTEXT").unwrap(), &settings).unwrap().login.unwrap()
-    });
+    let options = "clientId=id clientSecret=secret scope='a&b' extension_pool=p";
+    let [from_file, granted] =
+        [&file_url, &provider.url].map(|url| login(url, options, "sasl.login.retry.backoff.max.ms=0").unwrap());
     assert_eq!(run(&server, &from_file, |it| it), Err(SaslError::Token("signature")));
     std::fs::write(&file, token(&json!({})) + "\n").unwrap();
     assert_eq!(run(&server, &from_file, |it| it).unwrap().0, "alice");

@@ -38,6 +38,9 @@ pub(super) fn check(config: &BrokerConfig, security: &NodeSecurity, findings: &m
             let advice = "Set a JWKS URL and the validating callback handler. See `docs/security.md`.";
             warn("it accepts unsigned OAuth tokens, so any client can log in as any user".to_owned(), advice);
         }
+        if secured.as_ref().and_then(|secured| secured.sasl()).is_some_and(|sasl| sasl.has_empty_jwks()) {
+            warn("its JWKS has no usable signing key".to_owned(), "Check sasl.oauthbearer.jwks.endpoint.url.");
+        }
         let tls = secured.and_then(|secured| secured.tls());
         let Some(certificate) = tls.as_ref().map(|tls| &tls.certificate) else { continue };
         if let Some(problem) = expiry(&certificate.validity, RealClock::new().now_ms() / 1000) {

@@ -1,38 +1,63 @@
-//! A client's token: from a file, or by the client credentials grant (RFC 6749, section 4.4).
+//! A client's token: from a file, or from a provider. All connections share a provider's token.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use parking_lot::Mutex;
-use serde_json::Value;
-use ureq::Agent;
-
-use super::endpoint::{Endpoint, TIMEOUT, body};
-use super::{client_message, extensions};
-use crate::properties::{Properties, SecurityError};
+use super::endpoint::Endpoint;
+use super::fetcher::{Fetcher, State};
+use super::grant::{self, Grant};
+use super::{assertion, client_message, extensions};
+use crate::http::{Backoff, HttpError};
+use crate::properties::{Properties, SecurityError, kafka_class, read_file};
 use crate::sasl::TokenError;
 
 const URL: &str = "sasl.oauthbearer.token.endpoint.url";
+const RETRIEVER: &str = "sasl.oauthbearer.jwt.retriever.class";
+const CONNECT_TIMEOUT: &str = "sasl.login.connect.timeout.ms";
+const READ_TIMEOUT: &str = "sasl.login.read.timeout.ms";
+const BACKOFF: &str = "sasl.login.retry.backoff.ms";
+const MAX_BACKOFF: &str = "sasl.login.retry.backoff.max.ms";
+const JWT_BEARER: &str = "oauthbearer.JwtBearerJwtRetriever";
+/// Kafka has none, so there a lost connection ends all renewals.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time between attempts to replace a token that is still valid.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+/// How long logins wait for the replacement of a valid token.
+const RENEWAL_WAIT: Duration = Duration::from_secs(1);
+/// How long a login waits without a token. It is below the default timeout of a connection's setup, which would hide the cause.
+/// The request goes on, and serves the next connection.
+const LOGIN_WAIT: Duration = Duration::from_secs(7);
+
+/// Whether a login with a token reads the setting.
+pub(crate) fn is_token_setting(key: &str) -> bool {
+    let own = [URL, RETRIEVER, CONNECT_TIMEOUT, READ_TIMEOUT, BACKOFF, MAX_BACKOFF];
+    own.contains(&key) || grant::KEYS.contains(&key) || assertion::KEYS.contains(&key)
+}
 
 pub(in crate::sasl) struct TokenSource {
-    endpoint: Endpoint,
-    authorization: String,
-    scope: Option<String>,
+    origin: Origin,
     /// The encoded SASL extensions (KIP-342).
     extensions: String,
-    /// The last token of the provider. Held during a request, so that connections share one.
-    cached: Mutex<Option<Granted>>,
+}
+
+enum Origin {
+    File(String),
+    Provider(Arc<Fetcher<Granted>>),
 }
 
 struct Granted {
     token: String,
     refresh_at: Instant,
     expires_at: Instant,
+}
+
+impl Granted {
+    fn new((token, lifetime): (String, Duration), now: Instant) -> Self {
+        // Half, so that the renewal of a session gets a new token.
+        Self { token, refresh_at: now + lifetime / 2, expires_at: now + lifetime }
+    }
 }
 
 impl TokenSource {
@@ -44,87 +69,93 @@ impl TokenSource {
             "oauthbearer.DefaultJwtRetriever",
             "oauthbearer.FileJwtRetriever",
             "oauthbearer.ClientCredentialsJwtRetriever",
+            JWT_BEARER,
         ];
-        properties.check_class("sasl.oauthbearer.jwt.retriever.class", &retrievers)?;
-        let endpoint = Endpoint::new(properties, URL, &options.iter().collect())?;
-        let setting = |key, option| properties.get(key).or(options.get(option).map(String::as_str));
-        let needed = |key, option| match endpoint {
-            Endpoint::File(_) => Ok(""),
-            Endpoint::Http(..) => {
-                setting(key, option).ok_or_else(|| properties.error(key, "it is needed to get a token"))
+        properties.check_class(RETRIEVER, &retrievers)?;
+        let is_jwt_bearer = properties.get(RETRIEVER).and_then(kafka_class) == Some(JWT_BEARER);
+        let extensions = extensions(properties, options, "extension_")?;
+        let options = options.iter().collect();
+        let millis = |key, default| properties.number(key, default).map(Duration::from_millis);
+        let timeout = |key| millis(key, 0).map(|timeout| if timeout.is_zero() { DEFAULT_TIMEOUT } else { timeout });
+        let origin = match Endpoint::new(properties, URL, &options, timeout(CONNECT_TIMEOUT)?, timeout(READ_TIMEOUT)?)?
+        {
+            Endpoint::File(_) if is_jwt_bearer => {
+                return Err(properties.error(URL, "this grant needs an http: or https: URL"));
+            }
+            Endpoint::File(path) => Origin::File(path),
+            Endpoint::Http(provider) => {
+                let grant = Grant::new(properties, &options, is_jwt_bearer)?;
+                let backoff =
+                    Backoff { initial: millis(BACKOFF, 100)?, total: millis(MAX_BACKOFF, 10_000)?, min_retries: 0 };
+                let attempt = move || Ok(Granted::new(grant.request(&provider)?, Instant::now()));
+                Origin::Provider(Fetcher::new(backoff, Box::new(attempt)))
             }
         };
-        let id = needed("sasl.oauthbearer.client.credentials.client.id", "clientId")?;
-        let secret = needed("sasl.oauthbearer.client.credentials.client.secret", "clientSecret")?;
-        Ok(Self {
-            authorization: format!("Basic {}", STANDARD.encode(format!("{id}:{secret}"))),
-            scope: setting("sasl.oauthbearer.scope", "scope").map(str::to_owned),
-            extensions: extensions(properties, options, "extension_")?,
-            cached: Mutex::default(),
-            endpoint,
-        })
+        Ok(Self { origin, extensions })
     }
 
     /// The client's first message. It blocks.
     pub(in crate::sasl) fn message(&self) -> Result<String, TokenError> {
-        let token = self.token().map_err(|source| {
-            let is_retriable = matches!(self.endpoint, Endpoint::Http(..)) && source.kind() == io::ErrorKind::Other;
-            TokenError { is_retriable, origin: URL, source }
+        let token = match &self.origin {
+            Origin::File(path) => {
+                read_file(path).map(|it| String::from_utf8_lossy(&it).into()).map_err(HttpError::permanent)
+            }
+            Origin::Provider(fetcher) => current(fetcher),
+        };
+        let token = token.map_err(|it| TokenError {
+            is_retriable: it.is_retriable,
+            origin: URL,
+            source: io::Error::other(it),
         })?;
         Ok(client_message(token.trim(), &self.extensions))
     }
-
-    fn token(&self) -> io::Result<String> {
-        let Endpoint::Http(agent, url) = &self.endpoint else {
-            return Ok(String::from_utf8_lossy(&self.endpoint.get()?).into());
-        };
-        let busy = || io::Error::other("an earlier request is still waiting");
-        // The wait is limited, so that blocked threads do not pile up while the provider does not respond.
-        let mut cached = self.cached.try_lock_for(TIMEOUT).ok_or_else(busy)?;
-        current(&mut cached, &Instant::now, &|| self.request(agent, url))
-    }
-
-    /// A new token with its lifetime.
-    fn request(&self, agent: &Agent, url: &str) -> io::Result<(String, Duration)> {
-        let form =
-            [("grant_type", "client_credentials")].into_iter().chain(self.scope.as_deref().map(|it| ("scope", it)));
-        let request = agent.post(url).header("Authorization", &self.authorization).header("Accept", "application/json");
-        let response: Value = serde_json::from_slice(&body(request.send_form(form))?).unwrap_or_default();
-        let missing = || io::Error::new(io::ErrorKind::InvalidData, "the response has no access_token");
-        let token = response["access_token"].as_str().ok_or_else(missing)?;
-        let seconds = response["expires_in"].as_u64().unwrap_or(0).min(u32::MAX.into());
-        Ok((token.to_owned(), Duration::from_secs(seconds)))
-    }
 }
 
-/// The cached token, which `fetch` replaces when that is due. If that fails, a valid token stays in use.
-fn current(
-    cached: &mut Option<Granted>,
-    now: &dyn Fn() -> Instant,
-    fetch: &dyn Fn() -> io::Result<(String, Duration)>,
-) -> io::Result<String> {
-    let began = now();
-    if let Some(granted) = cached.as_ref().filter(|granted| began < granted.refresh_at) {
-        return Ok(granted.token.clone());
+/// The provider's token, which is replaced first when that is due.
+fn current(fetcher: &Arc<Fetcher<Granted>>) -> Result<String, HttpError> {
+    let mut state = fetcher.state.lock();
+    if state.is_due(Instant::now()) {
+        fetcher.start(&mut state);
     }
-    let granted = match fetch() {
-        // Half, so that the renewal of a session gets a new token.
-        Ok((token, lifetime)) => Granted { token, refresh_at: began + lifetime / 2, expires_at: began + lifetime },
-        Err(error) => {
-            let valid = cached.take().filter(|granted| now() < granted.expires_at).ok_or(error)?;
-            Granted { refresh_at: valid.expires_at.min(now() + RETRY_INTERVAL), ..valid }
+    let is_valid = state.is_valid(Instant::now());
+    let limit = if is_valid { RENEWAL_WAIT.saturating_sub(state.changed_at.elapsed()) } else { LOGIN_WAIT };
+    fetcher.wait(&mut state, limit);
+    state.token(Instant::now())
+}
+
+impl State<Granted> {
+    fn is_valid(&self, now: Instant) -> bool {
+        self.value.as_ref().is_some_and(|granted| now < granted.expires_at)
+    }
+
+    fn is_due(&self, now: Instant) -> bool {
+        let backs_off = self.error.is_some() && now < self.changed_at + RETRY_INTERVAL && self.is_valid(now);
+        !backs_off && self.value.as_ref().is_none_or(|granted| granted.refresh_at <= now)
+    }
+
+    /// A valid token outlasts a failure. A new one is used even if this machine's clock says that it has expired.
+    fn token(&self, now: Instant) -> Result<String, HttpError> {
+        match self.failure() {
+            Some(error) if !self.is_valid(now) => Err(error),
+            _ => Ok(self.value.as_ref().expect("a fetch has succeeded").token.clone()),
         }
-    };
-    Ok(cached.insert(granted).token.clone())
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Barrier;
+
     use super::*;
+
+    fn granted(token: &str, now: Instant) -> Granted {
+        Granted::new((token.to_owned(), Duration::from_secs(1000)), now)
+    }
 
     #[test]
     fn a_valid_token_outlasts_a_failure_of_the_provider() {
-        let (mut cached, start) = (None, Instant::now());
+        let start = Instant::now();
+        let mut state = State { value: None, error: None, is_running: false, changed_at: start };
         for (seconds, offered, expected) in [
             (0, Some("a"), Some("a")),
             (499, Some("b"), Some("a")),
@@ -134,9 +165,26 @@ mod tests {
             (1599, None, Some("b")),
             (1600, None, None),
         ] {
-            let fetch = || Ok((offered.ok_or(io::ErrorKind::Other)?.to_owned(), Duration::from_secs(1000)));
-            let token = current(&mut cached, &|| start + Duration::from_secs(seconds), &fetch);
-            assert_eq!(token.ok().as_deref(), expected, "{seconds}");
+            let now = start + Duration::from_secs(seconds);
+            if state.is_due(now) {
+                state.end(offered.map(|token| granted(token, now)).ok_or(HttpError::retriable("down")), now);
+            }
+            assert_eq!(state.token(now).ok().as_deref(), expected, "{seconds}");
         }
+    }
+
+    #[test]
+    fn a_valid_token_is_used_while_the_provider_hangs() {
+        static RELEASE: Barrier = Barrier::new(2);
+        let attempt = || {
+            RELEASE.wait();
+            Ok(granted("b", Instant::now()))
+        };
+        let fetcher = Fetcher::new(Backoff::default(), Box::new(attempt));
+        fetcher.state.lock().value = Some(Granted { refresh_at: Instant::now(), ..granted("a", Instant::now()) });
+        assert_eq!(current(&fetcher).unwrap(), "a");
+        RELEASE.wait();
+        fetcher.wait(&mut fetcher.state.lock(), Duration::MAX);
+        assert_eq!(current(&fetcher).unwrap(), "b");
     }
 }

@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 
-use super::{HANDLER, LOGIN_HANDLER, client_message, extensions, validator};
+use super::{HANDLER, LOGIN_HANDLER, client_message, extensions, jwks};
 use crate::properties::{Properties, SecurityError, kafka_class};
 
 pub(in crate::sasl) const UNSECURED_LOGIN: &str =
@@ -28,7 +28,7 @@ pub(in crate::sasl) struct UnsecuredValidator {
 impl UnsecuredValidator {
     /// With a provider's keys but no handler, the operator expects signatures to be checked, so that is no default.
     pub(in crate::sasl) fn is_selected(properties: &Properties) -> bool {
-        let has_no_keys = properties.get(validator::URL).is_none();
+        let has_no_keys = properties.get(jwks::URL).is_none();
         properties.get(HANDLER).map_or(has_no_keys, |class| kafka_class(class) == Some(UNSECURED_VALIDATOR))
     }
 

@@ -1,19 +1,15 @@
 //! Validates JWTs (RFC 7519) against the keys of an identity provider.
 
-use std::sync::Arc;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::HANDLER;
-use super::endpoint::Endpoint;
-use super::keys::{self, Key};
+use super::jwks::Jwks;
 use crate::properties::{Properties, SecurityError};
 
-pub(super) const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 /// The key of a claim's expected value, and the key that waives it.
 const ISSUER_KEYS: [&str; 2] = ["sasl.oauthbearer.expected.issuer", "sasl.oauthbearer.allow.unverified.issuer"];
 const AUDIENCE_KEYS: [&str; 2] = ["sasl.oauthbearer.expected.audience", "sasl.oauthbearer.allow.unverified.audience"];
@@ -22,25 +18,14 @@ const MAX_HEADER_BYTES: usize = 16 << 10;
 
 pub(in crate::sasl) struct Validator {
     properties: Properties,
-    endpoint: Endpoint,
+    pub(in crate::sasl) jwks: Jwks,
     issuer: Option<String>,
     /// Empty allows any.
     audiences: Vec<String>,
     skew_seconds: f64,
-    interval: Duration,
-    /// The interval after a failure or an unknown key id. It keeps clients from causing many requests.
-    short_interval: Duration,
-    cache: Mutex<Cache>,
-}
-
-struct Cache {
-    keys: Arc<[Key]>,
-    attempted: Instant,
-    is_stale: bool,
 }
 
 impl Validator {
-    /// Fetches the keys.
     pub(in crate::sasl) fn new(properties: &Properties, options: &Properties) -> Result<Self, SecurityError> {
         const VALIDATING: &str = "oauthbearer.OAuthBearerValidatorCallbackHandler";
         properties.check_class(HANDLER, &[VALIDATING])?;
@@ -58,34 +43,13 @@ impl Validator {
                 Ok(key)
             }
         };
-        let millis = |key, default| properties.number(key, default).map(Duration::from_millis);
-        let validator = Self {
+        Ok(Self {
             properties: properties.clone(),
-            endpoint: Endpoint::new(properties, URL, options)?,
             issuer: properties.get(expected(ISSUER_KEYS)?).map(str::to_owned),
             audiences: properties.list(expected(AUDIENCE_KEYS)?).into_iter().map(str::to_owned).collect(),
             skew_seconds: properties.number("sasl.oauthbearer.clock.skew.seconds", 30_u32)?.into(),
-            interval: millis("sasl.oauthbearer.jwks.endpoint.refresh.ms", 3_600_000)?,
-            short_interval: millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", 10_000)?,
-            cache: Mutex::new(Cache { keys: Arc::default(), attempted: Instant::now(), is_stale: false }),
-        };
-        validator.fetch().map(|()| validator)
-    }
-
-    /// Fetches the keys if that is due. After an error, the previous ones stay.
-    pub(in crate::sasl) fn refresh(&self) -> Result<(), SecurityError> {
-        let Cache { attempted, is_stale, .. } = *self.cache.lock();
-        let is_urgent = is_stale || matches!(self.endpoint, Endpoint::File(_));
-        let interval = if is_urgent { self.short_interval.min(self.interval) } else { self.interval };
-        if attempted.elapsed() >= interval { self.fetch() } else { Ok(()) }
-    }
-
-    fn fetch(&self) -> Result<(), SecurityError> {
-        let body = self.endpoint.get().map_err(|error| self.properties.error(URL, error));
-        let keys = body.and_then(|body| keys::parse(&body).ok_or_else(|| self.properties.error(URL, "not a JWKS")));
-        let mut cache = self.cache.lock();
-        (cache.attempted, cache.is_stale) = (Instant::now(), keys.is_err());
-        keys.map(|keys| cache.keys = keys.into())
+            jwks: Jwks::new(properties, options)?,
+        })
     }
 
     /// The token's user and remaining lifetime, or the part of it that is invalid.
@@ -113,9 +77,13 @@ impl Validator {
         // No critical extension is known.
         let header = json(header).filter(|header| header["crit"].is_null())?;
         let (algorithm, signature) = (header["alg"].as_str()?, URL_SAFE_NO_PAD.decode(signature).ok()?);
-        let keys = Arc::clone(&self.cache.lock().keys);
-        let mut named = keys.iter().filter(|key| header["kid"].is_null() || key.id == header["kid"]).peekable();
-        self.cache.lock().is_stale |= named.peek().is_none();
-        named.any(|key| key.verifies(algorithm, signed.as_bytes(), &signature)).then(|| json(claims))?
+        let keys = self.jwks.keys()?;
+        let mut named = keys.iter().filter(|key| header["kid"].is_null() || key.id == header["kid"]);
+        if !named.any(|key| key.verifies(algorithm, signed.as_bytes(), &signature)) {
+            // The provider may have a new key, even under a known id.
+            self.jwks.mark_stale();
+            return None;
+        }
+        json(claims)
     }
 }
