@@ -12,7 +12,12 @@ use crate::error::ConfigError;
 /// The keys that the authorizer reads. Kafka has no definitions for them, so DescribeConfigs hides their values.
 pub(crate) const AUTHORIZER_KEYS: [&str; 2] = ["allow.everyone.if.no.acl.found", "super.users"];
 
-/// Keys that take a listener's and a SASL mechanism's prefix: `listener.name.{listener}.{mechanism}.{key}`.
+/// A client's key that a node's own login reads too. Kafka has no definition of it for brokers.
+pub(crate) const URL_ENCODE: &str = "sasl.oauthbearer.header.urlencode";
+
+const MECHANISM_PREFIXES: [&str; 5] = ["gssapi.", "oauthbearer.", "plain.", "scram-sha-256.", "scram-sha-512."];
+
+/// Keys that DescribeConfigs recognises with a mechanism's prefix: `listener.name.{listener}.{mechanism}.{key}`.
 const LISTENER_MECHANISM_KEYS: [&str; 5] = [
     "connections.max.reauth.ms",
     "sasl.jaas.config",
@@ -49,8 +54,38 @@ const SYNONYMS: [&[&str]; 3] = [
     &["log.retention.ms", "log.retention.minutes", "log.retention.hours"],
 ];
 
-/// Base key of `listener.name.{listener}.{key}`, without a mechanism's prefix if the key takes one.
+/// Base key of a name with the prefix of a listener, of a SASL mechanism, or of both. A listener's name can contain dots.
 pub fn listener_base(name: &str) -> Option<&str> {
+    let is_base = |key: &&str| {
+        (is_security(key) && definition::broker().get(key).is_some())
+            || CLUSTER_LEVEL_LISTENER_KEYS.contains(key)
+            || *key == URL_ENCODE
+    };
+    let Some(rest) = name.strip_prefix("listener.name.") else {
+        return MECHANISM_PREFIXES
+            .iter()
+            .find_map(|prefix| name.strip_prefix(prefix))
+            .filter(|key| is_security(key))
+            .filter(is_base);
+    };
+    rest.match_indices('.').map(|(at, _)| &rest[at + 1..]).find(is_base).or_else(|| described_base(name))
+}
+
+/// Whether the TLS or SASL key `name` has no prefix, or prefixes with which `listener` reads it.
+pub(crate) fn is_in_scope(name: &str, listener: &str) -> bool {
+    const SHARED: [&str; 5] = ["connection.failed.", "sasl.enabled.", "sasl.mechanism.", "sasl.server.max.", "ssl."];
+    let base = listener_base(name).unwrap_or(name);
+    let prefix = &name[..name.len() - base.len()];
+    match prefix.strip_prefix(&format!("listener.name.{}.", listener.to_lowercase())).unwrap_or(prefix) {
+        "" => true,
+        mechanism if base.starts_with("sasl.oauthbearer.") => mechanism == "oauthbearer.",
+        mechanism if base.starts_with("sasl.kerberos.") => mechanism == "gssapi.",
+        mechanism => MECHANISM_PREFIXES.contains(&mechanism) && !SHARED.iter().any(|shared| base.starts_with(shared)),
+    }
+}
+
+/// The base key in Kafka's DescribeConfigs, which hides the values of some prefixed keys although they apply.
+fn described_base(name: &str) -> Option<&str> {
     let rest = name.strip_prefix("listener.name.")?;
     let (_, base) = rest.split_once('.')?;
     let mechanism_key = LISTENER_MECHANISM_KEYS.into_iter().find(|key| base.ends_with(key));
@@ -65,13 +100,18 @@ pub fn synonyms(name: &str) -> Vec<&str> {
     if name == "log.flush.interval.ms" {
         return vec!["log.flush.interval.ms", "log.flush.scheduler.interval.ms"];
     }
-    std::iter::once(name).chain(listener_base(name)).collect()
+    std::iter::once(name).chain(described_base(name)).collect()
 }
 
 /// The definition of a broker key, with or without a listener's prefix.
 pub fn definition_of(name: &str) -> Option<&'static Definition> {
     let catalog = definition::broker();
     catalog.get(name).or_else(|| listener_base(name).and_then(|base| catalog.get(base)))
+}
+
+/// As [`definition_of`], for DescribeConfigs.
+pub(crate) fn described_definition(name: &str) -> Option<&'static Definition> {
+    definition::broker().get(described_base(name).unwrap_or(name))
 }
 
 /// Whether a key may change at runtime. False for listener-prefixed and unknown keys.

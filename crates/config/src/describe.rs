@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::Overrides;
 use crate::broker::BrokerConfig;
+use crate::broker_key::described_definition;
 use crate::definition::{self, Definition, UpdateMode};
 use crate::documentation;
 use crate::dynamic;
@@ -192,7 +193,7 @@ pub fn loggers<'a>(loggers: impl IntoIterator<Item = (&'a str, &'a str)>, option
 }
 
 fn broker_entry(broker: &BrokerConfig, name: &str, value: Option<String>, own: bool, options: Options<'_>) -> Entry {
-    let definition = dynamic::definition_of(name);
+    let definition = described_definition(name);
     let sensitive = definition.is_none_or(|d| d.sensitive);
     let mut synonyms = broker_synonyms(broker, name);
     synonyms.retain(|s| own || s.source == Source::DynamicDefaultBroker);
@@ -242,7 +243,7 @@ fn own_synonym(definition: &Definition, value: Option<String>, source: Source) -
 /// The values of the broker key `name` and its synonyms, highest precedence first. As in Kafka, entries before the
 /// first one for `name` itself are omitted.
 fn broker_synonyms(broker: &BrokerConfig, name: &str) -> Vec<Synonym> {
-    let sensitive = dynamic::definition_of(name).is_none_or(|d| d.sensitive);
+    let sensitive = described_definition(name).is_none_or(|d| d.sensitive);
     let names = dynamic::synonyms(name);
     let dynamic = broker.dynamic();
     let layers = [

@@ -6,7 +6,9 @@ use std::cell::LazyCell;
 use crate::Overrides;
 use crate::alter::Change;
 use crate::broker::BrokerConfig;
-use crate::broker_key::{AUTHORIZER_KEYS, applies_dynamically, definition_of, is_security, listener_base};
+use crate::broker_key::{
+    AUTHORIZER_KEYS, URL_ENCODE, applies_dynamically, definition_of, is_in_scope, is_security, listener_base,
+};
 use crate::definition;
 use crate::dynamic::reject_names;
 use crate::error::AlterError;
@@ -56,7 +58,7 @@ impl Settings {
     pub fn without_effect(&self) -> Option<Warning> {
         let config = LazyCell::new(|| BrokerConfig::load(self).ok());
         let has_no_effect = |(name, setting): &(&str, &Setting)| match listener_base(name) {
-            base if is_security(base.unwrap_or(name)) && definition_of(name).is_some_and(|d| d.effective) => {
+            base if is_read_by_listeners(name) => {
                 !config.as_ref().is_some_and(|config| secures_listener(config, name) || secures_https(config, name))
                     && (base.is_some() || !is_default(name, setting))
             }
@@ -75,6 +77,13 @@ impl Settings {
     }
 }
 
+/// Whether `name` is a TLS or SASL key that Milena acts on. Two of the [`CLASS_KEYS`] select how a node gets its token.
+fn is_read_by_listeners(name: &str) -> bool {
+    let others = [URL_ENCODE, "sasl.login.callback.handler.class", "sasl.oauthbearer.jwt.retriever.class"];
+    others.contains(&listener_base(name).unwrap_or(name))
+        || definition_of(name).is_some_and(|d| d.effective && is_security(d.name))
+}
+
 fn is_without_effect(name: &str, setting: &Setting) -> bool {
     definition_of(name).is_some_and(|d| !d.effective) && !is_default(name, setting) && !UNSUPPORTED_KEYS.contains(&name)
 }
@@ -89,9 +98,8 @@ fn secures_listener(config: &BrokerConfig, name: &str) -> bool {
     let base = listener_base(name).unwrap_or(name);
     config.used_listeners().any(|(listener, protocol)| {
         let has_layer = if base.starts_with("ssl.") { protocol.has_tls() } else { protocol.has_sasl() };
-        let is_for_all =
-            name == base && name != "sasl.jaas.config" && !(name == "ssl.client.auth" && protocol.has_sasl());
-        has_layer && (is_for_all || name.starts_with(&format!("listener.name.{}.", listener.to_lowercase())))
+        let needs_listener = base == "sasl.jaas.config" || (base == "ssl.client.auth" && protocol.has_sasl());
+        has_layer && is_in_scope(name, listener) && (!needs_listener || name.starts_with("listener.name."))
     })
 }
 
@@ -116,8 +124,7 @@ pub fn dynamic_without_effect(config: &BrokerConfig) -> Vec<&str> {
         definition::broker().get(name).is_some_and(applies_dynamically)
             || is_provider_setting(name)
             || is_listener_limit(config, name)
-            || (definition_of(name).is_some_and(|d| d.effective && is_security(d.name))
-                && secures_listener(config, name))
+            || (is_read_by_listeners(name) && secures_listener(config, name))
     };
     let dynamic = config.dynamic();
     let names = dynamic.broker.keys().chain(dynamic.default.keys().filter(|name| !dynamic.broker.contains_key(*name)));
@@ -179,6 +186,35 @@ mod tests {
         ];
         keys.iter().for_each(|text| settings.override_flag(text).unwrap());
         assert_eq!(settings.without_effect().unwrap().message, "without effect: ssl.client.auth");
+    }
+
+    #[test]
+    fn a_prefixed_key_is_reported_only_if_it_is_not_applied() {
+        for (key, is_applied) in [
+            ("listener.name.l.oauthbearer.sasl.oauthbearer.expected.audience", true),
+            ("listener.name.l.oauthbearer.sasl.oauthbearer.header.urlencode", true),
+            ("listener.name.l.oauthbearer.sasl.oauthbearer.jwt.retriever.class", true),
+            ("listener.name.l.oauthbearer.sasl.login.callback.handler.class", true),
+            ("listener.name.l.oauthbearer.sasl.login.read.timeout.ms", true),
+            ("listener.name.l.gssapi.sasl.kerberos.service.name", true),
+            ("oauthbearer.sasl.oauthbearer.expected.issuer", true),
+            ("listener.name.l.plain.sasl.oauthbearer.expected.audience", false),
+            ("listener.name.l.oauth.sasl.oauthbearer.expected.audience", false),
+            ("listener.name.l.oauthbearer.sasl.oauthbearer.expected.audiences", false),
+            ("listener.name.x.oauthbearer.sasl.oauthbearer.expected.audience", false),
+            ("listener.name.l.oauthbearer.ssl.truststore.location", false),
+            ("plain.sasl.jaas.config", false),
+        ] {
+            let mut settings = Settings::new();
+            let listener = [
+                "listeners=L://localhost:1",
+                "inter.broker.listener.name=L",
+                "listener.security.protocol.map=L:SASL_SSL,CONTROLLER:PLAINTEXT",
+            ];
+            listener.iter().for_each(|text| settings.override_flag(text).unwrap());
+            settings.override_flag(&format!("{key}=1")).unwrap();
+            assert_eq!(settings.warnings().is_empty() && settings.without_effect().is_none(), is_applied, "{key}");
+        }
     }
 
     #[test]

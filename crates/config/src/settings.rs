@@ -284,8 +284,10 @@ impl Settings {
 }
 
 pub(crate) fn is_known(name: &str) -> bool {
-    const PROVIDER_SUFFIXES: [&str; 3] = [".class", ".param.allowed.paths", ".param.allowlist.pattern"];
+    const PROVIDER_SUFFIXES: [&str; 4] =
+        [".class", ".param.allowed.paths", ".param.allowlist.pattern", ".param.separator"];
     broker_key::definition_of(name).is_some()
+        || broker_key::listener_base(name).unwrap_or(name) == broker_key::URL_ENCODE
         || broker_key::AUTHORIZER_KEYS.contains(&name)
         || (is_provider_setting(name) && PROVIDER_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)))
 }
