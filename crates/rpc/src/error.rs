@@ -76,7 +76,9 @@ impl RpcError {
     /// With TLS 1.3, the alert for a client's certificate arrives in place of the first response.
     pub(crate) fn during_setup(address: &Arc<str>, source: io::Error) -> Self {
         match source.get_ref().and_then(|error| error.downcast_ref::<tokio_rustls::rustls::Error>()) {
-            Some(error) => Self::authentication(address, format!("TLS handshake failed: {error}")),
+            Some(error) => {
+                Self::authentication(address, format!("TLS handshake failed: {}", milena_security::explain(error)))
+            }
             None => Self::disconnected(address, source),
         }
     }

@@ -9,7 +9,6 @@ use tokio::io::BufReader;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::ClientConfig;
-use tokio_rustls::rustls::pki_types::ServerName;
 
 use crate::transport::{Connecting, Connector, Resolving, Transport};
 
@@ -57,7 +56,6 @@ pub(crate) async fn encrypt(
     host: &str,
     config: Arc<ClientConfig>,
 ) -> io::Result<Box<dyn Transport>> {
-    let without_zone = host.split_once('%').map_or(host, |(ip, _)| ip);
-    let name = ServerName::try_from(without_zone.to_owned()).map_err(io::Error::other)?;
+    let (config, name) = milena_security::for_host(config, host);
     Ok(Box::new(TlsConnector::from(config).connect(name, BufReader::with_capacity(READ_BUFFER_BYTES, stream)).await?))
 }

@@ -1,33 +1,18 @@
-//! The parts of an X.509 certificate that rustls does not expose, and names as Java prints them.
+//! X.509 certificates, parsed by x509-parser.
+
+pub(crate) mod host;
+mod name;
+pub(crate) mod signature;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-use jiff::civil::DateTime;
-use jiff::tz::Offset;
-use rustls::pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm};
-use rustls::server::ParsedCertificate;
+use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm};
+use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 use yasna::ASN1Result;
 
-use crate::asn1::{EXPLICIT_0, Element, invalid};
-
-/// The attribute types that have a keyword in RFC 2253.
-const KEYWORDS: [(&str, &str); 9] = [
-    (COMMON_NAME, "CN"),
-    ("2.5.4.6", "C"),
-    ("2.5.4.7", "L"),
-    ("2.5.4.8", "ST"),
-    ("2.5.4.9", "STREET"),
-    ("2.5.4.10", "O"),
-    ("2.5.4.11", "OU"),
-    ("0.9.2342.19200300.100.1.1", "UID"),
-    ("0.9.2342.19200300.100.1.25", "DC"),
-];
-const COMMON_NAME: &str = "2.5.4.3";
-const ALTERNATIVE_NAMES: &str = "2.5.29.17";
-const BASIC_CONSTRAINTS: &str = "2.5.29.19";
-const NAME_CONSTRAINTS: &str = "2.5.29.30";
+use crate::asn1::{Element, invalid};
 
 /// A parsed certificate.
 #[derive(Debug, Clone)]
@@ -38,85 +23,67 @@ pub struct Certificate {
     pub alternative_names: BTreeSet<String>,
     /// The validity period, in seconds since 1970.
     pub validity: RangeInclusive<i64>,
+    pub(crate) issuer: String,
     pub(crate) der: CertificateDer<'static>,
     pub(crate) subject_der: Vec<u8>,
     pub(crate) issuer_der: Vec<u8>,
     /// The encoded SubjectPublicKeyInfo.
     pub(crate) key_info: Vec<u8>,
     pub(crate) public_key: Vec<u8>,
-    pub(crate) is_version_1: bool,
-    pub(crate) is_ca: bool,
-    pub(crate) has_name_constraints: bool,
-    key_algorithm: Vec<u8>,
-    common_name: Option<String>,
+    /// The contents of the two AlgorithmIdentifiers, which webpki compares as bytes.
+    pub(crate) key_algorithm: Vec<u8>,
+    pub(crate) signature_algorithm: Vec<u8>,
+    pub(crate) common_name: Option<String>,
+    canonical_subject: Vec<Vec<String>>,
+    canonical_issuer: Vec<Vec<String>>,
 }
 
 impl Certificate {
     pub(crate) fn parse(der: &[u8]) -> ASN1Result<Self> {
-        let fields = Element(der).first()?.children()?;
-        let has_version = fields.first().is_some_and(|first| first.tag() == EXPLICIT_0);
-        let [_serial, _algorithm, issuer, validity, subject, key_info, optional @ ..] =
-            &fields[usize::from(has_version)..]
-        else {
-            return Err(invalid());
-        };
-        let ([not_before, not_after], [key_algorithm, public_key]) = (validity.fields()?, key_info.fields()?);
-        let (is_version_1, (name, common_name)) = (!has_version && optional.is_empty(), parse_name(*subject)?);
-        let mut certificate = Self {
-            subject: name,
-            alternative_names: BTreeSet::new(),
-            validity: seconds(not_before)?..=seconds(not_after)?,
+        let Ok(([], x509)) = X509Certificate::from_der(der) else { return Err(invalid()) };
+        let [_, signature_algorithm, _] = Element(der).children()?[..] else { return Err(invalid()) };
+        let names = x509.subject_alternative_name().ok().flatten();
+        Ok(Self {
+            subject: name::rfc_2253(&x509.subject).ok_or_else(invalid)?,
+            alternative_names: names.iter().flat_map(|it| &it.value.general_names).map(alternative_name).collect(),
+            validity: x509.validity.not_before.timestamp()..=x509.validity.not_after.timestamp(),
+            issuer: name::rfc_2253(&x509.issuer).ok_or_else(invalid)?,
             der: der.to_vec().into(),
-            subject_der: subject.0.to_vec(),
-            issuer_der: issuer.0.to_vec(),
-            key_info: key_info.0.to_vec(),
-            public_key: public_key.bits()?,
-            is_version_1,
-            is_ca: is_version_1 && subject.0 == issuer.0,
-            has_name_constraints: false,
-            key_algorithm: key_algorithm.contents()?,
-            common_name,
-        };
-        if let Some(extensions) = optional.iter().find(|field| field.tag() == EXPLICIT_0 + 3) {
-            extensions.first()?.children()?.into_iter().try_for_each(|it| certificate.read_extension(it))?;
-        }
-        Ok(certificate)
+            subject_der: x509.subject.as_raw().to_vec(),
+            issuer_der: x509.issuer.as_raw().to_vec(),
+            key_info: x509.subject_pki.raw.to_vec(),
+            public_key: x509.subject_pki.subject_public_key.data.to_vec(),
+            key_algorithm: Element(x509.subject_pki.raw).first()?.contents()?,
+            signature_algorithm: signature_algorithm.contents()?,
+            common_name: name::common_name(&x509.subject),
+            canonical_subject: name::canonical(&x509.subject),
+            canonical_issuer: name::canonical(&x509.issuer),
+        })
     }
 
-    fn read_extension(&mut self, extension: Element<'_>) -> ASN1Result<()> {
-        let [id, .., value] = extension.children()?[..] else { return Err(invalid()) };
-        let value = value.octets()?;
-        match &*id.oid()? {
-            ALTERNATIVE_NAMES => {
-                let names = Element(&value).children()?.into_iter().map(alternative_name);
-                self.alternative_names = names.collect::<Result<_, _>>()?;
-            }
-            // The first member is the BOOLEAN `cA`, unless it has its default.
-            BASIC_CONSTRAINTS => self.is_ca = Element(&value).first().is_ok_and(|it| matches!(it.0, [1, 1, 0xff])),
-            NAME_CONSTRAINTS => self.has_name_constraints = true,
-            _ => {}
-        }
-        Ok(())
+    /// All fields and extensions.
+    pub(crate) fn x509(&self) -> X509Certificate<'_> {
+        X509Certificate::from_der(&self.der).expect("`parse` has accepted the same bytes").1
+    }
+
+    /// The alternative names of one kind, such as `DNS:`.
+    pub(crate) fn names(&self, kind: &'static str) -> impl Iterator<Item = &str> {
+        self.alternative_names.iter().filter_map(move |name| name.strip_prefix(kind))
     }
 
     /// Whether a client that verifies host names accepts the certificate for `host`.
     pub fn is_for_host(&self, host: &str) -> bool {
-        ServerName::try_from(host).is_ok_and(|name| self.has_alternative_name(&name) || self.has_common_name(&name))
-    }
-
-    pub(crate) fn has_alternative_name(&self, name: &ServerName<'_>) -> bool {
-        ParsedCertificate::try_from(&self.der).and_then(|it| rustls::client::verify_server_name(&it, name)).is_ok()
-    }
-
-    /// As in Java, the common name counts for a host name if the certificate has no DNS name.
-    pub(crate) fn has_common_name(&self, name: &ServerName<'_>) -> bool {
-        let (ServerName::DnsName(host), Some(pattern)) = (name, &self.common_name) else { return false };
-        let host = host.as_ref().trim_end_matches('.');
-        let matches = match pattern.strip_prefix("*.").filter(|domain| domain.contains('.')) {
-            Some(domain) => host.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain)),
-            None => host.eq_ignore_ascii_case(pattern),
-        };
-        matches && !self.alternative_names.iter().any(|name| name.starts_with("DNS:"))
+        let host = host::normalize(host);
+        if let Some(address) = host::address(host) {
+            return self.names("IP:").any(|name| host::address(name) == Some(address));
+        }
+        if !host::is_legal(host) {
+            // `milena start --secure` issues a certificate for any host, and its node must be able to reach itself.
+            let is_generated = self.subject == "CN=node" && self.issuer == "CN=cluster-ca";
+            return is_generated && self.names("DNS:").any(|name| name.eq_ignore_ascii_case(host));
+        }
+        let common_name = self.common_name.as_deref().filter(|_| self.names("DNS:").next().is_none());
+        self.names("DNS:").chain(common_name).any(|pattern| host::matches(pattern, host))
     }
 
     /// Whether this certificate's key has signed `message`.
@@ -125,85 +92,34 @@ impl Certificate {
             && by.verify_signature(&self.public_key, message, signature).is_ok()
     }
 
-    /// Whether `issuer` has signed this certificate with one of `algorithms`.
-    pub(crate) fn is_signed_by(&self, issuer: &Self, algorithms: &[&dyn SignatureVerificationAlgorithm]) -> bool {
-        let Ok([signed, algorithm, signature]) = Element(&self.der).fields() else { return false };
-        let (Ok(algorithm), Ok(signature)) = (algorithm.contents(), signature.bits()) else { return false };
-        let mut named = algorithms.iter().filter(|it| *it.signature_alg_id() == *algorithm);
-        self.issuer_der == issuer.subject_der && named.any(|it| issuer.verifies(*it, signed.0, &signature))
+    /// Whether this certificate's issuer is the subject of `issuer`, as Java compares names.
+    pub(crate) fn names_issuer(&self, issuer: &Self) -> bool {
+        self.issuer_der == issuer.subject_der || self.canonical_issuer == issuer.canonical_subject
+    }
+
+    /// Whether `issuer` has signed this certificate with a supported algorithm.
+    pub(crate) fn is_signed_by(&self, issuer: &Self) -> bool {
+        self.names_issuer(issuer)
+            && signature::Algorithm::find(&issuer.key_algorithm, &self.signature_algorithm).is_some_and(|by| {
+                let x509 = self.x509();
+                x509.signature == x509.signature_algorithm
+                    && x509.signature_value.unused_bits == 0
+                    && issuer.verifies(&by, x509.tbs_certificate.as_ref(), &x509.signature_value.data)
+            })
     }
 }
 
-/// A UTCTime or GeneralizedTime, in seconds since 1970.
-fn seconds(time: Element<'_>) -> ASN1Result<i64> {
-    const UTC_TIME: u8 = 0x17;
-    let text = time.octets()?;
-    let century: &[u8] = match (time.tag(), text.first()) {
-        (UTC_TIME, Some(b'5'..)) => b"19",
-        (UTC_TIME, _) => b"20",
-        _ => b"",
-    };
-    let time = DateTime::strptime("%Y%m%d%H%M%SZ", [century, &text].concat()).map_err(|_| invalid())?;
-    // The end of the year 9999, which stands for no expiry, is beyond the range of a timestamp.
-    Ok(time.duration_since(Offset::UTC.to_datetime(jiff::Timestamp::UNIX_EPOCH)).as_secs())
-}
-
-fn alternative_name(name: Element<'_>) -> ASN1Result<String> {
-    let value = name.contents()?;
-    let ip = <[u8; 4]>::try_from(&*value).map(IpAddr::from).or(<[u8; 16]>::try_from(&*value).map(IpAddr::from));
-    Ok(match (name.tag(), ip) {
-        (0x82, _) => format!("DNS:{}", value.escape_ascii()),
-        (0x86, _) => format!("URI:{}", value.escape_ascii()),
-        (0x87, Ok(ip)) => format!("IP:{ip}"),
-        _ => hex(name),
-    })
-}
-
-/// A name as `X500Principal.getName` prints it, and its most specific common name.
-fn parse_name(name: Element<'_>) -> ASN1Result<(String, Option<String>)> {
-    let (mut parts, mut common_name) = (Vec::new(), None);
-    for part in name.children()?.into_iter().rev() {
-        let mut attributes = Vec::new();
-        for attribute in part.children()? {
-            let [id, value] = attribute.fields()?;
-            let id = id.oid()?;
-            let keyword = KEYWORDS.iter().find(|(known, _)| *known == id).map(|(_, keyword)| *keyword);
-            let text = keyword.and_then(|_| text(value));
-            let shown = text.as_deref().map_or_else(|| hex(value), escape);
-            attributes.push(format!("{}={shown}", keyword.unwrap_or(&id)));
-            common_name = common_name.or(text.filter(|_| id == COMMON_NAME));
+fn alternative_name(name: &GeneralName<'_>) -> String {
+    match *name {
+        GeneralName::DNSName(name) => format!("DNS:{}", name.as_bytes().escape_ascii()),
+        // A DNS name that is not text still rules out the common name.
+        GeneralName::Invalid(tag, name) if tag.0 == 2 => format!("DNS:{}", name.escape_ascii()),
+        GeneralName::URI(uri) => format!("URI:{}", uri.as_bytes().escape_ascii()),
+        GeneralName::IPAddress(bytes) => {
+            let ip = <[u8; 4]>::try_from(bytes).map(IpAddr::from).or(<[u8; 16]>::try_from(bytes).map(IpAddr::from));
+            ip.map_or_else(|_| name::hex(bytes), |ip| format!("IP:{ip}"))
         }
-        parts.push(attributes.join("+"));
+        GeneralName::OtherName(ref id, value) => format!("{id}:{}", name::hex(value)),
+        _ => name.to_string().escape_debug().to_string(),
     }
-    Ok((parts.join(","), common_name))
-}
-
-fn text(value: Element<'_>) -> Option<String> {
-    let bytes = value.octets().ok()?;
-    match (value.tag(), bytes.as_chunks()) {
-        // UTF8String, PrintableString, IA5String and GeneralString.
-        (0x0c | 0x13 | 0x16 | 0x1b, _) => String::from_utf8(bytes).ok(),
-        // TeletexString.
-        (0x14, _) => Some(bytes.into_iter().map(char::from).collect()),
-        // BMPString.
-        (0x1e, (units, [])) => {
-            char::decode_utf16(units.iter().copied().map(u16::from_be_bytes)).map(Result::ok).collect()
-        }
-        _ => None,
-    }
-}
-
-fn escape(value: &str) -> String {
-    let blank = [' ', '\r'];
-    let inner = value.len() - value.trim_start_matches(blank).len()..value.trim_end_matches(blank).len();
-    let escaped = value.char_indices().map(|(at, c)| match c {
-        '\0' => "\\00".to_owned(),
-        _ if ",=+<>#;\"\\".contains(c) || !inner.contains(&at) => format!("\\{c}"),
-        _ => c.to_string(),
-    });
-    escaped.collect()
-}
-
-fn hex(value: Element<'_>) -> String {
-    value.0.iter().fold("#".to_owned(), |text, byte| text + &format!("{byte:02x}"))
 }

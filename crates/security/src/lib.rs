@@ -20,4 +20,4 @@ pub use client::ClientSecurity;
 pub use listener::{ListenerSpec, SecuredListener, Target};
 pub use node::NodeSecurity;
 pub use properties::{Properties, Protocol, SecurityError};
-pub use tls::{PrincipalError, ServerTls};
+pub use tls::{PrincipalError, ServerTls, explain, for_host};

@@ -1,6 +1,9 @@
 //! rustls configurations from Kafka's `ssl.*` settings.
 
+mod errors;
+mod key_exchange;
 pub(crate) mod mapping;
+mod server_name;
 mod verify;
 
 use std::sync::Arc;
@@ -14,7 +17,9 @@ use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 use crate::certificate::Certificate;
 use crate::properties::{Properties, SecurityError};
 use crate::store::{KEYSTORE, Stores, TRUSTSTORE};
+pub use errors::explain;
 use mapping::MappingRules;
+pub use server_name::for_host;
 use verify::{ClientVerifier, ServerVerifier, Trust};
 
 const SUITES: &str = "ssl.cipher.suites";
@@ -109,7 +114,7 @@ pub(crate) fn trusts_itself(stores: &Stores) -> bool {
 }
 
 pub(crate) fn default_provider() -> CryptoProvider {
-    rustls::crypto::aws_lc_rs::default_provider()
+    CryptoProvider { kx_groups: key_exchange::groups(), ..rustls::crypto::aws_lc_rs::default_provider() }
 }
 
 /// Suites that rustls lacks are left out.

@@ -155,7 +155,7 @@ impl TlsStream {
         match failure.or(is_too_long.then_some(rustls::Error::PeerSentOversizedRecord)) {
             Some(error) => {
                 self.failed = true;
-                Err(invalid(error))
+                Err(io::Error::new(io::ErrorKind::InvalidData, milena_security::explain(&error)))
             }
             None => Ok(filled),
         }

@@ -1,71 +1,25 @@
-//! Verifies a peer's certificate. rustls validates chains. Java also accepts three kinds of certificates that rustls
-//! does not, and that Kafka's guides produce: one that is itself in the trust store, one of X.509 version 1, and one
-//! that has the host only in its common name.
+//! The certificate verifiers of clients and listeners.
 
-use std::sync::Arc;
+mod extensions;
+mod trust;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::crypto::verify_tls13_signature_with_raw_key;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime, alg_id};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-use super::default_provider;
-use crate::certificate::Certificate;
+use super::errors::rejection;
+use super::server_name::host_of;
+use crate::certificate::{Certificate, host, signature};
+pub(super) use trust::Trust;
 
 /// Limit on the names of the trusted certificates in a certificate request. Java rejects a message above 32 KiB.
 const MAX_HINT_BYTES: usize = 30 << 10;
 
-/// A trust store.
-#[derive(Debug)]
-pub(super) struct Trust {
-    certificates: Vec<Certificate>,
-    /// Only the certificate authorities, so that a trusted peer cannot issue other identities.
-    roots: Arc<RootCertStore>,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl Trust {
-    pub(super) fn new(certificates: Vec<Certificate>) -> Self {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(certificates.iter().filter(|it| it.is_ca).map(|it| it.der.clone()));
-        Self { certificates, roots: Arc::new(roots), algorithms: default_provider().signature_verification_algorithms }
-    }
-
-    /// `verify_chain` decides, unless the certificate is itself trusted or has version 1. That version has no
-    /// extensions to check, and must come directly from a trusted authority.
-    fn verify(
-        &self,
-        der: &[u8],
-        now: UnixTime,
-        verify_chain: impl FnOnce() -> Result<(), Error>,
-    ) -> Result<Certificate, Error> {
-        let peer = parse_valid(der, now)?;
-        if self.certificates.iter().any(|trusted| trusted.der == peer.der) {
-            return Ok(peer);
-        }
-        if !peer.is_version_1 {
-            return verify_chain().map(|()| peer);
-        }
-        let mut issuers = self.certificates.iter().filter(|it| it.is_ca && !it.has_name_constraints);
-        let is_issued = issuers.any(|issuer| peer.is_signed_by(issuer, self.algorithms.all));
-        if is_issued { Ok(peer) } else { Err(CertificateError::UnknownIssuer.into()) }
-    }
-
-    pub(super) fn verify_server(
-        &self,
-        der: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<Certificate, Error> {
-        self.verify(der, now, || {
-            let parsed = ParsedCertificate::try_from(der)?;
-            verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, self.algorithms.all)
-        })
-    }
-}
+/// The schemes `rsa_pss_pss_*` of RFC 8446, for keys of the type RSASSA-PSS. rustls lacks them.
+const PSS_KEY_SCHEMES: [(u16, alg_id::AlgorithmIdentifier); 3] =
+    [(0x0809, alg_id::RSA_PSS_SHA256), (0x080a, alg_id::RSA_PSS_SHA384), (0x080b, alg_id::RSA_PSS_SHA512)];
 
 fn parse(der: &[u8]) -> Result<Certificate, Error> {
     Certificate::parse(der).map_err(|_| CertificateError::BadEncoding.into())
@@ -81,6 +35,13 @@ pub(super) fn parse_valid(der: &[u8], now: UnixTime) -> Result<Certificate, Erro
     }
 }
 
+fn is_signed_with_pss_key(peer: &Certificate, message: &[u8], signed: &DigitallySignedStruct) -> bool {
+    let scheme = PSS_KEY_SCHEMES.iter().find(|(code, _)| *code == u16::from(signed.scheme));
+    let scheme = scheme.filter(|_| peer.key_algorithm.starts_with(signature::PSS));
+    let algorithm = scheme.and_then(|(_, id)| signature::Algorithm::find(&peer.key_algorithm, id));
+    algorithm.is_some_and(|by| peer.verifies(&by, message, signed.signature()))
+}
+
 /// The methods that both verifier traits have. They check that the peer has the key of its certificate.
 macro_rules! verify_signatures {
     () => {
@@ -92,7 +53,8 @@ macro_rules! verify_signatures {
         ) -> Result<HandshakeSignatureValid, Error> {
             let peer = parse(der)?;
             let schemes = self.trust.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
-            let is_valid = schemes.flat_map(|it| it.1).any(|by| peer.verifies(*by, message, signed.signature()));
+            let is_valid = schemes.flat_map(|it| it.1).any(|by| peer.verifies(*by, message, signed.signature()))
+                || is_signed_with_pss_key(&peer, message, signed);
             is_valid.then(HandshakeSignatureValid::assertion).ok_or(CertificateError::BadSignature.into())
         }
 
@@ -102,11 +64,17 @@ macro_rules! verify_signatures {
             der: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls13_signature_with_raw_key(message, &parse(der)?.key_info.into(), signed, &self.trust.algorithms)
+            let peer = parse(der)?;
+            if is_signed_with_pss_key(&peer, message, signed) {
+                return Ok(HandshakeSignatureValid::assertion());
+            }
+            verify_tls13_signature_with_raw_key(message, &peer.key_info.into(), signed, &self.trust.algorithms)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.trust.algorithms.supported_schemes()
+            let mut schemes = self.trust.algorithms.supported_schemes();
+            schemes.extend(PSS_KEY_SCHEMES.map(|(code, _)| SignatureScheme::from(code)));
+            schemes
         }
     };
 }
@@ -127,16 +95,21 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let peer = self.trust.verify_server(der, intermediates, now)?;
-        // rustls applies name constraints to alternative names only.
-        let is_unconstrained = || {
-            self.trust.certificates.iter().all(|it| !it.has_name_constraints)
-                && intermediates.iter().all(|der| parse(der).is_ok_and(|it| !it.has_name_constraints))
-        };
-        if !self.checks_name || peer.has_alternative_name(name) || (peer.has_common_name(name) && is_unconstrained()) {
+        let host = host_of(name);
+        if !self.checks_name || peer.is_for_host(&host) {
             return Ok(ServerCertVerified::assertion());
         }
-        let presented = peer.alternative_names.into_iter().collect();
-        Err(CertificateError::NotValidForNameContext { expected: name.to_owned(), presented }.into())
+        let remedy = if host::address(&host).is_some() || host::is_legal(&host) {
+            "connect to one of its names, or add this one to the certificate"
+        } else {
+            "as in Java, a verified name has only letters, digits and inner hyphens, so rename the host, or set \
+             ssl.endpoint.identification.algorithm to an empty value"
+        };
+        let Certificate { subject, alternative_names, .. } = peer;
+        Err(rejection(format!(
+            "NotValidForName: certificate not valid for name {host:?}: {subject:?} has the alternative names \
+             {alternative_names:?}; {remedy}"
+        )))
     }
 
     verify_signatures!();
@@ -145,19 +118,16 @@ impl ServerCertVerifier for ServerVerifier {
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     trust: Trust,
-    /// `None` if the trust store has no certificate authority.
-    chains: Option<Arc<dyn ClientCertVerifier>>,
     hints: Vec<DistinguishedName>,
     is_required: bool,
 }
 
 impl ClientVerifier {
     pub(super) fn new(trust: Trust, is_required: bool) -> Self {
-        let chains = WebPkiClientVerifier::builder_with_provider(Arc::clone(&trust.roots), default_provider().into());
         let names = trust.certificates.iter().map(|it| &it.subject_der);
         let fit = names.clone().map(|name| name.len() + 2).sum::<usize>() <= MAX_HINT_BYTES;
         let hints = names.filter(|_| fit).map(|name| name.clone().into()).collect();
-        Self { trust, chains: chains.build().ok(), hints, is_required }
+        Self { trust, hints, is_required }
     }
 }
 
@@ -176,8 +146,7 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let chains = self.chains.as_ref().ok_or(CertificateError::UnknownIssuer);
-        self.trust.verify(der, now, || chains?.verify_client_cert(der, intermediates, now).map(drop))?;
+        self.trust.verify_client(der, intermediates, now)?;
         Ok(ClientCertVerified::assertion())
     }
 

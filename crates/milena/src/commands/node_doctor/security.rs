@@ -47,9 +47,15 @@ pub(super) fn check(config: &BrokerConfig, security: &NodeSecurity, findings: &m
             warn(format!("its certificate {problem}"), "Replace the key store. A running node loads the new file.");
         }
         let mut advertised = config.advertised_listeners().iter().chain(config.advertised_controller_listeners());
-        if let Some(Listener { host, .. }) = advertised.find(|it| it.name == listener.name && !it.host.is_empty())
-            && !certificate.is_for_host(host)
-        {
+        let Some(Listener { host, .. }) = advertised.find(|it| it.name == listener.name && !it.host.is_empty()) else {
+            continue;
+        };
+        let ends_in_number = host.rsplit_once('.').is_some_and(|(_, label)| label.parse::<u64>().is_ok());
+        if ends_in_number && host.parse::<IpAddr>().is_err() {
+            let advice = "Advertise a name with a letter in its last label. See `docs/security.md`.";
+            warn(format!("clients that send the host {host} as server name indication cannot connect"), advice);
+        }
+        if !certificate.is_for_host(host) {
             let advice = "Add the host to the certificate's alternative names, or change advertised.listeners.";
             warn(format!("its certificate is not valid for the advertised host {host}"), advice);
         }

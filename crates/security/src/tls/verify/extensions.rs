@@ -1,0 +1,172 @@
+//! Java's rules for extensions, where webpki has none or others. They only ever reject.
+
+use std::net::IpAddr;
+
+use rustls::Error;
+use x509_parser::asn1_rs::{Oid, oid};
+use x509_parser::oid_registry::{OID_X509_EXT_CERT_TYPE, OID_X509_EXT_SUBJECT_ALT_NAME};
+use x509_parser::prelude::{
+    GeneralName, GeneralSubtree, NameConstraints, ParsedExtension, X509Certificate, X509Version,
+};
+
+use crate::certificate::{Certificate, host};
+use crate::tls::errors::rejection;
+
+/// Microsoft's and Netscape's usages for server-gated cryptography, which Java takes for `serverAuth`.
+const SERVER_GATED: [Oid<'static>; 2] = [oid!(1.3.6.1.4.1.311.10.3.3), oid!(2.16.840.1.113730.4.1)];
+
+/// The side of the connection that presents a certificate.
+#[derive(Clone, Copy)]
+pub(super) enum Role {
+    Client,
+    Server,
+}
+
+/// `problem` continues a sentence that starts with the subject.
+pub(super) fn require(holds: bool, certificate: &Certificate, problem: &str) -> Result<(), Error> {
+    if holds { Ok(()) } else { Err(rejection(format!("{:?} {problem}", certificate.subject))) }
+}
+
+/// Checks that the peer's certificate allows its role. An absent extension allows every role.
+pub(super) fn check_usage(peer: &Certificate, role: Role) -> Result<(), Error> {
+    for extension in peer.x509().extensions() {
+        let (is_allowed, usage) = match (extension.parsed_extension(), role) {
+            // With every supported suite, the key signs the handshake.
+            (ParsedExtension::KeyUsage(it), _) => (it.digital_signature(), "key usage digitalSignature"),
+            (ParsedExtension::ExtendedKeyUsage(it), Role::Client) => {
+                (it.any || it.client_auth, "extended key usage clientAuth")
+            }
+            (ParsedExtension::ExtendedKeyUsage(it), Role::Server) => {
+                let is_gated = it.other.iter().any(|id| SERVER_GATED.contains(id));
+                (it.any || it.server_auth || is_gated, "extended key usage serverAuth")
+            }
+            (ParsedExtension::NSCertType(it), Role::Client) => (it.ssl_client(), "nsCertType client"),
+            (ParsedExtension::NSCertType(it), Role::Server) => (it.ssl_server(), "nsCertType server"),
+            _ => (extension.oid != OID_X509_EXT_CERT_TYPE, "nsCertType of its role"),
+        };
+        require(is_allowed, peer, &format!("lacks the {usage} (InvalidPurpose); issue it again with that usage"))?;
+    }
+    Ok(())
+}
+
+/// Checks a path with valid signatures. It starts with the peer, and the trusted `root` has issued its end.
+pub(super) fn check_path(path: &[&Certificate], root: &Certificate) -> Result<(), Error> {
+    let trusted = root.x509();
+    check_authority(root, &trusted)?;
+    for (depth, certificate) in path.iter().enumerate() {
+        let x509 = certificate.x509();
+        require(is_well_formed(&x509), certificate, "has malformed or repeated extensions; issue it again")?;
+        check_critical(certificate, &x509)?;
+        if let Ok(Some(constraints)) = x509.policy_constraints() {
+            let is_optional = constraints.value.require_explicit_policy.is_none_or(|skipped| skipped as usize > depth);
+            let problem =
+                "requires an explicit policy, which is not supported; add this certificate to the trust store";
+            require(is_optional, certificate, problem)?;
+        }
+        if depth > 0 {
+            check_authority(certificate, &x509)?;
+        }
+        if let Ok(Some(constraints)) = x509.name_constraints() {
+            path[..depth].iter().try_for_each(|issued| check_subject(issued, constraints.value))?;
+        }
+        if depth + 1 == path.len() {
+            let problem = "names another certificate of its issuer in its authority key identifier; trust that one";
+            require(identifies(&x509, &trusted), certificate, problem)?;
+        }
+    }
+    Ok(())
+}
+
+/// Before version 3 there is no mark for an authority. webpki allows no such intermediate.
+fn check_authority(issuer: &Certificate, x509: &X509Certificate<'_>) -> Result<(), Error> {
+    let can_sign = x509.key_usage().is_ok_and(|usage| usage.is_none_or(|it| it.value.key_cert_sign()));
+    let problem = "is not an authority (UnknownIssuer); an issuer needs CA:TRUE, and keyCertSign in any key usage";
+    require(x509.version.0 < X509Version::V3.0 || (x509.is_ca() && can_sign), issuer, problem)
+}
+
+fn is_well_formed(x509: &X509Certificate<'_>) -> bool {
+    let has_critical_names = x509.iter_extensions().any(|it| it.critical && it.oid == OID_X509_EXT_SUBJECT_ALT_NAME);
+    (x509.version == X509Version::V3 || x509.extensions().is_empty())
+        && (x509.subject.iter().next().is_some() || has_critical_names)
+        && x509.extensions_map().is_ok()
+        && x509.key_usage().is_ok()
+        && x509.extended_key_usage().is_ok()
+        && x509.subject_alternative_name().is_ok()
+        && x509.name_constraints().is_ok()
+        && x509.policy_constraints().is_ok()
+}
+
+fn check_critical(certificate: &Certificate, x509: &X509Certificate<'_>) -> Result<(), Error> {
+    x509.iter_extensions().filter(|it| it.critical).try_for_each(|extension| {
+        let is_known = match extension.parsed_extension() {
+            ParsedExtension::CertificatePolicies(policies) => policies.iter().all(|it| it.policy_qualifiers.is_none()),
+            ParsedExtension::BasicConstraints(_)
+            | ParsedExtension::ExtendedKeyUsage(_)
+            | ParsedExtension::InhibitAnyPolicy(_)
+            | ParsedExtension::KeyUsage(_)
+            | ParsedExtension::NameConstraints(_)
+            | ParsedExtension::PolicyConstraints(_)
+            | ParsedExtension::PolicyMappings(_)
+            | ParsedExtension::SubjectAlternativeName(_) => true,
+            _ => false,
+        };
+        let problem = format!("marks the extension {} as critical; issue it again without that mark", extension.oid);
+        require(is_known, certificate, &problem)
+    })
+}
+
+/// Whether the authority key identifier, if any, fits `root`.
+fn identifies(issued: &X509Certificate<'_>, root: &X509Certificate<'_>) -> bool {
+    let root_key = root.iter_extensions().find_map(|it| match it.parsed_extension() {
+        ParsedExtension::SubjectKeyIdentifier(id) => Some(id),
+        _ => None,
+    });
+    issued.iter_extensions().all(|extension| {
+        let ParsedExtension::AuthorityKeyIdentifier(id) = extension.parsed_extension() else { return true };
+        id.key_identifier.as_ref().zip(root_key).is_none_or(|(named, actual)| named.0 == actual.0)
+            && id.authority_cert_serial.is_none_or(|it| root.version != X509Version::V3 || it == root.raw_serial())
+    })
+}
+
+/// webpki applies name constraints to alternative names. Where those are absent, Java applies them to the subject.
+fn check_subject(issued: &Certificate, constraints: &NameConstraints<'_>) -> Result<(), Error> {
+    let name = issued.common_name.as_deref().unwrap_or_default().to_ascii_lowercase();
+    let is_allowed = match host::address(&name) {
+        Some(address) => {
+            issued.names("IP:").next().is_some() || allows(constraints, |it| contains_address(it, address))
+        }
+        None if !host::is_legal(&name.replace('*', "a")) => true,
+        None => issued.names("DNS:").next().is_some() || allows(constraints, |it| contains_host(it, &name)),
+    };
+    // Like webpki, this supports no constraints on e-mail addresses.
+    let has_email = issued.alternative_names.is_empty() && issued.x509().subject.iter_email().next().is_some();
+    let mut subtrees = constraints.permitted_subtrees.iter().chain(&constraints.excluded_subtrees).flatten();
+    let is_unsupported = has_email && subtrees.any(|it| matches!(it.base, GeneralName::RFC822Name(_)));
+    let problem = "is outside the name constraints of its authority; issue it again with a permitted alternative name";
+    require(is_allowed && !is_unsupported, issued, problem)
+}
+
+/// `contains` returns `None` for a subtree of another kind of name.
+fn allows(constraints: &NameConstraints<'_>, contains: impl Fn(&GeneralSubtree<'_>) -> Option<bool>) -> bool {
+    let permitted = Vec::from_iter(constraints.permitted_subtrees.iter().flatten().filter_map(&contains));
+    let is_excluded = constraints.excluded_subtrees.iter().flatten().any(|it| contains(it) == Some(true));
+    (permitted.is_empty() || permitted.contains(&true)) && !is_excluded
+}
+
+fn contains_host(subtree: &GeneralSubtree<'_>, host: &str) -> Option<bool> {
+    let GeneralName::DNSName(domain) = subtree.base else { return None };
+    let labels = host.strip_suffix(&domain.to_ascii_lowercase());
+    Some(domain.is_empty() || labels.is_some_and(|it| it.is_empty() || it.ends_with('.') || domain.starts_with('.')))
+}
+
+fn contains_address(subtree: &GeneralSubtree<'_>, address: IpAddr) -> Option<bool> {
+    let GeneralName::IPAddress(block) = subtree.base else { return None };
+    let (network, mask) = block.split_at(block.len() / 2);
+    let bytes = match address {
+        IpAddr::V4(address) => address.octets().to_vec(),
+        IpAddr::V6(address) => address.octets().to_vec(),
+    };
+    Some(
+        bytes.len() == mask.len() && bytes.iter().zip(mask).map(|(byte, mask)| byte & mask).eq(network.iter().copied()),
+    )
+}
