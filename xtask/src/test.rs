@@ -124,6 +124,7 @@ const STEPS: &[Step] = &[
     Step::new("compat", servers::compat).after(BINARY),
     Step::new("security", security::single_node).after(BINARY),
     Step::new("tls-cluster", security::cluster).after(BINARY).from(Level::Full),
+    Step::new("certificates", security::certificates).after(BUILD).from(Level::Full),
     Step::new("portable", rust::portable).after(BUILD),
     Step::new("requests", servers::requests).after(BINARY),
     Step::new("client", servers::client).after(BUILD),

@@ -1,11 +1,15 @@
 //! The steps that test TLS, SASL, ACLs and quotas on running servers.
 
+use std::process::Command;
+
 use anyhow::Result;
 use milena_system_tests::cluster::{Implementations, secured};
 use milena_system_tests::security::clients::{self, Client};
 use milena_system_tests::security::{Suite, cases};
+use milena_system_tests::system;
 use milena_testkit::differential::runner;
 
+use super::rust::{cargo_test, count_tests};
 use super::servers::kafka_libs;
 use super::{Level, Outcome, Settings, or_skip};
 
@@ -26,6 +30,12 @@ pub(super) fn single_node(settings: &Settings) -> Result<Outcome> {
         }
     }
     Ok(outcome)
+}
+
+/// Compares the verdicts on generated certificates and host names with the JDK's.
+pub(super) fn certificates(_: &Settings) -> Result<Outcome> {
+    or_skip(system::output(Command::new("javac").arg("-version")))?;
+    count_tests(&mut cargo_test(&["--test", "suite", "--", "--ignored"]), &["the_jdk_has_the_same_verdicts"])
 }
 
 /// Secured clusters of Kafka and Milena nodes.

@@ -1,5 +1,6 @@
 //! Clients and listeners, configured with Kafka's settings and connected in memory.
 
+mod certificates;
 mod mutations;
 mod oauth;
 mod reload;

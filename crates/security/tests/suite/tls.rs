@@ -6,7 +6,7 @@ use milena_security::{ClientSecurity, Protocol, ServerTls};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, ClientConnection, Connection, ServerConnection};
+use rustls::{ClientConfig, ClientConnection, Connection, NamedGroup, ServerConfig, ServerConnection};
 
 use crate::{DATA, assert_invalid, identity, node, properties};
 
@@ -24,23 +24,34 @@ fn client(settings: &str) -> Arc<ClientConfig> {
 }
 
 /// The client's user, or the error of either side.
-fn handshake(server: &ServerTls, client: Arc<ClientConfig>, host: &'static str) -> String {
-    let mut sides: [Connection; 2] = [
-        ClientConnection::new(client, host.try_into().unwrap()).unwrap().into(),
-        ServerConnection::new(Arc::clone(&server.config)).unwrap().into(),
-    ];
+fn handshake(server: &ServerTls, client: Arc<ClientConfig>, host: &str) -> String {
+    match connect(Arc::clone(&server.config), client, host).map(|it| server.user(it.peer_certificates())) {
+        Ok(Ok(user)) => user.unwrap_or("ANONYMOUS".into()),
+        Ok(Err(error)) => format!("{error:?}"),
+        Err(error) => format!("{error:?}"),
+    }
+}
+
+/// The server's side after the handshake.
+pub(crate) fn connect(
+    server: Arc<ServerConfig>,
+    client: Arc<ClientConfig>,
+    host: &str,
+) -> Result<ServerConnection, rustls::Error> {
+    let (client, name) = milena_security::for_host(client, host);
+    let mut sides: [Connection; 2] =
+        [ClientConnection::new(client, name).unwrap().into(), ServerConnection::new(server).unwrap().into()];
     for from in [0, 1, 0, 1] {
         let mut bytes = Vec::new();
         sides[from].write_tls(&mut bytes).unwrap();
         for mut chunk in bytes.chunks(1000) {
             sides[1 - from].read_tls(&mut chunk).unwrap();
-            if let Err(error) = sides[1 - from].process_new_packets() {
-                return format!("{error:?}");
-            }
+            sides[1 - from].process_new_packets()?;
         }
     }
     assert!(sides.iter().all(|side| !side.is_handshaking()));
-    server.user(sides[1].peer_certificates()).map_or_else(|it| format!("{it:?}"), |it| it.unwrap_or("ANONYMOUS".into()))
+    let [_, Connection::Server(server)] = sides else { unreachable!() };
+    Ok(server)
 }
 
 /// Checks the outcome in both versions, of a new and of a resumed session.
@@ -161,6 +172,47 @@ fn with_sasl_a_certificate_is_required_only_by_the_listeners_own_setting() {
         let server = server("SASL_SSL", &settings);
         assert_eq!(handshake(&server, client(""), "localhost"), expected);
         assert_eq!(handshake(&server, client(&identity("carol")), "localhost"), "ANONYMOUS");
+    }
+}
+
+#[test]
+fn the_key_exchange_is_hybrid_unless_the_peer_has_only_a_curve() {
+    let server = server("SSL", &identity("ec"));
+    let negotiated = |client| {
+        let connection = connect(Arc::clone(&server.config), client, "localhost").unwrap();
+        connection.negotiated_key_exchange_group().unwrap().name()
+    };
+    assert_eq!(negotiated(client("")), NamedGroup::X25519MLKEM768);
+    assert_eq!(negotiated(client(VERSIONS[0])), NamedGroup::secp384r1);
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(format!("{DATA}ca.crt")).unwrap()).unwrap();
+    for group in [
+        NamedGroup::secp256r1MLKEM768,
+        NamedGroup::X25519,
+        NamedGroup::secp256r1,
+        NamedGroup::secp384r1,
+        NamedGroup::secp521r1,
+    ] {
+        let mut provider = (**server.config.crypto_provider()).clone();
+        provider.kx_groups.retain(|it| it.name() == group);
+        let builder =
+            ClientConfig::builder_with_provider(provider.into()).with_protocol_versions(&[&rustls::version::TLS13]);
+        assert_eq!(
+            negotiated(builder.unwrap().with_root_certificates(roots.clone()).with_no_client_auth().into()),
+            group
+        );
+    }
+}
+
+#[test]
+fn a_client_connects_to_any_host_and_indicates_only_a_name_that_servers_accept() {
+    let server = server("SSL", &identity("ec"));
+    let client = client("ssl.endpoint.identification.algorithm=");
+    let indicated =
+        |host| connect(Arc::clone(&server.config), Arc::clone(&client), host).unwrap().server_name().map(str::to_owned);
+    assert_eq!(indicated("Kafka-1.test.").as_deref(), Some("kafka-1.test"));
+    for host in ["kafka.1", "kafka.0x1f", "123456789012", "kafka_1.test", "kafka-.test", "[::1]", "fe80::1%eth0", ""] {
+        assert_eq!(indicated(host), None, "{host}");
     }
 }
 
