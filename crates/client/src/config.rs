@@ -20,6 +20,8 @@ pub(crate) struct ClientConfig {
     pub(crate) bootstrap: Vec<(String, u16)>,
     /// Whether the bootstrap addresses are controllers. If so, all requests go to controllers.
     pub(crate) controllers: bool,
+    /// Whether `client.dns.lookup` is `resolve_canonical_bootstrap_servers_only`.
+    pub(crate) canonical_bootstrap: bool,
     pub(crate) client_id: String,
     pub(crate) request_timeout: Duration,
     pub(crate) api_timeout: Duration,
@@ -45,6 +47,7 @@ impl Default for ClientConfig {
         Self {
             bootstrap: Vec::new(),
             controllers: false,
+            canonical_bootstrap: false,
             client_id: "milena".to_owned(),
             request_timeout: ms(30_000),
             api_timeout: ms(60_000),
@@ -77,7 +80,7 @@ impl Default for ClientConfig {
 /// | `retry.backoff.ms`, `retry.backoff.max.ms` | 100, 1000 | delay before a retry, doubled each time |
 /// | `reconnect.backoff.ms`, `reconnect.backoff.max.ms` | 50, 1000 | delay before reconnecting to a broker, doubled each time |
 /// | `socket.connection.setup.timeout.ms`, `socket.connection.setup.timeout.max.ms` | 10000, 30000 | how long one address may take to accept a connection and respond, doubled after each failure |
-/// | `client.dns.lookup` | `use_all_dns_ips` | or `resolve_canonical_bootstrap_servers_only`; with both, a name is resolved for each connection and all its addresses are tried |
+/// | `client.dns.lookup` | `use_all_dns_ips` | or `resolve_canonical_bootstrap_servers_only`, with which `build` blocks to replace each bootstrap host by the canonical names of its addresses, for TLS and Kerberos. With both, a name is resolved for each connection and all its addresses are tried |
 /// | `metadata.recovery.strategy` | `rebootstrap` | or `none`: whether the client returns to `bootstrap.servers` when no known broker responds, or a broker requires it |
 /// | `metadata.recovery.rebootstrap.trigger.ms` | 300000 | the longest wait for the known brokers before a rebootstrap |
 /// | `metadata.max.age.ms` | 300000 | maximum age of cached metadata |
@@ -210,6 +213,9 @@ impl ClientBuilder {
         if self.config.bootstrap.is_empty() {
             return Err(Error::config("bootstrap.servers", "must contain at least one address"));
         }
+        if self.config.canonical_bootstrap && environment.connector.is_none() {
+            self.config.bootstrap = self.config.bootstrap.iter().flat_map(canonical_addresses).collect();
+        }
         let security = ClientSecurity::new(self.config.protocol, &self.config.security_properties);
         environment.security = security.map_err(|error| Error::config(&error.key, error.reason))?;
         Ok(Client::new(self.config, environment))
@@ -229,9 +235,9 @@ impl ClientConfig {
             "reconnect.backoff.max.ms" => self.reconnect_backoff.max = millis(key, value)?,
             "socket.connection.setup.timeout.ms" => self.connect_timeout.first = millis(key, value)?,
             "socket.connection.setup.timeout.max.ms" => self.connect_timeout.max = millis(key, value)?,
-            // With both values, TLS verifies the name as it is written.
             "client.dns.lookup" => {
-                either(key, value, ["use_all_dns_ips", "resolve_canonical_bootstrap_servers_only"])?;
+                self.canonical_bootstrap =
+                    !either(key, value, ["use_all_dns_ips", "resolve_canonical_bootstrap_servers_only"])?;
             }
             "metadata.recovery.strategy" => self.rebootstrap = either(key, value, ["rebootstrap", "none"])?,
             "metadata.recovery.rebootstrap.trigger.ms" => self.rebootstrap_trigger = millis(key, value)?,
@@ -250,6 +256,13 @@ impl ClientConfig {
         }
         Ok(true)
     }
+}
+
+/// The hosts behind an alias (KIP-235). A name that does not resolve yet stays as it is.
+fn canonical_addresses((host, port): &(String, u16)) -> Vec<(String, u16)> {
+    let mut addresses: Vec<_> = milena_security::canonical_names(host).map(|name| (name, *port)).collect();
+    addresses.dedup();
+    if addresses.is_empty() { vec![(host.clone(), *port)] } else { addresses }
 }
 
 /// Parses host and port, and strips the brackets of an IPv6 address. As in Kafka, an empty host means localhost, and
@@ -347,11 +360,12 @@ mod tests {
             ("client.dns.lookup", "resolve_canonical_bootstrap_servers_only "),
             ("metadata.recovery.strategy", "NONE "),
         ];
-        let client = ClientBuilder::default().properties(properties).unwrap().build().unwrap();
+        let without_dns = Environment::default().connector(|_, _| async { Ok(tokio::io::empty()) });
+        let client = ClientBuilder::default().properties(properties).unwrap().build_with(without_dns).unwrap();
         let config = client.config();
         assert_eq!(config.bootstrap, [("a".to_owned(), 1), ("b".to_owned(), 2)]);
         assert_eq!((&*config.client_id, config.request_timeout), ("shop", Duration::from_secs(5)));
-        assert!(!config.controllers && !config.rebootstrap);
+        assert!(!config.controllers && !config.rebootstrap && config.canonical_bootstrap);
         assert!(ClientBuilder::default().set("client.dns.lookup", "default").is_err());
     }
 }

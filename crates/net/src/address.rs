@@ -37,22 +37,12 @@ fn literal(host: &str) -> Option<IpAddr> {
 /// once per process.
 pub fn canonical_host_name() -> &'static str {
     static NAME: LazyLock<String> = LazyLock::new(|| {
-        let forward = |name: &str| dns_lookup::lookup_host(name).map(Iterator::collect).unwrap_or_default();
-        let reverse = |ip: IpAddr| dns_lookup::lookup_addr(&ip).ok();
-        canonical_name(&rustix::system::uname().nodename().to_string_lossy(), forward, reverse)
+        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let canonical = milena_security::canonical_names(&host).next();
+        // A host name without an address, on which Kafka fails to start, is used as it is.
+        canonical.map_or(host, |name| name.parse().map_or(name, java_text))
     });
     &NAME
-}
-
-/// The reverse name of the host's address if that name resolves back to the address, otherwise the address. A host name without
-/// an address, on which Kafka fails to start, is used as it is.
-fn canonical_name(
-    host: &str,
-    forward: impl Fn(&str) -> Vec<IpAddr>,
-    reverse: impl Fn(IpAddr) -> Option<String>,
-) -> String {
-    let Some(ip) = forward(host).into_iter().min_by_key(IpAddr::is_ipv6) else { return host.to_owned() };
-    reverse(ip).filter(|name| forward(name).contains(&ip)).unwrap_or_else(|| java_text(ip))
 }
 
 /// An address as Java prints it: IPv6 without `::`.
@@ -88,21 +78,5 @@ mod tests {
             assert_eq!(java_text(resolve(host, 1).unwrap().ip()), expected, "{host}");
         }
         assert_eq!(resolve("fe80::1%1", 9).unwrap().to_string(), "[fe80::1%1]:9");
-    }
-
-    #[test]
-    fn the_canonical_name_is_the_confirmed_reverse_name_or_the_address() {
-        let ip = IpAddr::from([10, 0, 0, 5]);
-        let forward = |name: &str| match name {
-            "kafka-0" | "kafka-0.kafka.svc" => vec![Ipv6Addr::LOCALHOST.into(), ip],
-            _ => Vec::new(),
-        };
-        let canonical = |host, name: Option<&str>| {
-            canonical_name(host, forward, |asked| name.filter(|_| asked == ip).map(str::to_owned))
-        };
-        assert_eq!(canonical("kafka-0", Some("kafka-0.kafka.svc")), "kafka-0.kafka.svc");
-        assert_eq!(canonical("kafka-0", Some("stale.example")), "10.0.0.5");
-        assert_eq!(canonical("kafka-0", None), "10.0.0.5");
-        assert_eq!(canonical("unknown", None), "unknown");
     }
 }

@@ -4,6 +4,7 @@
 mod asn1;
 mod certificate;
 mod client;
+mod dns;
 pub mod http;
 mod jvm;
 mod listener;
@@ -17,6 +18,7 @@ mod tls;
 
 pub use certificate::Certificate;
 pub use client::ClientSecurity;
+pub use dns::canonical_names;
 pub use listener::{ListenerSpec, SecuredListener, Target};
 pub use node::NodeSecurity;
 pub use properties::{Properties, Protocol, SecurityError};
