@@ -1,5 +1,6 @@
 //! The system properties that Kafka's JVM would have in this process's environment.
 
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::properties::read_file;
@@ -44,6 +45,11 @@ pub(crate) fn include_server_options() {
 pub(crate) fn system_property(name: &str) -> Option<String> {
     let variable = |name: &str| Some(std::env::var_os(name)?.to_string_lossy().into_owned());
     defined(name, &variable, IS_SERVER.load(Ordering::Relaxed)).or_else(|| built_in(name, &variable))
+}
+
+/// The path of a file in the directory that a property names, if there is such a file.
+pub(crate) fn file_below(property: &str, name: &str) -> Option<String> {
+    Some(format!("{}/{name}", system_property(property)?)).filter(|path| Path::new(path).is_file())
 }
 
 /// Replaces each `${name}` with that property, and `${/}` with `/`. `None` if a property is not set.

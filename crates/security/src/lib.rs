@@ -9,6 +9,7 @@ pub mod http;
 mod jvm;
 mod listener;
 mod node;
+mod pattern;
 mod properties;
 pub mod sasl;
 #[cfg(test)]

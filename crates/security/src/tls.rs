@@ -44,6 +44,9 @@ pub enum PrincipalError {
     /// No rule matches this subject.
     #[error("no rule of ssl.principal.mapping.rules matches {0:?}")]
     NoRule(String),
+    /// A rule cannot be applied to this subject, for this reason.
+    #[error("a rule of ssl.principal.mapping.rules fails for {0:?}: {1}")]
+    RuleFailed(String, String),
 }
 
 impl ServerTls {
@@ -79,7 +82,10 @@ impl ServerTls {
     pub fn user(&self, chain: Option<&[CertificateDer<'_>]>) -> Result<Option<String>, PrincipalError> {
         let Some([certificate, ..]) = chain else { return Ok(None) };
         let subject = verify::parse_valid(certificate, UnixTime::now())?.subject;
-        self.rules.as_ref().map(|rules| rules.apply(&subject).ok_or(PrincipalError::NoRule(subject))).transpose()
+        let Some(rules) = &self.rules else { return Ok(None) };
+        let user =
+            rules.apply(&subject).map_err(|error| PrincipalError::RuleFailed(subject.clone(), error.to_string()))?;
+        user.map(Some).ok_or(PrincipalError::NoRule(subject))
     }
 }
 

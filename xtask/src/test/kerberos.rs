@@ -1,6 +1,7 @@
 //! GSSAPI with a real KDC, and the delegation tokens and unsigned OAuth tokens that Milena and Kafka exchange.
 
 mod kdc;
+mod names;
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -31,10 +32,11 @@ pub(super) fn run(settings: &Settings) -> Result<Outcome> {
     for (name, realm) in [(SERVICE, 0), ("alice", 0), ("carol", 1)] {
         suite.kdc.add(name, REALMS[realm])?;
     }
-    let mut checks = vec![Suite::credentials, Suite::cluster, Suite::handover];
+    let mut checks = vec![Suite::credentials, Suite::cluster, Suite::handover, Suite::mapping_rules];
     if settings.level >= Level::Full {
         or_skip(system::need("kcat", "kcat").and_then(|()| system::need_package("libsasl2-modules-gssapi-mit")))?;
-        checks.push(Suite::librdkafka);
+        or_skip(system::run(Command::new("unshare").args(["-Urm", "true"])).context("no user namespaces"))?;
+        checks.extend([Suite::librdkafka, Suite::names]);
     }
     let failures: Vec<_> = checks.iter().filter_map(|check| Some(format!("{:#}", check(&suite).err()?))).collect();
     Ok(Outcome { passed: checks.len() - failures.len(), failures, ..Outcome::default() })
@@ -77,10 +79,13 @@ struct Suite<'a> {
 impl Suite<'_> {
     /// A node whose listeners all have SASL, and that uses GSSAPI towards other nodes by Kafka's default.
     fn node(&self) -> Result<Options> {
+        self.node_as(SERVICE)
+    }
+
+    fn node_as(&self, service: &str) -> Result<Options> {
         let (config, keytab) = (self.kdc.path("krb5.conf"), self.kdc.path("keytab"));
-        let jaas = format!("{KERBEROS} useKeyTab=true storeKey=true keyTab=\"{keytab}\" principal=\"{SERVICE}\";");
-        let [own, java] =
-            ["KAFKA_OPTS", "JAVA_TOOL_OPTIONS"].map(|it| format!("{it}=-Djava.security.krb5.conf={config}"));
+        let jaas = format!("{KERBEROS} useKeyTab=true storeKey=true keyTab=\"{keytab}\" principal=\"{service}\";");
+        let java = format!("JAVA_TOOL_OPTIONS=-Djava.security.krb5.conf={config}");
         let settings = [
             ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT"),
             ("inter.broker.listener.name", "PLAINTEXT"),
@@ -98,7 +103,7 @@ impl Suite<'_> {
             // A hand-over then finds the tokens in a snapshot.
             ("metadata.log.max.record.bytes.between.snapshots", "1"),
         ];
-        let options = self.settings.milena()?.under(&["env", &own, &java]);
+        let options = self.settings.milena()?.under(&["env", &java]);
         Ok(settings.into_iter().fold(options, |options, (key, value)| options.set(key, value)))
     }
 

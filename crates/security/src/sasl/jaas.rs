@@ -9,7 +9,7 @@ use percent_encoding::percent_decode_str;
 
 use super::Mechanism;
 use super::oauth::{LOGIN_HANDLER, UNSECURED_LOGIN};
-use crate::jvm::{expand, system_property};
+use crate::jvm::{expand, file_below, system_property};
 use crate::properties::{Properties, SecurityError, kafka_class, read_file};
 
 const SETTING: &str = "sasl.jaas.config";
@@ -60,14 +60,17 @@ pub(super) fn load(
         ),
         None => (SETTING.to_owned(), vec!["KafkaClient".to_owned()]),
     };
-    let mut context = match (properties.get(&key), system_property(FILE).or_else(default_file)) {
-        (Some(text), _) => {
-            let module = syntax::parse_setting(text).map_err(|error| properties.error(&key, error))?;
-            Context { source: SETTING, modules: vec![module] }
-        }
-        (None, Some(location)) => read_section(&location, &sections)?,
-        (None, None) => return Err(properties.error(&key, format!("it is not set, and KAFKA_OPTS has no -D{FILE}"))),
-    };
+    let mut context =
+        match (properties.get(&key), system_property(FILE).or_else(|| file_below("user.home", ".java.login.config"))) {
+            (Some(text), _) => {
+                let module = syntax::parse_setting(text).map_err(|error| properties.error(&key, error))?;
+                Context { source: SETTING, modules: vec![module] }
+            }
+            (None, Some(location)) => read_section(&location, &sections)?,
+            (None, None) => {
+                return Err(properties.error(&key, format!("it is not set, and KAFKA_OPTS has no -D{FILE}")));
+            }
+        };
     context.modules.sort_by_key(|module| !module.is_for(mechanism));
     let is_known = |class: &str| class == KERBEROS || matches!(kafka_class(class), Some(PLAIN | SCRAM | OAUTH));
     match context.modules.iter().find(|module| !is_known(&module.class)) {
@@ -79,10 +82,6 @@ pub(super) fn load(
         }
         None => Ok(context),
     }
-}
-
-fn default_file() -> Option<String> {
-    Some(system_property("user.home")? + "/.java.login.config").filter(|path| Path::new(path).is_file())
 }
 
 /// The path of a location, which is a path or a URL, and may refer to system properties.

@@ -42,6 +42,13 @@ impl Name {
         Self { components: vec![service.to_owned(), instance.to_owned()], realm: realm.to_owned() }
     }
 
+    /// Whether the names differ at most in letter case. Java searches keytabs and ticket caches this way.
+    fn matches(&self, other: &Self) -> bool {
+        let same = |(own, other): (&String, &String)| own.to_lowercase() == other.to_lowercase();
+        self.components.len() == other.components.len()
+            && self.components.iter().zip(&other.components).chain([(&self.realm, &other.realm)]).all(same)
+    }
+
     /// For a ticket-granting service, the realm whose KDC accepts its tickets.
     fn granting_realm(&self) -> Option<&str> {
         match &self.components[..] {

@@ -1,20 +1,22 @@
 //! `ssl.principal.mapping.rules` (KIP-371): from a certificate's subject to a user name.
 
-use regex_lite::{Captures, Regex};
+use regex_lite::Regex;
+
+use crate::pattern::{Pattern, PatternError};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RuleError {
     #[error("expected DEFAULT or RULE:pattern/replacement/[L|U] at {0:?}")]
     Syntax(String),
     #[error("invalid pattern {0:?}: {1}")]
-    Pattern(String, regex_lite::Error),
+    Pattern(String, PatternError),
 }
 
 pub(super) struct MappingRules(Vec<Rule>);
 
 enum Rule {
     Default,
-    Replace { whole: Regex, pattern: Regex, replacement: String, case: fn(&str) -> String },
+    Replace { pattern: Box<Pattern>, replacement: String, case: fn(&str) -> String },
 }
 
 impl MappingRules {
@@ -28,22 +30,22 @@ impl MappingRules {
                 rules.extend(rule[0].contains("DEFAULT").then_some(Rule::Default));
                 continue;
             }
-            let compile = |text: &str| Regex::new(text).map_err(|error| RuleError::Pattern(rule[1].to_owned(), error));
-            let case = letter_case(&rule[3]);
-            let (pattern, whole) = (compile(&rule[1])?, compile(&format!(r"\A(?:{})\z", &rule[1]))?);
-            rules.push(Rule::Replace { whole, pattern, replacement: rule[2].to_owned(), case });
+            let pattern = Pattern::new(&rule[1]).map_err(|error| RuleError::Pattern(rule[1].to_owned(), error))?;
+            let replacement = escape_missing_group(&rule[2], pattern.group_count());
+            rules.push(Rule::Replace { pattern: pattern.into(), replacement, case: letter_case(&rule[3]) });
         }
         Ok(Self(rules))
     }
 
     /// The result of the first rule that matches the whole subject.
-    pub(super) fn apply(&self, subject: &str) -> Option<String> {
-        self.0.iter().find_map(|rule| match rule {
-            Rule::Default => Some(subject.to_owned()),
-            Rule::Replace { whole, pattern, replacement, case } => whole
-                .is_match(subject)
-                .then(|| case(&pattern.replace_all(subject, |groups: &Captures<'_>| expand(replacement, groups)))),
-        })
+    pub(super) fn apply(&self, subject: &str) -> Result<Option<String>, PatternError> {
+        for rule in &self.0 {
+            let Rule::Replace { pattern, replacement, case } = rule else { return Ok(Some(subject.to_owned())) };
+            if pattern.matches(subject)? {
+                return Ok(Some(case(&pattern.replace(subject, replacement, usize::MAX)?)));
+            }
+        }
+        Ok(None)
     }
 }
 
@@ -56,50 +58,50 @@ pub(crate) fn letter_case(flag: &str) -> fn(&str) -> String {
     }
 }
 
-/// Expands `$1`, `${name}` and `\x` as Java does. As in Kafka, a reference to a group that does not exist is text.
-pub(crate) fn expand(replacement: &str, groups: &Captures<'_>) -> String {
-    let (mut result, mut chars) = (String::new(), replacement.chars());
-    while let Some(c) = chars.next() {
-        let rest = chars.as_str();
-        let named = || rest.strip_prefix('{')?.split_once('}').map(|(name, after)| (groups.name(name), after));
-        let numbered = |digits: usize| {
-            let index = rest[..digits].parse().ok().filter(|index| *index < groups.len())?;
-            Some((groups.get(index), &rest[digits..]))
-        };
-        let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
-        if c == '\\' {
-            result.extend(chars.next());
-        } else if c == '$'
-            && let Some((group, after)) = (1..=digits).rev().find_map(numbered).or_else(named)
-        {
-            result += group.map_or("", |group| group.as_str());
-            chars = after.chars();
-        } else {
-            result.push(c);
-        }
+/// As in Kafka, the first `$n` beyond the groups of a pattern is text, unless the pattern has no groups.
+fn escape_missing_group(replacement: &str, groups: usize) -> String {
+    let is_missing = |digit: u8| groups > 0 && digit.is_ascii_digit() && usize::from(digit - b'0') > groups;
+    let mut escaped = replacement.to_owned();
+    if let Some(at) = replacement.as_bytes().windows(2).position(|pair| pair[0] == b'$' && is_missing(pair[1])) {
+        escaped.insert(at, '\\');
     }
-    result
+    escaped
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::pattern::tests::assert_table;
+
+    #[test]
+    fn rules_give_the_same_users_as_in_kafka() {
+        let table = include_str!("../../tests/rules/ssl.tsv");
+        assert_table(table, |text| MappingRules::parse(text).ok(), |rules, subject| rules.apply(subject).ok()?);
+    }
+
+    #[test]
+    fn no_later_rule_applies_after_too_much_backtracking() {
+        let subject = "a".repeat(64) + "!";
+        let apply = |text| MappingRules::parse(text).unwrap().apply(&subject);
+        assert!(matches!(apply(r"RULE:^(a|aa)+\1$/x/,DEFAULT"), Err(PatternError::Engine(_))));
+        assert_eq!(apply("RULE:^(a|aa)+$/x/,DEFAULT").unwrap().unwrap(), subject);
+    }
 
     #[test]
     fn the_first_rule_that_matches_the_whole_subject_applies() {
         let text = r"RULE:^CN=(.*?),OU=Service,.*$/$1/L, RULE:^CN=(.*?),OU=(Ops),O=(.*)$/$1@$2/U,RULE:CN=carol/partial/,
                      RULE:^CN=(?<name>[a-z]+),OU=a\/b$/${name}\/$1x$10$2/,";
         let rules = MappingRules::parse(text).unwrap();
-        assert_eq!(rules.apply("CN=Billing,OU=Service,O=Acme").unwrap(), "billing");
-        assert_eq!(rules.apply("CN=dave,OU=Ops,O=Acme").unwrap(), "DAVE@OPS");
-        assert_eq!(rules.apply("CN=e,OU=a/b").unwrap(), "e/exe0$2");
-        assert_eq!(rules.apply("CN=carol,O=Acme"), None);
-        assert_eq!(MappingRules::parse(&format!("{text} DEFAULT")).unwrap().apply("CN=x").unwrap(), "CN=x");
+        assert_eq!(rules.apply("CN=Billing,OU=Service,O=Acme").unwrap().unwrap(), "billing");
+        assert_eq!(rules.apply("CN=dave,OU=Ops,O=Acme").unwrap().unwrap(), "DAVE@OPS");
+        assert_eq!(rules.apply("CN=e,OU=a/b").unwrap().unwrap(), "e/exe0$2");
+        assert_eq!(rules.apply("CN=carol,O=Acme").unwrap(), None);
+        assert_eq!(MappingRules::parse(&format!("{text} DEFAULT")).unwrap().apply("CN=x").unwrap().unwrap(), "CN=x");
     }
 
     #[test]
     fn malformed_rules_are_rejected() {
-        for text in ["default", "DEFAULT/L", "RULE:a/b", "RULE:a/b/X", "RULE:(/b/", "RULE:a)(b/c/", "RULE:(?=a)/b/"] {
+        for text in ["default", "DEFAULT/L", "RULE:a/b", "RULE:a/b/X", "RULE:(/b/", "RULE:a)(b/c/", "RULE:(?=a/b/"] {
             assert!(MappingRules::parse(text).is_err(), "{text}");
         }
     }

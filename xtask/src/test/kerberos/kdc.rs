@@ -71,6 +71,17 @@ impl Kdc {
         self.run("kadmin.local", &format!("-r {realm} ktadd -k keytab {name}@{realm}"))
     }
 
+    /// Creates principals that share a key, like the names of an Active Directory account. `keytab` gets only the first.
+    pub(super) fn add_account(&self, names: &[&str]) -> Result<()> {
+        for name in names {
+            self.run(
+                "kadmin.local",
+                &format!("addprinc -e aes256-sha1:onlyrealm -pw {} +requires_preauth {name}", names[0]),
+            )?;
+        }
+        self.run("kadmin.local", &format!("ktadd -norandkey -k keytab {}", names[0]))
+    }
+
     /// Gives a principal of the first realm a new key of this type, which its session keys then have too.
     pub(super) fn rotate(&self, name: &str, encryption: &str) -> Result<()> {
         self.run("kadmin.local", &format!("setstr {name} session_enctypes {encryption}"))?;

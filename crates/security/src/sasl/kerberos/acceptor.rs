@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use aws_lc_rs::digest;
 use parking_lot::Mutex;
 
-use super::config::Config;
+use super::config::{Config, principal_text};
 use super::crypto::{Key, Usage};
 use super::der::{self, Fields, Tag};
 use super::files::{KeytabEntry, read_keytab};
@@ -70,7 +70,7 @@ impl Acceptor {
     ) -> Result<Self, SecurityError> {
         let invalid = |error: KerberosError| properties.error(source, error);
         let config = Config::load().map_err(invalid)?;
-        let keytab = config.keytab(options).filter(|_| options.get("principal").is_some());
+        let keytab = config.keytab(options).filter(|_| principal_text(options).is_some());
         let keytab = keytab.ok_or_else(|| invalid(KerberosError::Options("useKeyTab=true and a principal")))?;
         let principal = config.principal(options).map_err(invalid)?;
         Ok(Self {
@@ -113,7 +113,9 @@ impl Acceptor {
                 Ok((accepted.context.no_layer_token(), None))
             }
             Some(Accepted { client, context, .. }) if context.agrees_to_no_layer(token) => {
-                let user = self.rules.apply(client).ok_or_else(|| SaslError::Unmapped(client.to_string()))?;
+                let user =
+                    self.rules.apply(client).map_err(|error| SaslError::Unmapped(format!("{client}: {error}")))?;
+                let user = user.ok_or_else(|| SaslError::Unmapped(client.to_string()))?;
                 Ok((Vec::new(), Some(user)))
             }
             Some(_) => Err(SaslError::Kerberos("the choice of a security layer is invalid")),
@@ -125,11 +127,17 @@ impl Acceptor {
         let message = Fields::parse(Tag::ApReq, &message).ok_or(MALFORMED)?;
         let ticket = message.get(3).and_then(|it| Fields::parse(Tag::Ticket, it.0)).ok_or(MALFORMED)?;
         let (server, keys) = (ticket.name(1).ok_or(MALFORMED)?, Arc::clone(&self.keys.lock()));
-        let mut keys = keys.iter().filter(|entry| entry.name == server).peekable();
-        keys.peek().ok_or("the ticket is for another service")?;
+        // An Active Directory account has one key for all its service names, and a keytab often lists only one of them.
+        // So, as in Java, the key decides. The name is outside of the ticket's encrypted part, and proves nothing.
+        let is_listed = keys.iter().any(|entry| entry.name.matches(&server));
+        let mut keys = keys.iter().filter(|entry| !is_listed || entry.name.matches(&server));
         // Every version is tried, because keytabs for Active Directory often have a wrong one.
         let ticket = keys.find_map(|entry| ticket.decrypt(3, &entry.key, Usage::Ticket));
-        let ticket = ticket.ok_or("no AES key in the keytab decrypts the ticket")?;
+        let ticket = ticket.ok_or(if is_listed {
+            "no AES key in the keytab decrypts the ticket"
+        } else {
+            "the ticket is for another service"
+        })?;
         let (request, now) = (Request::parse(&ticket, &message).ok_or(MALFORMED)?, now());
         if !request.is_validated || request.start > now + self.skew_seconds {
             Err("the ticket is not valid yet")

@@ -6,10 +6,10 @@ use std::path::Path;
 use jiff::{SignedDuration, Span, SpanRelativeTo};
 
 use super::{KerberosError, Name};
-use crate::jvm::system_property;
+use crate::dns::Resolver;
+use crate::jvm::{file_below, system_property};
 use crate::properties::{Properties, read_file};
 
-const DEFAULT_PATH: &str = "/etc/krb5.conf";
 const DEFAULT_SKEW_SECONDS: i64 = 300;
 /// Ends a cycle of includes.
 const MAX_INCLUDE_DEPTH: usize = 8;
@@ -31,7 +31,7 @@ impl Config {
             config.include(&path, 0)?;
         } else {
             // As in MIT Kerberos, these files are optional.
-            let paths = std::env::var("KRB5_CONFIG").unwrap_or_else(|_| DEFAULT_PATH.to_owned());
+            let paths = std::env::var("KRB5_CONFIG").unwrap_or_else(|_| default_path());
             paths.split(':').filter(|path| Path::new(path).is_file()).try_for_each(|path| config.include(path, 0))?;
         }
         Ok(config)
@@ -89,8 +89,29 @@ impl Config {
         self.default_of("default_realm")
     }
 
-    pub(super) fn uses_reverse_dns(&self) -> bool {
-        !matches!(self.default_of("rdns"), Some("false" | "no"))
+    fn is_disabled(&self, key: &str) -> bool {
+        self.default_of(key).is_some_and(|value| matches!(&*value.to_ascii_lowercase(), "false" | "no"))
+    }
+
+    /// The host in the principal of a service on `host`, and another for a KDC that does not know that principal.
+    pub(super) fn service_hosts(&self, host: &str, resolver: Resolver) -> (String, Option<String>) {
+        let normalize = |name: &str| name.trim_end_matches('.').to_lowercase();
+        let address = host.parse().ok();
+        let resolved = match address {
+            Some(address) => (resolver.reverse)(address),
+            None if self.is_disabled("dns_canonicalize_hostname") => None,
+            // As in Java, DNS may only complete a name. It is not trusted to replace an alias.
+            None => resolver
+                .canonical_names(host)
+                .next()
+                .filter(|name| name.to_lowercase().starts_with(&(host.to_lowercase() + "."))),
+        };
+        match resolved.as_deref().map(normalize) {
+            // Kafka ignores `rdns`, so the name must still work.
+            Some(name) if address.is_some() && self.is_disabled("rdns") => (normalize(host), Some(name)),
+            Some(name) => (name, Some(normalize(host))),
+            None => (normalize(host), None),
+        }
     }
 
     pub(super) fn skew_seconds(&self) -> Result<i64, KerberosError> {
@@ -111,16 +132,19 @@ impl Config {
         [host].into_iter().chain(domains).find_map(|name| self.values(&["domain_realm", name]).first().copied())
     }
 
-    /// The option `principal`, unless it is `*`.
+    /// The option `principal` or the system property that overrides it, unless it is `*`.
     pub(super) fn principal(&self, options: &Properties) -> Result<Option<Name>, KerberosError> {
         let error = KerberosError::Options("a realm in the option principal, or default_realm in krb5.conf");
-        let text = options.get("principal").filter(|text| *text != "*");
-        text.map(|text| Name::parse(text, self.default_realm()).ok_or(error)).transpose()
+        let text = principal_text(options).filter(|text| text != "*");
+        text.map(|text| Name::parse(&text, self.default_realm()).ok_or(error)).transpose()
     }
 
     /// The keytab's name, if the options enable one.
     pub(super) fn keytab(&self, options: &Properties) -> Option<String> {
-        let in_home = || format!("{}/krb5.keytab", std::env::var("HOME").unwrap_or_default());
+        let in_home = || {
+            let own = format!("{}/krb5.keytab", std::env::var("HOME").unwrap_or_default());
+            file_below("user.home", "krb5.keytab").filter(|_| !Path::new(&own).is_file()).unwrap_or(own)
+        };
         let name = options.get("keyTab").or(self.default_of("default_keytab_name"));
         options.is_true("useKeyTab").then(|| name.map_or_else(in_home, str::to_owned))
     }
@@ -132,6 +156,14 @@ impl Config {
         let user = rustix::process::getuid().as_raw().to_string();
         options.is_true("useTicketCache").then(|| name.unwrap_or("/tmp/krb5cc_%{uid}").replace("%{uid}", &user))
     }
+}
+
+pub(super) fn principal_text(options: &Properties) -> Option<String> {
+    system_property("sun.security.krb5.principal").or_else(|| options.get("principal").map(str::to_owned))
+}
+
+fn default_path() -> String {
+    file_below("java.home", "conf/security/krb5.conf").unwrap_or_else(|| "/etc/krb5.conf".to_owned())
 }
 
 /// The files of an `includedir` in order, without the backups of editors and package managers.

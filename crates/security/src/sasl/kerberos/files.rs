@@ -14,11 +14,11 @@ pub(super) struct KeytabEntry {
     pub(super) key: Key,
 }
 
-/// The keys of a principal, or of all. There is at least one, and the newest come first.
+/// The keys of a principal, or of all. There is at least one. Those in the same letter case come first, and then the newest.
 pub(super) fn read_keytab(path: &str, principal: Option<&Name>) -> Result<Vec<KeytabEntry>, KerberosError> {
     let mut entries = parse_keytab(&read(path)?).ok_or_else(|| KerberosError::file(path, "not a keytab"))?;
-    entries.retain(|entry| principal.is_none_or(|name| *name == entry.name));
-    entries.sort_by_key(|entry| Reverse(entry.version));
+    entries.retain(|entry| principal.is_none_or(|name| name.matches(&entry.name)));
+    entries.sort_by_key(|entry| (principal != Some(&entry.name), Reverse(entry.version)));
     if entries.is_empty() {
         let name = principal.map_or("any principal".to_owned(), Name::to_string);
         return Err(KerberosError::file(path, format!("it has no AES key for {name}")));
@@ -33,7 +33,8 @@ pub(super) fn read_cache(path: &str) -> Result<Vec<Ticket>, KerberosError> {
 
 fn read(name: &str) -> Result<Vec<u8>, KerberosError> {
     let path = match name.split_once(':').filter(|(kind, _)| kind.bytes().all(|byte| byte.is_ascii_alphabetic())) {
-        Some(("FILE" | "file" | "WRFILE", path)) => path,
+        Some((kind, path)) if matches!(&*kind.to_ascii_uppercase(), "FILE" | "WRFILE") => path,
+        Some(("ANY", rest)) if rest.starts_with("FILE:") => return read(rest),
         Some(_) => return Err(KerberosError::file(name, "only the type FILE is supported")),
         None => name,
     };

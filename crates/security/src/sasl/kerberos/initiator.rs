@@ -14,6 +14,7 @@ use super::files::{read_cache, read_keytab};
 use super::gss::{self, Context};
 use super::ticket::Ticket;
 use super::{KerberosError, MICROS_PER_SECOND, Name, kdc, now, now_micros};
+use crate::dns::Resolver;
 use crate::properties::{Properties, SecurityError};
 
 const SERVICE_NAME: &str = "sasl.kerberos.service.name";
@@ -135,14 +136,21 @@ impl Initiator {
     }
 
     fn service_ticket(&self, host: &str) -> Result<Ticket, KerberosError> {
-        // As in Kafka, an IP address stands for its host name.
-        let address = host.parse().ok().filter(|_| self.config.uses_reverse_dns());
-        let resolved = address.and_then(|address| dns_lookup::lookup_addr(&address).ok());
-        let host = resolved.as_deref().unwrap_or(host).trim_end_matches('.').to_lowercase();
+        let (preferred, fallback) = self.config.service_hosts(host, Resolver::SYSTEM);
         let granted = self.tgt().and_then(|tgt| {
-            kdc::service_ticket(&self.config, &tgt, &self.service, &host).inspect_err(|_| self.tgt.invalidate())
+            let request = |host| kdc::service_ticket(&self.config, &tgt, &self.service, host);
+            let granted = request(&preferred).or_else(|error| match &fallback {
+                Some(host) if kdc::is_unknown_service(&error) => {
+                    request(host).map_err(|next| if kdc::is_unknown_service(&next) { error } else { next })
+                }
+                _ => Err(error),
+            });
+            granted.inspect_err(|_| self.tgt.invalidate())
         });
-        granted.or_else(|error| self.cached(&|server| server.components == [&*self.service, &host]).or(Err(error)))
+        let cached = |host: &String| {
+            self.cached(&|server| server.matches(&Name::service(&self.service, host, &server.realm))).ok()
+        };
+        granted.or_else(|error| [&preferred].into_iter().chain(&fallback).find_map(cached).ok_or(error))
     }
 
     fn tgt(&self) -> Result<Ticket, KerberosError> {
@@ -163,7 +171,7 @@ impl Initiator {
     /// The cache's valid ticket for a server.
     fn cached(&self, is_server: &dyn Fn(&Name) -> bool) -> Result<Ticket, KerberosError> {
         let path = self.cache.as_ref().ok_or(Self::NO_CREDENTIALS)?;
-        let is_own = |ticket: &Ticket| self.principal.as_ref().is_none_or(|name| *name == ticket.client);
+        let is_own = |ticket: &Ticket| self.principal.as_ref().is_none_or(|name| name.matches(&ticket.client));
         let tickets = read_cache(path)?.into_iter().filter(|it| is_own(it) && is_server(&it.server) && now() < it.end);
         let missing = || KerberosError::file(path, "it has no valid ticket for the principal; run kinit");
         tickets.max_by_key(|ticket| ticket.end).ok_or_else(missing)

@@ -28,6 +28,7 @@ const PA_ENC_TIMESTAMP: i64 = 2;
 const PA_ETYPE_INFO2: i64 = 19;
 
 /// Error codes.
+const UNKNOWN_SERVICE: i64 = 7;
 const PREAUTH_REQUIRED: i64 = 25;
 const SERVICE_UNAVAILABLE: i64 = 29;
 
@@ -60,7 +61,30 @@ pub(super) fn service_ticket(
     service: &str,
     host: &str,
 ) -> Result<Ticket, KerberosError> {
-    let (mut ticket, mut destination) = (tgt.clone(), config.realm_of(host));
+    let mapped = config.realm_of(host);
+    follow_referrals(config, tgt, service, host, mapped).or_else(|error| match (mapped, config.default_realm()) {
+        // Java expects an unmapped host in the default realm.
+        (None, Some(realm)) if realm != tgt.client.realm && is_unknown_service(&error) => {
+            let is_retriable = |error: &KerberosError| matches!(error, KerberosError::Unavailable(_));
+            follow_referrals(config, tgt, service, host, Some(realm))
+                .map_err(|next| if is_retriable(&next) { next } else { error })
+        }
+        _ => Err(error),
+    })
+}
+
+pub(super) fn is_unknown_service(error: &KerberosError) -> bool {
+    matches!(error, KerberosError::Rejected { code: UNKNOWN_SERVICE, .. })
+}
+
+fn follow_referrals(
+    config: &Config,
+    tgt: &Ticket,
+    service: &str,
+    host: &str,
+    mut destination: Option<&str>,
+) -> Result<Ticket, KerberosError> {
+    let mut ticket = tgt.clone();
     for _ in 0..MAX_REFERRALS {
         let Some(realm) = ticket.server.granting_realm() else { return Ok(ticket) };
         destination.take_if(|destination| *destination == realm);
@@ -130,7 +154,7 @@ fn rejection(reply: &[u8], server: &Name) -> KerberosError {
     let Some(code) = error_code(reply) else { return KerberosError::Reply };
     let reason = match code {
         6 => "the client is unknown",
-        7 => "the service is unknown",
+        UNKNOWN_SERVICE => "the service is unknown",
         14 => "there is no common AES encryption type",
         1 | 18 | 23 => "the client's account is locked or has expired",
         24 | 31 => "the key is wrong or out of date",

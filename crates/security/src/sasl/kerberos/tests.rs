@@ -12,6 +12,8 @@ use super::replay::ReplayCache;
 use super::rules::Rules;
 use super::ticket::Ticket;
 use super::*;
+use crate::dns::tests::HOSTS;
+use crate::pattern::tests::assert_table;
 use crate::properties::Properties;
 use crate::sasl::SaslError;
 use crate::seeded::{assert_mixed, mutate, rounds};
@@ -102,7 +104,9 @@ fn only_a_current_ticket_of_its_client_for_the_service_logs_in() {
             (issue(&key, 0), 900, "clock skew"),
             (issue(&key, 0), -900, "clock skew"),
             (issue(&Key::random(kind), 0), 0, "no AES key in the keytab"),
-            (issue_with(&key, "http/host@A", 0, |part| part), 0, "another service"),
+            (issue_with(&Key::random(kind), "http/host@A", 0, |part| part), 0, "another service"),
+            (issue_with(&key, "http/balancer@A", 0, |part| part), 0, "alice-b"),
+            (issue_with(&key, "KAFKA/Host@A", 0, |part| part), 0, "alice-b"),
             (Ticket { client: name("admin@B"), ..issue(&key, 0) }, 0, "not a Kerberos token"),
             (Ticket { session_key: key.clone(), ..issue(&key, 0) }, 0, "not a Kerberos token"),
         ] {
@@ -199,11 +203,51 @@ fn rules(text: &str) -> Option<Rules> {
 
 #[test]
 fn the_first_rule_that_fits_gives_the_user() {
-    let user = |principal| rules(RULES).unwrap().apply(&name(principal));
+    let user = |principal| rules(RULES).unwrap().apply(&name(principal)).unwrap();
     assert_eq!(["Bob/h@A", "Bob@A", "bob@B", "foo@C"].map(|it| user(it).unwrap()), ["bob", "Bob", "bob-b", "XCF00"]);
     assert_eq!(["bob@D", "bob@BB", "bob/h@B", "a/b/c@A", "admin@x/h@A", "kept@A"].into_iter().find_map(user), None);
     for text in ["default", "RULE:[1:$2]", "RULE:[1:$]", "RULE:[1:$1](*)", "RULE:[1:$1]s/a/", "RULE:[:$1]"] {
         assert!(rules(text).is_none(), "{text}");
+    }
+}
+
+#[test]
+fn rules_give_the_same_users_as_in_kafka() {
+    assert_table(include_str!("../../../tests/rules/kerberos.tsv"), rules, |rules, text| {
+        rules.apply(&name(text)).ok()?
+    });
+}
+
+#[test]
+fn no_later_rule_applies_after_too_much_backtracking() {
+    let rules = rules(r"RULE:[1:$1]s/^(a|aa)+\1$/x/,DEFAULT").unwrap();
+    assert!(rules.apply(&name(&("a".repeat(64) + "!@A"))).is_err());
+}
+
+#[test]
+fn a_keytab_is_searched_in_any_letter_case() {
+    let (_, file) = acceptor(&Key::random(&TYPES[0]));
+    let has = |text| files::read_keytab(&format!("File:{}", file.path().display()), Some(&name(text))).is_ok();
+    assert_eq!(["Kafka/HOST@a", "kafka/host2@A", "kafka@A", "kafka/host@B"].map(has), [true, false, false, false]);
+}
+
+#[test]
+fn dns_completes_a_short_host_name_but_replaces_no_alias() {
+    for (setting, host, preferred, fallback) in [
+        ("", "NODE1", "node1.a.test", Some("node1")),
+        ("rdns = false", "node1", "node1.a.test", Some("node1")),
+        ("dns_canonicalize_hostname = No", "node1", "node1", None),
+        ("", "Node1.a.test.", "node1.a.test", None),
+        ("", "node", "node", None),
+        ("", "alias", "alias", None),
+        ("", "stale", "stale", None),
+        ("", "10.0.0.1", "node1.a.test", Some("10.0.0.1")),
+        ("rdns = false", "10.0.0.1", "10.0.0.1", Some("node1.a.test")),
+        ("", "10.0.0.3", "10.0.0.3", None),
+    ] {
+        let mut config = Config::default();
+        config.parse(&format!("[libdefaults]\n{setting}"), "", 0).unwrap();
+        assert_eq!(config.service_hosts(host, HOSTS), (preferred.to_owned(), fallback.map(str::to_owned)), "{setting}");
     }
 }
 
@@ -232,9 +276,12 @@ fn damaged_files_and_rules_cause_no_panic() {
     let cache = [&[5, 4, 0, 0], owner, owner, owner, &[0, 18], &sized(4, key.bytes()), &[0; 37]].concat();
     fuzz(&cache, |bytes| files::parse_cache(bytes).is_some_and(|tickets| tickets.len() == 1));
     fuzz(&keytab(&[&key, &key]), |bytes| files::parse_keytab(bytes).is_some());
-    fuzz(RULES.as_bytes(), |text| {
-        rules(&String::from_utf8_lossy(text)).and_then(|it| it.apply(&name("é@B"))).is_some()
-    });
+    // One rule per round, because compiling patterns is slow.
+    assert_mixed(rounds(1000).map(|mut rng| {
+        let rule = rng.choice(Vec::from_iter(RULES.split(','))).unwrap();
+        let text = mutate(&mut rng, rule.as_bytes());
+        rules(&String::from_utf8_lossy(&text)).is_some_and(|it| it.apply(&name("é@B")).is_ok())
+    }));
     fuzz(CONFIG.as_bytes(), |text| {
         let mut config = Config::default();
         config.parse(&String::from_utf8_lossy(text), "", 0).and_then(|()| config.skew_seconds()).is_ok()

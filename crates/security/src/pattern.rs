@@ -1,0 +1,177 @@
+//! Java's regular expressions and replacements, for an operator's rules. The engine backtracks, so a client's pattern
+//! must never get here.
+
+mod classes;
+mod translate;
+
+use std::sync::OnceLock;
+
+use fancy_regex::{Captures, Regex, RegexBuilder};
+
+use translate::{LINE_BREAKS, Translation, translate};
+
+/// For one search. Only look-around, backreferences, `\b` and atomic or possessive matching backtrack.
+const MAX_BACKTRACKS: usize = 100_000;
+
+/// Why a pattern cannot be compiled or applied. The caller must not go on to another rule, which could name another user.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(crate) enum PatternError {
+    #[error("expected {0}")]
+    Expected(&'static str),
+    #[error("{0} is not supported; write the pattern without it")]
+    Unsupported(String),
+    #[error("{0}; simplify the pattern")]
+    Engine(#[from] fancy_regex::Error),
+    #[error("the replacement ends with a backslash, or has a $ that names no group")]
+    Replacement,
+}
+
+pub(crate) struct Pattern {
+    /// For a text without line breaks. `$` then needs no look-around, so most patterns match in linear time.
+    single_line: Variant,
+    multi_line: Variant,
+}
+
+struct Variant {
+    translation: Translation,
+    whole: OnceLock<Result<Regex, fancy_regex::Error>>,
+    partial: OnceLock<Result<Regex, fancy_regex::Error>>,
+}
+
+impl Variant {
+    fn new(translation: Translation) -> Self {
+        Self { translation, whole: OnceLock::new(), partial: OnceLock::new() }
+    }
+
+    fn regex(&self, is_whole: bool) -> Result<&Regex, fancy_regex::Error> {
+        let Translation { text, backreference_fold, .. } = &self.translation;
+        let compile = |text: &str| {
+            let mut builder = RegexBuilder::new(text);
+            // The optimizer merges repetitions, which can change what their groups capture.
+            builder.optimize(false).backtrack_limit(MAX_BACKTRACKS).backref_fold(*backreference_fold).build()
+        };
+        let compiled = match is_whole {
+            true => self.whole.get_or_init(|| compile(&format!(r"\A(?:{text})\z"))),
+            false => self.partial.get_or_init(|| compile(text)),
+        };
+        compiled.as_ref().map_err(Clone::clone)
+    }
+}
+
+impl Pattern {
+    pub(crate) fn new(java: &str) -> Result<Self, PatternError> {
+        let single_line = Variant::new(translate(java, false)?);
+        single_line.regex(true)?;
+        Ok(Self { single_line, multi_line: Variant::new(translate(java, true)?) })
+    }
+
+    /// The number of capturing groups.
+    pub(crate) fn group_count(&self) -> usize {
+        self.single_line.translation.groups.len()
+    }
+
+    /// Whether the whole text matches.
+    pub(crate) fn matches(&self, text: &str) -> Result<bool, PatternError> {
+        Ok(self.variant(text).regex(true)?.is_match(text)?)
+    }
+
+    /// Replaces the first `limit` matches. As in Java, an empty match may directly follow another match.
+    pub(crate) fn replace(&self, text: &str, replacement: &str, limit: usize) -> Result<String, PatternError> {
+        let regex = self.variant(text).regex(false)?;
+        let mut result = String::new();
+        let mut copied = 0;
+        let mut from = 0;
+        for _ in 0..limit {
+            let Some(groups) = regex.captures_from_pos(text, from)? else { break };
+            let found = groups.get(0).expect("group 0 is the match").range();
+            result += &text[copied..found.start];
+            result += &self.expand(replacement, &groups).ok_or(PatternError::Replacement)?;
+            copied = found.end;
+            from = match text[copied..].chars().next() {
+                _ if !found.is_empty() => copied,
+                Some(next) => copied + next.len_utf8(),
+                None => break,
+            };
+        }
+        Ok(result + &text[copied..])
+    }
+
+    fn variant(&self, text: &str) -> &Variant {
+        if text.contains(|c| LINE_BREAKS.contains(c)) { &self.multi_line } else { &self.single_line }
+    }
+
+    /// Expands `$1`, `${name}` and `\x`.
+    fn expand(&self, replacement: &str, groups: &Captures<'_, str>) -> Option<String> {
+        let translation = &self.single_line.translation;
+        let mut result = String::new();
+        let mut chars = replacement.chars();
+        while let Some(c) = chars.next() {
+            match c {
+                '\\' => result.push(chars.next()?),
+                '$' => {
+                    let rest = chars.as_str();
+                    let (group, after) =
+                        translation.numbered_group(rest).or_else(|| translation.named_group(rest, ['{', '}']))?;
+                    result += groups.get(group).map_or("", |group| group.as_str());
+                    chars = after.chars();
+                }
+                _ => result.push(c),
+            }
+        }
+        Some(result)
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use percent_encoding::percent_decode_str;
+
+    use super::*;
+    use crate::seeded::{assert_mixed, mutate, rounds};
+
+    /// Checks a table of Kafka's results, whose format `compat/security/MappingRules.java` describes.
+    pub(crate) fn assert_table<R>(table: &str, parse: fn(&str) -> Option<R>, apply: fn(&R, &str) -> Option<String>) {
+        assert!(table.lines().count() > 20);
+        let mut differences = Vec::new();
+        for line in table.lines() {
+            let cells: Vec<_> = line.split('\t').map(|cell| percent_decode_str(cell).decode_utf8_lossy()).collect();
+            let rules = parse(&cells[0]);
+            for case in cells[1..].chunks(2) {
+                let result = match rules.as_ref().map(|rules| apply(rules, &case[0])) {
+                    None => "invalid".to_owned(),
+                    Some(None) => "rejected".to_owned(),
+                    Some(Some(user)) => format!("<{user}>"),
+                };
+                differences.extend((result != case[1]).then(|| format!("{} {case:?}: {result:?}", cells[0])));
+            }
+        }
+        assert!(differences.is_empty(), "{}", differences.join("\n"));
+    }
+
+    #[test]
+    fn syntax_without_a_translation_is_named() {
+        for text in [r"\G", r"\X", r"\N", r"\b{g}", r"\p{InThai}", r"\p{IsKlingon}", "(?c)"] {
+            let error = Pattern::new(&format!("a{text}")).err().unwrap().to_string();
+            assert!(error.starts_with(&format!("{text} is not supported")), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_group_may_also_be_named_as_in_rust() {
+        assert_eq!(Pattern::new("(?P<_a_b>x)y").unwrap().replace("xy", "${_a_b}", 1).unwrap(), "x");
+    }
+
+    #[test]
+    fn unlike_in_java_no_empty_repetition_clears_a_group() {
+        assert_eq!(Pattern::new("(a*)+").unwrap().replace("aa", "$1", 1).unwrap(), "aa");
+    }
+
+    #[test]
+    fn damaged_patterns_cause_no_panic() {
+        let text = r"(?ix)^(?<n>[^\w-é&&[a-\x{7a}]]{1,2}+) \k<n>\1|\Qé\E\0101\u00e9\cA(?<!\p{Lower})$ #é";
+        assert_mixed(rounds(3000).map(|mut rng| {
+            translate(&String::from_utf8_lossy(&mutate(&mut rng, text.as_bytes())), rng.bool()).is_ok()
+        }));
+        assert!(["(", "["].iter().all(|open| Pattern::new(&open.repeat(100_000)).is_err()));
+    }
+}
