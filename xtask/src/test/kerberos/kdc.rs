@@ -34,6 +34,8 @@ impl Kdc {
             kdc.path("kdc.log"),
             realms.concat()
         );
+        // Java does not fall back from TCP to UDP.
+        std::fs::write(kdc.path("tcp.conf"), config.replace(&udp, &tcp))?;
         std::fs::write(kdc.path("krb5.conf"), config)?;
         for realm in REALMS {
             kdc.run("kdb5_util", &format!("-r {realm} create -s -P master"))?;

@@ -36,7 +36,7 @@ impl Suite<'_> {
         self.kdc.add_account(&["kafka/other"])?;
         self.kdc.add("chris", REALMS[1])?;
         let dir = self.kdc.path("");
-        let config = format!("JAVA_TOOL_OPTIONS=-Djava.security.krb5.conf='{dir}/krb5.conf'");
+        let config = format!("JAVA_TOOL_OPTIONS=-Djava.security.krb5.conf='{dir}/tcp.conf'");
         let wrapper = ["unshare", "-Urm", "sh", "-c", WITH_HOSTS, &dir, "env", &config];
         let server = self.node_as("kafka/node1.main.test")?.under(&wrapper).start()?;
         let mut java = oracle::java(&self.libs, 128);
