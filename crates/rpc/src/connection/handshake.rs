@@ -44,8 +44,12 @@ async fn connect_to_ip(
     address: &Arc<str>,
     config: ConnectionConfig<'_>,
 ) -> Result<Established, RpcError> {
+    let security = connector.security().map_err(|error| RpcError::authentication(address, error))?;
+    // As in Kafka, the time for the first token does not count towards the setup.
+    if let Some(login) = security.login.as_ref().filter(|login| login.needs_first_token()) {
+        Box::pin(SaslSession::begin(login, address)).await?;
+    }
     let attempt = async {
-        let security = connector.security().map_err(|error| RpcError::authentication(address, error))?;
         let mut stream = connector.connect(ip, port).await.map_err(|error| RpcError::connect(address, error))?;
         if let Some(tls) = security.tls {
             stream =

@@ -66,8 +66,8 @@ impl SaslSession {
         Ok(())
     }
 
-    async fn begin(&self, address: &Arc<str>) -> Result<(ClientExchange, Vec<u8>), RpcError> {
-        let login = Arc::clone(&self.login);
+    pub(super) async fn begin(login: &Arc<Login>, address: &Arc<str>) -> Result<(ClientExchange, Vec<u8>), RpcError> {
+        let login = Arc::clone(login);
         let host = address.rsplit_once(':').map_or(&**address, |(host, _)| host).to_owned();
         let begun = match login.mechanism {
             Mechanism::OAuthBearer | Mechanism::Gssapi => tokio::task::spawn_blocking(move || login.begin(&host)).await,
@@ -101,7 +101,7 @@ impl SaslSession {
                 return Err(RpcError::authentication(address, format!("the listener has no SASL ({})", code.name())));
             }
         }
-        let (mut steps, mut message) = self.begin(address).await?;
+        let (mut steps, mut message) = Self::begin(&self.login, address).await?;
         loop {
             let request = SaslAuthenticateRequest { auth_bytes: message.into() };
             let frame =

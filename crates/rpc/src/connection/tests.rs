@@ -4,6 +4,7 @@ use milena_protocol::framing::{decode_request_header, encode_response};
 use milena_protocol::messages::api_versions_response::ApiVersion;
 use milena_protocol::messages::{ApiVersionsResponse, ListGroupsRequest, ListGroupsResponse};
 use milena_protocol::{ApiKey, ErrorCode, Message};
+use milena_security::{ClientSecurity, Properties, Protocol, SecurityError};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 
@@ -11,6 +12,13 @@ use super::*;
 use crate::transport::{Connecting, plain_transport};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+const CONFIG: ConnectionConfig<'_> = ConnectionConfig {
+    client_id: "test",
+    setup_timeout: TIMEOUT,
+    max_idle: TIMEOUT.saturating_mul(10),
+    max_response: 1000,
+    max_throttle: TIMEOUT,
+};
 
 /// Hands out one prepared stream.
 #[derive(Debug)]
@@ -38,17 +46,10 @@ async fn respond<'a>(peer: &mut DuplexStream, response: &impl Message<'a>) {
 async fn open(code: ErrorCode) -> (Result<(Connection, impl Future<Output = RpcError>), RpcError>, DuplexStream) {
     let (ours, mut peer) = duplex(1 << 16);
     let pipe = Pipe(Mutex::new(Some(ours)));
-    let config = ConnectionConfig {
-        client_id: "test",
-        setup_timeout: TIMEOUT,
-        max_idle: 10 * TIMEOUT,
-        max_response: 1000,
-        max_throttle: TIMEOUT,
-    };
     let api_keys = vec![ApiVersion { api_key: ApiKey::LIST_GROUPS.0, min_version: 0, max_version: 3 }];
     let versions = ApiVersionsResponse { error_code: code.0, api_keys, ..Default::default() };
     let opened = tokio::join!(
-        Connection::open(&pipe, "node", 1, config, &ConnectionMetrics::noop),
+        Connection::open(&pipe, "node", 1, CONFIG, &ConnectionMetrics::noop),
         respond(&mut peer, &versions)
     )
     .0;
@@ -116,4 +117,35 @@ async fn a_peer_negotiates_the_version_and_reconnects_after_the_node_closed_the_
     request.encode_request(&mut frame, 77, Some("test"), 0).unwrap();
     let response = peer.call_frame("node", 1, frame.into_bytes()[4..].to_vec()).await.unwrap();
     assert_eq!(response[..6], [0, 0, 0, 77, 0, 2]);
+}
+
+/// Has a login, and must not be asked for a stream.
+#[derive(Debug)]
+struct LoginOnly(Properties);
+
+impl Connector for LoginOnly {
+    fn connect<'a>(&'a self, _: &'a str, _: u16) -> Connecting<'a> {
+        panic!("there is no token yet")
+    }
+
+    fn security(&self) -> Result<ClientSecurity, SecurityError> {
+        ClientSecurity::new(Protocol { tls: false, sasl: true }, &self.0)
+    }
+}
+
+#[tokio::test]
+async fn the_first_token_is_requested_before_the_setup_begins() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let jaas =
+        "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required clientId=a clientSecret=b;";
+    let connector = LoginOnly(Properties::from_iter([
+        ("sasl.mechanism", "OAUTHBEARER"),
+        ("sasl.jaas.config", jaas),
+        ("sasl.oauthbearer.token.endpoint.url", &*format!("http://{}", silent.local_addr().unwrap())),
+        ("sasl.login.read.timeout.ms", "10"),
+        ("sasl.login.retry.backoff.max.ms", "0"),
+    ]));
+    let opened = Connection::open(&connector, "127.0.0.1", 1, CONFIG, &ConnectionMetrics::noop).await;
+    let error = opened.err().unwrap().to_string();
+    assert!(error.contains("token.endpoint.url: timeout"), "{error}");
 }

@@ -89,6 +89,11 @@ impl Login {
         Ok(Self { mechanism, secret })
     }
 
+    /// Whether an identity provider has yet to grant a token, so that [`begin`](Self::begin) may take long.
+    pub fn needs_first_token(&self) -> bool {
+        matches!(&self.secret, Secret::Token(source) if source.needs_first_token())
+    }
+
     /// Begins an exchange with `host`, and returns the first message. With OAUTHBEARER and GSSAPI it blocks.
     ///
     /// # Errors

@@ -26,7 +26,9 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// How long logins wait for the replacement of a valid token.
 const RENEWAL_WAIT: Duration = Duration::from_secs(1);
-/// How long a login waits without a token. It is below the default timeout of a connection's setup, which would hide the cause.
+/// How long a login waits for the first token, which it gets before it connects.
+const FIRST_WAIT: Duration = Duration::from_secs(30);
+/// How long it waits once its token has expired: less than the default timeout of a connection's setup, which would hide the cause.
 /// The request goes on, and serves the next connection.
 const LOGIN_WAIT: Duration = Duration::from_secs(7);
 
@@ -94,6 +96,10 @@ impl TokenSource {
         Ok(Self { origin, extensions })
     }
 
+    pub(in crate::sasl) fn needs_first_token(&self) -> bool {
+        matches!(&self.origin, Origin::Provider(fetcher) if fetcher.state.lock().value.is_none())
+    }
+
     /// The client's first message. It blocks.
     pub(in crate::sasl) fn message(&self) -> Result<String, TokenError> {
         let token = match &self.origin {
@@ -117,8 +123,11 @@ fn current(fetcher: &Arc<Fetcher<Granted>>) -> Result<String, HttpError> {
     if state.is_due(Instant::now()) {
         fetcher.start(&mut state);
     }
-    let is_valid = state.is_valid(Instant::now());
-    let limit = if is_valid { RENEWAL_WAIT.saturating_sub(state.changed_at.elapsed()) } else { LOGIN_WAIT };
+    let limit = match state.value {
+        None => FIRST_WAIT,
+        Some(_) if state.is_valid(Instant::now()) => RENEWAL_WAIT.saturating_sub(state.changed_at.elapsed()),
+        Some(_) => LOGIN_WAIT,
+    };
     fetcher.wait(&mut state, limit);
     state.token(Instant::now())
 }
