@@ -1,9 +1,12 @@
 //! Accepts the flags of client commands before the command's name too. They are not global flags of clap, because commands
 //! such as `start` and `storage` do not have them.
 
+use std::borrow::Cow;
 use std::ffi::OsString;
 
+use clap::error::{ContextKind, ContextValue};
 use clap::{Args, Command};
+use milena_config::secrets::{redact, redact_argument};
 
 use crate::connect;
 
@@ -21,6 +24,24 @@ pub fn command_first(mut words: Vec<OsString>) -> Vec<OsString> {
         words[1..end].rotate_right(1);
     }
     words
+}
+
+/// A usage error without the secrets that it quotes from `arguments`.
+pub fn without_secrets(mut error: clap::Error, arguments: &[String]) -> clap::Error {
+    for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand] {
+        let Some(ContextValue::String(quoted)) = error.get(kind) else { continue };
+        let shown = redact_argument(quoted, arguments);
+        // The context may also be a flag's own usage.
+        if shown != *quoted && arguments.iter().any(|argument| argument.contains(quoted.as_str())) {
+            error.insert(kind, ContextValue::String(shown));
+            error.remove(ContextKind::Suggested);
+        }
+    }
+    // A value's parser may quote it too.
+    match redact(&error.to_string()) {
+        Cow::Owned(text) if error.use_stderr() => clap::Error::raw(error.kind(), text.trim_start_matches("error: ")),
+        _ => error,
+    }
 }
 
 #[cfg(test)]

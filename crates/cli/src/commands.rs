@@ -26,6 +26,7 @@ use anyhow::{Result, anyhow};
 use milena_client::admin::TopicPartition;
 use milena_client::{Client, Error, Topic};
 use milena_config::providers::is_provider_setting;
+use milena_config::secrets::redact_argument;
 use milena_schema::Registry;
 use serde_json::json;
 
@@ -146,8 +147,9 @@ fn check_known(
 /// Parses `name=value` pairs.
 fn assignments(texts: &[String]) -> Result<Vec<(String, String)>> {
     let parse = |text: &String| {
-        let (name, value) =
-            text.split_once('=').ok_or_else(|| usage!("`{text}`: expected name=value, such as retention.ms=60000"))?;
+        let malformed =
+            || usage!("`{}`: expected name=value, such as retention.ms=60000", redact_argument(text, texts));
+        let (name, value) = text.split_once('=').ok_or_else(malformed)?;
         Ok((name.trim().to_owned(), value.to_owned()))
     };
     texts.iter().map(parse).collect()

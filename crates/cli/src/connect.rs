@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use futures_util::future::LocalBoxFuture;
 use milena_client::{Admin, Client, ClientBuilder, Error, Target};
+use milena_config::secrets::hide_stray_lines;
 use milena_config::{properties, providers};
 use milena_operations::units::config_value;
 use milena_schema::Registry;
@@ -267,7 +268,7 @@ impl Arguments {
 /// The file cannot be read, or a provider fails.
 pub fn properties_in(path: &Path) -> Result<Properties> {
     let context = || format!("reading {}", path.display());
-    let read = properties::read(path).with_context(context)?;
+    let read = hide_stray_lines(properties::read(path).with_context(context)?);
     let mut properties: Properties = read.into_iter().map(|property| (property.name, property.value)).collect();
     providers::resolve_all(&mut properties).with_context(context)?;
     Ok(properties)

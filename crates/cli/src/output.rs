@@ -10,6 +10,7 @@ mod yaml;
 use std::io::{self, IsTerminal, Write as _};
 
 use comfy_table::CellAlignment;
+use milena_config::secrets::redact;
 use serde_json::{Map, Value};
 
 use self::escape::escape_except_layout;
@@ -208,9 +209,9 @@ pub(crate) fn print_raw(text: &str) {
     }
 }
 
-/// As [`print`], on standard error.
+/// As [`print`], on standard error and without secrets.
 pub fn print_error(text: &str) {
-    let _ = io::stderr().lock().write_all(escape_except_layout(text).as_bytes());
+    let _ = io::stderr().lock().write_all(escape_except_layout(&redact(text)).as_bytes());
 }
 
 /// Prints a warning to standard error, ignoring write errors.

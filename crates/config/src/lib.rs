@@ -6,6 +6,7 @@
 //! | [`value`], [`validator`] | text to typed value, Kafka's rules and messages |
 //! | [`properties`], [`environment`], [`settings`] | `server.properties`, `KAFKA_*`, flags; precedence; suggestions for misspelled names |
 //! | [`providers`] | `config.providers`: values taken from files and environment variables |
+//! | [`secrets`] | hiding keys and passwords in messages |
 //! | [`broker`] | the node's effective configuration with typed getters and its cross-checks |
 //! | [`dynamic`] | which broker keys may change at runtime, and to which values |
 //! | [`effect`] | which settings have no effect, and which dynamic changes are rejected for that reason |
@@ -31,6 +32,7 @@ pub mod logger;
 pub mod properties;
 pub mod providers;
 pub mod quota;
+pub mod secrets;
 pub mod settings;
 mod suggest;
 pub mod topic;

@@ -21,6 +21,8 @@ pub struct Property {
     pub name: String,
     /// Value with escapes resolved. Trailing whitespace is kept, as in Java.
     pub value: String,
+    /// Whether `=` or `:` follows the name.
+    pub has_separator: bool,
 }
 
 /// A `\u` escape without four hexadecimal digits.
@@ -123,7 +125,12 @@ fn parse_entry(line: usize, content: &str) -> Result<Property, MalformedEscape> 
     let (name, rest) = content.split_at(end.unwrap_or(content.len()));
     let rest = rest.trim_start_matches(is_blank);
     let value = rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_start_matches(is_blank);
-    Ok(Property { line, name: unescape(line, name)?, value: unescape(line, value)? })
+    Ok(Property {
+        line,
+        name: unescape(line, name)?,
+        value: unescape(line, value)?,
+        has_separator: rest.starts_with(['=', ':']),
+    })
 }
 
 fn is_blank(c: char) -> bool {

@@ -15,6 +15,7 @@ use crate::environment;
 use crate::error::ConfigError;
 use crate::properties;
 use crate::providers::is_provider_setting;
+use crate::secrets::{self, HIDDEN};
 use crate::suggest;
 use crate::value;
 
@@ -37,7 +38,7 @@ pub enum Origin {
     },
     /// The command line.
     Flag {
-        /// The flag as typed: `--override num.partitions=0`.
+        /// The flag as typed, without a secret: `--override num.partitions=0`.
         flag: String,
     },
 }
@@ -152,9 +153,18 @@ impl Settings {
         self.has_file = true;
         let parsed =
             properties::parse(text).map_err(|source| SettingsError::Properties { path: path.to_owned(), source })?;
-        for property in parsed {
+        let mut follows_stray = false;
+        for property in secrets::hide_stray_lines(parsed) {
             let origin = Origin::File { path: path.to_owned(), line: property.line };
-            self.set(property.name, property.value, origin);
+            let is_stray = property.value == HIDDEN && !is_known(&property.name);
+            if !is_stray {
+                self.set(property.name, property.value, origin);
+            } else if !follows_stray {
+                let advice = "to continue a value, end each of its lines but the last with a backslash";
+                self.notes
+                    .push(Warning { message: format!("ignoring text that is not a setting ({origin}); {advice}") });
+            }
+            follows_stray = is_stray;
         }
         Ok(())
     }
@@ -190,8 +200,9 @@ impl Settings {
     /// A text without `=` or without name.
     pub fn override_flag(&mut self, text: &str) -> Result<(), SettingsError> {
         let parts = text.split_once('=').filter(|(name, _)| !name.trim().is_empty());
-        let (name, value) = parts.ok_or_else(|| SettingsError::Override(text.to_owned()))?;
-        self.set(name.trim().to_owned(), value.to_owned(), Origin::Flag { flag: format!("--override {text}") });
+        let (name, value) = parts.ok_or_else(|| SettingsError::Override(secrets::redact_argument(text, &[])))?;
+        let shown = if is_known(name.trim()) && !secrets::is_secret(name) { value } else { HIDDEN };
+        self.set(name.trim().to_owned(), value.to_owned(), Origin::Flag { flag: format!("--override {name}={shown}") });
         Ok(())
     }
 

@@ -85,7 +85,13 @@ fn components(config: &str) -> Result<BTreeMap<&str, &str>, ScramError> {
     let mut parts = BTreeMap::new();
     for component in config.split(',') {
         let Some((name, value)) = component.split_once('=') else {
-            return Err(ScramError(format!("No equals sign found in SCRAM component: {component}")));
+            // It may be a password, or what follows a comma in one.
+            let shown = if ["name", "password", "salt", "iterations", ""].contains(&component) {
+                component
+            } else {
+                "[hidden]"
+            };
+            return Err(ScramError(format!("No equals sign found in SCRAM component: {shown}")));
         };
         let unquoted = value.strip_prefix('"').and_then(|v| v.strip_suffix('"'));
         parts.insert(name, unquoted.unwrap_or(value));
@@ -94,7 +100,8 @@ fn components(config: &str) -> Result<BTreeMap<&str, &str>, ScramError> {
 }
 
 fn decode(what: &str, text: &str) -> Result<Vec<u8>, ScramError> {
-    STANDARD.decode(text).map_err(|_| ScramError(format!("Failed to decode given {what}: {text}")))
+    let shown = if what == "salt" { text } else { "[hidden]" };
+    STANDARD.decode(text).map_err(|_| ScramError(format!("Failed to decode given {what}: {shown}")))
 }
 
 fn check_iterations(mechanism: ScramMechanism, iterations: i32) -> Result<NonZeroU32, ScramError> {

@@ -84,7 +84,7 @@ pub(crate) fn run(arguments: &[String]) -> ExitCode {
 
 /// Hides an argument from its first password or private key on.
 fn without_secrets(argument: &str) -> String {
-    let keys = ["password=", "keystore.key=", "jaas.config="].into_iter();
+    let keys = ["password=", "keystore.key=", "jaas.config=", "secret=", "passphrase="].into_iter();
     let start = keys.filter_map(|key| Some(argument.find(key)? + key.len())).min();
     start.map_or_else(|| argument.to_owned(), |start| format!("{}[hidden]", &argument[..start]))
 }

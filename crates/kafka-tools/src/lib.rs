@@ -50,6 +50,7 @@ use milena_cli::connect::{self, Connection, Properties, properties_in};
 use milena_cli::output::{escape, print, print_error};
 use milena_cli::signal::Signal;
 use milena_client::{Admin, Error};
+use milena_config::secrets::{hide_stray_lines, redact};
 
 use self::jopt_simple::{Flag, OptionError, Options};
 
@@ -121,9 +122,14 @@ struct JavaException {
 }
 
 impl JavaException {
-    /// Escapes the message, which may quote names and values.
+    /// Escapes and redacts the message, which may quote names and values. Some tools print it on standard output.
     fn new(class: impl Into<Cow<'static, str>>, message: impl Into<String>) -> Self {
-        Self { class: class.into(), message: escape(&message.into()).into_owned(), from_future: false, location: None }
+        Self {
+            class: class.into(),
+            message: escape(&redact(&message.into())).into_owned(),
+            from_future: false,
+            location: None,
+        }
     }
 
     /// Does not escape the message, so its line feeds and tabs are kept.
@@ -242,7 +248,7 @@ fn literal_properties(path: &str) -> Result<Properties, JavaException> {
         ErrorKind::NotFound => JavaException::new(java::NO_SUCH_FILE, path),
         _ => JavaException::new(java::IO_EXCEPTION, format!("{path}: {error}")),
     })?;
-    Ok(entries.into_iter().map(|entry| (entry.name, entry.value)).collect())
+    Ok(hide_stray_lines(entries).into_iter().map(|entry| (entry.name, entry.value)).collect())
 }
 
 /// Parses `key=value` pairs. A missing value is empty.

@@ -88,7 +88,7 @@ enum Command {
 
 fn main() -> ExitCode {
     let line: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    tools::run_tool(&line).or_else(|| completion::respond(&line, definition)).unwrap_or_else(|| run(parse()))
+    tools::run_tool(&line).or_else(|| completion::respond(&line, definition)).unwrap_or_else(|| run(parse(&line)))
 }
 
 /// All commands, with the leading flags for help and completion.
@@ -97,8 +97,9 @@ fn definition() -> clap::Command {
 }
 
 /// Parses the arguments of this process, or exits with a usage message.
-fn parse() -> Arguments {
-    let mut matches = definition().get_matches_from(command_line::command_first(std::env::args_os().collect()));
+fn parse(line: &[String]) -> Arguments {
+    let matches = definition().try_get_matches_from(command_line::command_first(std::env::args_os().collect()));
+    let mut matches = matches.unwrap_or_else(|error| command_line::without_secrets(error, line).exit());
     Arguments::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.exit())
 }
 

@@ -53,6 +53,7 @@ fn run(command: &[&str], arguments: &[String], help: u8) -> ExitCode {
             }
         }
         Err(error) => {
+            let error = milena_cli::command_line::without_secrets(error, arguments);
             let _ = error.print();
             let is_help = matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
             if is_help { help.into() } else { ExitCode::FAILURE }

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use console::{Color, style};
+use milena_config::secrets::redact;
 use milena_operations::cluster_state::ClusterState;
 use milena_operations::doctor::{self, Finding, Findings, Level};
 use serde_json::json;
@@ -49,6 +50,9 @@ pub fn run(arguments: &Arguments, check_node: CheckNode) -> Result<ExitCode> {
         })?;
     } else {
         arguments.at.with_admin(async |admin| Ok(doctor::check(admin, budget, &mut findings).await?))?;
+    }
+    for finding in &mut findings.all {
+        finding.message = redact(&finding.message).into_owned();
     }
     report(&findings, arguments.at.output());
     Ok(if findings.count(Level::Error) > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })

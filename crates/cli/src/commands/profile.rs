@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use milena_config::properties::{self, Property};
+use milena_config::secrets::{HIDDEN, hide_stray_lines, is_secret, redact};
 use serde_json::json;
 
 use super::ItemResults;
@@ -100,7 +101,8 @@ fn list(output: Output) -> Result<ExitCode> {
     let current = profiles::current()?;
     for name in profiles::names()? {
         let path = profiles::path(&name)?;
-        let servers = read(&path)?.into_iter().rfind(|it| it.name == SERVERS_KEY).map(|it| it.value);
+        let servers =
+            read(&path)?.into_iter().rfind(|it| it.name == SERVERS_KEY).map(|it| redact(&it.value).into_owned());
         table.row([json!(name), json!(current == Some(name)), json!(servers), json!(path.to_string_lossy())]);
     }
     output.table(&table);
@@ -108,12 +110,10 @@ fn list(output: Output) -> Result<ExitCode> {
 }
 
 fn describe(output: Output, profile: &str) -> Result<ExitCode> {
-    const SECRET_SUFFIXES: [&str; 8] =
-        ["password", "passphrase", "secret", "jaas.config", ".key", ".pem", ".token", "user.info"];
     let mut table = Table::new(["name", "value"]);
-    for Property { name, value, .. } in read(&profiles::find(profile)?)? {
-        let is_secret =
-            SECRET_SUFFIXES.iter().any(|it| name.ends_with(it)) || name.ends_with(".url") && value.contains('@');
+    for Property { name, value, .. } in hide_stray_lines(read(&profiles::find(profile)?)?) {
+        let has_credentials = value.contains("LoginModule") || (name.ends_with(".url") && value.contains('@'));
+        let is_secret = is_secret(&name) || has_credentials || redact(&value).contains(HIDDEN);
         table.row([json!(name), json!(if is_secret { "(secret)" } else { &value })]);
     }
     output.table(&table);
@@ -123,7 +123,7 @@ fn describe(output: Output, profile: &str) -> Result<ExitCode> {
 fn set(profile: &str, values: &[String], file: Option<&Path>) -> Result<()> {
     let path = profiles::path(profile)?;
     let mut text = if path.exists() { profiles::read(&path)? } else { String::new() };
-    let copied = file.map(read).transpose()?.into_iter().flatten().map(|it| (it.name, it.value));
+    let copied = file.map(read).transpose()?.into_iter().flat_map(hide_stray_lines).map(|it| (it.name, it.value));
     for (key, mut value) in copied.chain(super::assignments(values)?) {
         if key.is_empty() || !key.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c)) {
             return Err(usage!("`{key}` is not the name of a config"));

@@ -37,7 +37,7 @@ fn credential<'a>(key: &str, value: &'a str) -> Result<(&'a str, i32), JavaExcep
     let (count, rest) =
         value.strip_prefix("iterations=").and_then(|rest| rest.split_once(',')).unwrap_or(("-1", value));
     let count = if count == "-1" { Some(*ScramMechanism::ITERATIONS.start()) } else { count.parse().ok() };
-    let invalid = || format!("Invalid credential property {key}: expected [iterations=N,password=P] or [password=P]");
+    let invalid = || format!("Invalid credential property {key}: expected [iterations=N,password=…] or [password=…]");
     rest.strip_prefix("password=").zip(count).ok_or_else(|| JavaException::argument(invalid()))
 }
 

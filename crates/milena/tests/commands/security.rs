@@ -2,6 +2,7 @@
 
 mod listeners;
 mod sasl_states;
+mod secrets;
 mod setup;
 
 use std::fs;

@@ -10,6 +10,7 @@ use anyhow::{Context, Result, bail};
 use milena_broker::log_levels::{self, LogLevels};
 use milena_cli::output::warn;
 use milena_config::logger;
+use milena_config::secrets::redact;
 use tracing::{Event, Level};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
@@ -65,7 +66,7 @@ pub(super) fn print(message: &str) -> io::Result<()> {
         true => json::Line::new(Level::INFO, "milena", message).finish(),
         false => format!("{message}\n"),
     };
-    LogLine.write_all(line.as_bytes())
+    io::stdout().write_all(escaped(&line).as_bytes())
 }
 
 struct Format;
@@ -92,7 +93,10 @@ struct LogLine;
 
 impl Write for LogLine {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        io::stdout().write_all(escaped(&String::from_utf8_lossy(bytes)).as_bytes())?;
+        let line = String::from_utf8_lossy(bytes);
+        // JSON is redacted field by field, so that it stays valid.
+        let shown = if IS_JSON.load(Ordering::Relaxed) { escaped(&line) } else { escaped(&redact(&line)) };
+        io::stdout().write_all(shown.as_bytes())?;
         Ok(bytes.len())
     }
 

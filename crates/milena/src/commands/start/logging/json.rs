@@ -2,6 +2,7 @@
 
 use std::fmt::Debug;
 
+use milena_config::secrets::redact;
 use serde_json::{Value, json};
 use tracing::Level;
 use tracing::field::{Field, Visit};
@@ -40,10 +41,10 @@ impl Visit for Line {
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.set(field, value.into());
+        self.set(field, redact(value).into());
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        self.set(field, format!("{value:?}").into());
+        self.record_str(field, &format!("{value:?}"));
     }
 }
