@@ -6,6 +6,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use milena_config::BrokerConfig;
 use milena_config::broker::{Listener, SecurityProtocol};
+use milena_config::effect::was_replaced;
 use milena_metadata::Endpoint;
 use milena_net::address::canonical_host_name;
 use milena_net::{BoundServer, ListenerSet, NetConfig, NetError};
@@ -46,10 +47,15 @@ impl Listeners {
         listeners
     }
 
-    /// Applies the listeners of `config`. One that cannot be opened is tried again when they change, and at the next start.
-    pub(crate) fn follow(&self, config: &BrokerConfig) {
+    /// Applies the listeners of `config`. Several changes may have happened since `before`. A listener that cannot be
+    /// opened is tried again at the next change, and at the next start.
+    pub(crate) fn follow(&self, before: &BrokerConfig, config: &BrokerConfig) {
         let mut open = self.open.lock();
-        for (removed, _) in open.extract_if(.., |(listener, _)| !config.listeners().contains(listener)) {
+        let is_removed = |listener: &Listener| {
+            !config.listeners().contains(listener)
+                || (was_replaced(listener, before, config) && !is_inter_broker(&listener.name, config))
+        };
+        for (removed, _) in open.extract_if(.., |(listener, _)| is_removed(listener)) {
             self.sockets.remove(&removed.name);
             // Connections to other brokers must not fall back to plaintext.
             if !is_inter_broker(&removed.name, config) {
@@ -90,6 +96,10 @@ pub(crate) fn check_added(old: &BrokerConfig, new: &BrokerConfig, env: &Env) -> 
         secure(&security, listener, new)?;
         let fetched = security.wait_for_keys(KEYS_TIMEOUT);
         fetched.map_err(|error| NetError::Security { listener: listener.name.as_str().into(), error })?;
+        // A listener that the same change removes is closed first.
+        if old.broker_listeners().any(|other| other.port == listener.port && !new.listeners().contains(other)) {
+            return Ok(());
+        }
         let listeners = vec![listener_config(listener)];
         BoundServer::bind(NetConfig { listeners, refuse_until_started: true, ..NetConfig::default() }, env).map(drop)
     })

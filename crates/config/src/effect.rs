@@ -5,7 +5,7 @@ use std::cell::LazyCell;
 
 use crate::Overrides;
 use crate::alter::Change;
-use crate::broker::BrokerConfig;
+use crate::broker::{BrokerConfig, Listener, SecurityProtocol};
 use crate::broker_key::{
     AUTHORIZER_KEYS, URL_ENCODE, applies_dynamically, definition_of, is_in_scope, is_security, listener_base,
 };
@@ -94,12 +94,24 @@ fn is_default(name: &str, setting: &Setting) -> bool {
 
 /// Whether a TLS or SASL key applies to a listener that has this layer. As in Kafka, `sasl.jaas.config` needs a prefix,
 /// and with SASL so does `ssl.client.auth`.
-fn secures_listener(config: &BrokerConfig, name: &str) -> bool {
+fn secures(name: &str, listener: &str, protocol: SecurityProtocol) -> bool {
     let base = listener_base(name).unwrap_or(name);
-    config.used_listeners().any(|(listener, protocol)| {
-        let has_layer = if base.starts_with("ssl.") { protocol.has_tls() } else { protocol.has_sasl() };
-        let needs_listener = base == "sasl.jaas.config" || (base == "ssl.client.auth" && protocol.has_sasl());
-        has_layer && is_in_scope(name, listener) && (!needs_listener || name.starts_with("listener.name."))
+    let has_layer = if base.starts_with("ssl.") { protocol.has_tls() } else { protocol.has_sasl() };
+    let needs_listener = base == "sasl.jaas.config" || (base == "ssl.client.auth" && protocol.has_sasl());
+    has_layer && is_in_scope(name, listener) && (!needs_listener || name.starts_with("listener.name."))
+}
+
+fn secures_listener(config: &BrokerConfig, name: &str) -> bool {
+    config.used_listeners().any(|(listener, protocol)| secures(name, listener, protocol))
+}
+
+/// Whether `new` sets a TLS or SASL key that `listener` reads only when it opens. A broker rejects that for an open listener, so
+/// the listener was removed and added between the two configs.
+pub fn was_replaced(listener: &Listener, old: &BrokerConfig, new: &BrokerConfig) -> bool {
+    new.dynamic().broker.iter().any(|(name, value)| {
+        definition_of(name).is_some_and(|d| d.effective && is_security(d.name) && !applies_dynamically(d))
+            && secures(name, &listener.name, listener.protocol)
+            && old.dynamic().broker.get(name).or(old.statics().get(name)) != Some(value)
     })
 }
 

@@ -1,7 +1,8 @@
 //! The listeners of a server, which can be added and removed while it runs.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
+use std::time::Duration;
 
 use milena_runtime::Env;
 use tokio::sync::{Notify, watch};
@@ -9,6 +10,9 @@ use tokio::sync::{Notify, watch};
 use crate::limits::lock;
 use crate::listener::Listener;
 use crate::{ListenerConfig, NetConfig, NetError};
+
+/// Limit on the wait for a reactor to close a removed listener's socket.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The open listeners of a server.
 pub struct ListenerSet {
@@ -25,6 +29,16 @@ struct Entry {
     listener: Option<Listener>,
     /// Dropping it signals the [`Removal`].
     open: watch::Sender<()>,
+    /// Disconnects when the reactor that took the socket has closed it.
+    closed: Option<mpsc::Receiver<()>>,
+}
+
+/// A listener for a reactor to accept from.
+pub(crate) struct NewListener {
+    pub(crate) listener: Listener,
+    pub(crate) removal: Removal,
+    /// To be dropped after the socket.
+    pub(crate) port_guard: mpsc::Sender<()>,
 }
 
 /// Signals to an accept loop and its connections that their listener was removed.
@@ -73,13 +87,25 @@ impl ListenerSet {
     }
 
     /// Closes a listener, and its connections with the next sweep. Its security may be unloaded only afterwards.
+    /// Blocks until the port can be bound again, so a reactor must not call it.
     pub fn remove(&self, name: &str) {
-        lock(&self.open).retain(|entry| *entry.name != *name);
+        let removed = lock(&self.open).extract_if(.., |entry| *entry.name == *name).next();
+        let closed = removed.and_then(|entry| entry.closed);
+        // A simulated reactor runs on this thread.
+        if let Some(closed) = closed.filter(|_| !self.env.is_simulated()) {
+            _ = closed.recv_timeout(CLOSE_TIMEOUT);
+        }
     }
 
     fn insert(&self, listener: Listener) {
         let (name, address) = (Arc::clone(&listener.name), listener.address);
-        lock(&self.open).push(Entry { name, address, listener: Some(listener), open: watch::Sender::new(()) });
+        lock(&self.open).push(Entry {
+            name,
+            address,
+            listener: Some(listener),
+            open: watch::Sender::new(()),
+            closed: None,
+        });
     }
 
     pub(crate) fn addresses(&self) -> Vec<(Arc<str>, SocketAddr)> {
@@ -87,8 +113,13 @@ impl ListenerSet {
     }
 
     /// Takes the listeners that have no accept loop.
-    pub(crate) fn take_new(&self) -> Vec<(Listener, Removal)> {
-        let take = |entry: &mut Entry| Some((entry.listener.take()?, Removal(entry.open.subscribe())));
+    pub(crate) fn take_new(&self) -> Vec<NewListener> {
+        let take = |entry: &mut Entry| {
+            let listener = entry.listener.take()?;
+            let (port_guard, closed) = mpsc::channel();
+            entry.closed = Some(closed);
+            Some(NewListener { listener, removal: Removal(entry.open.subscribe()), port_guard })
+        };
         lock(&self.open).iter_mut().filter_map(take).collect()
     }
 

@@ -14,8 +14,7 @@ use crate::accept::{self, Accepted};
 use crate::connection::Connection;
 use crate::handshake::{Established, Handshakes};
 use crate::limits::lock;
-use crate::listener::Listener;
-use crate::listener_set::{ListenerSet, Removal};
+use crate::listener_set::{ListenerSet, NewListener};
 use crate::state::{ReactorState, ServerState};
 use crate::stream::Stream;
 use crate::{Service, round};
@@ -28,7 +27,7 @@ pub(crate) struct ReactorSetup<S> {
     pub(crate) shared: Arc<ServerState>,
     pub(crate) service: Arc<S>,
     /// Listeners that this reactor accepts from.
-    pub(crate) listeners: Vec<(Listener, Removal)>,
+    pub(crate) listeners: Vec<NewListener>,
     pub(crate) all_listeners: Arc<ListenerSet>,
     /// Connections assigned to this reactor.
     pub(crate) accepted: mpsc::Receiver<Accepted>,
@@ -86,10 +85,12 @@ impl<S: Service> ReactorSetup<S> {
         let mut acceptors = JoinSet::new();
         let mut handshakes = Handshakes::new(self.shared.config.authentication_timeout);
         let timeout = loop {
-            for (listener, removal) in self.listeners.drain(..) {
+            for NewListener { listener, removal, port_guard } in self.listeners.drain(..) {
                 let accept = accept::run(listener, removal.clone(), Arc::clone(&self.shared), Arc::clone(&self.queues));
                 acceptors.spawn_local(async {
-                    tokio::select! { biased; () = removal.wait() => true, () = accept => false }
+                    let was_removed = tokio::select! { biased; () = removal.wait() => true, () = accept => false };
+                    drop(port_guard);
+                    was_removed
                 });
             }
             tokio::select! {

@@ -85,3 +85,30 @@ fn a_start_applies_the_settings_that_its_local_metadata_log_lacks() {
     set("truststore.location", "missing");
     files.spawn(2).exits(1, "the dynamic config of this node is invalid: listener.name.l.ssl.truststore.location");
 }
+
+#[test]
+fn a_listener_is_replaced_on_its_port_by_one_update() {
+    let files = Files::new();
+    let [own, controller, added] = [0; 3].map(|_| format!("127.0.0.1:{}", ports::free()));
+    let protocols = "listener.security.protocol.map=L:PLAINTEXT,C:PLAINTEXT,N:SASL_SSL,P:PLAINTEXT";
+    let shared = format!("controller.quorum.voters=1@{controller}\n{protocols}\nsasl.enabled.mechanisms=PLAIN");
+    files.format(1, &format!("{shared}\nprocess.roles=controller\nlisteners=C://{controller}"));
+    files.format(2, &format!("{shared}\nprocess.roles=broker\nlisteners=L://{own}"));
+    let _nodes = [files.spawn(1), files.spawn(2).ready()];
+    let list = |password| format!("user list --timeout 2 {}", files.login("PLAIN", "a", password));
+    // To the broker, the second round looks like a removal and an addition that it fetches together.
+    for password in ["old", "new"] {
+        let configs = [
+            ("listeners", format!("L://{own},N://{added}")),
+            ("listener.name.n.plain.sasl.jaas.config", expand(&format!("{{plain}} user_a={password};"))),
+        ];
+        let configs = configs.map(|(name, value)| json!({"name": name, "configOperation": 0, "value": value}));
+        let body = json!({"resources": [{"resourceType": 4, "resourceName": "2", "configs": configs}]});
+        RawClient::connect(controller.parse().unwrap()).unwrap().call("IncrementalAlterConfigs", 1, &body).unwrap();
+        await_output(&at(&added), &list(password), 0, "admin");
+    }
+    await_output(&at(&added), &list("old"), 1, "Invalid username");
+
+    run(&at(&own), &format!("kafka-configs {{at}} --broker 2 --alter --add-config listeners=[L://{own},P://{added}]"));
+    await_output(&at(&added), "user list --timeout 2", 0, "admin");
+}
