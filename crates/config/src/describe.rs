@@ -130,7 +130,12 @@ pub fn broker(broker: &BrokerConfig, options: Options<'_>) -> Vec<Entry> {
     let known = known.filter(|d| options.wants(d.name)).map(|d| (d.name, broker.text(d.name)));
     let others = broker.effective().iter().filter(|(name, _)| definition::broker().get(name).is_none());
     let others = others.filter(|(name, _)| options.wants(name));
-    let others = others.map(|(name, value)| (name.as_str(), Some(value.clone())));
+    let others = others.map(|(name, value)| {
+        // A provider's text stays on the node.
+        let is_text = dynamic::definition_of(name).is_some_and(|d| d.kind == definition::ConfigType::String);
+        let written = broker.dynamic().broker.get(name).filter(|_| is_text);
+        (name.as_str(), Some(written.unwrap_or(value).clone()))
+    });
     known.chain(others).map(|(name, value)| broker_entry(broker, name, value, true, options)).collect()
 }
 

@@ -40,7 +40,25 @@ impl GuardedEnv {
         new: &BrokerConfig,
         changed: &[&str],
     ) -> Result<(), String> {
-        listeners::check_added(old, new, &self.0).map_err(|error| error.to_string())?;
-        self.0.security().validate(&new.effective().iter().collect(), changed).map_err(|error| error.to_string())
+        let check = || {
+            listeners::check_added(old, new, &self.0).map_err(|error| error.to_string())?;
+            self.0.security().validate(&new.effective().iter().collect(), changed).map_err(|error| error.to_string())
+        };
+        check().map_err(|error| {
+            let Some(name) = quotable_reference(new) else { return error };
+            tracing::warn!("rejected a config change: {error}");
+            format!(
+                "A listener cannot use these settings. The broker logs the cause, which may quote the value of {name}"
+            )
+        })
     }
+}
+
+/// A dynamic setting with a provider's text that a listener's error may quote. A client must not read files that way.
+fn quotable_reference(config: &BrokerConfig) -> Option<&String> {
+    let resolved =
+        config.dynamic().broker.iter().filter(|(name, written)| config.effective().get(*name) != Some(written));
+    let is_quotable =
+        |name: &&String| ["store.location", "store.type", "jaas.config"].iter().any(|it| name.ends_with(it));
+    resolved.map(|(name, _)| name).find(is_quotable)
 }

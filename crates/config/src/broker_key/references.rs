@@ -1,7 +1,7 @@
 //! References to config providers in dynamic values. The metadata log keeps the reference, and the node resolves it at every
 //! change of its configuration.
 
-use super::{applies_dynamically, check_value, definition_of};
+use super::{LISTENER_ONLY, applies_dynamically, check_value, definition_of};
 use crate::Overrides;
 use crate::definition::ConfigType;
 use crate::error::ConfigError;
@@ -40,12 +40,14 @@ pub(crate) fn resolve(values: &Overrides, settings: &Overrides) -> (Overrides, V
     (valid, errors)
 }
 
-/// Only numbers, booleans and choices from a fixed set are resolved. With free text, any client could read the node's files and
-/// environment by setting such a key and describing it.
+/// Numbers, booleans and choices from a fixed set are resolved. So are secrets and the settings of stores, whose resolved values no
+/// response has. With other free text, a client could read the node's files and environment by setting a key and describing it.
 fn takes_references(name: &str) -> bool {
     definition_of(name).is_some_and(|definition| match definition.kind {
         ConfigType::Boolean | ConfigType::Int | ConfigType::Short | ConfigType::Long | ConfigType::Double => true,
-        ConfigType::String | ConfigType::List | ConfigType::Class | ConfigType::Password => {
+        ConfigType::Password => true,
+        _ if LISTENER_ONLY.contains(&definition.name) => true,
+        ConfigType::String | ConfigType::List | ConfigType::Class => {
             let is_choice = match &definition.validator {
                 Validator::OneOf(_) | Validator::OneOfAnyCase(_) => true,
                 Validator::List { of, .. } => !of.is_empty(),

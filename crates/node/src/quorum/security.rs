@@ -10,13 +10,14 @@ use milena_controller::with_overrides;
 use milena_metadata::{ConfigMap, ConfigResource, Image, Update};
 use milena_quorum::MetadataLog;
 use milena_runtime::{Env, Fatal, Task};
-use milena_security::Properties;
 use milena_security::sasl::{ScramAccount, ScramCredential, ScramName, TokenSecret};
+use milena_security::{Properties, SecurityError};
 
 use crate::controller::ControllerTaskError;
 
 /// How often the files of the stores are read for changes.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+const UNRESOLVED: &str = "its reference cannot be resolved; restore the provider and the file that it names";
 
 pub(super) struct SecurityUpdater {
     env: Env,
@@ -55,7 +56,7 @@ impl SecurityUpdater {
 
     fn restore(&mut self, image: &Image) -> Result<(), ControllerTaskError> {
         let Some(settings) = self.store_settings(image) else { return Ok(()) };
-        self.env.security().restore(&settings).map_err(ControllerTaskError::Stores)
+        settings.and_then(|settings| self.env.security().restore(&settings)).map_err(ControllerTaskError::Stores)
     }
 
     fn watch(&mut self) -> io::Result<()> {
@@ -96,16 +97,26 @@ impl SecurityUpdater {
         } else if (is_first || updates.iter().any(|it| it.loaded.delta.configs.contains(&own)))
             && let Some(settings) = self.store_settings(log.image())
         {
-            self.env.reload_stores(Some(&settings));
+            match settings {
+                Ok(settings) => self.env.reload_stores(Some(&settings)),
+                Err(error) => tracing::warn!("keeping the previous TLS stores: {error}"),
+            }
         }
     }
 
     /// The node's settings, if dynamic ones concern TLS or SASL now or did before. Otherwise this thread reads no store.
-    fn store_settings(&mut self, image: &Image) -> Option<Properties> {
+    fn store_settings(&mut self, image: &Image) -> Option<Result<Properties, SecurityError>> {
         let had_before = !self.dynamic.is_empty();
         self.dynamic = self.dynamic_in(image);
-        (had_before || !self.dynamic.is_empty())
-            .then(|| with_overrides(&self.config, image).effective().iter().collect())
+        (had_before || !self.dynamic.is_empty()).then(|| {
+            let config = with_overrides(&self.config, image);
+            // The static value is no substitute for a dropped one, because it may trust more.
+            let mut dropped = self.dynamic.iter().filter(|(key, _)| !config.dynamic().broker.contains_key(*key));
+            match dropped.find(|(_, value)| value.contains("${")) {
+                Some((key, _)) => Err(SecurityError { key: key.clone(), reason: UNRESOLVED.to_owned() }),
+                None => Ok(config.effective().iter().collect()),
+            }
+        })
     }
 
     fn dynamic_in(&self, image: &Image) -> ConfigMap {

@@ -63,3 +63,28 @@ fn the_log_hides_a_key_in_the_wrong_dynamic_setting() {
     node.line("Changed config of broker 1");
     assert!(!node.log().contains(key.lines().nth(2).unwrap()));
 }
+
+#[test]
+fn references_in_dynamic_stores_are_resolved_at_each_start_and_never_shown() {
+    let files = Files::new();
+    let class = "org.apache.kafka.common.config.provider.FileConfigProvider";
+    let server = files.format_single("SSL", &format!("config.providers=f\nconfig.providers.f.class={class}"));
+    let values = files.write("values", "store=@/rsa-legacy.p12\npassword=store-secret");
+    let node = files.spawn(1).ready();
+    let configs = format!("kafka-configs {{at}} {} --broker 1", files.client("admin", ""));
+    let prefix = "listener.name.l.ssl.keystore";
+    let alter = format!("{configs} --alter --add-config {prefix}.password=${{f:values:password}},{prefix}.location");
+    assert_output(&server, &format!("{alter}=${{f:values:password}}"), 1, "The broker logs the cause");
+    run(&server, &format!("{alter}=${{f:values:store}}"));
+    let pinned = format!("user list {}", files.client("pinned", "ssl.truststore.location=@/rsa.crt"));
+    await_output(&server, &pinned, 0, "admin");
+    node.stop();
+
+    let node = files.spawn(1).ready();
+    assert_output(&server, &pinned, 0, "admin");
+    let described = run(&server, &format!("{configs} --describe --all"));
+    assert!(described.contains("${f:values:store}") && !described.contains("rsa-legacy"), "{described}");
+    node.stop();
+    fs::remove_file(values).unwrap();
+    files.spawn(1).exits(1, "its reference cannot be resolved");
+}
