@@ -44,6 +44,9 @@ pub enum ControllerTaskError {
     /// A TLS store that the metadata log names cannot be used.
     #[error("the dynamic config of this node is invalid: {0}")]
     Stores(milena_security::SecurityError),
+    /// Other nodes would reject the certificate of this listener.
+    #[error("listener {0}: {1}")]
+    Certificate(String, milena_security::SecurityError),
     /// The metadata log cannot be written or closed.
     #[error(transparent)]
     Quorum(#[from] QuorumError),

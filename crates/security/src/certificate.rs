@@ -1,8 +1,9 @@
 //! X.509 certificates, parsed by x509-parser.
 
 pub(crate) mod host;
-mod name;
+pub(crate) mod name;
 pub(crate) mod signature;
+pub(crate) mod usage;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -34,8 +35,8 @@ pub struct Certificate {
     pub(crate) key_algorithm: Vec<u8>,
     pub(crate) signature_algorithm: Vec<u8>,
     pub(crate) common_name: Option<String>,
-    canonical_subject: Vec<Vec<String>>,
-    canonical_issuer: Vec<Vec<String>>,
+    pub(crate) canonical_subject: Vec<Vec<String>>,
+    pub(crate) canonical_issuer: Vec<Vec<String>>,
 }
 
 impl Certificate {

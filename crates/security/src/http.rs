@@ -18,7 +18,7 @@ use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnecto
 
 use crate::jvm::system_property;
 use crate::properties::{Properties, SecurityError};
-use crate::store::Stores;
+use crate::store::{STORE_KEYS, Stores};
 use crate::tls::client_config;
 pub use response::{HttpError, Response};
 pub use retry::Backoff;
@@ -40,12 +40,21 @@ pub struct Options {
     pub max_body_bytes: usize,
     /// Whether the JVM's proxy properties apply.
     pub uses_proxy: bool,
+    /// Whether `javax.net.ssl.keyStore` applies if no store is set. Kafka does not use it for identity providers.
+    pub uses_jvm_key_store: bool,
 }
 
 impl Default for Options {
     fn default() -> Self {
         let timeout = Duration::from_secs(10);
-        Self { connect_timeout: timeout, read_timeout: timeout, timeout, max_body_bytes: 4 << 20, uses_proxy: true }
+        Self {
+            connect_timeout: timeout,
+            read_timeout: timeout,
+            timeout,
+            max_body_bytes: 4 << 20,
+            uses_proxy: true,
+            uses_jvm_key_store: false,
+        }
     }
 }
 
@@ -62,7 +71,9 @@ impl Client {
     /// The first setting that cannot be used.
     pub fn new(url: &str, properties: &Properties, options: Options) -> Result<Self, SecurityError> {
         let has_tls = url.split_once(':').is_some_and(|(scheme, _)| scheme.eq_ignore_ascii_case("https"));
-        let tls = has_tls.then(|| client_config(properties, &Stores::load(properties)?)).transpose()?;
+        let is_default = options.uses_jvm_key_store && STORE_KEYS.iter().all(|key| properties.get(key).is_none());
+        let stores = || if is_default { Stores::of_jvm() } else { Stores::load(properties) };
+        let tls = has_tls.then(|| client_config(properties, &stores()?)).transpose()?;
         Ok(Self { tls, options })
     }
 

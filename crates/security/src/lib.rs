@@ -20,7 +20,7 @@ mod tls;
 pub use certificate::Certificate;
 pub use client::ClientSecurity;
 pub use dns::canonical_names;
-pub use listener::{ListenerSpec, SecuredListener, Target};
+pub use listener::{CertificateProblem, ListenerSpec, SecuredListener, Severity, Target};
 pub use node::NodeSecurity;
 pub use properties::{Properties, Protocol, SecurityError};
 pub use tls::{PrincipalError, ServerTls, explain, for_host};

@@ -1,20 +1,22 @@
 //! The security of one listener: for the connections that it accepts, and for those that the node opens to the same
 //! listener of other nodes.
 
+mod roles;
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use aws_lc_rs::digest;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 
+use crate::certificate::Certificate;
 use crate::client::ClientSecurity;
 use crate::properties::{Properties, Protocol, SecurityError, read_file};
 use crate::sasl::{Login, SaslServer, ScramLookup};
-use crate::store::{KEYSTORE, STORE_KEYS, Stores, TRUSTSTORE};
-use crate::tls::{ServerTls, client_config, trusts_itself};
-
-/// The only rejection that is retried, because the certificate may not be valid yet.
-const UNTRUSTED: &str = "the trust store rejects the certificate, so nodes could not connect to each other";
+use crate::store::{KEYSTORE, STORE_KEYS, Stores, TRUSTSTORE, key_setting};
+use crate::tls::{ServerTls, client_config};
+pub use roles::{CertificateProblem, Severity};
 
 /// The kind of node that a connection goes to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,8 +53,27 @@ pub struct SecuredListener {
 #[derive(Default, Clone)]
 struct Tls {
     server: Option<Arc<ServerTls>>,
-    client: Option<Arc<ClientConfig>>,
-    trusts_itself: bool,
+    /// An error does not stop a node that is the whole cluster.
+    client: Option<Result<Arc<ClientConfig>, SecurityError>>,
+    /// The client that ignores host names, if the node has both roles.
+    probe: Option<Arc<ClientConfig>>,
+    /// Those of all keys.
+    certificates: Vec<Certificate>,
+    problem: Option<CertificateProblem>,
+    is_problem_taken: bool,
+}
+
+impl Tls {
+    /// A handshake with a node that has the stores of `peer`.
+    fn connect(&self, peer: &Self) -> Option<Result<(), rustls::Error>> {
+        Some(roles::handshake(self.probe.as_ref()?, &peer.server.as_ref()?.config))
+    }
+
+    /// Rejects a renewal after which peers would reject the node. A problem that the node has already is no obstacle.
+    fn check_roles(&self, old: &Self) -> Result<(), SecurityError> {
+        let tolerated = old.problem.as_ref().map_or(Severity::Possible, |problem| problem.severity);
+        self.problem.clone().filter(|problem| problem.severity > tolerated).map_or(Ok(()), |problem| Err(problem.error))
+    }
 }
 
 /// The last attempt to load the stores.
@@ -70,11 +91,15 @@ impl ListenerSpec {
     fn load_tls(&self, properties: &Properties) -> Result<Tls, SecurityError> {
         let stores = Stores::load(properties)?;
         let server = self.accepts.then(|| ServerTls::new(properties, &stores, self.protocol.sasl));
-        Ok(Tls {
+        let mut tls = Tls {
             server: server.transpose()?.map(Arc::new),
-            client: self.target.map(|_| client_config(properties, &stores)).transpose()?,
-            trusts_itself: self.accepts && self.target.is_some() && trusts_itself(&stores),
-        })
+            client: self.target.map(|_| client_config(properties, &stores)),
+            probe: self.target.filter(|_| self.accepts).and_then(|_| roles::probe(properties, &stores)),
+            certificates: stores.identities.0.iter().map(|identity| identity.certificate.clone()).collect(),
+            ..Tls::default()
+        };
+        tls.problem = roles::check(self, properties, &stores, tls.connect(&tls));
+        Ok(tls)
     }
 
     fn login(&self, properties: &Properties, server: Option<&SaslServer>) -> Result<Option<Arc<Login>>, SecurityError> {
@@ -114,6 +139,13 @@ impl SecuredListener {
         self.tls.lock().server.clone()
     }
 
+    /// Why peers may reject the node's certificate. It is returned once for each version of the stores.
+    pub fn take_problem(&self) -> Option<CertificateProblem> {
+        let mut tls = self.tls.lock();
+        let was_taken = std::mem::replace(&mut tls.is_problem_taken, true);
+        tls.problem.clone().filter(|_| !was_taken)
+    }
+
     /// The SASL settings for accepted connections.
     pub fn sasl(&self) -> Option<&Arc<SaslServer>> {
         self.sasl.as_ref()
@@ -122,15 +154,24 @@ impl SecuredListener {
     /// The security for the next connection to another node.
     ///
     /// # Errors
-    /// When the node has no valid login.
+    /// When the node has no valid login, or trusts no authority.
     pub fn client(&self) -> Result<ClientSecurity, SecurityError> {
-        Ok(ClientSecurity { tls: self.tls.lock().client.clone(), login: self.login.clone()? })
+        Ok(ClientSecurity { tls: self.tls.lock().client.clone().transpose()?, login: self.login.clone()? })
     }
 
     /// Checks the stores that the node's new settings name.
     pub(crate) fn validate(&self, node: &Properties) -> Result<(), SecurityError> {
         let properties = self.source.lock().properties.with_keys_of(&self.spec.scope(node), &STORE_KEYS);
-        self.load_replacement(&properties).map(drop)
+        let old = self.tls.lock().clone();
+        let new = self.load_replacement(&properties, &old)?;
+        new.check_roles(&old)?;
+        let connects = |client: &Tls, server| client.connect(server) == Some(Ok(()));
+        let needs_old_peers = self.spec.target == Some(Target::Broker) && connects(&old, &old);
+        if needs_old_peers && !(connects(&old, &new) && connects(&new, &old)) {
+            let reason = "brokers with the previous stores could not connect; first let all trust both authorities";
+            return Err(properties.error(key_setting(&properties), reason));
+        }
+        Ok(())
     }
 
     /// Loads the stores if their settings or files have changed since the last attempt. A retry reports only success.
@@ -144,29 +185,37 @@ impl SecuredListener {
         if !has_changed && !source.should_retry {
             return None;
         }
-        let outcome = self.load_replacement(&source.properties).map(|tls| *self.tls.lock() = tls);
-        source.should_retry = outcome.as_ref().is_err_and(|error| error.reason == UNTRUSTED);
+        let old = self.tls.lock().clone();
+        let loaded = self.load_replacement(&source.properties, &old);
+        // A certificate of the chain may not be valid yet.
+        source.should_retry = loaded.as_ref().is_ok_and(|new| new.check_roles(&old).is_err());
+        let outcome = loaded.and_then(|new| new.check_roles(&old).map(|()| *self.tls.lock() = new));
         (has_changed || outcome.is_ok()).then_some(outcome)
     }
 
-    /// As in Kafka, new stores must not lock out clients or other nodes.
-    fn load_replacement(&self, properties: &Properties) -> Result<Tls, SecurityError> {
+    /// As in Kafka, new stores must keep the names that clients and ACLs rely on.
+    fn load_replacement(&self, properties: &Properties, old: &Tls) -> Result<Tls, SecurityError> {
         let new = self.spec.load_tls(properties)?;
-        let old = self.tls.lock().clone();
-        let (Some(before), Some(after)) = (&old.server, &new.server) else { return Ok(new) };
-        let (before, after) = (&before.certificate, &after.certificate);
-        let lost = before.alternative_names.difference(&after.alternative_names).next();
-        let is_renamed = before.subject.to_lowercase() != after.subject.to_lowercase();
-        let reason = if is_renamed && !properties.is_true("ssl.allow.dn.changes") {
-            format!("the subject changes from {:?} to {:?} (ssl.allow.dn.changes)", before.subject, after.subject)
+        if let (Some(Ok(_)), Some(Err(error))) = (&old.client, &new.client) {
+            return Err(error.clone());
+        }
+        if !self.spec.accepts {
+            return Ok(new);
+        }
+        let [before, after] = [old, &new].map(|tls| {
+            let subjects = BTreeSet::from_iter(tls.certificates.iter().map(|it| it.subject.as_str()));
+            Vec::from_iter(subjects).join("; ")
+        });
+        let mut names = old.certificates.iter().flat_map(|it| &it.alternative_names);
+        let lost = names.find(|name| new.certificates.iter().all(|it| !it.alternative_names.contains(*name)));
+        let reason = if before.to_lowercase() != after.to_lowercase() && !properties.is_true("ssl.allow.dn.changes") {
+            format!("the subject changes from {before:?} to {after:?} (ssl.allow.dn.changes)")
         } else if let Some(name) = lost.filter(|_| !properties.is_true("ssl.allow.san.changes")) {
             format!("the new certificate lacks the name {name} (ssl.allow.san.changes)")
-        } else if old.trusts_itself && !new.trusts_itself {
-            UNTRUSTED.to_owned()
         } else {
             return Ok(new);
         };
-        Err(properties.error(KEYSTORE, reason))
+        Err(properties.error(key_setting(properties), reason))
     }
 }
 

@@ -1,22 +1,24 @@
 //! Key stores and trust stores. The format is recognised by content, because keytool writes PKCS12 whatever the file is
 //! called, and Java reads that as type JKS.
 
+mod chain;
+mod identity;
 mod jks;
 pub(crate) mod key_file;
 mod pbe;
 mod pem;
 mod pkcs12;
 
-use std::sync::Arc;
-
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::PrivateKeyDer;
-use rustls::sign::{CertifiedKey, SigningKey};
-use yasna::{ASN1Error, Tag};
+use yasna::ASN1Error;
 
 use crate::asn1::{Element, SEQUENCE};
 use crate::certificate::Certificate;
+use crate::jvm::system_property;
 use crate::properties::{Properties, SecurityError, read_file};
+pub(crate) use identity::Identities;
+use identity::Identity;
 
 pub(crate) const KEYSTORE: &str = "ssl.keystore.location";
 pub(crate) const TRUSTSTORE: &str = "ssl.truststore.location";
@@ -48,6 +50,8 @@ enum StoreError {
     Io(#[from] std::io::Error),
     #[error("not a valid JKS, PKCS12 or PEM store")]
     Malformed,
+    #[error("the PEM text has no END line; in a properties file, end each of its lines but the last with a backslash")]
+    Truncated,
     #[error("the store password is wrong or missing, or the store is damaged")]
     Password,
     #[error("the key password (ssl.key.password) is wrong or missing")]
@@ -56,7 +60,11 @@ enum StoreError {
     Unsupported(String),
     #[error("it has no {0}")]
     Missing(&'static str),
-    #[error("the key is not supported or has no certificate; use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519")]
+    #[error("it has no certificate; import the authority's")]
+    NoAuthority,
+    #[error(
+        "the key is not supported or has no certificate; use RSA with 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519"
+    )]
     UnusableKey,
 }
 
@@ -68,9 +76,18 @@ impl From<ASN1Error> for StoreError {
 
 #[derive(Default)]
 struct Store {
-    keys: Vec<Key>,
-    /// Each with whether it counts in a trust store. As in Java, the issuers in a key's chain do not.
-    certificates: Vec<(Certificate, bool)>,
+    keys: Vec<KeyEntry>,
+    /// The certificates that are entries of their own.
+    trusted: Vec<Certificate>,
+    /// The other certificates of a PKCS12 store.
+    loose: Vec<Certificate>,
+}
+
+struct KeyEntry {
+    alias: String,
+    key: Key,
+    /// Empty if the store does not link the key to a certificate.
+    chain: Vec<Certificate>,
 }
 
 enum Key {
@@ -79,26 +96,14 @@ enum Key {
     Encrypted(Vec<u8>),
 }
 
-/// A private key with its certificate chain.
-pub(crate) struct Identity {
-    pub(crate) key: Arc<CertifiedKey>,
-    pub(crate) certificate: Certificate,
-}
-
 /// The configured stores.
 pub(crate) struct Stores {
-    pub(crate) identity: Option<Identity>,
-    pub(crate) trusted: Option<Vec<Certificate>>,
+    pub(crate) identities: Identities,
+    /// An error if the store has no readable certificate. As in Java, that matters only where a peer is verified.
+    trusted: Option<Result<Vec<Certificate>, SecurityError>>,
 }
 
 impl Stores {
-    /// The trust store, or else the system's certificate authorities.
-    pub(crate) fn trusted_or_system(&self) -> Vec<Certificate> {
-        let system =
-            || rustls_native_certs::load_native_certs().certs.iter().flat_map(|it| Certificate::parse(it)).collect();
-        self.trusted.clone().unwrap_or_else(system)
-    }
-
     pub(crate) fn load(properties: &Properties) -> Result<Self, SecurityError> {
         for key in TYPES {
             let is_known = |kind: &&str| ["JKS", "PKCS12", "PEM"].iter().any(|known| known.eq_ignore_ascii_case(kind));
@@ -107,11 +112,52 @@ impl Stores {
             }
         }
         let password = properties.get(KEY_PASSWORD).or(properties.get(KEYSTORE_PASSWORD)).unwrap_or_default();
-        Ok(Self {
-            identity: load(properties, KEYSTORE, KEYSTORE_PASSWORD, &[KEY, CHAIN], |store| store.identity(password))?,
-            trusted: load(properties, TRUSTSTORE, TRUSTSTORE_PASSWORD, &[TRUSTED], Store::trusted)?,
-        })
+        let identities =
+            load(properties, KEYSTORE, KEYSTORE_PASSWORD, &[KEY, CHAIN], |store| store?.identities(password))?;
+        let trusted = load(properties, TRUSTSTORE, TRUSTSTORE_PASSWORD, &[TRUSTED], |store| {
+            let deferred = match store.and_then(Store::trusted) {
+                Err(error @ StoreError::Password) if properties.get(TRUSTSTORE_PASSWORD).is_none() => error,
+                Err(error @ StoreError::NoAuthority) => error,
+                other => return other.map(Ok),
+            };
+            Ok(Err(unusable(properties.name(TRUSTSTORE), properties.get(TRUSTSTORE).unwrap_or_default(), &deferred)))
+        })?;
+        Ok(Self { identities: identities.unwrap_or_default(), trusted })
     }
+
+    /// The stores of Java's default TLS context, which alone uses the JVM's key store.
+    pub(crate) fn of_jvm() -> Result<Self, SecurityError> {
+        let identities = load_from_jvm("javax.net.ssl.keyStore", Store::identities)?;
+        Ok(Self { identities: identities.unwrap_or_default(), trusted: None })
+    }
+
+    /// The trust store, or else the JVM's. It is not empty.
+    pub(crate) fn trusted(&self) -> Result<Option<Vec<Certificate>>, SecurityError> {
+        match &self.trusted {
+            Some(trusted) => trusted.clone().map(Some),
+            None => load_from_jvm("javax.net.ssl.trustStore", |store, _| store.trusted()),
+        }
+    }
+
+    /// As [`trusted`](Self::trusted), or else the system's certificate authorities.
+    pub(crate) fn trusted_or_system(&self) -> Result<Vec<Certificate>, SecurityError> {
+        if let Some(trusted) = self.trusted()? {
+            return Ok(trusted);
+        }
+        let system =
+            Vec::from_iter(rustls_native_certs::load_native_certs().certs.iter().flat_map(|it| Certificate::parse(it)));
+        if system.is_empty() {
+            let reason =
+                "it is not set, and the system has no certificate authorities; set it, or install ca-certificates";
+            return Err(SecurityError { key: TRUSTSTORE.to_owned(), reason: reason.to_owned() });
+        }
+        Ok(system)
+    }
+}
+
+/// The setting that has the key store's certificates.
+pub(crate) fn key_setting(properties: &Properties) -> &'static str {
+    if properties.get(CHAIN).is_some() { CHAIN } else { KEYSTORE }
 }
 
 /// Reads a store from the file in the setting `location`, or from the PEM text in the settings `inline`.
@@ -120,79 +166,110 @@ fn load<T>(
     location: &str,
     password: &str,
     inline: &[&str],
-    extract: impl FnOnce(Store) -> Result<T, StoreError>,
+    extract: impl FnOnce(Result<Store, StoreError>) -> Result<T, StoreError>,
 ) -> Result<Option<T>, SecurityError> {
     match (properties.get(location), inline.iter().find(|key| properties.get(key).is_some())) {
         (None, None) => Ok(None),
         (Some(_), Some(key)) => Err(properties.error(key, format!("{} is set too", properties.name(location)))),
-        (Some(path), None) => {
-            let read = || extract(Store::parse(&read_file(path)?, properties.get(password))?);
-            read().map(Some).map_err(|error| properties.error(location, format!("cannot use {path:?}: {error}")))
+        (Some(text), None) if text.contains("-----") && read_file(text).is_err() => {
+            Err(properties.error(location, format!("it must name a file; put PEM text in {}", inline.join(" and "))))
         }
+        (Some(path), None) => extract(Store::read(path, properties.get(password)))
+            .map(Some)
+            .map_err(|error| unusable(properties.name(location), path, &error)),
         (None, Some(key)) => {
-            let text: String = inline.iter().filter_map(|key| properties.get(key)).collect();
-            pem::parse(&text).and_then(extract).map(Some).map_err(|error| properties.error(key, error))
+            // The chain takes precedence over certificates in the key's text.
+            let text: String = inline.iter().rev().filter_map(|key| properties.get(key)).collect();
+            extract(pem::parse(&text)).map(Some).map_err(|error| properties.error(key, error))
         }
     }
+}
+
+/// Reads the store that a system property names, and passes it on with its password. A missing file counts as no
+/// store, as it does for Java's trust store. `NONE` is not that case: it stands for a hardware token.
+fn load_from_jvm<T>(
+    property: &str,
+    extract: impl FnOnce(Store, &str) -> Result<T, StoreError>,
+) -> Result<Option<T>, SecurityError> {
+    let is_present = |path: &String| path == "NONE" || std::path::Path::new(path).exists();
+    let Some(path) = system_property(property).filter(is_present) else { return Ok(None) };
+    let password = system_property(&format!("{property}Password")).filter(|password| !password.is_empty());
+    let extracted =
+        Store::read(&path, password.as_deref()).and_then(|store| extract(store, &password.unwrap_or_default()));
+    extracted.map(Some).map_err(|error| unusable(property, &path, &error))
+}
+
+fn unusable(key: &str, path: &str, error: &StoreError) -> SecurityError {
+    SecurityError { key: key.to_owned(), reason: format!("cannot use {path:?}: {error}") }
 }
 
 impl Store {
     /// Without a password, the integrity of the store is not checked.
-    fn parse(bytes: &[u8], password: Option<&str>) -> Result<Self, StoreError> {
-        match bytes {
-            [0xfe, 0xed, 0xfe, 0xed, ..] => jks::parse(bytes, password),
-            // The length has the long form, so this is not text.
-            [SEQUENCE, 0x80..=0x84, ..] => pkcs12::parse(bytes, password),
-            _ => pem::parse(&String::from_utf8_lossy(bytes)),
+    fn read(path: &str, password: Option<&str>) -> Result<Self, StoreError> {
+        let bytes = read_file(path)?;
+        match bytes[..] {
+            [0xfe, 0xed, 0xfe, 0xed, ..] => jks::parse(&bytes, password),
+            // A length in the long form, or the version, shows that this is not text.
+            [SEQUENCE, 0x80..=0x84, ..] | [SEQUENCE, _, 2, 1, 3, ..] => pkcs12::parse(&bytes, password),
+            _ => pem::parse(&String::from_utf8_lossy(&bytes)),
         }
     }
 
-    fn trusted(self) -> Result<Vec<Certificate>, StoreError> {
-        let trusted: Vec<_> = self.certificates.into_iter().filter_map(|(it, counts)| counts.then_some(it)).collect();
-        if trusted.is_empty() { Err(StoreError::Missing("certificate")) } else { Ok(trusted) }
-    }
-
-    /// The first key, with the chain from its certificate upwards.
-    fn identity(self, password: &str) -> Result<Identity, StoreError> {
-        let key = match self.keys.into_iter().next().ok_or(StoreError::Missing("private key"))? {
-            Key::Plain(key) => key,
-            Key::Encrypted(encrypted) => {
-                let [algorithm, data] = Element(&encrypted).fields()?;
-                let key = pbe::decrypt(algorithm, &data.octets()?, password)?;
-                PrivateKeyDer::Pkcs8(key.ok_or(StoreError::KeyPassword)?.into())
-            }
-        };
-        let mut others: Vec<_> = self.certificates.into_iter().map(|(certificate, _)| certificate).collect();
-        let pair = others.iter().find_map(|certificate| Some((signing_key(&key, certificate)?, certificate.clone())));
-        let (key, certificate) = pair.ok_or(StoreError::UnusableKey)?;
-        let (mut chain, mut next) = (Vec::new(), Some(certificate.clone()));
-        while let Some(last) = next {
-            others.retain(|other| other.der != last.der);
-            next = others.iter().find(|other| other.subject_der == last.issuer_der).cloned();
-            chain.push(last.der);
+    /// As in Java, a key's own certificate counts, and the issuers in its chain do not.
+    fn trusted(mut self) -> Result<Vec<Certificate>, StoreError> {
+        self.trusted.extend(self.keys.iter().filter_map(|entry| entry.chain.first().cloned()));
+        match (self.trusted.is_empty(), self.keys.is_empty()) {
+            (false, _) => Ok(self.trusted),
+            (true, true) => Err(StoreError::NoAuthority),
+            (true, false) => Err(StoreError::Missing("certificate")),
         }
-        Ok(Identity { key: Arc::new(CertifiedKey::new(chain, key)), certificate })
     }
-}
 
-/// The key, if it is supported and belongs to the certificate.
-fn signing_key(key: &PrivateKeyDer<'_>, certificate: &Certificate) -> Option<Arc<dyn SigningKey>> {
-    let completed = || any_supported_type(&with_public_key(key.secret_der(), &certificate.public_key).ok()?).ok();
-    let key = any_supported_type(key).ok().or_else(completed)?;
-    (*key.public_key()? == *certificate.key_info).then_some(key)
-}
-
-/// Java omits the public half of an EC key. ring needs it, and checks that it fits.
-fn with_public_key(pkcs8: &[u8], public_key: &[u8]) -> Result<PrivateKeyDer<'static>, ASN1Error> {
-    let [_version, _algorithm, key] = Element(pkcs8).fields()?;
-    let key = key.octets()?;
-    let [version, secret] = Element(&key).fields()?;
-    let sec1 = yasna::construct_der(|writer| {
-        writer.write_sequence(|fields| {
-            fields.next().write_der(version.0);
-            fields.next().write_der(secret.0);
-            fields.next().write_tagged(Tag::context(1), |it| it.write_bitvec_bytes(public_key, 8 * public_key.len()));
+    /// The usable keys, or else the error of the first key.
+    fn identities(mut self, password: &str) -> Result<Identities, StoreError> {
+        // The order decides a client's principal. Java's key manager keeps the aliases in a HashMap.
+        let buckets = (self.keys.len() * 4).div_ceil(3).next_power_of_two().max(16);
+        self.keys.sort_by_key(|entry| {
+            let alias = entry.alias.to_lowercase();
+            let hash = alias.encode_utf16().fold(0_u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
+            (hash ^ (hash >> 16)) as usize % buckets
         });
-    });
-    Ok(PrivateKeyDer::Sec1(sec1.into()))
+        let loaded = Vec::from_iter(self.keys.iter().map(|entry| self.identity(entry, password)));
+        if loaded.iter().any(Result::is_ok) {
+            return Ok(Identities(loaded.into_iter().flatten().collect()));
+        }
+        Err(loaded.into_iter().find_map(Result::err).unwrap_or(StoreError::Missing("private key")))
+    }
+
+    fn identity(&self, entry: &KeyEntry, password: &str) -> Result<Identity, StoreError> {
+        let key = any_supported_type(&entry.key.decrypt(password)?).map_err(|_| StoreError::UnusableKey)?;
+        let has_key = |it: &&Certificate| key.public_key().is_some_and(|public| *public == *it.key_info);
+        let chain = match entry.chain.first().filter(has_key) {
+            Some(_) => entry.chain.clone(),
+            None => self.chain_from(self.certificates().find(has_key).ok_or(StoreError::UnusableKey)?),
+        };
+        Ok(Identity::new(key, &chain))
+    }
+
+    /// The certificates that a chain can be built from, with those that came with a key first.
+    fn certificates(&self) -> impl Iterator<Item = &Certificate> {
+        self.loose.iter().chain(&self.trusted)
+    }
+
+    fn chain_from(&self, leaf: &Certificate) -> Vec<Certificate> {
+        chain::build(leaf, self.certificates().collect())
+    }
+}
+
+impl Key {
+    fn decrypt(&self, password: &str) -> Result<PrivateKeyDer<'static>, StoreError> {
+        match self {
+            Self::Plain(key) => Ok(key.clone_key()),
+            Self::Encrypted(encrypted) => {
+                let [algorithm, data] = Element(encrypted).fields()?;
+                let key = pbe::decrypt(algorithm, &data.octets()?, password)?;
+                Ok(PrivateKeyDer::Pkcs8(key.ok_or(StoreError::KeyPassword)?.into()))
+            }
+        }
+    }
 }

@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::sign::SingleCertAndKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 
 use crate::certificate::Certificate;
+use crate::certificate::usage::Role;
 use crate::properties::{Properties, SecurityError};
 use crate::store::{KEYSTORE, Stores, TRUSTSTORE};
 pub use errors::explain;
@@ -29,7 +29,7 @@ const NO_SUITE: &str = "it has no supported suite for the enabled protocols; use
 pub struct ServerTls {
     /// The configuration for new connections.
     pub config: Arc<ServerConfig>,
-    /// The listener's certificate.
+    /// The listener's certificate. Of several, the first that suits a server.
     pub certificate: Certificate,
     /// `None` if SASL decides the principal.
     rules: Option<MappingRules>,
@@ -51,24 +51,22 @@ pub enum PrincipalError {
 
 impl ServerTls {
     pub(crate) fn new(properties: &Properties, stores: &Stores, has_sasl: bool) -> Result<Self, SecurityError> {
-        const CLIENT_AUTH: &str = "ssl.client.auth";
         const RULES: &str = "ssl.principal.mapping.rules";
         let missing = || properties.error(KEYSTORE, "a TLS listener needs a key store, or ssl.keystore.key");
-        let identity = stores.identity.as_ref().ok_or_else(missing)?;
+        let identity = stores.identities.preferred(Role::Server).ok_or_else(missing)?;
         let builder = ServerConfig::builder_with_provider(provider(properties)?)
             .with_protocol_versions(&versions(properties)?)
             .map_err(|_| properties.error(SUITES, NO_SUITE))?;
-        // With SASL, the setting counts only with the listener's prefix (KIP-684).
-        let mode = properties.get(CLIENT_AUTH).filter(|_| !has_sasl || properties.name(CLIENT_AUTH) != CLIENT_AUTH);
-        let builder = match (mode, &stores.trusted) {
-            (None | Some("none"), _) => builder.with_no_client_auth(),
-            (_, None) => return Err(properties.error(TRUSTSTORE, "ssl.client.auth needs a trust store")),
-            (Some(mode), Some(trusted)) => {
-                let verifier = ClientVerifier::new(Trust::new(trusted.clone()), mode != "requested");
+        let builder = match client_auth(properties, has_sasl) {
+            None => builder.with_no_client_auth(),
+            Some(mode) => {
+                let missing = || properties.error(TRUSTSTORE, "ssl.client.auth needs a trust store");
+                let trusted = stores.trusted()?.ok_or_else(missing)?;
+                let verifier = ClientVerifier::new(Trust::new(trusted), mode != "requested");
                 builder.with_client_cert_verifier(Arc::new(verifier))
             }
         };
-        let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&identity.key))));
+        let mut config = builder.with_cert_resolver(Arc::new(stores.identities.clone()));
         config.send_tls13_tickets = 1;
         let rules = MappingRules::parse(properties.get(RULES).unwrap_or("DEFAULT"));
         let rules = Some(rules.map_err(|error| properties.error(RULES, error))?).filter(|_| !has_sasl);
@@ -96,7 +94,7 @@ pub(crate) fn client_config(properties: &Properties, stores: &Stores) -> Result<
         Some("") => false,
         Some(other) => return Err(properties.error(IDENTIFICATION, format!("{other:?} is neither https nor empty"))),
     };
-    let trust = Trust::new(stores.trusted_or_system());
+    let trust = Trust::new(stores.trusted_or_system()?);
     let mut versions = versions(properties)?;
     // In Java, this setting caps the version of a client.
     if properties.get("ssl.protocol") == Some("TLSv1.2") && versions.contains(&&TLS12) {
@@ -107,16 +105,13 @@ pub(crate) fn client_config(properties: &Properties, stores: &Stores) -> Result<
         .map_err(|_| properties.error(SUITES, NO_SUITE))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(ServerVerifier { trust, checks_name }));
-    Ok(Arc::new(match &stores.identity {
-        Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&own.key)))),
-        None => builder.with_no_client_auth(),
-    }))
+    Ok(Arc::new(builder.with_client_cert_resolver(Arc::new(stores.identities.clone()))))
 }
 
-/// Whether a node with these stores accepts a server that has the same.
-pub(crate) fn trusts_itself(stores: &Stores) -> bool {
-    let (Some(own), Some(trusted)) = (&stores.identity, &stores.trusted) else { return true };
-    Trust::new(trusted.clone()).verify_server(&own.certificate.der, &own.key.cert[1..], UnixTime::now()).is_ok()
+/// A listener's `ssl.client.auth`, unless it is `none`. With SASL, it counts only with the listener's prefix (KIP-684).
+pub(crate) fn client_auth(properties: &Properties, has_sasl: bool) -> Option<&str> {
+    const KEY: &str = "ssl.client.auth";
+    properties.get(KEY).filter(|mode| *mode != "none" && (!has_sasl || properties.name(KEY) != KEY))
 }
 
 pub(crate) fn default_provider() -> CryptoProvider {

@@ -4,6 +4,7 @@ mod listeners;
 mod sasl_states;
 mod secrets;
 mod setup;
+mod stores;
 
 use std::fs;
 

@@ -11,7 +11,7 @@ use milena_metadata::{ConfigMap, ConfigResource, Image, Update};
 use milena_quorum::MetadataLog;
 use milena_runtime::{Env, Fatal, Task};
 use milena_security::sasl::{ScramAccount, ScramCredential, ScramName, TokenSecret};
-use milena_security::{Properties, SecurityError};
+use milena_security::{CertificateProblem, Properties, SecurityError, Severity, Target};
 
 use crate::controller::ControllerTaskError;
 
@@ -50,6 +50,7 @@ impl SecurityUpdater {
         // Nodes must authenticate to each other before they can learn what is committed.
         updater.set_credentials(&image);
         updater.restore(&image)?;
+        updater.check_certificates(&image)?;
         log_warnings(env);
         Ok(updater)
     }
@@ -57,6 +58,20 @@ impl SecurityUpdater {
     fn restore(&mut self, image: &Image) -> Result<(), ControllerTaskError> {
         let Some(settings) = self.store_settings(image) else { return Ok(()) };
         settings.and_then(|settings| self.env.security().restore(&settings)).map_err(ControllerTaskError::Stores)
+    }
+
+    /// Runs once the dynamic stores are loaded, because the static ones that they replace may have expired.
+    fn check_certificates(&self, image: &Image) -> Result<(), ControllerTaskError> {
+        let has_other_brokers = image.cluster().brokers().any(|broker| broker.id != self.config.node_id());
+        for spec in self.env.security().specs() {
+            let Some(CertificateProblem { severity, error }) = take_problem(&self.env, &spec.name) else { continue };
+            let has_peers = self.may_start_behind || (spec.target == Some(Target::Broker) && has_other_brokers);
+            if severity == Severity::Certain && has_peers {
+                return Err(ControllerTaskError::Certificate(spec.name, error));
+            }
+            tracing::warn!("listener {}: {error}", spec.name);
+        }
+        Ok(())
     }
 
     fn watch(&mut self) -> io::Result<()> {
@@ -148,9 +163,16 @@ impl SecurityUpdater {
     }
 }
 
+fn take_problem(env: &Env, listener: &str) -> Option<CertificateProblem> {
+    env.security().listener(listener).ok()??.take_problem()
+}
+
 /// Logs the warnings of the listeners that were loaded since the last call.
 fn log_warnings(env: &Env) {
     for spec in env.security().specs() {
+        if let Some(problem) = take_problem(env, &spec.name) {
+            tracing::warn!("listener {}: {}", spec.name, problem.error);
+        }
         if let Some(warning) =
             env.security().listener(&spec.name).ok().flatten().and_then(|it| it.sasl()?.take_warning())
         {

@@ -66,8 +66,11 @@ impl Http {
             servers.ok_or_else(|| SchemaError::Config(format!("{URL}: expected http:// or https:// URLs")))?;
         let settings = properties.iter().filter_map(|(key, value)| Some((key.strip_prefix(PREFIX)?, value))).collect();
         let strictest = servers.iter().find(|server| server.url.starts_with("https:")).unwrap_or(&servers[0]);
-        let client =
-            Client::new(&strictest.url, &settings, Options { max_body_bytes: MAX_SOURCE_BYTES, ..Options::default() });
+        let client = Client::new(
+            &strictest.url,
+            &settings,
+            Options { max_body_bytes: MAX_SOURCE_BYTES, uses_jvm_key_store: true, ..Options::default() },
+        );
         Ok(Some(Self { client: client.map_err(|it| SchemaError::Config(format!("{PREFIX}{it}")))?, servers }))
     }
 

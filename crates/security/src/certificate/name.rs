@@ -64,7 +64,7 @@ pub(super) fn common_name(name: &X509Name<'_>) -> Option<String> {
 }
 
 /// A form that ignores case, repeated blanks, and the choice between PrintableString and UTF8String.
-pub(super) fn canonical(name: &X509Name<'_>) -> Vec<Vec<String>> {
+pub(crate) fn canonical(name: &X509Name<'_>) -> Vec<Vec<String>> {
     let canonical = |attribute: &AttributeTypeAndValue<'_>| {
         let id = dotted(attribute.attr_type()).unwrap_or_default();
         let value = attribute.attr_value();

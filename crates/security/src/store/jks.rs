@@ -3,7 +3,7 @@
 use subtle::ConstantTimeEq;
 
 use super::pbe::{SHA1_BYTES, sha1, utf16};
-use super::{Key, Store, StoreError};
+use super::{Key, KeyEntry, Store, StoreError};
 use crate::certificate::Certificate;
 
 const VERSION: usize = 2;
@@ -20,18 +20,17 @@ pub(super) fn parse(bytes: &[u8], password: Option<&str>) -> Result<Store, Store
     let (mut reader, mut store) = (Reader(content), Store::default());
     let (_magic, VERSION) = (reader.take(4)?, reader.number(4)?) else { return Err(StoreError::Malformed) };
     for _ in 0..reader.number(4)? {
-        let (kind, _alias, _created) = (reader.number(4)?, reader.prefixed(2)?, reader.take(8)?);
-        let certificates = match kind {
+        let kind = reader.number(4)?;
+        let alias = String::from_utf8_lossy(reader.prefixed(2)?).into_owned();
+        let _created = reader.take(8)?;
+        match kind {
             KEY_ENTRY => {
-                store.keys.push(Key::Encrypted(reader.prefixed(4)?.to_vec()));
-                reader.number(4)?
+                let key = Key::Encrypted(reader.prefixed(4)?.to_vec());
+                let chain = (0..reader.number(4)?).map(|_| reader.certificate()).collect::<Result<_, _>>()?;
+                store.keys.push(KeyEntry { alias, key, chain });
             }
-            CERTIFICATE_ENTRY => 1,
+            CERTIFICATE_ENTRY => store.trusted.push(reader.certificate()?),
             _ => return Err(StoreError::Malformed),
-        };
-        for index in 0..certificates {
-            let (_type, der) = (reader.prefixed(2)?, reader.prefixed(4)?);
-            store.certificates.push((Certificate::parse(der)?, index == 0));
         }
     }
     Ok(store)
@@ -42,6 +41,11 @@ struct Reader<'a>(&'a [u8]);
 impl<'a> Reader<'a> {
     fn take(&mut self, len: usize) -> Result<&'a [u8], StoreError> {
         self.0.split_off(..len).ok_or(StoreError::Malformed)
+    }
+
+    fn certificate(&mut self) -> Result<Certificate, StoreError> {
+        let _type = self.prefixed(2)?;
+        Ok(Certificate::parse(self.prefixed(4)?)?)
     }
 
     /// A big-endian number of `width` bytes.

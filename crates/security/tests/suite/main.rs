@@ -7,6 +7,7 @@ mod reload;
 mod sasl;
 #[path = "../../src/seeded.rs"]
 mod seeded;
+mod stores;
 mod tls;
 mod unsecured;
 

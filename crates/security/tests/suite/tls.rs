@@ -56,7 +56,7 @@ pub(crate) fn connect(
 
 /// Checks the outcome in both versions, of a new and of a resumed session.
 #[track_caller]
-fn check(server_settings: &str, client_settings: &str, host: &'static str, expected: &str) {
+pub(crate) fn check(server_settings: &str, client_settings: &str, host: &'static str, expected: &str) {
     let server = server("SSL", server_settings);
     for client in VERSIONS.map(|version| client(&format!("{client_settings}|{version}"))) {
         for _ in 0..2 {
@@ -125,7 +125,8 @@ fn a_client_certificate_gives_the_principal_or_is_rejected() {
             ("server-only", "InvalidPurpose"),
             ("stranger", "BadSignature"),
             ("v1-stranger", "UnknownIssuer"),
-            ("self-ca", "InvalidCertificate"),
+            // The server does not name its authority, so the client withholds it.
+            ("self-ca", without),
         ] {
             check(&server, &identity(certificate), "localhost", expected);
         }
@@ -143,15 +144,16 @@ fn a_certificate_in_the_trust_store_is_accepted_but_cannot_issue_others() {
 }
 
 #[test]
-fn a_certificate_without_its_key_is_rejected() {
-    let server = server("SSL", &(identity("ec") + "|ssl.client.auth=required"));
-    for version in VERSIONS {
+fn a_certificate_without_its_key_or_from_an_unnamed_authority_is_rejected() {
+    let server = server("SSL", &(identity("ec") + "|ssl.client.auth=requested"));
+    let cases = [("pinned", "carol", "InvalidCertificate(BadSignature)"), ("ec", "self-ca", "InvalidCertificate")];
+    for (version, (key, certificate, error)) in VERSIONS.into_iter().flat_map(|it| cases.map(|case| (it, case))) {
         let mut client = Arc::unwrap_or_clone(client(version));
-        let key = PrivateKeyDer::from_pem_file(format!("{DATA}pinned.key")).unwrap();
+        let key = PrivateKeyDer::from_pem_file(format!("{DATA}{key}.key")).unwrap();
         let key = client.crypto_provider().key_provider.load_private_key(key).unwrap();
-        let chain = vec![CertificateDer::from_pem_file(format!("{DATA}carol.crt")).unwrap()];
+        let chain = vec![CertificateDer::from_pem_file(format!("{DATA}{certificate}.crt")).unwrap()];
         client.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key)));
-        assert_eq!(handshake(&server, Arc::new(client), "localhost"), "InvalidCertificate(BadSignature)");
+        assert!(handshake(&server, Arc::new(client), "localhost").starts_with(error));
     }
 }
 

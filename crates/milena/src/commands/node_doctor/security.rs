@@ -41,6 +41,9 @@ pub(super) fn check(config: &BrokerConfig, security: &NodeSecurity, findings: &m
         if secured.as_ref().and_then(|secured| secured.sasl()).is_some_and(|sasl| sasl.has_empty_jwks()) {
             warn("its JWKS has no usable signing key".to_owned(), "Check sasl.oauthbearer.jwks.endpoint.url.");
         }
+        if let Some(problem) = secured.as_ref().and_then(|secured| secured.take_problem()) {
+            warn(problem.error.to_string(), "A node of a cluster may fail to start. See `docs/security.md`.");
+        }
         let tls = secured.and_then(|secured| secured.tls());
         let Some(certificate) = tls.as_ref().map(|tls| &tls.certificate) else { continue };
         if let Some(problem) = expiry(&certificate.validity, RealClock::new().now_ms() / 1000) {

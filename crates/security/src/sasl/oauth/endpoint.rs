@@ -41,7 +41,7 @@ impl Endpoint {
                     read_timeout,
                     timeout,
                     max_body_bytes: MAX_BODY_BYTES,
-                    uses_proxy: true,
+                    ..Options::default()
                 };
                 let client = Client::new(url, &options, limits);
                 let client =

@@ -3,50 +3,24 @@
 use std::net::IpAddr;
 
 use rustls::Error;
-use x509_parser::asn1_rs::{Oid, oid};
-use x509_parser::oid_registry::{OID_X509_EXT_CERT_TYPE, OID_X509_EXT_SUBJECT_ALT_NAME};
+use x509_parser::oid_registry::OID_X509_EXT_SUBJECT_ALT_NAME;
 use x509_parser::prelude::{
     GeneralName, GeneralSubtree, NameConstraints, ParsedExtension, X509Certificate, X509Version,
 };
 
+use crate::certificate::usage::{Role, missing_usage};
 use crate::certificate::{Certificate, host};
 use crate::tls::errors::rejection;
-
-/// Microsoft's and Netscape's usages for server-gated cryptography, which Java takes for `serverAuth`.
-const SERVER_GATED: [Oid<'static>; 2] = [oid!(1.3.6.1.4.1.311.10.3.3), oid!(2.16.840.1.113730.4.1)];
-
-/// The side of the connection that presents a certificate.
-#[derive(Clone, Copy)]
-pub(super) enum Role {
-    Client,
-    Server,
-}
 
 /// `problem` continues a sentence that starts with the subject.
 pub(super) fn require(holds: bool, certificate: &Certificate, problem: &str) -> Result<(), Error> {
     if holds { Ok(()) } else { Err(rejection(format!("{:?} {problem}", certificate.subject))) }
 }
 
-/// Checks that the peer's certificate allows its role. An absent extension allows every role.
+/// Checks that the peer's certificate allows its role.
 pub(super) fn check_usage(peer: &Certificate, role: Role) -> Result<(), Error> {
-    for extension in peer.x509().extensions() {
-        let (is_allowed, usage) = match (extension.parsed_extension(), role) {
-            // With every supported suite, the key signs the handshake.
-            (ParsedExtension::KeyUsage(it), _) => (it.digital_signature(), "key usage digitalSignature"),
-            (ParsedExtension::ExtendedKeyUsage(it), Role::Client) => {
-                (it.any || it.client_auth, "extended key usage clientAuth")
-            }
-            (ParsedExtension::ExtendedKeyUsage(it), Role::Server) => {
-                let is_gated = it.other.iter().any(|id| SERVER_GATED.contains(id));
-                (it.any || it.server_auth || is_gated, "extended key usage serverAuth")
-            }
-            (ParsedExtension::NSCertType(it), Role::Client) => (it.ssl_client(), "nsCertType client"),
-            (ParsedExtension::NSCertType(it), Role::Server) => (it.ssl_server(), "nsCertType server"),
-            _ => (extension.oid != OID_X509_EXT_CERT_TYPE, "nsCertType of its role"),
-        };
-        require(is_allowed, peer, &format!("lacks the {usage} (InvalidPurpose); issue it again with that usage"))?;
-    }
-    Ok(())
+    let Some(usage) = missing_usage(&peer.x509(), role) else { return Ok(()) };
+    require(false, peer, &format!("lacks the {usage} (InvalidPurpose); issue it again with that usage"))
 }
 
 /// Checks a path with valid signatures. It starts with the peer, and the trusted `root` has issued its end.

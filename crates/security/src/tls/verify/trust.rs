@@ -9,11 +9,12 @@ use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, TrustAnc
 use rustls::{CertificateError, Error};
 use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeIdIter, VerifiedPath};
 
-use super::extensions::{self, Role};
+use super::extensions;
 use super::{parse, parse_valid};
 use crate::asn1::Element;
 use crate::certificate::Certificate;
 use crate::certificate::signature::Algorithm;
+use crate::certificate::usage::Role;
 use crate::tls::default_provider;
 use crate::tls::errors::rejection;
 
