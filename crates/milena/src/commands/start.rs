@@ -65,7 +65,8 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     if let Some(file) = &arguments.file
         && (sources.config.replace(file.clone()).is_some() || !file.exists())
     {
-        let file = file.display();
+        let line = Vec::from_iter(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
+        let file = milena_config::secrets::redact_argument(&file.to_string_lossy(), &line);
         return Err(usage!("`{file}`: give one existing file, as in `milena start --config {file}`"));
     }
     let started = Instant::now();
