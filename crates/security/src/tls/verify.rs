@@ -17,7 +17,7 @@ pub(super) use trust::Trust;
 /// Limit on the names of the trusted certificates in a certificate request. Java rejects a message above 32 KiB.
 const MAX_HINT_BYTES: usize = 30 << 10;
 
-/// The schemes `rsa_pss_pss_*` of RFC 8446, for keys of the type RSASSA-PSS. rustls lacks them.
+/// The schemes `rsa_pss_pss_*` of RFC 8446, for keys of the type RSASSA-PSS. rustls offers them only in TLS 1.3.
 const PSS_KEY_SCHEMES: [(u16, alg_id::AlgorithmIdentifier); 3] =
     [(0x0809, alg_id::RSA_PSS_SHA256), (0x080a, alg_id::RSA_PSS_SHA384), (0x080b, alg_id::RSA_PSS_SHA512)];
 
@@ -35,11 +35,12 @@ pub(super) fn parse_valid(der: &[u8], now: UnixTime) -> Result<Certificate, Erro
     }
 }
 
-fn is_signed_with_pss_key(peer: &Certificate, message: &[u8], signed: &DigitallySignedStruct) -> bool {
-    let scheme = PSS_KEY_SCHEMES.iter().find(|(code, _)| *code == u16::from(signed.scheme));
-    let scheme = scheme.filter(|_| peer.key_algorithm.starts_with(signature::PSS));
-    let algorithm = scheme.and_then(|(_, id)| signature::Algorithm::find(&peer.key_algorithm, id));
-    algorithm.is_some_and(|by| peer.verifies(&by, message, signed.signature()))
+/// `None` for a scheme that is not in [`PSS_KEY_SCHEMES`].
+fn verify_with_pss_key(peer: &Certificate, message: &[u8], signed: &DigitallySignedStruct) -> Option<bool> {
+    let (_, id) = PSS_KEY_SCHEMES.iter().find(|(code, _)| *code == u16::from(signed.scheme))?;
+    let algorithm = signature::Algorithm::find(&peer.key_algorithm, id);
+    let is_valid = algorithm.is_some_and(|by| peer.verifies(&by, message, signed.signature()));
+    Some(is_valid && peer.key_algorithm.starts_with(signature::PSS))
 }
 
 /// The methods that both verifier traits have. They check that the peer has the key of its certificate.
@@ -53,8 +54,7 @@ macro_rules! verify_signatures {
         ) -> Result<HandshakeSignatureValid, Error> {
             let peer = parse(der)?;
             let schemes = self.trust.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
-            let is_valid = schemes.flat_map(|it| it.1).any(|by| peer.verifies(*by, message, signed.signature()))
-                || is_signed_with_pss_key(&peer, message, signed);
+            let is_valid = schemes.flat_map(|it| it.1).any(|by| peer.verifies(*by, message, signed.signature()));
             is_valid.then(HandshakeSignatureValid::assertion).ok_or(CertificateError::BadSignature.into())
         }
 
@@ -65,8 +65,8 @@ macro_rules! verify_signatures {
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
             let peer = parse(der)?;
-            if is_signed_with_pss_key(&peer, message, signed) {
-                return Ok(HandshakeSignatureValid::assertion());
+            if let Some(is_valid) = verify_with_pss_key(&peer, message, signed) {
+                return is_valid.then(HandshakeSignatureValid::assertion).ok_or(CertificateError::BadSignature.into());
             }
             verify_tls13_signature_with_raw_key(message, &peer.key_info.into(), signed, &self.trust.algorithms)
         }

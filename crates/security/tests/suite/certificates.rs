@@ -10,11 +10,37 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use milena_security::{ClientSecurity, Protocol, explain};
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::PrivateKeyDer;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::sign::{CertifiedKey, Signer, SigningKey, SingleCertAndKey};
+use rustls::{SignatureAlgorithm, SignatureScheme};
 
 use crate::tls::connect;
 use crate::{identity, node, properties};
 use cases::{Case, Verdict};
+use issue::Key;
+
+/// Signs with `rsa_pss_pss_sha256`, which differs from rustls's scheme only in its number.
+#[derive(Debug, Clone)]
+struct PssKey(Arc<dyn SigningKey>);
+
+impl SigningKey for PssKey {
+    fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
+        offered.contains(&self.scheme()).then(|| Box::new(self.clone()) as _)
+    }
+
+    fn algorithm(&self) -> SignatureAlgorithm {
+        SignatureAlgorithm::RSA
+    }
+}
+
+impl Signer for PssKey {
+    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rustls::Error> {
+        self.0.choose_scheme(&[SignatureScheme::RSA_PSS_SHA256]).unwrap().sign(message)
+    }
+
+    fn scheme(&self) -> SignatureScheme {
+        0x0809.into()
+    }
+}
 
 /// The principal of a client, nothing for a server, or the error.
 fn milena(case: &Case, version: &str) -> Result<String, String> {
@@ -33,6 +59,7 @@ fn milena(case: &Case, version: &str) -> Result<String, String> {
 
     // A key store would check and sort the chain.
     let key = any_supported_type(&PrivateKeyDer::Pkcs8(case.key.pair().serialized_der().into())).unwrap();
+    let key = if matches!(case.key, Key::Pss(_)) { Arc::new(PssKey(key)) } else { key };
     let chain = case.chain.iter().map(|der| der.clone().into()).collect();
     let presented = Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key)));
     match case.host {
@@ -87,6 +114,14 @@ fn every_certificate_and_host_name_has_its_verdict() {
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+/// In TLS 1.2, rustls offers such a scheme to no signer.
+#[test]
+fn a_pss_key_signs_the_handshake_within_its_parameters() {
+    for case in cases::pss_keys() {
+        assert_eq!(milena(&case, "TLSv1.3").is_ok(), case.verdict == Verdict::Accepted, "{}", case.name);
+    }
 }
 
 #[test]

@@ -405,6 +405,13 @@ fn principals() -> Vec<Case> {
     }))
 }
 
+/// Clients that sign the handshake with `rsa_pss_pss_sha256`, and the keys in their certificates.
+pub(super) fn pss_keys() -> [Case; 3] {
+    [(Key::Pss(None), Accepted), (Key::Pss(Some((384, 48))), Rejected), (Key::Rsa, Rejected)].map(|(key, verdict)| {
+        Case { key: Key::Pss(None), ..Case::new(format!("{key:?}"), &[Template { key, ..peer() }, root()], verdict) }
+    })
+}
+
 /// The certificate of `milena start --secure`, for a host that Java rejects.
 pub(super) fn generated_for_underscore() -> Case {
     let node = Template { subject: rdn(COMMON_NAME, UTF8, "node"), ..named("DNS:kafka_1") };
