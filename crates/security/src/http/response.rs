@@ -41,7 +41,9 @@ impl HttpError {
         let route = proxy.map(|proxy| format!(" (through the proxy {proxy})")).unwrap_or_default();
         match error {
             ureq::Error::Io(error) => match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-                Some(rustls::Error::InvalidCertificate(_)) => Self::permanent(format!("{error}{route}")),
+                Some(cause @ rustls::Error::InvalidCertificate(_)) => {
+                    Self::permanent(crate::tls::explain(cause) + &route)
+                }
                 _ => Self::retriable(format!("{error}{route}")),
             },
             ureq::Error::BadUri(_) => Self::permanent("invalid URL"),

@@ -4,7 +4,6 @@ use std::fmt;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
-use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 use ureq::Error;
 use ureq::unversioned::transport::{
@@ -25,9 +24,9 @@ impl<In: Transport> Connector<In> for StreamConnector {
         let Some(tcp) = tcp else { return Ok(None) };
         let mut tls = None;
         if details.needs_tls() {
-            let host = details.uri.host().unwrap_or_default().trim_matches(['[', ']']);
-            let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-            tls = Some(ClientConnection::new(self.tls.clone().ok_or(Error::TlsRequired)?, name)?);
+            let config = self.tls.clone().ok_or(Error::TlsRequired)?;
+            let (config, name) = crate::tls::for_host(config, details.uri.host().unwrap_or_default());
+            tls = Some(ClientConnection::new(config, name)?);
         }
         Ok(Some(Stream {
             socket: TransportAdapter::new(tcp.boxed(), details.current_time.clone()),
