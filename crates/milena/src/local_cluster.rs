@@ -10,7 +10,7 @@ use std::{fs, io};
 
 use anyhow::{Context, Error, Result, bail, ensure};
 use futures_util::future::{join_all, select_all};
-use milena_config::settings::Origin;
+use milena_config::settings::{Origin, Warning};
 use milena_config::{BrokerConfig, Settings};
 use milena_format::{FormatOptions, QuorumMode};
 use milena_io::{Clock, Disk, RealClock, RealDisk, RealRng, Rng};
@@ -23,7 +23,9 @@ use tokio::sync::SetOnce;
 
 /// The file in a cluster's directory that holds its number of nodes.
 const COUNT_FILE: &str = "node-count";
-const CONTROLLER_HOST: &str = "127.0.0.1";
+/// An empty file in the directory of a cluster that must not start without TLS and ACLs.
+const SECURE_FILE: &str = "milena-secured";
+const INTERNAL_HOST: &str = "127.0.0.1";
 /// Settings that the nodes cannot share.
 const PER_NODE: [&str; 11] = [
     "node.id",
@@ -49,6 +51,9 @@ pub struct Layout<'a> {
     pub host: &'a str,
     /// The first of two consecutive ports per node, for clients and for the controller. With 0, any free ports.
     pub port: u16,
+    /// Whether the nodes have the listeners `CLIENT` and `BROKER`, which the settings secure, in place of `PLAINTEXT`.
+    /// The ports of `BROKER` follow all others.
+    pub is_secure: bool,
 }
 
 /// A node, running or not.
@@ -56,6 +61,7 @@ pub(crate) struct Member {
     pub(crate) config: BrokerConfig,
     pub(crate) node: Option<Node>,
     monitor: Monitor,
+    settings: Settings,
 }
 
 /// The nodes of a cluster.
@@ -71,20 +77,40 @@ impl LocalCluster {
     /// # Errors
     /// A setting is invalid, a port is taken, or the directory has other data. Nothing was written in these cases.
     pub fn prepare(layout: &Layout<'_>, shared: &Settings, features: &BTreeMap<String, i16>) -> Result<Self> {
+        let cluster = Self::reserve(layout, shared)?;
+        for member in &cluster.members {
+            check_supported(&member.config)?;
+        }
+        cluster.format(layout, features, &[])?;
+        Ok(cluster)
+    }
+
+    /// Reserves the ports and configures the nodes. It writes nothing, and reads no key store.
+    ///
+    /// # Errors
+    /// As for [`prepare`](Self::prepare).
+    pub fn reserve(layout: &Layout<'_>, shared: &Settings) -> Result<Self> {
         ensure!(layout.nodes > 0, "a cluster needs at least one node");
+        layout.check_dir()?;
         if let Some((key, setting)) = shared.iter().find(|(key, _)| PER_NODE.contains(key)) {
             bail!("{key} ({}) cannot be set: a local cluster chooses it for each node", setting.origin);
         }
-        layout.check_dir()?;
-        let (clients, controllers) = (layout.reserve(layout.host, 0)?, layout.reserve(CONTROLLER_HOST, 1)?);
+        let paired = 2 * u32::from(layout.nodes);
+        let clients = layout.reserve(layout.host, (0..paired).step_by(2))?;
+        let controllers = layout.reserve(INTERNAL_HOST, (1..paired).step_by(2))?;
+        let brokers = layout.reserve(INTERNAL_HOST, paired..layout.port_count())?;
         let servers: Vec<&str> = controllers.iter().map(|port| &*port.address).collect();
         let voters: Vec<String> = (1..).zip(&servers).map(|(id, address)| format!("{id}@{address}")).collect();
         let mut members = Vec::new();
         for (id, (client, controller)) in (1..=layout.nodes).zip(clients.iter().zip(&servers)) {
+            let listeners = match brokers.get(usize::from(id - 1)) {
+                Some(broker) => format!("CLIENT://{},BROKER://{}", client.address, broker.address),
+                None => format!("PLAINTEXT://{}", client.address),
+            };
             let own = [
                 ("node.id", id.to_string()),
                 ("process.roles", "broker,controller".to_owned()),
-                ("listeners", format!("PLAINTEXT://{},CONTROLLER://{controller}", client.address)),
+                ("listeners", format!("{listeners},CONTROLLER://{controller}")),
                 ("controller.listener.names", "CONTROLLER".to_owned()),
                 ("controller.quorum.voters", voters.join(",")),
                 ("controller.quorum.bootstrap.servers", servers.join(",")),
@@ -93,26 +119,48 @@ impl LocalCluster {
             let mut settings = shared.clone();
             set_defaults(&mut settings, "--nodes", own.into_iter().chain(replication_defaults(layout.nodes)));
             let config = BrokerConfig::load(&settings).map_err(|mut errors| errors.swap_remove(0).error)?;
-            check_supported(&config)?;
-            members.push(Member { monitor: Monitor::new(&config), config, node: None });
-        }
-        layout.create_dir().with_context(|| format!("creating {}", layout.dir.display()))?;
-        let cluster_id = members.iter().find_map(|member| stored_cluster_id(&member.config));
-        let cluster_id = cluster_id.unwrap_or_else(|| Uuid::random(|bytes| RealRng.fill(bytes)).to_string());
-        for member in &members {
-            format(&member.config, &cluster_id, QuorumMode::StaticVoters, features.clone(), Vec::new())?;
+            members.push(Member { monitor: Monitor::new(&config), config, node: None, settings });
         }
         let reachable = |port: &Port| match layout.host {
             "" => format!("localhost{}", port.address),
             _ => port.address.clone(),
         };
         let addresses = clients.iter().map(reachable).collect();
-        Ok(Self { members, addresses, _ports: clients.into_iter().chain(controllers).collect() })
+        Ok(Self { members, addresses, _ports: clients.into_iter().chain(controllers).chain(brokers).collect() })
+    }
+
+    /// Formats the directories that are new. A new cluster gets the `features` and the `users`.
+    ///
+    /// # Errors
+    /// A directory belongs to another node or cluster, or cannot be written.
+    pub fn format(
+        &self,
+        layout: &Layout<'_>,
+        features: &BTreeMap<String, i16>,
+        users: &[UserScramCredentialRecord<'static>],
+    ) -> Result<()> {
+        layout.create_dir().with_context(|| format!("creating {}", layout.dir.display()))?;
+        let cluster_id = self.members.iter().find_map(|member| stored_cluster_id(&member.config));
+        ensure!(
+            cluster_id.is_some() || !layout.is_secure || !users.is_empty(),
+            "all nodes in {} have lost their data, and with it the users: use an empty --data-dir",
+            layout.dir.display()
+        );
+        let cluster_id = cluster_id.unwrap_or_else(|| Uuid::random(|bytes| RealRng.fill(bytes)).to_string());
+        for member in &self.members {
+            format(&member.config, &cluster_id, QuorumMode::StaticVoters, features.clone(), users.to_vec())?;
+        }
+        Ok(())
     }
 
     /// The nodes' addresses for clients, in the order of their ids.
     pub fn addresses(&self) -> &[String] {
         &self.addresses
+    }
+
+    /// The shared settings that have no effect. That depends on a node's own, such as its listeners.
+    pub fn without_effect(&self) -> Option<Warning> {
+        self.members[0].settings.without_effect()
     }
 
     /// The configuration and the monitor of each node.
@@ -174,7 +222,12 @@ impl LocalCluster {
 impl Layout<'_> {
     fn check_dir(&self) -> Result<()> {
         let dir = self.dir.display();
+        let was_secure = self.dir.join(SECURE_FILE).exists();
         match node_count(self.dir) {
+            Some(_) if was_secure && !self.is_secure => bail!("{dir} holds a secured cluster: add --secure"),
+            Some(_) if !was_secure && self.is_secure => {
+                bail!("{dir} holds a cluster without TLS: omit --secure, or use another --data-dir")
+            }
             Some(count) if count == self.nodes => Ok(()),
             Some(count) => bail!("{dir} holds a cluster of another size: use --nodes {count}, or another --data-dir"),
             None if self.dir.join("meta.properties").exists() => bail!(
@@ -190,14 +243,22 @@ impl Layout<'_> {
             return Ok(());
         }
         fs::create_dir_all(self.dir)?;
+        if self.is_secure {
+            fs::File::create(self.dir.join(SECURE_FILE))?;
+        }
         let path = self.dir.join(COUNT_FILE);
         fs::write(&path, format!("{}\n", self.nodes))?;
         fs::File::open(path)?.sync_all()
     }
 
-    /// Reserves the first or the second port of each node.
-    fn reserve(&self, host: &str, offset: u32) -> Result<Vec<Port>> {
-        let (first, count) = (u32::from(self.port), 2 * u32::from(self.nodes));
+    fn port_count(&self) -> u32 {
+        u32::from(self.nodes) * if self.is_secure { 3 } else { 2 }
+    }
+
+    /// Reserves the ports at these distances from the first.
+    fn reserve(&self, host: &str, steps: impl Iterator<Item = u32>) -> Result<Vec<Port>> {
+        let first = u32::from(self.port);
+        let count = self.port_count();
         let reserve = |step| {
             let port = if first == 0 { 0 } else { first + step };
             let reserved = u16::try_from(port).map_err(|_| io::Error::other("the highest port is 65535"));
@@ -207,7 +268,7 @@ impl Layout<'_> {
                 Error::msg(format!("cannot listen on {host}:{port}: {error}. {advice}"))
             })
         };
-        (offset..count).step_by(2).map(reserve).collect()
+        steps.map(reserve).collect()
     }
 }
 

@@ -46,10 +46,18 @@ impl Arguments {
     /// # Errors
     /// The file cannot be read, or a config provider fails.
     pub fn settings(&self) -> Result<Settings> {
+        let read = |path: &PathBuf| properties::read_text(path).with_context(|| format!("reading {}", path.display()));
+        self.settings_with(&self.config.as_ref().map(read).transpose()?.unwrap_or_default())
+    }
+
+    /// As [`settings`](Self::settings), with this text for the file, which need not exist.
+    ///
+    /// # Errors
+    /// A setting is malformed, or a config provider fails.
+    pub fn settings_with(&self, file: &str) -> Result<Settings> {
         let mut settings = Settings::new();
         if let Some(path) = &self.config {
-            let text = properties::read_text(path).with_context(|| format!("reading {}", path.display()))?;
-            settings.file(path, &text)?;
+            settings.file(path, file)?;
         }
         let text = |text: OsString| properties::utf8_or_latin1(text.as_encoded_bytes()).into_owned();
         let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));

@@ -7,6 +7,7 @@ pub mod connection;
 pub mod fixtures;
 mod java;
 mod jwt;
+mod local_cluster;
 mod node;
 pub(crate) mod responses;
 pub mod sasl;

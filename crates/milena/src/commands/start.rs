@@ -6,6 +6,7 @@ mod http;
 mod local;
 mod logging;
 mod member;
+mod peer_tls;
 mod process;
 mod rejoin;
 mod routes;
@@ -32,6 +33,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::settings;
 use http::{DefaultListeners, HttpServers};
+use member::Controllers;
+use peer_tls::PeerTls;
 use rejoin::Rejoin;
 
 const INTERRUPTED: &str = "milena: stopped before it was ready";
@@ -51,9 +54,11 @@ pub struct Arguments {
     /// Joins the cluster of these controllers, separated by commas. All nodes can take the same list: if they are all new, they create the cluster.
     #[arg(long, value_name = "HOST:PORT", requires = "node_id", conflicts_with_all = ["nodes", "config", "file"])]
     join: Option<String>,
-    /// Runs a node with TLS, the user `admin` and ACLs. The first start writes its certificates and settings to --data-dir, by default ./milena-secure.
-    #[arg(long, conflicts_with_all = ["nodes", "node_id", "config", "file"])]
+    /// Sets up TLS, the user `admin` and ACLs, with a third port for each node. The first start writes certificates and settings to --data-dir, by default ./milena-secure, or ./milena-secure-cluster with --nodes.
+    #[arg(long, conflicts_with_all = ["config", "file"])]
     secure: bool,
+    #[command(flatten)]
+    secret: secure::SecretArguments,
     /// The same as `--config`, in the form of kafka-server-start.
     #[arg(hide = true)]
     file: Option<PathBuf>,
@@ -74,10 +79,10 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     logging::init(std::env::var("MILENA_LOG").ok().as_deref().or(arguments.nodes.and(Some("warn"))))?;
     raise_open_files_limit();
     if let Some(nodes) = arguments.nodes {
-        return local::run(nodes, sources, started);
+        return local::run(nodes, arguments.secure, sources, started);
     }
     if arguments.secure {
-        secure::prepare(&mut sources)?;
+        secure::prepare(arguments, &mut sources)?;
     }
     let mut signals = None;
     while run_node(arguments, sources.clone(), &mut signals, started)? == Stopped::ToRejoin {}
@@ -105,7 +110,11 @@ fn run_node(
     }
     let monitor = Monitor::new(&config);
     let mut http = HttpServers::start(&[(&config, &monitor)], &defaults)?;
-    let join = |at| member::prepare_to_join(&config, at).with_context(|| format!("--join {at}"));
+    let join = |list| {
+        let controllers = Controllers::new(list, arguments.secure.then(|| PeerTls::of(&config)).transpose()?);
+        let joined = member::prepare_to_join(&config, &controllers).with_context(|| format!("--join {list}"))?;
+        anyhow::Ok((joined, controllers))
+    };
     let joined = arguments.join.as_deref().map(join).transpose()?;
     let signals = match signals {
         Some(signals) => signals,
@@ -123,7 +132,7 @@ fn run_node(
         }
         node => node?,
     };
-    if let Some(Err(error)) = joined.map(|joined| joined.check(&config)) {
+    if let Some(Err(error)) = joined.map(|(joined, controllers)| joined.check(&config, &controllers)) {
         node.stop_blocking()?;
         return Err(error);
     }
@@ -131,7 +140,7 @@ fn run_node(
         && !node.report().formatted.is_empty()
         && let Some(id) = stored_cluster_id(&config)
     {
-        print_line(format_args!("milena: created the new cluster {id}; a node of an existing one needs --join"));
+        member::report_created(&id, false);
     }
     report_start(&node, &mut http, &data_dirs, started);
     // A failed broker skips the clean shutdown, so that the next start runs recovery.

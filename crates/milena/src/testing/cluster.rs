@@ -36,7 +36,7 @@ impl Options {
     #[must_use]
     pub fn start_cluster(self, nodes: u16) -> Cluster {
         let dir = self.create_dir();
-        let layout = Layout { nodes, dir: dir.path(), host: "127.0.0.1", port: 0 };
+        let layout = Layout { nodes, dir: dir.path(), host: "127.0.0.1", port: 0, is_secure: false };
         let nodes = LocalCluster::prepare(&layout, &settings(&self.overrides), &self.features);
         let nodes = nodes.unwrap_or_else(|error| panic!("the cluster does not start: {error:#}"));
         let mut cluster = Cluster { nodes, _dir: dir };

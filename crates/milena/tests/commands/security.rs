@@ -1,5 +1,6 @@
 //! Nodes and commands with TLS and SASL.
 
+mod clusters;
 mod listeners;
 mod sasl_states;
 mod secrets;

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::node::{CAROL, Node};
 use super::responses::{items, text};
 use super::sasl::{SCRAM_256, SCRAM_512, login, password};
-use super::{Suite, jwt};
+use super::{Suite, jwt, local_cluster};
 use crate::compat::{lint_python, npm_install, python_with};
 use crate::system;
 
@@ -70,7 +70,8 @@ impl Client {
         }
     }
 
-    /// Runs the client with a certificate and with each mechanism. Returns the number of runs.
+    /// Runs the client with a certificate and with each mechanism, and the Java client also on a secured cluster.
+    /// Returns the number of runs.
     pub fn check(&self, suite: &Suite) -> Result<usize> {
         let command = self.build()?;
         let mutual = Node::start(suite, "ssl p12 required", Vec::new())?;
@@ -85,6 +86,10 @@ impl Client {
         ];
         for (node, login) in &runs {
             round_trip(suite, &command, node, login).with_context(|| format!("{self:?} with {login}"))?;
+        }
+        if matches!(self, Self::Java) {
+            local_cluster::check(suite).context("Java with `milena start --nodes 3 --secure`")?;
+            return Ok(runs.len() + 1);
         }
         Ok(runs.len())
     }

@@ -58,6 +58,15 @@ impl JavaClient {
     pub(super) fn run(&self, node: &Node, login: &Value, mut command: Value) -> Result<Value> {
         let mut process = self.process.lock().unwrap_or_else(PoisonError::into_inner);
         command["properties"] = merge(self.properties(node, login)?, &command["properties"]);
+        self.exchange(&mut process, &command)
+    }
+
+    /// Runs a command that has all of its client's properties.
+    pub(super) fn run_configured(&self, command: &Value) -> Result<Value> {
+        self.exchange(&mut self.process.lock().unwrap_or_else(PoisonError::into_inner), command)
+    }
+
+    fn exchange(&self, process: &mut Child, command: &Value) -> Result<Value> {
         process.stdin.as_mut().context("the input is piped")?.write_all(format!("{command}\n").as_bytes())?;
         let mut line = String::new();
         BufReader::new(process.stdout.as_mut().context("the output is piped")?).read_line(&mut line)?;

@@ -10,24 +10,30 @@ use milena::local_cluster::{Layout, LocalCluster, set_defaults};
 use milena_cli::output::warn;
 
 use super::http::{DefaultListeners, HttpServers};
-use super::{INTERRUPTED, STOPPED, host_and_port, listen_for_signals, print_line, report_signal, systemd};
+use super::{INTERRUPTED, STOPPED, host_and_port, listen_for_signals, print_line, report_signal, secure, systemd};
 use crate::settings;
 
 /// Not the directory of a single node, so that both can be tried from one place.
 const DEFAULT_DIR: &str = "./milena-cluster";
+const DEFAULT_SECURE_DIR: &str = "./milena-secure-cluster";
 
 /// Runs the cluster until a signal stops it.
-pub(super) fn run(nodes: u16, mut sources: settings::Arguments, started: Instant) -> Result<ExitCode> {
+pub(super) fn run(nodes: u16, is_secure: bool, mut sources: settings::Arguments, started: Instant) -> Result<ExitCode> {
     let (listen, dir) = (sources.listen.take(), sources.data_dir.take());
     let (host, port) = host_and_port(listen.as_deref())?;
-    let dir = Path::new(dir.as_deref().unwrap_or(DEFAULT_DIR));
-    let mut shared = sources.settings()?;
-    shared.warnings().into_iter().chain(shared.without_effect()).for_each(|it| warn(&it.message));
+    let dir = Path::new(dir.as_deref().unwrap_or(if is_secure { DEFAULT_SECURE_DIR } else { DEFAULT_DIR }));
+    let mut shared = if is_secure { secure::cluster_settings(dir, sources)? } else { sources.settings()? };
+    shared.warnings().into_iter().for_each(|it| warn(&it.message));
     // After a restart of all nodes, the first one back leads most partitions until this check.
     set_defaults(&mut shared, "--nodes", [("leader.imbalance.check.interval.seconds", "10".to_owned())]);
-    let defaults = DefaultListeners::apply(!shared.has_file(), &mut shared);
+    let defaults = DefaultListeners::apply(is_secure || !shared.has_file(), &mut shared);
     let mut signals = listen_for_signals()?;
-    let mut cluster = LocalCluster::prepare(&Layout { nodes, dir, host, port }, &shared, &BTreeMap::new())?;
+    let layout = Layout { nodes, dir, host, port, is_secure };
+    let mut cluster = match is_secure {
+        true => secure::prepare_cluster(&layout, &shared)?,
+        false => LocalCluster::prepare(&layout, &shared, &BTreeMap::new())?,
+    };
+    cluster.without_effect().into_iter().for_each(|it| warn(&it.message));
     let mut http = HttpServers::start(&cluster.monitors(), &defaults)?;
     let ready = signals.block_on(async |signal| cluster.start(async { report_signal(signal.await) }).await);
     if !matches!(ready, Ok(true)) {
@@ -44,7 +50,8 @@ pub(super) fn run(nodes: u16, mut sources: settings::Arguments, started: Instant
     systemd::notify("READY=1");
     print_line(format_args!("milena: ready after {} ms, data in {}", started.elapsed().as_millis(), dir.display()));
     print_line(format_args!("milena: bootstrap servers: {}", addresses.join(",")));
-    print_line(format_args!("milena: try `milena cluster health -b {}`", addresses[0]));
+    let option = if is_secure { secure::admin_option(dir) } else { format!("-b {}", addresses[0]) };
+    print_line(format_args!("milena: try `milena cluster health {option}`"));
     report_signal(signals.wait_unless(cluster.failed())?);
     signals.block_on(async |_| cluster.stop().await)?;
     print_line(format_args!("{STOPPED}"));

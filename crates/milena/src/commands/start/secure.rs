@@ -1,43 +1,95 @@
-//! `milena start --secure`: writes the certificates and settings of a node with TLS, SCRAM and ACLs, and formats it.
+//! `milena start --secure`: sets up a node or a local cluster with TLS, SCRAM and ACLs. Nothing is written until the
+//! settings are valid, and the cluster of `--join` has accepted the node's certificate.
+
+mod directory;
+mod secret;
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File};
-use std::io::Write;
 use std::net::IpAddr;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::{self, Path};
-use std::time::{Duration, SystemTime};
+use std::path::Path;
+use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use milena::local_cluster::{format, is_empty, replication_defaults};
+use anyhow::{Context, Result, bail, ensure};
+use milena::local_cluster::{Layout, LocalCluster, is_empty, node_count, replication_defaults};
 use milena_cli::failure::usage;
-use milena_config::BrokerConfig;
-use milena_config::effect::STANDARD_AUTHORIZER;
-use milena_format::{QuorumMode, parse_scram};
-use milena_io::{RealRng, Rng};
-use milena_protocol::Uuid;
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, KeyUsagePurpose};
+use milena_config::{BrokerConfig, Settings};
+use milena_node::check_supported;
 
-use super::{host_and_port, print_line};
+use super::member::{self, Controllers};
+use super::peer_tls::PeerTls;
+use super::{Arguments, bind, host_and_port, print_line};
 use crate::settings;
+use directory::{ADMIN_FILE, Credentials, SERVER_FILE, absolute, security_settings};
+use secret::JoinSecret;
+pub(super) use secret::SecretArguments;
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-const LOGIN_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
+/// How long the first node of a list waits for the others, while the user takes its secret to them.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(600);
+const NEEDS_SECRET: &str = "a new node needs the join secret that the first node has printed: \
+    set MILENA_JOIN_SECRET or --join-secret, or give --join-secret-file a file with it or a copy of the cluster's ca.key";
 
-/// Sets up the directory unless that has been done, and makes `sources` refer to its configuration.
-pub(super) fn prepare(sources: &mut settings::Arguments) -> Result<()> {
+/// Sets up a node's directory unless that has been done, and makes `sources` refer to its configuration.
+pub(super) fn prepare(arguments: &Arguments, sources: &mut settings::Arguments) -> Result<()> {
     let dir = sources.data_dir.take().unwrap_or_else(|| "milena-secure".to_owned());
-    let (file, listen) = (Path::new(&dir).join("server.properties"), sources.listen.take());
+    let listen = sources.listen.take();
+    if let Some(count) = node_count(dir.as_ref()) {
+        bail!("{dir} holds a local cluster: use --nodes {count}, or another --data-dir");
+    }
+    let file = Path::new(&dir).join(SERVER_FILE);
     sources.config = Some(file.clone());
-    if !file.exists() {
-        ensure!(is_empty(dir.as_ref()), "{dir} has files but no server.properties: --secure needs an empty --data-dir");
-        create(&path::absolute(&dir)?, listen.as_deref(), sources)?;
+    if is_new(dir.as_ref())? {
+        create(&absolute(dir.as_ref())?, listen.as_deref(), arguments, sources)?;
     } else if let Some(listen) = listen {
-        let is_same = sources.settings()?.get("listeners").is_some_and(|it| it.value.contains(&format!("//{listen},")));
+        let (host, port) = host_and_port(Some(&listen))?;
+        // A node that is only a controller has no listener on the port itself.
+        let expected = [format!("//{listen},"), format!("CONTROLLER://{host}:{},", port.saturating_add(1))];
+        let settings = sources.settings()?;
+        let lists = ["listeners", "advertised.listeners"].into_iter().filter_map(|key| settings.get(key));
+        let is_same = lists.map(|it| format!("{},", it.value)).any(|list| expected.iter().any(|it| list.contains(it)));
         ensure!(is_same, "{} has another address than {listen}: edit it, and omit --listen", file.display());
     }
-    print_line(format_args!("milena: connect as admin with --command-config {dir}/admin.properties"));
+    print_line(format_args!("milena: connect as admin with {}", admin_option(dir.as_ref())));
     Ok(())
+}
+
+/// The option with which a command connects as `admin`.
+pub(super) fn admin_option(dir: &Path) -> String {
+    format!("--command-config {}", dir.join(ADMIN_FILE).display())
+}
+
+/// The shared settings of a local cluster, which need not exist yet.
+pub(super) fn cluster_settings(dir: &Path, mut sources: settings::Arguments) -> Result<Settings> {
+    if sources.config.insert(dir.join(SERVER_FILE)).exists() {
+        return sources.settings();
+    }
+    sources.settings_with(&security_settings(&absolute(dir)?))
+}
+
+/// Sets up a local cluster unless that has been done. Its nodes share one certificate.
+pub(super) fn prepare_cluster(layout: &Layout<'_>, shared: &Settings) -> Result<LocalCluster> {
+    let Layout { dir, host, .. } = *layout;
+    check_host(host)?;
+    let cluster = LocalCluster::reserve(layout, shared)?;
+    let (config, _) = cluster.monitors()[0];
+    check(config)?;
+    let servers = cluster.addresses().join(",");
+    let format = |users: Vec<_>| cluster.format(layout, &BTreeMap::new(), &users);
+    if is_new(dir)? {
+        let dir = absolute(dir)?;
+        let credentials = Credentials::new(&JoinSecret::generate()?, host, config)?;
+        credentials.write(&dir, &security_settings(&dir), &servers, format)?;
+    } else {
+        let tls = check_supported(config)?.listener("CLIENT")?.and_then(|listener| listener.tls());
+        ensure!(
+            tls.is_some_and(|tls| tls.certificate.is_for_host(host.trim_matches(['[', ']']))),
+            "the certificate in {} is not for {host}: give --listen the host of the first start",
+            dir.display()
+        );
+        format(Vec::new())?;
+        directory::update_servers(dir, &servers)?;
+    }
+    print_line(format_args!("milena: connect as admin with {}", admin_option(dir)));
+    Ok(cluster)
 }
 
 /// Rejects an open node. Its settings may come from another setup's file, or from the environment.
@@ -50,99 +102,113 @@ pub(super) fn check(config: &BrokerConfig) -> Result<()> {
     Ok(())
 }
 
-fn create(dir: &Path, listen: Option<&str>, sources: &settings::Arguments) -> Result<()> {
-    let (host, port) = host_and_port(listen)?;
-    let name = host.trim_matches(['[', ']']);
-    if name.is_empty() || name.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) || !(1..=65533).contains(&port) {
-        return Err(usage!("--listen: --secure needs the host that clients connect to, and a port from 1 to 65533"));
-    }
-    let text = dir.to_str().filter(|text| !text.contains([',', '\\', '\n', '\r']));
-    let text = text.ok_or_else(|| usage!("--data-dir: {dir:?} has a character that log.dirs cannot hold"))?;
-    let certificates = certificates(name).with_context(|| format!("creating a certificate for {name}"))?;
-    DirBuilder::new().recursive(true).mode(0o700).create(dir).with_context(|| format!("creating {text}"))?;
-    // Renamed last, so that an interrupted setup is not taken for a complete one.
-    let draft = dir.join("server.properties.new");
-    write(&draft, &server_properties(text, host, port))?;
-    let loaded = settings::Arguments { config: Some(draft.clone()), ..sources.clone() }.load();
-    let (_, config) = loaded.inspect_err(|_| _ = fs::remove_file(&draft))?;
-
-    let [password, cluster_id] = [(); 2].map(|()| Uuid::random(|bytes| RealRng.fill(bytes)).to_string());
-    certificates.iter().try_for_each(|(file, pem)| write(&dir.join(file), pem))?;
-    let admin = format!(
-        "bootstrap.servers={host}:{port}
-security.protocol=SASL_SSL
-ssl.truststore.type=PEM
-ssl.truststore.location={text}/ca.crt
-sasl.mechanism=SCRAM-SHA-512
-sasl.jaas.config={LOGIN_MODULE} username=\"admin\" password=\"{password}\";
-"
+fn is_new(dir: &Path) -> Result<bool> {
+    let is_new = !dir.join(SERVER_FILE).exists();
+    ensure!(
+        !is_new || is_empty(dir),
+        "{} has files but no {SERVER_FILE}: --secure needs an empty --data-dir",
+        dir.display()
     );
-    write(&dir.join("admin.properties"), &admin)?;
-    let user = parse_scram(&format!("SCRAM-SHA-512=[name=admin,password={password}]"), &mut RealRng)?;
-    let mode = QuorumMode::Standalone { endpoint: milena_node::standalone_voter(&config) };
-    format(&config, &cluster_id, mode, BTreeMap::new(), vec![user])?;
-    fs::rename(draft, dir.join("server.properties"))?;
-    Ok(File::open(dir)?.sync_all()?)
+    Ok(is_new)
 }
 
-fn server_properties(dir: &str, host: &str, port: u16) -> String {
-    let (controller, broker) = (port + 1, port + 2);
-    let replication = replication_defaults(1).map(|(key, value)| format!("{key}={value}\n")).concat();
+fn check_host(host: &str) -> Result<()> {
+    let name = host.trim_matches(['[', ']']);
+    if name.is_empty() || name.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
+        return Err(usage!("--listen: --secure needs the host that clients connect to"));
+    }
+    Ok(())
+}
+
+fn create(dir: &str, listen: Option<&str>, arguments: &Arguments, sources: &settings::Arguments) -> Result<()> {
+    let (host, port) = host_and_port(listen)?;
+    check_host(host)?;
+    if !(1..=65533).contains(&port) {
+        return Err(usage!("--listen: --secure needs a port from 1 to 65533, and the next two"));
+    }
+    let controller = format!("{host}:{}", port + 1);
+    let join = arguments.join.as_deref();
+    let given = if arguments.node_id.is_some() { arguments.secret.read()? } else { None };
+    let is_first = arguments.node_id.is_some() && given.is_none();
+    if is_first && join.is_some_and(|list| member::addresses(list).next() != Some(&controller)) {
+        return Err(usage!("--secure --join: {NEEDS_SECRET}"));
+    }
+    let text = node_settings(dir, host, port, arguments, &sources.settings_with("")?);
+    let config = load_new(&text, arguments.node_id, sources.clone())?;
+    ensure!(join.is_some() || config.is_controller(), "a node that is only a broker needs --node-id and --join");
+    let secret = given.map_or_else(JoinSecret::generate, Ok)?;
+    let credentials = Credentials::new(&secret, host, &config)?;
+    let mut found = None;
+    if let Some(list) = join {
+        let own = &credentials.certificates;
+        let mut controllers =
+            Controllers::new(list, Some(PeerTls::from_pem(&own.node_key, &own.node, &own.authority)?));
+        if is_first {
+            controllers.check_security().context(NEEDS_SECRET)?;
+            controllers.timeout = HANDOVER_TIMEOUT;
+            print_secret(&secret, list);
+        }
+        found = member::find_cluster(&config, &controllers).with_context(|| format!("--join {list}"))?;
+    }
+    credentials.write(dir, &text, &format!("{host}:{port}"), |users| {
+        let id = member::format_for(&config, found.as_deref(), users)?;
+        if arguments.node_id.is_some() && found.is_none() {
+            member::report_created(&id, join.is_some());
+        }
+        Ok(())
+    })?;
+    if is_first && join.is_none() {
+        print_secret(&secret, &controller);
+    }
+    Ok(())
+}
+
+fn print_secret(secret: &JoinSecret, join: &str) {
+    print_line(format_args!("milena: join secret: {}", secret.to_hex()));
+    print_line(format_args!(
+        "milena: it gives full access, and is printed only once. To add a node, put it in MILENA_JOIN_SECRET and run \
+         `milena start --secure --node-id ID --listen HOST:PORT --join {join}`"
+    ));
+}
+
+/// Checks the configuration of a new node, and its ports, which its file is about to fix.
+fn load_new(text: &str, id: Option<i32>, mut sources: settings::Arguments) -> Result<BrokerConfig> {
+    sources.overrides.extend(id.map(|id| format!("node.id={id}")));
+    let config = settings::validate(&sources.settings_with(text)?)?;
+    check(&config)?;
+    for own in config.listeners() {
+        bind(&own.host, own.port).with_context(|| {
+            format!(
+                "--secure takes the port of --listen and the next two, but cannot listen on {}:{}",
+                own.host, own.port
+            )
+        })?;
+    }
+    Ok(config)
+}
+
+/// The text of a node's [`SERVER_FILE`]. The `given` settings may choose its roles.
+fn node_settings(dir: &str, host: &str, port: u16, arguments: &Arguments, given: &Settings) -> String {
+    let id = arguments.node_id.unwrap_or(1);
+    let roles = given.get("process.roles").map_or("broker,controller", |roles| &roles.value);
+    let listeners = [("broker", "CLIENT", 0), ("controller", "CONTROLLER", 1), ("broker", "BROKER", 2)];
+    let listeners = listeners.into_iter().filter(|(role, ..)| roles.contains(role));
+    let listeners =
+        Vec::from_iter(listeners.map(|(_, name, step)| format!("{name}://{host}:{}", port + step))).join(",");
+    let controllers = arguments.join.clone().unwrap_or_else(|| format!("{host}:{}", port + 1));
+    let auto_join = arguments.join.is_some() && roles.contains("controller");
+    let security = security_settings(dir);
+    let (comment, nodes) = if arguments.node_id.is_some() { ("", 3) } else { ("# Only for a single node.\n", 1) };
+    let replication = replication_defaults(nodes).map(|(key, value)| format!("{key}={value}\n")).concat();
     format!(
-        "node.id=1
-process.roles=broker,controller
+        "node.id={id}
+process.roles={roles}
 log.dirs={dir}/data
-listeners=CLIENT://{host}:{port},CONTROLLER://{host}:{controller},BROKER://{host}:{broker}
-listener.security.protocol.map=CLIENT:SASL_SSL,CONTROLLER:SSL,BROKER:SSL
+listeners={listeners}
 controller.listener.names=CONTROLLER
-controller.quorum.bootstrap.servers={host}:{controller}
-inter.broker.listener.name=BROKER
-
-ssl.keystore.type=PEM
-ssl.keystore.location={dir}/node.pem
-ssl.truststore.type=PEM
-ssl.truststore.location={dir}/ca.crt
-ssl.client.auth=required
-
-sasl.enabled.mechanisms=SCRAM-SHA-512
-listener.name.client.scram-sha-512.sasl.jaas.config={LOGIN_MODULE};
-
-authorizer.class.name={STANDARD_AUTHORIZER}
-super.users=User:admin;User:CN=node
-
-# Only for a single node.
-{replication}"
+controller.quorum.bootstrap.servers={controllers}
+controller.quorum.auto.join.enable={auto_join}
+{security}
+{comment}{replication}"
     )
-}
-
-/// A new authority and its certificate for `host`, as file names and PEM.
-fn certificates(host: &str) -> Result<[(&'static str, String); 3]> {
-    let parameters = |subject: &str, names: Vec<String>, days: u32| {
-        let mut parameters = CertificateParams::new(names)?;
-        parameters.distinguished_name.push(DnType::CommonName, subject);
-        // A client's clock may be behind.
-        parameters.not_before = (SystemTime::now() - DAY).into();
-        parameters.not_after = (SystemTime::now() + DAY * days).into();
-        // Python's default verification requires it.
-        parameters.use_authority_key_identifier_extension = true;
-        anyhow::Ok(parameters)
-    };
-    let mut authority = parameters("cluster-ca", Vec::new(), 3650)?;
-    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    authority.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
-    let key = KeyPair::generate()?;
-    let node = parameters("node", vec![host.to_owned()], 365)?.signed_by(&key, &authority)?;
-    Ok([
-        ("ca.crt", authority.pem()),
-        ("ca.key", authority.key().serialize_pem()),
-        ("node.pem", key.serialize_pem() + &node.pem()),
-    ])
-}
-
-/// Creates and fsyncs a file that only its owner can read.
-fn write(path: &Path, text: &str) -> Result<()> {
-    let file = File::options().write(true).create_new(true).mode(0o600).open(path);
-    let written = file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()));
-    written.with_context(|| format!("writing {}", path.display()))
 }

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::connecting::outputs;
-use crate::nodes::{Process, assert_output, at, await_output, run_json};
+use crate::nodes::{Process, assert_output, at, await_output, port_range, run_json};
 
 /// A copy of the fixture, with its own directory and free ports in the properties files.
 struct Fixture {
@@ -66,6 +66,20 @@ fn a_secure_node_starts_and_a_saved_profile_logs_in() {
         assert_eq!(outputs(&mut consume, 0).0, "old\nnew\n");
     }
     node.stop();
+}
+
+#[test]
+fn a_new_node_joins_a_secure_node_with_the_key_of_its_authority() {
+    let fixture = Fixture::new();
+    let _first = Process::spawn(&fixture.dir, "--secure --node-id 1 --data-dir single").ready();
+    let settings = fs::read_to_string(fixture.dir.join("single/server.properties")).unwrap();
+    let controller = settings.lines().find_map(|it| it.strip_prefix("controller.quorum.bootstrap.servers=")).unwrap();
+    let admin = format!("--command-config {}/single/admin.properties", fixture.dir.display());
+    // The fixture's voter has another address.
+    await_output(&fixture.server, &format!("kafka-metadata-quorum {{at}} {admin} describe --status"), 0, controller);
+    let join = format!("--secure --node-id 2 --join {controller} --join-secret-file single/ca.key");
+    let _second = Process::spawn(&fixture.dir, &format!("{join} --listen 127.0.0.1:{}", port_range(3))).ready();
+    run(&fixture.server, &format!("cluster health --wait 60 --brokers 2 --voters 2 {admin}"));
 }
 
 #[tokio::test]
