@@ -13,6 +13,7 @@ pub mod reset;
 pub mod throttle;
 pub mod time;
 pub mod units;
+pub mod users;
 
 /// Text that is not a valid time, position or quantity. The message gives the expected forms.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

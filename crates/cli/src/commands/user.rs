@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use milena_client::admin::ScramMechanism;
 use milena_client::{Admin, Error};
+use milena_operations::users::credentials_to_set;
 use milena_protocol::ErrorCode;
 use serde_json::json;
 
@@ -32,7 +33,7 @@ enum Command {
     /// Lists the users' credentials.
     #[command(visible_alias = "ls")]
     List,
-    /// Creates a user, or changes its password.
+    /// Creates a user, or changes its password. The old one is replaced for every mechanism.
     Set {
         /// The user's name.
         name: String,
@@ -62,9 +63,11 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     arguments.at.with_admin(async |admin| match &arguments.command {
         Command::List => list(admin, output, mechanisms).await.context("listing users"),
         Command::Set { name, password_file, iterations } => {
-            let (password, mut results) = (read_password(password_file)?, ItemResults::new("set"));
-            for mechanism in mechanisms {
-                let outcome = admin.set_scram_credential(name, *mechanism, &password, *iterations).await;
+            let password = read_password(password_file)?;
+            let credentials = credentials_to_set(admin, name, mechanisms, *iterations).await;
+            let mut results = ItemResults::new("set");
+            for (mechanism, iterations) in credentials.with_context(|| format!("user {name}"))? {
+                let outcome = admin.set_scram_credential(name, mechanism, &password, iterations).await;
                 results.add(output, &format!("{} password of user {name}", mechanism.name()), outcome);
             }
             Ok(results.end(output))

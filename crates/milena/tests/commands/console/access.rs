@@ -78,3 +78,36 @@ fn other_sites_can_neither_read_nor_post() {
     site.request("POST", "/topics", &[("origin", &site.url)], &form).assert(303, "");
     site.get(&format!("/topics/delete?{form}&confirm=t")).assert(404, "no such page");
 }
+
+/// Runs `milena user` as the super user, and waits until the broker lists `expected`.
+fn change_user(server: &Server, arguments: &str, expected: &str) {
+    let jaas = "org.apache.kafka.common.security.plain.PlainLoginModule required username=admin password=secret;";
+    let settings = format!("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={jaas}");
+    let admin = config_option(server, &settings);
+    run(server, &format!("user {arguments} {admin}"));
+    nodes::await_output(server, &format!("user list {admin}"), 0, expected);
+}
+
+fn accepts(site: &Site, user: &str, password: &str) -> bool {
+    site.post("/login", &format!("user={user}&password={password}")).status == 303
+}
+
+#[test]
+fn a_new_password_replaces_the_old_one_for_every_mechanism() {
+    // The listener has only SCRAM-SHA-256.
+    let (server, site) = Site::embedded(with_sasl());
+    let file = server.dir().join("password");
+    let set = |password: &str, options: &str, expected| {
+        std::fs::write(&file, password).unwrap();
+        change_user(&server, &format!("set bob --password-file {} {options}", file.display()), expected);
+    };
+    set("first", "--mechanism SCRAM-SHA-256 --iterations 5000", "5000");
+    let admin = site.log_in("admin", "secret");
+    admin.submit("/users", "user=bob&mechanism=SCRAM-SHA-512&password=second");
+    wait_until("the console's password", || accepts(&site, "bob", "second"));
+    assert!(!accepts(&site, "bob", "first"));
+    set("third", "--mechanism SCRAM-SHA-512 --iterations 6000", "6000");
+    wait_until("the command's password", || accepts(&site, "bob", "third"));
+    assert!(!accepts(&site, "bob", "second"));
+    admin.expect("/users", "bob SCRAM-SHA-256 5000");
+}
