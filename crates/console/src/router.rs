@@ -140,6 +140,7 @@ impl Console {
 
     async fn run(&self, cx: &Context, request: &Request, route: Option<&Route>) -> Result<Response> {
         let page = route.map(|route| route.page).ok_or_else(|| PageError::not_found("There is no such page."));
+        let page = cx.session.check_login().and(page);
         if request.method() != Method::POST {
             return page?(cx).await;
         }

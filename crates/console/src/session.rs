@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use milena_client::admin::ScramMechanism;
-use milena_client::{ClientBuilder, Target};
+use milena_client::{ClientBuilder, Error, Target};
 use milena_http::StatusCode;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -22,6 +22,10 @@ const MAX_SESSIONS_PER_USER: usize = 8;
 const MAX_IDLE: Duration = Duration::from_secs(3600);
 const MAX_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
+/// The pause between two checks of a session's password, and the timeout of one.
+const VERIFY_INTERVAL: Duration = Duration::from_secs(10);
+/// A session is suspended this long after its last successful check began. A page in progress then ends within the minute.
+const MAX_UNVERIFIED: Duration = Duration::from_secs(45);
 const MAX_CONCURRENT_LOGINS: usize = 2;
 /// Of a user name and password together.
 const MAX_CREDENTIAL_BYTES: usize = 4096;
@@ -35,6 +39,8 @@ pub(crate) struct Session {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) history: Mutex<History>,
     created: Instant,
+    /// When the cluster last accepted the password, or `None` once it has rejected it.
+    verified: Mutex<Option<Instant>>,
 }
 
 impl Session {
@@ -47,7 +53,19 @@ impl Session {
             cluster: Arc::new(Cluster::new(client.admin())),
             history: Mutex::default(),
             created: Instant::now(),
+            verified: Mutex::new(Some(Instant::now())),
         }))
+    }
+
+    /// Fails unless the cluster has recently accepted the user's password.
+    pub(crate) fn check_login(&self) -> Result<()> {
+        match *self.verified.lock() {
+            None => Err(PageError::new(StatusCode::UNAUTHORIZED, "The session has ended.")),
+            Some(at) if self.user.is_some() && at.elapsed() >= MAX_UNVERIFIED => {
+                Err(PageError::new(StatusCode::BAD_GATEWAY, "No broker can be reached to verify your login."))
+            }
+            Some(_) => Ok(()),
+        }
     }
 }
 
@@ -96,7 +114,10 @@ impl Sessions {
             client.property("sasl.jaas.config", &jaas_config(mechanism, user, password))?;
             let session = Session::new(client, Some(user))?;
             match session.cluster.admin.client().connection(Target::Any).await.map_err(PageError::from) {
-                Ok(_) => return Ok(self.insert(session)),
+                Ok(_) => {
+                    tokio::task::spawn_local(verify(Arc::clone(&self.open), Arc::downgrade(&session)));
+                    return Ok(self.insert(session));
+                }
                 Err(error) if error.status == StatusCode::UNAUTHORIZED => {
                     tracing::info!(?user, mechanism, %error, "console login failed");
                 }
@@ -132,6 +153,29 @@ async fn expire(open: Arc<OpenSessions>, session: Weak<Session>) {
     }
 }
 
+/// Ends the session once the cluster rejects its password. That takes a new connection, because a broker keeps the open ones
+/// of a changed or deleted user.
+async fn verify(open: Arc<OpenSessions>, session: Weak<Session>) {
+    loop {
+        tokio::time::sleep(VERIFY_INTERVAL).await;
+        let Some(session) = session.upgrade() else { return };
+        let started = Instant::now();
+        let admin = session.cluster.admin.detached();
+        let login = tokio::time::timeout(VERIFY_INTERVAL, admin.client().connection(Target::Any)).await;
+        admin.client().close(Duration::ZERO).await;
+        match login {
+            Ok(Ok(_)) => *session.verified.lock() = Some(started),
+            Ok(Err(error @ Error::Authentication { .. })) => {
+                tracing::info!(user = session.user.as_deref(), %error, "console session ended");
+                *session.verified.lock() = None;
+                return open.lock().retain(|(other, _)| !Arc::ptr_eq(other, &session));
+            }
+            // An outage logs no user out.
+            Ok(Err(_)) | Err(_) => {}
+        }
+    }
+}
+
 /// The configured mechanisms that take a password. SCRAM is first, because it does not send the password.
 pub(crate) fn password_mechanisms(options: &Options) -> Vec<&'static str> {
     let known = [ScramMechanism::Sha512.name(), ScramMechanism::Sha256.name(), "PLAIN"];
@@ -161,6 +205,15 @@ mod tests {
         assert!(sessions.find(alice.id.as_str()).is_some());
         (0..100).for_each(|user| drop(open(&sessions, &user.to_string())));
         assert_eq!(sessions.open.lock().len(), MAX_SESSIONS);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_session_that_cannot_be_verified_is_suspended() {
+        let sessions = Sessions::new();
+        let alice = open(&sessions, "alice");
+        assert!(alice.check_login().is_ok());
+        tokio::time::sleep(MAX_UNVERIFIED).await;
+        assert!(sessions.find(alice.id.as_str()).unwrap().check_login().unwrap_err().is_outage());
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use milena_client::{Client, TopicPartition};
+use milena_client::TopicPartition;
 use milena_http::{Body, StatusCode};
 use milena_operations::record_json::JsonRecord;
 use milena_records::Record;
@@ -16,6 +16,7 @@ use super::fetch::{MAX_FETCH_BYTES, StoredRecord, Visibility, blocking, fetch};
 use super::query::{RecordPart, RecordQuery};
 use super::scan::Spans;
 use crate::error::{PageError, Result};
+use crate::session::Session;
 
 /// A chunk ends with the line that reaches this size.
 const CHUNK_BYTES: usize = 2 << 20;
@@ -23,16 +24,16 @@ const CHUNK_BYTES: usize = 2 << 20;
 static EXPORTS: Semaphore = Semaphore::const_new(4);
 
 /// Starts an export, which reads only as fast as the visitor downloads. A failure ends it with an `error` line.
-pub(crate) async fn start(client: Client, query: Arc<RecordQuery>, spans: Spans) -> Result<Body> {
+pub(crate) async fn start(session: Arc<Session>, query: Arc<RecordQuery>, spans: Spans) -> Result<Body> {
     let busy = |_| PageError::new(StatusCode::TOO_MANY_REQUESTS, "Too many exports are running. Try again later.");
     let permit = EXPORTS.try_acquire().map_err(busy)?;
     // Reports a missing Read permission before the download begins.
     if let Some((partition, range)) = spans.iter().find(|(_, range)| !range.is_empty()) {
-        fetch(&client, partition, range.start, 1).await?;
+        fetch(session.cluster.admin.client(), partition, range.start, 1).await?;
     }
     let (sender, body) = Body::channel();
     tokio::task::spawn_local(async move {
-        if let Err(error) = write(&client, &query, spans, &sender).await {
+        if let Err(error) = write(&session, &query, spans, &sender).await {
             _ = sender.send(format!("{}\n", json!({ "error": error.to_string() })).into()).await;
         }
         drop(permit);
@@ -40,10 +41,11 @@ pub(crate) async fn start(client: Client, query: Arc<RecordQuery>, spans: Spans)
     Ok(body)
 }
 
-async fn write(client: &Client, query: &Arc<RecordQuery>, spans: Spans, sender: &Sender<Bytes>) -> Result<()> {
+async fn write(session: &Session, query: &Arc<RecordQuery>, spans: Spans, sender: &Sender<Bytes>) -> Result<()> {
     for (partition, mut unread) in spans {
         while !unread.is_empty() && !sender.is_closed() {
-            let fetched = fetch(client, &partition, unread.start, MAX_FETCH_BYTES).await?;
+            session.check_login()?;
+            let fetched = fetch(session.cluster.admin.client(), &partition, unread.start, MAX_FETCH_BYTES).await?;
             let (query, partition, range) = (Arc::clone(query), partition.clone(), unread.clone());
             let encode = move || {
                 let mut lines = String::new();

@@ -111,3 +111,25 @@ fn a_new_password_replaces_the_old_one_for_every_mechanism() {
     assert!(!accepts(&site, "bob", "second"));
     admin.expect("/users", "bob SCRAM-SHA-256 5000");
 }
+
+#[test]
+fn a_session_ends_when_its_user_is_deleted_or_gets_another_password() {
+    let (server, site) = Site::embedded(with_sasl().set("allow.everyone.if.no.acl.found", "true"));
+    let admin = site.log_in("admin", "secret");
+    admin.submit("/topics", "topic=t");
+    admin.submit("/produce", "topic=t&value=content");
+    let tail = "/messages?topic=t&live=1&after=0";
+    let visitors = ["bob", "carol"].map(|user| {
+        admin.expect(&admin.submit("/users", &format!("user={user}&mechanism=SCRAM-SHA-256&password=old")), user);
+        let visitor = site.log_in(user, "old");
+        visitor.expect(tail, "content");
+        visitor
+    });
+    change_user(&server, "delete bob", "carol");
+    admin.submit("/users", "user=carol&mechanism=SCRAM-SHA-256&password=new");
+    for visitor in visitors {
+        wait_until("the end of the session", || visitor.get(tail).status == 303);
+        assert!(visitor.get("/topics").header("location").starts_with("/login"));
+    }
+    admin.get(tail).assert(200, "content");
+}
