@@ -113,7 +113,7 @@ impl Context {
 
     /// Tests texts against the search box, ignoring case.
     pub(crate) fn search(&self) -> impl Fn(&str) -> bool {
-        let wanted = self.params.text("q").trim().to_lowercase();
+        let wanted = self.params.text("q").to_lowercase();
         move |text| wanted.is_empty() || text.to_lowercase().contains(&wanted)
     }
 

@@ -16,8 +16,13 @@ const MAX_FIELDS: usize = 100_000;
 pub(crate) struct Params(Vec<(String, String)>);
 
 impl Params {
-    pub(crate) fn parse(encoded: &[u8]) -> Result<Self> {
-        let fields: Vec<_> = form_urlencoded::parse(encoded).into_owned().take(MAX_FIELDS + 1).collect();
+    /// Parses the fields that were sent to `path`, and trims those that are not [verbatim](is_verbatim).
+    pub(crate) fn parse(path: &str, encoded: &[u8]) -> Result<Self> {
+        let fields = form_urlencoded::parse(encoded).take(MAX_FIELDS + 1).map(|(name, value)| {
+            let value = if is_verbatim(path, &name) { value.into_owned() } else { trim(&value).to_owned() };
+            (name.into_owned(), value)
+        });
+        let fields: Vec<_> = fields.collect();
         if fields.len() > MAX_FIELDS {
             return Err(PageError::invalid(format!("The form has more than {MAX_FIELDS} fields.")));
         }
@@ -58,7 +63,7 @@ impl Params {
     }
 
     pub(crate) fn required_number<T: FromStr>(&self, name: &str) -> Result<T> {
-        self.parsed(name, |text| text.trim().parse().ok())
+        self.parsed(name, |text| text.parse().ok())
     }
 
     pub(crate) fn parsed<T>(&self, name: &str, parse: fn(&str) -> Option<T>) -> Result<T> {
@@ -68,12 +73,28 @@ impl Params {
 
     /// The `name=value` lines of a text area.
     pub(crate) fn assignments(&self, name: &str) -> Result<Vec<(&str, &str)>> {
-        let lines = self.text(name).lines().filter(|line| !line.trim().is_empty());
+        let lines = self.text(name).lines().filter(|line| !trim(line).is_empty());
         let invalid = |line| PageError::invalid(format!("`{line}` in the field `{name}` is not name=value."));
         lines
-            .map(|line| line.split_once('=').map(|(key, value)| (key.trim(), value)).ok_or_else(|| invalid(line)))
+            .map(|line| line.split_once('=').map(|(key, value)| (trim(key), value)).ok_or_else(|| invalid(line)))
             .collect()
     }
+}
+
+/// Whether blanks around a field's value are part of it.
+fn is_verbatim(path: &str, name: &str) -> bool {
+    match (path, name) {
+        // The console fills these in with the names of existing resources, which other tools can create with blanks.
+        ("/acls/delete" | "/quotas/delete" | "/users/delete", _) | (_, "id") => true,
+        // The contents of a record.
+        ("/produce" | "/messages" | "/export", "key" | "value" | "header" | "headers") => true,
+        _ => name == "password",
+    }
+}
+
+/// Removes the white space and the zero-width characters that surround pasted text.
+pub(crate) fn trim(text: &str) -> &str {
+    text.trim_matches(|c: char| c.is_whitespace() || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}'))
 }
 
 /// A path with a query string, without empty fields.
@@ -85,7 +106,6 @@ pub(crate) fn url(path: &str, fields: &[(&str, &str)]) -> String {
 
 /// Parses a position in a partition. A time without a zone is in UTC, like the times on the pages.
 pub(crate) fn position(text: &str) -> Result<Position> {
-    let text = text.trim();
     let in_utc = || Offset::UTC.to_timestamp(text.parse().ok()?).ok();
     // Eight digits are an offset and not a date.
     match text.parse::<Timestamp>().ok().or_else(in_utc).filter(|_| text.contains('-')) {

@@ -103,8 +103,10 @@ impl Console {
         guard::check_host(request, &self.options.hosts)?;
         let (uri, path) = (request.uri(), request.uri().path());
         let (method, params) = match *request.method() {
-            Method::GET | Method::HEAD => (Method::GET, Params::parse(uri.query().unwrap_or_default().as_bytes())?),
-            Method::POST => (Method::POST, Params::parse(request.body())?),
+            Method::GET | Method::HEAD => {
+                (Method::GET, Params::parse(path, uri.query().unwrap_or_default().as_bytes())?)
+            }
+            Method::POST => (Method::POST, Params::parse(path, request.body())?),
             _ => return Err(PageError::new(StatusCode::METHOD_NOT_ALLOWED, "Use GET or POST.")),
         };
         if let Some((_, content_type, content)) = ASSETS.iter().find(|(asset, ..)| *asset == path) {

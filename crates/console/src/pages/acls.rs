@@ -7,7 +7,7 @@ use milena_protocol::ErrorCode;
 
 use crate::context::{Context, Pager, redirect};
 use crate::error::{PageError, Result, single};
-use crate::params::Params;
+use crate::params::{Params, trim};
 
 #[derive(Template)]
 #[template(path = "acls.html")]
@@ -53,7 +53,12 @@ fn parse(form: &Params) -> Result<Acl> {
 
 pub(crate) async fn create(cx: &Context) -> Result<Response> {
     cx.params.required("host")?;
-    single(cx.admin().create_acls(vec![parse(&cx.params)?]).await?)?;
+    let mut acl = parse(&cx.params)?;
+    // The name may have been pasted after a typed `User:`.
+    if let Some((kind, name)) = acl.principal.split_once(':') {
+        acl.principal = format!("{}:{}", trim(kind), trim(name));
+    }
+    single(cx.admin().create_acls(vec![acl]).await?)?;
     redirect("/acls", &[("done", "Created")])
 }
 

@@ -57,7 +57,7 @@ pub(crate) async fn alter(cx: &Context) -> Result<Response> {
     let change = if cx.params.has("default") {
         ConfigChange::Delete(name.to_owned())
     } else {
-        let value = units::config_value(name, cx.params.text("value").trim()).map_err(PageError::invalid)?;
+        let value = units::config_value(name, cx.params.text("value")).map_err(PageError::invalid)?;
         ConfigChange::Set(name.to_owned(), value)
     };
     single(cx.admin().alter_configs(vec![(ConfigResource::topic(topic), vec![change])], false).await?)?;

@@ -50,7 +50,7 @@ pub(crate) async fn list(cx: &Context) -> Result<Response> {
 }
 
 pub(crate) async fn set(cx: &Context) -> Result<Response> {
-    let value = cx.params.parsed("value", |text| text.trim().parse().ok().filter(|value: &f64| value.is_finite()))?;
+    let value = cx.params.parsed("value", |text| text.parse().ok().filter(|value: &f64| value.is_finite()))?;
     alter(cx, Some(value), "Saved").await
 }
 

@@ -47,7 +47,7 @@ pub(crate) async fn preview(cx: &Context) -> Result<Response> {
     let committed = groups::committed(cx.admin(), &group.id, group.kind).await?;
     let topics = committed.keys().map(|it| &*it.topic).chain(cx.params.all("topic")).collect();
     let plan = match cx.params.get("to") {
-        Some(to) => Some(plan(cx, &committed, to.trim()).await),
+        Some(to) => Some(plan(cx, &committed, to).await),
         None => None,
     };
     cx.page("Reset offsets", &ResetPage { cx, group: &group, topics, plan })

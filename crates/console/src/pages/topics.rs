@@ -17,6 +17,7 @@ use crate::context::{Context, Pager, redirect};
 use crate::error::{PageError, Result, single};
 use crate::figures::Figure;
 use crate::history::Sample;
+use crate::params::trim;
 use crate::status::Status;
 
 const METADATA_RETRY: Duration = Duration::from_millis(50);
@@ -145,11 +146,11 @@ pub(crate) async fn partitions(cx: &Context) -> Result<Response> {
 }
 
 pub(crate) async fn create(cx: &Context) -> Result<Response> {
-    let name = cx.params.required("topic")?.trim();
+    let name = cx.params.required("topic")?;
     let (partitions, replication_factor) = (cx.params.number("partitions")?, cx.params.number("replicas")?);
     let mut topic = NewTopic { partitions, replication_factor, ..NewTopic::named(name) };
     for (key, value) in cx.params.assignments("configs")? {
-        topic.configs.push((key.to_owned(), units::config_value(key, value.trim()).map_err(PageError::invalid)?));
+        topic.configs.push((key.to_owned(), units::config_value(key, trim(value)).map_err(PageError::invalid)?));
     }
     single(cx.admin().create_topics(vec![topic], false).await?)?;
     // Brokers learn of the topic after the controller has responded.

@@ -133,3 +133,26 @@ fn a_session_ends_when_its_user_is_deleted_or_gets_another_password() {
     }
     admin.get(tail).assert(200, "content");
 }
+
+#[test]
+fn forms_trim_names_but_neither_passwords_nor_records() {
+    let (_server, site) = Site::embedded(with_sasl());
+    let admin = site.log_in("+admin+", "secret");
+    let acl = "permission=deny&operation=write&resource=topic&pattern=literal";
+    for (path, shared, pasted, stored) in [
+        ("/acls", acl, "principal=+User:+bob%C2%A0&host=*%09&name=%E2%80%8Bt+", "principal=User:bob&host=*&name=t"),
+        ("/quotas", "key=producer_byte_rate", "user=bob+&client-id=+app&value=+9", "user=bob&client-id=app"),
+        ("/users", "mechanism=SCRAM-SHA-256", "user=bob%0A&password=+p+", "user=bob"),
+    ] {
+        let list = admin.expect(&admin.submit(path, &format!("{shared}&{pasted}")), "bob");
+        for (name, value) in form_urlencoded::parse(stored.as_bytes()) {
+            assert_eq!(list.between(&format!(r#""hidden" name="{name}" value=""#), "\""), [value], "{path}");
+        }
+    }
+    assert_eq!(["+p+", "p"].map(|password| accepts(&site, "bob", password)), [true, false]);
+    admin.post("/users/delete", "mechanism=SCRAM-SHA-256&user=bob+").assert(400, "RESOURCE_NOT_FOUND");
+    admin.submit("/topics", "topic=+t+&partitions=+");
+    admin.submit("/produce", "topic=t&value=+v+");
+    assert_eq!(admin.get("/record?topic=t&partition=0&offset=0&raw=value").body, " v ");
+    admin.submit("/topics/delete", "topic=t&confirm=t+");
+}
