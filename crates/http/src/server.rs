@@ -1,5 +1,6 @@
 //! The server's thread and its connections.
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
@@ -18,8 +19,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::{LocalSet, spawn_local};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 
 use crate::socket::Socket;
 use crate::{Handler, Peer, Request, Response, StatusCode, text};
@@ -28,6 +30,8 @@ use crate::{Handler, Peer, Request, Response, StatusCode, text};
 const MAX_BUFFER_BYTES: usize = 64 << 10;
 /// The pause after a failed `accept`, and while all connections are busy.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// A new connection is not idle for this long, because its first message may be on the way.
+const GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// Returns the TLS configuration for the next connection, so that certificates can be replaced.
 pub type TlsSource = Arc<dyn Fn() -> Arc<rustls::ServerConfig> + Send + Sync>;
@@ -106,7 +110,7 @@ impl Drop for Server {
 }
 
 /// The task of an open connection, and its [`Activity`](crate::socket::Activity).
-type Connection = (tokio::task::JoinHandle<()>, Weak<()>);
+type Connection = (tokio::task::JoinHandle<()>, Weak<Cell<Instant>>);
 
 async fn accept(listener: TcpListener, options: Options, handler: Handler) {
     let mut open = Vec::new();
@@ -137,11 +141,15 @@ async fn free_a_slot(open: &mut Vec<Connection>, max_connections: usize) {
         if open.len() < max_connections {
             return;
         }
-        match open.iter().find(|(_, activity)| activity.strong_count() == 1) {
+        match open.iter().find(|(_, activity)| is_idle(activity)) {
             Some((task, _)) => task.abort(),
             None => sleep(ACCEPT_BACKOFF).await,
         }
     }
+}
+
+fn is_idle(activity: &Weak<Cell<Instant>>) -> bool {
+    activity.strong_count() == 1 && activity.upgrade().is_some_and(|since| since.get().elapsed() >= GRACE_PERIOD)
 }
 
 /// A trait object, so that hyper is compiled once for both kinds of stream.
@@ -152,7 +160,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 async fn serve(socket: Socket, address: SocketAddr, options: &Options, handler: &Handler) -> io::Result<()> {
     let activity = &socket.activity();
     let stream: Box<dyn Stream> = match &options.tls {
-        Some(config) => Box::new(timeout(options.io_timeout, TlsAcceptor::from(config()).accept(socket)).await??),
+        Some(config) => Box::new(timeout(options.io_timeout, handshake(socket, config)).await??),
         None => Box::new(socket),
     };
     let peer = Peer { address, is_tls: options.tls.is_some() };
@@ -175,6 +183,13 @@ async fn serve(socket: Socket, address: SocketAddr, options: &Options, handler: 
         .max_buf_size(MAX_BUFFER_BYTES)
         .writev(true);
     builder.serve_connection(TokioIo::new(stream), service).await.map_err(io::Error::other)
+}
+
+async fn handshake(socket: Socket, config: &TlsSource) -> io::Result<TlsStream<Socket>> {
+    let in_progress = socket.first_byte().await?;
+    let stream = TlsAcceptor::from(config()).accept(socket).await?;
+    in_progress.set(Instant::now());
+    Ok(stream)
 }
 
 async fn respond(

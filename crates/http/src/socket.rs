@@ -1,5 +1,6 @@
 //! A socket with a write timeout, which hyper lacks. Without it, a client that stops reading would keep its connection.
 
+use std::cell::Cell;
 use std::io;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
@@ -8,10 +9,11 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep};
 
-/// The socket has one reference. A request in progress and a blocked write each hold another.
-pub(crate) type Activity = Rc<()>;
+/// The socket has one reference. A TLS handshake, a request in progress and a blocked write each hold another. The value is
+/// the time at which the connection was accepted, or completed its handshake.
+pub(crate) type Activity = Rc<Cell<Instant>>;
 
 pub(crate) struct Socket {
     activity: Activity,
@@ -23,10 +25,16 @@ pub(crate) struct Socket {
 
 impl Socket {
     pub(crate) fn new(stream: TcpStream, write_timeout: Duration) -> Self {
-        Self { activity: Activity::default(), stream, write_timeout, timer: None }
+        Self { activity: Rc::new(Cell::new(Instant::now())), stream, write_timeout, timer: None }
     }
 
-    pub(crate) fn activity(&self) -> Weak<()> {
+    /// Waits for the peer's first byte. The connection is then busy until the result is dropped.
+    pub(crate) async fn first_byte(&self) -> io::Result<Activity> {
+        self.stream.peek(&mut [0]).await?;
+        Ok(Rc::clone(&self.activity))
+    }
+
+    pub(crate) fn activity(&self) -> Weak<Cell<Instant>> {
         Rc::downgrade(&self.activity)
     }
 }

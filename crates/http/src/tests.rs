@@ -101,3 +101,27 @@ fn at_the_limit_an_idle_connection_is_closed_and_a_busy_one_is_not() {
     assert_eq!(receive(idle), "");
     busy.read_exact(&mut vec![0; 20 << 20]).unwrap();
 }
+
+#[test]
+fn at_the_limit_a_silent_connection_is_closed_and_one_in_its_handshake_is_not() {
+    const ALERT: u8 = 21;
+    const HANDSHAKE: u8 = 22;
+    let no_certificates = Arc::new(rustls::server::ResolvesServerCertUsingSni::new());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let builder = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+    let config = Arc::new(builder.with_no_client_auth().with_cert_resolver(no_certificates));
+    let tls: TlsSource = Arc::new(move || Arc::clone(&config));
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let [mut handshaking, silent, _waiting] = [(); 3].map(|()| {
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        stream
+    });
+    handshaking.write_all(&[HANDSHAKE, 3, 1, 0, 4]).unwrap();
+    let io_timeout = Duration::from_secs(3600);
+    let _server = start_on(listener, Options { tls: Some(tls), max_connections: 2, io_timeout, ..Options::default() });
+    assert_eq!(receive(silent), "");
+    // Only a connection that is still served responds to the empty ClientHello.
+    handshaking.write_all(&[1, 0, 0, 0]).unwrap();
+    assert_eq!(receive(handshaking).bytes().next(), Some(ALERT));
+}
