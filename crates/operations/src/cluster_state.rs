@@ -26,6 +26,13 @@ pub const UPGRADE_QUORUM: &str = "run `milena kafka-features --bootstrap-server 
 pub const RESTORE_QUORUM: &str = "Check that a majority of the controllers is running, and that the brokers can reach \
     them. If that majority is gone for good, the last resort is `milena storage recover-quorum`, which may lose metadata.";
 
+/// What a user cannot check when the cluster [denies](is_denied) DescribeQuorum.
+pub const NEEDS_DESCRIBE: &str = "the quorum, the replicas and the disks cannot be checked without the Describe \
+    permission on the cluster (CLUSTER_AUTHORIZATION_FAILED)";
+
+/// The remedy for [`NEEDS_DESCRIBE`].
+pub const GRANT_DESCRIBE: &str = "An administrator can grant it with `milena acl add User:NAME describe --cluster`.";
+
 /// A node id that the cluster does not have.
 #[derive(Debug, thiserror::Error)]
 #[error("the cluster has no node {0}")]
@@ -191,6 +198,11 @@ pub fn lacks_majority(quorum: &Result<QuorumDescription, Error>) -> bool {
     }
 }
 
+/// Whether a request has failed for lack of a permission on the cluster.
+pub fn is_denied<T>(result: &Result<T, Error>) -> bool {
+    result.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
+}
+
 /// Whether the voters come from `controller.quorum.voters`, which has no directory ids.
 pub fn is_static(quorum: &QuorumDescription) -> bool {
     quorum.voters.iter().any(|voter| voter.directory_id.is_zero())
@@ -202,7 +214,7 @@ pub fn active_controller(quorum: &Result<QuorumDescription, Error>, advertised: 
     match quorum {
         Ok(quorum) => Some(quorum.leader),
         Err(Error::Timeout { .. }) => None,
-        Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => None,
+        Err(_) if is_denied(quorum) => None,
         Err(_) => advertised,
     }
 }

@@ -8,7 +8,7 @@ use askama::Template;
 use milena_client::admin::{AclOperation, BrokerDescription, QuorumDescription};
 use milena_client::{Partition, Target};
 use milena_http::Response;
-use milena_operations::cluster_state::{is_caught_up, with_fenced};
+use milena_operations::cluster_state::{is_caught_up, is_denied, with_fenced};
 use milena_operations::doctor::{Finding, Level};
 use milena_protocol::messages::DescribeClusterRequest;
 
@@ -16,7 +16,7 @@ use super::topics::{TopicRow, topic_rows};
 use crate::chart::Chart;
 use crate::cluster::{optional, topic_sum, total_lag};
 use crate::context::Context;
-use crate::error::Result;
+use crate::error::{PageError, Result};
 use crate::figures::{Figure, Unit};
 use crate::history::Sample;
 use crate::options::{Latency, LocalNode};
@@ -70,7 +70,12 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
         cx,
         id: cluster.id,
         brokers: broker_rows(cluster.brokers, &partitions),
-        quorum: cx.status().quorum.clone().map_err(Into::into),
+        quorum: match &cx.status().quorum {
+            quorum if is_denied(quorum) => {
+                Err(PageError::forbidden("This needs the Describe permission on the cluster."))
+            }
+            quorum => quorum.clone().map_err(Into::into),
+        },
         topics: public.len(),
         partitions: partitions.len(),
         offline: partitions.iter().filter(|it| it.leader.is_none()).count(),

@@ -172,3 +172,16 @@ fn quotas_are_set_listed_and_deleted() {
     configs("--alter --ip 127.0.0.2 --delete-config connection_creation_rate");
     assert_eq!(run_json(&server, "quota list"), both);
 }
+
+#[test]
+fn health_checks_name_the_missing_permission_on_the_cluster() {
+    let server = with_authorizer().start().unwrap();
+    topic(&server, "t", 1, "v\n");
+    run(&server, "acl add User:ANONYMOUS cluster-action --cluster");
+    let missing = "without the Describe permission on the cluster";
+    nodes::await_output(&server, "cluster health", 1, missing);
+    let health = finish(command(&server, "cluster health --wait 3600").spawn().unwrap());
+    assert!(String::from_utf8_lossy(&health.stdout).contains("status      unknown"), "{health:?}");
+    assert_output(&server, "doctor --can-stop 1", 1, missing);
+    assert_output(&server, "doctor", 0, missing);
+}

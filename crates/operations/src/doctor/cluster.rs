@@ -14,7 +14,8 @@ use tokio::time::timeout;
 use super::{Findings, Level, check_disk_space, coordinators, quorum, replicas, writes};
 use crate::abbreviate;
 use crate::cluster_state::{
-    RESTORE_QUORUM, UPGRADE_QUORUM, active_controller, lacks_majority, topic_outcomes, unless_deleted, with_fenced,
+    GRANT_DESCRIBE, NEEDS_DESCRIBE, RESTORE_QUORUM, UPGRADE_QUORUM, active_controller, is_denied, lacks_majority,
+    topic_outcomes, unless_deleted, with_fenced,
 };
 use crate::recovery::{self, Reports};
 use crate::throttle::Throttled;
@@ -231,6 +232,9 @@ fn controller_and_clock(quorum: Result<QuorumDescription, Error>, before: i64, a
             let advice = format!("Without one, no leaders are elected and no topics are created. {RESTORE_QUORUM}");
             return findings.add(Level::Error, "controller", format!("no active controller responds: {error}"), advice);
         }
+        Err(_) if is_denied(&quorum) => {
+            return findings.add(Level::Warning, "permissions", NEEDS_DESCRIBE, GRANT_DESCRIBE);
+        }
         Err(error) => return findings.failed("clock", &error),
         Ok(quorum) => quorum,
     };
@@ -251,6 +255,8 @@ async fn log_dirs(admin: &Admin, brokers: &[i32], findings: &mut Findings) {
     let requests: Vec<_> = brokers.chunks(1).map(|broker| admin.describe_log_dirs(broker)).collect();
     for (broker, dirs) in join_all(requests).await.into_iter().flatten().flatten() {
         let dirs = match dirs {
+            // The check of the controller names the missing permission.
+            Err(_) if is_denied(&dirs) => continue,
             Err(error) => {
                 findings.failed("log directories", &format!("broker {broker}: {error}"));
                 continue;

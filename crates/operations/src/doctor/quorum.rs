@@ -8,7 +8,7 @@ use milena_client::{Admin, Error};
 
 use super::{Findings, Level};
 use crate::abbreviate;
-use crate::cluster_state::{ClusterState, is_caught_up, min_isrs};
+use crate::cluster_state::{ClusterState, GRANT_DESCRIBE, NEEDS_DESCRIBE, is_caught_up, is_denied, min_isrs};
 use crate::recovery::Reports;
 
 /// Reports the voters that do not keep up with the leader.
@@ -52,6 +52,10 @@ pub async fn can_stop(
     timeout: Duration,
     findings: &mut Findings,
 ) -> Result<(), Error> {
+    if is_denied(&state.quorum) {
+        findings.add(Level::Error, "permissions", NEEDS_DESCRIBE, GRANT_DESCRIBE);
+        return Ok(());
+    }
     let min_isrs = min_isrs(admin, &state.topics).await?;
     let others: Vec<i32> = state.active_brokers().into_iter().filter(|&id| id != node).collect();
     let reports = Reports::read(&admin.within(timeout), &others).await;

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use milena_client::Admin;
 use milena_client::admin::{Reassignment, TopicPartition};
 use milena_operations::abbreviate;
-use milena_operations::cluster_state::ClusterState;
+use milena_operations::cluster_state::{ClusterState, GRANT_DESCRIBE, NEEDS_DESCRIBE, is_denied};
 use milena_operations::recovery::{Impact, Reports};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -63,7 +63,7 @@ pub(crate) fn run(arguments: &Arguments, at: &connect::Arguments) -> Result<Exit
     let budget = at.budget()?;
     loop {
         let health = at.with_admin(async |admin| check(admin, budget, arguments).await.context("checking the cluster"));
-        let may_improve = health.as_ref().map_or_else(|error| failure::code(error) == 3, |health| !health.healthy);
+        let may_improve = health.as_ref().map_or_else(|error| failure::code(error) == 3, Health::may_improve);
         if !may_improve || started.elapsed() >= Duration::from_secs(arguments.wait) {
             let health = health?;
             health.print(at.output());
@@ -84,6 +84,10 @@ async fn check(admin: &Admin, budget: Duration, required: &Arguments) -> Result<
     health.problems.extend(reports.repair_summary(&state.topics, &health.fenced_brokers));
     health.problems.extend(moving.err().map(|error| format!("the reassignments cannot be listed: {error}")));
     match &state.quorum {
+        Err(_) if is_denied(&state.quorum) => {
+            health.problems.push(NEEDS_DESCRIBE.to_owned());
+            health.notices.push(GRANT_DESCRIBE.to_owned());
+        }
         Err(error) => health.problems.push(format!("the quorum cannot be described, so this may be stale: {error}")),
         Ok(_) => health.require("voters", health.voters.len(), required.voters),
     }
@@ -159,10 +163,16 @@ impl Health {
         }
     }
 
+    /// Waiting does not bring a missing permission.
+    fn may_improve(&self) -> bool {
+        !self.healthy && !self.problems.iter().any(|problem| problem == NEEDS_DESCRIBE)
+    }
+
     fn status(&self) -> &'static str {
         match (self.healthy, self.records_lost) {
             (true, false) => "healthy",
             (true, true) => "available, but RECORDS WERE LOST",
+            (false, false) if self.problems == [NEEDS_DESCRIBE] => "unknown",
             (false, false) => "unhealthy",
             (false, true) => "unhealthy, and RECORDS WERE LOST",
         }

@@ -39,7 +39,7 @@ fn a_quorum_that_does_not_respond_is_an_error() {
     controller_and_clock(Err(timeout), 0, 0, &mut findings);
     controller_and_clock(Err(denied), 0, 0, &mut findings);
     let seen: Vec<_> = findings.all.iter().map(|finding| (finding.level, finding.check)).collect();
-    assert_eq!(seen, [(Level::Error, "controller"), (Level::Warning, "clock")]);
+    assert_eq!(seen, [(Level::Error, "controller"), (Level::Warning, "permissions")]);
 }
 
 #[tokio::test]
