@@ -109,6 +109,30 @@ impl<'a> GuardedView<'a> {
         Ok(CreatableToken(token))
     }
 
+    /// The expired tokens to remove so that the owner and the requester of a new one stay within their limit. Fails with
+    /// POLICY_VIOLATION. The requester counts too, because it can choose any number of owners.
+    pub(crate) fn displaced_tokens(
+        &self,
+        new: &CreatableToken,
+        now_ms: i64,
+    ) -> Result<Vec<RenewableToken<'a>>, ErrorCode> {
+        let limit = self.config.milena_delegation_token_max_per_user().unsigned_abs() as usize;
+        let mut displaced = Vec::new();
+        for user in [&new.0.owner, &new.0.requester] {
+            let held =
+                self.image.delegation_tokens().iter().filter(|(_, it)| it.owner == *user || it.requester == *user);
+            let (expired, valid): (Vec<_>, Vec<_>) = held.partition(|(_, token)| token.expires_at() < now_ms);
+            if valid.len() >= limit {
+                return Err(ErrorCode::POLICY_VIOLATION);
+            }
+            if valid.len() + expired.len() >= limit {
+                displaced.extend(expired.first().map(|&(id, token)| RenewableToken(KnownToken { id, token })));
+            }
+        }
+        displaced.dedup_by_key(|token| token.0.id);
+        Ok(displaced)
+    }
+
     /// The token whose HMAC the sender knows. Fails with DELEGATION_TOKEN_NOT_FOUND.
     pub(crate) fn token(&self, secret: &TokenSecret, hmac: &[u8]) -> Result<KnownToken<'a>, ErrorCode> {
         let found = self.image.delegation_tokens().iter().find(|(id, _)| secret.verifies(id, hmac));

@@ -53,9 +53,11 @@ impl<'a> Tokens<'a> {
         };
         let is_too_large = token.principals().map(str::len).sum::<usize>() > MAX_PRINCIPAL_BYTES;
         let secret = if is_too_large { Err(ErrorCode::POLICY_VIOLATION) } else { self.secret() };
-        match (self.view.creatable_token(token), secret) {
-            (Err(code), _) | (_, Err(code)) => response.error_code = code.0,
-            (Ok(token), Ok(secret)) => {
+        let creatable = self.view.creatable_token(token);
+        match creatable.and_then(|token| Ok((secret?, self.view.displaced_tokens(&token, self.now_ms)?, token))) {
+            Err(code) => response.error_code = code.0,
+            Ok((secret, displaced, token)) => {
+                displaced.into_iter().for_each(|expired| records.remove_token(expired));
                 let id = records.create_token(token, rng);
                 (response.issue_timestamp_ms, response.max_timestamp_ms) = (self.now_ms, max_timestamp);
                 response.expiry_timestamp_ms = expiration_timestamp;
@@ -125,6 +127,30 @@ mod tests {
 
     fn at(node: &TestNode, now_ms: i64) -> Tokens<'_> {
         Tokens { view: node.guarded(), now_ms }
+    }
+
+    #[test]
+    fn a_user_has_a_limited_number_of_tokens_and_a_new_one_replaces_an_expired_one() {
+        let settings = "delegation.token.secret.key=k\nmilena.delegation.token.max.per.user=2";
+        let mut node = TestNode { config: config(settings), ..TestNode::new() };
+        let mut rng = milena_io::SimRng::new(1);
+        let mut create = |now_ms, owner: &str| {
+            let request = CreateDelegationTokenRequest {
+                max_lifetime_ms: 100,
+                owner_principal_type: Some("User".into()),
+                owner_principal_name: Some(owner.into()),
+                ..Default::default()
+            };
+            let (records, response) = at(&node, now_ms).create(&request, 3, &mut rng);
+            let code = ErrorCode(response.error_code);
+            if !records.is_empty() {
+                node.commit(&records);
+            }
+            (code, node.view().image.delegation_tokens().iter().count())
+        };
+        assert_eq!([create(0, ""), create(50, "bob")], [(ErrorCode::NONE, 1), (ErrorCode::NONE, 2)]);
+        assert_eq!([create(100, ""), create(100, "carol")], [(ErrorCode::POLICY_VIOLATION, 2); 2]);
+        assert_eq!([create(101, ""), create(101, "")], [(ErrorCode::NONE, 2), (ErrorCode::POLICY_VIOLATION, 2)]);
     }
 
     #[test]
