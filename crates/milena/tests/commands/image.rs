@@ -3,6 +3,7 @@
 //! shows.
 
 mod kubernetes;
+mod secrets;
 
 use std::collections::BTreeMap;
 use std::fs;
