@@ -6,6 +6,7 @@ mod console;
 mod install;
 mod instructions;
 mod kerberos;
+mod kubernetes;
 mod monitoring;
 mod rust;
 mod scheduler;
@@ -133,6 +134,7 @@ const STEPS: &[Step] = &[
     Step::new("hostile", servers::hostile).after(BINARY),
     Step::new("kerberos", kerberos::run).after(BINARY),
     Step::new("monitoring", monitoring::run).after(BINARY),
+    Step::new("kubernetes", kubernetes::run).after(BINARY).from(Level::Full),
     Step::new("syscalls", syscalls::run).after(BINARY),
     Step::new("clippy", rust::clippy).after(BUILD),
     Step::new("previous", upgrade::build).after(&["release"]).in_background().from(Level::Full),

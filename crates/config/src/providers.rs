@@ -2,6 +2,7 @@
 //! Kafka's file, directory and environment providers. A reference that no provider resolves stays as written, as in Kafka.
 
 mod files;
+pub mod kubernetes;
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs;
@@ -79,7 +80,7 @@ impl Providers {
         Ok(Self { files: Files::stored_only(), ..Self::new(settings)? })
     }
 
-    /// For each provider whose class Kafka does not ship, the error that a reference to it gives.
+    /// For each provider whose class is not supported, the error that a reference to it gives.
     pub(crate) fn unavailable(&self) -> impl Iterator<Item = &ConfigError> {
         self.providers.values().filter_map(|provider| match provider {
             Provider::Unavailable(error) => Some(error),
@@ -127,7 +128,9 @@ enum Provider {
     Directory { allowed: AllowedPaths },
     /// The environment variable `key`.
     Environment { allowlist: Option<Regex> },
-    /// A class that Kafka does not ship.
+    /// The keys that match `key` in the Secret or ConfigMap `path`.
+    Kubernetes(kubernetes::Provider),
+    /// Any other class.
     Unavailable(ConfigError),
 }
 
@@ -135,6 +138,10 @@ impl Provider {
     fn new(name: &str, settings: &Overrides) -> Result<Option<Self>, ConfigError> {
         let class_key = format!("{PROVIDERS}.{name}.class");
         let Some(class) = settings.get(&class_key) else { return Ok(None) };
+        let separator = settings.get(&format!("{PROVIDERS}.{name}.param.separator")).map(String::as_str);
+        if let Some(provider) = kubernetes::Provider::new(java_trim(class), separator) {
+            return Ok(Some(Self::Kubernetes(provider)));
+        }
         let parameter = |parameter: &str| {
             let key = format!("{PROVIDERS}.{name}.param.{parameter}");
             settings.get_key_value(&key).map(|(key, value)| (key.as_str(), java_trim(value)))
@@ -154,7 +161,8 @@ impl Provider {
             _ => {
                 let reason = format!(
                     "Could not load config provider class or one of its dependencies. The available classes are \
-                     FileConfigProvider, DirectoryConfigProvider and EnvVarConfigProvider in {}",
+                     FileConfigProvider, DirectoryConfigProvider and EnvVarConfigProvider in {}, and \
+                     KubernetesSecretConfigProvider and KubernetesConfigMapConfigProvider in io.strimzi.kafka",
                     PACKAGE.trim_end_matches('.')
                 );
                 Self::Unavailable(ConfigError::invalid(&class_key, class, reason))
@@ -162,9 +170,10 @@ impl Provider {
         }))
     }
 
-    fn get(&self, files: &mut Files, path: &str, key: &str) -> Result<Option<String>, String> {
+    fn get(&mut self, files: &mut Files, path: &str, key: &str) -> Result<Option<String>, String> {
         match self {
             Self::Unavailable(error) => Err(error.to_string()),
+            Self::Kubernetes(provider) => provider.get(path, key, files.stored_only).map(Some),
             Self::File { allowed } => {
                 let Some(file) = allowed.check(path) else { return Ok(None) };
                 let failed = |error| format!("Could not read properties from file {path}: {error}");

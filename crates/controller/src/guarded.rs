@@ -221,5 +221,5 @@ impl KnownToken<'_> {
     }
 }
 
-/// Proof of the right to renew or expire a token.
+/// Proof of the right to renew or expire a token, or to remove an expired one.
 pub(crate) struct RenewableToken<'a>(KnownToken<'a>);

@@ -10,6 +10,7 @@ mod commands {
     pub mod storage;
 }
 mod holder;
+mod kubernetes;
 mod node_failure;
 mod settings;
 mod tools;
@@ -87,6 +88,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    kubernetes::enable_providers();
     let line: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
     tools::run_tool(&line).or_else(|| completion::respond(&line, definition)).unwrap_or_else(|| run(parse(&line)))
 }

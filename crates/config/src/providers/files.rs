@@ -19,7 +19,7 @@ pub(super) struct Files {
     /// Reads so far, failed ones included.
     count: usize,
     bytes: u64,
-    stored_only: bool,
+    pub(super) stored_only: bool,
 }
 
 impl Files {

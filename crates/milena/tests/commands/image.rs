@@ -4,6 +4,7 @@
 
 mod kubernetes;
 mod secrets;
+mod strimzi;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -2,7 +2,7 @@
 
 use super::*;
 
-const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../security/tests/data");
+pub(super) const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../security/tests/data");
 
 /// The entry point of a node whose listener `name` requires client certificates.
 fn with_mutual_tls(image: &Image, name: &str) -> Command {

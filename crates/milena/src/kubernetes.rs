@@ -1,0 +1,94 @@
+//! Reads Secrets and ConfigMaps for the config providers, as the pod's service account. The variables are those of the fabric8
+//! client, which Strimzi uses. No setting names the API server, so none can send the account's token elsewhere.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use anyhow::{Context, Result, bail};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use milena_config::providers::kubernetes::{self, Kind, Object};
+use milena_security::Properties;
+use milena_security::http::{Backoff, Client, Options, StatusCode};
+use serde_json::Value;
+
+/// Where a pod has the files of its service account.
+const ACCOUNT_DIRECTORY: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+
+/// Lets the settings of nodes and commands refer to Secrets and ConfigMaps.
+pub fn enable_providers() {
+    kubernetes::set_reader(|object| read(object).map_err(|error| format!("{error:#}").into()));
+}
+
+fn read(object: Object<'_>) -> Result<BTreeMap<String, String>> {
+    let server = server()?;
+    let token = account_value("token", "KUBERNETES_AUTH_TOKEN", "KUBERNETES_AUTH_SERVICEACCOUNT_TOKEN")?;
+    let namespace = match object.namespace {
+        Some(namespace) => namespace.to_owned(),
+        None => account_value("namespace", "KUBERNETES_NAMESPACE", "KUBENAMESPACE")?,
+    };
+    let resource = if object.kind == Kind::Secret { "secrets" } else { "configmaps" };
+    let url = format!("{server}/api/v1/namespaces/{namespace}/{resource}/{}", object.name);
+    let authority = account_file("ca.crt", "KUBERNETES_CERTS_CA_FILE");
+    let trust = Properties::from_iter([("ssl.truststore.type", "PEM"), ("ssl.truststore.location", &authority)]);
+    let client = Client::new(&url, &trust, Options { uses_proxy: false, ..Options::default() })
+        .context("reading the API server's authority (KUBERNETES_CERTS_CA_FILE)")?;
+    let authorization = format!("Bearer {token}");
+    let mut status = None;
+    let body = Backoff::default().retry(|| {
+        let response = client.get(&url, &[("Authorization", &authorization), ("Accept", "application/json")])?;
+        status = Some(response.status);
+        response.success(&[&token])
+    });
+    match body {
+        Ok(body) => data(object.kind, &body).with_context(|| format!("{server} sent a malformed response")),
+        Err(error) if status == Some(StatusCode::FORBIDDEN) => {
+            bail!("{error}. The service account needs a Role with `get` on {resource} in namespace {namespace}")
+        }
+        Err(error) => bail!("{url}: {error}"),
+    }
+}
+
+/// Returns no parser's error, which could quote a secret.
+fn data(kind: Kind, body: &[u8]) -> Option<BTreeMap<String, String>> {
+    let object: Value = serde_json::from_slice(body).ok().filter(Value::is_object)?;
+    let decode = |text: &str| match kind {
+        Kind::Secret => Some(String::from_utf8_lossy(&STANDARD.decode(text).ok()?).into_owned()),
+        Kind::ConfigMap => Some(text.to_owned()),
+    };
+    // An empty object has no `data`, and an empty value can be null.
+    let entries = object["data"].as_object().into_iter().flatten();
+    entries.map(|(key, value)| Some((key.clone(), decode(value.as_str().unwrap_or_default())?))).collect()
+}
+
+/// The API server's URL. It has no default.
+fn server() -> Result<String> {
+    if let Some(url) = variable("KUBERNETES_MASTER") {
+        let scheme = if url.contains("://") { "" } else { "https://" };
+        return Ok(format!("{scheme}{}", url.trim_end_matches('/')));
+    }
+    let (host, port) = variable("KUBERNETES_SERVICE_HOST").zip(variable("KUBERNETES_SERVICE_PORT")).context(
+        "KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT are not set. Outside a pod, set them or KUBERNETES_MASTER; \
+         kubeconfig files are not read",
+    )?;
+    Ok(if host.contains(':') { format!("https://[{host}]:{port}") } else { format!("https://{host}:{port}") })
+}
+
+/// The value of `value_variable`, or else the content of one of the account's files.
+fn account_value(name: &str, value_variable: &str, path_variable: &str) -> Result<String> {
+    let path = account_file(name, path_variable);
+    let text = variable(value_variable).map_or_else(|| fs::read_to_string(path), Ok);
+    // The path is not shown, because its variable is easily mistaken for that of the token itself.
+    let text = text.with_context(|| {
+        format!("no {name}: mount the service account at {ACCOUNT_DIRECTORY}, or name a file in {path_variable}")
+    })?;
+    Ok(text.trim().to_owned())
+}
+
+fn account_file(name: &str, path_variable: &str) -> String {
+    variable(path_variable).unwrap_or_else(|| format!("{ACCOUNT_DIRECTORY}/{name}"))
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
