@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use milena_io::FileExt;
 use milena_log::{Log, LogError, Slice};
+use milena_records::any_batches;
 use milena_types::Offset;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -40,8 +41,13 @@ struct Chunk {
 impl FutureReplica {
     /// Wraps an open log that holds all or part of the partition's records.
     pub fn new(directory: Arc<Directory>, log: Log) -> Arc<Self> {
-        let (dropped, failing) = (AtomicBool::new(false), AtomicBool::new(false));
-        Arc::new(Self { directory, log: Mutex::new(log), dropped, failing, truncations: AtomicU64::new(0) })
+        Arc::new(Self {
+            directory,
+            log: Mutex::new(log),
+            dropped: AtomicBool::new(false),
+            failing: AtomicBool::new(false),
+            truncations: AtomicU64::new(0),
+        })
     }
 
     /// Locks the replica's log. When both logs are needed, lock the partition's first.
@@ -99,7 +105,8 @@ impl FutureReplica {
     /// The next chunk to copy from `source`; `None` when caught up. If its log ends before the start of `source`, it is
     /// emptied and restarts there.
     fn find(&self, source: &Log) -> Result<Option<Chunk>, LogError> {
-        let (mut log, start) = (self.log(), source.local_log_start_offset());
+        let mut log = self.log();
+        let start = source.local_log_start_offset();
         if source.awaits_repair() {
             return Err(LogError::Damaged { offset: log.log_end_offset() });
         }
@@ -166,7 +173,11 @@ impl Partition {
             source,
         })
         .inspect_err(|error| self.note_error(error))?;
-        let copied = log.append_copy(&bytes, now_ms).inspect_err(|error| future.directory.note_error(error));
+        let copied = match any_batches(&bytes).next() {
+            // A chunk has at least one whole batch, unless its length field is damaged.
+            Some(Err(error)) => Err(error.into()),
+            _ => log.append_copy(&bytes, now_ms).inspect_err(|error| future.directory.note_error(error)),
+        };
         if matches!(copied, Err(LogError::Malformed(_) | LogError::OutOfOrder { .. })) {
             self.suspect(Suspicion::Segment(slice.segment));
         }
@@ -218,13 +229,28 @@ mod tests {
     use crate::partition::follower::Truncation;
     use crate::testing::partitions::{EPOCH, led_by, topic};
 
-    #[test]
-    fn a_chunk_that_was_located_before_a_truncation_is_not_copied() {
+    /// A partition with two batches, and its empty future replica.
+    fn moving() -> (Arc<Partition>, Arc<FutureReplica>) {
         let [source, empty] = [topic(&[&[&[1], &[2]]]), topic(&[&[]])]
             .map(|replicas| Arc::clone(replicas.topics().by_name("t").unwrap().partition(0).unwrap()));
         let empty = Arc::into_inner(empty).unwrap();
         let future = FutureReplica::new(empty.directory.into_inner(), empty.log.into_inner());
         source.set_future(Arc::clone(&future));
+        (source, future)
+    }
+
+    #[test]
+    fn a_batch_whose_length_reaches_past_the_log_end_fails_the_move() {
+        let (source, future) = moving();
+        let chunk = future.find(&source.log()).unwrap().unwrap();
+        chunk.slice.file.write_at(&[1], 9).unwrap();
+        assert!(matches!(source.copy(&future, &chunk, 0), Err(LogError::Malformed(_))));
+        assert!(source.promote(&future, 0, 0).is_err());
+    }
+
+    #[test]
+    fn a_chunk_that_was_located_before_a_truncation_is_not_copied() {
+        let (source, future) = moving();
         source.apply_leadership(&led_by(2, EPOCH + 1, &[2])).unwrap();
         let chunk = future.find(&source.log()).unwrap().unwrap();
         let from = source.fetch_position(source.leader_epoch()).unwrap();
