@@ -150,7 +150,14 @@ impl<'w> Walk<'w> {
             && !next.is_legacy()
             && (previous_epoch..batch.leader_epoch).contains(&next.leader_epoch);
         if (overlaps || descends) && check_batch(&mut self.window, next.position, self.size)?.is_ok() {
-            return reject(format!("the offsets or leader epochs after offset {start} descend"), next.position);
+            // The second is intact if it fits what follows it. It may be the last copy.
+            let third = peek_header(&mut self.window, next.end(), self.size)?;
+            let fits = match overlaps {
+                true => next.last_offset + 1 == third.map_or(end, |third| third.base_offset),
+                false => third.is_some_and(|third| third.leader_epoch == next.leader_epoch),
+            };
+            let last = if fits { position } else { next.position };
+            return reject(format!("the offsets or leader epochs after offset {start} descend"), last);
         }
         Ok(Ok(batch))
     }

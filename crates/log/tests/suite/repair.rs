@@ -156,6 +156,18 @@ fn several_holes_of_a_segment_are_repaired_and_the_batches_between_them_stay_rea
 }
 
 #[test]
+fn a_base_offset_that_is_too_high_does_not_cost_the_next_batch() {
+    for offset in [10, 14, 18] {
+        let disk = written(true);
+        flip(&disk, offset, 7, 0);
+        let log = open_replica(&disk, &config(), true, END);
+        scrub_all(&log).unwrap();
+        assert_eq!(log.lock().damage().next().unwrap().offsets, Offset(offset)..Offset(offset + 1));
+        assert_heals(&log, "too high");
+    }
+}
+
+#[test]
 fn damage_above_the_high_watermark_is_a_torn_tail() {
     let disk = written(false);
     flip(&disk, 25, 70, 0);
