@@ -50,7 +50,7 @@ impl Tolerance {
     fn walk<'w>(&'w self, file: &'w dyn milena_io::File, segment: &Segment) -> Walk<'w> {
         let limit = segment.base_offset.saturating_add(1 << 31);
         let offsets = segment.base_offset..self.next_segment.map_or(limit, |next| next.min(limit));
-        let mut walk = Walk::new(file, segment.size, offsets, &self.epochs);
+        let mut walk = Walk::new(Window::new(file, segment.size), segment.size, offsets, &self.epochs);
         walk.epochs_end = self.durable;
         walk.next_epoch = self.next_epoch;
         walk

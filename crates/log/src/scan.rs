@@ -16,7 +16,9 @@ use milena_records::{AnyBatch, Batch, EndTransaction};
 use milena_types::{LeaderEpoch, Offset};
 
 pub(crate) use walk::{Hole, Step, Walk};
-pub(crate) use window::{Window, check_batch, end_transaction, has_valid_batch_after, peek_base_offset};
+pub(crate) use window::{
+    BACKGROUND_BYTES, Window, check_batch, end_transaction, has_valid_batch_after, peek_base_offset,
+};
 
 use crate::text::counted;
 

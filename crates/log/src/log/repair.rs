@@ -25,7 +25,7 @@ use crate::damage::{Damage, DamageKind};
 use crate::epochs::EpochCache;
 use crate::error::{IoContext, Result};
 use crate::names::PartitionFiles;
-use crate::scan::Walk;
+use crate::scan::{Walk, Window};
 use crate::segment::Segment;
 
 /// A segment that is read without the log's lock.
@@ -41,7 +41,11 @@ struct SegmentView {
 
 impl SegmentView {
     fn walk<'v>(&'v self, file: &'v dyn File) -> Walk<'v> {
-        Walk::new(file, self.segment.size, self.offsets.clone(), &self.epochs)
+        self.walk_through(Window::new(file, self.segment.size))
+    }
+
+    fn walk_through<'v>(&'v self, window: Window<'v>) -> Walk<'v> {
+        Walk::new(window, self.segment.size, self.offsets.clone(), &self.epochs)
     }
 
     /// `None` if the file was removed, and the log does not hold it open.

@@ -4,7 +4,6 @@
 use std::io;
 use std::ops::Range;
 
-use milena_io::File;
 use milena_records::EndTransaction;
 use milena_types::{LeaderEpoch, Offset};
 
@@ -34,7 +33,6 @@ struct Rejection {
 }
 
 pub(crate) struct Walk<'w> {
-    file: &'w dyn File,
     window: Window<'w>,
     /// The segment's size. The file may be shorter.
     size: u64,
@@ -50,19 +48,8 @@ pub(crate) struct Walk<'w> {
 }
 
 impl<'w> Walk<'w> {
-    pub(crate) fn new(file: &'w dyn File, size: u64, offsets: Range<Offset>, epochs: &'w EpochCache) -> Self {
-        let window = Window::new(file, size);
-        Self {
-            file,
-            window,
-            size,
-            position: 0,
-            offsets,
-            epochs,
-            epochs_end: Offset::MAX,
-            next_epoch: None,
-            previous: None,
-        }
+    pub(crate) fn new(window: Window<'w>, size: u64, offsets: Range<Offset>, epochs: &'w EpochCache) -> Self {
+        Self { window, size, position: 0, offsets, epochs, epochs_end: Offset::MAX, next_epoch: None, previous: None }
     }
 
     /// Continues after an intact batch.
@@ -84,7 +71,7 @@ impl<'w> Walk<'w> {
             Err(rejection) => rejection,
         };
         let (position, offset) = match self.intact_after(last)? {
-            Some(batch) => (batch.position, HeaderScan::new(self.file, 0, self.size).first_offset(&batch)?),
+            Some(batch) => (batch.position, HeaderScan::new(self.window.file, 0, self.size).first_offset(&batch)?),
             None => (self.size, self.offsets.end),
         };
         let hole = Hole { offsets: self.offsets.start..offset, bytes: self.position..position, reason };
@@ -97,7 +84,7 @@ impl<'w> Walk<'w> {
     }
 
     fn intact_after(&mut self, mut position: u64) -> io::Result<Option<Header>> {
-        let end = self.size.min(self.file.len()?);
+        let end = self.size.min(self.window.file.len()?);
         while position < end {
             // The length comes first, because a record's value may look like a batch.
             if let Some(damaged) = peek_header(&mut self.window, position, end)?
@@ -106,7 +93,7 @@ impl<'w> Walk<'w> {
             {
                 return Ok(Some(batch));
             }
-            let Some(found) = next_valid_batch(self.file, position, end, self.offsets.start)? else { break };
+            let Some(found) = next_valid_batch(self.window.file, position, end, self.offsets.start)? else { break };
             if check_batch(&mut self.window, found, end)?.is_err() {
                 break;
             }

@@ -13,21 +13,29 @@ use super::Header;
 
 /// Bytes read at once.
 const BUFFER: usize = 256 << 10;
+/// The bytes that a background check handles before it lets a waiting request have the CPU.
+pub(crate) const BACKGROUND_BYTES: u64 = 64 << 10;
 /// When searching for a valid batch after corruption, checksum at most this multiple of the remaining bytes.
 const MAX_CHECKSUM_FACTOR: u64 = 16;
 
 /// A buffered window of a file.
 pub(crate) struct Window<'f> {
-    file: &'f dyn File,
+    pub(super) file: &'f dyn File,
     buf: Vec<u8>,
     start: u64,
     len: usize,
+    yields: bool,
 }
 
 impl<'f> Window<'f> {
     /// An empty window for a file of `size` bytes.
     pub(crate) fn new(file: &'f dyn File, size: u64) -> Self {
-        Self { file, buf: vec![0; BUFFER.min(size as usize)], start: 0, len: 0 }
+        Self { file, buf: vec![0; BUFFER.min(size as usize)], start: 0, len: 0, yields: false }
+    }
+
+    /// A small window that yields the CPU before each read.
+    pub(crate) fn in_background(file: &'f dyn File) -> Self {
+        Self { yields: true, ..Self::new(file, BACKGROUND_BYTES) }
     }
 
     /// Bytes from `position` on; at least `min` of them unless the file ends before.
@@ -35,6 +43,9 @@ impl<'f> Window<'f> {
         let held = self.start..=self.start + self.len as u64;
         let have = if held.contains(&position) { (*held.end() - position) as usize } else { 0 };
         if have < min.max(1) {
+            if self.yields {
+                std::thread::yield_now();
+            }
             self.len = self.file.read_at(&mut self.buf, position)?;
             self.start = position;
         }
@@ -60,8 +71,7 @@ pub(crate) fn has_valid_batch_after(file: &dyn File, from: u64, end: u64, min: O
 
 /// The position of the batch that [`has_valid_batch_after`] finds, or of the candidate at which it gives up.
 pub(super) fn next_valid_batch(file: &dyn File, from: u64, end: u64, min: Offset) -> io::Result<Option<u64>> {
-    let buf = vec![0; BUFFER.min((end - from) as usize)];
-    let mut window = Window { file, buf, start: 0, len: 0 };
+    let mut window = Window::new(file, end - from);
     let mut left_to_sum = (end - from).saturating_mul(MAX_CHECKSUM_FACTOR);
     let Some(mut at) = skip_hole(file, from)? else { return Ok(None) };
     while at + legacy::HEADER_SIZE as u64 <= end {

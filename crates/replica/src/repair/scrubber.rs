@@ -59,7 +59,7 @@ impl<'s> Scrubber<'s> {
             // A log may grow faster than it is read.
             let Some(end) = context.partition(id).map(|it| it.log_end_offset()) else { continue };
             let start = self.place.filter(|(resumed, _)| *resumed == id).map_or(Offset::ZERO, |(_, offset)| offset);
-            let mut cursor = ScrubCursor::at(start).uncached();
+            let mut cursor = ScrubCursor::at(start).in_background();
             while cursor.offset() < end {
                 let Some(bytes) = context.partition(id).and_then(|it| it.scrub(&mut cursor)) else { break };
                 context.metrics.scrubbed_bytes.fetch_add(bytes, Ordering::Relaxed);

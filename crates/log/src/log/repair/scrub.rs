@@ -11,7 +11,7 @@ use super::indexes::{CheckedBatch, indexes_match};
 use crate::damage::{DamageKind, overlap};
 use crate::error::{IoContext, Result};
 use crate::log::Log;
-use crate::scan::{Header, Hole, Step, Walk, Window, check_batch};
+use crate::scan::{BACKGROUND_BYTES, Header, Hole, Step, Walk, Window, check_batch};
 
 /// Bytes checked in one step, unless a batch or a hole is larger.
 const STEP_BYTES: u64 = 1 << 20;
@@ -22,19 +22,19 @@ pub struct ScrubCursor {
     offset: Offset,
     /// The batch that ends there.
     previous: Option<Header>,
-    evicts: bool,
+    is_background: bool,
 }
 
 impl ScrubCursor {
     /// Starts at or shortly before `offset`.
     pub fn at(offset: Offset) -> Self {
-        Self { offset, previous: None, evicts: false }
+        Self { offset, previous: None, is_background: false }
     }
 
-    /// Removes the bytes that the check loads from the page cache again.
+    /// Yields the CPU often, and removes the bytes that the check loads from the page cache again.
     #[must_use]
-    pub fn uncached(self) -> Self {
-        Self { evicts: true, ..self }
+    pub fn in_background(self) -> Self {
+        Self { is_background: true, ..self }
     }
 
     /// The first offset that is not checked.
@@ -179,9 +179,10 @@ impl SegmentView {
     }
 
     fn check_file(&self, file: &dyn File, cursor: ScrubCursor) -> Result<Checked> {
-        let os_file = file.os_file().ok().filter(|_| cursor.evicts);
+        let os_file = file.os_file().ok().filter(|_| cursor.is_background);
         os_file.iter().for_each(|file| platform::disable_readahead(file));
-        let mut walk = self.walk(file);
+        let mut walk =
+            if cursor.is_background { self.walk_through(Window::in_background(file)) } else { self.walk(file) };
         let first = self.seek(file, &mut walk, cursor)?;
         let start = walk.position;
         let from = walk.offsets.start;
@@ -203,7 +204,7 @@ impl SegmentView {
             }
         }
         // The walk has read ahead.
-        cold.iter().for_each(|file| platform::evict(file, first - first % STEP_BYTES, walk.position + STEP_BYTES));
+        cold.iter().for_each(|file| evict(file, first..walk.position + BACKGROUND_BYTES));
         let has_wrong_files = holes.is_empty() && !indexes_match(self, &batches)?;
         let intact =
             batches.first().filter(|_| holes.is_empty()).map(|first| first.header.base_offset..walk.offsets.start);
@@ -238,5 +239,13 @@ impl SegmentView {
             return Ok(position);
         }
         Ok(0)
+    }
+}
+
+/// Frees the pages a few at a time, because the kernel does not interrupt one call.
+fn evict(file: &std::fs::File, bytes: Range<u64>) {
+    for piece in bytes.start / BACKGROUND_BYTES..bytes.end.div_ceil(BACKGROUND_BYTES) {
+        platform::evict(file, piece * BACKGROUND_BYTES, (piece + 1) * BACKGROUND_BYTES);
+        std::thread::yield_now();
     }
 }
