@@ -13,7 +13,8 @@ use super::cleanup::{COMPACTED, EXPIRING, TRIMMED};
 use crate::topology::{Node, node};
 use crate::watcher::PartitionId;
 
-/// Coordinators write without clients too, so a follower may be a fetch behind for a moment.
+/// Coordinators write without clients too, so a follower may be a fetch behind for a moment. It may also be
+/// repairing the holes that a power loss has left.
 const MAX_ATTEMPTS: usize = 20;
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -44,7 +45,10 @@ fn await_identical(sim: &mut Simulation, partition: &PartitionId, nodes: &[Node]
 }
 
 fn first_difference(sim: &Simulation, partition: &PartitionId, nodes: &[Node]) -> Option<i64> {
-    let replicas = Vec::from_iter(nodes.iter().map(|node| read(sim.disk(node), partition)));
+    let replicas: Vec<_> = match nodes.iter().map(|node| try_read(sim.disk(node), partition)).collect() {
+        Ok(replicas) => replicas,
+        Err(offset) => return Some(offset),
+    };
     // Each replica trims or compacts by itself.
     let first_comparable = |replica: &Replica| match &*partition.0 {
         METADATA_TOPIC | EXPIRING | TRIMMED => replica.start_offset,
@@ -58,7 +62,12 @@ fn first_difference(sim: &Simulation, partition: &PartitionId, nodes: &[Node]) -
     different.map(|(offset, _)| *offset).min()
 }
 
-pub(crate) fn read(disk: &SimDisk, (topic, index): &PartitionId) -> Replica {
+pub(crate) fn read(disk: &SimDisk, partition: &PartitionId) -> Replica {
+    try_read(disk, partition).unwrap()
+}
+
+/// The error is the base offset of a segment with an invalid or repeated batch.
+fn try_read(disk: &SimDisk, (topic, index): &PartitionId) -> Result<Replica, i64> {
     let mut dirs = LOG_DIRS.iter().map(|dir| PathBuf::from(format!("{dir}/{topic}-{index}")));
     let dir = dirs.find(|dir| disk.metadata(dir).unwrap().is_some()).expect("a replica has no directory");
     let names = disk.list(&dir).unwrap().into_iter().map(|entry| entry.name);
@@ -68,10 +77,12 @@ pub(crate) fn read(disk: &SimDisk, (topic, index): &PartitionId) -> Replica {
     for base_offset in &base_offsets {
         let file = disk.open(&dir.join(format!("{base_offset:020}.log")), OpenMode::Read).unwrap();
         let content = file.read_all(u64::MAX).unwrap();
-        for batch in milena_records::batches(&content).map(Result::unwrap) {
-            let earlier = batches.insert(batch.base_offset(), batch.bytes().to_vec());
-            assert!(earlier.is_none(), "{} has offset {} twice", dir.display(), batch.base_offset());
+        for batch in milena_records::batches(&content) {
+            let batch = batch.map_err(|_| *base_offset)?;
+            if batches.insert(batch.base_offset(), batch.bytes().to_vec()).is_some() {
+                return Err(*base_offset);
+            }
         }
     }
-    Replica { batches, start_offset: base_offsets[0], active_base_offset: *base_offsets.last().unwrap() }
+    Ok(Replica { batches, start_offset: base_offsets[0], active_base_offset: *base_offsets.last().unwrap() })
 }
