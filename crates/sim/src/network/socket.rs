@@ -47,8 +47,14 @@ fn address(host: HostId, port: u16) -> SocketAddr {
 impl Interface {
     /// Adds a host to the network.
     pub(crate) fn new(network: &SharedNetwork, name: &str, disk: Option<SimDisk>) -> Self {
-        let (hosts, name) = (&mut network.lock().hosts, name.to_owned());
-        hosts.push(Host { name, disk, has_power: true, listeners: BTreeMap::new(), faults: BTreeMap::new() });
+        let hosts = &mut network.lock().hosts;
+        hosts.push(Host {
+            name: name.to_owned(),
+            disk,
+            has_power: true,
+            listeners: BTreeMap::new(),
+            faults: BTreeMap::new(),
+        });
         Self { network: Arc::clone(network), host: hosts.len() - 1 }
     }
 
@@ -69,8 +75,10 @@ impl Interface {
 
     fn send_syn(&self, host: &str, port: u16) -> io::Result<Stream> {
         let mut network = self.network.lock();
-        let (host, id) = (network.resolve(self.host, host).ok_or(ErrorKind::HostUnreachable)?, network.sockets.len());
-        let (state, local_port) = (SocketState::Connecting, FIRST_EPHEMERAL_PORT | (id / 2) as u16);
+        let host = network.resolve(self.host, host).ok_or(ErrorKind::HostUnreachable)?;
+        let id = network.sockets.len();
+        let state = SocketState::Connecting;
+        let local_port = FIRST_EPHEMERAL_PORT | (id / 2) as u16;
         network.sockets.push(Socket { host: self.host, port: local_port, state, ..Socket::default() });
         network.sockets.push(Socket { host, port, ..Socket::default() });
         network.send(id, Packet::Syn);

@@ -51,6 +51,7 @@ const PROPERTIES: &str = "\
     log.segment.delete.delay.ms=500
     metadata.max.idle.interval.ms=0
     milena.log.scrubber.bytes.per.second=1048576
+    milena.log.stall.timeout.ms=2000
     num.network.threads=1
     offsets.topic.num.partitions=1
     replica.fetch.backoff.ms=500
@@ -90,6 +91,7 @@ impl<'a> Accidents<'a> {
             format!("offsets.topic.replication.factor={replicas}"),
             format!("transaction.state.log.min.isr={min_isr}"),
             format!("transaction.state.log.replication.factor={replicas}"),
+            sim.pick(&["", "", "", "", "", "log.flush.interval.messages=1"]).to_owned(),
             sim.pick(&["", "", TRIMMED_METADATA]).to_owned(),
         ];
         sim.record(format_args!("{varied:?}"));

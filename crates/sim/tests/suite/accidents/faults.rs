@@ -26,7 +26,7 @@ impl Accidents<'_> {
         self.start_operation(broker);
         self.writer.burst(self.sim);
         pause(self.sim, 80);
-        match self.sim.random_below(18) {
+        match self.sim.random_below(20) {
             0 => self.sim.crash_node(node, Crash::Kill),
             1..4 => {
                 // The kill chooses the disk operation that the power loss interrupts.
@@ -48,6 +48,7 @@ impl Accidents<'_> {
             }
             13 => self.fill_disk(broker),
             14 => self.sim.set_suspended(node, true),
+            15 | 16 => self.hang_disk(broker, topic),
             _ => self.disturb_network(node),
         }
         let max_ms = self.sim.pick(&[20, 500, 500, 4000]);
@@ -148,6 +149,14 @@ impl Accidents<'_> {
         }
     }
 
+    /// The fsyncs of one topic or of all hang until the process or the faults end.
+    fn hang_disk(&mut self, broker: Node, topic: &str) {
+        let path_contains = self.sim.pick(&[topic, ""]);
+        self.sim.hang_fsyncs(broker, Some(path_contains));
+        self.writer.burst(self.sim);
+        pause(self.sim, 3000);
+    }
+
     /// Resumes or starts a node.
     pub(super) fn bring_back(&mut self, node: Node) {
         self.sim.set_suspended(node, false);
@@ -162,6 +171,7 @@ impl Accidents<'_> {
     }
 
     pub(super) fn end_faults(&mut self) {
+        BROKERS.iter().for_each(|broker| self.sim.hang_fsyncs(broker, None));
         self.sim.repair_links();
         // A full disk fails the directory of a leader until a restart.
         std::mem::take(&mut self.full_disks).into_iter().for_each(|node| self.sim.crash_node_now(node, Crash::Kill));
