@@ -6,7 +6,7 @@ mod translate;
 
 use std::sync::OnceLock;
 
-use fancy_regex::{Captures, Regex, RegexBuilder};
+use fancy_regex::{Regex, RegexBuilder};
 
 use translate::{LINE_BREAKS, Translation, translate};
 
@@ -24,6 +24,8 @@ pub(crate) enum PatternError {
     Engine(#[from] fancy_regex::Error),
     #[error("the replacement ends with a backslash, or has a $ that names no group")]
     Replacement,
+    #[error("group {0} is in a repetition that can be empty; make it match at least one character, as in (a+)*")]
+    AmbiguousGroup(usize),
 }
 
 pub(crate) struct Pattern {
@@ -65,6 +67,18 @@ impl Pattern {
         Ok(Self { single_line, multi_line: Variant::new(translate(java, true)?) })
     }
 
+    /// Rejects a replacement whose result could differ from Java's, where a last, empty repetition clears a group.
+    pub(crate) fn check_replacement(&self, replacement: &str) -> Result<(), PatternError> {
+        let mut outcome = Ok(());
+        self.expand(replacement, |group| {
+            if self.single_line.translation.ambiguous_groups.contains(&group) {
+                outcome = Err(PatternError::AmbiguousGroup(group));
+            }
+            ""
+        });
+        outcome
+    }
+
     /// The number of capturing groups.
     pub(crate) fn group_count(&self) -> usize {
         self.single_line.translation.groups.len()
@@ -85,7 +99,8 @@ impl Pattern {
             let Some(groups) = regex.captures_from_pos(text, from)? else { break };
             let found = groups.get(0).expect("group 0 is the match").range();
             result += &text[copied..found.start];
-            result += &self.expand(replacement, &groups).ok_or(PatternError::Replacement)?;
+            let captured = |group| groups.get(group).map_or("", |group| group.as_str());
+            result += &self.expand(replacement, captured).ok_or(PatternError::Replacement)?;
             copied = found.end;
             from = match text[copied..].chars().next() {
                 _ if !found.is_empty() => copied,
@@ -101,7 +116,7 @@ impl Pattern {
     }
 
     /// Expands `$1`, `${name}` and `\x`.
-    fn expand(&self, replacement: &str, groups: &Captures<'_, str>) -> Option<String> {
+    fn expand<'a>(&self, replacement: &str, mut captured: impl FnMut(usize) -> &'a str) -> Option<String> {
         let translation = &self.single_line.translation;
         let mut result = String::new();
         let mut chars = replacement.chars();
@@ -112,7 +127,7 @@ impl Pattern {
                     let rest = chars.as_str();
                     let (group, after) =
                         translation.numbered_group(rest).or_else(|| translation.named_group(rest, ['{', '}']))?;
-                    result += groups.get(group).map_or("", |group| group.as_str());
+                    result += captured(group);
                     chars = after.chars();
                 }
                 _ => result.push(c),
@@ -162,8 +177,15 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn unlike_in_java_no_empty_repetition_clears_a_group() {
-        assert_eq!(Pattern::new("(a*)+").unwrap().replace("aa", "$1", 1).unwrap(), "aa");
+    fn a_replacement_may_not_use_a_group_that_an_empty_repetition_clears() {
+        let is_valid = |pattern, replacement| Pattern::new(pattern).unwrap().check_replacement(replacement).is_ok();
+        for pattern in ["(a*)+", "(a|)*", "(?:([^,]*),?){2,}"] {
+            assert!(!is_valid(pattern, "$1") && is_valid(pattern, r"$0\$1"), "{pattern}");
+        }
+        for pattern in ["(a+)*", "(a*)?", "(a?){2}", "((a*)+)", "(b)(a*)+", "(?:(a*),)+"] {
+            assert!(is_valid(pattern, "$1"), "{pattern}");
+        }
+        assert!(!is_valid("(b)(?<n>a*)+", "${n}"));
     }
 
     #[test]

@@ -15,6 +15,8 @@ pub(super) struct Translation {
     pub(super) text: String,
     /// The names of the capturing groups, from group 1 on.
     pub(super) groups: Vec<Option<String>>,
+    /// The numbers of the groups in a term that repeats without limit and can be empty, such as `(a*)+`.
+    pub(super) ambiguous_groups: Vec<usize>,
     /// How backreferences compare letters with `(?i)`.
     pub(super) backreference_fold: Option<fn(char) -> char>,
 }
@@ -61,6 +63,11 @@ fn unquote(mut text: &str) -> String {
     result + text
 }
 
+fn repeats_empty(atom: &str, quantifier: &str) -> bool {
+    (quantifier.starts_with(['*', '+']) || quantifier.contains(",}"))
+        && fancy_regex::Regex::new(atom).and_then(|regex| regex.is_match("")).unwrap_or(true)
+}
+
 struct Parser<'a> {
     rest: &'a str,
     /// The letters of the flags in effect.
@@ -81,13 +88,19 @@ impl<'a> Parser<'a> {
     fn alternatives(&mut self) -> Result<String> {
         let mut text = String::new();
         while let Some(c) = self.peek().filter(|c| *c != ')') {
+            let next_group = self.result.groups.len() + 1;
             if self.accept("|") {
                 text.push('|');
             } else if c == '{' {
                 // Java applies a count without a term of its own to the empty string.
                 self.quantifier()?;
             } else if let Some(atom) = self.atom()? {
-                text += &match self.quantifier()? {
+                let quantifier = self.quantifier()?;
+                let groups = next_group..=self.result.groups.len();
+                if !groups.is_empty() && quantifier.as_ref().is_some_and(|it| repeats_empty(&atom, it)) {
+                    self.result.ambiguous_groups.extend(groups);
+                }
+                text += &match quantifier {
                     // The engine repeats look-around only within an alternation.
                     Some(quantifier) if atom.starts_with("(?") => format!(r"(?:{atom}|[^\s\S]){quantifier}"),
                     quantifier => atom + &quantifier.unwrap_or_default(),

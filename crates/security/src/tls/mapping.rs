@@ -30,8 +30,10 @@ impl MappingRules {
                 rules.extend(rule[0].contains("DEFAULT").then_some(Rule::Default));
                 continue;
             }
-            let pattern = Pattern::new(&rule[1]).map_err(|error| RuleError::Pattern(rule[1].to_owned(), error))?;
+            let invalid = |error| RuleError::Pattern(rule[1].to_owned(), error);
+            let pattern = Pattern::new(&rule[1]).map_err(invalid)?;
             let replacement = escape_missing_group(&rule[2], pattern.group_count());
+            pattern.check_replacement(&replacement).map_err(invalid)?;
             rules.push(Rule::Replace { pattern: pattern.into(), replacement, case: letter_case(&rule[3]) });
         }
         Ok(Self(rules))
@@ -101,7 +103,16 @@ mod tests {
 
     #[test]
     fn malformed_rules_are_rejected() {
-        for text in ["default", "DEFAULT/L", "RULE:a/b", "RULE:a/b/X", "RULE:(/b/", "RULE:a)(b/c/", "RULE:(?=a/b/"] {
+        for text in [
+            "default",
+            "DEFAULT/L",
+            "RULE:a/b",
+            "RULE:a/b/X",
+            "RULE:(/b/",
+            "RULE:a)(b/c/",
+            "RULE:(?=a/b/",
+            "RULE:(a*)+/$1/",
+        ] {
             assert!(MappingRules::parse(text).is_err(), "{text}");
         }
     }

@@ -73,13 +73,16 @@ impl Rewrite {
             let (digits, rest) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
             Some((digits.parse::<usize>().ok().filter(|index| *index <= components)?, rest.to_owned()))
         };
+        let pattern = group(4).map(Pattern::new).transpose()?;
+        let replacement = group(5).unwrap_or_default().to_owned();
+        pattern.iter().try_for_each(|pattern| pattern.check_replacement(&replacement))?;
         Ok(Self {
             components,
             prefix: format.next().unwrap_or_default().to_owned(),
             references: format.map(reference).collect::<Option<_>>().ok_or(FORMAT)?,
             filter: group(3).map(Pattern::new).transpose()?,
-            pattern: group(4).map(Pattern::new).transpose()?,
-            replacement: group(5).unwrap_or_default().to_owned(),
+            pattern,
+            replacement,
             limit: if group(6).is_some() { usize::MAX } else { 1 },
             case: letter_case(&rule[7]),
         })
