@@ -1,5 +1,6 @@
 //! OAUTHBEARER (RFC 7628) with signed JWTs (KIP-768), or with unsigned ones.
 
+mod allowed;
 mod assertion;
 mod endpoint;
 mod fetcher;

@@ -1,5 +1,6 @@
 //! OAUTHBEARER, with an identity provider on the loopback interface.
 
+mod allowed;
 mod grants;
 mod key_sets;
 
@@ -181,12 +182,30 @@ fn the_signature_and_the_claims_are_checked() {
             assert_eq!(attempt(&server, message(changes)), expected, "{changes}");
         }
     }
-    assert_eq!(attempt(&server, message(&json!({"exp": -3}))), Ok(("alice".into(), 0)));
+    assert_eq!(attempt(&server, message(&json!({"iat": -9, "exp": -3}))), Ok(("alice".into(), 0)));
     let (server, _) = start(
         &url,
         "~sub.claim.name=name|connections.max.reauth.ms=1000000|~expected.issuer=|~allow.unverified.issuer=true",
     );
     assert_eq!(attempt(&server, message(&json!({"name": "bob", "iss": null}))), Ok(("bob".into(), 1)));
+}
+
+#[test]
+fn an_odd_token_gets_the_verdict_of_kafkas_broker() {
+    let settings = "~expected.issuer=|~allow.unverified.issuer=true|~sub.claim.name=kid|~scope.claim.name=scp";
+    let (server, _) = start(&Provider::start(jwks("rsa")).url, settings);
+    let accepted = json!([
+        {"scp": "a a"}, {"scp": []}, {"scp": true}, {"scope": ""}, {"iat": 2000}, {"aud": ["first", null]}, {"cty": "json"},
+        {"crit": []}, {"crit": ["b64"], "b64": true},
+    ]);
+    let rejected = json!([
+        {"scp": ""}, {"scp": " "}, {"scp": [""]}, {"scp": ["a", " a"]}, {"scp": [1]}, {"scp": [null]},
+        {"iat": 3001}, {"iat": -(1_i64 << 40)}, {"nbf": 9, "exp": 5}, {"exp": 1_i64 << 54},
+        {"jti": 1}, {"iss": 1}, {"sub": 1}, {"aud": ["first", 1]}, {"cty": "JWT"}, {"cty": 1}, {"x5t": 1}, {"b64": false},
+    ]);
+    let cases = [&accepted, &rejected].into_iter().flat_map(|cases| cases.as_array().unwrap());
+    let passed: Value = cases.filter(|changes| attempt(&server, message(changes)).is_ok()).cloned().collect();
+    assert_eq!(passed.to_string(), accepted.to_string());
 }
 
 #[test]

@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 
+use super::allowed;
 use crate::properties::{Properties, SecurityError, read_file};
 use crate::store::key_file::private_key;
 
@@ -39,6 +40,7 @@ pub(super) fn create(properties: &Properties) -> Result<String, SecurityError> {
 
 /// The error omits the path, in whose place a key may have been pasted.
 fn read(properties: &Properties, key: &str) -> Result<Option<String>, SecurityError> {
+    allowed::check_file(properties, key)?;
     let bytes = properties.get(key).map(read_file).transpose();
     let bytes = bytes.map_err(|error| properties.error(key, format!("cannot read the file: {error}")))?;
     Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).trim().to_owned()))

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 
+use super::allowed;
 use crate::http::{Client, HttpError, Options, Response};
 use crate::properties::{Properties, SecurityError};
 
@@ -28,6 +29,7 @@ impl Endpoint {
         connect_timeout: Duration,
         read_timeout: Duration,
     ) -> Result<Self, SecurityError> {
+        allowed::check_url(properties, key)?;
         let url = properties.get(key).unwrap_or_default();
         let (scheme, path) = url.split_once(':').unwrap_or_default();
         match &*scheme.to_ascii_lowercase() {

@@ -1,16 +1,16 @@
 //! The keys of a JWKS (RFC 7517), and the signatures that they verify (RFC 7518).
 
-use aws_lc_rs::hmac;
 use aws_lc_rs::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
+use aws_lc_rs::{digest, hmac};
 use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use serde_json::Value;
 
 pub(super) struct Key {
     /// `kid`, or null.
-    pub(super) id: Value,
-    /// The only algorithm that the key is for, or null.
-    algorithm: Value,
+    id: Value,
+    /// The fields that a header must agree with if it has them: the algorithm and the certificate's thumbprints.
+    hints: [(&'static str, Option<String>); 3],
     material: Material,
 }
 
@@ -52,13 +52,25 @@ impl Key {
         };
         let verifies = jwk["key_ops"].as_array().is_none_or(|operations| operations.iter().any(|it| it == "verify"));
         let signs = verifies && (jwk["use"].is_null() || jwk["use"] == "sig");
-        signs.then(|| Self { id: jwk["kid"].clone(), algorithm: jwk["alg"].clone(), material })
+        let text = |name: &str| jwk[name].as_str().map(str::to_owned);
+        let certificate = jwk["x5c"][0].as_str().and_then(|text| STANDARD.decode(text).ok());
+        let thumbprint = |hash| Some(URL_SAFE_NO_PAD.encode(digest::digest(hash, certificate.as_ref()?)));
+        let hints = [
+            ("alg", text("alg")),
+            ("x5t", text("x5t").or_else(|| thumbprint(&digest::SHA1_FOR_LEGACY_USE_ONLY))),
+            ("x5t#S256", text("x5t#S256").or_else(|| thumbprint(&digest::SHA256))),
+        ];
+        signs.then(|| Self { id: jwk["kid"].clone(), hints, material })
     }
 
-    /// `algorithm` comes from the token, so it must suit the key.
-    pub(super) fn verifies(&self, algorithm: &str, message: &[u8], signature: &[u8]) -> bool {
+    /// Whether the signature is valid. `None` if the token's `header` asks for another key or another kind of key.
+    pub(super) fn verify(&self, header: &Value, message: &[u8], signature: &[u8]) -> Option<bool> {
+        let algorithm = header["alg"].as_str()?;
+        let mut hints = self.hints.iter().filter_map(|(name, own)| own.as_deref().zip(header[name].as_str()));
+        if hints.any(|(own, wanted)| own != wanted) || header["kid"].as_str().is_some_and(|id| self.id != id) {
+            return None;
+        }
         match &self.material {
-            _ if !self.algorithm.is_null() && self.algorithm != algorithm => false,
             Material::Rsa(key) => {
                 let parameters = match algorithm {
                     "RS256" => &signature::RSA_PKCS1_2048_8192_SHA256,
@@ -67,21 +79,21 @@ impl Key {
                     "PS256" => &signature::RSA_PSS_2048_8192_SHA256,
                     "PS384" => &signature::RSA_PSS_2048_8192_SHA384,
                     "PS512" => &signature::RSA_PSS_2048_8192_SHA512,
-                    _ => return false,
+                    _ => return None,
                 };
-                key.verify(parameters, message, signature).is_ok()
+                Some(key.verify(parameters, message, signature).is_ok())
             }
-            Material::Curve(name, key) => algorithm == *name && key.verify(message, signature).is_ok(),
+            Material::Curve(name, key) => (algorithm == *name).then(|| key.verify(message, signature).is_ok()),
             Material::Secret(secret) => {
                 let hash = match algorithm {
                     "HS256" => hmac::HMAC_SHA256,
                     "HS384" => hmac::HMAC_SHA384,
                     "HS512" => hmac::HMAC_SHA512,
-                    _ => return false,
+                    _ => return None,
                 };
                 // A key must be as long as the hash (RFC 7518, section 3.2).
-                secret.len() >= signature.len()
-                    && hmac::verify(&hmac::Key::new(hash, secret), message, signature).is_ok()
+                let is_long = secret.len() >= signature.len();
+                Some(is_long && hmac::verify(&hmac::Key::new(hash, secret), message, signature).is_ok())
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Validates JWTs (RFC 7519) against the keys of an identity provider.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
 use base64::Engine;
@@ -15,6 +16,8 @@ const ISSUER_KEYS: [&str; 2] = ["sasl.oauthbearer.expected.issuer", "sasl.oauthb
 const AUDIENCE_KEYS: [&str; 2] = ["sasl.oauthbearer.expected.audience", "sasl.oauthbearer.allow.unverified.audience"];
 /// The header is parsed before anything is verified.
 const MAX_HEADER_BYTES: usize = 16 << 10;
+/// Kafka converts the expiry to milliseconds.
+const MAX_SECONDS: f64 = (i64::MAX / 1000) as f64;
 
 pub(in crate::sasl) struct Validator {
     properties: Properties,
@@ -56,34 +59,74 @@ impl Validator {
     pub(in crate::sasl) fn validate(&self, token: &str) -> Result<(String, Duration), &'static str> {
         let claims = self.verified_claims(token).ok_or("signature")?;
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
-        let expires = claims["exp"].as_f64().filter(|at| now < at + self.skew_seconds).ok_or("exp")?;
+        let time = |name: &str| claims[name].as_f64().map(f64::trunc);
+        let named = |key, default| &claims[self.properties.get(key).unwrap_or(default)];
+        let expires = time("exp").filter(|at| now < at + self.skew_seconds && *at < MAX_SECONDS).ok_or("exp")?;
         let audiences = claims["aud"].as_array().map_or(std::slice::from_ref(&claims["aud"]), Vec::as_slice);
+        let is_audience = self.audiences.iter().any(|own| audiences.iter().any(|it| it == own));
         let checks = [
-            ("iat", claims["iat"].is_number()),
-            ("nbf", claims["nbf"].is_null() || claims["nbf"].as_f64().is_some_and(|at| at <= now + self.skew_seconds)),
-            ("iss", self.issuer.as_ref().is_none_or(|issuer| claims["iss"] == *issuer)),
-            ("aud", self.audiences.is_empty() || self.audiences.iter().any(|own| audiences.iter().any(|it| it == own))),
+            ("iat", time("iat").is_some_and(|at| (0.0..=expires).contains(&at))),
+            (
+                "nbf",
+                claims["nbf"].is_null() || time("nbf").is_some_and(|at| at <= expires.min(now + self.skew_seconds)),
+            ),
+            ("iss", self.issuer.as_ref().map_or(is_optional_text(&claims["iss"]), |issuer| claims["iss"] == *issuer)),
+            ("aud", self.audiences.is_empty() || (is_audience && audiences.iter().all(is_optional_text))),
+            ("jti", is_optional_text(&claims["jti"])),
+            ("subject", is_optional_text(&claims["sub"])),
+            ("scope claim", is_valid_scope(named("sasl.oauthbearer.scope.claim.name", "scope"))),
         ];
         checks.into_iter().try_for_each(|(claim, holds)| holds.then_some(()).ok_or(claim))?;
-        let user = claims[self.properties.get("sasl.oauthbearer.sub.claim.name").unwrap_or("sub")].as_str();
-        let user = user.map(str::trim_ascii).filter(|user| !user.is_empty()).ok_or("subject")?;
+        let user = trimmed(named("sasl.oauthbearer.sub.claim.name", "sub")).ok_or("subject")?;
         Ok((user.to_owned(), Duration::from_secs_f64((expires - now).clamp(0.0, u32::MAX.into()))))
     }
 
     fn verified_claims(&self, token: &str) -> Option<Value> {
-        let json = |part| serde_json::from_slice::<Value>(&URL_SAFE_NO_PAD.decode(part).ok()?).ok();
         let (signed, signature) = token.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.').filter(|(header, _)| header.len() <= MAX_HEADER_BYTES)?;
-        // No critical extension is known.
-        let header = json(header).filter(|header| header["crit"].is_null())?;
-        let (algorithm, signature) = (header["alg"].as_str()?, URL_SAFE_NO_PAD.decode(signature).ok()?);
-        let keys = self.jwks.keys()?;
-        let mut named = keys.iter().filter(|key| header["kid"].is_null() || key.id == header["kid"]);
-        if !named.any(|key| key.verifies(algorithm, signed.as_bytes(), &signature)) {
+        let header = decode(header).filter(is_supported)?;
+        let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
+        // As in Kafka, the first key that fits the header decides.
+        if self.jwks.keys()?.iter().find_map(|key| key.verify(&header, signed.as_bytes(), &signature)) != Some(true) {
             // The provider may have a new key, even under a known id.
             self.jwks.mark_stale();
             return None;
         }
-        json(claims)
+        decode(claims)
     }
+}
+
+/// The JSON in a part of a token, unless an object has a name twice. The parser drops one of the two, and so its quotes.
+fn decode(part: &str) -> Option<Value> {
+    let quotes = |json: &str| json.replace(r"\\", "").replace(r#"\""#, "").matches('"').count();
+    let text = String::from_utf8(URL_SAFE_NO_PAD.decode(part).ok()?).ok()?;
+    serde_json::from_str::<Value>(&text).ok().filter(|value| quotes(&value.to_string()) == quotes(&text))
+}
+
+/// Whether the header is well formed, and announces no nested token, unencoded claims (RFC 7797) or unknown extension.
+fn is_supported(header: &Value) -> bool {
+    let content_type = header["cty"].as_str().unwrap_or_default().to_ascii_lowercase();
+    ["kid", "cty", "x5t", "x5t#S256"].iter().all(|name| is_optional_text(&header[name]))
+        && !matches!(&*content_type, "jwt" | "application/jwt")
+        && header["b64"] != false
+        && header["crit"].as_array().map_or(header["crit"].is_null(), |names| names.iter().all(|name| name == "b64"))
+}
+
+/// A scope grants nothing, but Kafka rejects a blank or repeated one. It ignores a claim that is neither text nor a list.
+fn is_valid_scope(claim: &Value) -> bool {
+    let mut seen = BTreeSet::new();
+    match claim {
+        Value::String(_) => trimmed(claim).is_some(),
+        Value::Array(scopes) => scopes.iter().all(|scope| trimmed(scope).is_some_and(|name| seen.insert(name))),
+        _ => true,
+    }
+}
+
+fn is_optional_text(value: &Value) -> bool {
+    value.is_null() || value.is_string()
+}
+
+/// The text as Java trims it, unless nothing remains.
+fn trimmed(value: &Value) -> Option<&str> {
+    Some(value.as_str()?.trim_matches(|c| c <= ' ')).filter(|text| !text.is_empty())
 }

@@ -1,6 +1,6 @@
 //! A listener and the keys of its provider.
 
-use aws_lc_rs::hmac;
+use aws_lc_rs::{digest, hmac};
 use milena_security::ListenerSpec;
 
 use super::*;
@@ -60,5 +60,40 @@ fn hmac_needs_a_secret_key_as_long_as_the_hash() {
     for secret in [&[7; 32][..], &[7; 31], &[]] {
         let sign = |message: &[u8]| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), message).as_ref().to_vec();
         assert_eq!(accepts(&json!({"kty": "oct", "k": BASE64.encode(secret)}), "HS256", sign), secret.len() == 32);
+    }
+}
+
+#[test]
+fn only_the_first_key_that_fits_the_header_is_tried() {
+    let own = &jwks("rsa")["keys"][0];
+    let thumbprint = BASE64.encode(digest::digest(&digest::SHA256, &[0; 3]));
+    for (mut other, header, is_accepted) in [
+        (json!({}), json!({"kid": null}), false),
+        (json!({"kid": "rsa"}), json!({}), false),
+        (json!({"kid": "rsa", "alg": "RS512"}), json!({}), true),
+        (json!({"x5t": "a"}), json!({"kid": null, "x5t": "b"}), true),
+        (json!({"x5c": ["AAAA"]}), json!({"kid": null, "x5t#S256": "b"}), true),
+        (json!({"x5c": ["AAAA"]}), json!({"kid": null, "x5t#S256": thumbprint}), false),
+    ] {
+        other["kty"] = "RSA".into();
+        other["n"] = own["n"].clone();
+        other["e"] = "AQAD".into();
+        let (server, _) = start(&Provider::start(json!({"keys": [jwks("")["keys"][3], other, own]})).url, "");
+        assert_eq!(attempt(&server, message(&header)).is_ok(), is_accepted, "{header}");
+    }
+}
+
+#[test]
+fn a_name_may_occur_only_once_in_an_object() {
+    let secret = [7; 32];
+    let (server, _) = start(&Provider::start(json!({"keys": [{"kty": "oct", "k": BASE64.encode(secret)}]})).url, "");
+    for (more, is_accepted) in
+        [(r#""a": {"sub": "\u0022\\"}"#, true), (r#""s\u0075b": "b""#, false), (r#""a": {"b": 1, "b": 1}"#, false)]
+    {
+        let claims = format!(r#"{{"sub": "a", "iss": "idp", "aud": "first", "iat": 0, "exp": 1e11, {more}}}"#);
+        let signed = [r#"{"alg": "HS256"}"#, &claims].map(|part| BASE64.encode(part)).join(".");
+        let signature = BASE64.encode(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &secret), signed.as_bytes()));
+        let outcome = attempt(&server, format!("n,,\x01auth=Bearer {signed}.{signature}\x01\x01"));
+        assert_eq!(outcome.is_ok(), is_accepted, "{more}");
     }
 }
