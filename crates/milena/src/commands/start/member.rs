@@ -238,7 +238,8 @@ fn wait_for_cluster(controllers: &Controllers<'_>, own: NewNode) -> Result<Optio
         } else {
             match describe(&controllers.connection(&others.join(","))?) {
                 Err(error) if is_temporary(&error) => error,
-                Err(error @ Error::Authentication { .. }) => return Err(error).context(EXPECTED_NAME),
+                // As text, because the advice on a client's error is about --command-config.
+                Err(error @ Error::Authentication { .. }) => bail!("{EXPECTED_NAME}: {error}"),
                 outcome => return outcome.map(Some).context(EXPECTED_ADDRESS),
             }
         };

@@ -116,6 +116,10 @@ fn a_node_without_the_secret_is_rejected_and_writes_nothing() {
     machines.join(2, &format!("--join-secret {OTHER_SECRET}"), &secret).exits(1, "the join secret does not verify");
     machines.spawn(2, &format!("--join {}", machines.address(1, 1)), &secret).exits(1, "add --secure");
     machines.spawn(2, &format!("--join-secret {secret}"), "").exits(2, "--secure");
+    let mut misnamed = machines.spawn(2, &format!("--secure --join localhost:{}", machines.first_port + 1), &secret);
+    misnamed.line("expected a controller under the host of its --listen");
+    assert!(!misnamed.log().contains("--command-config"));
+    misnamed.exits(1, "NotValidForName");
     let _plaintext = machines.spawn(3, "", "").ready();
     machines.spawn(2, &format!("--secure --join {}", machines.address(3, 1)), &secret).exits(1, "has no TLS");
     assert!(!machines.dir(2).exists());
