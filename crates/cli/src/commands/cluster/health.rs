@@ -63,7 +63,7 @@ pub(crate) fn run(arguments: &Arguments, at: &connect::Arguments) -> Result<Exit
     let budget = at.budget()?;
     loop {
         let health = at.with_admin(async |admin| check(admin, budget, arguments).await.context("checking the cluster"));
-        let may_improve = health.as_ref().map_or_else(|error| failure::code(error) == 3, Health::may_improve);
+        let may_improve = health.as_ref().map_or_else(|error| failure::code(error) == 3, |health| !health.healthy);
         if !may_improve || started.elapsed() >= Duration::from_secs(arguments.wait) {
             let health = health?;
             health.print(at.output());
@@ -161,11 +161,6 @@ impl Health {
             self.waiting_elections
                 .push(json!({ "topic": &*name.topic, "partition": name.partition, "awaited": awaited }));
         }
-    }
-
-    /// Waiting does not bring a missing permission.
-    fn may_improve(&self) -> bool {
-        !self.healthy && !self.problems.iter().any(|problem| problem == NEEDS_DESCRIBE)
     }
 
     fn status(&self) -> &'static str {
