@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use milena_client::admin::ScramMechanism;
 use milena_client::{Admin, Error};
-use milena_operations::users::credentials_to_set;
+use milena_operations::users::other_credential;
 use milena_protocol::ErrorCode;
 use serde_json::json;
 
@@ -14,7 +14,7 @@ use super::ItemResults;
 use crate::connect;
 use crate::failure::usage;
 use crate::input::text;
-use crate::output::{Output, Table};
+use crate::output::{Output, Table, warn};
 
 /// Arguments of `milena user`.
 #[derive(clap::Args)]
@@ -33,7 +33,7 @@ enum Command {
     /// Lists the users' credentials.
     #[command(visible_alias = "ls")]
     List,
-    /// Creates a user, or changes its password. The old one is replaced for every mechanism.
+    /// Creates a user, or changes its password.
     Set {
         /// The user's name.
         name: String,
@@ -64,10 +64,18 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         Command::List => list(admin, output, mechanisms).await.context("listing users"),
         Command::Set { name, password_file, iterations } => {
             let password = read_password(password_file)?;
-            let credentials = credentials_to_set(admin, name, mechanisms, *iterations).await;
             let mut results = ItemResults::new("set");
-            for (mechanism, iterations) in credentials.with_context(|| format!("user {name}"))? {
-                let outcome = admin.set_scram_credential(name, mechanism, &password, iterations).await;
+            for mechanism in mechanisms {
+                let outcome = admin.set_scram_credential(name, *mechanism, &password, *iterations).await;
+                if outcome.is_ok()
+                    && arguments.mechanism.is_some()
+                    && let Ok(Some(other)) = other_credential(admin, name, *mechanism).await
+                {
+                    let other = other.mechanism.name();
+                    warn(&format!(
+                        "the {other} credential of user {name} stays valid; omit --mechanism to replace both"
+                    ));
+                }
                 results.add(output, &format!("{} password of user {name}", mechanism.name()), outcome);
             }
             Ok(results.end(output))

@@ -3,7 +3,7 @@
 use askama::Template;
 use milena_client::admin::{ScramCredentialInfo, ScramMechanism};
 use milena_http::Response;
-use milena_operations::users::credentials_to_set;
+use milena_operations::users::other_credential;
 
 use crate::context::{Context, Pager, redirect};
 use crate::error::Result;
@@ -26,9 +26,10 @@ pub(crate) async fn list(cx: &Context) -> Result<Response> {
 pub(crate) async fn set(cx: &Context) -> Result<Response> {
     let (user, password) = (cx.params.required("user")?, cx.params.required("password")?);
     let mechanism = cx.params.parsed("mechanism", ScramMechanism::from_name)?;
-    let credentials = credentials_to_set(cx.admin(), user, &[mechanism], *ScramMechanism::ITERATIONS.start()).await?;
-    for (mechanism, iterations) in credentials {
-        cx.admin().set_scram_credential(user, mechanism, password, iterations).await?;
+    let other = other_credential(cx.admin(), user, mechanism).await?;
+    cx.admin().set_scram_credential(user, mechanism, password, *ScramMechanism::ITERATIONS.start()).await?;
+    if let Some(other) = other {
+        cx.admin().set_scram_credential(user, other.mechanism, password, other.iterations).await?;
     }
     redirect("/users", &[("done", "Saved")])
 }

@@ -81,13 +81,15 @@ fn other_sites_can_neither_read_nor_post() {
     site.get(&format!("/topics/delete?{form}&confirm=t")).assert(404, "no such page");
 }
 
-/// Runs `milena user` as the super user, and waits until the broker lists `expected`.
-fn change_user(server: &Server, arguments: &str, expected: &str) {
+/// Runs `milena user` as the super user, and waits until the broker lists `expected`. Returns the output.
+fn change_user(server: &Server, arguments: &str, expected: &str) -> String {
     let jaas = "org.apache.kafka.common.security.plain.PlainLoginModule required username=admin password=secret;";
     let settings = format!("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config={jaas}");
     let admin = config_option(server, &settings);
-    run(server, &format!("user {arguments} {admin}"));
+    let (code, printed) = nodes::outcome(server, &format!("user {arguments} {admin}"));
+    assert_eq!(code, 0, "{printed}");
     nodes::await_output(server, &format!("user list {admin}"), 0, expected);
+    printed
 }
 
 fn accepts(site: &Site, user: &str, password: &str) -> bool {
@@ -95,22 +97,22 @@ fn accepts(site: &Site, user: &str, password: &str) -> bool {
 }
 
 #[test]
-fn a_new_password_replaces_the_old_one_for_every_mechanism() {
+fn a_new_password_replaces_the_old_one_for_every_mechanism_unless_the_command_names_one() {
     // The listener has only SCRAM-SHA-256.
     let (server, site) = Site::embedded(with_sasl());
     let file = server.dir().join("password");
     let set = |password: &str, options: &str, expected| {
         std::fs::write(&file, password).unwrap();
-        change_user(&server, &format!("set bob --password-file {} {options}", file.display()), expected);
+        change_user(&server, &format!("set bob --password-file {} {options}", file.display()), expected)
     };
     set("first", "--mechanism SCRAM-SHA-256 --iterations 5000", "5000");
     let admin = site.log_in("admin", "secret");
     admin.submit("/users", "user=bob&mechanism=SCRAM-SHA-512&password=second");
     wait_until("the console's password", || accepts(&site, "bob", "second"));
     assert!(!accepts(&site, "bob", "first"));
-    set("third", "--mechanism SCRAM-SHA-512 --iterations 6000", "6000");
-    wait_until("the command's password", || accepts(&site, "bob", "third"));
-    assert!(!accepts(&site, "bob", "second"));
+    let printed = set("third", "--mechanism SCRAM-SHA-512 --iterations 6000", "6000");
+    assert!(printed.contains("the SCRAM-SHA-256 credential of user bob stays valid"), "{printed}");
+    assert!(accepts(&site, "bob", "second"));
     admin.expect("/users", "bob SCRAM-SHA-256 5000");
 }
 
