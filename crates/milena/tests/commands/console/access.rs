@@ -145,7 +145,12 @@ fn forms_trim_names_but_neither_passwords_nor_records() {
     let acl = "permission=deny&operation=write&resource=topic&pattern=literal";
     for (path, shared, pasted, stored) in [
         ("/acls", acl, "principal=+User:+bob%C2%A0&host=*%09&name=%E2%80%8Bt+", "principal=User:bob&host=*&name=t"),
-        ("/quotas", "key=producer_byte_rate", "user=bob+&client-id=+app&value=+9", "user=bob&client-id=app"),
+        (
+            "/quotas",
+            "key=producer_byte_rate",
+            "user=bob+&client-id=+%E2%80%AAapp%E2%81%A9&value=+9",
+            "user=bob&client-id=app",
+        ),
         ("/users", "mechanism=SCRAM-SHA-256", "user=bob%0A&password=+p+", "user=bob"),
     ] {
         let list = admin.expect(&admin.submit(path, &format!("{shared}&{pasted}")), "bob");
