@@ -6,8 +6,8 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use milena_config::BrokerConfig;
 use milena_config::broker::{Listener, SecurityProtocol};
-use milena_config::effect::was_replaced;
-use milena_metadata::Endpoint;
+use milena_config::effect::{reverted_keys, was_replaced};
+use milena_metadata::{ConfigResource, Endpoint, Image};
 use milena_net::address::canonical_host_name;
 use milena_net::{BoundServer, ListenerSet, NetConfig, NetError};
 use milena_runtime::Env;
@@ -49,11 +49,10 @@ impl Listeners {
 
     /// Applies the listeners of `config`. Several changes may have happened since `before`. A listener that cannot be
     /// opened is tried again at the next change, and at the next start.
-    pub(crate) fn follow(&self, before: &BrokerConfig, config: &BrokerConfig) {
+    pub(crate) fn follow(&self, before: &BrokerConfig, config: &BrokerConfig, image: &Image) {
         let mut open = self.open.lock();
         let is_removed = |listener: &Listener| {
-            !config.listeners().contains(listener)
-                || (was_replaced(listener, before, config) && !is_inter_broker(&listener.name, config))
+            !config.listeners().contains(listener) || must_reopen(listener, before, config, image)
         };
         for (removed, _) in open.extract_if(.., |(listener, _)| is_removed(listener)) {
             self.sockets.remove(&removed.name);
@@ -87,6 +86,21 @@ impl Listeners {
         });
         self.advertised.store(Arc::new(endpoints.collect()));
     }
+}
+
+/// One update can hide that a listener was removed and added again. Only its settings show it.
+fn must_reopen(listener: &Listener, before: &BrokerConfig, config: &BrokerConfig, image: &Image) -> bool {
+    if is_inter_broker(&listener.name, config) {
+        return false;
+    }
+    // `config` also lacks a stored key whose provider fails.
+    let is_deleted = |name| image.configs().value(&ConfigResource::broker(config.node_id()), name).is_none();
+    let can_open = || {
+        let loaded = secure(&NodeSecurity::default(), listener, config);
+        loaded.inspect_err(|error| tracing::warn!("keeping a deleted setting until the next start: {error}")).is_ok()
+    };
+    was_replaced(listener, before, config)
+        || (reverted_keys(listener, before, config).into_iter().any(is_deleted) && can_open())
 }
 
 /// Checks that the listeners which `new` adds can be opened.

@@ -72,7 +72,7 @@ impl Publisher {
     pub(crate) fn configure_broker(&self, config: &BrokerConfig) {
         self.set_io_threads(config);
         self.connections.limit(connection_limits(config));
-        self.listeners.follow(config, config);
+        self.listeners.follow(config, config, &self.metadata.image());
     }
 
     /// Updates settings and partitions to match `image`. `delta` holds the changes since the previous image.
@@ -114,7 +114,7 @@ impl Publisher {
             self.connections.limit(connection_limits(&config));
         }
         if before.dynamic().broker != config.dynamic().broker || before.listeners() != config.listeners() {
-            self.listeners.follow(&before, &config);
+            self.listeners.follow(&before, &config, image);
         }
         self.storage.cordon(config.cordoned_log_dirs());
         self.metadata.live_config().store(Arc::new(config));

@@ -109,10 +109,22 @@ fn secures_listener(config: &BrokerConfig, name: &str) -> bool {
 /// the listener was removed and added between the two configs.
 pub fn was_replaced(listener: &Listener, old: &BrokerConfig, new: &BrokerConfig) -> bool {
     new.dynamic().broker.iter().any(|(name, value)| {
-        definition_of(name).is_some_and(|d| d.effective && is_security(d.name) && !applies_dynamically(d))
-            && secures(name, &listener.name, listener.protocol)
-            && old.dynamic().broker.get(name).or(old.statics().get(name)) != Some(value)
+        is_read_at_opening(name, listener) && old.dynamic().broker.get(name).or(old.statics().get(name)) != Some(value)
     })
+}
+
+/// The keys that `listener` reads only when it opens, and whose values change because `new` has no dynamic one.
+pub fn reverted_keys<'a>(listener: &Listener, old: &'a BrokerConfig, new: &BrokerConfig) -> Vec<&'a str> {
+    let is_reverted = |name: &&str| {
+        !new.dynamic().broker.contains_key(*name) && old.effective().get(*name) != new.effective().get(*name)
+    };
+    let names = old.dynamic().broker.keys().map(String::as_str);
+    names.filter(is_reverted).filter(|name| is_read_at_opening(name, listener)).collect()
+}
+
+fn is_read_at_opening(name: &str, listener: &Listener) -> bool {
+    definition_of(name).is_some_and(|d| d.effective && is_security(d.name) && !applies_dynamically(d))
+        && secures(name, &listener.name, listener.protocol)
 }
 
 /// Whether a TLS key applies to the console or the metrics.

@@ -93,21 +93,22 @@ fn a_listener_is_replaced_on_its_port_by_one_update() {
     let protocols = "listener.security.protocol.map=L:PLAINTEXT,C:PLAINTEXT,N:SASL_SSL,P:PLAINTEXT";
     let shared = format!("controller.quorum.voters=1@{controller}\n{protocols}\nsasl.enabled.mechanisms=PLAIN");
     files.format(1, &format!("{shared}\nprocess.roles=controller\nlisteners=C://{controller}"));
-    files.format(2, &format!("{shared}\nprocess.roles=broker\nlisteners=L://{own}"));
+    let jaas = "listener.name.n.plain.sasl.jaas.config";
+    files.format(2, &format!("{shared}\nprocess.roles=broker\nlisteners=L://{own}\n{jaas}={{plain}} user_a=first;"));
     let _nodes = [files.spawn(1), files.spawn(2).ready()];
     let list = |password| format!("user list --timeout 2 {}", files.login("PLAIN", "a", password));
     // To the broker, the second round looks like a removal and an addition that it fetches together.
     for password in ["old", "new"] {
-        let configs = [
-            ("listeners", format!("L://{own},N://{added}")),
-            ("listener.name.n.plain.sasl.jaas.config", expand(&format!("{{plain}} user_a={password};"))),
-        ];
+        let configs =
+            [("listeners", format!("L://{own},N://{added}")), (jaas, expand(&format!("{{plain}} user_a={password};")))];
         let configs = configs.map(|(name, value)| json!({"name": name, "configOperation": 0, "value": value}));
         let body = json!({"resources": [{"resourceType": 4, "resourceName": "2", "configs": configs}]});
         RawClient::connect(controller.parse().unwrap()).unwrap().call("IncrementalAlterConfigs", 1, &body).unwrap();
         await_output(&at(&added), &list(password), 0, "admin");
     }
     await_output(&at(&added), &list("old"), 1, "Invalid username");
+    run(&at(&own), &format!("kafka-configs {{at}} --broker 2 --alter --delete-config {jaas}"));
+    await_output(&at(&added), &list("first"), 0, "admin");
 
     run(&at(&own), &format!("kafka-configs {{at}} --broker 2 --alter --add-config listeners=[L://{own},P://{added}]"));
     await_output(&at(&added), "user list --timeout 2", 0, "admin");
