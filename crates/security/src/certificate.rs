@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm};
-use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate, X509Version};
 use yasna::ASN1Result;
 
 use crate::asn1::{Element, invalid};
@@ -96,6 +96,22 @@ impl Certificate {
     /// Whether this certificate's issuer is the subject of `issuer`, as Java compares names.
     pub(crate) fn names_issuer(&self, issuer: &Self) -> bool {
         self.issuer_der == issuer.subject_der || self.canonical_issuer == issuer.canonical_subject
+    }
+
+    /// Whether the authority key identifier, if any, fits `issuer`.
+    pub(crate) fn identifies(&self, issuer: &Self) -> bool {
+        let issuer = issuer.x509();
+        let issuer_key = issuer.iter_extensions().find_map(|it| match it.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(id) => Some(id),
+            _ => None,
+        });
+        self.x509().iter_extensions().all(|extension| {
+            let ParsedExtension::AuthorityKeyIdentifier(id) = extension.parsed_extension() else { return true };
+            id.key_identifier.as_ref().zip(issuer_key).is_none_or(|(named, actual)| named.0 == actual.0)
+                && id
+                    .authority_cert_serial
+                    .is_none_or(|it| issuer.version != X509Version::V3 || it == issuer.raw_serial())
+        })
     }
 
     /// Whether `issuer` has signed this certificate with a supported algorithm.

@@ -199,6 +199,9 @@ impl SecuredListener {
         if let (Some(Ok(_)), Some(Err(error))) = (&old.client, &new.client) {
             return Err(error.clone());
         }
+        if new.certificates.is_empty() && !old.certificates.is_empty() && properties.get(KEYSTORE).is_some() {
+            return Err(properties.error(KEYSTORE, "it has no private key"));
+        }
         if !self.spec.accepts {
             return Ok(new);
         }

@@ -81,6 +81,7 @@ struct Store {
     trusted: Vec<Certificate>,
     /// The other certificates of a PKCS12 store.
     loose: Vec<Certificate>,
+    is_pem: bool,
 }
 
 struct KeyEntry {
@@ -191,8 +192,11 @@ fn load_from_jvm<T>(
     property: &str,
     extract: impl FnOnce(Store, &str) -> Result<T, StoreError>,
 ) -> Result<Option<T>, SecurityError> {
-    let is_present = |path: &String| path == "NONE" || std::path::Path::new(path).exists();
+    let is_present = |path: &String| path == "NONE" || std::path::Path::new(path).is_file();
     let Some(path) = system_property(property).filter(is_present) else { return Ok(None) };
+    if path == "NONE" {
+        return Err(unusable(property, &path, &StoreError::Unsupported("a store that is not a file".to_owned())));
+    }
     let password = system_property(&format!("{property}Password")).filter(|password| !password.is_empty());
     let extracted =
         Store::read(&path, password.as_deref()).and_then(|store| extract(store, &password.unwrap_or_default()));
@@ -225,7 +229,7 @@ impl Store {
         }
     }
 
-    /// The usable keys, or else the error of the first key.
+    /// The usable keys, or else the error of the first key. As in Kafka, only a PEM store must have a key.
     fn identities(mut self, password: &str) -> Result<Identities, StoreError> {
         // The order decides a client's principal. Java's key manager keeps the aliases in a HashMap.
         let buckets = (self.keys.len() * 4).div_ceil(3).next_power_of_two().max(16);
@@ -235,7 +239,7 @@ impl Store {
             (hash ^ (hash >> 16)) as usize % buckets
         });
         let loaded = Vec::from_iter(self.keys.iter().map(|entry| self.identity(entry, password)));
-        if loaded.iter().any(Result::is_ok) {
+        if loaded.iter().any(Result::is_ok) || (loaded.is_empty() && !self.is_pem) {
             return Ok(Identities(loaded.into_iter().flatten().collect()));
         }
         Err(loaded.into_iter().find_map(Result::err).unwrap_or(StoreError::Missing("private key")))

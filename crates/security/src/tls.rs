@@ -52,7 +52,8 @@ pub enum PrincipalError {
 impl ServerTls {
     pub(crate) fn new(properties: &Properties, stores: &Stores, has_sasl: bool) -> Result<Self, SecurityError> {
         const RULES: &str = "ssl.principal.mapping.rules";
-        let missing = || properties.error(KEYSTORE, "a TLS listener needs a key store, or ssl.keystore.key");
+        let missing =
+            || properties.error(KEYSTORE, "a TLS listener needs a key store with a private key, or ssl.keystore.key");
         let identity = stores.identities.preferred(Role::Server).ok_or_else(missing)?;
         let builder = ServerConfig::builder_with_provider(provider(properties)?)
             .with_protocol_versions(&versions(properties)?)

@@ -2,8 +2,6 @@
 
 use std::cmp::Reverse;
 
-use x509_parser::prelude::ParsedExtension;
-
 use crate::certificate::Certificate;
 
 /// `leaf` and its issuers among `candidates`. Of equally good ones, the first is taken.
@@ -13,22 +11,9 @@ pub(super) fn build(leaf: &Certificate, mut candidates: Vec<&Certificate>) -> Ve
         candidates.retain(|other| other.der != last.der);
         let named = candidates.iter().copied().filter(|other| last.names_issuer(other));
         // The signature may have an algorithm that only the peer can verify.
-        let possible = named.filter(|other| last.is_signed_by(other) || have_same_key_id(last, other) != Some(false));
+        let possible = named.filter(|other| last.is_signed_by(other) || last.identifies(other));
         let best = possible.min_by_key(|other| Reverse((last.is_signed_by(other), other.validity.contains(&now))));
         best.filter(|_| !last.is_signed_by(last))
     });
     chain.cloned().collect()
-}
-
-/// `None` if either certificate lacks the identifier of the issuer's key.
-fn have_same_key_id(issued: &Certificate, issuer: &Certificate) -> Option<bool> {
-    let [issued, issuer] = [issued, issuer].map(Certificate::x509);
-    let wanted = issued.extensions().iter().find_map(|extension| match extension.parsed_extension() {
-        ParsedExtension::AuthorityKeyIdentifier(authority) => authority.key_identifier.as_ref(),
-        _ => None,
-    })?;
-    issuer.extensions().iter().find_map(|extension| match extension.parsed_extension() {
-        ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0 == wanted.0),
-        _ => None,
-    })
 }

@@ -10,7 +10,7 @@ use crate::certificate::Certificate;
 
 pub(super) fn parse(text: &str) -> Result<Store, StoreError> {
     let (_, sections) = text.split_once("-----BEGIN").ok_or(StoreError::Malformed)?;
-    let mut store = Store::default();
+    let mut store = Store { is_pem: true, ..Store::default() };
     for section in sections.split("-----BEGIN") {
         let parts = section.split_once("-----END").and_then(|(section, _)| section.split_once("-----"));
         let (label, body) = parts.ok_or(StoreError::Truncated)?;

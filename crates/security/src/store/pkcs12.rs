@@ -42,7 +42,7 @@ pub(super) fn parse(bytes: &[u8], password: Option<&str>) -> Result<Store, Store
         Element(&unwrap_content(part, password)?).children()?.into_iter().try_for_each(|it| read_bag(it, &mut bags))?;
     }
     let (links, loose): (Vec<_>, _) = bags.loose.into_iter().unzip();
-    let mut store = Store { keys: Vec::new(), trusted: bags.trusted, loose };
+    let mut store = Store { trusted: bags.trusted, loose, ..Store::default() };
     for (Link { id, alias }, key) in bags.keys {
         let has_id = |link: &Link| !id.is_empty() && link.id == id;
         let has_alias = |link: &Link| !alias.is_empty() && link.alias.eq_ignore_ascii_case(&alias);

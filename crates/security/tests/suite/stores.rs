@@ -50,6 +50,15 @@ fn a_trust_store_without_readable_certificates_fails_only_where_it_is_used() {
 }
 
 #[test]
+fn only_a_listener_needs_a_key_in_its_key_store() {
+    for name in ["trust.jks", "entries/empty.p12"] {
+        let keyless = format!("ssl.keystore.location=@{name}");
+        check(&identity("ec"), &keyless, "localhost", "ANONYMOUS");
+        assert_invalid("SSL", &keyless, "with a private key");
+    }
+}
+
+#[test]
 fn a_certificate_is_checked_for_its_roles_at_the_start_and_at_a_renewal() {
     use Severity::{Certain, Likely, Possible};
     use Target::{Broker, Controller};

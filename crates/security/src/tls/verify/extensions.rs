@@ -25,8 +25,7 @@ pub(super) fn check_usage(peer: &Certificate, role: Role) -> Result<(), Error> {
 
 /// Checks a path with valid signatures. It starts with the peer, and the trusted `root` has issued its end.
 pub(super) fn check_path(path: &[&Certificate], root: &Certificate) -> Result<(), Error> {
-    let trusted = root.x509();
-    check_authority(root, &trusted)?;
+    check_authority(root, &root.x509())?;
     for (depth, certificate) in path.iter().enumerate() {
         let x509 = certificate.x509();
         require(is_well_formed(&x509), certificate, "has malformed or repeated extensions; issue it again")?;
@@ -45,7 +44,7 @@ pub(super) fn check_path(path: &[&Certificate], root: &Certificate) -> Result<()
         }
         if depth + 1 == path.len() {
             let problem = "names another certificate of its issuer in its authority key identifier; trust that one";
-            require(identifies(&x509, &trusted), certificate, problem)?;
+            require(certificate.identifies(root), certificate, problem)?;
         }
     }
     Ok(())
@@ -86,19 +85,6 @@ fn check_critical(certificate: &Certificate, x509: &X509Certificate<'_>) -> Resu
         };
         let problem = format!("marks the extension {} as critical; issue it again without that mark", extension.oid);
         require(is_known, certificate, &problem)
-    })
-}
-
-/// Whether the authority key identifier, if any, fits `root`.
-fn identifies(issued: &X509Certificate<'_>, root: &X509Certificate<'_>) -> bool {
-    let root_key = root.iter_extensions().find_map(|it| match it.parsed_extension() {
-        ParsedExtension::SubjectKeyIdentifier(id) => Some(id),
-        _ => None,
-    });
-    issued.iter_extensions().all(|extension| {
-        let ParsedExtension::AuthorityKeyIdentifier(id) = extension.parsed_extension() else { return true };
-        id.key_identifier.as_ref().zip(root_key).is_none_or(|(named, actual)| named.0 == actual.0)
-            && id.authority_cert_serial.is_none_or(|it| root.version != X509Version::V3 || it == root.raw_serial())
     })
 }
 
