@@ -203,8 +203,13 @@ impl SegmentView {
                 }
             }
         }
-        // The walk has read ahead.
-        cold.iter().for_each(|file| evict(file, first..walk.position + BACKGROUND_BYTES));
+        if let Some(file) = &cold {
+            // A few pages at a time, and one piece more, because the walk has read ahead.
+            for piece in first / BACKGROUND_BYTES..=walk.position.div_ceil(BACKGROUND_BYTES) {
+                platform::evict(file, piece * BACKGROUND_BYTES, (piece + 1) * BACKGROUND_BYTES);
+                std::thread::yield_now();
+            }
+        }
         let has_wrong_files = holes.is_empty() && !indexes_match(self, &batches)?;
         let intact =
             batches.first().filter(|_| holes.is_empty()).map(|first| first.header.base_offset..walk.offsets.start);
@@ -239,13 +244,5 @@ impl SegmentView {
             return Ok(position);
         }
         Ok(0)
-    }
-}
-
-/// Frees the pages a few at a time, because the kernel does not interrupt one call.
-fn evict(file: &std::fs::File, bytes: Range<u64>) {
-    for piece in bytes.start / BACKGROUND_BYTES..bytes.end.div_ceil(BACKGROUND_BYTES) {
-        platform::evict(file, piece * BACKGROUND_BYTES, (piece + 1) * BACKGROUND_BYTES);
-        std::thread::yield_now();
     }
 }
