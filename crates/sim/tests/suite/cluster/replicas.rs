@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use milena_client::{Client, TopicPartition};
 use milena_io::{Disk, FileExt, OpenMode, SimDisk};
 use milena_raft::wire::METADATA_TOPIC;
 use milena_sim::Simulation;
@@ -21,41 +22,50 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct Replica {
     /// By base offset.
     pub(crate) batches: BTreeMap<i64, Vec<u8>>,
+    /// The offset after the last invalid or repeated batch.
+    hole_end: Option<i64>,
     start_offset: i64,
     /// The base offset of the last segment, which is never compacted.
     active_base_offset: i64,
 }
 
 pub(super) fn check_identical(sim: &mut Simulation, partition: &PartitionId, replicas: &[i32]) {
-    await_identical(sim, partition, &Vec::from_iter(replicas.iter().copied().map(node)));
+    let wanted = [TopicPartition::new(&*partition.0, partition.1)];
+    let log_start = sim.block_on(async move |clients| {
+        let mut consumer = clients.build(Client::builder()).consumer().build().unwrap();
+        consumer.beginning_offsets(&wanted).await.into_iter().next().unwrap().1.unwrap()
+    });
+    await_identical(sim, partition, log_start, &Vec::from_iter(replicas.iter().copied().map(node)));
 }
 
 /// Every node has the metadata log, as a voter or an observer.
 pub(super) fn check_metadata_logs(sim: &mut Simulation, nodes: &[Node]) {
-    await_identical(sim, &(METADATA_TOPIC.to_owned(), 0), nodes);
+    await_identical(sim, &(METADATA_TOPIC.to_owned(), 0), 0, nodes);
 }
 
-fn await_identical(sim: &mut Simulation, partition: &PartitionId, nodes: &[Node]) {
+fn await_identical(sim: &mut Simulation, partition: &PartitionId, log_start: i64, nodes: &[Node]) {
     let mut attempts = 1;
-    while let Some(offset) = first_difference(sim, partition, nodes) {
+    while let Some(offset) = first_difference(sim, partition, log_start, nodes) {
         assert!(attempts < MAX_ATTEMPTS, "the replicas of {partition:?} differ at offset {offset}");
         attempts += 1;
         sim.run_for(ATTEMPT_INTERVAL);
     }
 }
 
-fn first_difference(sim: &Simulation, partition: &PartitionId, nodes: &[Node]) -> Option<i64> {
-    let replicas: Vec<_> = match nodes.iter().map(|node| try_read(sim.disk(node), partition)).collect() {
-        Ok(replicas) => replicas,
-        Err(offset) => return Some(offset),
-    };
+fn first_difference(sim: &Simulation, partition: &PartitionId, log_start: i64, nodes: &[Node]) -> Option<i64> {
+    let replicas = Vec::from_iter(nodes.iter().map(|node| read_past_holes(sim.disk(node), partition)));
+    // Nothing restores the records below the log start offset.
+    let hole_end = replicas.iter().filter_map(|replica| replica.hole_end).max();
+    if hole_end > Some(log_start) {
+        return hole_end;
+    }
     // Each replica trims or compacts by itself.
     let first_comparable = |replica: &Replica| match &*partition.0 {
         METADATA_TOPIC | EXPIRING | TRIMMED => replica.start_offset,
         topic if topic.starts_with("__") || topic == COMPACTED => replica.active_base_offset,
         _ => 0,
     };
-    let from = replicas.iter().map(first_comparable).max().unwrap();
+    let from = replicas.iter().map(first_comparable).chain(hole_end).max().unwrap();
     let batches = replicas.iter().flat_map(|replica| replica.batches.range(from..));
     let different =
         batches.filter(|(offset, batch)| replicas.iter().any(|other| other.batches.get(offset) != Some(batch)));
@@ -63,26 +73,38 @@ fn first_difference(sim: &Simulation, partition: &PartitionId, nodes: &[Node]) -
 }
 
 pub(crate) fn read(disk: &SimDisk, partition: &PartitionId) -> Replica {
-    try_read(disk, partition).unwrap()
+    let replica = read_past_holes(disk, partition);
+    assert_eq!(replica.hole_end, None, "{partition:?} has an invalid batch");
+    replica
 }
 
-/// The error is the base offset of a segment with an invalid or repeated batch.
-fn try_read(disk: &SimDisk, (topic, index): &PartitionId) -> Result<Replica, i64> {
+fn read_past_holes(disk: &SimDisk, (topic, index): &PartitionId) -> Replica {
     let mut dirs = LOG_DIRS.iter().map(|dir| PathBuf::from(format!("{dir}/{topic}-{index}")));
     let dir = dirs.find(|dir| disk.metadata(dir).unwrap().is_some()).expect("a replica has no directory");
     let names = disk.list(&dir).unwrap().into_iter().map(|entry| entry.name);
     let mut base_offsets: Vec<i64> = names.filter_map(|name| name.strip_suffix(".log")?.parse().ok()).collect();
     base_offsets.sort_unstable();
     let mut batches = BTreeMap::new();
-    for base_offset in &base_offsets {
+    let mut hole_end = None;
+    for &base_offset in &base_offsets {
         let file = disk.open(&dir.join(format!("{base_offset:020}.log")), OpenMode::Read).unwrap();
         let content = file.read_all(u64::MAX).unwrap();
-        for batch in milena_records::batches(&content) {
-            let batch = batch.map_err(|_| *base_offset)?;
-            if batches.insert(batch.base_offset(), batch.bytes().to_vec()).is_some() {
-                return Err(*base_offset);
+        let mut rest = &content[..];
+        hole_end = hole_end.min(Some(base_offset));
+        while let Some(batch) = milena_records::batches(rest).next() {
+            let last = batches.keys().next_back().copied();
+            match batch {
+                Ok(batch) if batch.verify_crc().is_ok() && Some(batch.base_offset()) > last => {
+                    hole_end = hole_end.min(Some(batch.base_offset()));
+                    batches.insert(batch.base_offset(), batch.bytes().to_vec());
+                    rest = &rest[batch.size()..];
+                }
+                _ => {
+                    hole_end = Some(i64::MAX);
+                    rest = &rest[1..];
+                }
             }
         }
     }
-    Ok(Replica { batches, start_offset: base_offsets[0], active_base_offset: *base_offsets.last().unwrap() })
+    Replica { batches, hole_end, start_offset: base_offsets[0], active_base_offset: *base_offsets.last().unwrap() }
 }
