@@ -180,7 +180,7 @@ fn health_checks_name_the_missing_permission_on_the_cluster() {
     run(&server, "acl add User:ANONYMOUS cluster-action --cluster");
     let missing = "without the Describe permission on the cluster";
     nodes::await_output(&server, "cluster health", 1, missing);
-    let started = std::time::Instant::now();
+    let started = Instant::now();
     assert_output(&server, "cluster health --wait 1", 1, "status      unknown");
     assert!(started.elapsed().as_secs() >= 1, "it did not wait for an ACL");
     assert_output(&server, "doctor --can-stop 1", 1, missing);
