@@ -327,8 +327,8 @@ impl Driver {
             }
             return Ok(());
         }
-        if self.active_epoch.is_none() && self.log.active_epoch().is_some() {
-            self.active_epoch = self.log.active_epoch();
+        if self.active_epoch.is_none() && self.led_epoch().is_some() {
+            self.active_epoch = self.led_epoch();
             (self.no_op_at, self.registered_at) = (Some(Duration::ZERO), Offset::ZERO);
             self.step(Event::LeadershipGained)?;
         }
@@ -343,8 +343,14 @@ impl Driver {
         Ok(())
     }
 
+    /// A voter whose log has failed counts as deposed, so that its callers turn to the next leader.
+    fn led_epoch(&self) -> Option<LeaderEpoch> {
+        self.log.active_epoch().filter(|_| self.log.is_only_voter() || !self.log.has_failed())
+    }
+
     fn deactivate_if_deposed(&mut self) {
-        if self.active_epoch.take_if(|epoch| self.log.active_epoch() != Some(*epoch)).is_some() {
+        let led = self.led_epoch();
+        if self.active_epoch.take_if(|epoch| led != Some(*epoch)).is_some() {
             self.step(Event::LeadershipLost).expect("losing leadership causes no append");
         }
     }

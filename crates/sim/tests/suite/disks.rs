@@ -11,7 +11,7 @@ use milena_rpc::Peer;
 use milena_sim::{Crash, LinkFault, PORT, Simulation, run};
 
 use crate::cluster::replicas::read;
-use crate::topology::{Node, Quorum, Topology};
+use crate::topology::{Node, Quorum, Topology, active_controller};
 
 const BROKERS: [Node; 3] = ["node-1", "node-2", "node-3"];
 const SECOND: Duration = Duration::from_secs(1);
@@ -202,6 +202,18 @@ fn a_new_replica_avoids_a_full_or_failed_directory() {
         start(sim, "node-3");
         assert_eq!(await_isr(sim, "new", 3), 1);
         sim.disk("node-3").clear_faults();
+    });
+}
+
+#[test]
+fn a_broker_registers_with_the_next_controller_if_the_disk_of_the_active_one_fails() {
+    run(0, |sim| {
+        Topology::new(4, 3, 3, Quorum::Static).start(sim, &format!("{PROPERTIES}metadata.max.idle.interval.ms=0"));
+        sim.stop_node("node-1");
+        let fault = Fault { kind: FaultKind::Io, on: StepKind::Write, path_contains: "/metadata/".into(), times: 1 };
+        sim.fail_disk(active_controller(sim), fault);
+        sim.start_node("node-1");
+        sim.await_running("node-1");
     });
 }
 
