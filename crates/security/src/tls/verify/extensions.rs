@@ -12,6 +12,9 @@ use crate::certificate::usage::{Role, missing_usage};
 use crate::certificate::{Certificate, host};
 use crate::tls::errors::rejection;
 
+const OUTSIDE_CONSTRAINTS: &str =
+    "is outside the name constraints of its authority; issue it again with a permitted alternative name";
+
 /// `problem` continues a sentence that starts with the subject.
 pub(super) fn require(holds: bool, certificate: &Certificate, problem: &str) -> Result<(), Error> {
     if holds { Ok(()) } else { Err(rejection(format!("{:?} {problem}", certificate.subject))) }
@@ -25,7 +28,11 @@ pub(super) fn check_usage(peer: &Certificate, role: Role) -> Result<(), Error> {
 
 /// Checks a path with valid signatures. It starts with the peer, and the trusted `root` has issued its end.
 pub(super) fn check_path(path: &[&Certificate], root: &Certificate) -> Result<(), Error> {
-    check_authority(root, &root.x509())?;
+    let trusted = root.x509();
+    check_authority(root, &trusted)?;
+    if let Ok(Some(constraints)) = trusted.name_constraints() {
+        path.iter().try_for_each(|issued| check_hosts(issued, constraints.value))?;
+    }
     for (depth, certificate) in path.iter().enumerate() {
         let x509 = certificate.x509();
         require(is_well_formed(&x509), certificate, "has malformed or repeated extensions; issue it again")?;
@@ -50,11 +57,13 @@ pub(super) fn check_path(path: &[&Certificate], root: &Certificate) -> Result<()
     Ok(())
 }
 
-/// Before version 3 there is no mark for an authority. webpki allows no such intermediate.
+/// Before version 3 there is no mark for an authority. Only a root counts as one, so that a trusted peer cannot issue
+/// other identities.
 fn check_authority(issuer: &Certificate, x509: &X509Certificate<'_>) -> Result<(), Error> {
     let can_sign = x509.key_usage().is_ok_and(|usage| usage.is_none_or(|it| it.value.key_cert_sign()));
     let problem = "is not an authority (UnknownIssuer); an issuer needs CA:TRUE, and keyCertSign in any key usage";
-    require(x509.version.0 < X509Version::V3.0 || (x509.is_ca() && can_sign), issuer, problem)
+    let is_old_root = x509.version.0 < X509Version::V3.0 && issuer.names_issuer(issuer);
+    require(is_old_root || (x509.is_ca() && can_sign), issuer, problem)
 }
 
 fn is_well_formed(x509: &X509Certificate<'_>) -> bool {
@@ -102,8 +111,16 @@ fn check_subject(issued: &Certificate, constraints: &NameConstraints<'_>) -> Res
     let has_email = issued.alternative_names.is_empty() && issued.x509().subject.iter_email().next().is_some();
     let mut subtrees = constraints.permitted_subtrees.iter().chain(&constraints.excluded_subtrees).flatten();
     let is_unsupported = has_email && subtrees.any(|it| matches!(it.base, GeneralName::RFC822Name(_)));
-    let problem = "is outside the name constraints of its authority; issue it again with a permitted alternative name";
-    require(is_allowed && !is_unsupported, issued, problem)
+    require(is_allowed && !is_unsupported, issued, OUTSIDE_CONSTRAINTS)
+}
+
+/// Java ignores the name constraints of a trusted certificate, but whoever trusts it may rely on them.
+fn check_hosts(issued: &Certificate, constraints: &NameConstraints<'_>) -> Result<(), Error> {
+    let mut hosts = issued.names("DNS:").map(str::to_ascii_lowercase);
+    let mut addresses = issued.names("IP:").filter_map(host::address);
+    let is_allowed = hosts.all(|host| allows(constraints, |it| contains_host(it, &host)))
+        && addresses.all(|address| allows(constraints, |it| contains_address(it, address)));
+    require(is_allowed, issued, OUTSIDE_CONSTRAINTS)
 }
 
 /// `contains` returns `None` for a subtree of another kind of name.

@@ -120,7 +120,7 @@ impl Trust {
     }
 }
 
-/// As in Java, the name constraints of a trusted certificate do not apply.
+/// webpki would reject the kinds of name constraints that it lacks, so [`extensions::check_path`] applies them.
 fn anchor(root: &Certificate) -> Result<TrustAnchor<'static>, CertificateError> {
     let contents = |der| Element(der).contents().map_err(|_| CertificateError::BadEncoding);
     Ok(TrustAnchor {

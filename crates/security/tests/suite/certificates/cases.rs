@@ -186,7 +186,7 @@ fn authorities() -> Vec<Case> {
     for (name, issuer, if_trusted, if_sent) in [
         ("no basic constraints", bare(), Rejected, Rejected),
         ("no CA flag", bare().with(BASIC_CONSTRAINTS, true, &sequence(&[])), Rejected, Rejected),
-        ("version 1", Template { version: 1, ..bare() }, Accepted, Rejected),
+        ("version 1", Template { version: 1, ..bare() }, OnlyJava("is not an authority"), Rejected),
         ("an expired period", Template { years: [2020, 2021], ..intermediate() }, Accepted, Rejected),
         ("keyCertSign", with(KEY_USAGE, true, &bits(&[0x04])), Accepted, Accepted),
         ("no keyCertSign", with(KEY_USAGE, false, &bits(&[0x82])), Rejected, Rejected),
@@ -207,6 +207,8 @@ fn authorities() -> Vec<Case> {
         cases.push(Case::new(format!("root with {name}"), &path[..2], if_trusted));
         cases.push(Case::new(format!("intermediate with {name}"), &path, if_sent));
     }
+    let old_root = Template { version: 1, extensions: Vec::new(), ..root() };
+    cases.push(Case::new("self-signed root of version 1", &[peer(), old_root], Accepted));
     cases
 }
 
@@ -305,7 +307,9 @@ fn constraints() -> Vec<Case> {
             let issuer = intermediate().with("2.5.29.30", true, &sequence(&[&der(tag, &sequence(&[subtree]))]));
             let path = [named(names), issuer, root()];
             cases.push(Case::new(format!("{names} and a subtree {kind} by an intermediate"), &path, verdict));
-            cases.push(Case::new(format!("{names} and a subtree {kind} by the root"), &path[..2], Accepted));
+            let is_outside = verdict == Rejected && (names.contains("DNS:") || names.contains("IP:"));
+            let verdict = if is_outside { OnlyJava("outside the name constraints") } else { Accepted };
+            cases.push(Case::new(format!("{names} and a subtree {kind} by the root"), &path[..2], verdict));
         }
     }
     cases
