@@ -138,6 +138,7 @@ pub(crate) fn kafka_class(class: &str) -> Option<&str> {
     class.strip_prefix("org.apache.kafka.common.security.")
 }
 
+/// Text with a byte order mark becomes plain UTF-8. No binary store or keytab starts with one.
 pub(crate) fn read_file(path: &str) -> io::Result<Vec<u8>> {
     // Opening a pipe could block for good.
     let metadata = std::fs::metadata(path)?;
@@ -146,5 +147,25 @@ pub(crate) fn read_file(path: &str) -> io::Result<Vec<u8>> {
     }
     let mut bytes = Vec::new();
     File::open(path)?.take(MAX_FILE_BYTES).read_to_end(&mut bytes)?;
-    Ok(bytes)
+    let from_utf16 = |text: &[u8], unit: fn([u8; 2]) -> u16| {
+        String::from_utf16_lossy(&Vec::from_iter(text.as_chunks().0.iter().copied().map(unit))).into_bytes()
+    };
+    Ok(match &bytes[..] {
+        [0xef, 0xbb, 0xbf, text @ ..] => text.to_vec(),
+        [0xff, 0xfe, text @ ..] => from_utf16(text, u16::from_le_bytes),
+        [0xfe, 0xff, text @ ..] => from_utf16(text, u16::from_be_bytes),
+        _ => bytes,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_file_with_a_byte_order_mark_is_read_as_utf8() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for bytes in [&b"\xef\xbb\xbf\xc3\xa9"[..], b"\xff\xfe\xe9\0", b"\xfe\xff\0\xe9", b"\xc3\xa9"] {
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(super::read_file(file.path().to_str().unwrap()).unwrap(), "é".as_bytes());
+        }
+    }
 }

@@ -90,7 +90,7 @@ fn nodes_join_with_the_secret_and_restart_without_it() {
     let machines = Machines::new();
     let mut first = machines.spawn(1, "--secure", "").ready();
     let secret = first.line(SECRET_LINE);
-    let file = machines.files.write("secret", &format!(" {secret}\r\n"));
+    let file = machines.files.write("secret", &format!("\u{feff} {secret}\r\n"));
     let broker = machines.join(2, &format!("--join-secret-file {file} --override process.roles=broker"), OTHER_SECRET);
     let controller = machines.join(3, "--join-secret-file 1/ca.key --override process.roles=controller", "");
     let others = [broker, controller].map(Process::ready);

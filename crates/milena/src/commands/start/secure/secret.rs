@@ -1,8 +1,6 @@
 //! The join secret, which is the P-384 key of the cluster's certificate authority. A new node issues its own certificate
 //! with it, so mutual TLS proves that both sides have the secret, and it never crosses the network.
 
-use std::fs::File;
-use std::io::{self, Read};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
@@ -11,10 +9,10 @@ use aws_lc_rs::agreement::{ECDH_P384, PrivateKey};
 use aws_lc_rs::encoding::{AsBigEndian, AsDer, EcPrivateKeyBin, Pkcs8V1Der};
 use aws_lc_rs::hmac;
 use milena_cli::failure::usage;
+use milena_config::properties::read_text;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, KeyUsagePurpose};
 
 const VARIABLE: &str = "MILENA_JOIN_SECRET";
-const MAX_FILE_BYTES: u64 = 4096;
 const PASSWORD_BYTES: usize = 16;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -35,10 +33,7 @@ impl SecretArguments {
     pub(super) fn read(&self) -> Result<Option<JoinSecret>> {
         let (source, text) = match (&self.join_secret, &self.join_secret_file, std::env::var_os(VARIABLE)) {
             (Some(text), _, _) => ("--join-secret", text.clone()),
-            (_, Some(path), _) => {
-                let text = File::open(path).and_then(|file| io::read_to_string(file.take(MAX_FILE_BYTES)));
-                ("--join-secret-file", text.context("cannot read --join-secret-file")?)
-            }
+            (_, Some(path), _) => ("--join-secret-file", read_text(path).context("cannot read --join-secret-file")?),
             (_, _, Some(text)) if !text.is_empty() => (VARIABLE, text.to_string_lossy().into_owned()),
             _ => return Ok(None),
         };
