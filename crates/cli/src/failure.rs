@@ -173,7 +173,7 @@ fn advice(error: &Error) -> Option<&'static str> {
         E::TRANSACTIONAL_ID_NOT_FOUND => "`milena txn list` shows the existing transactional ids.",
         E::SECURITY_DISABLED => "ACLs need authorizer.class.name in the settings of every node.",
         _ if DENIAL_CODES.contains(&code) => {
-            "The nodes log the denied operation, and an administrator can see why with `milena acl explain`."
+            "The nodes log the denied operation at INFO, and an administrator can see why with `milena acl explain`."
         }
         E::OFFSET_OUT_OF_RANGE => "`milena offsets` shows the start and end offsets of partitions.",
         E::INVALID_CONFIG => "`milena config describe TYPE NAME --all` shows the config names and their values.",

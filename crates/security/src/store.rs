@@ -60,11 +60,9 @@ enum StoreError {
     Unsupported(String),
     #[error("it has no {0}")]
     Missing(&'static str),
-    #[error("it has no certificate; import the authority's")]
+    #[error("it has no certificate; import the authority's, and convert PKCS#7 to PEM first")]
     NoAuthority,
-    #[error(
-        "the key is not supported or has no certificate; use RSA with 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519"
-    )]
+    #[error("the key is damaged or not supported; use RSA with 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519")]
     UnusableKey,
 }
 
@@ -250,7 +248,9 @@ impl Store {
         let has_key = |it: &&Certificate| key.public_key().is_some_and(|public| *public == *it.key_info);
         let chain = match entry.chain.first().filter(has_key) {
             Some(_) => entry.chain.clone(),
-            None => self.chain_from(self.certificates().find(has_key).ok_or(StoreError::UnusableKey)?),
+            None => self.chain_from(
+                self.certificates().find(has_key).ok_or(StoreError::Missing("certificate that belongs to its key"))?,
+            ),
         };
         Ok(Identity::new(key, &chain))
     }
