@@ -13,8 +13,8 @@ use crate::error::{IoContext, Result};
 use crate::log::Log;
 use crate::scan::{BACKGROUND_BYTES, Header, Hole, Step, Walk, Window, check_batch};
 
-/// Bytes checked in one step, unless a batch or a hole is larger.
-const STEP_BYTES: u64 = 1 << 20;
+/// Bytes checked in one step, unless a batch or a hole is larger. Longer steps delay requests, and shorter ones cost seeks.
+const STEP_BYTES: u64 = 256 << 10;
 
 /// Where a check continues.
 #[derive(Debug, Clone, Copy)]
