@@ -5,6 +5,7 @@
 
 pub mod clock;
 pub mod disk;
+pub mod objects;
 pub mod platform;
 mod real;
 pub mod rng;

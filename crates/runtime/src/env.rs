@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_io::objects::ObjectStore;
 use milena_io::{Clock, Disk, RealClock, RealDisk, RealRng, Rng, SimRng};
 use milena_metrics::Registry;
 use milena_rpc::{Connector, SecuredConnector, TcpConnector};
@@ -25,6 +26,7 @@ pub struct Env {
     fatal: FatalErrors,
     metrics: Registry,
     network: Option<Arc<dyn Network>>,
+    object_store: Option<Arc<dyn ObjectStore>>,
     rng: EnvRng,
     security: Arc<NodeSecurity>,
     /// Whether tasks and jobs run on the caller's thread.
@@ -47,6 +49,7 @@ impl Env {
             fatal,
             metrics,
             network: None,
+            object_store: None,
             rng: EnvRng(None),
             security,
             simulated: false,
@@ -68,6 +71,17 @@ impl Env {
     /// The simulated network, or `None` for the operating system's sockets.
     pub fn network(&self) -> Option<&dyn Network> {
         self.network.as_deref()
+    }
+
+    /// Replaces the object store that the configuration names.
+    #[must_use]
+    pub fn with_object_store(self, store: Arc<dyn ObjectStore>) -> Self {
+        Self { object_store: Some(store), ..self }
+    }
+
+    /// The simulated object store, or `None` for the configured one.
+    pub fn object_store(&self) -> Option<&Arc<dyn ObjectStore>> {
+        self.object_store.as_ref()
     }
 
     /// Replaces TCP for connections to other nodes.

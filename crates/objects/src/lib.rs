@@ -1,0 +1,1 @@
+//! Object stores: S3, GCS, Azure, a directory, and a simulated one. Knows nothing of segments.

@@ -1,0 +1,3 @@
+//! Tiered storage (KIP-405): which segments are in the object store, and how they are copied, read and expired.
+
+pub mod segment;

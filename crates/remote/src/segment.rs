@@ -1,0 +1,67 @@
+//! The description of a remote segment, as `__remote_log_metadata` records it.
+
+use std::fmt;
+use std::sync::Arc;
+
+use milena_log::EpochEntry;
+use milena_protocol::Uuid;
+use milena_types::{BrokerId, Offset};
+
+/// A partition of one incarnation of a topic.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TopicIdPartition {
+    /// The topic's id.
+    pub topic_id: Uuid,
+    /// The partition's index.
+    pub partition: i32,
+    /// The topic's name.
+    pub topic: Arc<str>,
+}
+
+impl fmt::Display for TopicIdPartition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.topic, self.partition)
+    }
+}
+
+/// Kafka's `RemoteLogSegmentState`, with its ids.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SegmentState {
+    /// The objects may be missing or incomplete.
+    CopyStarted = 0,
+    /// The only readable state.
+    CopyFinished = 1,
+    /// Some objects may be gone.
+    DeleteStarted = 2,
+    /// The segment is forgotten.
+    DeleteFinished = 3,
+}
+
+/// One copy of a segment. Every attempt to copy has an id of its own.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RemoteSegment {
+    /// The partition that it belongs to.
+    pub partition: TopicIdPartition,
+    /// The id in its objects' keys.
+    pub id: Uuid,
+    /// Its base offset.
+    pub start_offset: Offset,
+    /// The offset before the next segment's base offset.
+    pub last_offset: Offset,
+    /// The largest timestamp of its records.
+    pub max_timestamp_ms: i64,
+    /// The size of its log in bytes, before any compression by the layout.
+    pub size: u32,
+    /// Its leader epochs in ascending order. The first starts at `start_offset`.
+    pub epochs: Vec<EpochEntry>,
+    /// Whether it is known to have no abort markers.
+    pub txn_index_empty: bool,
+    /// Bytes that belong to the layout.
+    pub custom_metadata: Option<Box<[u8]>>,
+    /// How far its copy or deletion has come.
+    pub state: SegmentState,
+    /// The broker that wrote the latest state.
+    pub broker: BrokerId,
+    /// The time of the latest state.
+    pub event_timestamp_ms: i64,
+}
