@@ -86,6 +86,7 @@ impl BrokerConfig {
             fill_built_in_defaults(&mut settings);
         }
         settings.apply_listen_flag();
+        settings.apply_remote_storage_url();
         let statics = with_node_id_synonyms(settings.iter().map(|(n, s)| (n.to_owned(), s.value.clone())).collect());
         let located = |error: ConfigError| {
             let mut setting = settings.get(error.name());

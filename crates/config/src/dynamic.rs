@@ -135,8 +135,9 @@ fn check_transition(old: &BrokerConfig, new: &BrokerConfig) -> Result<(), String
     if let Some(rate) = new.broker_listeners().filter_map(|l| rate(&l.name)).find(|rate| *rate <= 0) {
         return Err(format!("Invalid max.connection.creation.rate {rate}"));
     }
-    check_local_retention(new, "ms", new.log_retention_ms())?;
-    check_local_retention(new, "bytes", new.integer("log.retention.bytes").unwrap_or(-1))
+    let retentions = [("ms", new.log_retention_ms()), ("bytes", new.integer("log.retention.bytes").unwrap_or(-1))];
+    retentions.iter().try_for_each(|(unit, total)| check_local_retention(new, unit, *total))?;
+    retentions.iter().try_for_each(|(unit, total)| check_copy_lag(new, unit, *total))
 }
 
 /// A broker listener can be added or removed, but not changed.
@@ -190,4 +191,12 @@ fn check_local_retention(config: &BrokerConfig, unit: &str, total: i64) -> Resul
         _ => return Ok(()),
     };
     Err(ConfigError::invalid(&local_name, local.to_string(), reason).to_string())
+}
+
+fn check_copy_lag(config: &BrokerConfig, unit: &str, total: i64) -> Result<(), String> {
+    let name = format!("log.remote.copy.lag.{unit}");
+    let local = config.integer(&format!("log.local.retention.{unit}")).filter(|local| *local != -2).unwrap_or(total);
+    let Some(lag) = config.integer(&name).filter(|lag| local >= 0 && *lag > local) else { return Ok(()) };
+    let reason = format!("Value must not exceed log.local.retention.{unit} (effective value: {local})");
+    Err(ConfigError::invalid(&name, lag.to_string(), reason).to_string())
 }

@@ -15,10 +15,9 @@ use crate::error::AlterError;
 use crate::providers::is_provider_setting;
 use crate::settings::{Setting, Settings, Warning, is_known};
 
-/// Keys of features that Milena lacks. Ignoring one would bypass a check or hide records, so any value other than an empty one or
+/// Keys of features that Milena lacks. Ignoring one would bypass a check, so any value other than an empty one or
 /// `false` fails the start.
-pub const UNSUPPORTED_KEYS: [&str; 3] =
-    ["alter.config.policy.class.name", "create.topic.policy.class.name", "remote.log.storage.system.enable"];
+pub const UNSUPPORTED_KEYS: [&str; 2] = ["alter.config.policy.class.name", "create.topic.policy.class.name"];
 
 /// Keys that name a Java plugin for TLS or SASL. A listener that would use the plugin accepts only Kafka's built-in classes.
 pub const CLASS_KEYS: [&str; 8] = [
@@ -44,9 +43,11 @@ pub const IN_MEMORY_DESCRIPTIONS: &str = "org.apache.kafka.server.streams.InMemo
 /// Keys that take effect with a listener's prefix.
 const PER_LISTENER: [&str; 2] = ["max.connection.creation.rate", "max.connections"];
 
-/// Prefixes of the keys for TLS, SASL and tiered storage.
-const NOT_APPLICABLE: [&str; 6] =
-    ["follower.fetch.last.tiered.", "log.local.", "log.remote.", "remote.", "sasl.", "ssl."];
+/// Prefixes of the keys that Kafka, too, ignores unless their feature is on.
+const NOT_APPLICABLE: [&str; 3] = ["remote.", "sasl.", "ssl."];
+
+/// Prefixes of the keys that only a node with tiered storage reads.
+const TIERING: [&str; 5] = ["follower.fetch.last.tiered.", "log.local.", "log.remote.", "milena.remote.", "remote."];
 
 /// The first of the [`UNSUPPORTED_KEYS`] that is turned on.
 pub fn unsupported_key(config: &BrokerConfig) -> Option<&'static str> {
@@ -57,12 +58,17 @@ impl Settings {
     /// A startup warning that lists the settings whose values have no effect.
     pub fn without_effect(&self) -> Option<Warning> {
         let config = LazyCell::new(|| BrokerConfig::load(self).ok());
+        let lacks_tiering = |name: &str| {
+            (self.is_plugin_setting(name) || (is_known(name) && TIERING.iter().any(|prefix| name.starts_with(prefix))))
+                && !config.as_ref().is_some_and(BrokerConfig::remote_log_storage_system_enable)
+        };
         let has_no_effect = |(name, setting): &(&str, &Setting)| match listener_base(name) {
             base if is_read_by_listeners(name) => {
                 !config.as_ref().is_some_and(|config| secures_listener(config, name) || secures_https(config, name))
                     && (base.is_some() || !is_default(name, setting))
             }
             Some(_) => is_known(name) && !config.as_ref().is_some_and(|config| is_listener_limit(config, name)),
+            None if lacks_tiering(name) => !is_default(name, setting),
             None if AUTHORIZER_KEYS.contains(name) => !config.as_ref().is_some_and(BrokerConfig::has_authorizer),
             None if *name == "replica.selector.class" => ![RACK_AWARE_SELECTOR, ""].contains(&setting.value.trim()),
             None if *name == "group.streams.topology.description.plugin.class" => {

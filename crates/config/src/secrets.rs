@@ -24,10 +24,11 @@ pub fn is_secret(name: &str) -> bool {
 /// Outside a JAAS entry, `user_NAME` is more likely a topic or a field.
 fn is_always_secret(name: &str) -> bool {
     const SUFFIXES: [&str; 7] = [".key", ".pem", ".token", ".pass", "user.info", "oauthbearer.config", "authorization"];
+    const STORE_SUFFIXES: [&str; 4] = ["access_key", "accountkey", "connection.string", "credentials.json"];
     let name = name.trim().to_ascii_lowercase();
     let last = name.rsplit(['.', '_', '-']).next().unwrap_or_default();
     let is_record_key = ["parse.key", "print.key"].contains(&name.as_str());
-    (SUFFIXES.iter().any(|suffix| name.ends_with(suffix)) && !is_record_key)
+    (SUFFIXES.iter().chain(&STORE_SUFFIXES).any(|suffix| name.ends_with(suffix)) && !is_record_key)
         || ["passw", "passphrase", "pwd", "secret"].iter().any(|word| last.contains(word))
         || (last.starts_with('p') && last.len() < 10 && strsim::osa_distance(last, "password") <= 2)
         || name.contains("jaas.conf")

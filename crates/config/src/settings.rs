@@ -1,6 +1,7 @@
 //! Sources of static settings and their precedence: flags over environment over file. Settings are raw strings with an
 //! origin here. The broker configuration parses them into typed values.
 
+mod remote;
 mod resolve;
 
 use std::collections::BTreeMap;
@@ -276,7 +277,8 @@ impl Settings {
     /// Warnings about the settings, including unknown names (with the closest known name) and a `--listen` that leaves
     /// `advertised.listeners` unchanged.
     pub fn warnings(&self) -> Vec<Warning> {
-        let unknown = self.iter().filter(|(name, _)| !is_known(name)).map(unknown_name);
+        let unknown =
+            self.iter().filter(|(name, _)| !is_known(name) && !self.is_plugin_setting(name)).map(unknown_name);
         let advertised = self
             .get("advertised.listeners")
             .filter(|advertised| self.listen.is_some() && advertised.origin.rank() < FLAG);

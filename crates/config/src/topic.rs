@@ -149,6 +149,8 @@ topic_config! {
     follower_replication_throttled_replicas: ThrottledReplicas = "follower.replication.throttled.replicas";
     index_interval_bytes: i32 = "index.interval.bytes";
     leader_replication_throttled_replicas: ThrottledReplicas = "leader.replication.throttled.replicas";
+    local_retention_bytes: i64 = "local.retention.bytes";
+    local_retention_ms: i64 = "local.retention.ms";
     max_compaction_lag_ms: i64 = "max.compaction.lag.ms";
     max_decompressed_message_bytes: i32 = "max.decompressed.message.bytes";
     max_message_bytes: i32 = "max.message.bytes";
@@ -159,6 +161,10 @@ topic_config! {
     min_compaction_lag_ms: i64 = "min.compaction.lag.ms";
     min_insync_replicas: i32 = "min.insync.replicas";
     preallocate: bool = "preallocate";
+    remote_copy_lag_bytes: i64 = "remote.copy.lag.bytes";
+    remote_copy_lag_ms: i64 = "remote.copy.lag.ms";
+    remote_log_copy_disable: bool = "remote.log.copy.disable";
+    remote_log_delete_on_disable: bool = "remote.log.delete.on.disable";
     remote_storage_enable: bool = "remote.storage.enable";
     retention_bytes: i64 = "retention.bytes";
     retention_ms: i64 = "retention.ms";
@@ -174,6 +180,16 @@ impl TopicConfig {
         let parsed = |d: &Definition| overrides.get(d.name).and_then(|text| d.parse(text).ok());
         let value = |d: &Definition| parsed(d).unwrap_or_else(|| default_value(broker, d));
         Self::from_values(definition::topic().iter().map(|d| (d.name, value(d))).collect())
+    }
+
+    /// `local.retention.ms`, or `retention.ms` in place of -2.
+    pub fn effective_local_retention_ms(&self) -> i64 {
+        if self.local_retention_ms == -2 { self.retention_ms } else { self.local_retention_ms }
+    }
+
+    /// `local.retention.bytes`, or `retention.bytes` in place of -2.
+    pub fn effective_local_retention_bytes(&self) -> i64 {
+        if self.local_retention_bytes == -2 { self.retention_bytes } else { self.local_retention_bytes }
     }
 
     /// Effective value of a topic key.
@@ -223,7 +239,7 @@ pub fn validate(broker: &BrokerConfig, overrides: &Overrides, existing: &Overrid
         return validate_remote_storage(broker, &config);
     }
     let was_remote = existing.get("remote.storage.enable").is_some_and(|v| v.eq_ignore_ascii_case("true"));
-    if was_remote && config.value("remote.log.delete.on.disable") != &Value::Boolean(true) {
+    if was_remote && !config.remote_log_delete_on_disable {
         return Err(AlterError::InvalidConfig(
             "It is invalid to disable remote storage without deleting remote data. If you want to keep the remote \
              data and turn to read only, please set `remote.storage.enable=true,remote.log.copy.disable=true`. If you \
@@ -237,7 +253,7 @@ pub fn validate(broker: &BrokerConfig, overrides: &Overrides, existing: &Overrid
 
 fn validate_remote_storage(broker: &BrokerConfig, config: &TopicConfig) -> Result<(), AlterError> {
     let reject = |message: &str| Err(AlterError::InvalidConfig(message.to_owned()));
-    if broker.value("remote.log.storage.system.enable") != &Value::Boolean(true) {
+    if !broker.remote_log_storage_system_enable() {
         return reject(
             "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log \
              storage.",
@@ -251,7 +267,7 @@ fn validate_remote_storage(broker: &BrokerConfig, config: &TopicConfig) -> Resul
     for unit in ["bytes", "ms"] {
         validate_local_retention(config, unit)?;
     }
-    if config.value("remote.log.copy.disable") == &Value::Boolean(true) {
+    if config.remote_log_copy_disable {
         for unit in ["ms", "bytes"] {
             let (local, total) = local_and_total(config, unit);
             if local != -2 && local != total {

@@ -14,10 +14,8 @@ use crate::error::NodeError;
 /// # Errors
 /// [`NodeError::Unsupported`], [`NodeError::TieredStorage`], or [`NetError::Security`].
 pub fn check_supported(config: &BrokerConfig) -> Result<NodeSecurity, NodeError> {
-    match unsupported_key(config) {
-        Some("remote.log.storage.system.enable") => return Err(NodeError::TieredStorage),
-        Some(name) => return Err(NodeError::Unsupported { name }),
-        None => {}
+    if let Some(name) = unsupported_key(config) {
+        return Err(NodeError::Unsupported { name });
     }
     check_authorizer(config)?;
     let specs = config.used_listeners().map(|(name, protocol)| listener_spec(config, name, protocol));

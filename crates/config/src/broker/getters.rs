@@ -77,6 +77,7 @@ getters! {
     delete_topic_enable: bool = "delete.topic.enable";
     errors_deadletterqueue_auto_create_topics_enable: bool = "errors.deadletterqueue.auto.create.topics.enable";
     fetch_max_bytes: i32 = "fetch.max.bytes";
+    follower_fetch_last_tiered_offset_enable: bool = "follower.fetch.last.tiered.offset.enable";
     follower_replication_throttled_rate: i64 = "follower.replication.throttled.rate";
     group_consumer_max_size: i32 = "group.consumer.max.size";
     group_consumer_regex_refresh_interval_ms: i32 = "group.consumer.regex.refresh.interval.ms";
@@ -122,6 +123,10 @@ getters! {
     milena_fast_failover_enable: bool = "milena.fast.failover.enable";
     milena_log_scrubber_bytes_per_second: i64 = "milena.log.scrubber.bytes.per.second";
     milena_log_stall_timeout: Duration = "milena.log.stall.timeout.ms";
+    milena_remote_backup_interval: Duration = "milena.remote.backup.interval.ms";
+    milena_remote_cache_bytes: i64 = "milena.remote.cache.bytes";
+    milena_remote_instance_credentials_enable: bool = "milena.remote.instance.credentials.enable";
+    milena_remote_sweep_age: Duration = "milena.remote.sweep.age.ms";
     min_insync_replicas: i32 = "min.insync.replicas";
     node_id: BrokerId = "node.id";
     num_io_threads: i32 = "num.io.threads";
@@ -142,6 +147,27 @@ getters! {
     queued_max_request_bytes: i64 = "queued.max.request.bytes";
     quota_window_num: i32 = "quota.window.num";
     quota_window_size: Duration = "quota.window.size.seconds" * 1000;
+    remote_fetch_max_wait: Duration = "remote.fetch.max.wait.ms";
+    remote_list_offsets_request_timeout: Duration = "remote.list.offsets.request.timeout.ms";
+    remote_log_index_file_cache_total_size_bytes: i64 = "remote.log.index.file.cache.total.size.bytes";
+    remote_log_index_file_cache_ttl: Option<Duration> = "remote.log.index.file.cache.ttl.ms";
+    remote_log_manager_copier_thread_pool_size: i32 = "remote.log.manager.copier.thread.pool.size";
+    remote_log_manager_copy_max_bytes_per_second: i64 = "remote.log.manager.copy.max.bytes.per.second";
+    remote_log_manager_copy_quota_window_num: i32 = "remote.log.manager.copy.quota.window.num";
+    remote_log_manager_copy_quota_window_size: Duration = "remote.log.manager.copy.quota.window.size.seconds" * 1000;
+    remote_log_manager_expiration_thread_pool_size: i32 = "remote.log.manager.expiration.thread.pool.size";
+    remote_log_manager_fetch_max_bytes_per_second: i64 = "remote.log.manager.fetch.max.bytes.per.second";
+    remote_log_manager_fetch_quota_window_num: i32 = "remote.log.manager.fetch.quota.window.num";
+    remote_log_manager_fetch_quota_window_size: Duration = "remote.log.manager.fetch.quota.window.size.seconds" * 1000;
+    remote_log_manager_follower_thread_pool_size: i32 = "remote.log.manager.follower.thread.pool.size";
+    remote_log_manager_task_interval: Duration = "remote.log.manager.task.interval.ms";
+    remote_log_manager_task_retry_backoff_max: Duration = "remote.log.manager.task.retry.backoff.max.ms";
+    remote_log_manager_task_retry_backoff: Duration = "remote.log.manager.task.retry.backoff.ms";
+    remote_log_manager_task_retry_jitter: f64 = "remote.log.manager.task.retry.jitter";
+    remote_log_metadata_custom_metadata_max_bytes: i32 = "remote.log.metadata.custom.metadata.max.bytes";
+    remote_log_reader_max_pending_tasks: i32 = "remote.log.reader.max.pending.tasks";
+    remote_log_reader_threads: i32 = "remote.log.reader.threads";
+    remote_log_storage_system_enable: bool = "remote.log.storage.system.enable";
     replica_alter_log_dirs_io_max_bytes_per_second: i64 = "replica.alter.log.dirs.io.max.bytes.per.second";
     replica_fetch_backoff: Duration = "replica.fetch.backoff.ms";
     replica_fetch_max_bytes: i32 = "replica.fetch.max.bytes";
@@ -193,6 +219,11 @@ lookups! {
     milena_console_listener: Option<&str> = "milena.console.listener";
     milena_metrics_listener: Option<&str> = "milena.metrics.listener";
     milena_produce_validation: Option<&str> = "milena.produce.validation";
+    milena_remote_storage_url: Option<&str> = "milena.remote.storage.url";
+    remote_log_metadata_manager_class_name: Option<&str> = "remote.log.metadata.manager.class.name";
+    remote_log_metadata_manager_impl_prefix: Option<&str> = "remote.log.metadata.manager.impl.prefix";
+    remote_log_storage_manager_class_name: Option<&str> = "remote.log.storage.manager.class.name";
+    remote_log_storage_manager_impl_prefix: Option<&str> = "remote.log.storage.manager.impl.prefix";
     replica_selector_class: Option<&str> = "replica.selector.class";
 }
 

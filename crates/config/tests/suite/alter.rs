@@ -176,3 +176,13 @@ fn stored_broker_keys_that_are_no_longer_dynamic_are_skipped() {
     node.config = config;
     node.alter_broker("log.retention.ms=6").unwrap();
 }
+
+#[test]
+fn a_dynamic_copy_lag_cannot_exceed_the_local_retention() {
+    for unit in ["ms", "bytes"] {
+        let mut node = Node::new();
+        node.alter_broker(&format!("log.local.retention.{unit}=5;log.remote.copy.lag.{unit}=5")).unwrap();
+        let error = node.alter_broker(&format!("log.remote.copy.lag.{unit}=6")).unwrap_err();
+        assert!(error.contains(&format!("must not exceed log.local.retention.{unit} (effective value: 5)")), "{error}");
+    }
+}

@@ -10,7 +10,8 @@ use milena_config::effect::CLASS_KEYS;
 use regex_lite::Regex;
 
 /// The crates that act on settings. `config` itself also reads keys that it only validates.
-const SERVER_CRATES: [&str; 8] = ["api", "broker", "controller", "coordinator", "log", "milena", "node", "replica"];
+const SERVER_CRATES: [&str; 9] =
+    ["api", "broker", "controller", "coordinator", "log", "milena", "node", "remote", "replica"];
 
 /// The sources that read keys by name, and the kind of those keys.
 const BY_NAME: [(&str, &str); 6] = [
@@ -38,7 +39,7 @@ impl Getter {
             let after = &code[at + found.len()..];
             let is_use = match self.kind {
                 "broker" => before.ends_with("BrokerConfig::") || (before.ends_with('.') && after.starts_with("()")),
-                "topic" => before.ends_with('.') && !after.starts_with('('),
+                "topic" => (before.ends_with('.') && !after.starts_with('(')) || before.ends_with(".effective_"),
                 _ => true,
             };
             is_use && !after.starts_with(|next: char| next.is_alphanumeric() || next == '_')

@@ -199,5 +199,33 @@ fn times_have_their_keys_unit_and_are_never_negative() {
 
 #[test]
 fn a_key_that_prevents_startup_is_not_reported_as_without_effect() {
-    assert_eq!(warnings(settings(&format!("{ENV_PROVIDER}remote.log.storage.system.enable=true"))), [""; 0]);
+    assert_eq!(warnings(settings(&format!("{ENV_PROVIDER}create.topic.policy.class.name=a.B"))), [""; 0]);
+}
+
+#[test]
+fn a_url_turns_tiered_storage_on_unless_its_source_turns_it_off() {
+    let accepts_tiered_topic = |settings: &Settings| {
+        let tiered = [("remote.storage.enable".to_owned(), "true".to_owned())].into();
+        milena_config::topic::validate(&BrokerConfig::load(settings).unwrap(), &tiered, &[].into()).is_ok()
+    };
+    assert!(accepts_tiered_topic(&settings("milena.remote.storage.url=file:///a")));
+    assert!(!accepts_tiered_topic(&settings("milena.remote.storage.url=")));
+    let mut off = settings("milena.remote.storage.url=file:///a\nremote.log.storage.system.enable=false");
+    assert!(!accepts_tiered_topic(&off));
+    assert_eq!(warnings(off.clone()), ["without effect: milena.remote.storage.url"]);
+    off.override_flag("milena.remote.storage.url=file:///b").unwrap();
+    assert!(accepts_tiered_topic(&off));
+}
+
+#[test]
+fn the_settings_of_remote_storage_plugins_are_known_and_hidden() {
+    let lines = "remote.log.storage.manager.impl.prefix=store.\nstore.sas=hunter2\nrlmm.config.a=hunter2";
+    let mut on = settings(&format!("{lines}\nremote.log.storage.system.enable=true"));
+    on.override_flag("store.b=hunter2").unwrap();
+    assert_eq!(on.get("store.b").unwrap().origin.to_string(), "--override store.b=[hidden]");
+    let options = milena_config::describe::Options { synonyms: true, ..Default::default() };
+    let described = format!("{:?}", milena_config::describe::broker(&BrokerConfig::load(&on).unwrap(), options));
+    assert!(described.contains("store.sas") && !described.contains("hunter2"));
+    assert_eq!(warnings(on), [""; 0]);
+    assert_eq!(warnings(settings("rsm.config.dir=/a")), ["without effect: rsm.config.dir"]);
 }

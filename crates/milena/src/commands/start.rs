@@ -59,6 +59,9 @@ pub struct Arguments {
     secure: bool,
     #[command(flatten)]
     secret: secure::SecretArguments,
+    /// Turns tiered storage on, with this store: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///PATH. A topic uses it with remote.storage.enable=true.
+    #[arg(long, value_name = "URL", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    remote_storage: Option<String>,
     /// The same as `--config`, in the form of kafka-server-start.
     #[arg(hide = true)]
     file: Option<PathBuf>,
@@ -67,6 +70,7 @@ pub struct Arguments {
 /// Runs a node or a local cluster until a signal stops it.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let mut sources = arguments.settings.clone();
+    sources.overrides.extend(arguments.remote_storage.iter().map(|url| format!("milena.remote.storage.url={url}")));
     if let Some(file) = &arguments.file
         && (sources.config.replace(file.clone()).is_some() || !file.exists())
     {
