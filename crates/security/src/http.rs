@@ -91,7 +91,7 @@ impl Client {
         let has_credentials =
             body.is_some() || headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("authorization"));
         for _ in 0..MAX_REDIRECTS {
-            let proxy = if self.options.uses_proxy { proxy::select(&url, &system_property)? } else { None };
+            let proxy = if self.options.uses_proxy { jvm_proxy(&url)? } else { None };
             let response =
                 self.send(&url, proxy.as_deref(), headers, body).map_err(|it| HttpError::failed(&it, proxy))?;
             let keeps_method = matches!((response.status.as_u16(), body), (307 | 308, _) | (301..=303, None));
@@ -148,6 +148,22 @@ impl Client {
             body: response.body_mut().with_config().limit(self.options.max_body_bytes as u64).read_to_vec()?,
         })
     }
+}
+
+/// The TLS configuration of a [`Client`], for a caller that opens its own connections.
+///
+/// # Errors
+/// The first `ssl.*` setting that cannot be used.
+pub fn tls_config(properties: &Properties) -> Result<Arc<ClientConfig>, SecurityError> {
+    client_config(properties, &Stores::load(properties)?)
+}
+
+/// The `host:port` of the proxy that the JVM's system properties select for `url`.
+///
+/// # Errors
+/// A property that is invalid or not supported.
+pub fn jvm_proxy(url: &Uri) -> Result<Option<String>, HttpError> {
+    proxy::select(url, &system_property)
 }
 
 /// The target of a redirect from `base`.
