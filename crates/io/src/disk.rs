@@ -171,6 +171,11 @@ pub trait File: Send + Sync + std::fmt::Debug {
 
     /// The operating system's file, for `sendfile`. Hold it briefly: it occupies a descriptor. `Unsupported` on a simulated disk.
     fn os_file(&self) -> io::Result<Arc<std::fs::File>>;
+
+    /// Some of the bytes from `position` on, if the file is in this process's memory and can be sent without a copy.
+    fn in_memory(&self, _position: u64) -> Option<&[u8]> {
+        None
+    }
 }
 
 /// Convenience methods built on [`File`].

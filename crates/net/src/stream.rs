@@ -131,6 +131,9 @@ impl Stream {
         if let Self::Tls(stream) = self {
             return stream.try_send_file(file, position, len);
         }
+        if let Some(bytes) = file.in_memory(position) {
+            return self.try_send(&bytes[..len.min(bytes.len())], bytes.len() < len);
+        }
         let mut buffer = spare::take().unwrap_or_else(|| CopyBuffer(vec![0; COPY_BYTES]));
         let read = file.read_at(&mut buffer.0[..len.min(COPY_BYTES)], position);
         let sent = read.and_then(|read| self.try_send(&buffer.0[..read], false));
