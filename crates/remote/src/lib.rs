@@ -1,3 +1,4 @@
 //! Tiered storage (KIP-405): which segments are in the object store, and how they are copied, read and expired.
 
+pub mod layout;
 pub mod segment;
