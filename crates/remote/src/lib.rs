@@ -2,4 +2,7 @@
 
 pub mod catalog;
 pub mod layout;
+pub mod lineage;
+pub mod metrics;
+pub mod quota;
 pub mod segment;
