@@ -18,7 +18,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
-use milena_system_tests::{cluster, compat, parts, security};
+use milena_system_tests::{cluster, compat, parts, security, tiered};
 
 use target::{Binary, Target};
 
@@ -84,6 +84,13 @@ enum Command {
     Scrape(scrape::Args),
     /// Runs every kind of test: format, lints, unit tests, comparisons with Apache Kafka, real clients
     Test(test::Args),
+    /// Tests tiered storage beside Apache Kafka, and on an S3 and an Azure server
+    Tiered {
+        #[command(flatten)]
+        args: tiered::Args,
+        #[command(flatten)]
+        server: Target,
+    },
 }
 
 fn main() -> ExitCode {
@@ -104,7 +111,7 @@ fn run() -> Result<()> {
         Command::Console(args) => console::run(&args),
         Command::Differential(args) => differential::run(&args),
         Command::Dist => dist::run(),
-        Command::Files { args, server } => parts::run(&args, &server.options()?),
+        Command::Files { args, server } => parts::run(&parts::PARTS, &args.only, &server.options()?),
         Command::Memory => memory::run(),
         Command::Optimize => optimize::run(),
         Command::Oracle(args) => oracle::run(&args),
@@ -114,5 +121,6 @@ fn run() -> Result<()> {
         Command::Security { args, binary } => security::run(&args, binary.path()?),
         Command::Scrape(args) => scrape::run(&args),
         Command::Test(args) => test::run(&args),
+        Command::Tiered { args, server } => parts::run(&tiered::PARTS, &args.only, &server.options()?),
     }
 }

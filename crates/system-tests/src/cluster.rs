@@ -2,7 +2,7 @@
 //! scenarios on it.
 
 mod console;
-mod logs;
+pub(crate) mod logs;
 mod network;
 mod quorum;
 mod requests;
@@ -10,7 +10,7 @@ mod runs;
 mod scenarios;
 pub mod secured;
 mod watchdog;
-mod workload;
+pub(crate) mod workload;
 
 use std::path::PathBuf;
 

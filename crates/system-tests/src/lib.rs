@@ -7,6 +7,7 @@ pub mod security;
 mod small_disk;
 mod storage;
 pub mod system;
+pub mod tiered;
 mod tools;
 
 /// How much a run tests. Each level includes the one before.

@@ -12,7 +12,6 @@ use milena_testkit::server::Options;
 use crate::Level;
 use crate::storage::{
     binary, compacted, corrupt_files, corrupt_metadata, dump, failed_disk, handover, kafka_reads, killed, many, order,
-    tiered,
 };
 use crate::tools::{self, aliases};
 
@@ -21,7 +20,7 @@ use crate::tools::{self, aliases};
 pub struct Args {
     /// Only these comma-separated parts
     #[arg(long, value_delimiter = ',', value_parser = PARTS.map(|part| part.name))]
-    only: Vec<String>,
+    pub only: Vec<String>,
 }
 
 /// A group of checks with its own servers.
@@ -37,7 +36,7 @@ pub struct Part {
 }
 
 impl Part {
-    const fn new(name: &'static str, level: Level, run: fn(&Options, &Path) -> Result<usize>) -> Self {
+    pub(crate) const fn new(name: &'static str, level: Level, run: fn(&Options, &Path) -> Result<usize>) -> Self {
         Self { name, level, needs_strace: false, run }
     }
 
@@ -50,7 +49,7 @@ impl Part {
 const CONCURRENT_PARTS: usize = 2;
 
 /// All parts, the longest first.
-pub const PARTS: [Part; 17] = [
+pub const PARTS: [Part; 15] = [
     Part::new("handover", Level::Full, |options, libs| handover::run(binary(options)?, libs)),
     Part::new("aliases-kafka", Level::Full, aliases::compare_on_kafka),
     Part::new("damaged", Level::Full, corrupt_files::compare),
@@ -61,8 +60,6 @@ pub const PARTS: [Part; 17] = [
     Part::new("group-tools-kafka", Level::Full, aliases::compare_group_tools_on_kafka),
     Part::new("group-tools", Level::Quick, aliases::compare_group_tools),
     Part::new("many", Level::Full, |options, _| many::starts(options)),
-    Part::new("tiered-cluster", Level::Full, tiered::cluster),
-    Part::new("tiered", Level::Quick, tiered::single_node),
     Part::new("kafka-reads", Level::Quick, kafka_reads),
     Part::new("killed", Level::Quick, |options, _| killed::run(options)),
     Part::new("broken", Level::Quick, |options, _| corrupt_metadata::starts(options)),
@@ -70,10 +67,10 @@ pub const PARTS: [Part; 17] = [
     Part::new("order", Level::Quick, |options, _| order::check(options)).with_strace(),
 ];
 
-/// Runs the checks and prints their number.
-pub fn run(args: &Args, options: &Options) -> Result<()> {
-    let is_selected = |part: &&Part| args.only.is_empty() || args.only.iter().any(|name| name == part.name);
-    let parts: Vec<_> = PARTS.iter().filter(is_selected).collect();
+/// Runs the named parts, or else all, and prints the number of checks.
+pub fn run(all: &[Part], only: &[String], options: &Options) -> Result<()> {
+    let is_selected = |part: &&Part| only.is_empty() || only.iter().any(|name| name == part.name);
+    let parts: Vec<_> = all.iter().filter(is_selected).collect();
     let checked = check(options, &oracle::ensure_jars()?, &parts)?;
     println!("{checked} checks passed");
     Ok(())

@@ -12,7 +12,6 @@ pub(crate) mod handover;
 pub(crate) mod killed;
 pub(crate) mod many;
 pub(crate) mod order;
-pub(crate) mod tiered;
 
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -87,7 +86,7 @@ fn has_suffix(path: &Path, suffix: &str) -> bool {
     path.extension().is_some_and(|e| e == suffix)
 }
 
-fn listed(dir: &Path) -> Result<Vec<PathBuf>> {
+pub(crate) fn listed(dir: &Path) -> Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(dir).with_context(|| dir.display().to_string())?;
     let mut files = entries.map(|e| Ok(e?.path())).collect::<Result<Vec<_>>>()?;
     files.sort();
@@ -154,7 +153,7 @@ fn fill(server: &Server) -> Result<()> {
 }
 
 /// Batches use the current time, because a restart expires producers that have been idle for a day.
-fn now() -> Result<i64> {
+pub(crate) fn now() -> Result<i64> {
     Ok(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as i64)
 }
 

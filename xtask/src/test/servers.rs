@@ -5,11 +5,11 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use milena_system_tests::cluster::{self, Programs, Summary};
-use milena_system_tests::{compat, parts, system};
+use milena_system_tests::{compat, parts, system, tiered};
 use milena_testkit::differential::cases::{self, Case};
 use milena_testkit::differential::{requests, runner};
 use milena_testkit::server::{Kind, Options, Server};
-use milena_testkit::{hostile, oracle};
+use milena_testkit::{hostile, objects, oracle};
 
 use super::rust::{cargo_test, count_tests, full_disks_unavailable};
 use super::{Level, Outcome, Settings, or_skip};
@@ -156,4 +156,26 @@ pub(super) fn files(settings: &Settings) -> Result<Outcome> {
         skipped.extend(parts.extract_if(.., |part| part.needs_strace).map(|part| format!("{}: {error:#}", part.name)));
     }
     Ok(Outcome { passed: parts::check(&settings.milena()?, &libs, &parts)?, skipped, ..Outcome::default() })
+}
+
+/// Tiered storage beside Apache Kafka, and on object servers.
+pub(super) fn tiered(settings: &Settings) -> Result<Outcome> {
+    or_skip(install_object_servers(settings.level))?;
+    let parts: Vec<_> = tiered::PARTS.iter().filter(|part| part.level <= settings.level).collect();
+    Ok(Outcome::passed(parts::check(&settings.milena()?, &kafka_libs()?, &parts)?))
+}
+
+/// The tests of the object store's client that need a server.
+pub(super) fn object_stores(settings: &Settings) -> Result<Outcome> {
+    or_skip(install_object_servers(settings.level))?;
+    let filters: &[&str] = if settings.level == Level::Quick { &["on_minio"] } else { &["on_minio", "on_azurite"] };
+    count_tests(&mut cargo_test(&["--tests", "--no-fail-fast", "--", "--ignored"]), filters)
+}
+
+fn install_object_servers(level: Level) -> Result<()> {
+    if level > Level::Quick {
+        system::need("npm", "npm")?;
+        objects::ensure_azurite()?;
+    }
+    objects::ensure_minio().map(drop)
 }

@@ -16,9 +16,9 @@ const CONTROL_BATCH: i16 = 1 << 5;
 
 /// The contents of one replica's segments.
 #[derive(Debug, Clone)]
-pub(super) struct ReplicaLog {
-    pub(super) broker: i32,
-    pub(super) bytes: Vec<u8>,
+pub(crate) struct ReplicaLog {
+    pub(crate) broker: i32,
+    pub(crate) bytes: Vec<u8>,
 }
 
 impl ReplicaLog {
@@ -34,7 +34,7 @@ impl ReplicaLog {
     }
 
     /// The offset and value of each record, without transaction markers.
-    pub(super) fn records(&self) -> Result<Vec<(i64, String)>> {
+    pub(crate) fn records(&self) -> Result<Vec<(i64, String)>> {
         let mut records = Vec::new();
         for batch in self.batches()?.iter().filter(|batch| batch.attributes() & CONTROL_BATCH == 0) {
             for record in batch.records()? {
@@ -72,14 +72,18 @@ pub(super) fn settled(cluster: &Cluster, topic: &str) -> Result<Vec<Vec<ReplicaL
 
 /// All violations in the history of a topic, and between its replicas.
 pub(super) fn check_history(cluster: &Cluster, topic: &str, history: &[Entry]) -> Result<Vec<Violation>> {
-    let partitions = settled(cluster, topic)?;
+    check_logs(&settled(cluster, topic)?, history)
+}
+
+/// As [`check_history`], with the replicas of each partition given.
+pub(crate) fn check_logs(partitions: &[Vec<ReplicaLog>], history: &[Entry]) -> Result<Vec<Violation>> {
     let mut records = Records::new();
     for (partition, replicas) in partitions.iter().enumerate() {
         for (offset, value) in replicas[0].records()? {
             records.insert(Position { partition, offset }, RecordId::parse(&value)?);
         }
     }
-    Ok([check_replicas(&partitions, 0)?, history::check(history, &records)].concat())
+    Ok([check_replicas(partitions, 0)?, history::check(history, &records)].concat())
 }
 
 /// Checks that the replicas of each partition hold the same batches from this offset on.
@@ -108,12 +112,12 @@ pub(super) fn check_replicas(partitions: &[Vec<ReplicaLog>], from: i64) -> Resul
 }
 
 /// The directory of a broker's current replica, in whichever log directory it is.
-pub(super) fn partition_dir(broker: &Server, topic: &str, partition: usize) -> Option<PathBuf> {
+pub(crate) fn partition_dir(broker: &Server, topic: &str, partition: usize) -> Option<PathBuf> {
     broker.log_dirs().into_iter().map(|dir| dir.join(format!("{topic}-{partition}"))).find(|dir| dir.exists())
 }
 
 /// The files with this extension, sorted by name.
-pub(super) fn files(dir: &Path, extension: &str) -> Result<Vec<PathBuf>> {
+pub(crate) fn files(dir: &Path, extension: &str) -> Result<Vec<PathBuf>> {
     let mut paths = fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
     paths.retain(|path| path.extension().is_some_and(|found| found == extension));
     paths.sort();

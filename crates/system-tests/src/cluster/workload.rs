@@ -19,9 +19,9 @@ use crate::compat::{lint_python, python_with};
 use crate::system;
 
 /// The topics of the coordinators.
-pub(super) const INTERNAL_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
+pub(crate) const INTERNAL_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 /// The clients write to three partitions. Each broker leads one.
-const ASSIGNMENT: [&[i32]; 3] = [&[1, 2, 3], &[2, 1, 3], &[3, 2, 1]];
+pub(crate) const ASSIGNMENT: [&[i32]; 3] = [&[1, 2, 3], &[2, 1, 3], &[3, 2, 1]];
 const LIBRARIES: [&str; 2] = ["java", "librdkafka"];
 /// The producer of the last record of each partition.
 const END_PRODUCER: &str = "end";
@@ -65,7 +65,7 @@ pub(super) fn source(name: &str) -> PathBuf {
 }
 
 /// The running clients. They are killed when this is dropped, and exit when their standard input ends.
-pub(super) struct Workload {
+pub(crate) struct Workload {
     topic: String,
     processes: Vec<Child>,
     lines: Receiver<String>,
@@ -76,7 +76,7 @@ pub(super) struct Workload {
 
 impl Workload {
     /// Creates the topic, starts the clients and waits until all make progress.
-    pub(super) fn start(cluster: &Cluster, programs: &Programs, topic: &str, group_protocol: &str) -> Result<Self> {
+    pub(crate) fn start(cluster: &Cluster, programs: &Programs, topic: &str, group_protocol: &str) -> Result<Self> {
         let configs = [("min.insync.replicas", "2"), ("segment.ms", "10000"), ("retention.ms", "-1")];
         cluster.create_topic(topic, &ASSIGNMENT, &configs)?;
         let dir = cluster.node(1).dir();
@@ -97,7 +97,7 @@ impl Workload {
     }
 
     /// Runs `step` under a tenth of the load. The full load takes the CPU from a node that starts.
-    pub(super) fn slowed<T>(&mut self, step: impl FnOnce() -> Result<T>) -> Result<T> {
+    pub(crate) fn slowed<T>(&mut self, step: impl FnOnce() -> Result<T>) -> Result<T> {
         self.command("10")?;
         let value = step()?;
         self.command("1")?;
@@ -112,7 +112,7 @@ impl Workload {
     }
 
     /// Waits until each client has completed new work on each partition.
-    pub(super) fn wait_for_progress(&mut self, when: &str) -> Result<()> {
+    pub(crate) fn wait_for_progress(&mut self, when: &str) -> Result<()> {
         while let Ok(line) = self.lines.try_recv() {
             self.record(&line)?;
         }
@@ -129,8 +129,8 @@ impl Workload {
         waited.with_context(|| format!("the clients made no progress {when}"))
     }
 
-    /// Stops the producers, lets the consumers read to the end, and checks the history. Returns a summary.
-    pub(super) fn finish(mut self, cluster: &Cluster) -> Result<String> {
+    /// Stops the producers, lets the consumers read to the end, and returns the history.
+    pub(crate) fn stop(&mut self, cluster: &Cluster) -> Result<Vec<Entry>> {
         self.command("stop")?;
         let producers = per_library("idempotent").chain(per_library("transactional")).map(|client| ((client, 0), 1));
         self.wait_for_events(producers.collect(), |entry| {
@@ -145,11 +145,17 @@ impl Workload {
         self.wait_for_events(per_partition("consumer").map(|goal| (goal, 1)).collect(), is_last)
             .context("the consumers did not reach the end")?;
         self.kill();
-        history::expect_none(logs::check_history(cluster, &self.topic, &self.history)?)?;
+        Ok(std::mem::take(&mut self.history))
+    }
+
+    /// Stops the clients and checks their history. Returns a summary.
+    pub(super) fn finish(mut self, cluster: &Cluster) -> Result<String> {
+        let history = self.stop(cluster)?;
+        history::expect_none(logs::check_history(cluster, &self.topic, &history)?)?;
         for topic in INTERNAL_TOPICS {
             logs::expect_identical(cluster, topic, 0).context(topic)?;
         }
-        let count = |is: fn(&Event) -> bool| self.history.iter().filter(|entry| is(&entry.event)).count();
+        let count = |is: fn(&Event) -> bool| history.iter().filter(|entry| is(&entry.event)).count();
         let writes = count(|event| matches!(event, Event::Ack(..)));
         Ok(format!("{writes} writes, {} transactions", count(|event| matches!(event, Event::CommitTransaction(_)))))
     }

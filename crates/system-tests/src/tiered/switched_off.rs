@@ -1,4 +1,4 @@
-//! Apache Kafka reads all records of a tiered topic after Milena has run on its directories.
+//! Apache Kafka reads all records of a tiered topic after Milena has run on its directories with tiering switched off.
 
 use std::fs;
 use std::path::Path;
@@ -6,25 +6,23 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use milena_testkit::batch::{Batch, Stored};
 use milena_testkit::cluster::Cluster;
-use milena_testkit::oracle;
 use milena_testkit::requests::{Fetch, Produce, create_topic, fetch_all};
 use milena_testkit::server::{Kind, Options, Server};
 use milena_testkit::wait::wait_for;
 use serde_json::json;
 
+use super::stores::{self, ENABLE, METADATA_TOPIC};
+use super::topic::{EARLIEST, EARLIEST_LOCAL, LATEST, OFFSET_OUT_OF_RANGE};
+use crate::storage::now;
+
 const TOPIC: &str = "tiered";
-const ENABLE: &str = "remote.log.storage.system.enable";
 /// Each batch rolls a segment, and Kafka keeps only the active one locally.
 const TOPIC_CONFIGS: [(&str, &str); 3] =
     [("remote.storage.enable", "true"), ("segment.ms", "1"), ("local.retention.bytes", "1")];
 const BATCHES: i64 = 4;
-const EARLIEST: i64 = -2;
-const LATEST: i64 = -1;
-const EARLIEST_LOCAL: i64 = -4;
-const OFFSET_OUT_OF_RANGE: i64 = 1;
 
 /// One node is handed to Milena and back, once with a clean shutdown and once with a kill.
-pub(crate) fn single_node(milena: &Options, libs: &Path) -> Result<usize> {
+pub(super) fn single_node(milena: &Options, libs: &Path) -> Result<usize> {
     let store = tempfile::tempdir()?;
     let kafka = kafka(libs, store.path(), 1)?;
     let mut server = kafka.clone().log_dirs(2).start()?;
@@ -51,7 +49,7 @@ pub(crate) fn single_node(milena: &Options, libs: &Path) -> Result<usize> {
 }
 
 /// Milena follows and leads a Kafka broker, which also rebuilds its replica from the remote tier under that leader.
-pub(crate) fn cluster(milena: &Options, libs: &Path) -> Result<usize> {
+pub(super) fn cluster(milena: &Options, libs: &Path) -> Result<usize> {
     let store = tempfile::tempdir()?;
     let kafka = kafka(libs, store.path(), 2)?;
     let mut cluster = Cluster::start(kafka.clone(), vec![kafka.clone(); 2])?;
@@ -76,17 +74,7 @@ pub(crate) fn cluster(milena: &Options, libs: &Path) -> Result<usize> {
 }
 
 fn kafka(libs: &Path, store: &Path, brokers: usize) -> Result<Options> {
-    let class = "org.apache.kafka.server.log.remote.storage.LocalTieredStorage";
-    Ok(Options::new(Kind::Kafka(libs.to_owned()))
-        .set(ENABLE, "true")
-        .set("remote.log.storage.manager.class.name", class)
-        .set("remote.log.storage.manager.class.path", &format!("{}/*", oracle::ensure_tiered_jars()?.display()))
-        .set("rsm.config.dir", &store.display().to_string())
-        .set("remote.log.manager.task.interval.ms", "500")
-        .set("remote.log.metadata.manager.listener.name", "PLAINTEXT")
-        .set("rlmm.config.remote.log.metadata.topic.num.partitions", "1")
-        .set("rlmm.config.remote.log.metadata.topic.min.isr", "1")
-        .set("rlmm.config.remote.log.metadata.topic.replication.factor", &brokers.to_string()))
+    stores::directory(Options::new(Kind::Kafka(libs.to_owned())), store, brokers)
 }
 
 fn start_as(server: &mut Server, options: &Options) -> Result<()> {
@@ -96,7 +84,7 @@ fn start_as(server: &mut Server, options: &Options) -> Result<()> {
 }
 
 fn stop_when_in_sync(cluster: &mut Cluster, id: i32) -> Result<()> {
-    for topic in [TOPIC, "__remote_log_metadata"] {
+    for topic in [TOPIC, METADATA_TOPIC] {
         cluster.wait_for_partitions(topic, "a full ISR", |_, partition| partition.is_in_sync())?;
     }
     cluster.node_mut(id).stop().map(drop)
@@ -119,7 +107,7 @@ fn await_end(server: &Server) -> Result<i64> {
 fn produce(server: &Server) -> Result<i64> {
     let end = await_end(server)?;
     for offset in end..end + BATCHES {
-        let batch = Batch::of(1, super::now()? - 600_000 + offset * 1000).build();
+        let batch = Batch::of(1, now()? - 600_000 + offset * 1000).build();
         let response = Produce::new(TOPIC, 0, &batch).call(&mut server.client()?, 9)?;
         ensure!(response["baseOffset"] == offset, "{response}");
     }

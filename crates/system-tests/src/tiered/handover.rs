@@ -1,0 +1,64 @@
+//! Apache Kafka and Milena take turns on the same directories, and read and expire each other's remote segments.
+
+use std::path::Path;
+
+use anyhow::Result;
+use milena_testkit::server::{Kind, Options, Server};
+
+use super::stores::{self, await_segments, with_server};
+use super::topic::{EARLIEST_LOCAL, Topic};
+
+pub(super) fn run(milena: &Options, libs: &Path) -> Result<usize> {
+    let temp = tempfile::tempdir()?;
+    let store = temp.path();
+    let kafka = Kind::Kafka(libs.to_owned());
+    let options = stores::directory(Options::new(kafka.clone()), store, 1)?;
+    with_server(options.set("transaction.state.log.num.partitions", "1"), |server| {
+        let mut plain = Topic::create(server.addr(), "plain")?;
+        let mut aborted = Topic::create(server.addr(), "aborted")?;
+        plain.write(1)?;
+        aborted.write(1)?;
+        add_segments(&mut plain, &mut aborted, 1)?;
+        server.stop()?;
+
+        start_as(server, milena.kind())?;
+        plain.check(0)?;
+        aborted.check(0)?;
+        add_segments(&mut plain, &mut aborted, 2)?;
+        plain.configure(&[("retention.bytes", "4500000")])?;
+        await_segments(store, &plain.id, &[50, 100, 150, 200, 250])?;
+        plain.delete_records(75)?;
+        server.kill()?;
+
+        start_as(server, &kafka)?;
+        plain.check(75)?;
+        aborted.check(0)?;
+        add_segments(&mut plain, &mut aborted, 3)?;
+        await_segments(store, &plain.id, &[200, 250, 300, 350, 400])?;
+        server.stop()?;
+
+        // Milena's snapshot of the metadata topic is out of date.
+        start_as(server, milena.kind())?;
+        plain.check(200)?;
+        aborted.check(0)?;
+        aborted.delete()?;
+        await_segments(store, &aborted.id, &[])?;
+        Ok(3)
+    })
+}
+
+/// Adds three remote segments to each topic. An abort marker is one segment after its records.
+fn add_segments(plain: &mut Topic, aborted: &mut Topic, turn: i64) -> Result<()> {
+    plain.write(15)?;
+    let transaction = aborted.begin()?;
+    aborted.write(5)?;
+    aborted.abort(&transaction)?;
+    aborted.write(9)?;
+    plain.await_offset(EARLIEST_LOCAL, 150 * turn)?;
+    aborted.await_offset(EARLIEST_LOCAL, 151 * turn)
+}
+
+fn start_as(server: &mut Server, kind: &Kind) -> Result<()> {
+    server.set_kind(kind.clone());
+    server.start()
+}
