@@ -5,6 +5,7 @@
 mod clients;
 mod cluster;
 mod secure;
+mod tiered;
 
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
@@ -29,6 +30,9 @@ const JVM: &[&str] = &[
     "-Xms1g",
 ];
 
+/// A JVM is warm when its compilers take at most this share of its CPU time.
+const WARM_JIT_SHARE: f64 = 0.05;
+
 /// Options of `cargo xtask bench`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -41,9 +45,12 @@ pub(crate) struct Args {
     /// Compares secured servers, in the cells with TLS, SCRAM, ACLs and a quota
     #[arg(long, conflicts_with_all = ["clients", "cluster"])]
     secure: bool,
+    /// Measures tiered storage: beside Apache Kafka on a directory, and on an S3 server
+    #[arg(long, conflicts_with_all = ["clients", "cluster", "secure", "servers", "out", "compare"])]
+    tiered: bool,
     #[command(flatten)]
     cluster_args: cluster::ClusterArgs,
-    /// Comma-separated cells of bench/cells.toml, `--clients`, `--cluster` or `--secure`; all by default
+    /// Comma-separated cells of bench/cells.toml, `--clients`, `--cluster`, `--secure` or `--tiered`; all by default
     #[arg(long)]
     cells: Option<String>,
     /// The binary of Milena, instead of building it
@@ -126,6 +133,9 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     }
     if args.cluster {
         return cluster::run(args);
+    }
+    if args.tiered {
+        return tiered::run(args);
     }
     if args.secure {
         return secure::run(args);
@@ -214,6 +224,18 @@ pub(crate) fn figures(load: Child) -> Result<Value> {
         bail!("kbench failed");
     }
     Ok(serde_json::from_slice(&output.stdout)?)
+}
+
+/// The share of the brokers' CPU time that JIT compilers took.
+fn jit_share(run: &Value) -> f64 {
+    let threads = run["server_cpu_s_by_thread"].as_object().into_iter().flatten();
+    let compilers = threads.filter(|(name, _)| name.contains("Compiler")).filter_map(|(_, seconds)| seconds.as_f64());
+    compilers.fold(0.0, |sum, seconds| sum + seconds) / field(run, "/server_cpu_s")
+}
+
+/// A number in kbench's result.
+fn field(run: &Value, pointer: &str) -> f64 {
+    run.pointer(pointer).and_then(Value::as_f64).unwrap_or(f64::NAN)
 }
 
 /// Builds a package's binary with a profile and returns its path.

@@ -19,7 +19,8 @@ use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options};
 use serde_json::{Value, json};
 
-use super::{Args, JVM, kbench, milena};
+use super::{Args, JVM, WARM_JIT_SHARE, jit_share, kbench, milena};
+use crate::rounds::{digits, take_turns};
 use cells::{CELLS, Cell, Load};
 use operations::OPERATIONS;
 use recovery::COMPARISONS;
@@ -31,8 +32,6 @@ const PACED_TIMEOUT_S: f64 = 60.0;
 const LONG_TIMEOUT_S: f64 = 400.0;
 /// A cell is given up when this many of its rounds have failed.
 const MAX_FAILED_ROUNDS: usize = 2;
-/// A JVM is warm when its compilers take at most this share of its CPU time.
-const WARM_JIT_SHARE: f64 = 0.05;
 /// A cell's rate is at most this share of the rate that Apache Kafka reached at full speed in its warm-up.
 const SUSTAINED_SHARE: f64 = 0.6;
 /// A run starts when at most this many CPUs are busy, or after the timeout.
@@ -129,16 +128,6 @@ fn start<'a>(args: &Args, name: &'a str, dir: &Path) -> Result<Side<'a>> {
     Ok(Side { name, cluster: Cluster::with_quorum(Quorum::Static, Vec::new(), nodes)? })
 }
 
-/// Measures each side, in reverse order if the round's number is even. The results have the order of `sides`.
-fn take_turns<S, T>(number: u32, sides: &[S], measure: impl FnMut(&S) -> Result<T>) -> Result<Vec<T>> {
-    if number % 2 == 1 {
-        return sides.iter().map(measure).collect();
-    }
-    let mut results = sides.iter().rev().map(measure).collect::<Result<Vec<_>>>()?;
-    results.reverse();
-    Ok(results)
-}
-
 impl Bench<'_> {
     /// Measures a cell and prints the rounds that succeeded. Round 0 does not count.
     fn cell(&self, cell: &Cell) -> Result<()> {
@@ -201,7 +190,7 @@ impl Bench<'_> {
         while Instant::now() < until {
             let run = self.kbench(side, &arguments, PACED_TIMEOUT_S, None);
             let Ok(run) = run.inspect_err(|error| eprintln!("  warm-up {}: {error:#}", cell.name)) else { break };
-            let (rate, share) = (&run["records_per_s"], table::jit_share(&run));
+            let (rate, share) = (&run["records_per_s"], jit_share(&run));
             eprintln!("  warm-up {}: {rate} records/s, JIT {:.0} %", cell.name, share * 100.0);
             rates.extend(rate.as_f64());
             if share <= WARM_JIT_SHARE {
@@ -227,7 +216,7 @@ impl Bench<'_> {
         (run["cell"], run["round"], run["rate"]) = (json!(cell.name), json!(number), json!(rate));
         writeln!(&self.out, "{run}")?;
         ensure!(run["bytes"] != 0, "{} completed no request in the window", side.name);
-        let figures: Vec<_> = cell.figures.iter().map(|figure| table::digits(table::value(&run, figure))).collect();
+        let figures: Vec<_> = cell.figures.iter().map(|figure| digits(table::value(&run, figure))).collect();
         eprintln!("  round {number} {} {}: {}", cell.name, side.name, figures.join(", "));
         Ok(run)
     }

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::writers::{self, TOPIC};
 use super::{Bench, LONG_TIMEOUT_S, Side, start, table, wait_for_quiet};
-use crate::rounds::median;
+use crate::rounds::{digits, median, summary};
 
 /// How long the load runs on a healthy cluster before an operation.
 const LEAD_TIME: Duration = Duration::from_secs(2);
@@ -63,12 +63,6 @@ pub(super) fn run(bench: &Bench<'_>, servers: &[&str], operations: &[&Operation]
     Ok(())
 }
 
-/// The median and the range.
-pub(super) fn summary(figures: impl Iterator<Item = f64> + Clone) -> String {
-    let [min, max] = [f64::min, f64::max].map(|pick| table::digits(figures.clone().fold(f64::NAN, pick)));
-    format!("{} [{min}..{max}]", table::digits(median(figures)))
-}
-
 /// Brings back a killed node and the preferred leaders, and then runs the operation.
 fn measure(bench: &Bench<'_>, side: &mut Side<'_>, operation: &Operation, number: u32) -> Result<f64> {
     side.cluster.nodes_mut().filter(|node| !node.is_running()).try_for_each(|node| node.start())?;
@@ -78,7 +72,7 @@ fn measure(bench: &Bench<'_>, side: &mut Side<'_>, operation: &Operation, number
     let (cell, server) = (operation.name, side.name);
     let seconds = (operation.measure)(bench, side).with_context(|| format!("{cell} on {server}"))?;
     writeln!(&bench.out, "{}", json!({"cell": cell, "server": server, "round": number, "seconds": seconds}))?;
-    eprintln!("  round {number} {cell} {server}: {} s", table::digits(seconds));
+    eprintln!("  round {number} {cell} {server}: {} s", digits(seconds));
     Ok(seconds)
 }
 

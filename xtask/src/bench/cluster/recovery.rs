@@ -15,8 +15,8 @@ use milena_testkit::wait::poll;
 use serde_json::{Value, json};
 
 use super::cells::CELLS;
-use super::operations::summary;
-use super::{Bench, FILLED_TOPIC, LONG_TIMEOUT_S, milena, start, take_turns};
+use super::{Bench, FILLED_TOPIC, LONG_TIMEOUT_S, milena, start};
+use crate::rounds::{summary, take_turns};
 
 type Comparison = fn(&Bench<'_>, &Path) -> Result<()>;
 

@@ -3,7 +3,8 @@
 use serde_json::Value;
 
 use super::cells::{Cell, Figure};
-use crate::rounds::{median, range};
+use crate::bench::{field, jit_share};
+use crate::rounds::{digits, median, range};
 
 /// The head of the table. Ratios compare the first server with the last.
 pub(super) fn head(servers: &[&str]) -> String {
@@ -52,26 +53,9 @@ pub(super) fn value(run: &Value, figure: &Figure) -> f64 {
     field(run, figure.pointer) * if is_cpu { 1.0 - jit_share(run) } else { 1.0 }
 }
 
-/// The share of the brokers' CPU time that JIT compilers took.
-pub(super) fn jit_share(run: &Value) -> f64 {
-    let threads = run["server_cpu_s_by_thread"].as_object().into_iter().flatten();
-    let compilers = threads.filter(|(name, _)| name.contains("Compiler")).filter_map(|(_, seconds)| seconds.as_f64());
-    compilers.fold(0.0, |sum, seconds| sum + seconds) / field(run, "/server_cpu_s")
-}
-
 /// CPUs that were busy with anything but the brokers and kbench, the hypervisor included.
 fn other_cpus(run: &Value) -> f64 {
     (field(run, "/other_cpu_s") + field(run, "/stolen_cpu_s")) / field(run, "/window_s")
-}
-
-fn field(run: &Value, pointer: &str) -> f64 {
-    run.pointer(pointer).and_then(Value::as_f64).unwrap_or(f64::NAN)
-}
-
-/// Formats at least three significant digits.
-pub(super) fn digits(value: f64) -> String {
-    let decimals = (2.0 - value.log10().floor()).clamp(0.0, 6.0) as usize;
-    format!("{value:.decimals$}")
 }
 
 #[cfg(test)]
