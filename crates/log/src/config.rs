@@ -50,11 +50,28 @@ pub struct LogConfig {
     /// `remote.storage.enable`: the records below the first segment may be in tiered storage (KIP-405). The log keeps
     /// their leader epochs, because Kafka deletes the remote segments that no epoch covers.
     pub tiered: bool,
+    /// Set if the log is tiered and the broker has a store. Without one, retention leaves a tiered log alone.
+    pub tiering: Option<TieringConfig>,
     /// `producer.id.expiration.ms`: a producer that is idle this long may be expired, ms.
     pub producer_id_expiration_ms: i64,
     /// `transaction.partition.verification.enable`: the coordinator must verify a transaction before its first batch is
     /// written.
     pub transaction_verification: bool,
+}
+
+/// When the segments of a tiered log are copied, and how long they stay on the broker's disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TieringConfig {
+    /// `local.retention.ms`, or else `retention.ms`. Negative means unlimited.
+    pub local_retention_ms: i64,
+    /// `local.retention.bytes`, or else `retention.bytes`. Negative means unlimited.
+    pub local_retention_bytes: i64,
+    /// `remote.log.copy.disable`.
+    pub copy_disabled: bool,
+    /// `remote.copy.lag.ms`, or else the local retention. If negative, no segment is due by its age.
+    pub copy_lag_ms: i64,
+    /// `remote.copy.lag.bytes`, or else the local retention. If negative, no segment is due by the log's size.
+    pub copy_lag_bytes: i64,
 }
 
 impl LogConfig {
@@ -81,6 +98,7 @@ impl Default for LogConfig {
             retention_ms: 7 * 24 * 60 * 60 * 1000,
             retention_bytes: -1,
             tiered: false,
+            tiering: None,
             producer_id_expiration_ms: 24 * 60 * 60 * 1000,
             transaction_verification: true,
         }

@@ -52,7 +52,7 @@ mod verify;
 pub use aborted::AbortedTxn;
 pub use cleaned_segments::write_cleaned_segments;
 pub use cleaner::{CleanError, CleanStats, CleanTask, Cleaned, Cleaner, CleanerConfig, CleanerHost};
-pub use config::{LogConfig, OpenParams};
+pub use config::{LogConfig, OpenParams, TieringConfig};
 pub use damage::{Damage, DamageKind};
 pub use directory::{Checkpoint, CheckpointOffsets, CleanMarker, LogDirectory, PartitionDir};
 pub use epochs::{EpochEnd, EpochEntry};
@@ -63,6 +63,7 @@ pub use log::{
     Appended, Cleanable, CleaningLimits, DueSegments, FetchedBatches, Flush, Log, LogView, MissingRecords, Preparation,
     Recovery, Removal, Slice, TimestampOffset, TxnMarker, read_optimistically,
 };
+pub use log::{LocalSegment, RemoteState, SegmentExport, export_segment, repair_snapshot};
 pub use missing::first_missing_offset;
 pub use names::{DirKind, PartitionDirName};
 pub use partition_metadata::{read_topic_id, sync_topic_id, write_topic_id, write_topic_id_unsynced};

@@ -17,6 +17,7 @@ mod remove;
 mod repair;
 mod retention;
 mod roll;
+mod tiered;
 mod timestamps;
 mod transactions;
 mod truncate;
@@ -51,6 +52,8 @@ use recent::Recent;
 pub use remove::Removal;
 pub use repair::{Accepted, Patch, RepairHost, ScrubCursor, Scrubbed, replay_restored, scrub};
 pub use retention::DueSegments;
+use tiered::RemoteProgress;
+pub use tiered::{LocalSegment, RemoteState, SegmentExport, export_segment, repair_snapshot};
 pub use timestamps::TimestampOffset;
 pub use transactions::TxnMarker;
 pub use view::{LogView, read_optimistically};
@@ -77,7 +80,7 @@ pub use view::{LogView, read_optimistically};
 /// - removal of the oldest segments: *keep* (flush, and fsync the producer snapshot of the first remaining segment),
 ///   *rename* (add the suffix `.deleted`, oldest segment first, `.log` before indexes). Durable after the next flush.
 ///   Segments that reappear after a power loss are below the log start offset, which stays checkpointed until that
-///   flush.
+///   flush. In a tiered log they may also be local copies of remote records.
 /// - compaction, for each new segment: *clean* (write and fsync the `.cleaned` files), *swap* (rename them to `.swap`;
 ///   from here on startup completes the swap), *replace* (rename the old files to `.deleted` and the new ones to their
 ///   final names), *names*.
@@ -102,6 +105,7 @@ pub struct Log {
     /// Everything below is durable.
     flushed_to: Offset,
     epochs: EpochCache,
+    remote: RemoteProgress,
     damage: DamageList,
     /// The content of the damage checkpoint.
     saved_damage: DamageList,
@@ -218,6 +222,9 @@ impl Log {
 
     /// Replaces the config, effective from the next append. A log that is no longer tiered starts at its first segment.
     pub fn set_config(&mut self, config: Arc<LogConfig>) {
+        if config.tiered != self.config.tiered {
+            self.remote.invalidate_from(Offset::ZERO);
+        }
         self.config = config;
         if !self.config.tiered {
             self.raise_log_start(self.local_log_start_offset());

@@ -74,13 +74,13 @@ impl Survey {
         }
         // A clean shutdown leaves both the recovery point and a snapshot at the log end.
         survey.durable_end = offsets_of(SNAPSHOT).filter(|_| params.clean).fold(params.recovery_point, Offset::max);
-        if let Some(&first) = logs.first().filter(|first| **first > params.log_start_offset && !config.tiered) {
+        if let Some(&first) = logs.first().filter(|first| **first > params.log_start_offset) {
             survey.lost_head = orphans
                 .range(..first)
                 .next()
                 .copied()
                 .filter(|_| params.clean)
-                .or_else(|| former_start(files, params, first));
+                .or_else(|| former_start(files, params, first).filter(|_| !config.tiered));
             survey.gaps.extend(survey.lost_head.map(|base| Damage { offsets: base..first, kind: DamageKind::Missing }));
         }
         let cleaned = LazyCell::new(|| read_cleaned_segments(files, params.cleaned_to).unwrap_or_default());
@@ -130,7 +130,7 @@ impl Survey {
 }
 
 /// A base offset for the records before the `first` segment, if the leader epochs cover any. Retention and DeleteRecords
-/// remove the epochs with the records.
+/// remove the epochs with the records, unless those are in tiered storage.
 fn former_start(files: &PartitionFiles, params: OpenParams, first: Offset) -> Option<Offset> {
     let path = files.dir.join(EPOCHS);
     let epochs = EpochCache::parse(&path, &read_text(&*files.disk, &path).ok()??).ok()?;

@@ -17,6 +17,8 @@ pub(crate) const DELETED: &str = ".deleted";
 pub(crate) const CLEANED: &str = ".cleaned";
 pub(crate) const SWAP: &str = ".swap";
 pub(crate) const EPOCHS: &str = "leader-epoch-checkpoint";
+/// An empty file that marks a tiered log which may end below its remote segments. Kafka ignores it.
+pub(crate) const REMOTE_CHECK: &str = "remote-check-pending";
 
 /// Maximum length of a file name, bytes.
 const NAME_MAX: usize = 255;

@@ -139,6 +139,7 @@ fn log_config(broker: &BrokerConfig, config: &TopicConfig) -> LogConfig {
         flush_ms: config.flush_ms,
         delete: config.cleanup_policy.delete,
         tiered: config.remote_storage_enable,
+        tiering: None,
         retention_ms: config.retention_ms,
         retention_bytes: config.retention_bytes,
         producer_id_expiration_ms: broker.producer_id_expiration_ms().into(),

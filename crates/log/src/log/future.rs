@@ -20,7 +20,7 @@ impl Log {
         let end = |log: &Log, epoch| log.end_offset_for_epoch(epoch).expect("both logs have this epoch").end_offset;
         let agreed = common.map_or(Offset::ZERO, |epoch| end(self, epoch).min(end(source, epoch)));
         if agreed < source.local_log_start_offset() || agreed < self.local_log_start_offset() {
-            return self.truncate_fully_and_start_at(source.local_log_start_offset());
+            return self.restart_at_local_start(source);
         }
         self.truncate_to(agreed).map(|_| ())
     }
@@ -45,6 +45,8 @@ impl Log {
         if self.config.tiered {
             self.log_start_offset = source.log_start_offset;
         }
+        self.set_needs_remote_check(source.needs_remote_check())?;
+        self.remote = source.remote;
         // Recovery cannot rebuild the epochs of remote records.
         if self.flushed_to < source.flushed_to || self.config.tiered {
             self.flush()?;

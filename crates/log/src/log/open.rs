@@ -15,13 +15,14 @@ pub use replica::ReplicaParams;
 use super::Log;
 use super::flush::ChangeCounters;
 use super::prepare::Requested;
+use super::tiered::RemoteProgress;
 use crate::config::{LogConfig, OpenParams};
 use crate::damage::DamageList;
 use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::{IoContext, LogError, Result};
 use crate::index::{Index, IndexEntry};
 use crate::kept::{keep_segment, keep_tail};
-use crate::names::{EPOCHS, PartitionFiles, TXN_INDEX};
+use crate::names::{EPOCHS, LOG, PartitionFiles, REMOTE_CHECK, TXN_INDEX};
 use crate::producers::{Producers, RestoreSource, replay, restore, state_at};
 use crate::recover::{RecoveredSegment, Tolerance, has_batches, has_gaps, rebuild};
 use crate::segment::Segment;
@@ -91,7 +92,15 @@ impl Log {
         let entries = loader.remove_temporary_files()?;
         let mut found = loader.load_segments(&entries)?;
         let (segments, end) = loader.find_log_end(&mut found)?;
-        loader.finish(segments, end, &found, &InitialState { created: entries.is_empty(), fresh })
+        let is_marked = entries.iter().any(|entry| entry.name == REMOTE_CHECK);
+        let has_segment = entries.iter().any(|entry| entry.name.ends_with(LOG));
+        let needs_check =
+            loader.config.tiered && !fresh && (is_marked || !has_segment || loader.may_be_short(end, &found));
+        let initial = InitialState { created: entries.is_empty(), fresh };
+        let (mut log, recovery) = loader.finish(segments, end, &found, &initial)?;
+        log.remote.needs_check = is_marked;
+        log.set_needs_remote_check(needs_check)?;
+        Ok((log, recovery))
     }
 }
 
@@ -145,12 +154,22 @@ impl Loader {
         Ok((segments, end))
     }
 
+    /// Whether a log that ends at `end` may have lost a segment that was rolled and fsynced, as a copied one is.
+    fn may_be_short(&self, end: Offset, found: &DirContents) -> bool {
+        let former_end = found.snapshots.iter().copied().fold(self.params.recovery_point, Offset::max);
+        // A crash may have come between the creation of an empty log and its mark.
+        let may_be_new = !self.params.clean && end == self.params.log_start_offset && !found.snapshots.contains(&end);
+        end < former_end || may_be_new || !self.recovery.kept.is_empty()
+    }
+
     /// Loads the epoch checkpoint. If it is missing or corrupt, rebuilds it from batch headers. Recovery adds the
     /// epochs of the segments it scans.
     fn load_epochs(&mut self, segments: &[Segment]) -> Result<()> {
         let path = self.files.dir.join(EPOCHS);
         let text = read_text(&*self.files.disk, &path).ok().flatten();
-        if let Some(epochs) = text.and_then(|text| EpochCache::parse(&path, &text).ok()) {
+        let epochs = text.and_then(|text| EpochCache::parse(&path, &text).ok());
+        // A segment without epochs could not be tiered.
+        if let Some(epochs) = epochs.filter(|epochs| epochs.latest().is_some() || !self.config.tiered) {
             self.epochs_in_file = Some(epochs.entries().to_vec());
             self.epochs = epochs;
             return Ok(());
@@ -366,10 +385,10 @@ impl Loader {
 
     /// The log end offset after a clean shutdown. Uses the recovery point if a producer snapshot confirms it, so that a
     /// sole replica reuses no offset of [missing](crate::first_missing_offset) records. Otherwise scans the headers after the
-    /// last index entry.
+    /// last index entry. In a tiered log, such a gap would hide the remote copy of those records.
     fn end_of(&mut self, last: &mut Segment, snapshots: &[Offset]) -> Result<Offset> {
         let point = self.params.recovery_point;
-        if point > last.base_offset && snapshots.contains(&point) {
+        if point > last.base_offset && snapshots.contains(&point) && self.config.tiering.is_none() {
             return Ok(point);
         }
         match last.end_offset(&self.files) {
@@ -445,6 +464,7 @@ impl Loader {
             log_end_offset: end,
             flushed_to: if params.clean { end } else { params.recovery_point.clamp(first, end) },
             epochs,
+            remote: RemoteProgress::default(),
             damage,
             saved_damage: DamageList::default(),
             swaps: 0,

@@ -62,7 +62,7 @@ impl Log {
     }
 
     /// Removes the segments of `removal`, oldest first, and raises the log start offset to at least the next segment's
-    /// base offset.
+    /// base offset. A tiered log keeps its start offset, and the segments that are not [copied](Self::copied_to).
     ///
     /// Stage *rename* adds the suffix `.deleted` to their files and to the producer snapshots at their base offsets.
     /// Readers are unaffected. The new paths are added to `deleted`, even on failure. The caller deletes them after
@@ -84,11 +84,13 @@ impl Log {
         let count = self.segments.partition_point(|segment| segment.base_offset < below);
         let same = self.segments.get(count).is_some_and(|segment| segment.base_offset == below);
         // The log may have become tiered since the segments were selected.
-        let is_needed = self.config.tiered && below > self.log_start_offset;
+        let is_needed = self.config.tiered && below > self.copied_to();
         if count == 0 || !same || is_needed || below > self.recovery_point() {
             return Ok(());
         }
-        self.set_log_start_offset(below)?;
+        if !self.config.tiered {
+            self.set_log_start_offset(below)?;
+        }
         self.recent.clear();
         self.closed_cleanly = false;
         self.changes.names += 1;
@@ -104,7 +106,7 @@ impl Log {
         self.segments.drain(..gone);
         let (first, start) = (self.segments[0].base_offset, self.log_start_offset);
         assert!(
-            first <= start,
+            first <= start || self.config.tiered,
             "the segment that holds the log start offset {start} was removed; the first begins at {first}"
         );
         self.assert_invariants();

@@ -23,24 +23,24 @@ pub use scrub::{ScrubCursor, Scrubbed, scrub};
 use super::{Log, LogVersion};
 use crate::damage::{Damage, DamageKind};
 use crate::epochs::EpochCache;
-use crate::error::{IoContext, Result};
+use crate::error::{IoContext, LogError, Result};
 use crate::names::PartitionFiles;
-use crate::scan::{Walk, Window};
+use crate::scan::{Hole, Walk, Window};
 use crate::segment::Segment;
 
 /// A segment that is read without the log's lock.
-struct SegmentView {
-    files: PartitionFiles,
-    segment: Segment,
-    offsets: Range<Offset>,
-    epochs: EpochCache,
+pub(super) struct SegmentView {
+    pub(super) files: PartitionFiles,
+    pub(super) segment: Segment,
+    pub(super) offsets: Range<Offset>,
+    pub(super) epochs: EpochCache,
     version: LogVersion,
     /// The log's count of replaced segments.
     swaps: u64,
 }
 
 impl SegmentView {
-    fn walk<'v>(&'v self, file: &'v dyn File) -> Walk<'v> {
+    pub(super) fn walk<'v>(&'v self, file: &'v dyn File) -> Walk<'v> {
         self.walk_through(Window::new(file, self.segment.size))
     }
 
@@ -57,7 +57,11 @@ impl SegmentView {
         }
     }
 
-    fn reading<T>(&self, result: std::io::Result<T>) -> Result<T> {
+    pub(super) fn corrupt(&self, hole: Hole) -> LogError {
+        LogError::Corrupt { path: self.segment.path(&self.files), position: hole.bytes.start, reason: hole.reason }
+    }
+
+    pub(super) fn reading<T>(&self, result: std::io::Result<T>) -> Result<T> {
         result.context_at("reading", || self.segment.path(&self.files))
     }
 }
@@ -91,7 +95,7 @@ impl Log {
     /// Writes the damage checkpoint, if it has changed.
     ///
     /// # Errors
-    /// [`LogError::Io`](crate::LogError::Io), or the log is closed.
+    /// [`LogError::Io`], or the log is closed.
     pub fn save_damage(&mut self) -> Result<()> {
         self.damage.0 = self.damage().cloned().collect();
         if self.damage != self.saved_damage {
@@ -111,7 +115,7 @@ impl Log {
     /// When the last record was written, ms since 1970: its timestamp, unless its file is older. `None` without records.
     ///
     /// # Errors
-    /// [`LogError::Io`](crate::LogError::Io).
+    /// [`LogError::Io`].
     pub fn last_written_ms(&self) -> Result<Option<i64>> {
         let Some(last) = self.segments.iter().rfind(|segment| segment.size > 0) else { return Ok(None) };
         let path = last.path(&self.files);
@@ -137,7 +141,7 @@ impl Log {
         offset
     }
 
-    fn segment_view(&self, offset: Offset) -> SegmentView {
+    pub(super) fn segment_view(&self, offset: Offset) -> SegmentView {
         let at = self.segment_at(offset);
         SegmentView {
             files: self.files.clone(),
@@ -150,7 +154,7 @@ impl Log {
     }
 
     /// The index of a view's segment; `None` if it may have been truncated, replaced or removed.
-    fn index_of(&self, view: &SegmentView) -> Option<usize> {
+    pub(super) fn index_of(&self, view: &SegmentView) -> Option<usize> {
         let at = self.segments.binary_search_by_key(&view.offsets.start, |segment| segment.base_offset).ok()?;
         (self.is_version(&view.version) && self.swaps == view.swaps && !self.is_poisoned()).then_some(at)
     }

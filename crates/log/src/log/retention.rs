@@ -6,6 +6,8 @@ use super::{Log, LogView};
 use crate::damage::overlap;
 use crate::error::{IoContext, Result};
 
+const UNLIMITED: i64 = -1;
+
 /// The number of oldest segments due for deletion, by reason. Each reason applies to the segments left by the previous
 /// one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -53,8 +55,8 @@ impl Log {
 impl LogView {
     /// The oldest segments due for deletion, as in Kafka's `UnifiedLog.deleteOldSegments`. Requires a [view of all
     /// segments](Log::view_of_all). Excludes segments that extend past the high watermark, and an empty active segment.
-    /// Without `delete` in `cleanup.policy`, only the log start offset applies. The same holds for a tiered log, whose
-    /// segments may not have been copied yet.
+    /// Without `delete` in `cleanup.policy`, only the log start offset applies. The same holds for a tiered log on a
+    /// broker without a store. With one, these are the segments that have expired in both tiers, copied or not.
     ///
     /// If a segment has no timestamps or its index does not match its batches, its age is the file's modification time.
     /// `now_ms` is the wall clock, ms since 1970.
@@ -62,16 +64,34 @@ impl LogView {
     /// # Errors
     /// [`LogError::Io`](crate::LogError::Io) if an index or file can't be read.
     pub fn due_segments(&self, high_watermark: Offset, now_ms: i64) -> Result<DueSegments> {
+        let config = &self.config;
+        if !config.delete || (config.tiered && config.tiering.is_none()) {
+            return self.due_by(UNLIMITED, UNLIMITED, high_watermark, now_ms);
+        }
+        // The remote segments come first, and may have newer timestamps.
+        let has_remote = self.log_start_offset < self.local_log_start_offset;
+        let retention_ms = if has_remote { UNLIMITED } else { config.retention_ms };
+        self.due_by(config.retention_bytes, retention_ms, high_watermark, now_ms)
+    }
+
+    /// As [`due_segments`](Self::due_segments), by `local.retention.*` and up to the offset `end`. It deletes no record,
+    /// so it applies to every `cleanup.policy`.
+    ///
+    /// # Errors
+    /// As `due_segments`.
+    pub fn locally_due_segments(&self, end: Offset, now_ms: i64) -> Result<DueSegments> {
+        let Some(tiering) = self.config.tiering else { return Ok(DueSegments::default()) };
+        self.due_by(tiering.local_retention_bytes, tiering.local_retention_ms, end, now_ms)
+    }
+
+    fn due_by(&self, retention_bytes: i64, retention_ms: i64, end: Offset, now_ms: i64) -> Result<DueSegments> {
         let mut due = DueSegments::default();
-        let deletable = self.segments_below(high_watermark);
+        let deletable = self.segments_below(end);
         let next_base = |at: usize| self.segments.get(at + 1).map(|next| next.base_offset);
         let starts_above = |at: usize| next_base(at).is_some_and(|next| next <= self.local_log_start_offset);
         due.below_start = (0..deletable).take_while(|at| starts_above(*at)).count();
-        if !self.config.delete || self.config.tiered {
-            return Ok(due);
-        }
         let mut at = due.below_start;
-        if let Ok(limit) = u64::try_from(self.config.retention_bytes) {
+        if let Ok(limit) = u64::try_from(retention_bytes) {
             let size: u64 = self.segments[at..].iter().map(|segment| segment.size).sum();
             let mut excess = size.checked_sub(limit);
             while at < deletable
@@ -82,7 +102,7 @@ impl LogView {
             }
             due.by_size = at - due.below_start;
         }
-        while at < deletable && self.is_too_old(at, now_ms)? {
+        while at < deletable && self.is_too_old(at, retention_ms, now_ms)? {
             at += 1;
             due.by_age += 1;
         }
@@ -96,8 +116,8 @@ impl LogView {
         (0..count).take_while(|at| self.segment_end(*at) <= high_watermark).count()
     }
 
-    fn is_too_old(&self, at: usize, now_ms: i64) -> Result<bool> {
-        let (files, retention_ms) = (&self.files, self.config.retention_ms);
+    fn is_too_old(&self, at: usize, retention_ms: i64, now_ms: i64) -> Result<bool> {
+        let files = &self.files;
         let older = |timestamp: i64| now_ms.saturating_sub(timestamp) > retention_ms;
         if retention_ms < 0 {
             return Ok(false);

@@ -77,9 +77,9 @@ impl Log {
     }
 
     /// First offset of the oldest transaction that is open or whose marker is not known to be below the high watermark.
-    /// Never below the local log start offset.
+    /// Never below the log start offset.
     pub fn first_unstable_offset(&self) -> Option<Offset> {
-        self.producers.first_unstable_offset().map(|offset| offset.max(self.local_log_start_offset()))
+        self.producers.first_unstable_offset().map(|offset| offset.max(self.log_start_offset))
     }
 
     /// Records the high watermark and returns the last stable offset.

@@ -76,6 +76,7 @@ impl Log {
         self.log_start_offset = self.log_start_offset.min(self.log_end_offset);
         self.flushed_to = self.flushed_to.min(self.log_end_offset);
         self.epochs.truncate_from_end(self.log_end_offset);
+        self.remote.invalidate_from(self.log_end_offset);
         self.closed_cleanly = false;
         self.damage.subtract(&(self.log_end_offset..Offset::MAX), |_| true);
         self.restore_producers()
@@ -119,6 +120,7 @@ impl Log {
         self.recent.clear();
         self.producers = Producers::default();
         self.damage.0.clear();
+        self.remote.invalidate_from(Offset::ZERO);
         self.synced_snapshot = None;
         self.written_snapshot = None;
         remove_snapshots(&self.files)?;
@@ -150,7 +152,7 @@ impl Log {
     ///
     /// Removes newest first, so that a crash leaves no gap. Fsyncs the directory, so that no segment reappears after
     /// later appends.
-    fn drop_segments(&mut self, which: impl Fn(&Segment) -> bool) -> Result<()> {
+    pub(super) fn drop_segments(&mut self, which: impl Fn(&Segment) -> bool) -> Result<()> {
         let keep = self.segments.iter().rposition(|segment| !which(segment)).map_or(0, |last| last + 1);
         if keep == self.segments.len() {
             return Ok(());

@@ -23,6 +23,7 @@ const MAX_SEGMENTS: usize = 8;
 pub struct LogView {
     pub(super) files: PartitionFiles,
     pub(super) segments: Vec<Segment>,
+    pub(super) log_start_offset: Offset,
     pub(super) local_log_start_offset: Offset,
     /// Exclusive end offset of these segments.
     pub(super) end_offset: Offset,
@@ -66,7 +67,7 @@ impl Log {
     }
 
     /// A view of the aborted transactions whose markers are in the segment of `offset` or later. Does no I/O.
-    pub(crate) fn view_of_aborted_from(&self, offset: Offset) -> LogView {
+    pub fn view_of_aborted_from(&self, offset: Offset) -> LogView {
         let mut view = self.view(Vec::new(), self.log_end_offset);
         let segments = &self.segments[self.segment_at(offset)..];
         view.later_aborted = segments.iter().filter_map(Segment::aborted).cloned().collect();
@@ -86,6 +87,7 @@ impl Log {
         LogView {
             files: self.files.clone(),
             segments,
+            log_start_offset: self.log_start_offset,
             local_log_start_offset: self.local_log_start_offset(),
             end_offset,
             config: Arc::clone(&self.config),
@@ -158,7 +160,10 @@ impl LogView {
 
     /// The aborted transactions that overlap an offset range, and possibly others. Requires
     /// [`Log::view_of_aborted_from`].
-    pub(crate) fn aborted_between(&self, start: Offset, end: Offset) -> Result<Vec<AbortedTxn>> {
+    ///
+    /// # Errors
+    /// As [`Log::aborted_transactions`].
+    pub fn aborted_between(&self, start: Offset, end: Offset) -> Result<Vec<AbortedTxn>> {
         let mut found = Vec::new();
         for aborted in &self.later_aborted {
             if !aborted.collect(&self.files, start, end, &mut found)? {

@@ -90,7 +90,7 @@ fn agree(replayed: &Producers, stored: &Producers, restored: &Range<Offset>) -> 
 
 impl SegmentView {
     /// The entries of the transaction index; `None` if it can't be read.
-    pub(super) fn aborted(&self) -> Result<Option<Vec<AbortedTxn>>> {
+    pub(in crate::log) fn aborted(&self) -> Result<Option<Vec<AbortedTxn>>> {
         let mut entries = Vec::new();
         let collect = |index: &Index<AbortedTxn>| index.collect(&self.files, Offset::MIN, Offset::MAX, &mut entries);
         match self.segment.aborted().map(collect) {
@@ -111,10 +111,7 @@ impl SegmentView {
                     aborted.extend(ProducerBatch::of_header(&batch, end).and_then(|batch| producers.apply(&batch)));
                 }
                 Step::Hole(hole) if hole.offsets.is_empty() || hole.offsets.end <= log_start => {}
-                Step::Hole(hole) => {
-                    let path = self.segment.path(&self.files);
-                    return Err(LogError::Corrupt { path, position: hole.bytes.start, reason: hole.reason });
-                }
+                Step::Hole(hole) => return Err(self.corrupt(hole)),
             }
         }
         Ok(aborted)
