@@ -4,6 +4,8 @@
 mod continuity;
 mod followed;
 mod inbox;
+mod offsets;
+mod remote;
 mod session;
 mod settings;
 mod task;
@@ -21,6 +23,7 @@ use crate::replicas::Replicas;
 use crate::settings::LiveConfig;
 use crate::storage::Storage;
 use inbox::{Assignment, Inbox};
+pub use remote::{RemoteStateFuture, RemoteTier};
 use session::PartitionId;
 use task::{Context, Fetcher};
 
@@ -79,6 +82,11 @@ impl Fetchers {
         };
         let context = Arc::new(Context::new(storage, replicas, config, Box::new(broker_epoch)));
         Self { context, running: Mutex::new(Some(running)) }
+    }
+
+    /// Lets followers start from tiered storage. Only the first call counts.
+    pub fn set_remote_tier(&self, remote_tier: Arc<dyn RemoteTier>) {
+        self.context.remote_tier.get_or_init(|| remote_tier);
     }
 
     /// Applies the broker's settings, the metadata version and the leaders' addresses, and then updates all partitions.

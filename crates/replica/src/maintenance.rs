@@ -187,7 +187,12 @@ impl Scheduler {
         let has_cleaner = self.config.load().log_cleaner_enable();
         for partition in self.replicas.topics().partitions() {
             let left_to_cleaner = has_cleaner && partition.settings().log.compact;
-            if !left_to_cleaner && !partition.directory().is_offline() {
+            if left_to_cleaner || partition.directory().is_offline() {
+                continue;
+            }
+            if partition.settings().log.tiering.is_some() {
+                retention::tiered::delete_old_segments(partition, &self.storage, &self.replicas);
+            } else {
                 retention::delete_old_segments_or_log(partition, &self.storage);
             }
         }

@@ -12,7 +12,9 @@ mod leader;
 mod loss;
 mod offsets;
 mod read;
+mod remote_check;
 mod role;
+mod tiering;
 mod traffic;
 mod waiters;
 
@@ -20,7 +22,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicUsize, Ordering};
 
-use arc_swap::{ArcSwap, Guard};
+use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 use milena_io::FileOwner;
 use milena_isr::ReplicaState;
 pub use milena_isr::{CommitTicket, Leadership};
@@ -40,7 +42,9 @@ pub use flusher::Flusher;
 pub use future::FutureReplica;
 pub use leader::{FetchEpochs, FetchRecorded};
 pub use read::{FetchedSlice, Isolation};
+pub use remote_check::RemoteCheck;
 pub use role::leadership;
+pub use tiering::{TieredLog, TieringError};
 pub use waiters::{Interest, Waiter, Waiters, WokenList};
 
 /// Why an append failed. Nothing was written.
@@ -85,6 +89,10 @@ pub struct Partition {
     is_under_min_isr: AtomicBool,
     /// How far the ISR lets the high watermark advance.
     high_watermark_limit: AtomicOffset,
+    /// The leadership that [awaits a remote check](Self::awaits_remote_check). Changes under the log's lock.
+    held_leadership: ArcSwapOption<Leadership>,
+    /// The log start offset that was last made durable for a remote deletion.
+    durable_log_start: AtomicOffset,
     /// See [`resign`](Self::resign).
     resigned_epoch: AtomicI32,
     high_watermark: AtomicOffset,
@@ -147,6 +155,8 @@ impl Partition {
             state: Mutex::new(ReplicaState::new(node_id)),
             leader_epoch: AtomicI32::new(-1),
             is_leader: AtomicBool::new(false),
+            held_leadership: ArcSwapOption::empty(),
+            durable_log_start: AtomicOffset::new(Offset::ZERO),
             resigned_epoch: AtomicI32::new(i32::MIN),
             is_under_min_isr: AtomicBool::new(false),
             high_watermark_limit: AtomicOffset::new(Offset::MIN),
@@ -377,6 +387,7 @@ impl Partition {
         if self.settings.swap(settings).min_isr != min_isr {
             self.change_leader(|_, _| ());
         }
+        self.lead_if_untiered();
         if timed && unflushed {
             self.watch();
         }

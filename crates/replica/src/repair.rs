@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::partition::Partition;
 use crate::replicas::Replicas;
+use crate::retention::tiered::drop_local_copy;
 use crate::settings::LiveConfig;
 use crate::storage::Storage;
 use crate::suspects::Suspicion;
@@ -134,7 +135,7 @@ impl Queue<'_> {
         }
     }
 
-    fn check(&mut self, partition: &Partition, suspicion: Suspicion) {
+    fn check(&mut self, partition: &Arc<Partition>, suspicion: Suspicion) {
         if self.checked.contains_key(&(partition.id(), suspicion)) {
             return;
         }
@@ -143,6 +144,10 @@ impl Queue<'_> {
             Suspicion::Segment(offset) => (offset, u64::MAX),
             Suspicion::Read(offset, bytes) => (offset, bytes),
         };
+        if !partition.has_peers() {
+            // A sole replica is not scrubbed, and loses nothing with the local copy of a remote segment.
+            drop_local_copy(partition, &self.context.storage, offset + 1);
+        }
         let next_segment = partition.log().segment_base_offsets().find(|base| *base > offset);
         let end = next_segment.unwrap_or(partition.log_end_offset());
         let mut cursor = ScrubCursor::at(offset);

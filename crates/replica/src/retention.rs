@@ -1,9 +1,11 @@
 //! Deletes segments that are past retention. `maintenance` decides when this runs, and the log decides which segments
 //! are due.
 
+pub(crate) mod tiered;
+
 use std::sync::Arc;
 
-use milena_log::{DueSegments, Log, LogError, LogView};
+use milena_log::{DueSegments, Log, LogError, LogView, Removal};
 
 use crate::partition::Partition;
 use crate::storage::Storage;
@@ -32,11 +34,7 @@ pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage)
     }
     let removal = log.begin_removal(due.count())?;
     drop(log);
-    removal.sync()?;
-    let mut deleted = Vec::new();
-    let removed = partition.change_log_start(|log| log.remove_segments(removal, &mut deleted));
-    partition.flush_finished_soon();
-    storage.remove_later(deleted, partition.settings().file_delete_delay_ms);
+    let removed = remove_segments(partition, storage, removal);
     if removed.is_ok() {
         log_deletion(partition, &due);
     }
@@ -45,6 +43,15 @@ pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage)
         Err(_) if partition.is_retired() => Ok(DueSegments::default()),
         removed => removed.map(|()| due),
     }
+}
+
+fn remove_segments(partition: &Arc<Partition>, storage: &Storage, removal: Removal) -> Result<(), LogError> {
+    removal.sync()?;
+    let mut deleted = Vec::new();
+    let removed = partition.change_log_start(|log| log.remove_segments(removal, &mut deleted));
+    partition.flush_finished_soon();
+    storage.remove_later(deleted, partition.settings().file_delete_delay_ms);
+    removed
 }
 
 /// Logs one line for each reason for which segments were deleted.
@@ -63,9 +70,13 @@ fn log_deletion(partition: &Partition, due: &DueSegments) {
 /// Like [`delete_old_segments`], but logs a failure instead of returning it.
 pub(crate) fn delete_old_segments_or_log(partition: &Arc<Partition>, storage: &Storage) {
     if let Err(error) = delete_old_segments(partition, storage) {
-        tracing::error!(%partition, %error, "old segments can't be deleted");
-        partition.note_error(&error);
+        log_failure(partition, &error);
     }
+}
+
+fn log_failure(partition: &Partition, error: &LogError) {
+    tracing::error!(%partition, %error, "old segments can't be deleted");
+    partition.note_error(error);
 }
 
 #[cfg(test)]

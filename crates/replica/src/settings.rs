@@ -5,8 +5,8 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use milena_config::topic::{CompressionType, ThrottledReplicas};
 use milena_config::{BrokerConfig, Overrides, TopicConfig};
-use milena_log::LogConfig;
-use milena_metadata::Image;
+use milena_log::{LogConfig, TieringConfig};
+use milena_metadata::{Image, is_internal};
 use milena_records::{Compression, TimestampType};
 
 /// Limit on the decompressed size of a batch, unless `max.message.bytes` is larger.
@@ -85,7 +85,7 @@ impl PartitionSettings {
         let overrides = image.configs().topic(topic).map_or(&NONE, |overrides| overrides);
         let config = TopicConfig::new(broker, overrides);
         Arc::new(Self {
-            log: Arc::new(log_config(broker, &config)),
+            log: Arc::new(log_config(broker, &config, topic)),
             file_delete_delay_ms: config.file_delete_delay_ms,
             records: record_rules(broker, &config),
             compaction: CompactionRules {
@@ -126,7 +126,22 @@ fn record_rules(broker: &BrokerConfig, config: &TopicConfig) -> RecordRules {
     }
 }
 
-fn log_config(broker: &BrokerConfig, config: &TopicConfig) -> LogConfig {
+fn tiering_config(config: &TopicConfig) -> TieringConfig {
+    let local_retention_ms = config.effective_local_retention_ms();
+    let local_retention_bytes = config.effective_local_retention_bytes();
+    let lag = |lag, local_retention| if lag < 0 { local_retention } else { lag };
+    TieringConfig {
+        local_retention_ms,
+        local_retention_bytes,
+        copy_disabled: config.remote_log_copy_disable,
+        copy_lag_ms: lag(config.remote_copy_lag_ms, local_retention_ms),
+        copy_lag_bytes: lag(config.remote_copy_lag_bytes, local_retention_bytes),
+    }
+}
+
+fn log_config(broker: &BrokerConfig, config: &TopicConfig, topic: &str) -> LogConfig {
+    let tiered = config.remote_storage_enable && !is_internal(topic) && topic != "__remote_log_metadata";
+    let has_tiering = tiered && broker.remote_log_storage_system_enable() && !config.cleanup_policy.compact;
     LogConfig {
         segment_bytes: u64::try_from(config.segment_bytes).unwrap_or(0),
         segment_ms: config.segment_ms,
@@ -138,8 +153,8 @@ fn log_config(broker: &BrokerConfig, config: &TopicConfig) -> LogConfig {
         flush_messages: config.flush_messages,
         flush_ms: config.flush_ms,
         delete: config.cleanup_policy.delete,
-        tiered: config.remote_storage_enable,
-        tiering: None,
+        tiered,
+        tiering: has_tiering.then(|| tiering_config(config)),
         retention_ms: config.retention_ms,
         retention_bytes: config.retention_bytes,
         producer_id_expiration_ms: broker.producer_id_expiration_ms().into(),

@@ -16,6 +16,7 @@ mod marks;
 mod moves;
 mod open;
 mod placement;
+mod tiering;
 mod truncation;
 mod unassigned;
 
@@ -136,7 +137,7 @@ impl Storage {
         self.health.changed.notified().await;
     }
 
-    /// Returns when a directory has failed. For one caller.
+    /// Returns when a directory has failed, or another thread has requested a review of the marks. For one caller.
     pub async fn directory_failed(&self) {
         self.health.failed.notified().await;
     }

@@ -1,4 +1,5 @@
-//! The partitions of one fetcher. Each is either in the fetch session or delayed, after a failure or by the throttle.
+//! The partitions of one fetcher. Each is in the fetch session, is delayed after a failure or by the throttle, or waits for
+//! tiered storage.
 //! Nothing here takes time in proportion to the number of idle partitions.
 
 use std::collections::BTreeSet;
@@ -32,6 +33,8 @@ pub(super) enum PartitionError {
     NoBatch,
     #[error("the leader's batches skip offsets or return to an earlier leader epoch")]
     Discontinuous,
+    #[error("the state of its remote segments can't be read: {0}")]
+    RemoteTier(Box<dyn std::error::Error + Send + Sync>),
     #[error(transparent)]
     Follower(#[from] FollowerError),
 }
@@ -53,6 +56,8 @@ impl PartitionError {
             Self::NoBatch | Self::Follower(FollowerError::Superseded) => true,
             // The partition's previous fetcher may be between a truncation and its checkpoints.
             Self::Follower(FollowerError::Log(LogError::StaleCheckpoint { .. })) => true,
+            // This broker may learn of a remote segment later than the leader.
+            Self::RemoteTier(_) => true,
             Self::Discontinuous | Self::Follower(_) => false,
         }
     }
@@ -65,6 +70,8 @@ pub(super) struct Round {
     pub flushing: Vec<(Arc<Partition>, LeaderEpoch)>,
     /// The partitions whose fetch offset is outside of the leader's log.
     pub out_of_range: Vec<(Arc<Partition>, FetchPosition)>,
+    /// The partitions whose fetch offset the leader has only in tiered storage.
+    pub moved: Vec<(Arc<Partition>, FetchPosition)>,
     pub truncations: Vec<TruncationRequest>,
     /// The bytes that count towards `follower.replication.throttled.rate`.
     pub throttled_bytes: u64,
@@ -122,7 +129,8 @@ impl FollowedPartitions {
         self.delay(id, Duration::ZERO);
     }
 
-    fn unschedule(&mut self, id: PartitionId) {
+    /// Takes a partition out of the session until it is resumed, fails or is assigned again.
+    pub(super) fn unschedule(&mut self, id: PartitionId) {
         self.session.remove(id);
         self.throttled.remove(&id);
         self.end_delay(id);
@@ -213,6 +221,9 @@ impl FollowedPartitions {
                 self.append(id, &from, data, now_ms, round).unwrap_or_else(|error| self.fail(id, &error))
             }
             ErrorCode::OFFSET_OUT_OF_RANGE => round.out_of_range.push((Arc::clone(&self.followed(id).partition), from)),
+            ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE => {
+                round.moved.push((Arc::clone(&self.followed(id).partition), from))
+            }
             code => self.fail(id, &PartitionError::Leader(code)),
         }
     }

@@ -1,23 +1,23 @@
 //! One fetcher's loop: it sends a Fetch request, applies the response, and repeats.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI16, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use milena_config::BrokerConfig;
 use milena_isr::ReplicationQuota;
 use milena_metadata::{Endpoint, MetadataVersion};
 use milena_protocol::ErrorCode;
+use milena_protocol::messages::FetchRequest;
 use milena_protocol::messages::fetch_request::ReplicaState;
-use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use milena_protocol::messages::{FetchRequest, ListOffsetsRequest};
 use milena_rpc::{Peer, Response, RpcError};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::followed::{FollowedPartitions, PartitionError, Round};
 use super::inbox::Inbox;
+use super::offsets::{EARLIEST, LATEST, LeaderOffsets, TieredStart};
+use super::remote::{Downloads, RemoteTier, Restart};
 use super::settings::{Failures, FetchSettings, fetch_version};
 use crate::partition::Partition;
 use crate::partition::follower::{FetchPosition, Truncation};
@@ -29,11 +29,6 @@ use crate::storage::{Storage, TruncationRequest};
 const ABANDON_AFTER: Duration = Duration::from_millis(10);
 /// From this Fetch version on, a follower sends its broker epoch (KIP-903).
 const REPLICA_STATE_VERSION: i16 = 15;
-/// Every supported metadata version has it, and later versions add nothing that a follower needs.
-const LIST_OFFSETS_VERSION: i16 = 7;
-/// The ListOffsets timestamps of the log end offset and the log start offset.
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
 
 type BrokerEpochSource = Box<dyn Fn() -> Option<BrokerEpoch> + Send + Sync>;
 
@@ -43,6 +38,7 @@ pub(super) struct Context {
     pub replicas: Arc<Replicas>,
     pub config: LiveConfig,
     pub node_id: BrokerId,
+    pub remote_tier: OnceLock<Arc<dyn RemoteTier>>,
     broker_epoch: BrokerEpochSource,
     fetch_version: AtomicI16,
     quota: ReplicationQuota,
@@ -56,7 +52,23 @@ impl Context {
         broker_epoch: BrokerEpochSource,
     ) -> Self {
         let (node_id, fetch_version) = (storage.node_id(), fetch_version(MetadataVersion::MINIMUM).into());
-        Self { storage, replicas, config, node_id, broker_epoch, fetch_version, quota: ReplicationQuota::default() }
+        Self {
+            storage,
+            replicas,
+            config,
+            node_id,
+            remote_tier: OnceLock::new(),
+            broker_epoch,
+            fetch_version,
+            quota: ReplicationQuota::default(),
+        }
+    }
+
+    /// Whether a new replica also skips the leader's local segments that are in tiered storage (KIP-1023).
+    fn skips_copied(&self, partition: &Partition, from: &FetchPosition) -> bool {
+        from.offset == Offset::ZERO
+            && partition.settings().log.tiering.is_some()
+            && self.config.load().follower_fetch_last_tiered_offset_enable()
     }
 
     pub(super) fn configure(&self, config: &BrokerConfig, metadata_version: MetadataVersion) {
@@ -73,6 +85,7 @@ pub(super) struct Fetcher {
     peer: Peer,
     inbox: Arc<Inbox>,
     followed: FollowedPartitions,
+    downloads: Downloads,
 }
 
 impl Fetcher {
@@ -86,14 +99,18 @@ impl Fetcher {
         let connector = context.storage.env().broker_connector(settings.socket);
         let peer = Peer::new(connector, format!("broker-{}-fetcher-{number}", context.node_id), settings.timeout);
         let followed = FollowedPartitions::new(context.node_id, leader, settings.max_backoff);
-        Self { context, settings, leader, endpoint, peer, inbox, followed }
+        Self { context, settings, leader, endpoint, peer, inbox, followed, downloads: Downloads::default() }
     }
 
     /// Runs until it is dropped.
     pub(super) async fn run(mut self) {
         let (mut round, mut failures, leader) = (Round::default(), Failures::default(), self.leader);
         loop {
-            self.inbox.take().into_iter().for_each(|(id, assignment)| self.followed.assign(id, assignment));
+            for (id, assignment) in self.inbox.take() {
+                self.downloads.cancel(id);
+                self.followed.assign(id, assignment);
+            }
+            self.restart_downloaded();
             self.followed.resume_due(&mut round.truncations);
             self.truncate(&mut round);
             self.followed.throttle(|| self.context.quota.is_exceeded(self.context.storage.env().monotonic()));
@@ -118,11 +135,18 @@ impl Fetcher {
         }
     }
 
-    /// Waits until this time, or until there is a new partition.
-    async fn pause(&self, until: Option<Instant>) {
+    /// Waits until this time, or until there is a new partition or a finished download.
+    async fn pause(&mut self, until: Option<Instant>) {
+        let woken = async {
+            tokio::select! {
+                biased;
+                () = self.inbox.assigned() => {}
+                () = self.downloads.finished() => {}
+            }
+        };
         match until {
-            Some(until) => _ = timeout_at(until, self.inbox.assigned()).await,
-            None => self.inbox.assigned().await,
+            Some(until) => _ = timeout_at(until, woken).await,
+            None => woken.await,
         }
     }
 
@@ -139,7 +163,11 @@ impl Fetcher {
                 self.followed.fail((partition.topic.id, partition.index), &error.into());
             }
         }
-        if round.out_of_range.is_empty() { Ok(()) } else { Box::pin(self.find_range(round)).await }
+        if round.out_of_range.is_empty() && round.moved.is_empty() {
+            Ok(())
+        } else {
+            Box::pin(self.find_range(round)).await
+        }
     }
 
     /// Returns `None` if the request was abandoned for a new partition. The first request of a session does not wait for
@@ -167,6 +195,7 @@ impl Fetcher {
             biased;
             response = self.peer.call(&self.endpoint.host, self.endpoint.port, &request, version) => Some(response),
             () = abandoned, if !is_first => None,
+            never = self.downloads.drive(), if !self.downloads.is_idle() => match never {},
         };
         request.recycle();
         response.transpose()
@@ -212,58 +241,75 @@ impl Fetcher {
         }
     }
 
+    /// Restarts the logs whose remote state has arrived.
+    fn restart_downloaded(&mut self) {
+        for (Restart { partition, from, log_start }, state) in self.downloads.take_finished() {
+            let Context { storage, replicas, .. } = &*self.context;
+            let restart = |state| Ok(storage.restart_follower(replicas, &partition, &from, &state, log_start)?);
+            match state.map_err(PartitionError::RemoteTier).and_then(restart) {
+                Ok(()) => _ = self.followed.resume(partition.id()),
+                Err(error) => self.followed.fail(partition.id(), &error),
+            }
+        }
+    }
+
+    fn leader_offsets(&mut self) -> LeaderOffsets<'_> {
+        LeaderOffsets { peer: &mut self.peer, endpoint: &self.endpoint, node_id: self.context.node_id }
+    }
+
     /// Asks where the leader's logs start and end, and requests the truncations that bring the fetch offsets in range.
     async fn find_range(&mut self, round: &mut Round) -> Result<(), RpcError> {
         let partitions = std::mem::take(&mut round.out_of_range);
-        let ends = self.list_offsets(&partitions, LATEST).await?;
-        let starts = self.list_offsets(&partitions, EARLIEST).await?;
+        let mut moved = std::mem::take(&mut round.moved);
+        let ends = self.leader_offsets().list(&partitions, LATEST).await?;
+        let starts = self.leader_offsets().list(&partitions, EARLIEST).await?;
         for ((partition, from), range) in partitions.into_iter().zip(starts.into_iter().zip(ends)) {
             let truncation = match range {
                 (Err(code), _) | (_, Err(code)) => Err(code),
-                (_, Ok(end)) if end < from.offset => Ok(Truncation::LeaderEnd(end)),
-                (Ok(start), _) if start > from.offset => Ok(Truncation::LeaderStart(start)),
+                (_, Ok(end)) if end.offset < from.offset => Ok(Truncation::LeaderEnd(end.offset)),
+                (Ok(start), _) if start.offset > from.offset => Ok(Truncation::LeaderStart(start.offset)),
                 // The leader's log has grown past the fetch offset since.
                 _ => Err(ErrorCode::OFFSET_OUT_OF_RANGE),
             };
             match truncation {
+                Ok(Truncation::LeaderStart(_)) if self.context.skips_copied(&partition, &from) => {
+                    moved.push((partition, from))
+                }
                 Ok(truncation) => round.truncations.push(TruncationRequest { partition, from, truncation }),
-                Err(code) => self.followed.fail((partition.topic.id, partition.index), &PartitionError::Leader(code)),
+                Err(code) => self.followed.fail(partition.id(), &PartitionError::Leader(code)),
+            }
+        }
+        self.start_downloads(moved, round).await
+    }
+
+    /// Finds the remote segment after which each log restarts, and requests its state.
+    async fn start_downloads(
+        &mut self,
+        moved: Vec<(Arc<Partition>, FetchPosition)>,
+        round: &mut Round,
+    ) -> Result<(), RpcError> {
+        const MOVED: ErrorCode = ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE;
+        let context = Arc::clone(&self.context);
+        let Some(remote_tier) = context.remote_tier.get() else {
+            moved.iter().for_each(|(partition, _)| self.followed.fail(partition.id(), &PartitionError::Leader(MOVED)));
+            return Ok(());
+        };
+        let skips_copied = Vec::from_iter(moved.iter().map(|(partition, from)| context.skips_copied(partition, from)));
+        let starts = self.leader_offsets().tiered_starts(&moved, &skips_copied).await?;
+        for ((partition, from), start) in moved.into_iter().zip(starts) {
+            match start {
+                Ok(TieredStart { log_start, last_remote: Some(last) }) => {
+                    self.followed.unschedule(partition.id());
+                    let state = remote_tier.state_after(&partition, last.epoch, last.offset);
+                    self.downloads.add(Restart { partition, from, log_start }, state);
+                }
+                Ok(TieredStart { log_start, .. }) if log_start > from.offset => {
+                    let truncation = Truncation::LeaderStart(log_start);
+                    round.truncations.push(TruncationRequest { partition, from, truncation });
+                }
+                other => self.followed.fail(partition.id(), &PartitionError::Leader(other.err().unwrap_or(MOVED))),
             }
         }
         Ok(())
-    }
-
-    /// The leader's offset at `timestamp` for each partition, in order.
-    async fn list_offsets(
-        &mut self,
-        partitions: &[(Arc<Partition>, FetchPosition)],
-        timestamp: i64,
-    ) -> Result<Vec<Result<Offset, ErrorCode>>, RpcError> {
-        let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-        for (partition, from) in partitions {
-            let (partition_index, current_leader_epoch) = (partition.index, from.leader_epoch.0);
-            let requested = ListOffsetsPartition { partition_index, current_leader_epoch, timestamp };
-            topics.entry(&partition.topic.name).or_default().push(requested);
-        }
-        let topics = topics.into_iter().map(|(name, partitions)| ListOffsetsTopic { name: name.into(), partitions });
-        let request =
-            ListOffsetsRequest { replica_id: self.context.node_id.0, topics: topics.collect(), ..Default::default() };
-        let response = self.peer.call(&self.endpoint.host, self.endpoint.port, &request, LIST_OFFSETS_VERSION).await?;
-        let response = response.decode()?;
-        let mut offsets = BTreeMap::new();
-        for topic in &response.topics {
-            for found in &topic.partitions {
-                let offset = match ErrorCode(found.error_code) {
-                    ErrorCode::NONE => Some(Offset(found.offset))
-                        .filter(|offset| (Offset::ZERO..Offset::MAX).contains(offset))
-                        .ok_or(ErrorCode::OFFSET_NOT_AVAILABLE),
-                    code => Err(code),
-                };
-                offsets.insert((&*topic.name, found.partition_index), offset);
-            }
-        }
-        let offset = |partition: &Partition| offsets.get(&(partition.topic.name.as_str(), partition.index)).copied();
-        let missing = Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
-        Ok(partitions.iter().map(|(partition, _)| offset(partition).unwrap_or(missing)).collect())
     }
 }

@@ -3,6 +3,7 @@
 mod full_disk;
 mod high_watermark;
 mod leader;
+mod tiered;
 mod world;
 
 use std::time::Duration;

@@ -34,6 +34,10 @@ impl Partition {
         self.repair.has_peers.load(Ordering::Relaxed)
     }
 
+    fn has_other_copies(&self) -> bool {
+        self.has_peers() || self.settings().log.tiering.is_some()
+    }
+
     /// Whether an assigned replica is not in the ISR.
     pub(crate) fn has_absent_replica(&self) -> bool {
         self.repair.has_absent_replica.load(Ordering::Relaxed)
@@ -54,9 +58,9 @@ impl Partition {
         self.has_peers() && self.log().damage().all(|damage| damage.kind != DamageKind::Lost)
     }
 
-    /// Has a part of the log checked, if another replica could repair it.
+    /// Has a part of the log checked, if another replica or tiered storage may have it intact.
     pub fn suspect(&self, suspicion: Suspicion) {
-        if self.has_peers() {
+        if self.has_other_copies() {
             self.directory().health.suspects.add(self.id(), Some(suspicion));
         }
     }
@@ -72,7 +76,7 @@ impl Partition {
 
     /// Suspects the segment that an error names. Returns false if the error is not left to the repair.
     pub(super) fn suspect_error(&self, error: &LogError) -> bool {
-        let Some(segment) = error.damaged_segment().filter(|_| self.has_peers()) else { return false };
+        let Some(segment) = error.damaged_segment().filter(|_| self.has_other_copies()) else { return false };
         self.suspect(Suspicion::Segment(segment));
         let directory = self.directory();
         let exists =

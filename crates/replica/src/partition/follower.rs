@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use milena_log::{Checkpoint, EpochEnd, FetchedBatches, Log, LogError};
+use milena_log::{Checkpoint, EpochEnd, FetchedBatches, Log, LogError, RemoteState};
 use milena_types::{LeaderEpoch, Offset};
 use parking_lot::MutexGuard;
 use tokio::sync::Notify;
@@ -129,6 +129,10 @@ impl Partition {
         let high_watermark = fetched.high_watermark.min(log.log_end_offset()).max(self.high_watermark());
         log.set_log_start_offset(fetched.log_start.min(high_watermark))?;
         self.publish_offsets(&mut log, high_watermark);
+        if log.needs_remote_check() && log.log_end_offset() >= fetched.high_watermark {
+            // The next response retries it.
+            log.set_needs_remote_check(false).unwrap_or_else(|error| self.note_error(&error));
+        }
         let after = self.after_append(&mut log);
         let next = (FetchPosition::of(&log, from.leader_epoch), log.config().flush_messages < i64::MAX);
         drop(log);
@@ -166,8 +170,10 @@ impl Partition {
         let (future, high_watermark, log_start) = (self.future(), self.high_watermark(), log.log_start_offset());
         let flushed_to = log.flushed_to().max(future.as_ref().map_or(Offset::ZERO, |it| it.log().flushed_to()));
         future.iter().for_each(|future| future.discard_chunk());
+        let is_remote = needs_remote_state(&log, offset);
         let truncated = match truncation {
             Truncation::LeaderStart(_) => log.truncate_fully_and_start_at(offset),
+            _ if is_remote => empty_tiered_log(&mut log),
             _ if offset < high_watermark => log.truncate_committed(offset).map(drop),
             _ => log.truncate_to(offset).map(drop),
         };
@@ -191,7 +197,25 @@ impl Partition {
         drop(log);
         self.waiters.wake();
         truncated?;
-        self.log_truncation(truncation, from.offset, end, high_watermark);
+        self.log_truncation(truncation, from.offset, if is_remote { offset } else { end }, high_watermark);
+        Ok(())
+    }
+
+    /// Restarts the log after a remote segment, because the leader no longer has the records at `from`.
+    pub(crate) fn restart_as_follower(
+        &self,
+        from: &FetchPosition,
+        state: &RemoteState,
+        log_start: Offset,
+    ) -> Result<(), FollowerError> {
+        let mut log = self.lock_at(from)?;
+        if !log.config().tiered || state.next_offset() <= from.offset {
+            return Err(FollowerError::Superseded);
+        }
+        self.restart_from_remote(&mut log, state, log_start)?;
+        drop(log);
+        self.waiters.wake();
+        tracing::info!(partition = %self, from = from.offset.0, to = state.next_offset().0, "the log restarts after a remote segment");
         Ok(())
     }
 
@@ -216,4 +240,18 @@ impl Partition {
             tracing::info!(partition = %self, from, to, "truncated records that the leader does not have");
         }
     }
+}
+
+/// Whether a truncation to `offset` would leave a tiered log without its producer state. A log that has just restarted
+/// goes without, because it would be sent to the same remote segment again.
+fn needs_remote_state(log: &Log, offset: Offset) -> bool {
+    let has_just_restarted = log.size() == 0 && log.needs_remote_check();
+    let is_remote = (log.log_start_offset()..log.local_log_start_offset()).contains(&offset);
+    is_remote && log.config().tiering.is_some() && !has_just_restarted
+}
+
+/// Truncates to the log start offset, so that the replica begins like a new one.
+fn empty_tiered_log(log: &mut Log) -> Result<(), LogError> {
+    log.set_needs_remote_check(true)?;
+    log.truncate_committed(log.log_start_offset()).map(drop)
 }

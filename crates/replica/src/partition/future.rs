@@ -110,8 +110,9 @@ impl FutureReplica {
         if source.awaits_repair() {
             return Err(LogError::Damaged { offset: log.log_end_offset() });
         }
-        if log.log_end_offset() < start {
-            let restarted = log.truncate_fully_and_start_at(start);
+        let lacks_remote_state = source.log_start_offset() < start && log.size() == 0;
+        if log.log_end_offset() < start || lacks_remote_state {
+            let restarted = log.restart_at_local_start(source);
             restarted.inspect_err(|error| self.directory.note_error(error))?;
         }
         let slice = source.read(log.log_end_offset(), CHUNK_BYTES, source.log_end_offset(), true)?;

@@ -26,7 +26,7 @@ impl Partition {
         self.log_start.load(Ordering::Acquire)
     }
 
-    /// First offset that this broker can read. Above the log start offset only if Kafka has tiered the partition.
+    /// First offset on this broker's disk. Above the log start offset only in a tiered partition.
     #[inline]
     pub fn local_log_start_offset(&self) -> Offset {
         self.local_log_start.load(Ordering::Acquire)
@@ -53,8 +53,8 @@ impl Partition {
         changed
     }
 
-    /// Publishes both start offsets, and the last stable offset, which is never below them. The log must be locked.
-    pub(super) fn publish_log_start(&self, log: &mut Log) {
+    /// Publishes both start offsets, and the last stable offset, which is never below the first. The log must be locked.
+    pub(crate) fn publish_log_start(&self, log: &mut Log) {
         self.last_stable_offset.store(log.last_stable_offset(self.high_watermark()), Ordering::Release);
         self.log_start.store(log.log_start_offset(), Ordering::Release);
         self.local_log_start.store(log.local_log_start_offset(), Ordering::Release);

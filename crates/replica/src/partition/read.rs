@@ -81,8 +81,12 @@ impl Partition {
             // compacted.
             slice.missing.take_if(|missing| self.cleaned_to().is_some_and(|cleaned_to| missing.from < cleaned_to));
             if let Some(missing) = &slice.missing {
-                tracing::warn!(partition = %self, "{missing}");
                 self.suspect(Suspicion::Read(offset, 0));
+                // A sole replica records no damage. The reader retries until the range is left to the remote tier.
+                if offset < slice.segment && !self.has_peers() && self.log().may_be_copied(offset) {
+                    return Err(LogError::Damaged { offset });
+                }
+                tracing::warn!(partition = %self, "{missing}");
             }
         }
         Ok(found)

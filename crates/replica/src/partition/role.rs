@@ -34,29 +34,33 @@ impl Partition {
     /// # Errors
     /// When a new leader epoch can't be recorded in the log. The role is unchanged then.
     pub fn apply_leadership(&self, leadership: &Leadership) -> Result<(), LogError> {
-        {
-            let mut log = self.log.lock();
-            let mut state = self.state.lock();
-            let (transition, log_end) = (state.transition(leadership), log.log_end_offset());
-            if transition == Transition::Leader {
-                log.assign_epoch(leadership.leader_epoch, log_end)?;
-                // A leader reports a full disk by `write_error`.
-                self.clear_disk_full();
-            }
-            self.repair.apply(leadership);
-            state.apply(leadership, log_end);
-            if transition != Transition::SameEpoch {
-                // Before the high watermark moves, so that it can't complete a ticket of the previous epoch. A reader
-                // that sees the new epoch also sees the new role.
-                self.is_leader.store(transition == Transition::Leader, Ordering::Release);
-                self.leader_epoch.store(leadership.leader_epoch.0, Ordering::Release);
-            }
-            self.publish_isr(state.leading().as_deref());
-            self.update_high_watermark(&mut log);
-            self.assert_role_invariants(&log, &mut state);
-        }
+        self.apply_role(&mut self.log.lock(), leadership)?;
         self.waiters.wake();
         self.notify_commit_listeners();
+        Ok(())
+    }
+
+    pub(super) fn apply_role(&self, log: &mut Log, leadership: &Leadership) -> Result<(), LogError> {
+        let mut state = self.state.lock();
+        let leaderless = self.hold_leadership(log, &state, leadership);
+        let leadership = leaderless.as_ref().unwrap_or(leadership);
+        let (transition, log_end) = (state.transition(leadership), log.log_end_offset());
+        if transition == Transition::Leader {
+            log.assign_epoch(leadership.leader_epoch, log_end)?;
+            // A leader reports a full disk by `write_error`.
+            self.clear_disk_full();
+        }
+        self.repair.apply(leadership);
+        state.apply(leadership, log_end);
+        if transition != Transition::SameEpoch {
+            // Before the high watermark moves, so that it can't complete a ticket of the previous epoch. A reader
+            // that sees the new epoch also sees the new role.
+            self.is_leader.store(transition == Transition::Leader, Ordering::Release);
+            self.leader_epoch.store(leadership.leader_epoch.0, Ordering::Release);
+        }
+        self.publish_isr(state.leading().as_deref());
+        self.update_high_watermark(log);
+        self.assert_role_invariants(log, &mut state);
         Ok(())
     }
 

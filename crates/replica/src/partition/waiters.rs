@@ -75,7 +75,7 @@ impl Waiters {
 
     /// Wakes all waiters. Costs only a fence and two loads when there are none.
     #[inline]
-    pub(super) fn wake(&self) {
+    pub(crate) fn wake(&self) {
         fence(Ordering::SeqCst);
         self.0.iter().for_each(WaitList::wake);
     }

@@ -13,6 +13,7 @@ use super::Context;
 use super::sources::{Shortfall, Sources};
 use crate::conditions::Condition;
 use crate::partition::Partition;
+use crate::retention::tiered::drop_local_copy;
 
 /// Failed attempts before a last resort. The other replicas may be repairing their own damage meanwhile.
 const MAX_FAILURES: u32 = 5;
@@ -75,6 +76,10 @@ impl Job<'_> {
                 // Appends must not depend on a damaged file.
                 self.partition.log().roll_below(damage.offsets.end, self.context.storage.env().now_ms())?;
             }
+            if self.leave_to_remote_tier(damage) {
+                has_progressed = true;
+                continue;
+            }
             has_progressed |= match damage.kind {
                 DamageKind::Stale => self.refresh(damage, sources).await?,
                 DamageKind::Files => self.rewrite_files(damage)?,
@@ -83,6 +88,18 @@ impl Job<'_> {
             };
         }
         Ok(has_progressed)
+    }
+
+    /// Drops damaged segments that are in tiered storage. Another replica is tried first, because only restored batches
+    /// can correct the producer state.
+    fn leave_to_remote_tier(&self, damage: &Damage) -> bool {
+        let partition = self.partition;
+        let is_due = self.failures >= MAX_FAILURES || !damage.kind.is_pending();
+        let is_dropped = is_due && drop_local_copy(partition, &self.context.storage, damage.offsets.end);
+        if is_dropped {
+            self.report_repair(damage, format!("{damage} are read from tiered storage"));
+        }
+        is_dropped
     }
 
     fn is_compacted(&self, damage: &Damage) -> bool {
@@ -247,11 +264,16 @@ impl Job<'_> {
         self.apply(patch)?;
         tracing::info!(%partition, bytes, "{detail}");
         self.context.metrics.repairs.fetch_add(1, Ordering::Relaxed);
+        self.report_repair(damage, detail);
+        Ok(())
+    }
+
+    fn report_repair(&self, damage: &Damage, detail: String) {
+        let partition = self.partition;
         partition.set_condition(Condition::Repaired, detail);
         if damage.kind == DamageKind::Lost && partition.log().damage().all(|it| it.kind != DamageKind::Lost) {
             partition.clear_condition(Condition::Lost);
         }
-        Ok(())
     }
 
     fn apply(&self, patch: Patch) -> Result<(), LogError> {

@@ -134,7 +134,7 @@ impl Storage {
             }
             if let Some(partition) = hosted(replicas, id) {
                 let is_in_isr = registration.isr.contains(&self.node_id);
-                if is_in_isr && registration.leader.is_some() {
+                if is_in_isr && registration.leader.is_some() && !partition.awaits_remote_check() {
                     mark_in_sync(&mut marks, &partition, registration, image);
                 }
                 report_incomplete(&marks, &partition);

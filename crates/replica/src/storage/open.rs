@@ -292,7 +292,7 @@ impl Storage {
                 tracing::error!(topic = %topic.name, index, "a partition is offline: it is not in any log directory that works");
                 return Ok(offline());
             }
-            let partition = self.create(replica)?;
+            let partition = self.create_empty(replica, true)?;
             if partition.directory().id != *directory && !directory.is_reserved() {
                 tracing::error!(%partition, %directory, "a partition's log directory is missing; the partition is recreated empty in another");
             }
@@ -317,8 +317,9 @@ impl Storage {
         }
         let disk = Arc::clone(&self.disk);
         let config = Arc::clone(&replica.settings.log);
-        let (log, recovery) = if replica.leadership.replicas.len() > 1 {
-            let is_untorn = found_log.params.clean || self.has_same_cache(directory);
+        let is_replicated = replica.leadership.replicas.len() > 1;
+        let is_untorn = found_log.params.clean || self.has_same_cache(directory);
+        let (mut log, recovery) = if is_replicated {
             let committed = if is_untorn { Offset::MAX } else { found_log.high_watermark };
             let known = ReplicaParams { committed, leader_epoch: replica.leadership.leader_epoch };
             Log::open_replica(disk, &found_log.path, config, found_log.params, known)?
@@ -335,9 +336,12 @@ impl Storage {
                 "records that were on disk are missing"
             );
         }
+        // A segment is fsynced before its copy, but only on the replica that copies it.
+        if log.config().tiered && (log.log_end_offset() < found_log.high_watermark || (is_replicated && !is_untorn)) {
+            log.set_needs_remote_check(true)?;
+        }
         let partition = self.host(replica, directory, (log, found_log.high_watermark))?;
         partition.set_cleaned_to(found_log.cleaned_to);
-        let is_replicated = replica.leadership.replicas.len() > 1;
         if is_replicated {
             self.note_opened(&partition, found_log, &recovery);
         }

@@ -2,6 +2,8 @@
 
 use milena_types::Offset;
 
+use milena_types::LeaderEpoch;
+
 use super::*;
 
 /// Stands for all log directories in `cordoned.log.dirs`.
@@ -43,12 +45,17 @@ impl Storage {
     /// # Errors
     /// When the partition's files can't be created.
     pub fn create(&self, new: &AssignedReplica) -> Result<Partition, LogError> {
+        self.create_empty(new, new.leadership.leader_epoch > LeaderEpoch(0))
+    }
+
+    /// As [`create`](Self::create). Unless the partition is known to be new, it `may_have_history` in tiered storage.
+    pub(super) fn create_empty(&self, new: &AssignedReplica, may_have_history: bool) -> Result<Partition, LogError> {
         let mut failed = None;
         let name = (Arc::from(new.topic.name.as_str()), new.index);
         let preferred = self.preferred.lock().get(&name).copied();
         let mut candidates = self.candidates(preferred.unwrap_or(new.directory)).into_iter().peekable();
         while let Some(directory) = candidates.next() {
-            match self.create_in(directory, new) {
+            match self.create_in(directory, new, may_have_history) {
                 Ok(log) => {
                     let partition = self.host(new, directory, (log, Offset::ZERO))?;
                     self.assign_if_moved(new, directory, false);
@@ -123,7 +130,7 @@ impl Storage {
         is_dangling
     }
 
-    fn create_in(&self, directory: &Directory, new: &AssignedReplica) -> Result<Log, LogError> {
+    fn create_in(&self, directory: &Directory, new: &AssignedReplica, may_have_history: bool) -> Result<Log, LogError> {
         let _call = directory.calls.begin();
         let AssignedReplica { ref topic, index, ref settings, .. } = *new;
         let name = PartitionDirName::format(&topic.name, index, DirKind::Current, 0);
@@ -132,7 +139,8 @@ impl Storage {
             // Left by an older topic whose directory could not be renamed. Its records are not this topic's.
             self.mark_stray(&topic.name, index, &path)?;
         }
-        let log = self.create_log(topic, &path, settings, Offset::ZERO).inspect_err(|_| {
+        let mark = |mut log: Log| log.set_needs_remote_check(may_have_history && settings.log.tiered).map(|()| log);
+        let log = self.create_log(topic, &path, settings, Offset::ZERO).and_then(mark).inspect_err(|_| {
             // A dangling link stays: its target may come back with the records. Anything else is empty, and is set aside by the next
             // attempt if it can't be removed.
             if !self.disk.is_link(&path) {

@@ -2,6 +2,7 @@
 
 mod moves;
 mod steps;
+mod tiered;
 
 use std::path::{Path, PathBuf};
 use std::pin::pin;

@@ -35,7 +35,7 @@ impl Storage {
         }
     }
 
-    fn write_stale_checkpoints(&self, replicas: &Replicas) -> Result<(), LogError> {
+    pub(super) fn write_stale_checkpoints(&self, replicas: &Replicas) -> Result<(), LogError> {
         let is_stale = |which: &Checkpoint| replicas.topics().partitions().any(|partition| partition.is_stale(*which));
         let written: Vec<_> =
             Checkpoint::ALL.into_iter().filter(is_stale).map(|which| self.checkpoint(replicas, which)).collect();

@@ -64,7 +64,19 @@ pub(crate) fn directory(disk: &Arc<SimDisk>) -> Arc<Directory> {
 
 /// The settings of a topic, with these overrides.
 pub fn settings(overrides: &[(&'static str, &'static str)]) -> Arc<PartitionSettings> {
-    let config = BrokerConfig::load(&Settings::new()).unwrap();
+    settings_on(&Settings::new(), overrides)
+}
+
+/// As [`settings`], for a tiered topic on a broker with a store.
+pub fn tiered_settings(overrides: &[(&'static str, &'static str)]) -> Arc<PartitionSettings> {
+    let mut broker = Settings::new();
+    broker.override_flag("remote.log.storage.system.enable=true").unwrap();
+    broker.override_flag("transaction.partition.verification.enable=false").unwrap();
+    settings_on(&broker, &[&[("remote.storage.enable", "true")], overrides].concat())
+}
+
+fn settings_on(broker: &Settings, overrides: &[(&'static str, &'static str)]) -> Arc<PartitionSettings> {
+    let config = BrokerConfig::load(broker).unwrap();
     let records = overrides.iter().map(|&(name, value)| topic_config("t", name, value));
     PartitionSettings::of_topic(&config, &image(records), "t")
 }

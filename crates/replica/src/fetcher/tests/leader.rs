@@ -14,6 +14,7 @@ use milena_protocol::messages::fetch_response::{EpochEndOffset, FetchableTopicRe
 use milena_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use milena_protocol::messages::{
     ApiVersionsResponse, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
+    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, offset_for_leader_epoch_response as epoch_response,
 };
 use milena_protocol::{ApiKey, ErrorCode, Message, Records, Writer};
 use milena_records::BatchBuilder;
@@ -65,6 +66,9 @@ pub(super) struct LeaderPartition {
     pub high_watermark: Option<i64>,
     /// Flips a bit in the records that are sent.
     pub corrupts: bool,
+    /// The records below it count as being only in tiered storage.
+    pub local_start: Offset,
+    pub pending_upload: Option<Offset>,
 }
 
 /// A batch with this many records of 100 bytes.
@@ -90,7 +94,7 @@ impl LeaderPartition {
             OpenParams { clean: true, recovery_point: zero, log_start_offset: zero, cleaned_to: zero, now_ms: 0 };
         let (log, _) =
             Log::open(Arc::new(SimDisk::new(0)), Path::new("/t-0"), Arc::clone(&settings(&[]).log), params).unwrap();
-        Self { log, epoch: 0, high_watermark: None, corrupts: false }
+        Self { log, epoch: 0, high_watermark: None, corrupts: false, local_start: zero, pending_upload: None }
     }
 
     /// Appends a batch for each entry, with that many records.
@@ -126,6 +130,9 @@ impl LeaderPartition {
         }
         if !(start..=end).contains(&offset) {
             return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
+        }
+        if offset < self.local_start {
+            return Err(ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE);
         }
         let mut records =
             if has_room { read(&self.log, offset, request.partition_max_bytes as usize) } else { Vec::new() };
@@ -197,17 +204,41 @@ impl Leader {
         ))
     }
 
+    fn epoch_ends(&self, request: &OffsetForLeaderEpochRequest<'_>) -> OffsetForLeaderEpochResponse<'static> {
+        let partitions = request.topics[0].partitions.iter().map(|requested| {
+            let partition = requested.partition;
+            let end =
+                self.partitions[&partition].log.end_offset_for_epoch(LeaderEpoch(requested.leader_epoch)).unwrap();
+            epoch_response::EpochEndOffset {
+                error_code: 0,
+                partition,
+                leader_epoch: end.epoch.0,
+                end_offset: end.end_offset.0,
+            }
+        });
+        let topics =
+            vec![epoch_response::OffsetForLeaderTopicResult { topic: "t".into(), partitions: partitions.collect() }];
+        OffsetForLeaderEpochResponse { topics, ..Default::default() }
+    }
+
     fn list_offsets(&self, request: &ListOffsetsRequest<'_>) -> ListOffsetsResponse<'static> {
         assert_eq!((request.replica_id, request.topics.len(), &*request.topics[0].name), (1, 1, "t"));
         let partitions = request.topics[0].partitions.iter().map(|requested| {
-            let LeaderPartition { log, epoch, .. } = &self.partitions[&requested.partition_index];
-            let Offset(offset) = if requested.timestamp == -1 { log.log_end_offset() } else { log.log_start_offset() };
+            let LeaderPartition { log, epoch, local_start, pending_upload, .. } =
+                &self.partitions[&requested.partition_index];
+            let Offset(offset) = match requested.timestamp {
+                -1 => log.log_end_offset(),
+                -4 => log.log_start_offset().max(*local_start),
+                -6 => pending_upload.unwrap_or(Offset(-1)),
+                _ => log.log_start_offset(),
+            };
             let error_code =
                 if requested.current_leader_epoch == *epoch { 0 } else { ErrorCode::FENCED_LEADER_EPOCH.0 };
             ListOffsetsPartitionResponse {
                 partition_index: requested.partition_index,
                 error_code,
                 offset,
+                leader_epoch: LeaderEpoch::to_wire(log.epoch_for_offset(Offset(offset))),
                 ..Default::default()
             }
         });
@@ -276,10 +307,16 @@ impl Leaders {
                 let response = self.broker(broker).list_offsets(&Message::decode(&mut body, version).unwrap());
                 encode_response(&mut out, correlation, version, &response)
             }
+            ApiKey::OFFSET_FOR_LEADER_EPOCH => {
+                let response = self.broker(broker).epoch_ends(&Message::decode(&mut body, version).unwrap());
+                encode_response(&mut out, correlation, version, &response)
+            }
             _ => {
                 let api =
                     |(key, max_version): (ApiKey, i16)| ApiVersion { api_key: key.0, min_version: 4, max_version };
-                let api_keys = [(ApiKey::FETCH, 18), (ApiKey::LIST_OFFSETS, 11)].map(api).to_vec();
+                let api_keys = [(ApiKey::FETCH, 18), (ApiKey::LIST_OFFSETS, 11), (ApiKey::OFFSET_FOR_LEADER_EPOCH, 4)]
+                    .map(api)
+                    .to_vec();
                 encode_response(&mut out, correlation, version, &ApiVersionsResponse { api_keys, ..Default::default() })
             }
         };

@@ -153,7 +153,7 @@ impl World {
         let partition = self.partition(index);
         let is_same = || {
             let (ours, theirs) = (partition.log(), self.leaders.partition(leader, index));
-            let start = ours.log_start_offset().max(theirs.log.log_start_offset());
+            let start = ours.local_log_start_offset().max(theirs.log.log_start_offset());
             ours.log_end_offset() == theirs.log.log_end_offset() && batches(&ours, start) == batches(&theirs.log, start)
         };
         until(&format!("{partition} equals the log of broker {leader}"), is_same).await

@@ -1,0 +1,126 @@
+//! Followers of a leader that has its oldest records only in tiered storage.
+
+use std::sync::Arc;
+
+use milena_log::RemoteState;
+use parking_lot::Mutex;
+
+use super::*;
+use crate::fetcher::{RemoteStateFuture, RemoteTier};
+use crate::partition::Partition;
+
+const TIERING: &str = "remote.log.storage.system.enable=true";
+const LAST_TIERED: &str = "follower.fetch.last.tiered.offset.enable=true";
+const NO_PRODUCERS: [u8; 10] = [0, 1, 0x48, 0x67, 0x4b, 0xc7, 0, 0, 0, 0];
+
+/// Segments of ten offsets. Epoch 2 starts at 20.
+#[derive(Default)]
+struct Store {
+    delay: Duration,
+    failures: usize,
+    /// The epoch and the offset of each lookup.
+    lookups: Mutex<Vec<(i32, i64)>>,
+}
+
+impl RemoteTier for Store {
+    fn state_after(&self, _: &Partition, epoch: LeaderEpoch, Offset(offset): Offset) -> RemoteStateFuture {
+        self.lookups.lock().push((epoch.0, offset));
+        let snapshot = if self.lookups.lock().len() > self.failures { &NO_PRODUCERS[..] } else { &[] };
+        let delay = self.delay;
+        Box::pin(async move {
+            sleep(delay).await;
+            Ok(RemoteState::parse(Offset(offset / 10 * 10 + 10), b"0\n2\n0 0\n2 20\n", snapshot)?)
+        })
+    }
+}
+
+impl World {
+    /// Follows partition 0, which has 40 records, and the empty partition 1.
+    fn follow_tiered(&mut self, store: Store, log_start: i64, local_start: i64) -> Arc<Store> {
+        let mut leader = self.leaders.partition(2, 0);
+        leader.append(&[5; 4]);
+        leader.elect(2, 20);
+        leader.append(&[5; 4]);
+        leader.log.set_log_start_offset(Offset(log_start)).unwrap();
+        leader.local_start = Offset(local_start);
+        drop(leader);
+        self.leaders.partition(2, 1).append(&[]);
+        let store = Arc::new(store);
+        self.fetchers.set_remote_tier(Arc::<Store>::clone(&store));
+        self.apply(&[topic(&[&[2, 1], &[2, 1]]), vec![topic_config("t", "remote.storage.enable", "true")]].concat());
+        (0..2).for_each(|_| self.elect(0, 2));
+        store
+    }
+}
+
+#[test]
+fn a_new_replica_starts_after_the_remote_segment_before_the_leaders_local_start() {
+    for (local_start, lookup, restart) in [(10, (0, 9), 10), (20, (0, 19), 20), (25, (2, 24), 30)] {
+        run(0, &[TIERING], async |world| {
+            let store = world.follow_tiered(Store::default(), 5, local_start);
+            world.caught_up(2, 0).await;
+            assert_eq!(*store.lookups.lock(), [lookup]);
+            assert_eq!(world.offsets(0), (5, 40, 40));
+            let partition = world.partition(0);
+            assert_eq!(partition.local_log_start_offset(), Offset(restart));
+            assert_eq!(partition.log().leader_epochs(), world.leaders.partition(2, 0).log.leader_epochs());
+            world.elect(0, 1);
+            assert!(partition.is_leader(), "a replica that has caught up needs no remote check");
+        });
+    }
+}
+
+#[test]
+fn a_new_replica_can_skip_all_copied_records() {
+    let cases = [(0, 10, Some(30), 30), (5, 5, Some(30), 30), (0, 10, None, 10), (5, 5, None, 5)];
+    for (log_start, local_start, pending_upload, restart) in cases {
+        run(0, &[TIERING, LAST_TIERED], async |world| {
+            world.leaders.partition(2, 0).pending_upload = pending_upload.map(Offset);
+            world.follow_tiered(Store::default(), log_start, local_start);
+            world.caught_up(2, 0).await;
+            assert_eq!(world.offsets(0), (log_start, 40, 40));
+            assert_eq!(world.partition(0).local_log_start_offset(), Offset(restart));
+        });
+    }
+}
+
+#[test]
+fn a_slow_and_failing_store_delays_no_other_partition() {
+    run(0, &[TIERING], async |world| {
+        let store = world.follow_tiered(Store { delay: 3 * SECOND, failures: 1, ..Store::default() }, 0, 20);
+        until("the download starts", || !store.lookups.lock().is_empty()).await;
+        world.leaders.partition(2, 1).append(&[1]);
+        assert!(world.caught_up(2, 1).await < PROMPTLY);
+        world.caught_up(2, 0).await;
+        assert_eq!(store.lookups.lock().len(), 2);
+    });
+}
+
+#[test]
+fn a_download_for_an_earlier_leader_is_not_applied() {
+    run(0, &[TIERING], async |world| {
+        let store = world.follow_tiered(Store { delay: SECOND, ..Store::default() }, 0, 20);
+        until("the download starts", || !store.lookups.lock().is_empty()).await;
+        world.elect(0, 3);
+        sleep(2 * SECOND).await;
+        assert_eq!(world.offsets(0), (0, 0, 0));
+    });
+}
+
+#[test]
+fn a_log_that_diverges_in_its_remote_range_starts_again_like_a_new_one() {
+    // In the second case, the only remote segment reaches past the divergence.
+    for (leaders_local_start, restart) in [(10, 10), (15, 15)] {
+        run(0, &[TIERING], async |world| {
+            world.follow_tiered(Store::default(), 0, 30);
+            world.caught_up(2, 0).await;
+            world.leaders.partition(2, 0).local_start = Offset(leaders_local_start);
+            world.elect_with(15, &[1]);
+            world.caught_up(2, 0).await;
+            let partition = world.partition(0);
+            assert_eq!(partition.local_log_start_offset(), Offset(restart));
+            assert_eq!(partition.log().leader_epochs(), world.leaders.partition(2, 0).log.leader_epochs());
+            assert!(partition.highest_remote_offset() < Some(Offset(15)));
+        });
+    }
+}

@@ -1,0 +1,159 @@
+//! Holds back the leadership of a tiered log that may have lost records, until it is compared with the remote tier. A new
+//! epoch below the end of that tier would disown the remote segments after it.
+
+use std::sync::Arc;
+
+use milena_isr::{Leadership, ReplicaState, Transition};
+use milena_log::{Checkpoint, Log, LogError, RemoteState};
+use milena_types::Offset;
+use parking_lot::MutexGuard;
+
+use super::{Partition, TieredLog, TieringError};
+
+/// The result of comparing a log with the remote tier.
+#[derive(Debug, Clone)]
+pub enum RemoteCheck {
+    /// The log reaches as far as the remote tier.
+    Covered {
+        /// The offset after the remote segments of the log's lineage, if it has any.
+        remote_end: Option<Offset>,
+    },
+    /// The log continues after the newest remote segment, if it [is behind](Log::is_behind) that.
+    Adopt {
+        /// The first remote offset that is not known to be deleted.
+        log_start: Offset,
+        /// The state after that segment.
+        state: RemoteState,
+    },
+    /// The records below this offset are deleted, and there is no later remote segment.
+    StartAt(Offset),
+}
+
+impl Partition {
+    /// Whether this replica is elected, but acts as one without a leader until its log is compared with the remote tier.
+    pub fn awaits_remote_check(&self) -> bool {
+        self.held_leadership.load().is_some()
+    }
+
+    /// Returns the leadership to apply in place of one that has to wait.
+    pub(super) fn hold_leadership(
+        &self,
+        log: &Log,
+        state: &ReplicaState,
+        leadership: &Leadership,
+    ) -> Option<Leadership> {
+        let was_held = self.awaits_remote_check();
+        let is_held = match state.transition(leadership) {
+            Transition::SameEpoch if leadership.leader_epoch < self.leader_epoch() => return None,
+            Transition::SameEpoch => was_held,
+            Transition::Leader => log.needs_remote_check() && log.config().tiering.is_some(),
+            Transition::Follower => false,
+        };
+        if is_held && !was_held {
+            tracing::info!(partition = %self, end = log.log_end_offset().0, "a log may lack records of tiered storage; it leads once they are compared");
+        }
+        if is_held || was_held {
+            self.held_leadership.store(is_held.then(|| Arc::new(leadership.clone())));
+        }
+        is_held.then(|| Leadership { leader: None, ..leadership.clone() })
+    }
+
+    /// Continues the log after the remote tier, and begins to lead. `checkpoint` writes the stale checkpoints. The log
+    /// keeps its mark until the last step, so a crash repeats the check.
+    pub(crate) fn finish_remote_check(
+        &self,
+        seen: &TieredLog,
+        check: RemoteCheck,
+        checkpoint: impl FnOnce() -> Result<(), LogError>,
+    ) -> Result<(), TieringError> {
+        if !seen.awaits_remote_check {
+            return Err(TieringError::Superseded);
+        }
+        let mut log = self.lock_unchanged(seen)?;
+        let remote_end = self.catch_up(&mut log, check)?;
+        let restarted = TieredLog { version: log.lineage_version(), ..seen.clone() };
+        drop(log);
+        checkpoint()?;
+        let mut log = self.lock_unchanged(&restarted)?;
+        let aborted = remote_end.map_or(Ok(()), |remote_end| self.abort_lost_transactions(&mut log, remote_end));
+        aborted.and_then(|()| self.lead(log)).map_err(|error| self.tiering_error(error))
+    }
+
+    /// Returns the end of the remote segments in the log's lineage.
+    fn catch_up(&self, log: &mut Log, check: RemoteCheck) -> Result<Option<Offset>, LogError> {
+        let end = log.log_end_offset();
+        match check {
+            RemoteCheck::Covered { remote_end } => Ok(remote_end.filter(|remote_end| *remote_end <= end)),
+            RemoteCheck::Adopt { log_start, state } if log_start > state.next_offset() => {
+                self.catch_up(log, RemoteCheck::StartAt(log_start))
+            }
+            RemoteCheck::Adopt { log_start, state } => self.adopt(log, &state, log_start),
+            RemoteCheck::StartAt(offset) if offset <= end => Ok(None),
+            RemoteCheck::StartAt(offset) => {
+                let restarted = log.truncate_fully_and_start_at(offset);
+                self.publish_offsets(log, offset);
+                self.set_stale(Checkpoint::LogStart, true);
+                restarted.map(|()| None).inspect_err(|error| self.note_error(error))
+            }
+        }
+    }
+
+    fn adopt(&self, log: &mut Log, state: &RemoteState, log_start: Offset) -> Result<Option<Offset>, LogError> {
+        let remote_end = state.next_offset();
+        let remote_epoch = state.epochs().last().map(|entry| entry.epoch);
+        if let Some(epoch) = remote_epoch.filter(|epoch| *epoch > self.leader_epoch()) {
+            let reason = format!("tiered storage has leader epoch {epoch}, above the current {}", self.leader_epoch());
+            return Err(LogError::BadFile { path: log.dir().to_owned(), reason });
+        }
+        if log.is_behind(state) {
+            let from = log.log_end_offset().0;
+            self.restart_from_remote(log, state, log_start.max(log.log_start_offset()))?;
+            tracing::warn!(partition = %self, from, to = remote_end.0, "the log continues after its remote segments; any later records are lost");
+        }
+        let is_in_lineage = remote_end <= log.log_end_offset() && log.epoch_for_offset(remote_end - 1) == remote_epoch;
+        Ok((is_in_lineage || remote_end <= log.local_log_start_offset()).then_some(remote_end))
+    }
+
+    fn abort_lost_transactions(&self, log: &mut Log, remote_end: Offset) -> Result<(), LogError> {
+        if log.first_unstable_offset().is_none_or(|first| first > remote_end) {
+            return Ok(());
+        }
+        // A marker may be among the records that another replica is about to restore.
+        if log.awaits_repair() {
+            return Err(LogError::Damaged { offset: remote_end });
+        }
+        let aborted = log.abort_transactions_below(remote_end, self.leader_epoch(), self.flusher.now_ms());
+        self.publish_offsets(log, self.high_watermark());
+        let transactions = aborted?;
+        if transactions > 0 {
+            tracing::warn!(partition = %self, transactions, "transactions whose markers are lost are aborted");
+        }
+        log.flush()
+    }
+
+    /// Ends the wait of a partition that is no longer tiered.
+    pub(super) fn lead_if_untiered(&self) {
+        if self.awaits_remote_check()
+            && self.settings().log.tiering.is_none()
+            && let Err(error) = self.lead(self.log())
+        {
+            tracing::error!(partition = %self, %error, "a new leader epoch can't be recorded");
+            self.note_error(&error);
+        }
+    }
+
+    /// Applies the leadership that was held back.
+    fn lead(&self, mut log: MutexGuard<'_, Log>) -> Result<(), LogError> {
+        let Some(leadership) = self.held_leadership.load_full() else { return Ok(()) };
+        let end = log.log_end_offset();
+        // The steps that can fail come before the role is reset.
+        log.assign_epoch(leadership.leader_epoch, end)?;
+        log.set_needs_remote_check(false)?;
+        *self.state.lock() = ReplicaState::new(leadership.leader.expect("only a leader is held back"));
+        self.apply_role(&mut log, &leadership)?;
+        drop(log);
+        self.waiters.wake();
+        self.notify_commit_listeners();
+        Ok(())
+    }
+}

@@ -1,0 +1,243 @@
+//! What tiered storage reads and changes in a partition. It decides on a [`TieredLog`], and a change is applied only if
+//! the log still has that lineage.
+
+use std::sync::atomic::Ordering;
+
+use milena_log::{
+    AbortedTxn, Checkpoint, EpochEntry, LocalSegment, Log, LogError, LogView, RemoteState, SegmentExport,
+};
+use milena_types::{LeaderEpoch, Offset};
+use parking_lot::MutexGuard;
+
+use super::{Isolation, Partition};
+
+/// A partition's state at one moment.
+#[derive(Debug, Clone, Default)]
+pub struct TieredLog {
+    /// See [`Log::lineage_version`].
+    pub version: u64,
+    /// The current leader epoch.
+    pub leader_epoch: LeaderEpoch,
+    /// Whether the controller has elected this replica, even if it awaits a remote check.
+    pub is_leader: bool,
+    /// See [`Partition::awaits_remote_check`]. Nothing may be copied or deleted meanwhile.
+    pub awaits_remote_check: bool,
+    /// See [`Log::has_all_epochs`]. Nothing may be copied or deleted without them.
+    pub has_all_epochs: bool,
+    /// The first offset in either tier.
+    pub log_start: Offset,
+    /// The first offset on the broker's disk.
+    pub local_log_start: Offset,
+    /// Only the segments below it may be copied.
+    pub last_stable_offset: Offset,
+    /// The log end offset.
+    pub log_end: Offset,
+    /// See [`Partition::highest_remote_offset`].
+    pub highest_remote_offset: Option<Offset>,
+    /// The leader epochs, ascending.
+    pub epochs: Vec<EpochEntry>,
+    /// The segments, with the active one last.
+    pub segments: Vec<LocalSegment>,
+}
+
+/// Why a step of tiering was not taken.
+#[derive(Debug, thiserror::Error)]
+pub enum TieringError {
+    /// The caller needs a new [`TieredLog`].
+    #[error("the partition's leader or log has changed")]
+    Superseded,
+    /// A later attempt may succeed.
+    #[error("the log waits for a repair, for a transaction or for its remote history")]
+    NotReady,
+    /// The log can't be read or written.
+    #[error(transparent)]
+    Log(#[from] LogError),
+}
+
+impl Partition {
+    /// The current state. Does no I/O.
+    pub fn tiered_log(&self) -> TieredLog {
+        let log = self.log();
+        TieredLog {
+            version: log.lineage_version(),
+            leader_epoch: self.leader_epoch(),
+            is_leader: self.is_leader() || self.awaits_remote_check(),
+            awaits_remote_check: self.awaits_remote_check(),
+            has_all_epochs: log.has_all_epochs(),
+            log_start: log.log_start_offset(),
+            local_log_start: log.local_log_start_offset(),
+            last_stable_offset: self.last_stable_offset(),
+            log_end: log.log_end_offset(),
+            highest_remote_offset: log.highest_remote_offset(),
+            epochs: log.leader_epochs().to_vec(),
+            segments: log.local_segments().collect(),
+        }
+    }
+
+    /// Whether the partition has the lineage and the role that it had in `seen`.
+    pub fn is_unchanged(&self, seen: &TieredLog) -> bool {
+        self.lock_unchanged(seen).is_ok()
+    }
+
+    pub(super) fn lock_unchanged(&self, seen: &TieredLog) -> Result<MutexGuard<'_, Log>, TieringError> {
+        let log = self.log();
+        let has_same_role =
+            self.leader_epoch() == seen.leader_epoch && self.awaits_remote_check() == seen.awaits_remote_check;
+        if self.is_retired() || !has_same_role || log.lineage_version() != seen.version {
+            return Err(TieringError::Superseded);
+        }
+        self.check_online()?;
+        Ok(log)
+    }
+
+    /// Locks the log of a leader that knows its whole history.
+    fn lock_as_tiering_leader(&self, seen: &TieredLog) -> Result<MutexGuard<'_, Log>, TieringError> {
+        let log = self.lock_unchanged(seen)?;
+        if self.awaits_remote_check() || !log.has_all_epochs() {
+            return Err(TieringError::NotReady);
+        }
+        self.check_leader(None).map_err(|_| TieringError::Superseded)?;
+        Ok(log)
+    }
+
+    /// The last offset that is in tiered storage; `None` if there is none, or it is not known yet.
+    pub fn highest_remote_offset(&self) -> Option<Offset> {
+        self.log().highest_remote_offset()
+    }
+
+    /// Lets local retention remove the records up to `offset`, all of which must be in finished remote segments of the
+    /// lineage `seen`. Does nothing if the partition has changed since.
+    pub fn set_highest_remote_offset(&self, seen: &TieredLog, offset: Option<Offset>) {
+        if let Ok(mut log) = self.lock_unchanged(seen) {
+            log.set_highest_remote_offset(offset);
+        }
+    }
+
+    /// See [`Log::complete_epochs`].
+    ///
+    /// # Errors
+    /// If the partition has changed since `seen`.
+    pub fn complete_epochs(&self, seen: &TieredLog, remote: &[EpochEntry]) -> Result<(), TieringError> {
+        let mut log = self.lock_unchanged(seen)?;
+        log.complete_epochs(remote);
+        self.publish_log_start(&mut log);
+        drop(log);
+        self.waiters.wake();
+        tracing::info!(partition = %self, log_start_offset = self.log_start_offset().0, "the leader epochs were completed from tiered storage");
+        Ok(())
+    }
+
+    /// A segment's largest timestamp, or else its modification time. May block on disk I/O.
+    ///
+    /// # Errors
+    /// If its time index can't be read.
+    pub fn segment_max_timestamp(&self, base_offset: Offset) -> Result<i64, TieringError> {
+        self.check_online()?;
+        let (timestamp, _) = self.read_optimistically(|log| log.view_from(base_offset), LogView::first_max_timestamp);
+        timestamp.map_err(|error| self.tiering_error(error))
+    }
+
+    /// Verifies a rolled segment below the last stable offset for its copy. Blocks on disk I/O, without the log's lock.
+    ///
+    /// # Errors
+    /// If the segment is damaged, which also starts its repair, or may not be copied now.
+    pub fn export_segment(&self, seen: &TieredLog, base_offset: Offset) -> Result<SegmentExport, TieringError> {
+        let log = self.lock_as_tiering_leader(seen)?;
+        let end = log.segment_base_offsets().find(|next| *next > base_offset);
+        let end = end.filter(|end| *end <= self.last_stable_offset()).ok_or(TieringError::NotReady)?;
+        let is_durable = end <= log.flushed_to();
+        drop(log);
+        // Otherwise a power loss could leave the log shorter than the remote tier, without a sign of it.
+        if !is_durable && !self.flush(false).map_err(|error| self.tiering_error(error))? {
+            return Err(TieringError::Superseded);
+        }
+        let export = milena_log::export_segment(&self.log, base_offset);
+        drop(self.lock_as_tiering_leader(seen)?);
+        export.map_err(|error| self.tiering_error(error))
+    }
+
+    /// Reports an error of the log.
+    pub(crate) fn tiering_error(&self, error: LogError) -> TieringError {
+        match error {
+            LogError::Interrupted => TieringError::Superseded,
+            LogError::Damaged { .. } => TieringError::NotReady,
+            error => {
+                self.note_error(&error);
+                error.into()
+            }
+        }
+    }
+
+    /// Raises a leader's log start offset. Calls `checkpoint` unless the resulting one is durable already.
+    pub(crate) fn raise_log_start(
+        &self,
+        seen: &TieredLog,
+        offset: Offset,
+        checkpoint: impl FnOnce() -> Result<(), LogError>,
+    ) -> Result<(), TieringError> {
+        let mut log = self.lock_as_tiering_leader(seen)?;
+        if offset > self.high_watermark() {
+            return Err(TieringError::NotReady);
+        }
+        log.set_log_start_offset(offset)?;
+        self.publish_log_start(&mut log);
+        let log_start = log.log_start_offset();
+        let is_tiered = log.config().tiered;
+        drop(log);
+        if self.durable_log_start.load(Ordering::Acquire) == log_start {
+            return Ok(());
+        }
+        self.waiters.wake();
+        if !is_tiered {
+            // The checkpoint omits this log, so only its epochs show where it starts if it is tiered again.
+            self.flush(false).map_err(|error| self.tiering_error(error))?;
+        }
+        checkpoint()?;
+        // A failed directory's checkpoint is skipped.
+        self.check_online()?;
+        self.durable_log_start.store(log_start, Ordering::Release);
+        Ok(())
+    }
+
+    /// The aborted transactions that overlap `from..to` and have their markers in local segments, and the offset at which
+    /// those segments begin. May block on disk I/O.
+    ///
+    /// # Errors
+    /// [`LogError::Damaged`] while a hole may hide a marker, or a transaction index can't be read.
+    pub fn aborted_between(&self, from: Offset, to: Offset) -> Result<(Offset, Vec<AbortedTxn>), LogError> {
+        self.check_online()?;
+        if self.has_damage() {
+            self.end_before_damage(from, to, Isolation::Committed)?;
+        }
+        let (aborted, log) =
+            self.read_optimistically(|log| log.view_of_aborted_from(from), |view| view.aborted_between(from, to));
+        let first = log.segment_base_offsets().next().expect("a log has a segment");
+        Ok((first, aborted.inspect_err(|error| self.note_error(error))?))
+    }
+
+    /// Restarts the locked log after a remote segment, and marks the checkpoints that must follow as stale.
+    pub(super) fn restart_from_remote(
+        &self,
+        log: &mut Log,
+        state: &RemoteState,
+        log_start: Offset,
+    ) -> Result<(), LogError> {
+        let is_shorter = state.next_offset() < log.log_end_offset();
+        let future = self.future();
+        future.iter().for_each(|future| future.discard_chunk());
+        let restarted = log.set_needs_remote_check(true).and_then(|()| log.restart_from_remote(state, log_start));
+        future.iter().for_each(|future| future.truncate_to(Offset::ZERO));
+        if log.log_start_offset() != self.log_start_offset() {
+            self.set_stale(Checkpoint::LogStart, true);
+        }
+        if is_shorter {
+            self.set_stale(Checkpoint::RecoveryPoint, true);
+            self.set_stale(Checkpoint::HighWatermark, true);
+        }
+        self.publish_offsets(log, self.high_watermark());
+        restarted.inspect_err(|error| {
+            self.note_error(error);
+            self.fail_if_poisoned(log);
+        })
+    }
+}

@@ -1,0 +1,131 @@
+//! Retention of a tiered log's local segments. It needs nothing of the store, so `retention.*` also limits the disk while
+//! that is down.
+
+use std::sync::Arc;
+
+use milena_log::{Checkpoint, Log, LogError, LogView, repair_snapshot};
+use milena_types::Offset;
+
+use super::{log_deletion, log_failure, remove_segments};
+use crate::partition::Partition;
+use crate::replicas::Replicas;
+use crate::storage::Storage;
+
+/// Removes the segments that are past `retention.*`, and then the copied ones that are past `local.retention.*`.
+pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage, replicas: &Replicas) {
+    if !partition.is_retired() && !partition.awaits_remote_check() && !partition.log().is_poisoned() {
+        let expired = delete_expired(partition, storage, replicas);
+        report(partition, expired);
+        report(partition, delete_copied(partition, storage));
+    }
+}
+
+/// Removes the segments with offsets below `end` if all are in tiered storage, whatever the local retention. Returns
+/// whether it has.
+pub(crate) fn drop_local_copy(partition: &Arc<Partition>, storage: &Storage, end: Offset) -> bool {
+    let log = partition.log();
+    let below = log.segment_base_offsets().find(|base| *base >= end).filter(|below| *below <= log.copied_to());
+    let Some(below) = below.filter(|below| *below > log.local_log_start_offset()) else { return false };
+    drop(log);
+    report(partition, remove_below(partition, storage, below));
+    let is_dropped = partition.local_log_start_offset() >= below;
+    if is_dropped {
+        tracing::warn!(%partition, below = below.0, "a damaged segment and the earlier ones are left to tiered storage");
+    }
+    is_dropped
+}
+
+fn report(partition: &Partition, result: Result<(), LogError>) {
+    match result {
+        Err(error) if !partition.is_retired() && !matches!(error, LogError::Interrupted) => {
+            log_failure(partition, &error)
+        }
+        _ => {}
+    }
+}
+
+fn delete_expired(partition: &Arc<Partition>, storage: &Storage, replicas: &Replicas) -> Result<(), LogError> {
+    let now_ms = storage.env().now_ms();
+    let high_watermark = partition.high_watermark();
+    let (due, mut log) =
+        partition.read_optimistically(Log::view_of_all, |view| view.due_segments(high_watermark, now_ms));
+    let due = log.exclude_damaged(due?);
+    // The active segment may have grown since.
+    let Some(end) = end_of(&log, due.count()).filter(|end| *end <= high_watermark.min(partition.high_watermark()))
+    else {
+        return Ok(());
+    };
+    log.roll_below(end, now_ms)?;
+    log.set_log_start_offset(end)?;
+    partition.publish_log_start(&mut log);
+    drop(log);
+    partition.waiters().wake();
+    // After a crash, the removed offsets would count as remote.
+    match storage.checkpoint(replicas, Checkpoint::LogStart) {
+        // Only the removal can make space for it.
+        Err(error) if error.is_disk_full() => {}
+        Err(error) => {
+            tracing::error!(%partition, %error, "old segments are kept, because a checkpoint can't be written");
+            return Ok(());
+        }
+        Ok(()) => {}
+    }
+    remove_below(partition, storage, end)?;
+    log_deletion(partition, &due);
+    Ok(())
+}
+
+fn delete_copied(partition: &Arc<Partition>, storage: &Storage) -> Result<(), LogError> {
+    let now_ms = storage.env().now_ms();
+    let limit = local_retention_limit(&partition.log()).min(partition.high_watermark());
+    let due = |view: &LogView| view.locally_due_segments(limit, now_ms);
+    let (due, mut log) = partition.read_optimistically(Log::view_of_all, due);
+    let due = due?;
+    let Some(end) = end_of(&log, due.count()).filter(|_| due.count() > due.below_start) else { return Ok(()) };
+    // An active segment that is due is rolled, so that it can be copied.
+    log.roll_below(end, now_ms)?;
+    let end = end.min(log.copied_to()).min(limit).min(partition.high_watermark());
+    let before = log.local_log_start_offset();
+    drop(log);
+    partition.flush_finished_soon();
+    remove_below(partition, storage, end)?;
+    let Offset(local_log_start_offset) = partition.local_log_start_offset();
+    if local_log_start_offset > before.0 {
+        tracing::info!(%partition, local_log_start_offset, "local copies of remote segments deleted");
+    }
+    Ok(())
+}
+
+/// Local retention considers the copied segments, and the active one if it is the next to copy. Damaged ones are left to
+/// the repair.
+fn local_retention_limit(log: &Log) -> Offset {
+    let is_copying = log.config().tiering.is_some_and(|tiering| !tiering.copy_disabled);
+    let is_active_next =
+        is_copying && log.segment_base_offsets().last() <= Some(log.copied_to().max(log.local_log_start_offset()));
+    let limit = if is_active_next { log.log_end_offset() } else { log.copied_to() };
+    log.damage().filter(|damage| damage.kind.is_pending()).map(|damage| damage.offsets.start).fold(limit, Offset::min)
+}
+
+/// The offset after the `count` oldest segments; `None` for none.
+fn end_of(log: &Log, count: usize) -> Option<Offset> {
+    log.local_segments().take(count).last().map(|segment| segment.end_offset)
+}
+
+/// Removes the rolled segments that end at or below `end`.
+///
+/// The first segment's producer snapshot is the only record of the transactions that begin before it. They go one at a
+/// time, so that whichever is first after a power loss has a durable one.
+fn remove_below(partition: &Arc<Partition>, storage: &Storage, end: Offset) -> Result<(), LogError> {
+    let successors = Vec::from_iter(partition.log().segment_base_offsets().skip(1).take_while(|base| *base <= end));
+    for next in successors {
+        repair_snapshot(partition.log_mutex(), next)?;
+        let mut log = partition.log();
+        if log.segment_base_offsets().nth(1) != Some(next) {
+            return Err(LogError::Interrupted);
+        }
+        let removal = log.begin_removal(1)?;
+        drop(log);
+        remove_segments(partition, storage, removal)?;
+    }
+    Ok(())
+}
