@@ -5,7 +5,7 @@ use std::time::Duration;
 use milena_io::Rng;
 use milena_metadata::error_response;
 use milena_protocol::messages::{AlterPartitionReassignmentsRequest, ElectLeadersRequest};
-use milena_protocol::{ApiKey, DecodeError, ErrorCode, Message};
+use milena_protocol::{ApiKey, DecodeError, ErrorCode, Message, extended};
 
 use crate::cluster::sessions::BrokerSessions;
 use crate::cluster::{features, heartbeat, producer_ids, registration, unregister_broker, unregister_controller};
@@ -59,9 +59,10 @@ pub const fn authorizes_resources(key: ApiKey) -> bool {
 
 const fn guarded_handler(key: ApiKey) -> Option<GuardedHandler> {
     Some(match key {
-        ApiKey::CREATE_TOPICS => {
-            |view, request, rng, _| encode(request, create::create_topics(view, &request.decode()?, rng))
-        }
+        ApiKey::CREATE_TOPICS => |view, request, rng, _| {
+            let restored = request.decode::<extended::CreateTopicsRequest<'_>>()?.restored;
+            encode(request, create::create_topics(view, &request.decode()?, &restored, rng))
+        },
         ApiKey::DELETE_TOPICS => {
             |view, request, _, _| encode(request, delete::delete_topics(view, &request.decode()?, request.version))
         }

@@ -10,6 +10,7 @@ use milena_config::BrokerConfig;
 use milena_metadata::{
     ApiError, Cluster, ConfigMap, ConfigResource, ConfigResourceType, DelegationToken, Features, Image, Topic,
 };
+use milena_protocol::extended::create_topics_request::RestoredTopic;
 use milena_protocol::{ErrorCode, Uuid};
 use milena_security::sasl::TokenSecret;
 
@@ -61,10 +62,14 @@ impl<'a> GuardedView<'a> {
         self.quota.map_or(0, |quota| quota.throttle_ms.get())
     }
 
-    /// Fails with TOPIC_AUTHORIZATION_FAILED.
-    pub(crate) fn creatable(&self, name: &'a str) -> Result<CreatableName<'a>, ErrorCode> {
+    /// Fails with TOPIC_AUTHORIZATION_FAILED, or with CLUSTER_AUTHORIZATION_FAILED for a restored topic, whose id gives
+    /// access to the remote records of any topic.
+    pub(crate) fn creatable(&self, name: &'a str, restored: Option<&'a RestoredTopic<'a>>) -> Result<CreatableName<'a>, ErrorCode> {
         self.caller().cluster_or_topic(Operation::Create, name)?;
-        Ok(CreatableName { image: self.image, name })
+        if restored.is_some() && !self.caller().may_on_cluster(Operation::Alter) {
+            return Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+        }
+        Ok(CreatableName { image: self.image, name, restored })
     }
 
     /// `None` for an unknown topic. Fails with TOPIC_AUTHORIZATION_FAILED.
@@ -151,9 +156,25 @@ impl<'a> GuardedView<'a> {
 pub(crate) struct CreatableName<'a> {
     image: &'a Image,
     name: &'a str,
+    restored: Option<&'a RestoredTopic<'a>>,
 }
 
 impl CreatableName<'_> {
+    /// Checks that a restored topic replaces no other, and leaves half of the leader epochs and producer ids unused.
+    pub(crate) fn check_restored(&self) -> Result<(), ApiError> {
+        let Some(&RestoredTopic { topic_id, leader_epoch, next_producer_id, .. }) = self.restored else { return Ok(()) };
+        let message = if topic_id.is_reserved() || self.image.topics().get_by_id(topic_id).is_some() {
+            format!("Topic id {topic_id} is reserved or in use.")
+        } else if !(0..i32::MAX / 2).contains(&leader_epoch) {
+            format!("Leader epoch {leader_epoch} is out of range.")
+        } else if !(0..i64::MAX / 2).contains(&next_producer_id) {
+            format!("Producer id {next_producer_id} is out of range.")
+        } else {
+            return Ok(());
+        };
+        Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
+    }
+
     pub(crate) fn is_taken(&self) -> bool {
         self.image.topics().get(self.name).is_some()
     }

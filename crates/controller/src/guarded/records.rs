@@ -4,9 +4,9 @@ use std::ops::Deref;
 
 use milena_config::alter::Change;
 use milena_io::Rng;
-use milena_metadata::{ConfigResourceType, DelegationToken, Features};
+use milena_metadata::{ConfigResourceType, DelegationToken, Features, Image};
 use milena_protocol::messages::{
-    ConfigRecord, PartitionRecord, RemoveDelegationTokenRecord, RemoveTopicRecord, TopicRecord,
+    ConfigRecord, PartitionRecord, ProducerIdsRecord, RemoveDelegationTokenRecord, RemoveTopicRecord, TopicRecord,
 };
 use milena_protocol::{MetadataRecord, Uuid};
 
@@ -22,19 +22,26 @@ impl GuardedRecords {
     /// Adds the records of a topic, its configs and its partitions, and returns its id.
     pub(crate) fn create_topic(
         &mut self,
-        &CreatableName { image, name }: &CreatableName<'_>,
+        &CreatableName { image, name, restored }: &CreatableName<'_>,
         configs: impl IntoIterator<Item = Change>,
         partitions: impl IntoIterator<Item = PartitionRecord<'static>>,
         rng: &mut dyn Rng,
     ) -> Uuid {
         // A seeded generator repeats its ids after a restart, and a record with a used id replaces that topic.
         let mut ids = std::iter::repeat_with(|| Uuid::random(|bytes| rng.fill(bytes)));
-        let topic_id = ids.find(|id| image.topics().get_by_id(*id).is_none()).expect("the ids never end");
+        let topic_id = match restored {
+            Some(restored) => {
+                self.skip_producer_ids(image, restored.next_producer_id);
+                restored.topic_id
+            }
+            None => ids.find(|id| image.topics().get_by_id(*id).is_none()).expect("the ids never end"),
+        };
         self.0.push(TopicRecord { name: name.to_owned().into(), topic_id }.into());
         let first_config = self.0.len();
         self.push_configs(ConfigResourceType::TOPIC, name, configs);
         self.0.extend(clear_elr_records(image.features(), &self.0[first_config..]));
-        self.push_partitions(topic_id, partitions);
+        let leader_epoch = restored.map_or(0, |restored| restored.leader_epoch);
+        self.push_partitions(topic_id, partitions.into_iter().map(|record| PartitionRecord { leader_epoch, ..record }));
         topic_id
     }
 
@@ -80,6 +87,17 @@ impl GuardedRecords {
 
     pub(crate) fn clear(&mut self) {
         self.0.clear();
+    }
+
+    /// Kafka's controller cannot replay a record that does not raise the next producer id.
+    fn skip_producer_ids(&mut self, image: &Image, next_producer_id: i64) {
+        let pending = self.0.iter().rev().find_map(|record| match record {
+            MetadataRecord::ProducerIds(record) => Some(record.next_producer_id),
+            _ => None,
+        });
+        if next_producer_id > pending.unwrap_or(image.next_producer_id()) {
+            self.0.push(ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id }.into());
+        }
     }
 
     fn push_partitions(&mut self, topic_id: Uuid, partitions: impl IntoIterator<Item = PartitionRecord<'static>>) {

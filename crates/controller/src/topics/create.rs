@@ -2,7 +2,7 @@
 //! have their own modules.
 
 use std::borrow::Cow;
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use milena_acl::{Operation, ResourceType};
 use milena_config::alter::Change;
@@ -11,6 +11,7 @@ use milena_config::{Overrides, topic};
 use milena_io::Rng;
 use milena_metadata::{is_internal, validate_topic_name};
 use milena_protocol::ErrorCode;
+use milena_protocol::extended::create_topics_request::RestoredTopic;
 use milena_protocol::messages::create_topics_request::CreatableTopic;
 use milena_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use milena_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
@@ -34,9 +35,10 @@ const METADATA_TOPIC: &str = "__cluster_metadata";
 pub(crate) fn create_topics<'a>(
     view: GuardedView<'_>,
     request: &CreateTopicsRequest<'a>,
+    restored: &[RestoredTopic<'_>],
     rng: &mut dyn Rng,
 ) -> (GuardedRecords, CreateTopicsResponse<'a>) {
-    let (records, topics) = decide(view, request, rng).unwrap_or_else(|error| {
+    let (records, topics) = decide(view, request, restored, rng).unwrap_or_else(|error| {
         let rejected = request.topics.iter().map(|topic| rejected(&topic.name, &error));
         (GuardedRecords::default(), rejected.collect())
     });
@@ -51,14 +53,20 @@ fn prohibited() -> ApiError {
 fn decide<'a>(
     view: GuardedView<'_>,
     request: &CreateTopicsRequest<'a>,
+    restored: &[RestoredTopic<'_>],
     rng: &mut dyn Rng,
 ) -> Result<(GuardedRecords, Vec<CreatableTopicResult<'a>>), ApiError> {
     let duplicates =
         Duplicates::of(request.topics.iter().map(|topic| &topic.name).filter(|name| *name != METADATA_TOPIC));
     let is_valid = |t: &&CreatableTopic<'a>| t.name != METADATA_TOPIC && !duplicates.contains(&t.name);
+    let mut ids = HashSet::new();
+    if !restored.iter().all(|topic| ids.insert(topic.topic_id)) {
+        return Err(ApiError::new(ErrorCode::INVALID_REQUEST, "Duplicate topic id."));
+    }
+    let restored: BTreeMap<&str, _> = restored.iter().map(|topic| (&*topic.name, topic)).collect();
     let (mut requested, mut denied) = (Vec::new(), Vec::new());
     for topic in request.topics.iter().filter(is_valid) {
-        match view.creatable(&topic.name) {
+        match view.creatable(&topic.name, restored.get(&*topic.name).copied()) {
             Ok(name) => requested.push((name, topic)),
             Err(code) => denied.push(rejected(&topic.name, &ApiError::new(code, "Authorization failed."))),
         }
@@ -138,6 +146,7 @@ impl NewTopic {
         rng: &mut dyn Rng,
     ) -> Result<Self, ApiError> {
         check_name(name, &topic.name)?;
+        name.check_restored()?;
         let overrides = check_configs(view, topic)?;
         let partitions =
             if topic.assignments.is_empty() { assigned(view, topic, rng)? } else { manually_assigned(view, topic)? };
@@ -206,7 +215,7 @@ fn manually_assigned(view: GuardedView<'_>, topic: &CreatableTopic<'_>) -> Resul
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     }
     let fail = |message: String| ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message);
-    let mut by_index = std::collections::BTreeMap::new();
+    let mut by_index = BTreeMap::new();
     let mut replication_factor = None;
     for assignment in &topic.assignments {
         let index = assignment.partition_index;

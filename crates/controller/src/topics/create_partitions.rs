@@ -171,7 +171,7 @@ mod tests {
     fn node() -> TestNode {
         let mut node = TestNode { config: config("num.partitions=2"), ..TestNode::new() };
         for (seed, name) in [(1, "t"), (2, "u")] {
-            let records = create_topics(node.guarded(), &create_request(name, -1), &mut SimRng::new(seed)).0;
+            let records = create_topics(node.guarded(), &create_request(name, -1), &[], &mut SimRng::new(seed)).0;
             node.commit(&records);
         }
         node
@@ -236,7 +236,7 @@ mod tests {
         }
         let image = crate::testing::image([crate::testing::broker(1), crate::testing::broker(2)]);
         let mut two = TestNode { image, ..node() };
-        let records = create_topics(two.guarded(), &create_request("t", -1), &mut SimRng::new(1)).0;
+        let records = create_topics(two.guarded(), &create_request("t", -1), &[], &mut SimRng::new(1)).0;
         two.commit(&records);
         let (_, responses) = decide_on(&two, vec![assigned_to(3, &[&[1, 2]])], 1);
         assert!(responses[0].1 == 39 && responses[0].2.starts_with(&format!("{start} {uneven}")), "{responses:?}");

@@ -36,7 +36,7 @@ fn decide_on(
     node: &TestNode,
     request: &CreateTopicsRequest<'static>,
 ) -> (GuardedRecords, Vec<CreatableTopicResult<'static>>) {
-    let (records, response) = create_topics(node.guarded(), request, &mut SimRng::new(1));
+    let (records, response) = create_topics(node.guarded(), request, &[], &mut SimRng::new(1));
     (records, response.topics)
 }
 
@@ -237,4 +237,46 @@ fn a_request_that_is_timed_out_or_too_large_is_rejected_as_a_whole() {
     let message = "Unable to perform excessively large batch operation.";
     assert_eq!(response(topic("t", 10_000, 1)), (44, message.to_owned()));
     assert_eq!(response(topic("t", 9_999, 1)).0, 0);
+}
+
+fn restored(name: &'static str, id: u8, next_producer_id: i64) -> RestoredTopic<'static> {
+    let topic_id = milena_protocol::Uuid::from_bytes([id; 16]);
+    RestoredTopic { name: name.into(), topic_id, leader_epoch: 1007, next_producer_id }
+}
+
+fn restore(node: &mut TestNode, topics: &[RestoredTopic<'_>]) -> Vec<ErrorCode> {
+    let request = request(topics.iter().map(|it| topic(&it.name, 2, 1)).collect());
+    let (records, response) = create_topics(node.guarded(), &request, topics, &mut SimRng::new(1));
+    node.commit(&records);
+    response.topics.iter().map(|it| ErrorCode(it.error_code)).collect()
+}
+
+#[test]
+fn a_restored_topic_has_its_id_and_epoch_and_never_lowers_the_producer_id() {
+    let mut node = TestNode::new();
+    let topics = [restored("a", 7, 9000), restored("b", 8, 5000), restored("c", 9, 100)];
+    assert_eq!(restore(&mut node, &topics[..2]), [ErrorCode::NONE; 2]);
+    assert_eq!(restore(&mut node, &topics[2..]), [ErrorCode::NONE]);
+    let topic = node.image.topics().get("a").unwrap();
+    assert_eq!(topic.id, topics[0].topic_id);
+    assert_eq!(topic.partition(1).unwrap().leader_epoch.0, 1007);
+    assert_eq!(node.image.next_producer_id(), 9000);
+}
+
+#[test]
+fn a_restored_topic_needs_an_unused_id_and_numbers_in_range() {
+    let mut node = TestNode::new();
+    restore(&mut node, &[restored("a", 7, 0)]);
+    let before = node.image.clone();
+    for topics in [
+        vec![restored("b", 7, 0)],
+        vec![restored("b", 0, 0)],
+        vec![restored("b", 8, 0), restored("c", 8, 0)],
+        vec![restored("b", 8, i64::MAX)],
+        vec![RestoredTopic { leader_epoch: -1, ..restored("b", 8, 0) }],
+        vec![RestoredTopic { leader_epoch: i32::MAX, ..restored("b", 8, 0) }],
+    ] {
+        assert_eq!(restore(&mut node, &topics), vec![ErrorCode::INVALID_REQUEST; topics.len()], "{topics:?}");
+        assert_eq!(node.image, before);
+    }
 }
