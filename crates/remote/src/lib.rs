@@ -1,8 +1,12 @@
 //! Tiered storage (KIP-405): which segments are in the object store, and how they are copied, read and expired.
 
+pub mod backup;
 pub mod catalog;
+mod document;
 pub mod layout;
 pub mod lineage;
 pub mod metrics;
+pub mod ownership;
 pub mod quota;
+pub mod rebuild;
 pub mod segment;

@@ -1,0 +1,129 @@
+//! The backups of cluster metadata in a bucket: `+milena/backups/INCARNATION/NUMBER-BROKER.json`. A cluster writes and
+//! deletes only below its own [incarnation](crate::ownership::incarnation).
+
+mod manifest;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use futures_util::TryStreamExt;
+use milena_io::objects::{Body, ObjectStore};
+use milena_protocol::Uuid;
+use milena_types::BrokerId;
+
+pub use self::manifest::{AclBackup, Backup, GroupKind, GroupOffsets, TopicBackup};
+use crate::document;
+
+/// The backups that a cluster keeps, in case the newest is damaged.
+const KEPT: usize = 5;
+
+/// A restore raises the next producer id to a multiple of this, which is above the ids that the old cluster allocated
+/// after its last backup. Brokers then discard the ids that they hold.
+pub const PRODUCER_ID_STEP: i64 = 1 << 32;
+
+/// Names one backup of a cluster. The greatest is the newest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BackupId {
+    number: u64,
+    /// The broker that wrote it.
+    pub writer: BrokerId,
+}
+
+/// The newest backup of a cluster that can be read.
+#[derive(Debug, Default)]
+pub struct Newest {
+    /// `None` if there is no intact one.
+    pub backup: Option<Backup>,
+    /// The faults of the newer ones.
+    pub damaged: Vec<io::Error>,
+}
+
+/// The backups of all clusters in a bucket.
+pub struct Backups {
+    objects: Arc<dyn ObjectStore>,
+    directory: String,
+}
+
+impl Backups {
+    /// `prefix` starts every key.
+    pub fn new(objects: Arc<dyn ObjectStore>, prefix: &str) -> Self {
+        Self { objects, directory: document::directory(prefix, "backups") }
+    }
+
+    /// The backups of each incarnation, oldest first.
+    pub async fn list_all(&self) -> io::Result<BTreeMap<Uuid, Vec<BackupId>>> {
+        self.list_below(&self.directory).await
+    }
+
+    /// The backups of one incarnation, oldest first.
+    pub async fn list(&self, cluster: Uuid) -> io::Result<Vec<BackupId>> {
+        Ok(self.list_below(&format!("{}{cluster}/", self.directory)).await?.remove(&cluster).unwrap_or_default())
+    }
+
+    /// Reads the newest of `listed` that is intact.
+    ///
+    /// # Errors
+    /// The store's, or `Unsupported` if a later release has written it.
+    pub async fn read(&self, cluster: Uuid, listed: &[BackupId]) -> io::Result<Newest> {
+        let mut damaged = Vec::new();
+        for id in listed.iter().rev() {
+            match document::read(&*self.objects, &self.key(cluster, *id)).await {
+                Ok(None) => {}
+                Ok(backup) => return Ok(Newest { backup, damaged }),
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => damaged.push(error),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Newest { backup: None, damaged })
+    }
+
+    /// Writes the backup that follows `listed`, and then deletes the oldest.
+    pub async fn write(&self, backup: &Backup, writer: BrokerId, listed: &[BackupId]) -> io::Result<()> {
+        let id = BackupId { number: listed.last().map_or(1, |last| last.number.saturating_add(1)), writer };
+        self.objects.put(&self.key(backup.incarnation, id), Body::Bytes(document::encode(backup)?)).await?;
+        for old in listed.iter().rev().skip(KEPT - 1) {
+            self.objects.delete(&self.key(backup.incarnation, *old)).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether [`mark_restored`](Self::mark_restored) was called with these arguments.
+    pub async fn is_restored(&self, cluster: Uuid, source: Uuid, part: &str) -> io::Result<bool> {
+        Ok(document::read::<bool>(&*self.objects, &self.marker(cluster, source, part)).await?.is_some())
+    }
+
+    /// Records that a cluster has a part of a backup, so that a second restore does not bring back what was deleted since.
+    pub async fn mark_restored(&self, cluster: Uuid, source: Uuid, part: &str) -> io::Result<()> {
+        self.objects.put(&self.marker(cluster, source, part), Body::Bytes(document::encode(&true)?)).await
+    }
+
+    async fn list_below(&self, directory: &str) -> io::Result<BTreeMap<Uuid, Vec<BackupId>>> {
+        let mut all = BTreeMap::<_, Vec<_>>::new();
+        let mut listing = self.objects.list(directory);
+        while let Some(object) = listing.try_next().await? {
+            if let Some((cluster, id)) = self.parse_key(&object.key) {
+                all.entry(cluster).or_default().push(id);
+            }
+        }
+        all.values_mut().for_each(|ids| ids.sort_unstable());
+        Ok(all)
+    }
+
+    fn key(&self, cluster: Uuid, BackupId { number, writer }: BackupId) -> String {
+        format!("{}{cluster}/{number:020}-{writer}.json", self.directory)
+    }
+
+    fn parse_key(&self, key: &str) -> Option<(Uuid, BackupId)> {
+        let (cluster, name) = key.strip_prefix(&self.directory)?.strip_suffix(".json")?.split_once('/')?;
+        let (number, writer) = name.split_once('-')?;
+        Some((cluster.parse().ok()?, BackupId { number: number.parse().ok()?, writer: BrokerId(writer.parse().ok()?) }))
+    }
+
+    fn marker(&self, cluster: Uuid, source: Uuid, part: &str) -> String {
+        format!("{}{cluster}/restored/{source}-{part}.json", self.directory)
+    }
+}
+
+#[cfg(test)]
+mod tests;

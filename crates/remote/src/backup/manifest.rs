@@ -1,0 +1,155 @@
+//! The content of a backup. It has no credentials, delegation tokens or broker settings, which may be secret.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use milena_config::{BrokerConfig, TopicConfig};
+use milena_metadata::{ConfigMap, ConfigResourceType, Image, QuotaEntity, QuotaValues, Topic, is_internal};
+use milena_protocol::Uuid;
+use serde::{Deserialize, Serialize};
+
+use crate::{catalog, document};
+
+/// The metadata and the offsets of a cluster. A field that an older release did not write has its default.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Backup {
+    /// The cluster's [incarnation](crate::ownership::incarnation).
+    #[serde(with = "document::uuid")]
+    pub incarnation: Uuid,
+    /// The cluster's id.
+    pub cluster_id: String,
+    /// When the backup began, in milliseconds since the Unix epoch.
+    pub time_ms: i64,
+    /// The time until the next one.
+    pub interval_ms: i64,
+    /// Whether the segments have the layout of `LocalTieredStorage` instead of Aiven's.
+    pub is_local_tiered_storage: bool,
+    /// Whether a broker failed to report offsets, so that some are those of an earlier backup.
+    pub has_stale_offsets: bool,
+    /// The first producer id that was not allocated.
+    pub next_producer_id: i64,
+    /// The defaults of the topic configs that decide which records are deleted.
+    pub topic_defaults: ConfigMap,
+    /// By name, without the internal topics.
+    pub topics: BTreeMap<String, TopicBackup>,
+    /// By group id.
+    pub group_configs: BTreeMap<String, ConfigMap>,
+    /// All ACLs.
+    pub acls: Vec<AclBackup>,
+    /// All client quotas.
+    pub quotas: Vec<(QuotaEntity, QuotaValues)>,
+    /// The names of the SCRAM users.
+    pub users: BTreeSet<String>,
+}
+
+/// A topic in a [`Backup`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TopicBackup {
+    /// The topic id.
+    #[serde(with = "document::uuid")]
+    pub id: Uuid,
+    /// The value of `remote.storage.enable`. Other topics have no offsets in a backup.
+    pub is_tiered: bool,
+    /// That of its first partition, after any reassignment.
+    pub replication_factor: usize,
+    /// The highest of its partitions.
+    pub leader_epoch: i32,
+    /// Its overrides.
+    pub configs: ConfigMap,
+    /// One for each partition.
+    pub log_start_offsets: Vec<i64>,
+    /// By kind and group id.
+    pub groups: BTreeMap<GroupKind, BTreeMap<String, GroupOffsets>>,
+}
+
+/// How a group stores its offsets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum GroupKind {
+    /// A classic, consumer or Streams group commits them.
+    Consumer,
+    /// A share group has start offsets.
+    Share,
+}
+
+/// An offset and its metadata, by partition.
+pub type GroupOffsets = BTreeMap<i32, (i64, String)>;
+
+/// An ACL, with the codes of the protocol.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "the fields of `Acl`")]
+pub struct AclBackup {
+    pub resource_type: i8,
+    pub resource_name: String,
+    pub pattern_type: i8,
+    pub principal: String,
+    pub host: String,
+    pub operation: i8,
+    pub permission_type: i8,
+}
+
+impl Backup {
+    /// The metadata of `image` with the offsets of `previous`, which stay until a broker reports newer ones.
+    pub fn new(image: &Image, config: &BrokerConfig, mut previous: Self) -> Self {
+        let topics = image.topics().iter().filter(|topic| !is_internal(&topic.name) && *topic.name != *catalog::TOPIC);
+        let topics = topics.map(|topic| {
+            let previous = previous.topics.remove(&*topic.name);
+            (topic.name.to_string(), TopicBackup::new(image, topic, previous))
+        });
+        let groups = image.configs().iter().filter(|(resource, _)| resource.kind == ConfigResourceType::GROUP);
+        let acls = image.acls().iter().map(|(_, acl)| AclBackup {
+            resource_type: acl.resource_type,
+            resource_name: acl.resource_name.clone(),
+            pattern_type: acl.pattern_type,
+            principal: acl.principal.clone(),
+            host: acl.host.clone(),
+            operation: acl.operation,
+            permission_type: acl.permission_type,
+        });
+        Self {
+            next_producer_id: image.next_producer_id(),
+            topic_defaults: topic_defaults(config),
+            topics: topics.collect(),
+            group_configs: groups.map(|(group, configs)| (group.name.clone(), ConfigMap::clone(configs))).collect(),
+            acls: acls.collect(),
+            quotas: image.client_quotas().iter().map(|(entity, it)| (entity.clone(), QuotaValues::clone(it))).collect(),
+            users: image.scram().iter().map(|(_, user, _)| user.to_owned()).collect(),
+            ..Self::default()
+        }
+    }
+}
+
+impl TopicBackup {
+    fn new(image: &Image, topic: &Topic, previous: Option<Self>) -> Self {
+        let configs = image.configs().topic(&topic.name).map(|configs| ConfigMap::clone(configs)).unwrap_or_default();
+        let is_tiered = configs.get("remote.storage.enable").is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+        let mut previous = previous.filter(|previous| is_tiered && previous.id == topic.id).unwrap_or_default();
+        previous.log_start_offsets.resize(topic.partitions.len(), 0);
+        Self {
+            id: topic.id,
+            is_tiered,
+            replication_factor: topic.partition(0).map_or(1, |it| it.replicas.len() - it.removing_replicas.len()),
+            leader_epoch: topic.partitions.iter().map(|partition| partition.leader_epoch.0).max().unwrap_or(0),
+            configs,
+            ..previous
+        }
+    }
+
+    /// The offsets of each group.
+    pub fn group_offsets(&self) -> impl Iterator<Item = (GroupKind, &String, &GroupOffsets)> {
+        self.groups.iter().flat_map(|(kind, groups)| groups.iter().map(|(id, offsets)| (*kind, id, offsets)))
+    }
+}
+
+fn topic_defaults(config: &BrokerConfig) -> ConfigMap {
+    let defaults = TopicConfig::new(config, &ConfigMap::new());
+    let policy = defaults.cleanup_policy;
+    let policies: Vec<_> =
+        policy.compact.then_some("compact").into_iter().chain(policy.delete.then_some("delete")).collect();
+    ConfigMap::from([
+        ("cleanup.policy".to_owned(), policies.join(",")),
+        ("retention.bytes".to_owned(), defaults.retention_bytes.to_string()),
+        ("retention.ms".to_owned(), defaults.retention_ms.to_string()),
+    ])
+}

@@ -1,0 +1,75 @@
+use milena_metadata::Image;
+use milena_objects::{Faults, MemoryStore, Operation};
+use milena_protocol::messages::TopicRecord;
+
+use super::*;
+use crate::ownership::{Claim, Ownership, OwnershipError};
+
+const OLD: Uuid = Uuid::from_bytes([1; 16]);
+const NEW: Uuid = Uuid::from_bytes([2; 16]);
+const TOPIC: Uuid = Uuid::from_bytes([3; 16]);
+
+async fn write(backups: &Backups, incarnation: Uuid, count: i64) {
+    for time_ms in 1..=count {
+        let backup = Backup { incarnation, time_ms, ..Backup::default() };
+        backups.write(&backup, BrokerId(1), &backups.list(incarnation).await.unwrap()).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_keeps_five_backups_and_leaves_those_of_others_alone() {
+    let backups = Backups::new(Arc::new(MemoryStore::default()), "p");
+    write(&backups, OLD, 2).await;
+    write(&backups, NEW, 12).await;
+    backups.mark_restored(NEW, OLD, "acls").await.unwrap();
+    let all = backups.list_all().await.unwrap();
+    assert_eq!([all[&OLD].len(), all[&NEW].len()], [2, KEPT]);
+    assert_eq!(backups.read(NEW, &all[&NEW]).await.unwrap().backup.unwrap().time_ms, 12);
+}
+
+#[tokio::test]
+async fn a_damaged_backup_is_skipped_and_one_of_a_later_version_is_an_error() {
+    let store = MemoryStore::default();
+    let backups = Backups::new(Arc::new(store.clone()), "");
+    write(&backups, OLD, 3).await;
+    let listed = backups.list(OLD).await.unwrap();
+    let key = backups.key(OLD, listed[2]);
+    let text = String::from_utf8(store.object(&key).unwrap().into()).unwrap();
+    store.insert(&key, text.replace("\"time_ms\":3", "\"time_ms\":7"));
+    store.truncate(&backups.key(OLD, listed[1]), 40);
+    let newest = backups.read(OLD, &listed).await.unwrap();
+    assert_eq!(newest.backup.unwrap().time_ms, 1);
+    assert_eq!(newest.damaged.len(), 2);
+
+    store.insert(&key, document::encode(&serde_json::json!({ "time_ms": 9, "schemas": [] })).unwrap());
+    assert_eq!(backups.read(OLD, &listed).await.unwrap().backup.unwrap().time_ms, 9);
+    store.insert(&key, r#"{"version":2}"#);
+    assert_eq!(backups.read(OLD, &listed).await.unwrap_err().kind(), io::ErrorKind::Unsupported);
+}
+
+#[tokio::test]
+async fn at_most_one_cluster_owns_a_topic() {
+    let store = MemoryStore::default();
+    let ownership = Ownership::new(Arc::new(store.clone()), "");
+    let check = async |topic_id| {
+        let record = TopicRecord { name: crate::catalog::TOPIC.into(), topic_id }.into();
+        ownership.check(&Image::default().apply([&record]).unwrap().0, TOPIC).await
+    };
+    check(OLD).await.unwrap();
+
+    let claim = Claim { number: 1, owner: NEW, ..Claim::default() };
+    ownership.add(TOPIC, &claim).await.unwrap();
+    let rival = ownership.add(TOPIC, &Claim { owner: OLD, ..claim.clone() }).await;
+    assert_eq!(rival.unwrap_err().kind(), io::ErrorKind::AlreadyExists);
+    assert!(matches!(check(OLD).await, Err(OwnershipError::Lost { .. })));
+    assert!(matches!(check(NEW).await, Err(OwnershipError::Restoring)));
+
+    store.set_faults(Faults { lost_reply_percent: 100, only: Some(Operation::Create), ..Faults::default() });
+    ownership.add(TOPIC, &Claim { number: 2, is_complete: true, ..claim }).await.unwrap();
+    assert_eq!(ownership.claims().await.unwrap()[&TOPIC].number, 2);
+    check(NEW).await.unwrap();
+    assert!(matches!(check(OLD).await, Err(OwnershipError::Lost { .. })));
+
+    store.insert(&format!("+milena/owners/{TOPIC}/3.json"), "damaged");
+    assert!(matches!(check(NEW).await, Err(OwnershipError::Store(_))));
+}

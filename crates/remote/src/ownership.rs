@@ -1,0 +1,169 @@
+//! Which cluster may copy and delete the segments of a topic.
+//!
+//! A topic belongs to the cluster that created it, until a restore claims it. Its claims are the objects
+//! `+milena/owners/TOPIC_ID/N.json`, numbered from 1 without a gap, and the last one counts. Each is created once and
+//! never replaced, so one of two concurrent restores fails, and a check is one request for the next number.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+
+use futures_util::TryStreamExt;
+use milena_io::objects::ObjectStore;
+use milena_metadata::Image;
+use milena_protocol::Uuid;
+use milena_types::{LeaderEpoch, Offset};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::segment::TopicIdPartition;
+use crate::{catalog, document};
+
+/// A restored topic starts this far above its last known leader epoch. Clients may have seen later elections, and they
+/// ignore metadata with a lower epoch.
+pub const RESTORED_EPOCH_MARGIN: i32 = 1000;
+
+/// Identifies a cluster in a bucket. Unlike the cluster id, it differs after the disks are formatted again.
+pub fn incarnation(image: &Image) -> Option<Uuid> {
+    image.topics().get(catalog::TOPIC).map(|topic| topic.id)
+}
+
+/// A cluster's claim to a topic.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    /// Its position among the topic's claims, from 1.
+    pub number: u32,
+    /// The [`incarnation`] of the cluster.
+    #[serde(with = "document::uuid")]
+    pub owner: Uuid,
+    /// The id of that cluster.
+    pub cluster_id: String,
+    /// The incarnation whose backup is restored, or zero.
+    #[serde(with = "document::uuid")]
+    pub source: Uuid,
+    /// Whether the restore has ended. Until then no cluster changes the topic's objects.
+    pub is_complete: bool,
+    /// Milliseconds since the Unix epoch.
+    pub time_ms: i64,
+    /// The restored offsets, by partition.
+    pub offsets: Vec<std::ops::Range<i64>>,
+}
+
+/// Why a cluster must leave a topic's objects alone.
+#[derive(Debug, thiserror::Error)]
+pub enum OwnershipError {
+    /// Another cluster has claimed the topic.
+    #[error(
+        "the topic was restored on another cluster ({cluster_id}), so this cluster no longer copies or deletes its segments"
+    )]
+    Lost {
+        /// The id of that cluster.
+        cluster_id: String,
+    },
+    /// This cluster's restore has not ended.
+    #[error("the topic is being restored; if `milena cluster restore` was interrupted, run it again")]
+    Restoring,
+    /// The owner is unknown.
+    #[error("cannot check which cluster owns the topic: {0}")]
+    Store(#[from] io::Error),
+}
+
+/// The claims in a bucket.
+pub struct Ownership {
+    objects: Arc<dyn ObjectStore>,
+    directory: String,
+    /// The last claim that was read, of each topic that has one.
+    known: Mutex<BTreeMap<Uuid, Arc<Claim>>>,
+}
+
+impl Ownership {
+    /// `prefix` starts every key.
+    pub fn new(objects: Arc<dyn ObjectStore>, prefix: &str) -> Self {
+        Self { objects, directory: document::directory(prefix, "owners"), known: Mutex::default() }
+    }
+
+    /// Checks that the cluster of `image` may copy and delete a topic's segments now.
+    ///
+    /// # Errors
+    /// [`OwnershipError`].
+    pub async fn check(&self, image: &Image, topic_id: Uuid) -> Result<(), OwnershipError> {
+        match self.last_claim(topic_id).await? {
+            Some(claim) if Some(claim.owner) != incarnation(image) => {
+                Err(OwnershipError::Lost { cluster_id: claim.cluster_id.clone() })
+            }
+            Some(claim) if !claim.is_complete => Err(OwnershipError::Restoring),
+            _ => Ok(()),
+        }
+    }
+
+    /// The log start offset that a restore has given a partition.
+    ///
+    /// # Errors
+    /// When the claims cannot be read.
+    pub async fn restored_start(
+        &self,
+        partition: &TopicIdPartition,
+        leader_epoch: LeaderEpoch,
+    ) -> io::Result<Option<Offset>> {
+        if leader_epoch.0 < RESTORED_EPOCH_MARGIN {
+            return Ok(None);
+        }
+        let claim = self.last_claim(partition.topic_id).await?;
+        Ok(claim.and_then(|claim| Some(Offset(claim.offsets.get(usize::try_from(partition.partition).ok()?)?.start))))
+    }
+
+    /// The last claim of each topic that has one.
+    ///
+    /// # Errors
+    /// When the claims cannot be read.
+    pub async fn claims(&self) -> io::Result<BTreeMap<Uuid, Arc<Claim>>> {
+        let mut changed = BTreeSet::new();
+        let mut listing = self.objects.list(&self.directory);
+        while let Some(object) = listing.try_next().await? {
+            let Some((topic_id, number)) = self.parse_key(&object.key) else { continue };
+            if self.known.lock().get(&topic_id).is_none_or(|claim| claim.number < number) {
+                changed.insert(topic_id);
+            }
+        }
+        for topic_id in changed {
+            self.last_claim(topic_id).await?;
+        }
+        Ok(self.known.lock().clone())
+    }
+
+    /// Adds a claim, whose number must follow the last one's.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::AlreadyExists`] if another restore was first, or the store's.
+    pub async fn add(&self, topic_id: Uuid, claim: &Claim) -> io::Result<()> {
+        let key = self.key(topic_id, claim.number);
+        let Err(error) = self.objects.create(&key, document::encode(claim)?).await else { return Ok(()) };
+        // The response to a successful attempt may have been lost.
+        match document::read::<Claim>(&*self.objects, &key).await {
+            Ok(Some(stored)) if stored == *claim => Ok(()),
+            _ => Err(error),
+        }
+    }
+
+    async fn last_claim(&self, topic_id: Uuid) -> io::Result<Option<Arc<Claim>>> {
+        let mut last = self.known.lock().get(&topic_id).cloned();
+        loop {
+            let number = last.as_ref().map_or(1, |claim| claim.number + 1);
+            let Some(next) = document::read(&*self.objects, &self.key(topic_id, number)).await? else {
+                return Ok(last);
+            };
+            let next = Arc::new(Claim { number, ..next });
+            self.known.lock().insert(topic_id, Arc::clone(&next));
+            last = Some(next);
+        }
+    }
+
+    fn key(&self, topic_id: Uuid, number: u32) -> String {
+        format!("{}{topic_id}/{number}.json", self.directory)
+    }
+
+    fn parse_key(&self, key: &str) -> Option<(Uuid, u32)> {
+        let (topic_id, number) = key.strip_prefix(&self.directory)?.strip_suffix(".json")?.split_once('/')?;
+        Some((topic_id.parse().ok()?, number.parse().ok()?))
+    }
+}

@@ -1,0 +1,159 @@
+//! Rebuilds the metadata of a partition's segments from their objects.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use milena_io::objects::ObjectInfo;
+use milena_log::{EpochEntry, RemoteState};
+use milena_protocol::Uuid;
+use milena_records::any_batches;
+use milena_types::{BrokerId, Offset};
+
+use crate::layout::{IndexKind, Layout, Manifest, ObjectKind, Scan, SegmentKey, SegmentStore, corrupt};
+use crate::segment::{RemoteSegment, SegmentState, TopicIdPartition};
+
+/// The segments of one partition that are examined at a time.
+const CONCURRENCY: usize = 16;
+
+/// The objects of one segment.
+#[derive(Default)]
+struct Objects {
+    log: Option<(SegmentKey, ObjectInfo)>,
+    others: Vec<ObjectKind>,
+}
+
+/// The segments that have all their objects, by start offset. They may overlap, diverge and leave gaps.
+///
+/// # Errors
+/// The store's, or `InvalidData` for a segment whose offsets cannot be determined. Without it, they might be used again.
+pub async fn segments(store: &SegmentStore, partition: &TopicIdPartition) -> io::Result<Vec<RemoteSegment>> {
+    segments_where(store, partition, |_| true).await
+}
+
+/// As [`segments`], without a request for those whose id is not wanted.
+pub async fn segments_where(
+    store: &SegmentStore,
+    partition: &TopicIdPartition,
+    is_wanted: impl Fn(Uuid) -> bool,
+) -> io::Result<Vec<RemoteSegment>> {
+    let directory = store.partition_directory(partition);
+    let mut listing = store.objects().list(&directory);
+    let mut found = BTreeMap::<_, Objects>::new();
+    while let Some(object) = listing.try_next().await? {
+        let Some(key) = store.parse_key(&object.key).filter(|key| key.partition == *partition) else { continue };
+        let objects = found.entry((key.start_offset, key.id)).or_default();
+        match key.kind {
+            ObjectKind::Log => objects.log = Some((SegmentKey { partition: partition.clone(), ..key }, object)),
+            kind => objects.others.push(kind),
+        }
+    }
+    let starts: BTreeSet<_> = found.keys().map(|(start, _)| *start).collect();
+    found.retain(|(_, id), _| is_wanted(*id));
+    let mut described =
+        stream::iter(found.into_values()).map(|objects| describe(store, objects, &starts)).buffered(CONCURRENCY);
+    let mut segments = Vec::new();
+    while let Some(result) = described.next().await {
+        match result {
+            // It has expired since the listing.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            other => segments.extend(other?),
+        }
+    }
+    Ok(segments)
+}
+
+/// `None` for a segment whose upload or deletion is unfinished.
+async fn describe(
+    store: &SegmentStore,
+    Objects { log, others }: Objects,
+    starts: &BTreeSet<Offset>,
+) -> io::Result<Option<RemoteSegment>> {
+    let Some((key, log)) = log else { return Ok(None) };
+    let has = |kind| others.contains(&ObjectKind::Index(kind));
+    match store.layout() {
+        Layout::Aiven(_) if others.contains(&ObjectKind::Indexes) && others.contains(&ObjectKind::Manifest) => {
+            store.describe(&key).await.map(Some)
+        }
+        Layout::LocalTieredStorage if IndexKind::ALL.into_iter().all(|it| it == IndexKind::Transaction || has(it)) => {
+            // An empty segment stands for lost offsets, and ends where the next begins.
+            let next_start = starts.range(key.start_offset..).nth(1).copied();
+            if log.size == 0 && next_start.is_none() {
+                return Ok(None);
+            }
+            from_files(store, key, &log, has(IndexKind::Transaction), next_start).await.map(Some)
+        }
+        _ => Ok(None),
+    }
+}
+
+/// `LocalTieredStorage` keeps no metadata, so this reads the indexes and the batches after their last entry.
+async fn from_files(
+    store: &SegmentStore,
+    key: SegmentKey,
+    log: &ObjectInfo,
+    has_txn_index: bool,
+    next_start: Option<Offset>,
+) -> io::Result<RemoteSegment> {
+    let start_offset = key.start_offset;
+    let mut segment = RemoteSegment {
+        partition: key.partition,
+        id: key.id,
+        start_offset,
+        last_offset: start_offset,
+        max_timestamp_ms: log.modified_ms,
+        size: i32::try_from(log.size).map_err(|_| corrupt(&log.key, "is too large for a segment"))?.unsigned_abs(),
+        epochs: Vec::new(),
+        txn_index_empty: !has_txn_index,
+        custom_metadata: None,
+        state: SegmentState::CopyFinished,
+        broker: BrokerId(-1),
+        event_timestamp_ms: log.modified_ms,
+    };
+    let manifest = store.manifest(&segment).await?;
+    // The time index tells a segment without records from a log that was truncated to nothing.
+    let time_index = store.read_index(&manifest, IndexKind::Time).await?;
+    let is_empty = log.size == 0 && time_index.is_empty();
+    let last_offset =
+        if is_empty { next_start.map(|next| Offset(next.0 - 1)) } else { last_offset(store, &manifest).await? };
+    let last_offset = last_offset.filter(|last| (start_offset.0..i64::MAX).contains(&last.0));
+    segment.last_offset = last_offset.ok_or_else(|| corrupt(&log.key, "does not end with a valid batch"))?;
+
+    // A roll appends the largest timestamp to the time index.
+    let timestamps =
+        time_index.chunks_exact(12).filter_map(|entry| entry.first_chunk().copied().map(i64::from_be_bytes));
+    segment.max_timestamp_ms = timestamps.max().unwrap_or(log.modified_ms);
+
+    let state = state_after(store, &segment).await?;
+    let epochs = state.epochs();
+    let first = epochs.partition_point(|entry| entry.start_offset <= start_offset).saturating_sub(1);
+    segment.epochs = epochs[first..].iter().copied().filter(|it| it.start_offset <= segment.last_offset).collect();
+    let first = segment.epochs.first_mut().ok_or_else(|| corrupt(&log.key, "has no leader epoch"))?;
+    *first = EpochEntry { start_offset, ..*first };
+    Ok(segment)
+}
+
+async fn last_offset(store: &SegmentStore, manifest: &Manifest) -> io::Result<Option<Offset>> {
+    let index = store.read_index(manifest, IndexKind::Offset).await?;
+    let position = index.last_chunk().copied().map_or(0, u32::from_be_bytes);
+    let mut scan = Scan::new(store, manifest, position.into());
+    let mut last = None;
+    while let Some(found) =
+        scan.next(|bytes| Ok(any_batches(bytes).flatten().last().map(|it| it.last_offset()))).await?
+    {
+        last = found.or(last);
+    }
+    Ok(last.map(Offset))
+}
+
+/// The leader epochs and the producers at the end of a segment.
+///
+/// # Errors
+/// The store's, or `InvalidData`.
+pub async fn state_after(store: &SegmentStore, segment: &RemoteSegment) -> io::Result<RemoteState> {
+    let manifest = store.manifest(segment).await?;
+    let epochs = store.read_index(&manifest, IndexKind::LeaderEpoch).await?;
+    let producers = store.read_index(&manifest, IndexKind::ProducerSnapshot).await?;
+    RemoteState::parse(segment.last_offset + 1, &epochs, &producers)
+        .map_err(|error| corrupt(&format!("segment {} of {}", segment.id, segment.partition), error))
+}
