@@ -1,5 +1,27 @@
 //! Object stores: S3, GCS, Azure, a directory, and a simulated one. Knows nothing of segments.
+//!
+//! A real store does its I/O on threads of its own, which are never joined. A hung server or mount therefore delays neither the
+//! caller's thread nor a shutdown.
 
+mod bucket;
+mod buffers;
+mod cloud;
+mod directory;
+mod error;
+mod http;
+mod key;
+mod location;
 mod memory;
+mod probe;
+mod variables;
+mod workers;
+mod xml;
 
+pub use bucket::{Bucket, Provider};
+pub use directory::Directory;
+pub use error::OpenError;
+pub use key::check_prefix;
+pub use location::Location;
 pub use memory::{Faults, MemoryStore, Operation};
+pub use probe::{ProbeError, probe};
+pub use variables::Variables;

@@ -1,0 +1,82 @@
+//! Reuses large buffers. The page faults of a new one cost more than the transfer that fills it.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+/// Smaller buffers are left to the allocator.
+const MIN_POOLED_BYTES: usize = 512 << 10;
+/// Pooled buffers have a multiple of this size, so that similar requests share them.
+const STEP_BYTES: usize = 32 << 10;
+/// For the alignment of direct I/O.
+const SLACK_BYTES: usize = 12 << 10;
+const MAX_IDLE_BYTES: usize = 17 << 20;
+
+/// The idle buffers, oldest first.
+#[derive(Clone, Default)]
+pub(crate) struct Buffers(Arc<Mutex<VecDeque<Vec<u8>>>>);
+
+pub(crate) struct Buffer {
+    bytes: Vec<u8>,
+    len: usize,
+    pool: Buffers,
+}
+
+impl Buffers {
+    /// The buffer that a download probably needs. It is allocated on the caller's thread, because the allocator keeps freed
+    /// memory for each thread, and a cache of downloads would otherwise grow on all of the store's.
+    pub(crate) fn for_download(&self, range: &Range<u64>) -> Buffer {
+        let len = range.end.saturating_sub(range.start) as usize;
+        self.take(if (MIN_POOLED_BYTES..MAX_IDLE_BYTES).contains(&len) { len + SLACK_BYTES } else { 0 })
+    }
+
+    /// A buffer with any content.
+    pub(crate) fn take(&self, len: usize) -> Buffer {
+        let size = if len < MIN_POOLED_BYTES { len } else { len.next_multiple_of(STEP_BYTES) };
+        let mut idle = self.0.lock();
+        let reused = idle.iter().rposition(|bytes| bytes.len() == size).and_then(|at| idle.remove(at));
+        drop(idle);
+        Buffer { bytes: reused.unwrap_or_else(|| vec![0; size]), len, pool: self.clone() }
+    }
+}
+
+impl Buffer {
+    /// Changes the length, and loses the content.
+    pub(crate) fn fit(&mut self, len: usize) {
+        match self.bytes.len().checked_sub(len) {
+            Some(excess) if excess < SLACK_BYTES + STEP_BYTES => self.len = len,
+            _ => *self = self.pool.take(len),
+        }
+    }
+
+    pub(crate) fn freeze(self) -> Bytes {
+        Bytes::from_owner(self)
+    }
+}
+
+impl AsRef<[u8]> for Buffer {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes[..self.len]
+    }
+}
+
+impl AsMut<[u8]> for Buffer {
+    fn as_mut(&mut self) -> &mut [u8] {
+        &mut self.bytes[..self.len]
+    }
+}
+
+impl Drop for Buffer {
+    fn drop(&mut self) {
+        if self.len >= MIN_POOLED_BYTES {
+            let mut idle = self.pool.0.lock();
+            idle.push_back(std::mem::take(&mut self.bytes));
+            while idle.iter().map(Vec::len).sum::<usize>() > MAX_IDLE_BYTES {
+                idle.pop_front();
+            }
+        }
+    }
+}

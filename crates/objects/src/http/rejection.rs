@@ -1,0 +1,79 @@
+//! Names the cause of an error status. All three providers send an XML body with a code and a message.
+
+use std::io::ErrorKind;
+
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use hyper::{Method, Response};
+use serde_json::Value;
+
+use crate::error::Failure;
+use crate::xml;
+
+const MAX_BODY_BYTES: usize = 64 << 10;
+const MAX_REASON_CHARS: usize = 400;
+
+pub(super) async fn explain(origin: &str, method: &Method, response: Response<Incoming>) -> Failure {
+    let (head, body) = response.into_parts();
+    let body = Limited::new(body, MAX_BODY_BYTES).collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+    let body = String::from_utf8_lossy(&body);
+    let header = |name| Some(head.headers.get(name)?.to_str().ok()?.to_owned());
+    // Identity providers send JSON. Other fields are left out, because they may quote a token.
+    let json = |name| Some(serde_json::from_str::<Value>(&body).ok()?[name].as_str()?.to_owned());
+    let code = xml::text(&body, "Code").or_else(|| header("x-ms-error-code")).or_else(|| json("error"));
+    let message = xml::text(&body, "Message").or_else(|| json("error_description"));
+    let reason = Vec::from_iter([code.clone(), message].into_iter().flatten()).join(": ");
+    let reason = if reason.is_empty() { head.status.canonical_reason().unwrap_or_default() } else { &reason };
+    let reason: String = reason.chars().take_while(|c| !c.is_control()).take(MAX_REASON_CHARS).collect();
+    let status = head.status.as_u16();
+    let code = code.unwrap_or_default();
+    let kind = match (status, &*code) {
+        // A bare 404 may come from another server.
+        (404, "NoSuchKey" | "BlobNotFound" | "NoSuchUpload") => ErrorKind::NotFound,
+        (412, "" | "PreconditionFailed" | "ConditionNotMet") | (409, "BlobAlreadyExists") => ErrorKind::AlreadyExists,
+        (401 | 403, _) => ErrorKind::PermissionDenied,
+        _ => ErrorKind::Other,
+    };
+    let advice = match header("x-amz-bucket-region").or_else(|| xml::text(&body, "Region")) {
+        Some(region) if is_wrong_region(status, &code) => format!("the region is wrong: set it to {region}"),
+        _ if kind == ErrorKind::NotFound => "check the prefix, and that no lifecycle rule deletes objects".to_owned(),
+        _ if reason.to_ascii_lowercase().contains("content-md5") => "set the option content_md5=true".to_owned(),
+        _ => advice(status, &code, method).to_owned(),
+    };
+    Failure {
+        kind,
+        status: Some(status),
+        cause: format!("{origin} returned {status} {}", reason.trim_end_matches('.')),
+        advice,
+    }
+}
+
+fn is_wrong_region(status: u16, code: &str) -> bool {
+    status == 301
+        || ["AuthorizationHeaderMalformed", "IllegalLocationConstraintException", "InvalidRegion"].contains(&code)
+}
+
+fn advice(status: u16, code: &str, method: &Method) -> &'static str {
+    match (status, code) {
+        (_, "InvalidAccessKeyId") => "the access key id is wrong, or belongs to another store",
+        (_, "SignatureDoesNotMatch") => "the secret access key is wrong",
+        (_, "ExpiredToken" | "InvalidToken" | "InvalidTokenId") => "the session token is wrong or has expired",
+        (_, "RequestTimeTooSkewed") => "correct the clock of this machine",
+        (_, "NoSuchBucket" | "InvalidBucketName") => "create the bucket, or correct its name",
+        (_, "ContainerNotFound") => "create the container, or correct its name",
+        (_, "InvalidStorageClass") => "choose a storage class that the store has",
+        (_, "InvalidObjectState" | "BlobArchived") => "restore the object from its archive class",
+        (_, "AuthenticationFailed" | "AuthorizationFailure") => {
+            "check the account, its key or SAS token, and its firewall"
+        }
+        (401, _) | (_, "InvalidIdentityToken" | "invalid_grant") => "the credentials are wrong or have expired",
+        (403, _) if method == Method::DELETE => "grant permission to delete objects and to abort uploads",
+        (403, _) if method.is_safe() => "grant permission to read objects, and to list objects and uploads",
+        (403, _) => "grant permission to write objects",
+        (409 | 412, _) => "the object exists or is locked",
+        (507, _) => "free space in the store",
+        (408 | 429 | 500 | 502.., _) => "check the health and the load of the store",
+        _ if is_wrong_region(status, code) => "check the region and the endpoint",
+        _ => "check that the endpoint has the scheme, host and port of the store's API",
+    }
+}
