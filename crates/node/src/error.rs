@@ -27,12 +27,9 @@ pub enum NodeError {
         /// The setting's name.
         name: &'static str,
     },
-    /// Tiered storage is enabled.
-    #[error(
-        "remote.log.storage.system.enable is set, and Milena has no tiered storage. Without the setting, it leaves remote \
-         segments untouched, but consumers of a tiered topic skip them, and its local segments do not expire"
-    )]
-    TieredStorage,
+    /// A setting of tiered storage cannot be used.
+    #[error(transparent)]
+    TieredStorage(#[from] milena_remote::settings::SettingsError),
     /// `authorizer.class.name` names a plugin.
     #[error("authorizer.class.name is {0:?}, and Milena supports only {STANDARD_AUTHORIZER}")]
     Authorizer(String),

@@ -17,6 +17,7 @@ pub fn check_supported(config: &BrokerConfig) -> Result<NodeSecurity, NodeError>
     if let Some(name) = unsupported_key(config) {
         return Err(NodeError::Unsupported { name });
     }
+    milena_remote::settings::Settings::from_config(config)?;
     check_authorizer(config)?;
     let specs = config.used_listeners().map(|(name, protocol)| listener_spec(config, name, protocol));
     let security = NodeSecurity::new(specs.collect(), &config.effective().iter().collect());

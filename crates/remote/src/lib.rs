@@ -10,3 +10,4 @@ pub mod ownership;
 pub mod quota;
 pub mod rebuild;
 pub mod segment;
+pub mod settings;
