@@ -137,7 +137,10 @@ pub(super) fn macos(_: &Settings) -> Result<Outcome> {
     for library in ["zstd", "lz4", AWS_LC] {
         command.args(["--config", &format!("target.{TARGET}.{library}.rustc-link-lib=[]")]);
     }
-    command.args(["--config", &format!("target.{TARGET}.{AWS_LC}.rustc-cfg=['universal']")]);
+    command.args([
+        "--config",
+        &format!("target.{TARGET}.{AWS_LC}.rustc-cfg=['universal', 'aws_lc_has_native_private_seed']"),
+    ]);
     command.args(["--config", &format!("target.{TARGET}.{AWS_LC}.include=''")]);
     single(&mut command)
 }
