@@ -66,6 +66,11 @@ impl Sequences {
         self.in_doubt = true;
     }
 
+    /// Whether an abandoned batch may have left a gap before the unacknowledged ones.
+    pub(super) fn may_have_gap(&self) -> bool {
+        self.in_doubt
+    }
+
     /// Records that the broker rejected the sequence of the oldest unacknowledged batch.
     pub(super) fn lost(&mut self) {
         self.repair = Repair::NewEpoch;

@@ -106,7 +106,12 @@ impl Sender {
                 match result.code {
                     _ if !first || transactional => {}
                     ErrorCode::UNKNOWN_PRODUCER_ID => partition.sequences.lost(),
-                    _ => partition.out_of_sequence(&mut batch),
+                    _ if partition.out_of_sequence(&mut batch) => {}
+                    _ => {
+                        let after = self.config.delivery_timeout;
+                        let unknown = Error::timeout("the delivery of an earlier record", after, Some(error()));
+                        return self.retry_or_fail(batch, unknown, false);
+                    }
                 }
                 self.retry_or_fail(batch, error(), !first || !transactional);
             }

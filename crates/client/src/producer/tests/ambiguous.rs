@@ -66,3 +66,23 @@ async fn pipelined_batches_are_written_once_although_the_broker_remembers_only_t
     }
     assert_eq!(broker.values(0), [1, 2, 3, 4]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_is_not_written_twice_because_a_deposed_leader_lacks_its_expired_predecessor() {
+    let (broker, producer) = start(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    let error = broker.0.lock().error_after_append.take();
+    send(&producer, 0, "1").await.await.unwrap();
+    broker.0.lock().error_after_append = error;
+    broker.0.lock().produce_delay = DELIVERY_TIMEOUT / 10;
+    let expiring = send(&producer, 0, "2").await;
+    sleep(DELIVERY_TIMEOUT * 3 / 5).await;
+    let successor = send(&producer, 0, "3").await;
+    expiring.await.unwrap_err();
+    assert_eq!(broker.values(0), [1, 2, 3]);
+    broker.0.lock().logs.get_mut(&0).unwrap().batches.truncate(1);
+    broker.0.lock().error_after_append = None;
+    let outcome = successor.await;
+    send(&producer, 0, "4").await.await.unwrap();
+    assert_eq!(broker.values(0), [1, 2, 3, 4]);
+    assert!(outcome.unwrap_err().is_retriable());
+}
