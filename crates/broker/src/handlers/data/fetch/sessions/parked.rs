@@ -12,6 +12,8 @@ use super::{FetchPartitions, Slot, SlotKey};
 
 /// Fewer idle partitions than this are cheaper to check than to park.
 const MIN_IDLE: usize = 16;
+/// A partition that is idle for this many rounds joins the parked ones even alone.
+const LONG_IDLE_ROUNDS: u8 = 32;
 
 #[derive(Default)]
 pub(super) struct ParkedSlots {
@@ -47,7 +49,11 @@ fn leave(slot: &Slot, waiter: u64) {
 impl FetchPartitions {
     /// Parks the slots that are idle.
     pub(crate) fn park(&mut self, is_idle: impl Fn(&Slot) -> bool) {
-        if self.slots.len() < MIN_IDLE || self.slots.iter().filter(|slot| is_idle(slot)).count() < MIN_IDLE {
+        if self.len() < MIN_IDLE {
+            return;
+        }
+        let mut idle = self.slots.iter().filter(|slot| is_idle(slot)).zip(1..);
+        if !idle.any(|(slot, count)| count >= MIN_IDLE || slot.idle_rounds >= LONG_IDLE_ROUNDS) {
             return;
         }
         let Self { slots, positions, forgotten, parked, .. } = self;
@@ -100,5 +106,30 @@ impl FetchPartitions {
             self.parked.refreshed_at = now;
         }
         is_due.then(|| self.parked.slots.values_mut()).into_iter().flatten().map(|(slot, _)| slot)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_io::SimDisk;
+    use milena_replica::testing::partitions::topic_on;
+
+    use super::super::TopicKey;
+    use super::*;
+
+    #[test]
+    fn a_few_partitions_that_become_idle_after_the_others_are_parked_too() {
+        let replicas = topic_on(&Arc::new(SimDisk::new(0)), &[&[&[1]]]);
+        let partition = Arc::clone(replicas.topics().by_name("t").unwrap().partition(0).unwrap());
+        let mut partitions = FetchPartitions::default();
+        for index in 0..20 {
+            let slot = || Slot::new(Arc::clone(&partition.topic), index, Ok(Arc::clone(&partition)));
+            partitions.topic(TopicKey::Name("t".into())).entry(index, slot).idle_rounds = u8::from(index >= 3);
+        }
+        for (idle_rounds, unparked) in [(0, 3), (LONG_IDLE_ROUNDS - 1, 3), (LONG_IDLE_ROUNDS, 1)] {
+            partitions.slots()[1..3].iter_mut().for_each(|slot| slot.idle_rounds = idle_rounds);
+            partitions.park(|slot| slot.idle_rounds > 0);
+            assert_eq!(partitions.slots().len(), unparked);
+        }
     }
 }
