@@ -45,7 +45,7 @@ impl Signer {
         match self {
             Self::Anonymous => Ok(()),
             Self::S3 { credentials, region } => AwsAuthorizer::new(&*credentials.get_credential().await?, "s3", region)
-                .with_sign_payload(request.method() != Method::PUT)
+                .with_sign_payload(false)
                 .try_authorize(request, None),
             Self::Gcs(credentials) => {
                 let bearer = format!("Bearer {}", credentials.get_credential().await?.bearer).parse().ok();

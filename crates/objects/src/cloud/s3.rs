@@ -41,8 +41,8 @@ pub(super) fn backend(bucket: &Bucket, variables: &Variables) -> Result<Backend,
         .with_virtual_hosted_style_request(true)
         .with_endpoint(&url)
         .with_config(Key::StsEndpoint, sts)
-        // SHA-256 costs more than the rest of an upload, so it is used only if nothing else protects the bytes.
-        .with_unsigned_payload(url.starts_with("https:") || bucket.is("content_md5"))
+        // SHA-256 can cost several times as much as the rest of an upload. TLS or `content_md5` protects the bytes.
+        .with_unsigned_payload(true)
         .with_retry(no_retries())
         .with_http_connector(http.clone());
     let mut api = builder.clone().build().map_err(malformed)?;

@@ -124,7 +124,7 @@ async fn a_store_that_demands_content_md5_works() {
 }
 
 #[tokio::test]
-async fn tls_needs_a_trusted_certificate_and_replaces_the_hash_of_an_upload() {
+async fn tls_needs_a_trusted_certificate_and_bodies_are_not_hashed() {
     let generate = || rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let own = generate();
     let key = PrivateKeyDer::try_from(own.signing_key.serialize_der()).unwrap();
