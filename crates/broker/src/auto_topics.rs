@@ -121,6 +121,16 @@ impl AutoTopics {
     }
 }
 
+/// Creates a topic with the broker's own rights. An existing one is no error.
+pub(crate) async fn create_topic(topic: CreatableTopic<'_>, channel: &ControllerChannel) -> Result<(), ErrorCode> {
+    let response = send(vec![topic], None, channel).await?;
+    let code = response.decode().ok().and_then(|it: CreateTopicsResponse<'_>| Some(it.topics.first()?.error_code));
+    match code.map_or(ErrorCode::UNKNOWN_SERVER_ERROR, ErrorCode) {
+        ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS => Ok(()),
+        code => Err(code),
+    }
+}
+
 async fn send(
     topics: Vec<CreatableTopic<'_>>,
     requester: Option<&Requester>,
@@ -142,7 +152,9 @@ fn requests<'n>(names: &'n BTreeSet<String>, config: &BrokerConfig) -> Vec<Vec<C
     let mut requests: Vec<_> =
         names.iter().filter_map(|name| internal::topic(name, config)).map(|it| vec![it]).collect();
     let fitting = (MAX_RECORDS / (1 + usize::try_from(config.num_partitions()).unwrap_or(0))).max(1);
-    let others = names.iter().filter(|name| !milena_metadata::is_internal(name)).take(fitting);
+    // With the default configs, the remote log metadata would expire.
+    let is_reserved = |name: &str| name == milena_remote::catalog::TOPIC && config.remote_log_storage_system_enable();
+    let others = names.iter().filter(|name| !milena_metadata::is_internal(name) && !is_reserved(name)).take(fitting);
     let with_defaults = |name: &'n String| CreatableTopic {
         name: name.as_str().into(),
         num_partitions: config.explicit_num_partitions().unwrap_or(CONTROLLER_DEFAULT),

@@ -21,6 +21,7 @@ mod peers;
 mod producer_ids;
 mod publisher;
 mod purgatory;
+mod remote;
 mod server;
 mod settings;
 mod share;

@@ -1,4 +1,4 @@
-//! This broker as a client of other brokers. The `txn-sender` thread serves the queues.
+//! This broker as a client of other brokers. The `txn-sender` and `remote-metadata` threads serve the queues.
 
 pub(crate) mod end_offsets;
 pub(crate) mod produce;

@@ -61,6 +61,11 @@ impl ProducerIds {
         self.take().ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
     }
 
+    /// Like [`next`](Self::next), but fails instead of waiting for a block.
+    pub(crate) fn try_next(&self) -> Result<i64, ErrorCode> {
+        self.take().ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS).inspect_err(|_| self.0.running_out.notify_one())
+    }
+
     /// Fetches blocks ahead of their use, for ever.
     pub(crate) async fn prefetch(&self) {
         loop {

@@ -17,6 +17,7 @@ use milena_log::LogError;
 use milena_metadata::{Image, Update};
 use milena_net::{BoundServer, NetError, Server};
 use milena_protocol::{ErrorCode, Uuid};
+use milena_remote::settings::SettingsError;
 use milena_replica::cleaner::LogCleaner;
 use milena_replica::fetcher::Fetchers;
 use milena_replica::maintenance::Maintenance;
@@ -41,6 +42,7 @@ use crate::metadata_cache::{MetadataCache, NodeIdentity, Published};
 use crate::monitor::{BrokerMonitor, BrokerState};
 use crate::producer_ids::ProducerIds;
 use crate::publisher::{Publisher, PublisherHandle, PublisherQueue, RecoveredLeaders};
+use crate::remote::Tiering;
 use crate::share::{ShareContext, ShareSessions};
 use crate::telemetry::Telemetry;
 
@@ -93,6 +95,9 @@ pub enum BrokerError {
     /// A partition or a log directory's own files can't be used.
     #[error(transparent)]
     Log(#[from] LogError),
+    /// The object store can't be set up.
+    #[error(transparent)]
+    RemoteStorage(#[from] SettingsError),
     /// The node has failed.
     #[error(transparent)]
     Fatal(#[from] Fatal),
@@ -128,6 +133,8 @@ struct Components {
     workers: ThreadPool,
     fetchers: Arc<Fetchers>,
     cleaner: Option<LogCleaner>,
+    producer_ids: ProducerIds,
+    tiering: Option<Tiering>,
     monitor: Arc<BrokerMonitor>,
     /// Whether the logs may have been opened.
     has_logs: bool,
@@ -204,11 +211,19 @@ impl Broker {
         let creates = Arc::clone(&auto_topics);
         let create = Box::new(move |name| creates.create_internal(name));
         let mut components = Components {
-            coordinators: Coordinators::new(&env, Arc::clone(&metadata), Arc::clone(&replicas), producer_ids, create),
+            coordinators: Coordinators::new(
+                &env,
+                Arc::clone(&metadata),
+                Arc::clone(&replicas),
+                producer_ids.clone(),
+                create,
+            ),
             readers: env.pool("reader", 1),
             workers: env.pool("worker", bound.reactors()),
             fetchers: Arc::new(fetchers),
             cleaner: None,
+            producer_ids,
+            tiering: None,
             monitor: BrokerMonitor::new(&metadata, &storage, &replicas),
             has_logs: false,
             log_tasks: Vec::new(),
@@ -297,6 +312,7 @@ impl Components {
     ) -> Result<(Server, OpenReport), BrokerError> {
         let caught_up = recovery::catch_up(&self.lifecycle, &self.metadata, &self.storage, &mut updates).await;
         caught_up.map_err(|error| BrokerError::Controller { step: "register", error })?;
+        self.tiering = Tiering::open(&self.metadata, &self.storage, &self.replicas, &self.channel, &self.producer_ids)?;
         self.has_logs = true;
         self.monitor.set_state(BrokerState::Recovery);
         let opened = recovery::open_logs(&self.metadata, &self.storage, &self.replicas)?;
@@ -354,6 +370,7 @@ impl Components {
             guarded_coordinators: GuardedCoordinators::new(Arc::clone(&self.coordinators), guarded_metadata.clone()),
             guarded_metadata,
             readers: Readers(self.readers.clone()),
+            remote: self.tiering.as_ref().map(|tiering| Arc::clone(&tiering.manager)),
             telemetry: Telemetry::new(&self.env, Arc::clone(&self.metadata)),
             workers: self.workers.clone(),
             env: GuardedEnv::new(self.env.clone()),
@@ -364,7 +381,9 @@ impl Components {
         let dispatch = dispatch.on_disconnect(move |peer| services.share_sessions.disconnected(peer.id));
         self.env.metrics().register(Arc::clone(&self.coordinators));
         bound.report_load();
+        self.tiering.iter_mut().try_for_each(Tiering::start)?;
         let server = dispatch.listen(bound)?;
+        self.tiering.iter().for_each(Tiering::on_listening);
         self.monitor.set_state(BrokerState::Running);
         Ok((server, opened))
     }
@@ -408,6 +427,9 @@ impl Components {
     /// Stops everything that reads or writes logs. Queued fsyncs finish first.
     async fn stop_log_work(&mut self) {
         self.fetchers.stop().await;
+        if let Some(tiering) = self.tiering.take() {
+            tiering.stop().await;
+        }
         self.workers.stop();
         self.coordinators.stop();
         self.readers.stop();

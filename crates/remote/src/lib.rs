@@ -5,6 +5,7 @@ pub mod catalog;
 mod document;
 pub mod layout;
 pub mod lineage;
+pub mod manager;
 pub mod metrics;
 pub mod ownership;
 pub mod quota;

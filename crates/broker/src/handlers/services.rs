@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use milena_api::{ApiSpec, FromServices, Guarded};
+use milena_remote::manager::RemoteLogManager;
 use milena_replica::maintenance::Maintenance;
 use milena_replica::replicas::Replicas;
 use milena_replica::storage::Storage;
@@ -61,6 +62,7 @@ services! {
     guarded_metadata: GuardedMetadata,
     guarded_coordinators: Arc<GuardedCoordinators>,
     readers: Readers,
+    remote: Option<Arc<RemoteLogManager>>,
     // Threads for computations that would stall a reactor's other connections.
     workers: ThreadPool,
     telemetry: Arc<Telemetry>,

@@ -1,5 +1,5 @@
-//! The broker's own Produce requests, for dead-letter queues. They use the inter-broker listener even if this broker is
-//! the leader, so that the topic's rules and ACLs apply as for any producer.
+//! The broker's own Produce requests, for dead-letter queues and remote log metadata. They use the inter-broker listener
+//! even if this broker is the leader, so that the topic's rules and ACLs apply as for any producer.
 
 use std::sync::Arc;
 
@@ -28,6 +28,11 @@ impl RequestEntry for PendingProduce {
     const PURPOSE: &'static str = "dead-letter";
 
     async fn send(entries: &mut Vec<Self>, link: &mut BrokerLink) -> Result<(), RpcError> {
+        // The caller has timed out, and may have sent the batch again.
+        if entries[0].response.is_closed() {
+            entries.remove(0);
+            return Ok(());
+        }
         let code = {
             let Self { topic, index, batch, .. } = &entries[0];
             let partition_data = vec![PartitionProduceData { index: *index, records: Some(Records::Bytes(batch)) }];

@@ -28,7 +28,7 @@ const LIVENESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// One transaction's or partition's part of a request.
 pub(crate) trait RequestEntry: Send + Sized + 'static {
-    /// The purpose of the requests, for the client id and the log.
+    /// The default purpose of the requests, for the client id and the log.
     const PURPOSE: &'static str;
 
     /// Each lane has its own queue and connection to a broker, which serves a connection's requests one at a time.
@@ -48,6 +48,7 @@ pub(crate) trait RequestEntry: Send + Sized + 'static {
 
 /// The queues of one kind of request.
 pub(crate) struct BrokerQueues<T> {
+    purpose: &'static str,
     queues: Mutex<Queues<T>>,
     queue_added: Notify,
     used: SetOnce<()>,
@@ -62,8 +63,12 @@ struct Queues<T> {
 
 impl<T: RequestEntry> BrokerQueues<T> {
     pub(crate) fn new() -> Self {
+        Self::with_purpose(T::PURPOSE)
+    }
+
+    pub(crate) fn with_purpose(purpose: &'static str) -> Self {
         let queues = Mutex::new(Queues { by_broker: BTreeMap::new(), unserved: Vec::new() });
-        Self { queues, queue_added: Notify::new(), used: SetOnce::new() }
+        Self { purpose, queues, queue_added: Notify::new(), used: SetOnce::new() }
     }
 
     /// Queues an entry for a broker, or fails it if the queue is full.
@@ -96,7 +101,8 @@ impl<T: RequestEntry> BrokerQueues<T> {
         loop {
             let unserved = std::mem::take(&mut self.queues.lock().unserved);
             for (broker, queue) in unserved {
-                tasks.spawn_local(send_all(queue, BrokerLink::new(env, Arc::clone(metadata), broker, T::PURPOSE)));
+                let link = BrokerLink::new(env, Arc::clone(metadata), broker, self.purpose);
+                tasks.spawn_local(send_all(queue, link, self.purpose));
             }
             tokio::select! {
                 biased;
@@ -107,11 +113,10 @@ impl<T: RequestEntry> BrokerQueues<T> {
     }
 }
 
-async fn send_all<T: RequestEntry>(mut queue: mpsc::Receiver<T>, mut link: BrokerLink) {
+async fn send_all<T: RequestEntry>(mut queue: mpsc::Receiver<T>, mut link: BrokerLink, purpose: &str) {
     let mut batch = Vec::new();
     let mut is_failing = false;
     let broker = link.broker.0;
-    let purpose = T::PURPOSE;
     while !batch.is_empty() || queue.recv_many(&mut batch, MAX_BATCH).await > 0 {
         let result = T::send(&mut batch, &mut link).await;
         match (&result, std::mem::replace(&mut is_failing, result.is_err())) {

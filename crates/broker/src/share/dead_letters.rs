@@ -10,8 +10,7 @@ use milena_coordinator::share::{DeadLetter, ShareError, SharePartition};
 use milena_io::FileExt;
 use milena_metadata::ConfigResource;
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::CreateTopicsResponse;
-use milena_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use milena_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use milena_records::{AnyBatch, BATCH_OVERHEAD, Batch, BatchBuilder, Decompressor};
 use milena_replica::partition::Isolation;
 use milena_replica::settings::MAX_DECOMPRESSED_BYTES;
@@ -30,8 +29,6 @@ const MAX_BATCH_BYTES: usize = 1 << 20;
 const RECORD_OVERHEAD: usize = 256;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
-const CREATE_TOPICS_VERSION: i16 = 4;
-const CREATE_TIMEOUT_MS: i32 = 30_000;
 
 /// Writes and archives a share partition's dead letters, for ever.
 pub(super) async fn serve(share: &Arc<HostedShare>) {
@@ -113,13 +110,7 @@ async fn create_topic(context: &ShareContext, name: &str) -> Result<(), ShareErr
         configs.map(|(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) }).into();
     let topic =
         CreatableTopic { name: name.into(), num_partitions: -1, replication_factor: -1, configs, ..Default::default() };
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: CREATE_TIMEOUT_MS, validate_only: false };
-    let response = context.channel.call(CREATE_TOPICS_VERSION, request).await?;
-    let code = response.decode().ok().and_then(|it: CreateTopicsResponse<'_>| Some(it.topics.first()?.error_code));
-    match code.map_or(ErrorCode::UNKNOWN_SERVER_ERROR, ErrorCode) {
-        ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS => Ok(()),
-        code => Err(code.into()),
-    }
+    Ok(crate::auto_topics::create_topic(topic, &context.channel).await?)
 }
 
 /// A batch for the dead-letter queue, with one record for each of the first letters.

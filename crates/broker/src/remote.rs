@@ -1,0 +1,118 @@
+//! Hosts tiered storage: starts and stops its tasks, and connects its catalog to `__remote_log_metadata`.
+
+mod client;
+mod consumer;
+mod creation;
+mod snapshots;
+
+use std::io;
+use std::sync::Arc;
+
+use milena_metadata::Image;
+use milena_remote::catalog::Catalog;
+use milena_remote::manager::{Host, RemoteLogManager};
+use milena_remote::settings::{Settings, SettingsError};
+use milena_replica::replicas::Replicas;
+use milena_replica::storage::Storage;
+use milena_runtime::Task;
+use tokio::sync::{SetOnce, watch};
+
+use crate::controller_channel::ControllerChannel;
+use crate::metadata_cache::MetadataCache;
+use crate::producer_ids::ProducerIds;
+use client::TopicClient;
+use consumer::Consumer;
+use snapshots::Snapshots;
+
+/// The tiered storage of a broker that has a store.
+pub(crate) struct Tiering {
+    pub manager: Arc<RemoteLogManager>,
+    client: Arc<TopicClient>,
+    channel: Arc<ControllerChannel>,
+    images: watch::Sender<Image>,
+    listening: Arc<SetOnce<()>>,
+    tasks: Vec<Task>,
+}
+
+impl Tiering {
+    /// Creates the parts, or returns `None` if tiering is off.
+    pub(crate) fn open(
+        metadata: &Arc<MetadataCache>,
+        storage: &Arc<Storage>,
+        replicas: &Arc<Replicas>,
+        channel: &Arc<ControllerChannel>,
+        producer_ids: &ProducerIds,
+    ) -> Result<Option<Self>, SettingsError> {
+        let Some(settings) = Settings::from_config(&metadata.config())? else { return Ok(None) };
+        let client = Arc::new(TopicClient::new(storage.env().clone(), Arc::clone(metadata), producer_ids.clone()));
+        let catalog = Catalog::new(client.clone(), settings.metadata.consume_wait);
+        let images = watch::Sender::new(Image::clone(&metadata.image()));
+        let host = Host {
+            config: Arc::clone(metadata.live_config()),
+            storage: Arc::clone(storage),
+            replicas: Arc::clone(replicas),
+            images: images.subscribe(),
+        };
+        let manager = Arc::new(RemoteLogManager::new(settings, host, catalog)?);
+        Ok(Some(Self {
+            manager,
+            client,
+            channel: Arc::clone(channel),
+            images,
+            listening: Arc::default(),
+            tasks: Vec::new(),
+        }))
+    }
+
+    /// Starts the tasks. It waits for neither the store nor the metadata topic.
+    pub(crate) fn start(&mut self) -> io::Result<()> {
+        self.images.send_replace(Image::clone(&self.client.metadata.image()));
+        self.tasks.push(self.start_catalog()?);
+        Ok(())
+    }
+
+    /// Allows requests for the metadata topic, which this broker may have to serve itself.
+    pub(crate) fn on_listening(&self) {
+        _ = self.listening.set(());
+    }
+
+    /// Cancels all requests to the store, and writes the catalog's snapshot.
+    pub(crate) async fn stop(self) {
+        for task in self.tasks.into_iter().rev() {
+            task.stop().await;
+        }
+    }
+
+    fn start_catalog(&self) -> io::Result<Task> {
+        let manager = Arc::clone(&self.manager);
+        let client = Arc::clone(&self.client);
+        let channel = Arc::clone(&self.channel);
+        let images = self.images.clone();
+        let listening = Arc::clone(&self.listening);
+        self.client.env.spawn_networked("remote-metadata", |shutdown| async move {
+            let mut snapshots = Snapshots::load(manager.catalog(), &manager.host().storage);
+            let consumer = Consumer { client: &client, catalog: manager.catalog() };
+            let all = async {
+                listening.wait().await;
+                tokio::join!(
+                    biased;
+                    forward_images(&client.metadata, &images),
+                    client.serve(),
+                    creation::maintain(&client, &channel, &manager.settings().metadata),
+                    consumer.run(),
+                    snapshots.run(&client.metadata),
+                )
+            };
+            shutdown.unless_requested(all).await;
+            snapshots.close().await;
+        })
+    }
+}
+
+async fn forward_images(metadata: &MetadataCache, images: &watch::Sender<Image>) {
+    loop {
+        let sent = images.borrow().provenance().last_contained_offset;
+        metadata.wait_until(|image| image.provenance().last_contained_offset != sent).await;
+        images.send_replace(Image::clone(&metadata.image()));
+    }
+}

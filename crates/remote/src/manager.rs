@@ -1,0 +1,67 @@
+//! Creates, starts and holds the parts of a broker's tiered storage.
+
+use std::sync::Arc;
+
+use milena_metadata::Image;
+use milena_replica::replicas::Replicas;
+use milena_replica::settings::LiveConfig;
+use milena_replica::storage::Storage;
+use tokio::sync::watch;
+
+use crate::catalog::Catalog;
+use crate::layout::SegmentStore;
+use crate::settings::{Settings, SettingsError};
+
+/// The parts of the broker that tiered storage works on.
+#[derive(Clone)]
+pub struct Host {
+    /// The settings, dynamic ones included.
+    pub config: LiveConfig,
+    /// The log directories.
+    pub storage: Arc<Storage>,
+    /// The hosted partitions.
+    pub replicas: Arc<Replicas>,
+    /// The metadata, once its roles and settings are applied. Only one task may wait for it.
+    pub images: watch::Receiver<Image>,
+}
+
+/// A broker's tiered storage.
+pub struct RemoteLogManager {
+    settings: Settings,
+    host: Host,
+    catalog: Catalog,
+    store: SegmentStore,
+}
+
+impl RemoteLogManager {
+    /// Opens the store, without sending it a request.
+    ///
+    /// # Errors
+    /// When the settings or credentials of the store are unusable.
+    pub fn new(settings: Settings, host: Host, catalog: Catalog) -> Result<Self, SettingsError> {
+        let env = host.storage.env();
+        let objects = env.object_store().cloned().map_or_else(|| settings.open(), Ok)?;
+        let store = SegmentStore::new(env, objects, settings.layout.clone());
+        Ok(Self { settings, host, catalog, store })
+    }
+
+    /// The static settings.
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// The broker.
+    pub fn host(&self) -> &Host {
+        &self.host
+    }
+
+    /// The segments of the cluster.
+    pub fn catalog(&self) -> &Catalog {
+        &self.catalog
+    }
+
+    /// The object store with its layout.
+    pub fn store(&self) -> &SegmentStore {
+        &self.store
+    }
+}
