@@ -50,6 +50,8 @@ pub struct LogConfig {
     /// `remote.storage.enable`: the records below the first segment may be in tiered storage (KIP-405). The log keeps
     /// their leader epochs, because Kafka deletes the remote segments that no epoch covers.
     pub tiered: bool,
+    /// `remote.log.delete.on.disable`: tiering may have ended while the broker was down, which leaves such epochs too.
+    pub was_tiered: bool,
     /// Set if the log is tiered and the broker has a store. Without one, retention leaves a tiered log alone.
     pub tiering: Option<TieringConfig>,
     /// `producer.id.expiration.ms`: a producer that is idle this long may be expired, ms.
@@ -98,6 +100,7 @@ impl Default for LogConfig {
             retention_ms: 7 * 24 * 60 * 60 * 1000,
             retention_bytes: -1,
             tiered: false,
+            was_tiered: false,
             tiering: None,
             producer_id_expiration_ms: 24 * 60 * 60 * 1000,
             transaction_verification: true,

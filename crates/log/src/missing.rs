@@ -14,7 +14,7 @@ use crate::config::{LogConfig, OpenParams};
 use crate::damage::{Damage, DamageKind};
 use crate::epochs::EpochCache;
 use crate::error::{IoContext, LogError, Result};
-use crate::names::{EPOCHS, INDEX, LOG, PartitionFiles, SNAPSHOT, SWAP, TIME_INDEX, segment_offset};
+use crate::names::{EPOCHS, FIRST_SEGMENT, INDEX, LOG, PartitionFiles, SNAPSHOT, SWAP, TIME_INDEX, segment_offset};
 use crate::recover::{has_gaps, valid_prefix};
 use crate::scan::{Window, check_batch};
 use crate::segment::Segment;
@@ -75,12 +75,11 @@ impl Survey {
         // A clean shutdown leaves both the recovery point and a snapshot at the log end.
         survey.durable_end = offsets_of(SNAPSHOT).filter(|_| params.clean).fold(params.recovery_point, Offset::max);
         if let Some(&first) = logs.first().filter(|first| **first > params.log_start_offset) {
-            survey.lost_head = orphans
-                .range(..first)
-                .next()
-                .copied()
-                .filter(|_| params.clean)
-                .or_else(|| former_start(files, params, first).filter(|_| !config.tiered));
+            survey.lost_head = offsets_of(FIRST_SEGMENT)
+                .chain(orphans.first().copied())
+                .min()
+                .filter(|base| params.clean && *base < first)
+                .or_else(|| former_start(files, params, first).filter(|_| !config.tiered && !config.was_tiered));
             survey.gaps.extend(survey.lost_head.map(|base| Damage { offsets: base..first, kind: DamageKind::Missing }));
         }
         let cleaned = LazyCell::new(|| read_cleaned_segments(files, params.cleaned_to).unwrap_or_default());

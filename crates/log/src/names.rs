@@ -17,6 +17,9 @@ pub(crate) const DELETED: &str = ".deleted";
 pub(crate) const CLEANED: &str = ".cleaned";
 pub(crate) const SWAP: &str = ".swap";
 pub(crate) const EPOCHS: &str = "leader-epoch-checkpoint";
+/// The suffix of an empty file that names a closed tiered log's first segment, whose loss would look like local retention.
+/// Every startup removes it, Kafka's too, so it cannot be stale.
+pub(crate) const FIRST_SEGMENT: &str = ".first.deleted";
 /// An empty file that marks a tiered log which may end below its remote segments. Kafka ignores it.
 pub(crate) const REMOTE_CHECK: &str = "remote-check-pending";
 

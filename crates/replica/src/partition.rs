@@ -383,6 +383,10 @@ impl Partition {
             }
             log.flushed_to() < log.log_end_offset()
         };
+        if self.settings().log.tiered && !settings.log.tiered {
+            // The epoch checkpoint still covers the remote records.
+            self.flush_finished_soon();
+        }
         let min_isr = settings.min_isr;
         if self.settings.swap(settings).min_isr != min_isr {
             self.change_leader(|_, _| ());

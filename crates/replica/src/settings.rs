@@ -154,6 +154,7 @@ fn log_config(broker: &BrokerConfig, config: &TopicConfig, topic: &str) -> LogCo
         flush_ms: config.flush_ms,
         delete: config.cleanup_policy.delete,
         tiered,
+        was_tiered: config.remote_log_delete_on_disable,
         tiering: has_tiering.then(|| tiering_config(config)),
         retention_ms: config.retention_ms,
         retention_bytes: config.retention_bytes,

@@ -10,7 +10,8 @@ use super::flush::ChangeCounters;
 use super::prepare::BLANKS;
 use crate::error::{IoContext, Result};
 use crate::names::{
-    DirKind, EPOCHS, PartitionDirName, PartitionFiles, SNAPSHOT, offset_before, segment_name, segment_offset,
+    DirKind, EPOCHS, FIRST_SEGMENT, PartitionDirName, PartitionFiles, SNAPSHOT, offset_before, segment_name,
+    segment_offset,
 };
 use crate::producers::snapshot;
 use crate::text::{Replacement, bad};
@@ -38,8 +39,8 @@ impl Closing {
 
 impl Log {
     /// Leaves the files durable and as after Kafka's clean shutdown: trimmed indexes, the final time index entry and a
-    /// producer snapshot at the log end. The log becomes read-only. Does no I/O if the log was opened clean and is
-    /// unchanged.
+    /// producer snapshot at the log end. The log becomes read-only. Does no I/O if the log was opened clean, is
+    /// unchanged and is not tiered.
     ///
     /// # Errors
     /// The [`LogError`](crate::LogError) of the failed stage. The caller must then not write the clean-shutdown marker.
@@ -81,6 +82,13 @@ impl Log {
     /// now closed.
     pub(crate) fn begin_close(&mut self) -> Result<Option<Closing>> {
         self.writable()?;
+        if self.config.tiering.is_some() {
+            // It is only evidence, so a failure must not prevent a clean shutdown.
+            _ = self
+                .files
+                .disk
+                .open(&self.files.segment_file(self.segments[0].base_offset, FIRST_SEGMENT), OpenMode::Create);
+        }
         self.closed = self.closed_cleanly;
         if self.closed {
             return Ok(None);

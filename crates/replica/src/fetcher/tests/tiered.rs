@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use milena_log::RemoteState;
+use milena_metadata::Image;
 use parking_lot::Mutex;
 
 use super::*;
+use crate::conditions::Condition;
 use crate::fetcher::{RemoteStateFuture, RemoteTier};
 use crate::partition::Partition;
 
@@ -121,6 +123,27 @@ fn a_log_that_diverges_in_its_remote_range_starts_again_like_a_new_one() {
             assert_eq!(partition.local_log_start_offset(), Offset(restart));
             assert_eq!(partition.log().leader_epochs(), world.leaders.partition(2, 0).log.leader_epochs());
             assert!(partition.highest_remote_offset() < Some(Offset(15)));
+        });
+    }
+}
+
+#[test]
+fn damage_that_no_replica_restores_ends_once_its_segment_is_copied() {
+    for is_copied_first in [true, false] {
+        run(0, &[TIERING], async |world| {
+            world.follow_tiered(Store::default(), 0, 20);
+            world.caught_up(2, 0).await;
+            let partition = world.partition(0);
+            assert!(!partition.find_damage());
+            let _task =
+                crate::repair::start(&world.storage, &world.replicas, &world.config, Box::new(Image::default)).unwrap();
+            world.disk.flip_bit("/a/t-0/00000000000000000020.log".as_ref(), 100, 0);
+            assert!(partition.find_damage());
+            until("the repair gives up", || is_copied_first || partition.has_condition(Condition::Lost)).await;
+            partition.set_highest_remote_offset(&partition.tiered_log(), Some(Offset(39)));
+            until("the segment is dropped", || partition.has_condition(Condition::Repaired)).await;
+            assert!(!partition.has_condition(Condition::Damaged) && !partition.has_condition(Condition::Lost));
+            assert!(partition.is_remote(Offset(0)) && partition.is_remote(Offset(39)));
         });
     }
 }

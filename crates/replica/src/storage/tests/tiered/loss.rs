@@ -1,6 +1,6 @@
 //! A replica that has lost files neither disowns nor hides its remote records.
 
-use milena_log::{LogConfig, first_missing_offset, replace_file};
+use milena_log::{first_missing_offset, replace_file};
 
 use super::*;
 use crate::retention::tiered::drop_local_copy;
@@ -140,13 +140,17 @@ fn removed_segments_are_not_skipped_and_their_copies_not_displaced() {
 fn startup_tells_a_tiered_start_from_a_removed_segment() {
     run(|| {
         let disk = Tiered::offloaded(0).0.stop();
-        let config = LogConfig { tiered: true, ..LogConfig::default() };
         let zero = Offset::ZERO;
         let params =
             OpenParams { clean: true, recovery_point: Offset(8), log_start_offset: zero, cleaned_to: zero, now_ms: 0 };
-        let missing = || first_missing_offset(Arc::new(disk.clone()), Path::new("/a/t-0"), &config, params).unwrap();
-        assert_eq!(missing(), None);
-        disk.remove_file(&file(4, "log")).unwrap();
-        assert_eq!(missing(), Some(Offset(4)));
+        let missing = |settings: Arc<PartitionSettings>| {
+            first_missing_offset(Arc::new(disk.clone()), Path::new("/a/t-0"), &settings.log, params).unwrap()
+        };
+        assert_eq!(missing(tiered_settings(&[])), None);
+        assert_eq!(missing(settings(&[("remote.log.delete.on.disable", "true")])), None);
+        for suffix in ["log", "index", "timeindex", "txnindex", "snapshot"] {
+            disk.remove_file(&file(4, suffix)).unwrap();
+        }
+        assert_eq!(missing(tiered_settings(&[])), Some(Offset(4)));
     });
 }
