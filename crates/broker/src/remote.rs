@@ -3,6 +3,7 @@
 mod client;
 mod consumer;
 mod creation;
+mod quorum;
 mod snapshots;
 
 use std::io;
@@ -22,6 +23,7 @@ use crate::metadata_cache::MetadataCache;
 use crate::producer_ids::ProducerIds;
 use client::TopicClient;
 use consumer::Consumer;
+use quorum::QuorumClient;
 use snapshots::Snapshots;
 
 /// The tiered storage of a broker that has a store.
@@ -68,6 +70,7 @@ impl Tiering {
     pub(crate) fn start(&mut self) -> io::Result<()> {
         self.images.send_replace(Image::clone(&self.client.metadata.image()));
         self.tasks.push(self.start_catalog()?);
+        self.tasks.push(self.start_lifecycle()?);
         Ok(())
     }
 
@@ -81,6 +84,12 @@ impl Tiering {
         for task in self.tasks.into_iter().rev() {
             task.stop().await;
         }
+    }
+
+    fn start_lifecycle(&self) -> io::Result<Task> {
+        let quorum = QuorumClient { channel: Arc::clone(&self.channel), metadata: Arc::clone(&self.client.metadata) };
+        let lifecycle = self.manager.lifecycle(Box::new(quorum));
+        self.client.env.spawn("remote-copy", |shutdown| lifecycle.run(shutdown))
     }
 
     fn start_catalog(&self) -> io::Result<Task> {

@@ -4,6 +4,7 @@ pub mod backup;
 pub mod catalog;
 mod document;
 pub mod layout;
+pub mod lifecycle;
 pub mod lineage;
 pub mod manager;
 pub mod metrics;

@@ -10,6 +10,9 @@ use tokio::sync::watch;
 
 use crate::catalog::Catalog;
 use crate::layout::SegmentStore;
+use crate::lifecycle::{Lifecycle, Quorum};
+use crate::metrics::RemoteMetrics;
+use crate::ownership::Ownership;
 use crate::settings::{Settings, SettingsError};
 
 /// The parts of the broker that tiered storage works on.
@@ -29,6 +32,7 @@ pub struct Host {
 pub struct RemoteLogManager {
     settings: Settings,
     host: Host,
+    metrics: Arc<RemoteMetrics>,
     catalog: Catalog,
     store: SegmentStore,
 }
@@ -42,7 +46,8 @@ impl RemoteLogManager {
         let env = host.storage.env();
         let objects = env.object_store().cloned().map_or_else(|| settings.open(), Ok)?;
         let store = SegmentStore::new(env, objects, settings.layout.clone());
-        Ok(Self { settings, host, catalog, store })
+        let metrics = env.metrics().register(Arc::<RemoteMetrics>::default());
+        Ok(Self { settings, host, metrics, catalog, store })
     }
 
     /// The static settings.
@@ -63,5 +68,27 @@ impl RemoteLogManager {
     /// The object store with its layout.
     pub fn store(&self) -> &SegmentStore {
         &self.store
+    }
+
+    /// The metrics, and the status of the led partitions.
+    pub fn metrics(&self) -> &RemoteMetrics {
+        &self.metrics
+    }
+
+    /// The task that copies and deletes segments.
+    pub fn lifecycle(&self, quorum: Box<dyn Quorum>) -> Lifecycle {
+        let Host { config, storage, replicas, images } = self.host.clone();
+        Lifecycle {
+            config,
+            storage,
+            replicas,
+            images,
+            quorum,
+            catalog: self.catalog.clone(),
+            store: self.store.clone(),
+            ownership: Ownership::new(Arc::clone(self.store.objects()), self.store.prefix()),
+            metrics: Arc::clone(&self.metrics),
+            max_upload_rate: self.settings.max_upload_rate,
+        }
     }
 }

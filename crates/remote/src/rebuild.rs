@@ -18,9 +18,18 @@ const CONCURRENCY: usize = 16;
 
 /// The objects of one segment.
 #[derive(Default)]
-struct Objects {
+pub(crate) struct Objects {
     log: Option<(SegmentKey, ObjectInfo)>,
     others: Vec<ObjectKind>,
+}
+
+impl Objects {
+    pub(crate) fn add(&mut self, key: SegmentKey, object: ObjectInfo) {
+        match key.kind {
+            ObjectKind::Log => self.log = Some((key, object)),
+            kind => self.others.push(kind),
+        }
+    }
 }
 
 /// The segments that have all their objects, by start offset. They may overlap, diverge and leave gaps.
@@ -43,10 +52,7 @@ pub async fn segments_where(
     while let Some(object) = listing.try_next().await? {
         let Some(key) = store.parse_key(&object.key).filter(|key| key.partition == *partition) else { continue };
         let objects = found.entry((key.start_offset, key.id)).or_default();
-        match key.kind {
-            ObjectKind::Log => objects.log = Some((SegmentKey { partition: partition.clone(), ..key }, object)),
-            kind => objects.others.push(kind),
-        }
+        objects.add(SegmentKey { partition: partition.clone(), ..key }, object);
     }
     let starts: BTreeSet<_> = found.keys().map(|(start, _)| *start).collect();
     found.retain(|(_, id), _| is_wanted(*id));
@@ -64,7 +70,7 @@ pub async fn segments_where(
 }
 
 /// `None` for a segment whose upload or deletion is unfinished.
-async fn describe(
+pub(crate) async fn describe(
     store: &SegmentStore,
     Objects { log, others }: Objects,
     starts: &BTreeSet<Offset>,

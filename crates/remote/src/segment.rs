@@ -37,7 +37,7 @@ pub enum SegmentState {
     DeleteFinished = 3,
 }
 
-/// One copy of a segment. Every attempt to copy has an id of its own.
+/// One copy of a segment. Each broker's copy has an id of its own.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RemoteSegment {
     /// The partition that it belongs to.

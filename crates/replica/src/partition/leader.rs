@@ -148,6 +148,14 @@ impl Partition {
         Some(lowest)
     }
 
+    /// The lowest log start offset in the ISR, if this broker is the leader; -1 while a member has not fetched.
+    pub fn in_sync_log_start(&self) -> Option<Offset> {
+        let mut state = self.state.lock();
+        let leader = state.leading()?;
+        let lowest = leader.followers_log_start(|id| leader.is_in_sync(id));
+        Some(self.log_start_offset().min(lowest.unwrap_or(Offset::MAX)))
+    }
+
     /// The follower among `candidates` that a consumer at `offset` should fetch from, if this broker is the leader.
     pub fn preferred_read_replica(&self, candidates: &[BrokerId], offset: Offset) -> Option<BrokerId> {
         self.state.lock().leading()?.most_caught_up(candidates, offset)

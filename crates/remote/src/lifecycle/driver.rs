@@ -1,0 +1,198 @@
+//! Runs an engine for each partition that needs one, all on one thread.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use milena_io::Rng;
+use milena_metadata::Image;
+use milena_replica::partition::Partition;
+use milena_types::LeaderEpoch;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::Lifecycle;
+use super::engine::{Engine, Facts, Job, Lane, Now, Outcome, Role, Timing};
+use super::jobs::{Context, Resources};
+use super::survey::Policy;
+use crate::catalog::metadata_partition;
+use crate::metrics::Status;
+use crate::segment::TopicIdPartition;
+
+/// The catalog and the hosted partitions can change without a new image.
+const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(1);
+/// A burst of images shares one scan.
+const MIN_SCAN_INTERVAL: Duration = Duration::from_millis(50);
+const SWEEPS_PER_AGE: u32 = 4;
+
+/// The facts whose change cannot wait for the next round. Reading them takes no log's lock.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Stamp {
+    role: Role,
+    leader_epoch: Option<LeaderEpoch>,
+    is_gated: bool,
+    losses: u32,
+}
+
+#[derive(Default)]
+struct Signal {
+    /// `None` once the partition needs no engine.
+    stamp: Cell<Option<Stamp>>,
+    changed: Notify,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Driver<'a> {
+    pub parts: &'a Lifecycle,
+    pub resources: &'a Resources,
+}
+
+impl<'a> Driver<'a> {
+    pub(super) async fn run(self) {
+        let mut images = self.parts.images.clone();
+        let mut signals = BTreeMap::<TopicIdPartition, Rc<Signal>>::new();
+        let mut engines = FuturesUnordered::new();
+        loop {
+            self.resources.apply_config(self.parts);
+            let image = images.borrow_and_update().clone();
+            self.parts.metrics.retain_topics(|name| image.topics().get(name).is_some());
+            let mut stamps = self.scan(&image);
+            for (id, signal) in &signals {
+                let stamp = stamps.remove(id);
+                if signal.stamp.replace(stamp) != stamp {
+                    signal.changed.notify_one();
+                }
+            }
+            for (id, stamp) in stamps {
+                let signal = Rc::new(Signal { stamp: Cell::new(Some(stamp)), ..Signal::default() });
+                signals.insert(id.clone(), Rc::clone(&signal));
+                engines.push(self.run_engine(id, signal));
+            }
+            let scanned = Instant::now();
+            let mut delay = MAX_SCAN_INTERVAL;
+            loop {
+                tokio::select! {
+                    biased;
+                    () = sleep_until(scanned + delay) => break,
+                    Ok(()) = images.changed() => delay = MIN_SCAN_INTERVAL,
+                    Some(id) = engines.next() => drop(signals.remove(&id)),
+                }
+            }
+        }
+    }
+
+    /// The partitions that need an engine.
+    fn scan(self, image: &Image) -> BTreeMap<TopicIdPartition, Stamp> {
+        let topics = self.parts.replicas.topics();
+        let tiered = topics.partitions().filter(|it| it.settings().log.tiering.is_some()).map(|it| TopicIdPartition {
+            topic_id: it.topic.id,
+            partition: it.index,
+            topic: it.topic.name.as_str().into(),
+        });
+        let stamped = |id| {
+            let replica = self.replica(&id);
+            let replica = replica.as_deref();
+            let stamp = Stamp {
+                role: Some(self.role(image, &id, replica)).filter(|role| *role != Role::None)?,
+                leader_epoch: replica.map(Partition::leader_epoch),
+                is_gated: replica.is_some_and(Partition::awaits_remote_check),
+                losses: self.parts.catalog.losses(&id),
+            };
+            Some((id, stamp))
+        };
+        tiered.chain(self.parts.catalog.partitions()).filter_map(stamped).collect()
+    }
+
+    fn replica(self, id: &TopicIdPartition) -> Option<Arc<Partition>> {
+        let topics = self.parts.replicas.topics();
+        // Any client may write a record with a wrong name to the metadata topic.
+        topics.by_id(id.topic_id).filter(|topic| topic.identity.name == *id.topic)?.partition(id.partition).cloned()
+    }
+
+    fn role(self, image: &Image, id: &TopicIdPartition, replica: Option<&Partition>) -> Role {
+        match replica {
+            Some(replica) => match Policy::of(&replica.settings().log) {
+                Some(policy) => Role::Replica(policy),
+                None if replica.is_leader() => Role::Disabled,
+                None => Role::None,
+            },
+            None if image.topics().get_by_id(id.topic_id).is_some() => Role::None,
+            None => {
+                let mut active: Vec<_> = image.cluster().brokers().filter(|it| it.is_active()).map(|it| it.id).collect();
+                let first = metadata_partition(id, active.len().max(1));
+                active.rotate_left(first as usize);
+                Role::Deleted { rank: active.iter().take_while(|id| **id != self.resources.broker).count() as u32 }
+            }
+        }
+    }
+
+    /// Returns once the partition needs no engine and its jobs have ended.
+    async fn run_engine(self, id: TopicIdPartition, signal: Rc<Signal>) -> TopicIdPartition {
+        let mut engine = Engine::new(self.timing(), self.now());
+        let mut running = FuturesUnordered::new();
+        loop {
+            let now = self.now();
+            let (context, jobs) = self.step(&id, &mut engine, now);
+            for (lane, job) in jobs {
+                let context = context.clone();
+                // The box keeps an idle partition small.
+                running.push(Box::pin(async move { (lane, context.run(job).await) }));
+            }
+            drop(context);
+            if signal.stamp.get().is_none() && running.is_empty() {
+                self.parts.metrics.set_status(&id, None);
+                return id;
+            }
+            let (lane, outcome) = tokio::select! {
+                biased;
+                Some(ended) = running.next() => ended,
+                () = signal.changed.notified() => continue,
+                () = sleep(engine.next_deadline(now) - now.monotonic) => continue,
+            };
+            match (engine.finish(self.now(), lane, &outcome), outcome) {
+                (0, Outcome::Failed(message)) => tracing::warn!(partition = %id, "{message}"),
+                (_, Outcome::Failed(message)) => tracing::debug!(partition = %id, "{message}"),
+                (failures @ 1.., Outcome::Done) => tracing::info!(partition = %id, failures, "tiering has resumed"),
+                _ => {}
+            }
+        }
+    }
+
+    fn step(self, id: &TopicIdPartition, engine: &mut Engine, now: Now) -> (Context<'a>, Vec<(Lane, Job)>) {
+        let Self { parts, resources } = self;
+        let replica = self.replica(id);
+        let role = self.role(&parts.images.borrow(), id, replica.as_deref());
+        let log = replica.as_deref().map(Partition::tiered_log).unwrap_or_default();
+        let segments = parts.catalog.segments(id).ok();
+        let losses = parts.catalog.losses(id);
+        let effects = engine.step(now, &Facts { role, log: &log, segments: segments.as_deref(), losses });
+        if let Some((replica, offset)) = replica.as_ref().zip(effects.highest_remote_offset) {
+            replica.set_highest_remote_offset(&log, offset);
+        }
+        let computation_ms = (self.now().monotonic - now.monotonic).as_millis() as u64;
+        parts.metrics.set_status(id, effects.status.map(|status| Status { computation_ms, ..status }));
+        (Context { parts, resources, id: id.clone(), role, replica, log: Arc::new(log), losses }, effects.jobs)
+    }
+
+    fn now(self) -> Now {
+        let env = self.parts.storage.env();
+        Now { monotonic: env.monotonic(), wall_ms: env.now_ms() }
+    }
+
+    fn timing(self) -> Timing {
+        let config = self.parts.config.load();
+        let random = self.parts.storage.env().rng().below(2001) as f64 / 1000.0 - 1.0;
+        let interval = config.remote_log_manager_task_interval();
+        Timing {
+            interval,
+            backoff: config.remote_log_manager_task_retry_backoff(),
+            max_backoff: config.remote_log_manager_task_retry_backoff_max(),
+            jitter: 1.0 + random * config.remote_log_manager_task_retry_jitter(),
+            sweep_interval: interval.max(config.milena_remote_sweep_age() / SWEEPS_PER_AGE),
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Restores from the store what a log or the catalog has lost. These jobs change no object.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_replica::partition::{RemoteCheck, TieredLog};
+use milena_types::{LeaderEpoch, Offset};
+use tokio::time::timeout;
+
+use super::{Context, Result};
+use crate::catalog::Segments;
+use crate::lifecycle::survey::Survey;
+use crate::lineage::{self, Lineage};
+use crate::rebuild;
+use crate::segment::{RemoteSegment, SegmentState};
+
+/// A log that agrees with the catalog leads after this time, even if the store has not responded.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl Context<'_> {
+    pub(super) async fn adopt(&self) -> Result {
+        let known = self.catch_up().await?;
+        let survey = Survey::new(&self.log, &known);
+        let has_records = survey.lineage().last_epoch().is_some();
+        // The catalog may have lost records together with the log.
+        if has_records && self.losses == 0 && survey.gaps.is_empty() && successor(&self.log, &known).is_none() {
+            _ = timeout(SEARCH_TIMEOUT, self.recover()).await;
+        } else {
+            self.recover().await?;
+        }
+        let restored = match has_records {
+            true => None,
+            false => self.parts.ownership.restored_start(&self.id, self.log.leader_epoch).await?,
+        };
+        let check = self.compare(restored).await?;
+        let storage = Arc::clone(&self.parts.storage);
+        let replicas = Arc::clone(&self.parts.replicas);
+        let pool = &self.resources.checkpointers;
+        self.on_pool(pool, move |replica, log| storage.finish_remote_check(&replicas, replica, log, check)).await
+    }
+
+    /// `restored` is the log start offset that a restore has given the partition.
+    async fn compare(&self, restored: Option<Offset>) -> Result<RemoteCheck> {
+        let known = self.segments()?;
+        if let Some(newest) = successor(&self.log, &known) {
+            let state = rebuild::state_after(&self.parts.store, newest).await?;
+            // The epochs begin at the log start as of that copy, which excludes the segments that awaited deletion.
+            let lineage = Lineage::new(state.epochs(), state.next_offset());
+            let first = finished(&known).find(|segment| lineage.shared(segment).is_some()).unwrap_or(newest);
+            let log_start = first.start_offset.max(restored.unwrap_or_default());
+            let state = if restored.is_some() { state.without_idle_producers() } else { state };
+            return Ok(RemoteCheck::Adopt { log_start, state });
+        }
+        let survey = Survey::new(&self.log, &known);
+        if survey.lineage().last_epoch().is_none() {
+            // The offsets of expired segments are not used again.
+            let highest = (0..=self.log.leader_epoch.0).rev().find_map(|epoch| known.highest_offset(LeaderEpoch(epoch)));
+            let start = restored.max(highest.map(|highest| highest.saturating_add(1)));
+            if let Some(start) = start.filter(|start| *start > self.log.log_end) {
+                return Ok(RemoteCheck::StartAt(start));
+            }
+        }
+        Ok(RemoteCheck::Covered { remote_end: survey.highest_remote_offset().map(|highest| highest + 1) })
+    }
+
+    pub(super) async fn complete_epochs(&self) -> Result {
+        let known = self.catch_up().await?;
+        let found = self.search(&known).await?;
+        let epochs = match predecessor(&self.log, finished(&known).chain(&found)) {
+            Some(segment) => rebuild::state_after(&self.parts.store, segment).await?.epochs().to_vec(),
+            None => Vec::new(),
+        };
+        self.on_pool(&self.resources.checkpointers, move |replica, log| replica.complete_epochs(log, &epochs)).await
+    }
+
+    pub(super) async fn recover(&self) -> Result {
+        let before = self.catch_up().await?;
+        let found = self.search(&before).await?;
+        let after = self.catch_up().await?;
+        self.unchanged_replica()?;
+        // Those that were known and are no longer unfinished have been finished or deleted since.
+        let (started, unknown): (Vec<_>, Vec<_>) = found.into_iter().partition(|it| before.get(it.id).is_some());
+        let started = started.iter().filter_map(|it| after.get(it.id)).filter(|it| it.state == SegmentState::CopyStarted);
+        self.record(SegmentState::CopyFinished, started.map(Arc::as_ref)).await?;
+        self.register(&unknown).await
+    }
+
+    pub(super) async fn register(&self, found: &[RemoteSegment]) -> Result {
+        if !found.is_empty() {
+            self.parts.catalog.register(found).await?;
+            tracing::warn!(partition = %self.id, segments = found.len(), "remote segments without metadata were registered");
+        }
+        Ok(())
+    }
+
+    /// The complete segments in the store that are unknown or unfinished in `known`.
+    async fn search(&self, known: &Segments) -> Result<Vec<RemoteSegment>> {
+        let _slot = self.resources.searches.acquire().await;
+        let is_wanted = |id| known.get(id).is_none_or(|segment| segment.state == SegmentState::CopyStarted);
+        let mut found = rebuild::segments_where(&self.parts.store, &self.id, is_wanted).await?;
+        found.retain(|segment| segment.last_offset >= self.log.log_start && !self.is_from_later_leader(segment));
+        Ok(found)
+    }
+
+    /// Such a leader may belong to a cluster that has restored the topic.
+    pub(super) fn is_from_later_leader(&self, segment: &RemoteSegment) -> bool {
+        Lineage::of_segment(segment).last_epoch() > Some(self.log.leader_epoch)
+    }
+}
+
+fn finished(segments: &Segments) -> impl Iterator<Item = &RemoteSegment> {
+    segments.iter().map(Arc::as_ref).filter(|segment| segment.state == SegmentState::CopyFinished)
+}
+
+/// The newest remote segment, if it reaches further than the log.
+fn successor<'s>(log: &TieredLog, segments: &'s Segments) -> Option<&'s RemoteSegment> {
+    lineage::newest(finished(segments)).filter(|newest| {
+        let remote_epoch = Lineage::of_segment(newest).last_epoch();
+        let local_epoch = Lineage::new(&log.epochs, log.log_end).last_epoch().or(remote_epoch);
+        (local_epoch, log.log_end) <= (remote_epoch, newest.last_offset)
+    })
+}
+
+/// The segment whose checkpoint has the epochs before those of the log. One that shares a record with the log is certain.
+/// Otherwise it is the one that comes closest, in the latest epoch that can precede the log's first.
+fn predecessor<'s>(log: &TieredLog, segments: impl Iterator<Item = &'s RemoteSegment>) -> Option<&'s RemoteSegment> {
+    let lineage = Lineage::new(&log.epochs, log.log_end);
+    let first_epoch = log.epochs.first().map_or(log.leader_epoch, |first| first.epoch);
+    let rank = |segment: &RemoteSegment| {
+        let offset = segment.last_offset.min(log.local_log_start - 1);
+        let epoch = Lineage::of_segment(segment).epoch_at(offset).filter(|epoch| *epoch <= first_epoch);
+        let is_shared = lineage.shared(segment).is_some();
+        (is_shared || epoch.is_some()).then_some((is_shared, offset, epoch))
+    };
+    segments.filter(|segment| rank(segment).is_some()).max_by_key(|segment| rank(segment))
+}

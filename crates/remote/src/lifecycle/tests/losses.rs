@@ -1,0 +1,159 @@
+//! Lost logs, epochs, metadata and objects.
+
+use milena_io::Disk;
+
+use super::*;
+use crate::lineage::tests::epochs;
+
+impl Node {
+    async fn lose_disk(self) -> World {
+        World { disk: SimDisk::new(1), ..self.stop().await }
+    }
+
+    /// Removes a segment from the catalog, and returns the keys of its objects.
+    async fn forget(&self, index: usize) -> Vec<String> {
+        let states = [SegmentState::DeleteStarted, SegmentState::DeleteFinished];
+        let records = states.map(|state| RemoteSegment { state, ..self.segments().remove(index) });
+        self.world.catalog.write(&records).await.unwrap();
+        self.keys()[3 * index..][..3].to_vec()
+    }
+}
+
+#[test]
+fn a_leader_that_lost_its_disk_continues_after_the_remote_segments() {
+    for has_metadata in [true, false] {
+        simulate(async {
+            let mut world = Node::offloaded().await.lose_disk().await;
+            if !has_metadata {
+                world.catalog = Catalog::in_memory();
+            }
+            let node = world.start(1, &[]);
+            node.fail(None, Faults::outage());
+            pass(60).await;
+            assert!(node.status().is_gated && !node.partition.is_leader());
+            node.fail(None, Faults::default());
+            pass(2).await;
+            assert_eq!(node.offsets(), [0, 6, 6]);
+            fill(&node.partition, 1, 0);
+            pass(2 * SWEEP_AGE).await;
+            node.assert_remote(&[0, 2, 4, 6]);
+        });
+    }
+}
+
+#[test]
+fn a_lost_disk_neither_brings_back_nor_reuses_deleted_offsets() {
+    for before in [8, 10] {
+        simulate(async {
+            let node = Node::offloaded().await;
+            // Without the controller, the segments below the log start stay.
+            *node.committed.lock() = (before == 10).then(|| metadata(Some(0)));
+            fill(&node.partition, 2, 0);
+            node.delete_records(8);
+            pass(3).await;
+            node.delete_records(before);
+            pass(3).await;
+            let node = node.lose_disk().await.start(1, &[]);
+            pass(3).await;
+            assert_eq!(node.offsets(), [before, 10, 10]);
+        });
+    }
+}
+
+#[test]
+fn a_log_that_agrees_with_the_catalog_leads_without_the_store() {
+    simulate(async {
+        let node = Node::offloaded().await;
+        node.fail(None, Faults::hang());
+        node.partition.log().set_needs_remote_check(true).unwrap();
+        node.elect(1, 1, &[1]);
+        assert!(!node.partition.is_leader());
+        pass(4).await;
+        assert!(node.partition.is_leader());
+    });
+}
+
+#[test]
+fn a_restored_partition_starts_where_its_claim_says() {
+    for (start, expected) in [(3, [3, 6, 6]), (9, [9, 9, 9])] {
+        simulate(async {
+            let world = World { catalog: Catalog::in_memory(), ..Node::offloaded().await.lose_disk().await };
+            let claim = Claim { number: 1, owner: id(9), offsets: vec![start..9, 0..0], ..Claim::default() };
+            world.ownership().add(id(1), &claim).await.unwrap();
+            let node = world.start(1000, &[("retention.ms", "1")]);
+            pass(5).await;
+            assert_eq!(node.offsets(), expected);
+            node.assert_remote(&[0, 2, 4]);
+        });
+    }
+}
+
+#[test]
+fn lost_leader_epochs_come_from_the_store_on_leaders_and_followers() {
+    for leader in [1, 2] {
+        simulate(async {
+            let world = Node::offloaded().await.stop().await;
+            world.disk.remove_file(Path::new("/a/t-0/leader-epoch-checkpoint")).unwrap();
+            let node = World { catalog: Catalog::in_memory(), ..world }.start(1, &[]);
+            node.elect(leader, 2, &[leader]);
+            assert!(!node.partition.tiered_log().has_all_epochs);
+            pass(3).await;
+            assert_eq!(node.partition.tiered_log().epochs[..1], epochs(&[(0, 0)]));
+            assert_eq!(node.offsets(), [0, 4, 6]);
+        });
+    }
+}
+
+#[test]
+fn segments_whose_metadata_is_lost_are_registered_again() {
+    simulate(async {
+        let node = Node::offloaded().await;
+        let unfinished = RemoteSegment { state: SegmentState::CopyStarted, ..node.segments().remove(0) };
+        node.fail(None, Faults::outage());
+        node.world.catalog.lose_records();
+        node.world.catalog.insert(unfinished);
+        pass(10).await;
+        assert_eq!(node.partition.highest_remote_offset(), Some(Offset(3)));
+        node.fail(Some(Operation::Put), Faults::outage());
+        pass(2 * SWEEP_AGE).await;
+        assert_eq!(node.offsets(), [0, 4, 6]);
+        node.assert_remote(&[0, 2, 4]);
+    });
+}
+
+#[test]
+fn the_sweep_registers_the_only_copy_and_deletes_a_duplicate() {
+    for is_paused in ["true", "false"] {
+        simulate(async {
+            let node = Node::offloaded().await;
+            node.configure(&[("remote.log.copy.disable", is_paused)]);
+            let keys = node.forget(2).await;
+            pass(2 * SWEEP_AGE).await;
+            node.assert_remote(&[0, 2, 4]);
+            assert_eq!(node.keys().ends_with(&keys).to_string(), is_paused);
+        });
+    }
+}
+
+#[test]
+fn a_new_leader_skips_the_offsets_that_an_earlier_one_has_deleted() {
+    simulate(async {
+        let node = Node::offloaded().await;
+        node.forget(0).await.iter().for_each(|key| _ = node.world.objects.remove(key));
+        node.elect(1, 1, &[1]);
+        pass(1).await;
+        assert_eq!(node.offsets(), [2, 4, 6]);
+    });
+}
+
+#[test]
+fn a_gap_is_reported_and_hides_nothing() {
+    simulate(async {
+        let node = Node::offloaded().await;
+        node.world.objects.remove(&node.forget(1).await[2]);
+        pass(2 * SWEEP_AGE).await;
+        assert_eq!(node.offsets(), [0, 4, 6]);
+        assert_eq!(node.keys().len(), 8);
+        assert!(node.status().failure.unwrap().message.starts_with("offsets 2 to 3 are in neither tier"));
+    });
+}
