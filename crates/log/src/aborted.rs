@@ -2,6 +2,7 @@
 //! there are any.
 
 use std::fmt;
+use std::ops::Range;
 
 use milena_types::Offset;
 
@@ -62,6 +63,16 @@ impl IndexEntry for AbortedTxn {
 }
 
 impl AbortedTxn {
+    /// The entries of the transaction index of a segment with these offsets; `None` if one is invalid.
+    pub fn parse_index(index: &[u8], offsets: Range<Offset>) -> Option<Vec<Self>> {
+        let mut previous = offsets.start.saturating_add(-1);
+        let parse = |bytes: &[u8]| {
+            let entry = Self::decode(offsets.start, bytes.get(..Self::SIZE)?);
+            entry.is_valid(std::mem::replace(&mut previous, entry.last_offset), offsets.end).then_some(entry)
+        };
+        index.chunks(Self::SIZE).map(parse).collect()
+    }
+
     /// Whether this entry is valid after one with last offset `previous`, in a segment that ends at `end`.
     pub(crate) fn is_valid(&self, previous: Offset, end: Offset) -> bool {
         let began = self.producer_id >= 0 && (Offset::ZERO..self.last_offset).contains(&self.first_offset);

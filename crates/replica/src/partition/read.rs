@@ -145,6 +145,11 @@ impl Partition {
         offset < self.local_log_start_offset() && offset >= self.log_start_offset()
     }
 
+    /// Whether any record is only in tiered storage.
+    pub fn has_remote_records(&self) -> bool {
+        self.is_remote(self.local_log_start_offset() - 1)
+    }
+
     /// Whether a read from `offset` is served from memory alone.
     #[inline]
     pub fn is_recent(&self, offset: Offset) -> bool {
