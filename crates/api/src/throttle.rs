@@ -53,7 +53,7 @@ impl Throttle {
     }
 
     /// Runs a part of a handler, and charges its time.
-    pub(crate) fn timed<R>(&self, work: impl FnOnce() -> R) -> R {
+    pub fn timed<R>(&self, work: impl FnOnce() -> R) -> R {
         let Some(start) = self.with(|meters| meters.time.as_ref().map(|_| Instant::now())) else { return work() };
         let (result, now) = (work(), Instant::now());
         let percent = (now - start).as_secs_f64() * 100.0;

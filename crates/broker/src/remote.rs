@@ -69,6 +69,7 @@ impl Tiering {
     /// Starts the tasks. It waits for neither the store nor the metadata topic.
     pub(crate) fn start(&mut self) -> io::Result<()> {
         self.images.send_replace(Image::clone(&self.client.metadata.image()));
+        self.tasks.push(self.manager.reader().start()?);
         self.tasks.push(self.start_catalog()?);
         self.tasks.push(self.start_lifecycle()?);
         Ok(())

@@ -313,6 +313,9 @@ impl Components {
         let caught_up = recovery::catch_up(&self.lifecycle, &self.metadata, &self.storage, &mut updates).await;
         caught_up.map_err(|error| BrokerError::Controller { step: "register", error })?;
         self.tiering = Tiering::open(&self.metadata, &self.storage, &self.replicas, &self.channel, &self.producer_ids)?;
+        if let Some(tiering) = &self.tiering {
+            self.fetchers.set_remote_tier(tiering.manager.reader().clone());
+        }
         self.has_logs = true;
         self.monitor.set_state(BrokerState::Recovery);
         let opened = recovery::open_logs(&self.metadata, &self.storage, &self.replicas)?;
@@ -395,6 +398,7 @@ impl Components {
             coordinators: Arc::clone(&self.coordinators),
             channel: Arc::clone(&self.channel),
             readers: self.readers.clone(),
+            remote: self.tiering.as_ref().map(|tiering| Arc::clone(tiering.manager.reader())),
             next_warning_ms: 0.into(),
         })
     }

@@ -20,7 +20,7 @@ use milena_runtime::{Env, ThreadPool};
 pub use custom::CustomField;
 pub use keys::{ObjectKind, SegmentKey};
 pub use manifest::Manifest;
-pub(crate) use scan::Scan;
+pub(crate) use scan::{MAX_BATCH_BYTES, Scan};
 pub use upload::SegmentData;
 
 /// The names and formats of a segment's objects.

@@ -10,6 +10,7 @@ pub mod manager;
 pub mod metrics;
 pub mod ownership;
 pub mod quota;
+pub mod read;
 pub mod rebuild;
 pub mod segment;
 pub mod settings;

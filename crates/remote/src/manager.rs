@@ -13,6 +13,7 @@ use crate::layout::SegmentStore;
 use crate::lifecycle::{Lifecycle, Quorum};
 use crate::metrics::RemoteMetrics;
 use crate::ownership::Ownership;
+use crate::read::Reader;
 use crate::settings::{Settings, SettingsError};
 
 /// The parts of the broker that tiered storage works on.
@@ -35,6 +36,7 @@ pub struct RemoteLogManager {
     metrics: Arc<RemoteMetrics>,
     catalog: Catalog,
     store: SegmentStore,
+    reader: Arc<Reader>,
 }
 
 impl RemoteLogManager {
@@ -47,7 +49,8 @@ impl RemoteLogManager {
         let objects = env.object_store().cloned().map_or_else(|| settings.open(), Ok)?;
         let store = SegmentStore::new(env, objects, settings.layout.clone());
         let metrics = env.metrics().register(Arc::<RemoteMetrics>::default());
-        Ok(Self { settings, host, metrics, catalog, store })
+        let reader = Reader::new(env, Arc::clone(&host.config), catalog.clone(), store.clone(), Arc::clone(&metrics));
+        Ok(Self { settings, host, metrics, catalog, store, reader })
     }
 
     /// The static settings.
@@ -58,6 +61,11 @@ impl RemoteLogManager {
     /// The broker.
     pub fn host(&self) -> &Host {
         &self.host
+    }
+
+    /// Reads the segments.
+    pub fn reader(&self) -> &Arc<Reader> {
+        &self.reader
     }
 
     /// The segments of the cluster.

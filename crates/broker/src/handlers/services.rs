@@ -26,6 +26,18 @@ pub(crate) struct Readers(pub ThreadPool);
 
 impl Guarded for Readers {}
 
+/// Reads tiered storage, if the broker has it. It needs a `Partition`, which only a guard gives out.
+#[derive(Clone, Default)]
+pub(crate) struct RemoteReader(pub Option<Arc<milena_remote::read::Reader>>);
+
+impl Guarded for RemoteReader {}
+
+impl FromServices<Services> for RemoteReader {
+    fn from_services(services: &Services) -> Self {
+        Self(services.remote.as_ref().map(|manager| Arc::clone(manager.reader())))
+    }
+}
+
 /// Writes the checkpoint files.
 #[derive(Clone)]
 pub(crate) struct Checkpoints(pub Maintenance);

@@ -7,8 +7,10 @@ use milena_config::group_key::{self, GroupKey};
 use milena_config::{BrokerConfig, Overrides};
 use milena_coordinator::share::DeliveryRules;
 use milena_metadata::ConfigResource;
-use milena_replica::partition::Isolation;
+use milena_remote::read::Reader;
+use milena_replica::partition::{Isolation, Partition};
 use milena_runtime::{Env, ThreadPool};
+use milena_types::Offset;
 
 use crate::controller_channel::ControllerChannel;
 use crate::coordinators::Coordinators;
@@ -26,6 +28,7 @@ pub(crate) struct ShareContext {
     pub coordinators: Arc<Coordinators>,
     pub channel: Arc<ControllerChannel>,
     pub readers: ThreadPool,
+    pub remote: Option<Arc<Reader>>,
     /// In ticks.
     pub next_warning_ms: AtomicI64,
 }
@@ -53,6 +56,16 @@ impl ShareContext {
     /// The monotonic clock of acquisition locks, in ms.
     pub(super) fn ticks_ms(&self) -> i64 {
         i64::try_from(self.env.monotonic().as_millis()).unwrap_or(i64::MAX)
+    }
+
+    /// The first offset that this broker can read.
+    pub(super) fn earliest_offset(&self, partition: &Partition) -> Offset {
+        if self.remote.is_some() { partition.log_start_offset() } else { partition.local_log_start_offset() }
+    }
+
+    /// The reader of tiered storage, if only that has `offset`.
+    pub(super) fn remote_for(&self, partition: &Partition, offset: Offset) -> Option<&Arc<Reader>> {
+        self.remote.as_ref().filter(|_| partition.is_remote(offset))
     }
 
     /// Limits the rate of warnings that clients can cause.

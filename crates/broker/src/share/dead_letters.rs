@@ -12,9 +12,11 @@ use milena_metadata::ConfigResource;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use milena_records::{AnyBatch, BATCH_OVERHEAD, Batch, BatchBuilder, Decompressor};
-use milena_replica::partition::Isolation;
+use milena_remote::read::{ReadError, Reader};
+use milena_replica::partition::{FetchedSlice, Isolation};
 use milena_replica::settings::MAX_DECOMPRESSED_BYTES;
 use milena_replica::suspects::Suspicion;
+use milena_types::Offset;
 use tokio::time::{Instant, sleep};
 
 use super::{HostedShare, ShareContext};
@@ -28,6 +30,8 @@ const MAX_BATCH_BYTES: usize = 1 << 20;
 /// Upper bound on a record's size without its key, value, topic name and group id.
 const RECORD_OVERHEAD: usize = 256;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the letters of a batch wait for tiered storage, before they are written without their records.
+const REMOTE_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 /// Writes and archives a share partition's dead letters, for ever.
@@ -92,7 +96,7 @@ async fn write(share: &Arc<HostedShare>, letters: &[DeadLetter]) -> Result<usize
     };
     let copies = group.get(group_key::ERRORS_DEADLETTERQUEUE_COPY_RECORD_ENABLE);
     // The pool ends with the broker. The error is retriable, so the letters stay for the next leader.
-    let builder = context.readers.call(move || batch.fill(copies)).await.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+    let builder = batch.fill(copies).await.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
     let (count, batch) = (builder.count() as usize, builder.build().map_err(|_| ErrorCode::MESSAGE_TOO_LARGE)?);
     match context.coordinators.producer().produce(leader, &name, index, batch.into()).await {
         ErrorCode::NONE => Ok(count),
@@ -113,6 +117,18 @@ async fn create_topic(context: &ShareContext, name: &str) -> Result<(), ShareErr
     Ok(crate::auto_topics::create_topic(topic, &context.channel).await?)
 }
 
+type RemoteBatch = Result<Option<FetchedSlice>, ReadError>;
+
+/// Reads the batch at `offset`, and retries until `deadline` while the store is down.
+async fn read_remote(reader: &Arc<Reader>, share: &HostedShare, offset: Offset, deadline: Instant) -> RemoteBatch {
+    loop {
+        match reader.read_batch(&share.partition, offset, deadline - Instant::now()).await {
+            Err(error) if !error.is_damage() && Instant::now() < deadline => sleep(RETRY_BACKOFF).await,
+            result => return result,
+        }
+    }
+}
+
 /// A batch for the dead-letter queue, with one record for each of the first letters.
 struct LetterBatch {
     share: Arc<HostedShare>,
@@ -127,24 +143,52 @@ impl LetterBatch {
         self.letters.get(self.builder.count() as usize).copied()
     }
 
-    /// Adds the letters that fit. A letter whose record can't be read gets only its headers. May block on the disk.
-    fn fill(mut self, copies: bool) -> BatchBuilder {
+    /// Adds the letters that fit. A letter whose record can't be read gets only its headers. `None` at the shutdown.
+    async fn fill(mut self, copies: bool) -> Option<BatchBuilder> {
+        let share = Arc::clone(&self.share);
+        let deadline = Instant::now() + REMOTE_TIMEOUT;
+        let mut has_failed = false;
         while let Some(letter) = self.next_letter() {
-            if copies && let Err(error) = self.copy_batch(letter) {
+            let remote = match share.context.remote_for(&share.partition, letter.offset).filter(|_| copies) {
+                Some(reader) => Some(read_remote(reader, &share, letter.offset, deadline).await),
+                None => None,
+            };
+            match &remote {
+                Some(Err(ReadError::Stopped)) => return None,
+                // The letter begins the next batch, so that it has the whole timeout.
+                Some(Err(_)) if !has_failed && !self.builder.is_empty() => break,
+                Some(Err(_)) => has_failed = true,
+                _ => {}
+            }
+            self = share.context.readers.call(move || self.add_letters(copies, remote)).await?;
+        }
+        Some(self.builder)
+    }
+
+    /// Adds letters up to one that needs tiered storage. `remote` is that read for the first. May block on the disk.
+    fn add_letters(mut self, copies: bool, mut remote: Option<RemoteBatch>) -> Self {
+        while let Some(letter) = self.next_letter() {
+            let HostedShare { partition, context, .. } = &*self.share;
+            let found: Result<_, Box<dyn Error>> = match remote.take() {
+                Some(found) => found.map_err(Into::into),
+                None if !copies => Ok(None),
+                None => match partition.read(letter.offset, 1, true, Isolation::Uncommitted) {
+                    Err(_) if context.remote_for(partition, letter.offset).is_some() => break,
+                    found => found.map_err(Into::into),
+                },
+            };
+            if let Err(error) = found.and_then(|found| found.map_or(Ok(()), |found| self.copy_batch(letter, &found))) {
                 tracing::warn!(partition = %self.share.partition, offset = %letter.offset, %error, "a dead letter can't be copied");
             }
             if self.next_letter() == Some(letter) {
                 self.push(letter, None, None);
             }
         }
-        self.builder
+        self
     }
 
     /// Adds the letters whose records are in the same batch of the log as `first`.
-    fn copy_batch(&mut self, first: DeadLetter) -> Result<(), Box<dyn Error>> {
-        let Some(found) = self.share.partition.read(first.offset, 1, true, Isolation::Uncommitted)? else {
-            return Ok(());
-        };
+    fn copy_batch(&mut self, first: DeadLetter, found: &FetchedSlice) -> Result<(), Box<dyn Error>> {
         let (mut bytes, mut decompressor) = (vec![0; found.slice.len], Decompressor::new(MAX_DECOMPRESSED_BYTES));
         found.slice.file.read_exact_at(&mut bytes, found.slice.position)?;
         let stored = AnyBatch::first(&bytes)?;

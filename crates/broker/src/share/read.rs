@@ -13,6 +13,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::share_fetch_response::AcquiredRecords;
 use milena_records::layout::{LAST_OFFSET_DELTA_AT, LENGTH_AT, MAGIC_AT, PRODUCER_ID_AT};
 use milena_records::{BATCH_OVERHEAD, LOG_OVERHEAD, MAGIC};
+use milena_remote::read::RemoteReads;
 use milena_replica::partition::FetchedSlice;
 use milena_replica::suspects::Suspicion;
 use milena_types::Offset;
@@ -22,6 +23,8 @@ use super::{HostedShare, SessionMember, ShareGroupConfig};
 /// After a batch below this size, reading ahead costs less than a system call for each header.
 const SMALL_BATCH_BYTES: usize = 2 << 10;
 const READ_AHEAD_BYTES: usize = 16 << 10;
+/// Limit on one read from tiered storage. A fetch usually acquires far less than its `max_bytes`.
+const REMOTE_READ_BYTES: usize = 1 << 20;
 
 /// The parameters of a ShareFetch, with the remainder of its limits.
 pub(crate) struct ShareRead {
@@ -35,6 +38,8 @@ pub(crate) struct ShareRead {
     pub metered: Option<Arc<Session>>,
     /// The throttle time for the response.
     pub throttle_ms: i32,
+    /// Set by the first offset that is only in tiered storage.
+    pub remote: Option<Box<RemoteReads>>,
 }
 
 /// Acquired records, and the batches that contain them.
@@ -63,7 +68,7 @@ impl HostedShare {
         let Some(engine) = state.engine.as_mut().map_err(|code| *code)?.as_mut().filter(|_| is_verified) else {
             return Ok(None);
         };
-        let log_start = self.partition.local_log_start_offset();
+        let log_start = self.context.earliest_offset(&self.partition);
         engine.rules = read.config.rules;
         if engine.next_offset().is_some_and(|next| next < log_start) {
             engine.skip_to(log_start);
@@ -96,14 +101,20 @@ impl HostedShare {
             if !may_block && !self.partition.is_recent(offsets.start) {
                 return Ok(ReadOutcome::NeedsDisk);
             }
-            let found =
-                match self.partition.read(offsets.start, read.max_bytes, !read.has_records, read.config.isolation) {
-                    Ok(Some(found)) => found,
-                    Ok(None) => break,
-                    // The log start offset has just moved.
+            let ShareRead { max_bytes, has_records, config: ShareGroupConfig { isolation, .. }, .. } = *read;
+            let found = match self.context.remote_for(&self.partition, offsets.start) {
+                Some(reader) => {
+                    let reads = read.remote.get_or_insert_with(|| Box::new(RemoteReads::new(reader, max_bytes, 1)));
+                    reads.read(&self.partition, offsets.start, REMOTE_READ_BYTES, max_bytes, !has_records, isolation)?
+                }
+                None => match self.partition.read(offsets.start, max_bytes, !has_records, isolation) {
+                    Ok(found) => found,
+                    // The local log start offset has just moved.
                     Err(LogError::OffsetOutOfRange { .. }) => return Ok(ReadOutcome::Skipped),
                     Err(error) => return Err(self.read_error(&error, matches!(error, LogError::Corrupt { .. }))),
-                };
+                },
+            };
+            let Some(found) = found else { break };
             let batches = self.scan(&found, &offsets)?;
             let (now_ms, mut state) = (self.context.ticks_ms(), self.lock());
             let ranges = match &mut state.engine {
@@ -122,6 +133,9 @@ impl HostedShare {
             };
             self.watch_lock(&state, now_ms, &read.config.rules);
             self.flush(state);
+            if let Some(reads) = &mut read.remote {
+                reads.collect(&self.partition, batches.last().map_or(0, |batch| batch.bytes.end));
+            }
             let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else { return Ok(ReadOutcome::Skipped) };
             // A range that ends in a gap gets the next batch too, because clients ignore ranges without batches.
             let batch_at = |offset| &batches[batches.partition_point(|batch| batch.offsets.end.0 <= offset)].bytes;

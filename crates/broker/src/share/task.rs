@@ -103,16 +103,21 @@ async fn initial_offset(HostedShare { key, partition, context, .. }: &HostedShar
     let strategy = context.group_values(&key.group).get(SHARE_AUTO_OFFSET_RESET);
     let latest = partition.high_watermark();
     let Some(age_ms) = offset_reset_duration_ms(&strategy) else {
-        return Ok(if strategy == "earliest" { partition.local_log_start_offset() } else { latest });
+        return Ok(if strategy == "earliest" { context.earliest_offset(partition) } else { latest });
     };
-    let (partition, timestamp) = (Arc::clone(partition), context.env.now_ms().saturating_sub(age_ms).max(0));
+    let timestamp = context.env.now_ms().saturating_sub(age_ms).max(0);
+    let local = Arc::clone(partition);
     let found = context.readers.call(move || {
         let mut decompressor = Decompressor::new(MAX_DECOMPRESSED_BYTES);
         let search = |view: &milena_log::LogView| view.offset_for_timestamp(timestamp, &mut decompressor);
-        let found = partition.read_optimistically(|log| log.view_since(Some(timestamp)), search).0;
-        found.inspect_err(|error| partition.note_error(error))
+        let found = local.read_optimistically(|log| log.view_since(Some(timestamp)), search).0;
+        found.inspect_err(|error| local.note_error(error))
     });
     let found = found.await.ok_or(ErrorCode::BROKER_NOT_AVAILABLE)?;
-    let found = found.map_err(|error| ShareError::new(ErrorCode::KAFKA_STORAGE_ERROR, error.to_string()))?;
+    let mut found = found.map_err(|error| ShareError::new(ErrorCode::KAFKA_STORAGE_ERROR, error.to_string()))?;
+    if let Some(reader) = context.remote.as_ref().filter(|_| partition.has_remote_records()) {
+        let search = reader.find_timestamp(partition, Some(timestamp), found, None).await;
+        found = search.map_err(|error| ShareError::new(error.code(), error.to_string()))?;
+    }
     Ok(found.map_or(latest, |found| found.offset.min(latest)))
 }

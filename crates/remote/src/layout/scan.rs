@@ -8,7 +8,7 @@ use super::{Manifest, SegmentStore, corrupt, run_on};
 
 const READ_BYTES: u64 = 4 << 20;
 /// Above the default of `socket.request.max.bytes`. A corrupt length must not load a whole segment into memory.
-const MAX_BATCH_BYTES: usize = 128 << 20;
+pub(crate) const MAX_BATCH_BYTES: usize = 128 << 20;
 
 /// A position in a remote log.
 pub(crate) struct Scan<'a> {

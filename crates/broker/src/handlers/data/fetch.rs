@@ -9,6 +9,7 @@
 mod context;
 mod follower;
 mod read;
+mod remote;
 mod reply;
 mod sessions;
 #[cfg(test)]
@@ -29,7 +30,7 @@ use milena_protocol::ApiKey;
 use milena_runtime::ThreadPool;
 
 use crate::guarded::{GuardedEnv, GuardedMetadata, GuardedReplicas};
-use crate::handlers::services::{Readers, guarded_state};
+use crate::handlers::services::{Readers, RemoteReader, guarded_state};
 use crate::isr_changes::IsrChanges;
 use context::Fetch;
 use sessions::FetchSessions;
@@ -51,19 +52,20 @@ pub(in crate::handlers) struct FetchState {
     quota: ReplicationQuota,
     clock: Arc<dyn Clock>,
     readers: ThreadPool,
+    remote: RemoteReader,
     workers: ThreadPool,
 }
 
-type Components = (GuardedReplicas, GuardedMetadata, Arc<IsrChanges>, Readers, ThreadPool, GuardedEnv);
+type Components = (GuardedReplicas, GuardedMetadata, Arc<IsrChanges>, (Readers, RemoteReader), ThreadPool, GuardedEnv);
 
 guarded_state!(FetchState, Components);
 
 impl FetchState {
-    fn new((replicas, metadata, isr_changes, Readers(readers), workers, env): Components) -> Arc<Self> {
+    fn new((replicas, metadata, isr_changes, (Readers(readers), remote), workers, env): Components) -> Arc<Self> {
         let slots = usize::try_from(metadata.config().max_incremental_fetch_session_cache_slots()).unwrap_or(0);
         let sessions = FetchSessions::new(slots, SESSION_EVICTION, env.random_seed());
         let (quota, clock) = (ReplicationQuota::default(), env.clock());
-        env.register(Self { replicas, metadata, sessions, isr_changes, quota, clock, readers, workers })
+        env.register(Self { replicas, metadata, sessions, isr_changes, quota, clock, readers, remote, workers })
     }
 }
 

@@ -3,10 +3,14 @@
 //! first offset that waits for tiering.
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use indexmap::IndexMap;
 use milena_acl::Operation;
-use milena_api::{defer, run_on};
+use milena_api::{defer, frame};
 use milena_log::{Log, LogError, LogView, TimestampOffset};
 use milena_net::{Outgoing, Replies};
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
@@ -15,16 +19,18 @@ use milena_protocol::messages::list_offsets_response::{
 };
 use milena_protocol::{ApiKey, ErrorCode};
 use milena_records::Decompressor;
+use milena_remote::read::ReadError;
+use milena_replica::millis::millis;
 use milena_types::{LeaderEpoch, Offset};
 
 use crate::guarded::{GuardedReplicas, GuardedTopics};
-use crate::handlers::services::Readers;
+use crate::handlers::services::{Readers, RemoteReader};
 use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, OwnedRequest, RequestError};
 use milena_replica::partition::Partition;
 
-type State = (GuardedReplicas, Readers);
+type State = (GuardedReplicas, Readers, RemoteReader);
 
 /// Looks up a partition's offset by timestamp, or its earliest or latest offset.
 pub(in crate::handlers) const API: Api<State> =
@@ -50,44 +56,71 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// Responds inline unless a lookup has to read log files. Such requests go to a reader thread.
-fn serve(call: &Call<'_>, (replicas, readers): &State, replies: &mut Replies<'_>) -> Result<(), RequestError> {
+/// Responds inline unless a lookup has to read records.
+fn serve(call: &Call<'_>, state: &State, replies: &mut Replies<'_>) -> Result<(), RequestError> {
     let request: ListOffsetsRequest<'_> = call.request()?;
     let mut requested = request.topics.iter().flat_map(|topic| &topic.partitions);
     if !requested.any(|requested| is_in_records(requested.timestamp)) {
-        return replies.try_ready(|out| handle(call, &request, replicas, out));
+        return replies.try_ready(|out| call.respond(out, &handle(call, &request, state).0));
     }
-    let request = OwnedRequest::new(call, replies);
-    let search =
-        |call: &Call<'_>, replicas: &GuardedReplicas, out: &mut Outgoing| handle(call, &call.request()?, replicas, out);
-    defer(run_on(&readers.0, request, replicas, search), replies);
+    defer(Box::pin(serve_search(OwnedRequest::new(call, replies), state.clone())), replies);
     Ok(())
 }
 
-fn handle(
-    call: &Call<'_>,
-    request: &ListOffsetsRequest<'_>,
-    replicas: &GuardedReplicas,
-    out: &mut Outgoing,
-) -> Result<(), RequestError> {
-    let topics = replicas.topics(&call.session.caller, Operation::Describe);
-    call.respond(out, &response(request, call.header.version, &topics))
+/// Searches the local logs on a reader thread. No thread waits for the searches in tiered storage (KIP-1075).
+async fn serve_search(request: OwnedRequest, state: State) -> Result<Outgoing, RequestError> {
+    let Readers(readers) = state.1.clone();
+    let local = readers.call(move || {
+        let call = request.call();
+        let decoded = call.request()?;
+        let (response, searches) = call.session.throttle.timed(|| handle(&call, &decoded, &state));
+        let topics = response.topics.into_iter().map(|ListOffsetsTopicResponse { name, partitions }| {
+            ListOffsetsTopicResponse { name: Cow::Owned(name.into_owned()), partitions }
+        });
+        let response = ListOffsetsResponse { topics: topics.collect(), ..Default::default() };
+        Ok::<_, RequestError>((request, response, searches))
+    });
+    let (request, mut response, mut searches) = local.await.ok_or(RequestError::Abandoned)??;
+    let call = request.call();
+    for topic in &mut response.topics {
+        for data in &mut topic.partitions {
+            let is_next = |(partition, _): &mut RemoteSearch| {
+                partition.topic.name == topic.name && partition.index == data.partition_index
+            };
+            if let Some((_, search)) = searches.pop_front_if(is_next) {
+                *data = partition_response(data.partition_index, search.await, call.header.version);
+            }
+        }
+    }
+    frame(|out| call.respond(out, &response))
 }
 
+/// The result of a lookup; `None` when there is no such record.
+type Found = Result<Option<TimestampOffset>, ErrorCode>;
+
+/// A running search whose result replaces that of its partition.
+type RemoteSearch = (Arc<Partition>, BoxFuture<'static, Found>);
+
+fn handle<'r>(
+    call: &Call<'_>,
+    request: &'r ListOffsetsRequest<'r>,
+    (replicas, _, remote): &State,
+) -> (ListOffsetsResponse<'r>, VecDeque<RemoteSearch>) {
+    response(request, call.header.version, &replicas.topics(&call.session.caller, Operation::Describe), remote)
+}
+
+/// The response from the local logs, and the remote searches in its order.
 fn response<'r>(
     request: &'r ListOffsetsRequest<'r>,
     version: i16,
     topics: &GuardedTopics<'_>,
-) -> ListOffsetsResponse<'r> {
-    let results = match Bound::of(request) {
-        Some(bound) => {
-            let (needs_leader, decompressor) = (request.replica_id != DEBUGGING, Decompressor::new(MAX_DECOMPRESSED));
-            let mut lookup = Lookup { version, bound, needs_leader, decompressor };
-            result(request, &mut lookup, topics)
-        }
-        None => fail(request),
+    remote: &RemoteReader,
+) -> (ListOffsetsResponse<'r>, VecDeque<RemoteSearch>) {
+    let Some(bound) = Bound::of(request) else {
+        return (ListOffsetsResponse { topics: fail(request), ..Default::default() }, VecDeque::new());
     };
-    ListOffsetsResponse { topics: results, ..Default::default() }
+    let mut lookup = Lookup::new(request, version, bound, remote);
+    (ListOffsetsResponse { topics: result(request, &mut lookup, topics), ..Default::default() }, lookup.searches)
 }
 
 /// Upper bound on the offsets visible to the client.
@@ -143,7 +176,7 @@ fn result<'r>(
             }
             Ok(requested) => {
                 let partition = hosted.and_then(|topic| topic.replica(index));
-                lookup.result(requested, partition.map(|partition| &**partition))
+                partition_response(index, lookup.find(requested, partition), lookup.version)
             }
             Err(error) => failed(index, error),
         };
@@ -168,44 +201,46 @@ fn failed(partition_index: i32, error: ErrorCode) -> ListOffsetsPartitionRespons
     ListOffsetsPartitionResponse { partition_index, error_code: error.0, timestamp: -1, offset: -1, leader_epoch: -1 }
 }
 
+fn partition_response(partition_index: i32, found: Found, version: i16) -> ListOffsetsPartitionResponse {
+    match found {
+        Ok(Some(found)) => ListOffsetsPartitionResponse {
+            partition_index,
+            error_code: ErrorCode::NONE.0,
+            timestamp: found.timestamp,
+            offset: found.offset.0,
+            leader_epoch: LeaderEpoch::to_wire(found.leader_epoch.filter(|_| version >= FIRST_LEADER_EPOCH_VERSION)),
+        },
+        Ok(None) => failed(partition_index, ErrorCode::NONE),
+        Err(error) => failed(partition_index, error),
+    }
+}
+
 /// State shared by the lookups of one request.
 struct Lookup {
     version: i16,
     bound: Bound,
     needs_leader: bool,
     decompressor: Decompressor,
+    remote: RemoteReader,
+    /// The request's limit for remote searches.
+    timeout: Option<Duration>,
+    searches: VecDeque<RemoteSearch>,
 }
 
 impl Lookup {
-    fn result(
-        &mut self,
-        requested: &ListOffsetsPartition,
-        partition: Result<&Partition, ErrorCode>,
-    ) -> ListOffsetsPartitionResponse {
-        let found = match self.find(requested, partition) {
-            Ok(Some(found)) => found,
-            Ok(None) => return failed(requested.partition_index, ErrorCode::NONE),
-            Err(error) => return failed(requested.partition_index, error),
-        };
-        ListOffsetsPartitionResponse {
-            partition_index: requested.partition_index,
-            error_code: ErrorCode::NONE.0,
-            timestamp: found.timestamp,
-            offset: found.offset.0,
-            leader_epoch: if self.version < FIRST_LEADER_EPOCH_VERSION {
-                -1
-            } else {
-                LeaderEpoch::to_wire(found.leader_epoch)
-            },
+    fn new(request: &ListOffsetsRequest<'_>, version: i16, bound: Bound, remote: &RemoteReader) -> Self {
+        Self {
+            version,
+            bound,
+            needs_leader: request.replica_id != DEBUGGING,
+            decompressor: Decompressor::new(MAX_DECOMPRESSED),
+            remote: remote.clone(),
+            timeout: (request.timeout_ms > 0).then(|| millis(request.timeout_ms)),
+            searches: VecDeque::new(),
         }
     }
 
-    /// `None` when there is no such record.
-    fn find(
-        &mut self,
-        requested: &ListOffsetsPartition,
-        partition: Result<&Partition, ErrorCode>,
-    ) -> Result<Option<TimestampOffset>, ErrorCode> {
+    fn find(&mut self, requested: &ListOffsetsPartition, partition: Result<&Arc<Partition>, ErrorCode>) -> Found {
         if !is_served(requested.timestamp, self.version) {
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }
@@ -224,16 +259,34 @@ impl Lookup {
                 let (offset, leader_epoch) = (self.bound.offset(partition), Some(partition.leader_epoch()));
                 Ok(Some(TimestampOffset { timestamp: -1, offset, leader_epoch }))
             }
-            EARLIEST | EARLIEST_LOCAL => {
+            timestamp if is_in_records(timestamp) => self.find_record(timestamp, partition, is_current),
+            timestamp => {
                 let log = partition.log();
-                // A consumer resets to this offset, so it must be readable. A follower takes it as its log start offset.
-                let has_remote = requested.timestamp == EARLIEST && matches!(self.bound, Bound::LogEnd);
-                let offset = if has_remote { log.log_start_offset() } else { log.local_log_start_offset() };
-                let leader_epoch = log.epoch_for_offset(offset);
-                Ok(Some(TimestampOffset { timestamp: -1, offset, leader_epoch }))
+                let found =
+                    |offset| TimestampOffset { timestamp: -1, offset, leader_epoch: log.epoch_for_offset(offset) };
+                Ok(self.tier_boundary(timestamp, &log, self.bound.offset(partition)).map(found))
             }
-            LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(None),
-            timestamp => self.find_record(timestamp, partition)?.map_or(is_current.map(|()| None), |it| Ok(Some(it))),
+        }
+    }
+
+    /// An offset at which the local or the remote tier begins or ends. The client sees the records below `limit`.
+    fn tier_boundary(&self, timestamp: i64, log: &Log, limit: Offset) -> Option<Offset> {
+        let is_follower = matches!(self.bound, Bound::LogEnd);
+        let log_start = log.log_start_offset();
+        let is_all_local = log_start == log.local_log_start_offset();
+        match timestamp {
+            // A consumer resets to this offset, so it must be readable. A follower takes it as its log start offset.
+            EARLIEST if is_follower || self.remote.0.is_some() => Some(log_start),
+            EARLIEST | EARLIEST_LOCAL => Some(log.local_log_start_offset()),
+            _ if log.config().tiering.is_none() => None,
+            LATEST_TIERED => log.highest_remote_offset(),
+            _ => {
+                let pending = log.highest_remote_offset().map(|highest| log_start.max(highest + 1));
+                // A new follower starts there even if no record waits.
+                pending
+                    .or(is_all_local.then_some(log_start))
+                    .filter(|offset| *offset < limit || (is_follower && !is_all_local))
+            }
         }
     }
 
@@ -247,8 +300,8 @@ impl Lookup {
         }
     }
 
-    /// Finds a record by timestamp, if it is visible to the client.
-    fn find_record(&mut self, timestamp: i64, partition: &Partition) -> Result<Option<TimestampOffset>, ErrorCode> {
+    /// Finds a record by timestamp, if it is visible to the client. If there is none, `is_current` is the result.
+    fn find_record(&mut self, timestamp: i64, partition: &Arc<Partition>, is_current: Result<(), ErrorCode>) -> Found {
         let limit = self.bound.offset(partition);
         let expected = Some(timestamp).filter(|&timestamp| timestamp != MAX_TIMESTAMP);
         let view = |log: &Log| log.view_since(expected);
@@ -256,7 +309,23 @@ impl Lookup {
         let found = found.and_then(|found| {
             partition.check_intact(found.filter(|_| expected.is_some()).map(|it| it.offset)).map(|()| found)
         });
-        Ok(found.map_err(|error| code_of(partition, &error))?.filter(|found| found.offset < limit))
+        let local = found.map_err(|error| code_of(partition, &error))?;
+        let visible = move |found: Option<TimestampOffset>| match found {
+            Some(found) if found.offset < limit => Ok(Some(found)),
+            _ => is_current.map(|()| None),
+        };
+        if let Some(reader) = self.remote.0.as_ref().filter(|_| partition.has_remote_records()) {
+            let search = reader.find_timestamp(partition, expected, local, self.timeout);
+            let search = async move {
+                match search.await {
+                    Ok(found) => visible(found),
+                    Err(ReadError::TimedOut) => Err(ErrorCode::REQUEST_TIMED_OUT),
+                    Err(error) => Err(error.code()),
+                }
+            };
+            self.searches.push_back((Arc::clone(partition), Box::pin(search)));
+        }
+        visible(local)
     }
 
     fn search(&mut self, expected: Option<i64>, view: &LogView) -> Result<Option<TimestampOffset>, LogError> {

@@ -110,7 +110,7 @@ fn start(
     let max_bytes = quota_bytes.min(max_bytes.min(metadata.config().fetch_max_bytes()).into()).max(1) as usize;
     let is_strict = request.share_acquire_mode == RECORD_LIMIT;
     let limits = AcquireLimits { max_records: max_records.into(), batch_size: request.batch_size.into(), is_strict };
-    let read = ShareRead { member, config, limits, max_bytes, has_records: false, metered, throttle_ms };
+    let read = ShareRead { member, config, limits, max_bytes, has_records: false, metered, throttle_ms, remote: None };
     Ok((pending, ShareFetch { read, min_bytes: max_bytes.min(min_bytes.max(0) as usize), targets }))
 }
 

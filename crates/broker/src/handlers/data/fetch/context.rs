@@ -7,7 +7,8 @@ use tokio::time::Instant;
 use milena_acl::Operation;
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use milena_protocol::{ApiKey, ErrorCode, Uuid, reused};
-use parking_lot::Mutex;
+use milena_remote::read::RemoteReads;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::FetchState;
 use super::follower::Follower;
@@ -71,6 +72,8 @@ pub(super) struct Fetch {
     pub partitions: Arc<Mutex<FetchPartitions>>,
     /// How the request uses a fetch session.
     pub session: SessionUse,
+    /// How the request reads tiered storage.
+    pub remote: RemoteUse,
 }
 
 impl Fetch {
@@ -131,6 +134,26 @@ pub(super) enum SessionUse {
     Rejected(ErrorCode),
 }
 
+/// How a request reads offsets that are only in tiered storage.
+#[derive(Default)]
+pub(super) enum RemoteUse {
+    /// It has met none so far.
+    #[default]
+    Unprepared,
+    /// The broker has no store, so they are out of range.
+    Disabled,
+    Reading(Box<Mutex<RemoteReads>>),
+}
+
+impl RemoteUse {
+    pub(super) fn reads(&self) -> Option<MutexGuard<'_, RemoteReads>> {
+        match self {
+            Self::Reading(reads) => Some(reads.lock()),
+            Self::Unprepared | Self::Disabled => None,
+        }
+    }
+}
+
 /// A requested topic, and the hosted topic that it resolves to.
 type RequestedTopic<'r> = (&'r FetchTopic<'r>, Result<&'r Arc<HostedTopic>, ErrorCode>);
 
@@ -177,6 +200,7 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, Request
         throttle_ms: call.header.throttle_ms,
         partitions,
         session,
+        remote: RemoteUse::Unprepared,
     };
     if fetch.throttle_ms.is_some() {
         fetch.apply_quota();

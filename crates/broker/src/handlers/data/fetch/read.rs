@@ -7,7 +7,7 @@ use milena_protocol::reuse::Reused;
 use milena_protocol::{ErrorCode, reused};
 use milena_types::BrokerId;
 
-use super::context::{Fetch, SessionUse};
+use super::context::{Fetch, RemoteUse, SessionUse};
 use super::sessions::Slot;
 use milena_replica::partition::{FetchedSlice, Partition};
 
@@ -51,6 +51,15 @@ impl PartitionRead {
         }
     }
 
+    #[inline(always)]
+    fn set_records(&mut self, partition: &Arc<Partition>, found: Option<FetchedSlice>) {
+        if let Some(FetchedSlice { slice, aborted }) = found {
+            self.slice = Some(slice);
+            self.partition = Some(Arc::clone(partition));
+            self.aborted = aborted;
+        }
+    }
+
     /// Replaces the result with an error.
     pub(super) fn fail(&mut self, error: ErrorCode) {
         *self = Self::failed(error, false);
@@ -81,9 +90,11 @@ pub(super) struct Read {
     /// One for each slot.
     pub partitions: Reused<PartitionRead>,
     bytes: i64,
-    ends_wait: bool,
+    /// A partition has a result other than records that the client must get at once.
+    pub ends_wait: bool,
     nothing_to_wait_for: bool,
-    /// Some records are not in memory. This result is unusable, and the read must be repeated with [`ReadSource::Disk`].
+    /// Some records are not in memory. This result is unusable, and the read must be repeated with [`ReadSource::Disk`],
+    /// or after the fetch is prepared for tiered storage.
     pub wants_disk: bool,
 }
 
@@ -146,7 +157,11 @@ fn read_slots(slots: &[Slot], fetch: &Fetch, source: ReadSource) -> Read {
         }
         let part = read_slot(slot, fetch, left, read.bytes == 0);
         read.nothing_to_wait_for &= part.unknown;
-        read.ends_wait |= (part.error != ErrorCode::NONE && !part.unknown) || part.is_redirected();
+        if part.error != ErrorCode::NONE {
+            read.ends_wait |= !part.unknown;
+            read.wants_disk |= part.error == ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE && fetch.follower.is_none();
+        }
+        read.ends_wait |= part.is_redirected();
         // DeleteRecords waits for the followers to take over the log start offset.
         read.ends_wait |= fetch.follower.is_some() && (0..part.log_start).contains(&slot.sent_log_start);
         let len = part.len() as i64;
@@ -183,6 +198,8 @@ fn read_partition(
     let epochs = slot.epochs();
     match epochs.current {
         current if !fetch.allows_follower => partition.check_leader(current)?,
+        // It looks like a follower, but its offsets may be those of a lost log.
+        _ if partition.awaits_remote_check() && !fetch.is_repair => return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
         Some(current) => partition.check_leader_epoch(current)?,
         None => {}
     }
@@ -210,14 +227,7 @@ fn read_partition(
         return Ok(read);
     }
     if !partition.reaches(slot.offset) {
-        if fetch.follower.is_some() && partition.is_remote(slot.offset) {
-            return Ok(PartitionRead {
-                error: ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE,
-                last_stable_offset: -1,
-                ..read
-            });
-        }
-        return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
+        return read_remote(read, partition, slot, fetch, left, at_least_one);
     }
     let isolation = fetch.isolation();
     if slot.offset >= partition.readable_to(isolation) || slot.is_throttled {
@@ -229,16 +239,46 @@ fn read_partition(
     if limit == 0 && !at_least_one {
         return Ok(read);
     }
-    let found = partition.read(slot.offset, limit, at_least_one, isolation);
-    if let Some(FetchedSlice { slice, aborted }) = found.map_err(|error| code_of(partition, fetch, &error))? {
-        (read.slice, read.partition, read.aborted) = (Some(slice), Some(Arc::clone(partition)), aborted);
+    match partition.read(slot.offset, limit, at_least_one, isolation) {
+        Ok(found) => read.set_records(partition, found),
+        // The local segment may just have been deleted.
+        Err(LogError::OffsetOutOfRange { .. }) => return read_remote(read, partition, slot, fetch, left, at_least_one),
+        Err(error) => return Err(code_of(partition, fetch, &error)),
+    }
+    Ok(read)
+}
+
+/// Reads an offset outside the local log.
+#[cold]
+fn read_remote(
+    mut read: PartitionRead,
+    partition: &Arc<Partition>,
+    slot: &Slot,
+    fetch: &Fetch,
+    left: i64,
+    at_least_one: bool,
+) -> Result<PartitionRead, ErrorCode> {
+    if !partition.is_remote(slot.offset) || matches!(fetch.remote, RemoteUse::Disabled) {
+        return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
+    }
+    let Some(mut reads) = fetch.remote.reads() else {
+        // Only a follower gets this error. Any other fetch is prepared and read again.
+        return Ok(PartitionRead { error: ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE, last_stable_offset: -1, ..read });
+    };
+    let (Ok(max_bytes), Ok(left)) = (usize::try_from(slot.max_bytes), usize::try_from(left)) else {
+        return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
+    };
+    if slot.offset < partition.readable_to(fetch.isolation()) && (at_least_one || max_bytes.min(left) > 0) {
+        read.set_records(
+            partition,
+            reads.read(partition, slot.offset, max_bytes, left, at_least_one, fetch.isolation())?,
+        );
     }
     Ok(read)
 }
 
 fn code_of(partition: &Partition, fetch: &Fetch, error: &LogError) -> ErrorCode {
     match error {
-        LogError::OffsetOutOfRange { .. } => return ErrorCode::OFFSET_OUT_OF_RANGE,
         LogError::Damaged { .. } if fetch.is_repair => return ErrorCode::CORRUPT_MESSAGE,
         LogError::Damaged { .. } => return partition.failure_error(),
         _ => {}

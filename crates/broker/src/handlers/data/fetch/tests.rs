@@ -42,6 +42,7 @@ pub(super) fn state(replicas: Replicas, overrides: &[&str]) -> Arc<FetchState> {
         quota: ReplicationQuota::default(),
         clock: Arc::clone(env.clock()),
         readers: env.pool("reader", 1),
+        remote: RemoteReader::default(),
         workers: env.pool("worker", 1),
     })
 }

@@ -7,10 +7,9 @@ use milena_net::{Outgoing, Reply};
 use milena_replica::partition::Interest;
 use tokio::time::Instant;
 
-use super::FetchState;
 use super::context::{Fetch, SessionUse};
 use super::read::{ReadSource, read};
-use super::reply;
+use super::{FetchState, remote, reply};
 use crate::purgatory::Waiting;
 use milena_api::RequestError;
 
@@ -32,6 +31,9 @@ pub(super) async fn respond_later(mut fetch: Fetch, state: Arc<FetchState>) -> R
         // Free the read's memory for other fetches during the wait.
         drop(read);
         if wants_disk {
+            if remote::prepare(&mut fetch, &state) {
+                break;
+            }
             let shared = Arc::clone(&state);
             let requested = state.readers.call(move || (respond_from_disk(&fetch, &shared, is_late), fetch));
             let results;
@@ -39,6 +41,10 @@ pub(super) async fn respond_later(mut fetch: Fetch, state: Arc<FetchState>) -> R
             if let Some(response) = results? {
                 fetch.recycle();
                 return Ok(Reply::frame(response));
+            }
+            // Local segments may have been deleted during the read.
+            if remote::prepare(&mut fetch, &state) {
+                break;
             }
         }
         let Some(woken) = &woken else {
@@ -54,6 +60,7 @@ pub(super) async fn respond_later(mut fetch: Fetch, state: Arc<FetchState>) -> R
             waiting = join(&fetch);
         }
     }
+    Box::pin(remote::respond_later(fetch, state, waiting, deadline)).await
 }
 
 /// Returns whether there are more slots now. They belong to the session's newest request alone.
@@ -70,14 +77,15 @@ fn join(fetch: &Fetch) -> Waiting {
     Waiting::join_for(interest, partitions.slots().iter().filter_map(|slot| slot.partition.as_ref().ok()).cloned())
 }
 
-/// Blocks, so it must not run on a reactor. Returns `None` if there is not enough data, unless `is_late` is set.
+/// Blocks, so it must not run on a reactor. Returns `None` if there is not enough data, unless `is_late` is set, and if
+/// records are in tiered storage.
 pub(super) fn respond_from_disk(
     fetch: &Fetch,
     state: &FetchState,
     is_late: bool,
 ) -> Result<Option<Outgoing>, RequestError> {
     let mut read = read(fetch, ReadSource::Disk);
-    if !is_late && !read.is_complete(fetch) {
+    if read.wants_disk || (!is_late && !read.is_complete(fetch)) {
         return Ok(None);
     }
     let mut out = Outgoing::new();

@@ -22,7 +22,7 @@ fn request(partitions: Vec<ListOffsetsPartition>) -> ListOffsetsRequest<'static>
 fn send(request: &ListOffsetsRequest<'_>, version: i16, partitions: &[&[&[i64]]]) -> Vec<(i32, i16, i64, i64, i32)> {
     let replicas = topic(partitions);
     let topics = replicas.topics();
-    let response = response(request, version, &GuardedTopics::all(&topics));
+    let response = response(request, version, &GuardedTopics::all(&topics), &RemoteReader(None)).0;
     let listed =
         |p: &ListOffsetsPartitionResponse| (p.partition_index, p.error_code, p.timestamp, p.offset, p.leader_epoch);
     response.topics.iter().flat_map(|topic| &topic.partitions).map(listed).collect()
@@ -121,14 +121,9 @@ fn a_search_that_waits_for_the_disk_holds_no_append_up() {
     let topics = replicas.topics();
     let partition = topics.by_name("t").unwrap().partition(0).unwrap();
     disk.hold(StepKind::Read);
-    let mut lookup = Lookup {
-        version: 11,
-        bound: Bound::HighWatermark,
-        needs_leader: true,
-        decompressor: Decompressor::new(1 << 20),
-    };
+    let mut lookup = Lookup::new(&request(Vec::new()), 11, Bound::HighWatermark, &RemoteReader(None));
     let found = std::thread::scope(|scope| {
-        let search = scope.spawn(|| lookup.find_record(4, partition));
+        let search = scope.spawn(|| lookup.find_record(4, partition, Ok(())));
         while disk.held(StepKind::Read) == 0 {
             std::thread::yield_now();
         }
@@ -153,7 +148,8 @@ fn a_new_leader_reports_no_end_offset_until_its_high_watermark_reaches_its_epoch
     partition.apply_leadership(&led_by(1, EPOCH + 1, &[1, 2])).unwrap();
     let lookup = |replica_id, timestamp, version| {
         let request = ListOffsetsRequest { replica_id, ..request(vec![requested(0, timestamp)]) };
-        let result = &response(&request, version, &GuardedTopics::all(&topics)).topics[0].partitions[0];
+        let result =
+            &response(&request, version, &GuardedTopics::all(&topics), &RemoteReader(None)).0.topics[0].partitions[0];
         if result.error_code == 0 { Ok(result.offset) } else { Err(ErrorCode(result.error_code)) }
     };
     let unavailable = Err(ErrorCode::OFFSET_NOT_AVAILABLE);

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use futures_util::future::OptionFuture;
 use milena_protocol::ErrorCode;
+use milena_remote::read::ResponseContent;
 use milena_runtime::ThreadPool;
 use tokio::time::Instant;
 
@@ -41,11 +43,21 @@ impl ShareFetch {
         loop {
             let group_changed = member.group_changed.notified();
             let is_late = self.min_bytes == 0 || Instant::now() >= deadline;
-            let mut next = if is_late || self.has_min_bytes() { self.acquire(false) } else { NextStep::Wait };
+            let is_due = is_late || self.read.remote.is_some() || self.has_min_bytes();
+            let mut next = if is_due { self.acquire(false) } else { NextStep::Wait };
             if next == NextStep::ReadDisk {
                 (next, self) = readers.call(move || (self.acquire(true), self)).await?;
             }
-            if next == NextStep::Respond || is_late || member.is_closed() || self.shares().next().is_none() {
+            // A remote read has its own timeout (KIP-1018).
+            let remote = self.read.remote.as_ref();
+            let extension = remote
+                .and_then(|reads| reads.wait_until(ResponseContent::Nothing))
+                .filter(|until| is_late && Instant::now() < *until);
+            if next == NextStep::Respond
+                || (is_late && extension.is_none())
+                || member.is_closed()
+                || self.shares().next().is_none()
+            {
                 if let Some(first) = self.targets.iter().find(|target| target.acquired.is_some()) {
                     *member.last_served.lock() = first.id;
                 }
@@ -57,7 +69,8 @@ impl ShareFetch {
                 None => waiting = Some(Waiting::join(self.shares().map(|share| Arc::clone(&share.partition)))),
                 Some(waiting) => tokio::select! {
                     biased;
-                    _ = waiting.changed_before(deadline) => {}
+                    _ = waiting.changed_before(extension.unwrap_or(deadline)) => {}
+                    Some(()) = OptionFuture::from(remote.map(|reads| reads.progress())) => {}
                     () = group_changed => {}
                 },
             }
@@ -74,6 +87,7 @@ impl ShareFetch {
 
     fn acquire(&mut self, may_block: bool) -> NextStep {
         let mut next = NextStep::Wait;
+        self.read.remote.iter_mut().for_each(|reads| reads.begin_pass());
         for target in &mut self.targets {
             let Ok(share) = &target.share else { continue };
             match share.acquire(&mut self.read, may_block) {
