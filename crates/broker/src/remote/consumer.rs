@@ -19,7 +19,8 @@ use crate::controller_channel::check;
 
 /// The first version with topic ids.
 const FETCH_VERSION: i16 = 13;
-const MAX_WAIT: Duration = Duration::from_secs(10);
+/// A consumer's default. A leader that stops waits for its long polls, even for those of closed connections.
+const MAX_WAIT: Duration = Duration::from_millis(500);
 const MAX_BYTES: i32 = 4 << 20;
 /// The catalog is locked while one partition's records are applied.
 const MAX_PARTITION_BYTES: i32 = 256 << 10;
