@@ -58,7 +58,8 @@ pub(super) fn open_logs(
     metadata.live_config().store(Arc::clone(&config));
     storage.cordon(config.cordoned_log_dirs());
     let (assigned, remote) = partitions(&config, &image);
-    let tiered = assigned.iter().filter(|replica| replica.settings.log.tiered);
+    let tiered =
+        assigned.iter().filter(|replica| replica.settings.log.tiered && replica.settings.log.tiering.is_none());
     for topic in BTreeSet::from_iter(tiered.map(|replica| &replica.topic.name)) {
         tracing::warn!(
             topic,
