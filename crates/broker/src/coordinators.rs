@@ -168,6 +168,7 @@ impl Coordinators {
     /// # Errors
     /// COORDINATOR_LOAD_IN_PROGRESS, which clients retry.
     pub(crate) async fn next_producer_id(&self) -> Result<i64, ErrorCode> {
+        self.producer_ids.discard_outdated(self.shared.metadata.image().next_producer_id());
         self.producer_ids.next().await
     }
 
@@ -296,7 +297,7 @@ impl Coordinators {
     async fn abort_with_new_ids(&self) {
         loop {
             for id in self.aborts.next().await {
-                if let Ok(fresh_id) = self.producer_ids.next().await {
+                if let Ok(fresh_id) = self.next_producer_id().await {
                     self.transactions.request(&id, Request::Abort { id: &id, fresh_id });
                 }
             }

@@ -3,6 +3,7 @@
 
 pub mod api_table;
 mod auto_topics;
+mod backup;
 mod cluster_view;
 mod controller_channel;
 mod coordinators;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
+use milena_remote::backup::PRODUCER_ID_STEP;
 use milena_types::BrokerEpoch;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -64,6 +65,16 @@ impl ProducerIds {
     /// Like [`next`](Self::next), but fails instead of waiting for a block.
     pub(crate) fn try_next(&self) -> Result<i64, ErrorCode> {
         self.take().ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS).inspect_err(|_| self.0.running_out.notify_one())
+    }
+
+    /// Discards the blocks from before a restore, whose ids may be in the restored logs.
+    pub(crate) fn discard_outdated(&self, first_unallocated: i64) {
+        let Blocks { current, next } = &mut *self.0.blocks.lock();
+        for block in [current, next] {
+            if block.end / PRODUCER_ID_STEP < first_unallocated / PRODUCER_ID_STEP {
+                *block = 0..0;
+            }
+        }
     }
 
     /// Fetches blocks ahead of their use, for ever.

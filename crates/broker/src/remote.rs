@@ -18,6 +18,7 @@ use milena_replica::storage::Storage;
 use milena_runtime::Task;
 use tokio::sync::{SetOnce, watch};
 
+use crate::backup::BackupWriter;
 use crate::controller_channel::ControllerChannel;
 use crate::metadata_cache::MetadataCache;
 use crate::producer_ids::ProducerIds;
@@ -72,6 +73,14 @@ impl Tiering {
         self.tasks.push(self.manager.reader().start()?);
         self.tasks.push(self.start_catalog()?);
         self.tasks.push(self.start_lifecycle()?);
+        if let Some(interval) = self.manager.settings().backup_interval {
+            self.tasks.push(BackupWriter::start(
+                &self.client.env,
+                &self.client.metadata,
+                self.manager.store(),
+                interval,
+            )?);
+        }
         Ok(())
     }
 

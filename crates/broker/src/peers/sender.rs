@@ -144,7 +144,7 @@ pub(crate) struct BrokerLink {
 }
 
 impl BrokerLink {
-    fn new(env: &Env, metadata: Arc<MetadataCache>, broker: BrokerId, purpose: &str) -> Self {
+    pub(crate) fn new(env: &Env, metadata: Arc<MetadataCache>, broker: BrokerId, purpose: &str) -> Self {
         let client_id = format!("broker-{}-{purpose}", metadata.node.id);
         let timeout = metadata.config().request_timeout();
         let peer = Peer::new(env.broker_connector(Default::default()), client_id, timeout);

@@ -1,0 +1,228 @@
+//! Updates the offsets of a backup with the requests of a client, which Kafka brokers serve too.
+//!
+//! Only a response without an error replaces or removes an offset. A coordinator that is loading may omit a group from
+//! its list, so the groups of the previous backup are requested as well.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use milena_coordinator::partition_for;
+use milena_metadata::Image;
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use milena_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use milena_protocol::messages::{
+    DescribeShareGroupOffsetsRequest, ListGroupsRequest, ListOffsetsRequest, OffsetFetchRequest,
+};
+use milena_remote::backup::{Backup, GroupKind, GroupOffsets};
+use milena_rpc::RpcError;
+use milena_runtime::Env;
+use milena_types::BrokerId;
+use tokio::time::timeout;
+
+use crate::controller_channel::check;
+use crate::metadata_cache::MetadataCache;
+use crate::peers::sender::BrokerLink;
+
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
+const EARLIEST_TIMESTAMP: i64 = -2;
+const CONSUMER_REPLICA_ID: i32 = -1;
+/// The last version of OffsetFetch with topic names.
+const OFFSET_FETCH_VERSION: i16 = 9;
+const GROUPS_PER_REQUEST: usize = 100;
+/// Limit on all requests to one broker. A cluster whose backups are late looks stopped to a restore.
+const BROKER_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The subjects of the requests to one broker.
+#[derive(Default)]
+struct Query<'a> {
+    partitions: BTreeMap<&'a str, Vec<i32>>,
+    groups: BTreeMap<GroupKind, BTreeSet<String>>,
+}
+
+/// The offsets that one broker has reported.
+#[derive(Default)]
+struct Report {
+    log_starts: Vec<(String, i32, i64)>,
+    /// By kind, group id and topic.
+    groups: BTreeMap<GroupKind, BTreeMap<String, BTreeMap<String, GroupOffsets>>>,
+    error: Option<RpcError>,
+}
+
+/// # Errors
+/// One of the causes if some offsets were not updated.
+pub(super) async fn update(
+    env: &Env,
+    metadata: &Arc<MetadataCache>,
+    image: &Image,
+    backup: &mut Backup,
+) -> Result<(), RpcError> {
+    let reports = queries(image, backup).into_iter().map(async |(leader, query)| {
+        let mut report = Report::default();
+        let read = async {
+            let leader = leader.ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
+            let mut link = BrokerLink::new(env, Arc::clone(metadata), leader, "backup");
+            report.read_groups(&mut link, query.groups).await?;
+            report.read_log_starts(&mut link, query.partitions).await
+        };
+        if let Err(error) = timeout(BROKER_TIMEOUT, read).await.unwrap_or(Err(ErrorCode::REQUEST_TIMED_OUT.into())) {
+            report.error = Some(error);
+        }
+        report
+    });
+    let mut result = Ok(());
+    for report in join_all(reports).await {
+        result = report.apply(backup).and(result);
+    }
+    result
+}
+
+/// By leader.
+fn queries<'a>(image: &'a Image, backup: &Backup) -> BTreeMap<Option<BrokerId>, Query<'a>> {
+    let mut queries = BTreeMap::<_, Query<'a>>::new();
+    for topic in image.topics().iter().filter(|topic| backup.topics.get(&*topic.name).is_some_and(|it| it.is_tiered)) {
+        for (index, partition) in (0..).zip(&topic.partitions) {
+            queries.entry(partition.leader).or_default().partitions.entry(&topic.name).or_default().push(index);
+        }
+    }
+    let Some(offsets_topic) = image.topics().get(OFFSETS_TOPIC).filter(|_| !queries.is_empty()) else { return queries };
+    for partition in &offsets_topic.partitions {
+        queries.entry(partition.leader).or_default();
+    }
+    let count = i32::try_from(offsets_topic.partitions.len()).unwrap_or(i32::MAX).max(1);
+    for (kind, id, _) in backup.topics.values().flat_map(|topic| topic.group_offsets()) {
+        let coordinator = offsets_topic.partition(partition_for(id, count)).and_then(|partition| partition.leader);
+        queries.entry(coordinator).or_default().groups.entry(kind).or_default().insert(id.clone());
+    }
+    queries
+}
+
+impl Report {
+    async fn read_log_starts(
+        &mut self,
+        link: &mut BrokerLink,
+        topics: BTreeMap<&str, Vec<i32>>,
+    ) -> Result<(), RpcError> {
+        let earliest = |partition_index| ListOffsetsPartition {
+            partition_index,
+            timestamp: EARLIEST_TIMESTAMP,
+            ..Default::default()
+        };
+        let topics = topics.into_iter().map(|(name, indexes)| ListOffsetsTopic {
+            name: name.into(),
+            partitions: indexes.into_iter().map(earliest).collect(),
+        });
+        let request =
+            ListOffsetsRequest { replica_id: CONSUMER_REPLICA_ID, topics: topics.collect(), ..Default::default() };
+        let response = link.call(&request, 7).await?;
+        for topic in response.decode()?.topics {
+            for partition in topic.partitions {
+                if self.is_ok(partition.error_code) {
+                    self.log_starts.push((topic.name.to_string(), partition.partition_index, partition.offset));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_groups(
+        &mut self,
+        link: &mut BrokerLink,
+        mut groups: BTreeMap<GroupKind, BTreeSet<String>>,
+    ) -> Result<(), RpcError> {
+        let response = link.call(&ListGroupsRequest::default(), 5).await?;
+        let listed = response.decode()?;
+        self.is_ok(listed.error_code);
+        for group in listed.groups {
+            let kind =
+                if group.group_type.eq_ignore_ascii_case("share") { GroupKind::Share } else { GroupKind::Consumer };
+            groups.entry(kind).or_default().insert(group.group_id.into_owned());
+        }
+        for (kind, ids) in groups {
+            for ids in Vec::from_iter(ids).chunks(GROUPS_PER_REQUEST) {
+                match kind {
+                    GroupKind::Consumer => self.read_committed_offsets(link, ids).await?,
+                    GroupKind::Share => self.read_start_offsets(link, ids).await?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_committed_offsets(&mut self, link: &mut BrokerLink, ids: &[String]) -> Result<(), RpcError> {
+        let groups =
+            ids.iter().map(|id| OffsetFetchRequestGroup { group_id: id.into(), topics: None, ..Default::default() });
+        let request = OffsetFetchRequest { groups: groups.collect(), ..Default::default() };
+        let response = link.call(&request, OFFSET_FETCH_VERSION).await?;
+        for group in response.decode()?.groups {
+            let topics = group.topics.iter().map(|topic| {
+                let offsets = topic.partitions.iter().map(|it| {
+                    let metadata = it.metadata.as_deref().unwrap_or_default().to_owned();
+                    check(it.error_code).map(|()| (it.partition_index, (it.committed_offset, metadata)))
+                });
+                Ok((topic.name.to_string(), offsets.collect::<Result<_, _>>()?))
+            });
+            self.add_group(
+                GroupKind::Consumer,
+                &group.group_id,
+                check(group.error_code).and_then(|()| topics.collect()),
+            );
+        }
+        Ok(())
+    }
+
+    async fn read_start_offsets(&mut self, link: &mut BrokerLink, ids: &[String]) -> Result<(), RpcError> {
+        let groups = ids.iter().map(|id| DescribeShareGroupOffsetsRequestGroup { group_id: id.into(), topics: None });
+        let response = link.call(&DescribeShareGroupOffsetsRequest { groups: groups.collect() }, 0).await?;
+        for group in response.decode()?.groups {
+            let topics = group.topics.iter().map(|topic| {
+                let offsets = topic
+                    .partitions
+                    .iter()
+                    .map(|it| check(it.error_code).map(|()| (it.partition_index, (it.start_offset, String::new()))));
+                Ok((topic.topic_name.to_string(), offsets.collect::<Result<_, _>>()?))
+            });
+            self.add_group(GroupKind::Share, &group.group_id, check(group.error_code).and_then(|()| topics.collect()));
+        }
+        Ok(())
+    }
+
+    fn add_group(&mut self, kind: GroupKind, id: &str, topics: Result<BTreeMap<String, GroupOffsets>, ErrorCode>) {
+        match topics {
+            Ok(_) | Err(ErrorCode::GROUP_ID_NOT_FOUND) => {
+                self.groups.entry(kind).or_default().insert(id.to_owned(), topics.unwrap_or_default());
+            }
+            Err(code) => self.error = Some(code.into()),
+        }
+    }
+
+    fn is_ok(&mut self, error_code: i16) -> bool {
+        check(error_code).map_err(|code| self.error = Some(code.into())).is_ok()
+    }
+
+    fn apply(self, backup: &mut Backup) -> Result<(), RpcError> {
+        for (name, index, offset) in self.log_starts {
+            let topic = backup.topics.get_mut(&name);
+            if let Some(start) = topic.and_then(|it| it.log_start_offsets.get_mut(usize::try_from(index).ok()?)) {
+                *start = offset.max(0);
+            }
+        }
+        for (kind, groups) in self.groups {
+            for stored in backup.topics.values_mut().filter_map(|topic| topic.groups.get_mut(&kind)) {
+                stored.retain(|id, _| !groups.contains_key(id));
+            }
+            for (id, topics) in groups {
+                for (name, mut offsets) in topics {
+                    offsets.retain(|_, (offset, _)| *offset >= 0);
+                    if let Some(topic) = backup.topics.get_mut(&name).filter(|it| it.is_tiered && !offsets.is_empty()) {
+                        topic.groups.entry(kind).or_default().insert(id.clone(), offsets);
+                    }
+                }
+            }
+        }
+        self.error.map_or(Ok(()), Err)
+    }
+}
