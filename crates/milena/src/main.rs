@@ -6,6 +6,7 @@ mod commands {
     pub mod install_aliases;
     pub mod log;
     pub mod node_doctor;
+    pub mod restore;
     pub mod start;
     pub mod storage;
 }
@@ -24,7 +25,7 @@ use milena_cli::commands::{
 };
 use milena_cli::{command_line, failure, output};
 
-use crate::commands::{install_aliases, log, node_doctor, start, storage};
+use crate::commands::{install_aliases, log, node_doctor, restore, start, storage};
 
 const NOTES: &str = "\
 Kafka's tools are included: run `milena kafka-topics …`, or create links to them with `milena install-aliases`.
@@ -116,7 +117,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Command::Top(arguments) => top::run(&arguments),
         Command::Config(arguments) => config::run(&arguments),
         Command::Offsets(arguments) => offsets::run(&arguments),
-        Command::Cluster(arguments) => cluster::run(&arguments),
+        Command::Cluster(arguments) => cluster::run(&arguments, restore::run),
         Command::Doctor(arguments) => doctor::run(&arguments, node_doctor::check),
         Command::Console(arguments) => console::run(&arguments),
         Command::Txn(arguments) => txn::run(&arguments),

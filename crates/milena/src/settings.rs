@@ -13,7 +13,7 @@ use milena_config::{BrokerConfig, Settings, properties};
 const IN_IMAGE: &str = "MILENA_IN_IMAGE";
 
 /// The configuration sources. Flags override the environment, which overrides the file.
-#[derive(clap::Args, Clone)]
+#[derive(clap::Args, Clone, Default)]
 #[group(skip)]
 pub struct Arguments {
     /// A Kafka properties file (server.properties).

@@ -7,6 +7,7 @@ mod moves;
 mod plan;
 mod rebalance;
 mod recover;
+pub mod restore;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use milena_operations::cluster_state::{active_controller, with_fenced};
 use milena_protocol::api_info;
 use serde_json::{Value, json};
 
+pub use self::execute::DRY_RUN;
 use super::ItemResults;
 use crate::connect;
 use crate::output::{Output, Table};
@@ -43,6 +45,8 @@ enum Command {
     Health(health::Arguments),
     /// Elects the best available replica of partitions without a leader, which may lose records; a dry run unless --execute.
     Recover(recover::Arguments),
+    /// Restores another cluster's topics, offsets, ACLs and quotas from tiered storage; a dry run unless --execute.
+    Restore(restore::Arguments),
     /// Spreads replicas and leaders evenly over racks and brokers; a dry run unless --execute.
     Rebalance(rebalance::Arguments),
     /// Moves all replicas off a node and removes it from the cluster; a dry run unless --execute.
@@ -64,7 +68,7 @@ enum Command {
 }
 
 /// Runs one of the cluster commands.
-pub fn run(arguments: &Arguments) -> Result<ExitCode> {
+pub fn run(arguments: &Arguments, run_restore: restore::Run) -> Result<ExitCode> {
     let (at, output) = (&arguments.at, arguments.at.output());
     match arguments.command.as_ref().unwrap_or(&Command::Describe) {
         Command::Describe => {
@@ -72,6 +76,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         }
         Command::Health(arguments) => health::run(arguments, at),
         Command::Recover(arguments) => recover::run(arguments, at),
+        Command::Restore(arguments) => run_restore(arguments, at),
         Command::Rebalance(arguments) => at.with_admin(async |admin| rebalance::run(arguments, admin, output).await),
         Command::Decommission(arguments) => {
             at.with_admin(async |admin| decommission::run(arguments, admin, output).await)

@@ -24,7 +24,7 @@ const MAX_MOVING: usize = 200;
 const METADATA_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The last line of a dry run.
-pub(crate) const DRY_RUN: &str = "nothing was changed; pass --execute to apply the plan";
+pub const DRY_RUN: &str = "nothing was changed; pass --execute to apply the plan";
 
 /// The flags of the commands that move partitions.
 #[derive(clap::Args)]

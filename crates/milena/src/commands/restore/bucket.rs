@@ -1,0 +1,177 @@
+//! The backups, claims and topics in the store, and the choice of the backup to restore.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use futures_util::TryStreamExt;
+use jiff::Timestamp;
+use milena_cli::failure::{Multiple, NotFound};
+use milena_operations::abbreviate;
+use milena_protocol::Uuid;
+use milena_remote::backup::{Backup, Backups, TopicBackup};
+use milena_remote::layout::{Layout, SegmentStore};
+use milena_remote::ownership::{Claim, Ownership};
+use milena_remote::settings::Settings;
+use milena_runtime::Env;
+
+use super::target::POLL_INTERVAL;
+
+/// A cluster counts as stopped once it has missed this many backups, and has written none for [`MIN_SILENCE_MS`].
+const MISSED_BACKUPS: i64 = 3;
+const MIN_SILENCE_MS: i64 = 10_000;
+
+pub struct Bucket {
+    pub store: SegmentStore,
+    pub backups: Backups,
+    pub ownership: Ownership,
+    /// The time at which the backups were listed.
+    pub now_ms: i64,
+    /// The backup of the cluster that is restored to.
+    pub own: Backup,
+    /// The newest backups of the other clusters, by incarnation.
+    pub others: BTreeMap<Uuid, Backup>,
+    /// By topic id.
+    pub claims: BTreeMap<Uuid, Arc<Claim>>,
+    /// The faults of the backups that were skipped.
+    pub unreadable: Vec<io::Error>,
+}
+
+impl Bucket {
+    /// Waits for a backup of `target`, which shows that it uses this store.
+    pub async fn read(settings: &Settings, target: Uuid, timeout: Duration) -> Result<Self> {
+        let env = Env::real();
+        let objects = settings.open()?;
+        let store = SegmentStore::new(&env, Arc::clone(&objects), settings.layout.clone());
+        let backups = Backups::new(Arc::clone(&objects), store.prefix());
+        let started = Instant::now();
+        while backups.list(target).await.with_context(|| store.to_string())?.is_empty() && started.elapsed() < timeout {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        let now_ms = env.now_ms();
+        let mut others = BTreeMap::new();
+        let mut unreadable = Vec::new();
+        for cluster in backups.list_all().await?.into_keys() {
+            // A running cluster may have replaced its backups since the first listing.
+            match backups.read(cluster, &backups.list(cluster).await?).await {
+                Ok(newest) => {
+                    others.extend(newest.backup.map(|backup| (cluster, backup)));
+                    unreadable.extend(newest.damaged);
+                }
+                Err(error) if error.kind() == io::ErrorKind::Unsupported && cluster != target => unreadable.push(error),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let Some(own) = others.remove(&target) else {
+            bail!(
+                "this cluster writes no backups to {store}; start it with that store and with \
+                 milena.remote.backup.interval.ms above 0, and run `milena doctor`"
+            );
+        };
+        let ownership = Ownership::new(Arc::clone(&objects), store.prefix());
+        let claims = ownership.claims().await?;
+        let store = if own.is_local_tiered_storage {
+            SegmentStore::new(&env, objects, Layout::LocalTieredStorage)
+        } else {
+            store
+        };
+        Ok(Self { store, backups, ownership, now_ms, own, others, claims, unreadable })
+    }
+
+    /// The backup with this id, or else the only one that is current for any of `topics`.
+    pub fn source(&self, id: Option<&str>, topics: &[String]) -> Result<Option<&Backup>> {
+        let is_candidate = |backup: &&Backup| match id {
+            Some(id) => backup.cluster_id == id || backup.incarnation.to_string() == id,
+            None => self.is_current(backup, topics),
+        };
+        let candidates: Vec<_> = self.others.values().filter(is_candidate).collect();
+        if let Some(error) = self.unreadable.iter().find(|error| error.kind() == io::ErrorKind::Unsupported) {
+            ensure!(id.is_some() && !candidates.is_empty(), "{error}; --source can choose another cluster's backup");
+        }
+        match (&*candidates, id) {
+            ([], None) => Ok(None),
+            ([], Some(id)) => {
+                Err(NotFound(format!("{} has no backup of another cluster with id {id}", self.store)).into())
+            }
+            ([only], _) => {
+                ensure!(
+                    only.is_local_tiered_storage == self.own.is_local_tiered_storage,
+                    "only one of the two clusters uses LocalTieredStorage; start this one with the old one's settings"
+                );
+                Ok(Some(only))
+            }
+            (several, _) => {
+                let mut lines =
+                    vec![format!("{} has backups of several clusters; choose one with --source ID", self.store)];
+                lines.extend(several.iter().map(|it| format!("  {}: {}", describe(it), abbreviate(it.topics.keys()))));
+                Err(Multiple(lines).into())
+            }
+        }
+    }
+
+    /// Whether a backup has some of the chosen topics, and not all of the tiered ones have moved on to other clusters.
+    fn is_current(&self, backup: &Backup, topics: &[String]) -> bool {
+        let chosen = backup
+            .topics
+            .iter()
+            .filter(|(name, topic)| topics.is_empty() || topics.iter().any(|wanted| is_named(name, topic, wanted)));
+        let (tiered, others): (Vec<_>, Vec<_>) = chosen.map(|(_, topic)| topic).partition(|topic| topic.is_tiered);
+        if tiered.is_empty() {
+            return !others.is_empty();
+        }
+        tiered.iter().any(|topic| self.holder(topic.id).is_none_or(|holder| holder == backup.incarnation))
+    }
+
+    /// The incarnation whose backup is the newest of a topic that was restored before.
+    pub fn holder(&self, topic_id: Uuid) -> Option<Uuid> {
+        let claim = self.claims.get(&topic_id)?;
+        let is_backed_up =
+            |owner: &Backup| owner.time_ms > claim.time_ms || owner.topics.values().any(|topic| topic.id == topic_id);
+        let has_moved = claim.is_complete && self.others.get(&claim.owner).is_some_and(is_backed_up);
+        Some(if has_moved { claim.owner } else { claim.source }).filter(|holder| self.others.contains_key(holder))
+    }
+
+    /// Why a cluster must not lose its topics without `--force`.
+    pub fn refusal(&self, owner: Uuid) -> Option<String> {
+        let Some(backup) = self.others.get(&owner) else {
+            return (owner != self.own.incarnation).then(|| {
+                "without a backup, it is unknown whether the old cluster is running; stop it, and pass --force"
+                    .to_owned()
+            });
+        };
+        let age_ms = self.now_ms - backup.time_ms;
+        let wait_ms = backup.interval_ms.saturating_mul(MISSED_BACKUPS).max(MIN_SILENCE_MS).saturating_sub(age_ms);
+        (wait_ms > 0).then(|| {
+            format!(
+                "cluster {} wrote a backup {} s ago and may be running; if it has stopped, wait {} s or pass --force",
+                backup.cluster_id,
+                age_ms.max(0) / 1000,
+                wait_ms / 1000 + 1
+            )
+        })
+    }
+
+    /// The name and the highest partition of each topic that has objects.
+    pub async fn stored_topics(&self) -> Result<BTreeMap<Uuid, (Arc<str>, i32)>> {
+        let mut topics = BTreeMap::new();
+        let mut listing = self.store.objects().list(self.store.directory());
+        while let Some(object) = listing.try_next().await? {
+            let Some(key) = self.store.parse_key(&object.key) else { continue };
+            let (_, highest) = topics.entry(key.partition.topic_id).or_insert((key.partition.topic, 0));
+            *highest = key.partition.partition.max(*highest);
+        }
+        Ok(topics)
+    }
+}
+
+/// Whether an argument of `--topic` names this topic.
+pub fn is_named(name: &str, topic: &TopicBackup, wanted: &str) -> bool {
+    name == wanted || topic.id.to_string() == wanted
+}
+
+pub fn describe(backup: &Backup) -> String {
+    let time = Timestamp::from_millisecond(backup.time_ms).unwrap_or_default();
+    format!("backup {} of cluster {}, written at {time:.0}", backup.incarnation, backup.cluster_id)
+}

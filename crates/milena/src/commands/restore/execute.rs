@@ -1,0 +1,178 @@
+//! Applies a plan. A topic's claim comes first and is completed last, so a later run continues an interrupted one, and no
+//! cluster deletes a segment in between.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use jiff::Timestamp;
+use milena_cli::failure;
+use milena_cli::output::{Output, Progress, warn};
+use milena_client::admin::OffsetSpec;
+use milena_client::{Admin, CommittedOffset, Error, TopicPartition};
+use milena_protocol::ErrorCode;
+use milena_remote::backup::GroupKind;
+use milena_remote::ownership::Claim;
+
+use super::bucket::Bucket;
+use super::plan::{Action, Plan, TopicPlan};
+use super::target::{POLL_INTERVAL, Target};
+
+/// Limit on the wait for the next leader, which first reads the metadata of all its segments.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(300);
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(30);
+/// Another run would fail too: the group has another type here, its type is disabled, or a limit is lower.
+const LASTING_ERRORS: [ErrorCode; 3] =
+    [ErrorCode::GROUP_ID_NOT_FOUND, ErrorCode::UNSUPPORTED_VERSION, ErrorCode::OFFSET_METADATA_TOO_LARGE];
+
+/// Records failures in the plan. One topic's failure does not stop the others.
+pub async fn run(plan: &mut Plan<'_>, bucket: &Bucket, target: &Target<'_>, output: Output) {
+    let mut progress = Progress::new(plan.topics.len() as u64, "topics created");
+    for topic in plan.topics.iter_mut().filter(|topic| topic.error.is_none()) {
+        create(topic, bucket, target).await.unwrap_or_else(|error| topic.fail(&error));
+        progress.add(1);
+    }
+    progress.end();
+
+    let restoring: Vec<_> = plan.topics.iter_mut().filter(|topic| topic.is_restoring()).collect();
+    let mut progress = Progress::new(restoring.iter().map(|it| it.extents.len() as u64).sum(), "partitions online");
+    let mut last_progress = Instant::now();
+    for topic in restoring {
+        let restored = async {
+            await_leaders(topic, target.admin, &mut progress, &mut last_progress).await?;
+            restore_offsets(topic, target.admin).await
+        };
+        restored.await.unwrap_or_else(|error| topic.fail(&error));
+    }
+    progress.end();
+
+    let mut errors = plan.settings.apply(target.admin).await;
+    let has_empty_topics = plan.topics.iter().all(|it| it.topic.is_tiered || it.error.is_none());
+    if let Some(source) = plan.source.filter(|_| errors.is_empty() && has_empty_topics) {
+        errors.extend(plan.settings.mark_restored(bucket, source.incarnation).await.err());
+    }
+    plan.errors = errors.iter().map(failure::message).collect();
+    for topic in plan.topics.iter_mut().filter(|topic| topic.is_restoring()) {
+        match claim(topic, bucket, true).await {
+            Ok(()) => output.note(&format!("topic {} restored", topic.name)),
+            Err(error) => topic.fail(&error),
+        }
+    }
+}
+
+async fn create(plan: &TopicPlan, bucket: &Bucket, target: &Target<'_>) -> Result<()> {
+    match plan.action {
+        Action::Skip | Action::Resume => return Ok(()),
+        Action::Restore => claim(plan, bucket, false).await?,
+        Action::CreateEmpty => {}
+    }
+    target.create(&plan.name, &plan.topic, plan.next_producer_id, false).await
+}
+
+async fn claim(plan: &TopicPlan, bucket: &Bucket, is_complete: bool) -> Result<()> {
+    let before_this_run = bucket.claims.get(&plan.topic.id).map_or(0, |claim| claim.number);
+    let in_this_run = u32::from(is_complete && plan.action == Action::Restore);
+    let claim = Claim {
+        number: before_this_run + in_this_run + 1,
+        owner: bucket.own.incarnation,
+        cluster_id: bucket.own.cluster_id.clone(),
+        source: plan.source,
+        is_complete,
+        time_ms: Timestamp::now().as_millisecond(),
+        offsets: plan.extents.iter().map(|extent| extent.offsets.clone()).collect(),
+    };
+    match bucket.ownership.add(plan.topic.id, &claim).await {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => bail!("another restore has just claimed it"),
+        result => result.context("recording its owner"),
+    }
+}
+
+/// Waits until each partition serves its restored records.
+async fn await_leaders(
+    plan: &TopicPlan,
+    admin: &Admin,
+    progress: &mut Progress,
+    last_progress: &mut Instant,
+) -> Result<()> {
+    let mut ends: BTreeMap<_, _> =
+        (0..).zip(&plan.extents).map(|(index, it)| (TopicPartition::new(&*plan.name, index), it.offsets.end)).collect();
+    loop {
+        let latest = ends.keys().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
+        for (partition, outcome) in admin.list_offsets(latest).await {
+            match outcome {
+                Ok(listed) if listed.offset >= ends.get(&partition).copied() => {
+                    ends.remove(&partition);
+                    progress.add(1);
+                    *last_progress = Instant::now();
+                }
+                Err(error) if !error.is_retriable() => return Err(error).context(partition),
+                _ => progress.add(0),
+            }
+        }
+        let Some((partition, end)) = ends.first_key_value() else { return Ok(()) };
+        ensure!(
+            last_progress.elapsed() < LEADER_TIMEOUT,
+            "{partition} has not reached offset {end}; `milena doctor` shows the cause"
+        );
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// An offset outside the log would reset the group, or skip the records that take the place of the lost ones.
+async fn restore_offsets(plan: &mut TopicPlan, admin: &Admin) -> Result<()> {
+    for (kind, group, offsets) in plan.topic.group_offsets() {
+        let offsets = (0..).zip(&plan.extents).filter_map(|(index, extent)| {
+            let (offset, metadata) = offsets.get(&index)?.clone();
+            let offset = offset.min(extent.offsets.end).max(extent.offsets.start);
+            Some((TopicPartition::new(&*plan.name, index), CommittedOffset { offset, leader_epoch: None, metadata }))
+        });
+        let started = Instant::now();
+        let result = loop {
+            let result = set_missing_offsets(admin, kind, group, offsets.clone().collect()).await;
+            // The coordinator may not know the topic yet.
+            if !result.as_ref().is_err_and(Error::is_retriable) || started.elapsed() > COORDINATOR_TIMEOUT {
+                break result;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        };
+        match result {
+            Err(error) if error.code().is_some_and(|code| LASTING_ERRORS.contains(&code)) => {
+                let warning = format!("the offsets of group {group} cannot be restored: {error}");
+                warn(&format!("topic {}: {warning}", plan.name));
+                plan.warnings.push(warning);
+            }
+            result => {
+                result.with_context(|| format!("setting the offsets of group {group}, which must have no members"))?
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn set_missing_offsets(
+    admin: &Admin,
+    kind: GroupKind,
+    group: &str,
+    mut offsets: Vec<(TopicPartition, CommittedOffset)>,
+) -> Result<(), Error> {
+    let existing: BTreeSet<_> = match kind {
+        GroupKind::Consumer => {
+            admin.committed_offsets(group).await?.into_iter().map(|(partition, _)| partition).collect()
+        }
+        GroupKind::Share => {
+            let starts = admin.share_offsets(group).await?.into_iter();
+            starts.filter_map(|(partition, it)| it.start_offset.and(Some(partition))).collect()
+        }
+    };
+    offsets.retain(|(partition, _)| !existing.contains(partition));
+    let outcomes = match kind {
+        _ if offsets.is_empty() => return Ok(()),
+        GroupKind::Consumer => admin.alter_offsets(group, &offsets).await?,
+        GroupKind::Share => {
+            let starts: Vec<_> = offsets.into_iter().map(|(partition, it)| (partition, it.offset)).collect();
+            admin.alter_share_offsets(group, &starts).await?
+        }
+    };
+    outcomes.into_iter().try_for_each(|(_, outcome)| outcome)
+}

@@ -1,0 +1,320 @@
+//! Decides what a restore does with each topic. It changes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Result, bail, ensure};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use milena_cli::commands::cluster::restore::Arguments;
+use milena_cli::failure::{self, NotFound};
+use milena_cli::output::Progress;
+use milena_log::counted;
+use milena_operations::abbreviate;
+use milena_protocol::Uuid;
+use milena_remote::backup::{Backup, PRODUCER_ID_STEP, TopicBackup};
+use milena_remote::ownership::RESTORED_EPOCH_MARGIN;
+use milena_remote::segment::TopicIdPartition;
+
+use super::bucket::{Bucket, is_named};
+use super::extent::Extent;
+use super::settings::Missing;
+use super::target::Target;
+
+pub const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
+const MIN_ISR: &str = "min.insync.replicas";
+/// The partitions that are examined at a time.
+const CONCURRENCY: usize = 8;
+/// Limit on the partitions that keys can add to a topic. The controller creates no more at once.
+const MAX_PARTITIONS: usize = 10_000;
+/// The replication factor of a topic that is in no backup.
+const DEFAULT_REPLICAS: usize = 3;
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum Action {
+    /// Claim and create a tiered topic.
+    Restore,
+    /// Complete the restore of a topic that exists.
+    Resume,
+    /// Create a topic that was not tiered.
+    CreateEmpty,
+    /// An earlier run has done it, or a topic without records exists.
+    #[default]
+    Skip,
+}
+
+#[derive(Default)]
+pub struct TopicPlan {
+    pub name: String,
+    /// As it will be created.
+    pub topic: TopicBackup,
+    /// The incarnation whose backup has it, or zero.
+    pub source: Uuid,
+    pub action: Action,
+    /// By partition.
+    pub extents: Vec<Extent>,
+    pub next_producer_id: i64,
+    pub warnings: Vec<String>,
+    pub error: Option<String>,
+}
+
+impl TopicPlan {
+    /// Whether this run restores its records.
+    pub fn is_restoring(&self) -> bool {
+        self.error.is_none() && matches!(self.action, Action::Restore | Action::Resume)
+    }
+
+    pub fn fail(&mut self, error: &anyhow::Error) {
+        self.error.get_or_insert_with(|| failure::message(error));
+    }
+}
+
+#[derive(Default)]
+pub struct Plan<'a> {
+    pub source: Option<&'a Backup>,
+    pub topics: Vec<TopicPlan>,
+    pub settings: Missing,
+    /// The topics with objects that are in no backup and were not chosen.
+    pub unlisted: Vec<String>,
+    pub warnings: Vec<String>,
+    /// The reasons not to execute any of it.
+    pub refusals: BTreeSet<String>,
+    /// The failures that concern no single topic.
+    pub errors: Vec<String>,
+}
+
+pub struct Planner<'a> {
+    pub arguments: &'a Arguments,
+    pub overrides: &'a [(String, String)],
+    pub bucket: &'a Bucket,
+    pub source: Option<&'a Backup>,
+    pub target: &'a Target<'a>,
+}
+
+impl<'a> Planner<'a> {
+    pub async fn plan(&self) -> Result<Plan<'a>> {
+        let mut plan = self.choose_topics().await?;
+        if let Some(source) = self.source.filter(|_| self.arguments.topics.is_empty()) {
+            plan.settings = Missing::all(source, self.bucket, self.target.admin).await?;
+        }
+        let partitions: usize = plan.topics.iter().map(|it| it.topic.log_start_offsets.len()).sum();
+        let mut progress = Progress::new(partitions as u64, "partitions examined");
+        for topic in &mut plan.topics {
+            if let Err(error) = self.plan_topic(topic, plan.settings.were_restored).await {
+                topic.fail(&error);
+            } else if topic.action == Action::Restore && !self.arguments.force {
+                let owner = self.bucket.claims.get(&topic.topic.id).map_or(topic.source, |claim| claim.owner);
+                plan.refusals.extend(self.bucket.refusal(owner));
+            }
+            progress.add(topic.topic.log_start_offsets.len() as u64);
+        }
+        progress.end();
+        if let Some(source) = self.source.filter(|_| !self.arguments.topics.is_empty()) {
+            let created = plan.topics.iter().filter(|it| it.action != Action::Skip && it.error.is_none());
+            plan.settings =
+                Missing::of_topics(source, &created.map(|it| &*it.name).collect(), self.target.admin).await?;
+        }
+        Ok(plan)
+    }
+
+    async fn choose_topics(&self) -> Result<Plan<'a>> {
+        let warnings = self.bucket.unreadable.iter().map(ToString::to_string).collect();
+        let mut plan = Plan { source: self.source, warnings, ..Plan::default() };
+        let known = self.known_topics().await?;
+        let wanted = &self.arguments.topics;
+        let mut chosen = BTreeSet::new();
+        for wanted in wanted {
+            let named = known.iter().filter(|it| is_named(&it.name, &it.topic, wanted));
+            let (unlisted, listed): (Vec<_>, Vec<_>) = named.partition(|it| it.source.is_zero());
+            match (&*listed, &*unlisted) {
+                ([only, ..], _) | ([], [only]) => chosen.insert(only.topic.id),
+                ([], []) => return Err(NotFound(format!("topic {wanted} is not in the backup")).into()),
+                _ => bail!(
+                    "several topics were named {wanted}; choose an id: {}",
+                    abbreviate(unlisted.iter().map(|it| it.topic.id))
+                ),
+            };
+        }
+        for topic in known {
+            if chosen.contains(&topic.topic.id) || wanted.is_empty() && !topic.source.is_zero() {
+                plan.topics.push(topic);
+            } else if topic.source.is_zero() && self.target.topics.get(&topic.name) != Some(&topic.topic.id) {
+                plan.unlisted.push(format!("{} (id {})", topic.name, topic.topic.id));
+            }
+        }
+        if plan.topics.is_empty() && self.source.is_none() {
+            let mut causes = vec![format!("{} has no backup of another cluster's topics", self.bucket.store)];
+            causes.extend(plan.warnings.into_iter().take(1));
+            if !plan.unlisted.is_empty() {
+                causes.push(format!("--topic restores the segments of {}", abbreviate(plan.unlisted)));
+            }
+            return Err(NotFound(causes.join("; ")).into());
+        }
+        Ok(plan)
+    }
+
+    /// The topics of the backup, and those that have objects and are in no cluster's backup.
+    async fn known_topics(&self) -> Result<Vec<TopicPlan>> {
+        let mut known = BTreeMap::new();
+        if let Some(source) = self.source {
+            for (name, topic) in source.topics.clone() {
+                known.insert(topic.id, TopicPlan { name, topic, source: source.incarnation, ..TopicPlan::default() });
+            }
+        }
+        let listed: BTreeSet<_> =
+            self.bucket.others.values().flat_map(|it| it.topics.values()).map(|it| it.id).collect();
+        for (id, (name, highest)) in self.bucket.stored_topics().await? {
+            if !listed.contains(&id) {
+                known.insert(id, unlisted(&name, id, self.target.brokers));
+            }
+            let Some(TopicPlan { topic, .. }) = known.get_mut(&id) else { continue };
+            // Partitions may have been added, and tiering enabled, after the backup.
+            let count = (highest.unsigned_abs() as usize + 1).min(MAX_PARTITIONS);
+            topic.log_start_offsets.resize(count.max(topic.log_start_offsets.len()), 0);
+            topic.is_tiered |= !topic.configs.contains_key("remote.log.delete.on.disable");
+        }
+        let mut known = Vec::from_iter(known.into_values());
+        known.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(known)
+    }
+
+    async fn plan_topic(&self, plan: &mut TopicPlan, is_repeated: bool) -> Result<()> {
+        plan.action = self.action(plan, is_repeated)?;
+        match plan.action {
+            Action::Skip => return Ok(()),
+            Action::Resume => {
+                let offsets = self.bucket.claims[&plan.topic.id].offsets.iter().cloned();
+                plan.extents = offsets.map(|offsets| Extent { offsets, ..Extent::default() }).collect();
+                return Ok(());
+            }
+            Action::CreateEmpty => self.adapt(plan),
+            Action::Restore => {
+                let groups = plan.topic.group_offsets().map(|(_, id, _)| id);
+                let active: Vec<_> = groups.filter(|id| self.target.active_groups.contains(*id)).collect();
+                ensure!(
+                    active.is_empty(),
+                    "stop the members of these groups, so that their offsets can be set: {}",
+                    abbreviate(active)
+                );
+                self.adapt(plan);
+                self.examine(plan).await?;
+                warn_of_losses(plan);
+                self.warn_of_retention(plan);
+            }
+        }
+        self.target.create(&plan.name, &plan.topic, plan.next_producer_id, true).await
+    }
+
+    fn action(&self, plan: &TopicPlan, is_repeated: bool) -> Result<Action> {
+        let id = plan.topic.id;
+        let existing = self.target.topics.get(&plan.name).copied();
+        if !plan.topic.is_tiered {
+            return Ok(if existing.is_some() || is_repeated { Action::Skip } else { Action::CreateEmpty });
+        }
+        match self.bucket.claims.get(&id).filter(|claim| claim.owner == self.target.incarnation) {
+            Some(claim) if claim.is_complete => return Ok(Action::Skip),
+            Some(_) if existing == Some(id) => return Ok(Action::Resume),
+            _ => {}
+        }
+        ensure!(existing != Some(id), "this cluster still has the original topic; restore it on a new cluster");
+        ensure!(existing.is_none(), "this cluster has another topic of that name; delete it first");
+        if let Some(holder) = self.bucket.holder(id).filter(|holder| *holder != plan.source && !plan.source.is_zero()) {
+            bail!("it was restored on another cluster, whose backup is newer; pass --source {holder}");
+        }
+        Ok(Action::Restore)
+    }
+
+    /// Fits a topic to the new cluster.
+    fn adapt(&self, TopicPlan { topic, warnings, .. }: &mut TopicPlan) {
+        let configs = &mut topic.configs;
+        configs.retain(|key, _| !key.ends_with(".replication.throttled.replicas"));
+        for (key, value) in self.source.iter().flat_map(|source| &source.topic_defaults) {
+            if self.bucket.own.topic_defaults.get(key) != Some(value) {
+                configs.entry(key.clone()).or_insert_with(|| value.clone());
+            }
+        }
+        let brokers = self.target.brokers;
+        if topic.replication_factor > brokers {
+            warnings.push(format!("the replication factor falls from {} to {brokers}", topic.replication_factor));
+            topic.replication_factor = brokers;
+            if let Some(min_isr) = configs.get_mut(MIN_ISR).filter(|it| it.trim().parse().ok() > Some(brokers)) {
+                warnings.push(format!("{MIN_ISR} falls from {min_isr} to {brokers}"));
+                *min_isr = brokers.to_string();
+            }
+        }
+        if topic.is_tiered {
+            configs.insert(REMOTE_STORAGE_ENABLE.to_owned(), "true".to_owned());
+            configs.extend(self.overrides.iter().cloned());
+        }
+    }
+
+    async fn examine(&self, plan: &mut TopicPlan) -> Result<()> {
+        let extents = (0..).zip(&plan.topic.log_start_offsets).map(|(partition, log_start)| {
+            let partition = TopicIdPartition { topic_id: plan.topic.id, partition, topic: (*plan.name).into() };
+            Extent::read(&self.bucket.store, partition, *log_start)
+        });
+        plan.extents = stream::iter(extents).buffered(CONCURRENCY).try_collect().await?;
+        let last_epoch = plan.extents.iter().map(|it| it.leader_epoch).fold(plan.topic.leader_epoch, i32::max);
+        plan.topic.leader_epoch = last_epoch.saturating_add(RESTORED_EPOCH_MARGIN);
+
+        let mut producer_ids = plan.extents.iter().flat_map(|it| &it.producer_ids).copied();
+        // A client can make up any id, so the segments count only without a backup, and only up to a bound.
+        let in_segments = || producer_ids.clone().filter(|id| *id < i64::MAX / 4).max().unwrap_or(0);
+        let used = self.source.filter(|_| !plan.source.is_zero()).map_or_else(in_segments, |it| it.next_producer_id);
+        plan.next_producer_id = (used / PRODUCER_ID_STEP + 1).saturating_mul(PRODUCER_ID_STEP);
+        let next = self.bucket.own.next_producer_id;
+        if producer_ids.any(|id| (next - next % PRODUCER_ID_STEP..next).contains(&id)) {
+            let warning = "producers that are connected to this cluster may have the ids of old ones; restart them before they write to it";
+            plan.warnings.push(warning.to_owned());
+        }
+        Ok(())
+    }
+
+    fn warn_of_retention(&self, plan: &mut TopicPlan) {
+        let value = |key: &str| plan.topic.configs.get(key).or(self.bucket.own.topic_defaults.get(key));
+        let limit = |key| value(key)?.trim().parse::<u64>().ok();
+        let before_ms = limit("retention.ms").map(|ms| self.bucket.now_ms.saturating_sub_unsigned(ms));
+        let expired: usize = plan.extents.iter().map(|it| it.expired(before_ms, limit("retention.bytes"))).sum();
+        if expired > 0 && value("cleanup.policy").is_some_and(|policy| policy.contains("delete")) {
+            plan.warnings.push(format!(
+                "retention deletes {} right after the restore, unless you pass --set retention.ms=-1 --set retention.bytes=-1",
+                counted(expired as u64, "segment", "segments")
+            ));
+        }
+    }
+}
+
+/// A topic of which only the objects are known.
+fn unlisted(name: &str, id: Uuid, brokers: usize) -> TopicPlan {
+    let configs = [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
+    let configs = configs.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+    let topic =
+        TopicBackup { id, configs, replication_factor: brokers.min(DEFAULT_REPLICAS), ..TopicBackup::default() };
+    let warning =
+        "it is in no backup, so it gets unlimited retention and no group offsets, and may lack its last partitions";
+    TopicPlan { name: name.to_owned(), topic, warnings: vec![warning.to_owned()], ..TopicPlan::default() }
+}
+
+fn warn_of_losses(TopicPlan { topic, extents, warnings, .. }: &mut TopicPlan) {
+    for (index, extent) in (0..).zip(&*extents) {
+        for gap in &extent.gaps {
+            warnings.push(format!(
+                "partition {index} lacks offsets {} to {}; consumers get errors there until they seek past them",
+                gap.start,
+                gap.end - 1
+            ));
+        }
+        if extent.open_transactions > 0 {
+            let transactions = counted(extent.open_transactions as u64, "transaction", "transactions");
+            warnings.push(format!("partition {index} aborts {transactions} whose outcome was not copied"));
+        }
+    }
+    let ahead = topic.group_offsets().filter(|(_, _, offsets)| {
+        (0..).zip(&*extents).any(|(index, it)| offsets.get(&index).is_some_and(|(offset, _)| *offset > it.offsets.end))
+    });
+    let ahead: Vec<_> = ahead.map(|(_, id, _)| id).collect();
+    if !ahead.is_empty() {
+        warnings.push(format!(
+            "these groups had read uncopied records, and resume at the restored end: {}",
+            abbreviate(ahead)
+        ));
+    }
+}

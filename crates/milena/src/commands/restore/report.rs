@@ -1,0 +1,137 @@
+//! The output of a restore.
+
+use std::process::ExitCode;
+
+use anyhow::Result;
+use milena_cli::commands::cluster::DRY_RUN;
+use milena_cli::failure::Multiple;
+use milena_cli::output::{Output, Table};
+use milena_log::counted;
+use milena_operations::abbreviate;
+use serde_json::json;
+
+use super::bucket::describe;
+use super::extent::Extent;
+use super::plan::{Action, Plan, TopicPlan};
+
+pub fn print_plan(plan: &Plan<'_>, output: Output) {
+    if !output.is_table() {
+        return;
+    }
+    if let Some(source) = plan.source {
+        output.note(&describe(source));
+    }
+    output.table(&topics(plan));
+    output.note(&format!(
+        "to add: {}, {}, the configs of {}",
+        counted(plan.settings.acls.len() as u64, "ACL", "ACLs"),
+        counted(plan.settings.quotas.len() as u64, "quota", "quotas"),
+        counted(plan.settings.group_configs.len() as u64, "group", "groups")
+    ));
+    not_restored(plan).iter().for_each(|line| output.note(&format!("not restored: {line}")));
+    warnings(plan).iter().for_each(|line| output.note(&format!("warning: {line}")));
+}
+
+/// Prints the result. Errors fail the command only with `--execute`.
+pub fn finish(plan: &Plan<'_>, is_requested: bool, is_executed: bool, output: Output) -> Result<ExitCode> {
+    let of_topics = plan.topics.iter().filter_map(|it| Some(format!("topic {}: {}", it.name, it.error.as_ref()?)));
+    let mut errors: Vec<_> = of_topics.chain(plan.errors.iter().chain(&plan.refusals).cloned()).collect();
+    if !output.is_table() {
+        let source = plan
+            .source
+            .map(|it| json!({ "id": it.incarnation.to_string(), "cluster_id": it.cluster_id, "time_ms": it.time_ms }));
+        output.value(&json!({
+            "executed": is_executed,
+            "source": source,
+            "topics": topics(plan).value(),
+            "acls": plan.settings.acls.len(),
+            "quotas": plan.settings.quotas.len(),
+            "group_configs": plan.settings.group_configs.len(),
+            "not_restored": not_restored(plan),
+            "warnings": warnings(plan),
+            "errors": errors,
+        }));
+    }
+    if !is_requested {
+        errors.iter().for_each(|error| output.note(&format!("blocked: {error}")));
+        output.note(DRY_RUN);
+    } else if errors.is_empty() {
+        output.note("the restore is complete");
+    } else {
+        errors.push(
+            if is_executed { "  Run the command again to continue." } else { "  Nothing was changed." }.to_owned(),
+        );
+        return Err(Multiple(errors).into());
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn topics(plan: &Plan<'_>) -> Table {
+    let columns = ["topic", "action", "partitions", "offsets", "segments", "bytes", "groups"];
+    let mut table = Table::new(columns).with_byte_columns(&["bytes"]).with_hidden_columns(&["id", "ranges", "error"]);
+    for topic in &plan.topics {
+        let extents = topic.extents.iter();
+        let is_examined = topic.action == Action::Restore;
+        let ranges = extents
+            .clone()
+            .enumerate()
+            .map(|(index, it)| json!({ "partition": index, "start": it.offsets.start, "end": it.offsets.end }));
+        table.row([
+            json!(topic.name),
+            json!(action(topic)),
+            json!(topic.topic.log_start_offsets.len()),
+            json!(extents.clone().map(|it| it.offsets.end - it.offsets.start).reduce(i64::saturating_add)),
+            json!(is_examined.then(|| extents.clone().map(|it| it.segments.len()).sum::<usize>())),
+            json!(is_examined.then(|| extents.map(Extent::bytes).sum::<u64>())),
+            json!(topic.topic.group_offsets().count()),
+            json!(topic.topic.id.to_string()),
+            ranges.collect(),
+            json!(topic.error),
+        ]);
+    }
+    table
+}
+
+fn action(topic: &TopicPlan) -> &'static str {
+    match topic.action {
+        _ if topic.error.is_some() => "blocked",
+        Action::Restore => "restore",
+        Action::Resume => "resume",
+        Action::CreateEmpty => "create-empty",
+        Action::Skip => "skip",
+    }
+}
+
+fn not_restored(plan: &Plan<'_>) -> Vec<String> {
+    let tails = plan.topics.iter().flat_map(|topic| {
+        topic
+            .extents
+            .iter()
+            .enumerate()
+            .map(|(index, it)| format!("{}-{index} from offset {}", topic.name, it.offsets.end))
+    });
+    let untiered = plan.topics.iter().filter(|it| !it.topic.is_tiered).map(|it| it.name.clone());
+    let users = plan.source.iter().flat_map(|source| source.users.clone());
+    let lists = [
+        ("the uncopied tail of each partition", tails.collect()),
+        ("the records and group offsets of compacted and other untiered topics", untiered.collect()),
+        ("topics with segments that are in no backup, unless --topic names them", plan.unlisted.clone()),
+        ("SCRAM users", users.collect()),
+    ];
+    let lists = lists.into_iter().filter(|(_, items)| !items.is_empty());
+    let mut lines: Vec<_> = lists.map(|(title, items)| format!("{title}: {}", abbreviate(items))).collect();
+    lines.extend(plan.settings.omitted.iter().map(|it| (*it).to_owned()));
+    lines.push("users' passwords, delegation tokens, broker configs and transactional ids".to_owned());
+    lines
+}
+
+fn warnings(plan: &Plan<'_>) -> Vec<String> {
+    let mut lines = plan.warnings.clone();
+    if plan.source.is_some_and(|source| source.has_stale_offsets) {
+        lines.push("a broker did not report its offsets for this backup, so some may be older than it".to_owned());
+    }
+    for topic in plan.topics.iter().filter(|topic| topic.action != Action::Skip) {
+        lines.extend(topic.warnings.iter().map(|warning| format!("topic {}: {warning}", topic.name)));
+    }
+    lines
+}

@@ -1,0 +1,149 @@
+//! Restores ACLs, quotas and group configs. A value that the new cluster has is kept.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result};
+use milena_client::Admin;
+use milena_client::admin::{
+    Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType, ConfigChange, ConfigResource,
+    ConfigSource, QuotaEntity, Quotas, ResourceType,
+};
+use milena_protocol::{ErrorCode, Uuid};
+use milena_remote::backup::{AclBackup, Backup};
+
+use super::bucket::Bucket;
+
+/// The parts of a backup that are restored once. ACLs are separate, because an authorizer may be added later.
+const ACLS: &str = "acls";
+const SETTINGS: &str = "settings";
+/// A controller limits the records of one operation.
+const ACLS_PER_REQUEST: usize = 5000;
+
+/// The settings of a backup that the new cluster lacks.
+#[derive(Default)]
+pub struct Missing {
+    pub acls: Vec<Acl>,
+    pub quotas: Vec<(QuotaEntity, Quotas)>,
+    pub group_configs: Vec<(ConfigResource, Vec<ConfigChange>)>,
+    /// Whether an earlier run has restored the quotas, the group configs and the topics that are not tiered.
+    pub were_restored: bool,
+    /// Those that this run leaves out.
+    pub omitted: Vec<&'static str>,
+    /// The parts that this run completes.
+    parts: Vec<&'static str>,
+}
+
+impl Missing {
+    pub async fn all(source: &Backup, bucket: &Bucket, admin: &Admin) -> Result<Self> {
+        let is_restored = |part| bucket.backups.is_restored(bucket.own.incarnation, source.incarnation, part);
+        let mut missing = Self { were_restored: is_restored(SETTINGS).await?, ..Self::default() };
+        if !is_restored(ACLS).await? && missing.add_acls(source.acls.iter().map(acl).collect(), admin).await? {
+            missing.parts.push(ACLS);
+        }
+        if !missing.were_restored {
+            missing.add_quotas(source, admin).await.context("describing quotas")?;
+            missing.add_group_configs(source, admin).await.context("describing group configs")?;
+            missing.parts.push(SETTINGS);
+        }
+        Ok(missing)
+    }
+
+    /// The ACLs that name one of these topics. Any other setting would affect the cluster's own topics and clients.
+    pub async fn of_topics(source: &Backup, names: &BTreeSet<&str>, admin: &Admin) -> Result<Self> {
+        let omitted = vec!["with --topic: quotas, group configs, and ACLs that do not name a chosen topic in full"];
+        let mut missing = Self { omitted, ..Self::default() };
+        let acls = source.acls.iter().map(acl).filter(|acl| {
+            acl.resource_type == AclResourceType::TOPIC
+                && acl.pattern_type == AclPatternType::LITERAL
+                && names.contains(&*acl.resource_name)
+        });
+        missing.add_acls(acls.collect(), admin).await?;
+        Ok(missing)
+    }
+
+    /// Returns whether they can be restored.
+    async fn add_acls(&mut self, acls: BTreeSet<Acl>, admin: &Admin) -> Result<bool> {
+        match admin.describe_acls(&AclFilter::default()).await {
+            Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {
+                self.omitted.extend(acls.first().map(|_| "ACLs, because this cluster has no authorizer"));
+                Ok(false)
+            }
+            existing => {
+                let existing = BTreeSet::from_iter(existing.context("describing ACLs")?);
+                self.acls = acls.difference(&existing).cloned().collect();
+                // An interruption must not leave an allowance without its exception.
+                self.acls.sort_by_key(|acl| acl.permission != AclPermission::DENY);
+                Ok(true)
+            }
+        }
+    }
+
+    async fn add_quotas(&mut self, source: &Backup, admin: &Admin) -> Result<()> {
+        let existing = admin.describe_client_quotas(&QuotaEntity::new()).await?;
+        self.quotas.clone_from(&source.quotas);
+        self.quotas.retain_mut(|(entity, values)| {
+            values.retain(|key, _| existing.get(entity).is_none_or(|set| !set.contains_key(key)));
+            !values.is_empty()
+        });
+        Ok(())
+    }
+
+    async fn add_group_configs(&mut self, source: &Backup, admin: &Admin) -> Result<()> {
+        for (group, configs) in &source.group_configs {
+            let resource = ConfigResource { kind: ResourceType::Group, name: group.clone() };
+            for (resource, entries) in admin.describe_configs(vec![resource], false).await? {
+                let entries = entries?;
+                let is_set = |key: &str| entries.iter().any(|it| it.name == key && it.source == ConfigSource::Group);
+                let unset = configs.iter().filter(|(key, _)| !is_set(key));
+                let changes: Vec<_> = unset.map(|(key, value)| ConfigChange::Set(key.clone(), value.clone())).collect();
+                if !changes.is_empty() {
+                    self.group_configs.push((resource, changes));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the failures. The ACLs come last, because they may take away this client's rights.
+    pub async fn apply(&self, admin: &Admin) -> Vec<anyhow::Error> {
+        let mut results = Vec::new();
+        for changes in &self.group_configs {
+            let outcomes = admin.alter_configs(vec![changes.clone()], false).await;
+            let result = outcomes.and_then(|outcomes| outcomes.into_iter().try_for_each(|(_, outcome)| outcome));
+            results.push(result.with_context(|| format!("setting the configs of group {}", changes.0.name)));
+        }
+        for (entity, values) in &self.quotas {
+            let changes: Vec<_> = values.iter().map(|(key, value)| (&**key, Some(*value))).collect();
+            results.push(admin.alter_client_quotas(entity, &changes, false).await.context("setting a quota"));
+        }
+        results.push(self.create_acls(admin).await.context("creating ACLs"));
+        results.into_iter().filter_map(Result::err).collect()
+    }
+
+    async fn create_acls(&self, admin: &Admin) -> Result<()> {
+        for acls in self.acls.chunks(ACLS_PER_REQUEST) {
+            admin.create_acls(acls.to_vec()).await?.into_iter().try_for_each(|(_, outcome)| outcome)?;
+        }
+        Ok(())
+    }
+
+    /// Records that later runs leave these settings alone.
+    pub async fn mark_restored(&self, bucket: &Bucket, source: Uuid) -> Result<()> {
+        for part in &self.parts {
+            bucket.backups.mark_restored(bucket.own.incarnation, source, part).await?;
+        }
+        Ok(())
+    }
+}
+
+fn acl(acl: &AclBackup) -> Acl {
+    Acl {
+        resource_type: AclResourceType(acl.resource_type),
+        resource_name: acl.resource_name.clone(),
+        pattern_type: AclPatternType(acl.pattern_type),
+        principal: acl.principal.clone(),
+        host: acl.host.clone(),
+        operation: AclOperation(acl.operation),
+        permission: AclPermission(acl.permission_type),
+    }
+}

@@ -1,0 +1,100 @@
+//! The cluster that is restored to.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use milena_client::{Admin, check};
+use milena_protocol::Uuid;
+use milena_protocol::extended::create_topics_request::{CreatableTopic, CreatableTopicConfig, RestoredTopic};
+use milena_protocol::extended::{CreateTopicsRequest, DescribeLogDirsRequest};
+use milena_remote::backup::TopicBackup;
+use milena_remote::catalog;
+
+pub const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+pub struct Target<'a> {
+    pub admin: &'a Admin,
+    pub incarnation: Uuid,
+    /// The number of running brokers.
+    pub brokers: usize,
+    pub topics: BTreeMap<String, Uuid>,
+    /// The groups with members, whose offsets cannot be set.
+    pub active_groups: BTreeSet<String>,
+}
+
+impl<'a> Target<'a> {
+    /// Waits for a cluster that has just started.
+    pub async fn read(admin: &'a Admin, timeout: Duration) -> Result<Self> {
+        let brokers = admin.describe_cluster().await?.brokers;
+        for broker in &brokers {
+            check_broker(admin, broker.id).await.with_context(|| format!("broker {}", broker.id))?;
+        }
+        let groups = admin.list_groups(&[], &[]).await.context("listing the groups")?;
+        let active = groups.into_iter().filter(|group| !matches!(&*group.state, "Empty" | "Dead"));
+        let active_groups = active.map(|group| group.id).collect();
+        let started = Instant::now();
+        loop {
+            let topics: BTreeMap<_, _> = admin.list_topics().await?.into_iter().map(|it| (it.name, it.id)).collect();
+            if let Some(&incarnation) = topics.get(catalog::TOPIC) {
+                return Ok(Self { admin, incarnation, brokers: brokers.len(), topics, active_groups });
+            }
+            ensure!(
+                started.elapsed() < timeout,
+                "{} does not exist, or this user may not describe it; run `milena doctor`",
+                catalog::TOPIC
+            );
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Creates a topic. A tiered one gets its id and leader epoch.
+    pub async fn create(
+        &self,
+        name: &str,
+        topic: &TopicBackup,
+        next_producer_id: i64,
+        validate_only: bool,
+    ) -> Result<()> {
+        let configs = topic
+            .configs
+            .iter()
+            .map(|(key, value)| CreatableTopicConfig { name: key.into(), value: Some(value.into()) });
+        let creatable = CreatableTopic {
+            name: name.into(),
+            num_partitions: topic.log_start_offsets.len().try_into()?,
+            replication_factor: topic.replication_factor.try_into()?,
+            configs: configs.collect(),
+            ..Default::default()
+        };
+        let restored =
+            RestoredTopic { name: name.into(), topic_id: topic.id, leader_epoch: topic.leader_epoch, next_producer_id };
+        let restored = Vec::from_iter(topic.is_tiered.then_some(restored));
+        let request = CreateTopicsRequest { topics: vec![creatable], restored, validate_only, ..Default::default() };
+        let call = self.admin.client().call(milena_client::Target::Controller, &request).versions(7..);
+        let id = call.read(|response| {
+            let results = response.topics.first();
+            results.map(|it| check(it.error_code, it.error_message.as_deref()).map(|()| it.topic_id)).transpose()
+        });
+        ensure!(
+            id.await? == Some(topic.id) || !topic.is_tiered,
+            "the active controller cannot restore topics; it must run this release of Milena"
+        );
+        Ok(())
+    }
+}
+
+/// Any other leader would start at offset 0, and a Kafka broker would then delete the remote segments.
+async fn check_broker(admin: &Admin, id: i32) -> Result<()> {
+    let request =
+        DescribeLogDirsRequest { topics: Some(Vec::new()), remote: Some(Default::default()), ..Default::default() };
+    let has_store = admin
+        .client()
+        .call(milena_client::Target::Broker(id), &request)
+        .read(|response| check(response.error_code, None).map(|()| response.remote.is_some()));
+    ensure!(
+        has_store.await?,
+        "it is not a Milena broker with tiered storage; start every node with --remote-storage URL"
+    );
+    Ok(())
+}
