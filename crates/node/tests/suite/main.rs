@@ -26,6 +26,7 @@ mod restart;
 mod scale;
 mod share_partitions;
 mod start;
+mod tiered_reads;
 mod topics;
 mod transactions;
 mod transcripts;

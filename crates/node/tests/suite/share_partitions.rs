@@ -12,7 +12,7 @@ use crate::common::requests::{create_topic, delete_topic, fetch, produce};
 
 const ACCEPT: i64 = 1;
 const RELEASE: i64 = 2;
-const REJECT: i64 = 3;
+pub const REJECT: i64 = 3;
 
 /// A member of the group `g` with a session for partition 0 of one topic.
 pub struct ShareMember {

@@ -17,7 +17,7 @@ const TIME: i64 = 1_700_000_000_000;
 /// Id and epoch.
 type Producer = (i64, i64);
 
-fn init(client: &mut RawClient) -> Producer {
+pub fn init(client: &mut RawClient) -> Producer {
     ready::all_transactions(client).unwrap();
     let body = json!({"transactionalId": "x", "transactionTimeoutMs": 60000, "producerId": -1, "producerEpoch": -1});
     producer(&client.call("InitProducerId", 4, &body).unwrap())
@@ -29,7 +29,7 @@ fn producer(response: &Value) -> Producer {
 }
 
 /// Produces a one-record batch in the transaction, and returns the error code.
-fn send(client: &mut RawClient, version: i16, (id, epoch): Producer, sequence: i32, partition: i32) -> i64 {
+pub fn send(client: &mut RawClient, version: i16, (id, epoch): Producer, sequence: i32, partition: i32) -> i64 {
     let batch = Batch {
         producer_id: id,
         producer_epoch: epoch as i16,
@@ -41,14 +41,14 @@ fn send(client: &mut RawClient, version: i16, (id, epoch): Producer, sequence: i
     request.call(client, version).unwrap()["errorCode"].as_i64().unwrap()
 }
 
-fn end(client: &mut RawClient, (id, epoch): Producer, committed: bool) -> Value {
+pub fn end(client: &mut RawClient, (id, epoch): Producer, committed: bool) -> Value {
     let body = json!({"transactionalId": "x", "producerId": id, "producerEpoch": epoch, "committed": committed});
     client.call("EndTxn", 5, &body).unwrap()
 }
 
 /// Fetches committed records from `offset`. Returns the high watermark, the last stable offset, the first offsets of
 /// aborted transactions, and whether there are records.
-fn view(client: &mut RawClient, partition: i32, offset: i64) -> (i64, i64, Vec<i64>, bool) {
+pub fn view(client: &mut RawClient, partition: i32, offset: i64) -> (i64, i64, Vec<i64>, bool) {
     let partition = Fetch::new("t", partition, offset).set("isolationLevel", 1).call(client, 12).unwrap();
     assert_eq!(partition["errorCode"], 0, "{partition}");
     let aborted = partition["abortedTransactions"].as_array().unwrap().iter();
