@@ -149,8 +149,6 @@ getters! {
     quota_window_size: Duration = "quota.window.size.seconds" * 1000;
     remote_fetch_max_wait: Duration = "remote.fetch.max.wait.ms";
     remote_list_offsets_request_timeout: Duration = "remote.list.offsets.request.timeout.ms";
-    remote_log_index_file_cache_total_size_bytes: i64 = "remote.log.index.file.cache.total.size.bytes";
-    remote_log_index_file_cache_ttl: Option<Duration> = "remote.log.index.file.cache.ttl.ms";
     remote_log_manager_copier_thread_pool_size: i32 = "remote.log.manager.copier.thread.pool.size";
     remote_log_manager_copy_max_bytes_per_second: i64 = "remote.log.manager.copy.max.bytes.per.second";
     remote_log_manager_copy_quota_window_num: i32 = "remote.log.manager.copy.quota.window.num";
@@ -159,13 +157,11 @@ getters! {
     remote_log_manager_fetch_max_bytes_per_second: i64 = "remote.log.manager.fetch.max.bytes.per.second";
     remote_log_manager_fetch_quota_window_num: i32 = "remote.log.manager.fetch.quota.window.num";
     remote_log_manager_fetch_quota_window_size: Duration = "remote.log.manager.fetch.quota.window.size.seconds" * 1000;
-    remote_log_manager_follower_thread_pool_size: i32 = "remote.log.manager.follower.thread.pool.size";
     remote_log_manager_task_interval: Duration = "remote.log.manager.task.interval.ms";
     remote_log_manager_task_retry_backoff_max: Duration = "remote.log.manager.task.retry.backoff.max.ms";
     remote_log_manager_task_retry_backoff: Duration = "remote.log.manager.task.retry.backoff.ms";
     remote_log_manager_task_retry_jitter: f64 = "remote.log.manager.task.retry.jitter";
     remote_log_metadata_custom_metadata_max_bytes: i32 = "remote.log.metadata.custom.metadata.max.bytes";
-    remote_log_reader_max_pending_tasks: i32 = "remote.log.reader.max.pending.tasks";
     remote_log_reader_threads: i32 = "remote.log.reader.threads";
     remote_log_storage_system_enable: bool = "remote.log.storage.system.enable";
     replica_alter_log_dirs_io_max_bytes_per_second: i64 = "replica.alter.log.dirs.io.max.bytes.per.second";
