@@ -26,7 +26,7 @@ pub(super) struct Timing {
     pub interval: Duration,
     pub backoff: Duration,
     pub max_backoff: Duration,
-    /// This partition's random factor for its back-off.
+    /// This partition's random factor for its back-off and its first sweep.
     pub jitter: f64,
     pub sweep_interval: Duration,
 }
@@ -46,7 +46,9 @@ pub(super) enum Role {
     /// It leads a partition that is no longer tiered.
     Disabled,
     /// Its metadata lacks the topic. `rank` brokers have their turn before it.
-    Deleted { rank: u32 },
+    Deleted {
+        rank: u32,
+    },
 }
 
 /// The inputs of one step.
@@ -149,7 +151,7 @@ impl Engine {
             term: None,
             lanes: Default::default(),
             next_round: now.monotonic,
-            next_sweep: Some(now.monotonic + timing.sweep_interval.min(MAX_FIRST_SWEEP_DELAY)),
+            next_sweep: Some(now.monotonic + timing.sweep_interval.min(MAX_FIRST_SWEEP_DELAY).mul_f64(timing.jitter)),
             searched: None,
             searching: Vec::new(),
             gap_since_ms: None,
@@ -250,7 +252,13 @@ impl Engine {
     }
 
     /// The job that each lane should run.
-    fn plan_replica(&mut self, now: Now, facts: &Facts<'_>, policy: &Policy, effects: &mut Effects) -> [Option<Job>; 4] {
+    fn plan_replica(
+        &mut self,
+        now: Now,
+        facts: &Facts<'_>,
+        policy: &Policy,
+        effects: &mut Effects,
+    ) -> [Option<Job>; 4] {
         let log = facts.log;
         self.is_responsible = log.is_leader;
         let unknown = Segments::default();
@@ -329,7 +337,8 @@ impl Engine {
         self.gap_since_ms = gap.map(|_| self.gap_since_ms.unwrap_or(now.wall_ms));
         let Range { start, end } = *gap?;
         let last = end - 1;
-        let message = format!("offsets {start} to {last} are in neither tier; to skip them, delete the records before {end}");
+        let message =
+            format!("offsets {start} to {last} are in neither tier; to skip them, delete the records before {end}");
         Some(Failure { since_ms: self.gap_since_ms?, message })
     }
 }
