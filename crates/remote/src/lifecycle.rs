@@ -52,7 +52,8 @@ impl Lifecycle {
     pub fn run(self, shutdown: Shutdown) -> LocalBoxFuture<'static, ()> {
         Box::pin(async move {
             let resources = jobs::Resources::new(&self);
-            shutdown.unless_requested(driver::Driver { parts: &self, resources: &resources }.run()).await;
+            let driver = driver::Driver { parts: &self, resources: &resources, seen_topics: &Default::default() };
+            shutdown.unless_requested(driver.run()).await;
             resources.stop();
         })
     }

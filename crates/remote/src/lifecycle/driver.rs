@@ -1,7 +1,7 @@
 //! Runs an engine for each partition that needs one, all on one thread.
 
-use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use milena_io::Rng;
 use milena_metadata::Image;
+use milena_protocol::Uuid;
 use milena_replica::partition::Partition;
 use milena_types::LeaderEpoch;
 use tokio::sync::Notify;
@@ -28,6 +29,8 @@ const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// A burst of images shares one scan.
 const MIN_SCAN_INTERVAL: Duration = Duration::from_millis(50);
 const SWEEPS_PER_AGE: u32 = 4;
+/// The lowest epoch of a quorum that `storage recover-quorum` has rebuilt.
+pub(super) const REBUILT_EPOCH: LeaderEpoch = LeaderEpoch(1 << 26);
 
 /// The facts whose change cannot wait for the next round. Reading them takes no log's lock.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,6 +52,8 @@ struct Signal {
 pub(super) struct Driver<'a> {
     pub parts: &'a Lifecycle,
     pub resources: &'a Resources,
+    /// The topics with tiered replicas or remote segments that an image has had since the start.
+    pub seen_topics: &'a RefCell<BTreeSet<Uuid>>,
 }
 
 impl<'a> Driver<'a> {
@@ -93,6 +98,11 @@ impl<'a> Driver<'a> {
             partition: it.index,
             topic: it.topic.name.as_str().into(),
         });
+        let ids: BTreeSet<_> = tiered.chain(self.parts.catalog.partitions()).collect();
+        self.seen_topics.replace_with(|seen| {
+            let is_seen = |id: &Uuid| seen.contains(id) || image.topics().get_by_id(*id).is_some();
+            ids.iter().map(|id| id.topic_id).filter(is_seen).collect()
+        });
         let stamped = |id| {
             let replica = self.replica(&id);
             let replica = replica.as_deref();
@@ -104,7 +114,7 @@ impl<'a> Driver<'a> {
             };
             Some((id, stamp))
         };
-        tiered.chain(self.parts.catalog.partitions()).filter_map(stamped).collect()
+        ids.into_iter().filter_map(stamped).collect()
     }
 
     fn replica(self, id: &TopicIdPartition) -> Option<Arc<Partition>> {
@@ -114,15 +124,19 @@ impl<'a> Driver<'a> {
     }
 
     fn role(self, image: &Image, id: &TopicIdPartition, replica: Option<&Partition>) -> Role {
+        // A rebuilt quorum may have lost the creation of a topic, or the setting that tiered it.
+        let is_rebuilt = image.provenance().last_contained_epoch >= REBUILT_EPOCH;
         match replica {
             Some(replica) => match Policy::of(&replica.settings().log) {
                 Some(policy) => Role::Replica(policy),
-                None if replica.is_leader() => Role::Disabled,
+                None if replica.is_leader() && (!is_rebuilt || replica.settings().log.was_tiered) => Role::Disabled,
                 None => Role::None,
             },
             None if image.topics().get_by_id(id.topic_id).is_some() => Role::None,
+            None if is_rebuilt && !self.seen_topics.borrow().contains(&id.topic_id) => Role::None,
             None => {
-                let mut active: Vec<_> = image.cluster().brokers().filter(|it| it.is_active()).map(|it| it.id).collect();
+                let mut active: Vec<_> =
+                    image.cluster().brokers().filter(|it| it.is_active()).map(|it| it.id).collect();
                 let first = metadata_partition(id, active.len().max(1));
                 active.rotate_left(first as usize);
                 Role::Deleted { rank: active.iter().take_while(|id| **id != self.resources.broker).count() as u32 }
@@ -163,7 +177,7 @@ impl<'a> Driver<'a> {
     }
 
     fn step(self, id: &TopicIdPartition, engine: &mut Engine, now: Now) -> (Context<'a>, Vec<(Lane, Job)>) {
-        let Self { parts, resources } = self;
+        let Self { parts, resources, .. } = self;
         let replica = self.replica(id);
         let role = self.role(&parts.images.borrow(), id, replica.as_deref());
         let log = replica.as_deref().map(Partition::tiered_log).unwrap_or_default();

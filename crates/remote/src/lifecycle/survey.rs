@@ -34,7 +34,8 @@ impl Policy {
     }
 
     fn is_too_old(&self, segment: &RemoteSegment, now_ms: i64) -> bool {
-        let timestamp = if segment.max_timestamp_ms < 0 { segment.event_timestamp_ms } else { segment.max_timestamp_ms };
+        let timestamp =
+            if segment.max_timestamp_ms < 0 { segment.event_timestamp_ms } else { segment.max_timestamp_ms };
         self.retention_ms.is_some_and(|limit| now_ms.saturating_sub(timestamp) > limit)
     }
 }

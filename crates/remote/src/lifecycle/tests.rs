@@ -30,7 +30,7 @@ use crate::segment::{RemoteSegment, SegmentState, TopicIdPartition};
 
 type Overrides<'a> = &'a [(&'static str, &'static str)];
 
-const SWEEP_AGE: u64 = 400;
+const SWEEP_AGE: u64 = 100;
 
 fn simulate(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();

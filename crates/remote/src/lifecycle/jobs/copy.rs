@@ -110,8 +110,11 @@ impl Context<'_> {
             broker: self.resources.broker,
             event_timestamp_ms: self.env().now_ms(),
         };
-        for known in self.segments()?.iter_from(segment.last_offset).take_while(|it| it.start_offset <= export.base_offset) {
-            let resumed = RemoteSegment { id: known.id, event_timestamp_ms: known.event_timestamp_ms, ..segment.clone() };
+        for known in
+            self.segments()?.iter_from(segment.last_offset).take_while(|it| it.start_offset <= export.base_offset)
+        {
+            let resumed =
+                RemoteSegment { id: known.id, event_timestamp_ms: known.event_timestamp_ms, ..segment.clone() };
             if resumed == **known {
                 return Ok(resumed);
             }

@@ -64,7 +64,8 @@ impl Context<'_> {
         let unmarked = batch.iter().copied().filter(|segment| segment.state < SegmentState::DeleteStarted);
         self.record(SegmentState::DeleteStarted, unmarked).await?;
         // One object that cannot be deleted does not keep the others.
-        let results: Vec<_> = stream::iter(&batch).map(|it| self.delete_objects(it)).buffered(CONCURRENCY).collect().await;
+        let results: Vec<_> =
+            stream::iter(&batch).map(|it| self.delete_objects(it)).buffered(CONCURRENCY).collect().await;
         let deleted = batch.iter().zip(&results).filter(|(_, result)| result.is_ok()).map(|(segment, _)| *segment);
         self.record(SegmentState::DeleteFinished, deleted).await?;
         results.into_iter().collect()

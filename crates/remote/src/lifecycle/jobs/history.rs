@@ -54,7 +54,8 @@ impl Context<'_> {
         let survey = Survey::new(&self.log, &known);
         if survey.lineage().last_epoch().is_none() {
             // The offsets of expired segments are not used again.
-            let highest = (0..=self.log.leader_epoch.0).rev().find_map(|epoch| known.highest_offset(LeaderEpoch(epoch)));
+            let highest =
+                (0..=self.log.leader_epoch.0).rev().find_map(|epoch| known.highest_offset(LeaderEpoch(epoch)));
             let start = restored.max(highest.map(|highest| highest.saturating_add(1)));
             if let Some(start) = start.filter(|start| *start > self.log.log_end) {
                 return Ok(RemoteCheck::StartAt(start));
@@ -80,7 +81,8 @@ impl Context<'_> {
         self.unchanged_replica()?;
         // Those that were known and are no longer unfinished have been finished or deleted since.
         let (started, unknown): (Vec<_>, Vec<_>) = found.into_iter().partition(|it| before.get(it.id).is_some());
-        let started = started.iter().filter_map(|it| after.get(it.id)).filter(|it| it.state == SegmentState::CopyStarted);
+        let started =
+            started.iter().filter_map(|it| after.get(it.id)).filter(|it| it.state == SegmentState::CopyStarted);
         self.record(SegmentState::CopyFinished, started.map(Arc::as_ref)).await?;
         self.register(&unknown).await
     }

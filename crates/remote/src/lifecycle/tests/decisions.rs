@@ -11,7 +11,11 @@ use crate::lineage::tests::{epochs, segment};
 
 /// A leader's log from offset 0, with local segments between `bounds`.
 fn log(entries: &[(i32, i64)], bounds: &[i64]) -> TieredLog {
-    let local = |it: &[i64]| LocalSegment { base_offset: Offset(it[0]), end_offset: Offset(it[1]), size: it[1].abs_diff(it[0]) };
+    let local = |it: &[i64]| LocalSegment {
+        base_offset: Offset(it[0]),
+        end_offset: Offset(it[1]),
+        size: it[1].abs_diff(it[0]),
+    };
     let log_end = Offset(bounds[bounds.len() - 1]);
     TieredLog {
         is_leader: true,
@@ -124,7 +128,8 @@ fn a_broker_takes_over_a_deletion_only_if_those_before_it_make_no_progress() {
     let mut engine = engine();
     for (seconds, remaining, jobs) in [(0, 3, 0), (10, 2, 0), (19, 2, 0), (20, 2, 1)] {
         let segments: Segments = (0..remaining).map(|start| segment(&[(0, start)], start + 1)).collect();
-        let facts = Facts { role: Role::Deleted { rank: 1 }, log: &TieredLog::default(), segments: Some(&segments), losses: 0 };
+        let facts =
+            Facts { role: Role::Deleted { rank: 1 }, log: &TieredLog::default(), segments: Some(&segments), losses: 0 };
         assert_eq!(engine.step(at(seconds), &facts).jobs.len(), jobs, "{seconds}");
     }
 }
@@ -139,5 +144,7 @@ fn one_step_plans_the_whole_backlog_of_100_000_segments() {
     assert_eq!(engine.step(at(0), &facts).jobs, [(Lane::History, Job::CatchUp)]);
     engine.finish(at(0), Lane::History, &Outcome::Done);
     let jobs = engine.step(at(0), &facts).jobs;
-    assert!(matches!(&jobs[..], [(_, Job::Copy(new)), (_, Job::Delete(old))] if new.len() == 10_000 && old.len() == 50_000));
+    assert!(
+        matches!(&jobs[..], [(_, Job::Copy(new)), (_, Job::Delete(old))] if new.len() == 10_000 && old.len() == 50_000)
+    );
 }

@@ -1,6 +1,8 @@
 //! Retention, DeleteRecords, disabling, topic deletion and the sweep.
 
 use milena_io::{Fault, FaultKind, StepKind};
+use milena_metadata::{Loader, Provenance};
+use milena_protocol::messages::NoOpRecord;
 use milena_replica::testing::partitions::follower_fetch;
 
 use super::*;
@@ -159,6 +161,41 @@ fn a_topic_that_another_cluster_owns_or_that_is_being_restored_is_left_alone() {
             assert_eq!(node.keys(), keys);
         });
     }
+}
+
+fn rebuilt(image: Image) -> Image {
+    let offset = image.provenance().end_offset();
+    let last_contained_epoch = driver::REBUILT_EPOCH;
+    let provenance = Provenance { last_contained_offset: Some(offset), last_contained_epoch, ..image.provenance() };
+    Loader::new(image).load(offset, [&NoOpRecord {}.into()], provenance).unwrap().remove(0).image
+}
+
+#[test]
+fn a_rebuilt_quorum_keeps_the_segments_of_a_topic_that_it_has_lost() {
+    for (image, kept) in [(rebuilt(metadata(None)), &[0, 2, 4][..]), (metadata(None), &[])] {
+        simulate(async {
+            let node = Node::offloaded().await.stop().await.start(1, &[]);
+            node.delete_topic();
+            node.publish(image);
+            pass(60).await;
+            node.assert_remote(kept);
+        });
+    }
+}
+
+#[test]
+fn a_rebuilt_quorum_keeps_the_segments_of_an_untiered_topic_until_its_deletion() {
+    simulate(async {
+        let node = Node::offloaded().await;
+        node.partition.set_settings(settings(&[]));
+        node.publish(rebuilt(metadata(Some(0))));
+        pass(60).await;
+        node.assert_remote(&[0, 2, 4]);
+        node.delete_topic();
+        node.publish(rebuilt(metadata(None)));
+        pass(60).await;
+        node.assert_remote(&[]);
+    });
 }
 
 /// A key of the first segment, with another segment id.
