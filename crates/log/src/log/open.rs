@@ -15,14 +15,14 @@ pub use replica::ReplicaParams;
 use super::Log;
 use super::flush::ChangeCounters;
 use super::prepare::Requested;
-use super::tiered::RemoteProgress;
+use super::tiered::{RemoteProgress, create_remote_check};
 use crate::config::{LogConfig, OpenParams};
 use crate::damage::DamageList;
 use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::{IoContext, LogError, Result};
 use crate::index::{Index, IndexEntry};
 use crate::kept::{keep_segment, keep_tail};
-use crate::names::{EPOCHS, LOG, PartitionFiles, REMOTE_CHECK, TXN_INDEX};
+use crate::names::{EPOCHS, PartitionFiles, REMOTE_CHECK, TXN_INDEX};
 use crate::producers::{Producers, RestoreSource, replay, restore, state_at};
 use crate::recover::{RecoveredSegment, Tolerance, has_batches, has_gaps, rebuild};
 use crate::segment::Segment;
@@ -91,11 +91,15 @@ impl Log {
         };
         let entries = loader.remove_temporary_files()?;
         let mut found = loader.load_segments(&entries)?;
+        let is_tiered = loader.config.tiered;
+        let mut is_marked = entries.iter().any(|entry| entry.name == REMOTE_CHECK);
+        if is_tiered && found.segments.is_empty() {
+            // Before the first segment, so that no crash leaves an empty log that looks intact.
+            create_remote_check(&loader.files)?;
+            is_marked = true;
+        }
         let (segments, end) = loader.find_log_end(&mut found)?;
-        let is_marked = entries.iter().any(|entry| entry.name == REMOTE_CHECK);
-        let has_segment = entries.iter().any(|entry| entry.name.ends_with(LOG));
-        let needs_check =
-            loader.config.tiered && !fresh && (is_marked || !has_segment || loader.may_be_short(end, &found));
+        let needs_check = is_tiered && (is_marked || loader.may_be_short(end, &found));
         let initial = InitialState { created: entries.is_empty(), fresh };
         let (mut log, recovery) = loader.finish(segments, end, &found, &initial)?;
         log.remote.needs_check = is_marked;
@@ -157,9 +161,7 @@ impl Loader {
     /// Whether a log that ends at `end` may have lost a segment that was rolled and fsynced, as a copied one is.
     fn may_be_short(&self, end: Offset, found: &DirContents) -> bool {
         let former_end = found.snapshots.iter().copied().fold(self.params.recovery_point, Offset::max);
-        // A crash may have come between the creation of an empty log and its mark.
-        let may_be_new = !self.params.clean && end == self.params.log_start_offset && !found.snapshots.contains(&end);
-        end < former_end || may_be_new || !self.recovery.kept.is_empty()
+        end < former_end || !self.recovery.kept.is_empty()
     }
 
     /// Loads the epoch checkpoint. If it is missing or corrupt, rebuilds it from batch headers. Recovery adds the

@@ -13,7 +13,7 @@ pub use restart::RemoteState;
 use super::{Log, TxnMarker};
 use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::{IoContext, Result};
-use crate::names::REMOTE_CHECK;
+use crate::names::{PartitionFiles, REMOTE_CHECK};
 use crate::segment::remove_if_exists;
 
 /// What a log knows of the remote tier.
@@ -33,6 +33,11 @@ impl RemoteProgress {
         self.lineage_version += 1;
         self.highest_offset.take_if(|highest| *highest >= offset);
     }
+}
+
+pub(super) fn create_remote_check(files: &PartitionFiles) -> Result<()> {
+    let path = files.dir.join(REMOTE_CHECK);
+    files.disk.open(&path, OpenMode::Create).context("creating", &path).map(drop)
 }
 
 /// The extent of a segment on the broker's disk.
@@ -85,7 +90,8 @@ impl Log {
         self.remote.lineage_version
     }
 
-    /// Whether the log may have lost records that are in tiered storage, so that it must not lead unchecked.
+    /// Whether the log may have lost records that are in tiered storage, so that it must not lead unchecked. A tiered
+    /// log is created with it.
     #[inline]
     pub fn needs_remote_check(&self) -> bool {
         self.remote.needs_check
@@ -99,12 +105,11 @@ impl Log {
         if needs_check == self.remote.needs_check {
             return Ok(());
         }
-        let path = self.files.dir.join(REMOTE_CHECK);
         if needs_check {
-            self.files.disk.open(&path, OpenMode::Create).context("creating", &path)?;
+            create_remote_check(&self.files)?;
             self.files.disk.sync_dir(&self.files.dir).context("syncing", &self.files.dir)?;
         } else {
-            remove_if_exists(&self.files, &path)?;
+            remove_if_exists(&self.files, &self.files.dir.join(REMOTE_CHECK))?;
         }
         self.remote.needs_check = needs_check;
         Ok(())

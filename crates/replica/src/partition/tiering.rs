@@ -113,10 +113,10 @@ impl Partition {
         }
     }
 
-    /// See [`Log::complete_epochs`].
+    /// See [`Log::complete_epochs`]. Blocks on disk I/O.
     ///
     /// # Errors
-    /// If the partition has changed since `seen`.
+    /// If the partition has changed since `seen`, or the checkpoint can't be written.
     pub fn complete_epochs(&self, seen: &TieredLog, remote: &[EpochEntry]) -> Result<(), TieringError> {
         let mut log = self.lock_unchanged(seen)?;
         log.complete_epochs(remote);
@@ -124,7 +124,8 @@ impl Partition {
         drop(log);
         self.waiters.wake();
         tracing::info!(partition = %self, log_start_offset = self.log_start_offset().0, "the leader epochs were completed from tiered storage");
-        Ok(())
+        // Kafka would take an incomplete checkpoint at its word.
+        self.flush(false).map(drop).map_err(|error| self.tiering_error(error))
     }
 
     /// A segment's largest timestamp, or else its modification time. May block on disk I/O.

@@ -344,6 +344,9 @@ impl Storage {
         partition.set_cleaned_to(found_log.cleaned_to);
         if is_replicated {
             self.note_opened(&partition, found_log, &recovery);
+        } else if replica.settings.log.tiered && partition.log_end_offset() < found_log.params.recovery_point {
+            partition.set_stale(Checkpoint::RecoveryPoint, true);
+            self.has_stale_checkpoints.store(true, Ordering::Release);
         }
         if is_replicated || !recovery.kept.is_empty() {
             partition.check_kept_files();

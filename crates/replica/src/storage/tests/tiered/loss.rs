@@ -48,6 +48,16 @@ fn a_leader_that_has_lost_its_directory_or_its_tail_continues_after_the_remote_t
 }
 
 #[test]
+fn a_new_partition_leads_at_once_also_after_a_kill() {
+    run(|| {
+        let node = Tiered::start(&SimDisk::new(0), 0, &[]);
+        assert!(node.partition.is_leader());
+        node.disk.kill_process();
+        assert!(Tiered::start(&node.disk, 1, &[]).partition.is_leader());
+    });
+}
+
+#[test]
 fn a_power_loss_at_any_step_of_an_adoption_repeats_it() {
     run(|| {
         let (_, check) = Tiered::offloaded(0);
@@ -110,8 +120,9 @@ fn rebuilt_epochs_justify_nothing_until_they_are_completed() {
             assert!(matches!(node.export(4), Err(TieringError::NotReady)));
             assert!(matches!(node.raise_log_start(4), Err(TieringError::NotReady)));
             node.partition.complete_epochs(&node.partition.tiered_log(), &epochs[..2]).unwrap();
+            let node = node.lose_power(6);
             assert_eq!(node.partition.tiered_log().epochs[..4], epochs);
-            assert_eq!(node.offsets(), [0, 4, 9]);
+            assert_eq!(node.offsets()[..2], [0, 4]);
             node.export(4).unwrap();
         }
     });
