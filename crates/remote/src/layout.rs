@@ -9,6 +9,8 @@ mod download;
 mod keys;
 mod manifest;
 mod scan;
+#[cfg(test)]
+pub(crate) mod tests;
 mod upload;
 
 use std::sync::Arc;

@@ -15,6 +15,7 @@ use crate::metrics::RemoteMetrics;
 use crate::ownership::Ownership;
 use crate::read::Reader;
 use crate::settings::{Settings, SettingsError};
+use crate::verify::Verifier;
 
 /// The parts of the broker that tiered storage works on.
 #[derive(Clone)]
@@ -36,6 +37,7 @@ pub struct RemoteLogManager {
     metrics: Arc<RemoteMetrics>,
     catalog: Catalog,
     store: SegmentStore,
+    verifier: Verifier,
     reader: Arc<Reader>,
 }
 
@@ -50,7 +52,8 @@ impl RemoteLogManager {
         let store = SegmentStore::new(env, objects, settings.layout.clone());
         let metrics = env.metrics().register(Arc::<RemoteMetrics>::default());
         let reader = Reader::new(env, Arc::clone(&host.config), catalog.clone(), store.clone(), Arc::clone(&metrics));
-        Ok(Self { settings, host, metrics, catalog, store, reader })
+        let verifier = Verifier::new(env, store.clone());
+        Ok(Self { settings, host, metrics, catalog, store, verifier, reader })
     }
 
     /// The static settings.
@@ -76,6 +79,11 @@ impl RemoteLogManager {
     /// The object store with its layout.
     pub fn store(&self) -> &SegmentStore {
         &self.store
+    }
+
+    /// The checks of the store and its segments.
+    pub fn verifier(&self) -> &Verifier {
+        &self.verifier
     }
 
     /// The metrics, and the status of the led partitions.
