@@ -1,5 +1,8 @@
 //! DescribeLogDirs. v2: flexible. v3: top-level error. v4: total and usable bytes. v5: cordoned directories.
-//! A tagged field of Milena's requests the replicas' conditions and the logs that wait for an election instead.
+//! Milena's tagged fields request the replicas' conditions, the logs that wait for an election, or a report on tiered
+//! storage instead.
+
+mod remote;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,6 +18,7 @@ use milena_protocol::extended::describe_log_dirs_response::{
     ReplicaCondition,
 };
 use milena_protocol::{ApiKey, ErrorCode};
+use milena_remote::manager::RemoteLogManager;
 use milena_types::BrokerId;
 use rustc_hash::FxHashSet;
 
@@ -29,10 +33,10 @@ use milena_replica::replicas::Replicas;
 use milena_replica::replicas::Topics;
 use milena_replica::storage::Storage;
 
-type State = (Arc<Replicas>, Arc<Storage>, Arc<LogProgress>, Readers);
+type State = (Arc<Replicas>, Arc<Storage>, Arc<LogProgress>, Readers, Option<Arc<RemoteLogManager>>);
 
-/// A request for only the conditions is no longer, so decoding it on the reactor is cheap.
-const MAX_RECOVERY_REQUEST_BYTES: usize = 16;
+/// A request for only a report is no longer, so decoding it on the reactor is cheap.
+const MAX_REPORT_REQUEST_BYTES: usize = 512;
 
 /// Reports each log directory's space and the sizes of its replicas.
 pub(in crate::handlers) const API: Api<State> = Api::new(
@@ -46,14 +50,19 @@ pub(in crate::handlers) const API: Api<State> = Api::new(
 /// Runs on a reader thread, because `statvfs` can be slow and each partition's lock is taken. The conditions need
 /// neither, so they are served while a disk hangs.
 fn serve(request: OwnedRequest, state: State) -> HandlerFuture {
-    let (_, storage, progress, Readers(readers)) = &state;
+    let (_, storage, progress, Readers(readers), remote) = &state;
     let call = request.call();
-    if call.body.len() <= MAX_RECOVERY_REQUEST_BYTES
-        && call.request().is_ok_and(|it: DescribeLogDirsRequest<'_>| it.include_recovery)
-    {
+    let decoded = (call.body.len() <= MAX_REPORT_REQUEST_BYTES).then(|| call.request::<DescribeLogDirsRequest<'_>>());
+    let (for_recovery, for_remote) =
+        decoded.and_then(Result::ok).map_or((false, false), |it| (it.include_recovery, it.remote.is_some()));
+    if let Some(remote) = remote.clone().filter(|_| for_remote) {
+        return Box::pin(remote::serve(request, state.0, remote));
+    }
+    if for_recovery {
+        let remote = remote.as_deref().map(remote::status);
         let conditions = Some(conditions(storage, progress));
         let response =
-            DescribeLogDirsResponse { conditions, leaderless: leaderless_logs(storage), ..Default::default() };
+            DescribeLogDirsResponse { conditions, leaderless: leaderless_logs(storage), remote, ..Default::default() };
         return Box::pin(std::future::ready(frame(|out| call.respond(out, &response))));
     }
     run_on(readers, request, &state, handle)
