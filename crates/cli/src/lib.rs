@@ -20,4 +20,5 @@ mod profiles;
 pub mod record_writer;
 mod schemas;
 pub mod signal;
+mod tiers;
 mod verbose;

@@ -8,7 +8,7 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
 use milena_client::admin::{GroupListing, OffsetSpec};
 use milena_client::{Admin, Topic, TopicPartition};
-use milena_operations::doctor::{self, Findings};
+use milena_operations::doctor::{self, Findings, Stores};
 use milena_operations::groups::{self, PartitionLag};
 use milena_operations::offsets;
 
@@ -219,7 +219,7 @@ impl ClusterView {
     pub(crate) async fn findings(&self) -> Result<Arc<Findings>> {
         let load = async {
             let mut findings = Findings::default();
-            doctor::check(&self.shared.admin, self.time_left(), &mut findings).await?;
+            doctor::check(&self.shared.admin, self.time_left(), Stores::Skip, &mut findings).await?;
             Ok(findings)
         };
         self.cached(&self.shared.findings, Box::pin(load)).await

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use milena_client::admin::QuorumDescription;
-use milena_client::{Admin, Error, Partition, Topic};
+use milena_client::{Admin, Error, Partition, Topic, TopicPartition};
 use milena_operations::cluster_state::lacks_majority;
 use milena_operations::recovery::{Impact, ReplicaCondition, Reports, brokers};
+use milena_operations::tiers::RemoteStatus;
 
 /// A node that takes longer counts as unresponsive.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -37,6 +38,8 @@ impl Status {
         }
         alerts.extend(reports.waiting_summary());
         alerts.extend(reports.summaries().filter(|(it, _)| it.impact() < Impact::Unknown).map(|(_, line)| line));
+        alerts
+            .extend(reports.remote.failing().map(|(partitions, _)| format!("Tiered storage fails for {partitions}.")));
         Self { quorum, reports, alerts }
     }
 
@@ -69,6 +72,17 @@ impl Status {
             Impact::Harmless => "note",
         };
         own.map(|it| (it, class(it.impact()))).collect()
+    }
+
+    /// A tiered partition's figures, if its leader reports them.
+    pub(crate) fn remote(&self, topic: &Topic, partition: &Partition) -> Option<&RemoteStatus> {
+        self.reports.remote.partitions.get(&TopicPartition::new(Arc::clone(&topic.name), partition.index))
+    }
+
+    /// A tiered topic's remote size and copy lag in bytes, if all leaders report them.
+    pub(crate) fn remote_totals(&self, topic: &Topic) -> Option<(i64, i64)> {
+        let sum = |figure| self.reports.remote.topic_sum(&topic.name, topic.partitions.len(), figure);
+        sum(|it| it.bytes).zip(sum(|it| it.lag_bytes))
     }
 
     /// The kind of the most severe condition that is not harmless, in one topic or in all.

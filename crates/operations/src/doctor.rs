@@ -3,11 +3,22 @@
 mod cluster;
 mod coordinators;
 mod quorum;
+mod remote;
 mod replicas;
 mod writes;
 
 pub use cluster::{check, connect_failure};
 pub use quorum::can_stop;
+pub use remote::STORE_CHECK;
+
+/// Whether the brokers test their object stores, which is the only check that writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stores {
+    /// Each broker writes, reads and deletes an object.
+    Probe,
+    /// Only the failures of copies and deletions are reported.
+    Skip,
+}
 
 /// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,6 +11,7 @@ pub mod record_json;
 pub mod recovery;
 pub mod reset;
 pub mod throttle;
+pub mod tiers;
 pub mod time;
 pub mod units;
 pub mod users;
@@ -35,7 +36,8 @@ mod tests {
     /// The console spawns these futures.
     fn _futures_are_send(admin: &milena_client::Admin) -> impl Send {
         async move {
-            doctor::check(admin, std::time::Duration::ZERO, &mut doctor::Findings::default()).await?;
+            doctor::check(admin, std::time::Duration::ZERO, doctor::Stores::Probe, &mut doctor::Findings::default())
+                .await?;
             cluster_state::ClusterState::read(admin).await?;
             groups::partition_lags(admin, &groups::describe(admin, "").await?).await?;
             groups::alter_offsets(admin, "", "", &groups::committed(admin, "", "").await?).await?;

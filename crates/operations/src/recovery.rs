@@ -11,6 +11,7 @@ use milena_protocol::extended::{DescribeLogDirsRequest, DescribeLogDirsResponse}
 
 use crate::abbreviate;
 use crate::cluster_state::partitions;
+use crate::tiers::RemoteReports;
 
 /// What a condition means for the cluster's health, the most severe first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,6 +93,8 @@ pub struct Reports {
     pub conditions: Vec<ReplicaCondition>,
     /// The leaderless partitions.
     pub elections: BTreeMap<TopicPartition, Election>,
+    /// The state of tiered storage.
+    pub remote: RemoteReports,
     /// The brokers that did not respond, sorted.
     pub unresponsive: Vec<i32>,
 }
@@ -123,6 +126,7 @@ impl Reports {
             broker,
             detail: it.detail.to_string(),
         }));
+        response.remote.iter().for_each(|report| self.remote.add(broker, report));
         for log in &response.leaderless {
             let election = self.elections.entry(TopicPartition::new(&*log.topic, log.partition)).or_default();
             let last_epoch = (log.last_epoch >= 0).then_some(log.last_epoch);

@@ -8,7 +8,7 @@ use anyhow::Result;
 use console::{Color, style};
 use milena_config::secrets::redact;
 use milena_operations::cluster_state::ClusterState;
-use milena_operations::doctor::{self, Finding, Findings, Level};
+use milena_operations::doctor::{self, Finding, Findings, Level, Stores};
 use serde_json::json;
 
 use crate::connect;
@@ -19,26 +19,37 @@ use crate::output::{Output, Table, escape, print_raw};
 pub struct Arguments {
     #[command(flatten)]
     at: connect::Arguments,
-    /// Checks the node configured by this properties file instead of a cluster.
-    #[arg(long, short, value_name = "FILE")]
-    config: Option<PathBuf>,
-    /// Checks this data directory instead of a cluster.
-    #[arg(long, value_name = "DIR")]
-    data_dir: Option<String>,
+    #[command(flatten)]
+    node: Node,
     /// Checks only whether the quorum and all partitions stay available if this node stops now.
-    #[arg(long, value_name = "NODE", conflicts_with_all = ["config", "data_dir"])]
+    #[arg(long, value_name = "NODE", conflicts_with_all = ["config", "data_dir", "remote_storage"])]
     can_stop: Option<i32>,
 }
 
+/// The parts of a local node to check.
+#[derive(Clone, Default, PartialEq, Eq, clap::Args)]
+#[group(skip)]
+pub struct Node {
+    /// Checks the node configured by this properties file instead of a cluster.
+    #[arg(long, short, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Checks this data directory instead of a cluster.
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: Option<String>,
+    /// Checks this object store instead of a cluster, with the credentials in the environment.
+    #[arg(long, value_name = "URL")]
+    pub remote_storage: Option<String>,
+}
+
 /// Checks a local node, which takes the server's crates.
-pub type CheckNode = fn(config: Option<PathBuf>, data_dir: Option<String>, findings: &mut Findings) -> Result<()>;
+pub type CheckNode = fn(node: Node, findings: &mut Findings) -> Result<()>;
 
 /// Runs the checks and prints the findings. The exit code is 1 if any finding is an error.
 pub fn run(arguments: &Arguments, check_node: CheckNode) -> Result<ExitCode> {
     let mut findings = Findings::default();
     let budget = arguments.at.budget()?;
-    if arguments.config.is_some() || arguments.data_dir.is_some() {
-        check_node(arguments.config.clone(), arguments.data_dir.clone(), &mut findings)?;
+    if arguments.node != Node::default() {
+        check_node(arguments.node.clone(), &mut findings)?;
     } else if let Some(node) = arguments.can_stop {
         arguments.at.with_admin(async |admin| {
             let admin = &admin.within(budget);
@@ -49,7 +60,7 @@ pub fn run(arguments: &Arguments, check_node: CheckNode) -> Result<ExitCode> {
             Ok(doctor::can_stop(admin, &state, node, budget / 3, &mut findings).await?)
         })?;
     } else {
-        arguments.at.with_admin(async |admin| Ok(doctor::check(admin, budget, &mut findings).await?))?;
+        arguments.at.with_admin(async |admin| Ok(doctor::check(admin, budget, Stores::Probe, &mut findings).await?))?;
     }
     for finding in &mut findings.all {
         finding.message = redact(&finding.message).into_owned();

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use milena_client::Admin;
 use milena_client::admin::{ListedOffset, OffsetSpec, Outcomes, TopicPartition};
-use milena_operations::{offsets, time};
+use milena_operations::{offsets, tiers, time};
 use milena_protocol::ErrorCode;
 use serde_json::json;
 
@@ -89,8 +89,14 @@ async fn bounds(admin: &Admin, output: Output, partitions: Vec<TopicPartition>) 
     // Do not wait a second time for a partition that has just timed out.
     let available: Vec<_> =
         starts.iter().filter(|(_, start)| start.is_ok()).map(|(partition, _)| partition.clone()).collect();
+    let tiers = tiers::bounds(admin, &available).await;
+    let has_remote = tiers.values().any(|it| it.remote_end.is_some());
     let mut ends = listed(admin, &available, OffsetSpec::Latest).await.into_iter();
-    let mut table = Table::new(["topic", "partition", "start", "end", "offsets"]).with_hidden_columns(&["records"]);
+    let mut columns = vec!["topic", "partition", "start", "end", "offsets"];
+    if has_remote {
+        columns.extend(["local_start", "remote_end"]);
+    }
+    let mut table = Table::new(columns).with_hidden_columns(&["records"]);
     let mut results = ItemResults::new("listed");
     for (partition, start) in starts {
         let mut end = || ends.next().expect("each available partition has a result, in order").1;
@@ -99,14 +105,19 @@ async fn bounds(admin: &Admin, output: Output, partitions: Vec<TopicPartition>) 
             Ok((start, end)) => {
                 // An upper bound on the record count: transaction markers use offsets, and compaction leaves gaps.
                 let offsets = start.zip(end).map(|(start, end)| end - start);
-                table.row([
+                let mut row = vec![
                     json!(&*partition.topic),
                     json!(partition.partition),
                     json!(start),
                     json!(end),
                     json!(offsets),
-                    json!(offsets),
-                ]);
+                ];
+                if has_remote {
+                    let bounds = tiers.get(&partition);
+                    row.extend([json!(bounds.map(|it| it.local_start)), json!(bounds.map(|it| it.remote_end))]);
+                }
+                row.push(json!(offsets));
+                table.row(row);
             }
         }
     }
@@ -120,14 +131,19 @@ async fn by_topic(admin: &Admin, output: Output, names: &[String]) -> Result<Exi
     }
     let mut topics = patterns::list(admin, &[], !names.is_empty()).await?;
     topics.retain(|topic| names.is_empty() || names.contains(&topic.name));
-    let mut table = Table::new(["topic", "partitions", "offsets", "size", "replicated_size"])
-        .with_byte_columns(&["size", "replicated_size"]);
+    let (totals, remote) = tokio::join!(offsets::topic_totals(admin, &topics), crate::tiers::reports(admin));
+    let has_remote = !remote.partitions.is_empty();
+    let mut columns = vec!["topic", "partitions", "offsets", "size", "replicated_size"];
+    columns.extend(has_remote.then_some("remote_size"));
+    let mut table = Table::new(columns).with_byte_columns(&["size", "replicated_size", "remote_size"]);
     let mut incomplete = Vec::new();
-    for (topic, totals) in topics.iter().zip(offsets::topic_totals(admin, &topics).await) {
+    for (topic, totals) in topics.iter().zip(totals) {
         let offsets = totals.start.zip(totals.end).map(|(start, end)| end - start);
         let (size, replicated) = totals.size.map(|size| (size.bytes, size.replicated_bytes)).unzip();
         incomplete.extend(offsets.is_none().then(|| topic.name.clone()));
-        table.row([json!(topic.name), json!(topic.partitions), json!(offsets), json!(size), json!(replicated)]);
+        let mut row = vec![json!(topic.name), json!(topic.partitions), json!(offsets), json!(size), json!(replicated)];
+        row.extend(has_remote.then(|| json!(remote.topic_sum(&topic.name, topic.partitions, |it| it.bytes))));
+        table.row(row);
     }
     output.table(&table);
     super::check_complete(incomplete).map(|()| ExitCode::SUCCESS)

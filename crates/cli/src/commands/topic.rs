@@ -13,6 +13,7 @@ use serde_json::{Map, Value, json};
 use super::ItemResults;
 use crate::failure::usage;
 use crate::output::{Output, Table, counted};
+use crate::tiers::{self, Tiers, is_tiered};
 use crate::{connect, patterns};
 
 /// Arguments of `milena topic`.
@@ -160,14 +161,17 @@ async fn describe(admin: &Admin, output: Output, names: &[String]) -> Result<Exi
     }
     let resources = topics.iter().map(|topic| ConfigResource::topic(&topic.name)).collect();
     let configs = admin.describe_configs(resources, false).await?;
+    let tiered = topics.iter().zip(&configs).filter(|(_, (_, configs))| configs.as_deref().is_ok_and(is_tiered));
+    let tiers = Tiers::read(admin, tiered.map(|(topic, _)| topic)).await;
     let mut values = Vec::new();
     for (topic, (_, configs)) in topics.iter().zip(configs) {
         let mut configs = configs.with_context(|| format!("the configs of topic {}", topic.name))?;
+        let partitions = partitions(topic, is_tiered(&configs).then_some(&tiers));
         configs.retain(|entry| !entry.is_default());
         if output.is_table() {
-            show(output, topic, &configs);
+            show(output, topic, &configs, &partitions);
         }
-        values.push(value(topic, &configs));
+        values.push(value(topic, &configs, &partitions));
     }
     if !output.is_table() {
         output.value(&Value::Array(values));
@@ -175,46 +179,49 @@ async fn describe(admin: &Admin, output: Output, names: &[String]) -> Result<Exi
     Ok(results.code())
 }
 
-fn partitions(topic: &TopicDescription) -> Table {
+fn partitions(topic: &TopicDescription, tiers: Option<&Tiers>) -> Table {
     let columns = ["partition", "leader", "replicas", "in_sync"];
-    let mut table = Table::new(columns).with_hidden_columns(&[
-        "leader_epoch",
-        "offline",
-        "eligible_leaders",
-        "last_known_eligible",
-    ]);
-    for partition in &topic.partitions {
-        table.row([
-            json!(partition.partition),
-            json!(partition.leader),
-            json!(partition.replicas),
-            json!(partition.in_sync),
-            json!(partition.leader_epoch),
-            json!(partition.offline),
-            json!(partition.eligible_leaders),
-            json!(partition.last_known_eligible),
+    let table = match tiers {
+        None => Table::new(columns),
+        Some(_) => Table::new([&columns[..], &tiers::COLUMNS].concat())
+            .with_hidden_columns(&tiers::HIDDEN_COLUMNS)
+            .with_byte_columns(&["remote_size", "copy_lag"]),
+    };
+    let mut table = table.with_hidden_columns(&["leader_epoch", "offline", "eligible_leaders", "last_known_eligible"]);
+    for it in &topic.partitions {
+        let mut row = vec![json!(it.partition), json!(it.leader), json!(it.replicas), json!(it.in_sync)];
+        row.extend(tiers.iter().flat_map(|tiers| tiers.values(&TopicPartition::new(&*topic.name, it.partition))));
+        row.extend([
+            json!(it.leader_epoch),
+            json!(it.offline),
+            json!(it.eligible_leaders),
+            json!(it.last_known_eligible),
         ]);
+        table.row(row);
     }
     table
 }
 
-fn show(output: Output, topic: &TopicDescription, configs: &[ConfigEntry]) {
+fn show(output: Output, topic: &TopicDescription, configs: &[ConfigEntry], partitions: &Table) {
     let count = counted(topic.partitions.len() as u64, "partition", "partitions");
     output.note(&format!("topic {} ({}): {count}", topic.name, topic.id));
     for entry in configs {
         output.note(&format!("  {}={}", entry.name, entry.value.as_deref().unwrap_or("(secret)")));
     }
-    output.table(&partitions(topic));
+    output.table(partitions);
+    if let Some(error) = partitions.column("remote_error").find_map(Value::as_str) {
+        output.note(&format!("tiered storage fails: {error}"));
+    }
     output.note("");
 }
 
-fn value(topic: &TopicDescription, configs: &[ConfigEntry]) -> Value {
+fn value(topic: &TopicDescription, configs: &[ConfigEntry], partitions: &Table) -> Value {
     let configs: Map<String, Value> = configs.iter().map(|entry| (entry.name.clone(), json!(entry.value))).collect();
     json!({
         "topic": topic.name,
         "id": topic.id.to_string(),
         "internal": topic.internal,
-        "partitions": partitions(topic).value(),
+        "partitions": partitions.value(),
         "configs": configs,
     })
 }

@@ -7,6 +7,7 @@ use milena_client::{Partition, Target, Topic, TopicPartition, check};
 use milena_http::{Response, StatusCode};
 use milena_operations::groups::PartitionLag;
 use milena_operations::recovery::Election;
+use milena_operations::tiers::{self, Bounds, RemoteSegment};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 
@@ -29,6 +30,9 @@ struct PartitionPage<'a> {
     partition: &'a Partition,
     bytes: Option<i64>,
     log: Watermarks,
+    bounds: Option<Bounds>,
+    local_count: usize,
+    remote_count: usize,
     axis: Axis,
     blocks: Vec<Block>,
     /// Newest first.
@@ -60,7 +64,38 @@ struct Block {
     bytes: i64,
     max_timestamp: Option<i64>,
     count: usize,
-    is_active: bool,
+    state: State,
+}
+
+/// The stages of a segment's life.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Active,
+    Closed,
+    /// In both tiers.
+    Copied,
+    Remote,
+}
+
+impl State {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Active => "active",
+            Self::Closed => "closed",
+            Self::Copied => "copied",
+            Self::Remote => "remote",
+        }
+    }
+
+    /// The CSS class of its badge.
+    fn tone(self) -> &'static str {
+        match self {
+            Self::Active => "note",
+            Self::Closed => "",
+            Self::Copied => "ok",
+            Self::Remote => "series-1",
+        }
+    }
 }
 
 impl Block {
@@ -133,17 +168,34 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
     };
     let (node, replica) = (cx.options.node.clone(), at.clone());
     let read = move || Ok(node.and_then(|node| node.segments(&replica.topic, replica.partition)).unwrap_or_default());
-    let segments = blocking(read).await?;
-    let axis = Axis { start: segments.first().map_or(log.start, |it| it.base_offset.min(log.start)), end: log.high };
-    let blocks = merge(&segments, segments.len().div_ceil(MAX_BLOCKS).max(1), log.high);
-    let segments: Vec<_> = merge(&segments, 1, log.high).into_iter().rev().collect();
+    let local = blocking(read).await?;
+    let (bounds, remote) = Box::pin(remote_tier(cx, &at)).await;
+    let mut segments = remote_blocks(&remote, &local);
+    segments.extend(local_blocks(&local, bounds.and_then(|it| it.remote_end), log.high));
+    let axis = Axis { start: segments.first().map_or(log.start, |it| it.start.min(log.start)), end: log.high };
+    let blocks = merge(&segments);
+    segments.reverse();
     let (segments, pager) = cx.paginate(&segments);
     let (bytes, groups) =
         (cx.cluster().sizes().await.get(&at).copied(), cx.cluster().groups().await.unwrap_or_default());
     let groups =
         groups.iter().filter_map(|it| Some((&*it.listing.id, it.partitions.iter().find(|it| it.partition == at)?)));
     let groups = groups.collect();
-    let page = PartitionPage { cx, topic: &topic, partition, bytes, log, axis, blocks, segments, pager, groups };
+    let page = PartitionPage {
+        cx,
+        topic: &topic,
+        partition,
+        bytes,
+        log,
+        bounds,
+        local_count: local.len(),
+        remote_count: remote.len(),
+        axis,
+        blocks,
+        segments,
+        pager,
+        groups,
+    };
     cx.live_page(&at.to_string(), &page)
 }
 
@@ -170,18 +222,84 @@ async fn watermarks(cx: &Context, topic: &Topic) -> Result<Watermarks> {
     Ok(Watermarks { start, stable: stable.min(high), high })
 }
 
-/// Turns each run of `count` segments into a block. The last one ends at `end`.
-fn merge(segments: &[Segment], count: usize, end: i64) -> Vec<Block> {
-    let blocks = segments.chunks(count).enumerate().map(|(index, run)| {
-        let next = segments.get((index + 1) * count);
-        Block {
-            start: run[0].base_offset,
-            end: next.map_or(end.max(run[0].base_offset), |next| next.base_offset),
-            bytes: run.iter().map(|segment| segment.bytes.cast_signed()).sum(),
-            max_timestamp: run.iter().filter_map(|segment| segment.max_timestamp).max(),
-            count: run.len(),
-            is_active: next.is_none(),
+/// The bounds of the tiers, which Kafka reports too, and the remote segments, which only Milena does.
+async fn remote_tier(cx: &Context, at: &TopicPartition) -> (Option<Bounds>, Vec<RemoteSegment>) {
+    let admin = cx.cluster().part();
+    let bounds = tiers::bounds(&admin, std::slice::from_ref(at)).await.remove(at);
+    if !cx.status().reports.remote.partitions.contains_key(at) {
+        return (bounds, Vec::new());
+    }
+    (bounds, tiers::segments(&admin, at).await.ok().flatten().unwrap_or_default().segments)
+}
+
+/// A block for each remote segment that adds offsets below the local ones, without the overlaps.
+fn remote_blocks(segments: &[RemoteSegment], local: &[Segment]) -> Vec<Block> {
+    let limit = local.first().map_or(i64::MAX, |first| first.base_offset);
+    let mut blocks = Vec::<Block>::new();
+    for segment in segments {
+        let start = segment.start_offset;
+        let end = limit.min(segment.last_offset.saturating_add(1));
+        if end <= blocks.last().map_or(start, |last| last.end.max(start)) {
+            continue;
         }
+        if let Some(last) = blocks.last_mut() {
+            last.end = last.end.min(start);
+        }
+        let max_timestamp = Some(segment.max_timestamp).filter(|time| *time >= 0);
+        blocks.push(Block { start, end, bytes: segment.bytes, max_timestamp, count: 1, state: State::Remote });
+    }
+    blocks
+}
+
+/// A block for each local segment. The last one ends at `end`.
+fn local_blocks(segments: &[Segment], remote_end: Option<i64>, end: i64) -> impl Iterator<Item = Block> {
+    segments.iter().enumerate().map(move |(index, segment)| {
+        let next = segments.get(index + 1).map(|next| next.base_offset);
+        Block {
+            start: segment.base_offset,
+            end: next.unwrap_or(end.max(segment.base_offset)),
+            bytes: segment.bytes.cast_signed(),
+            max_timestamp: segment.max_timestamp,
+            count: 1,
+            state: match next {
+                None => State::Active,
+                Some(_) if next <= remote_end => State::Copied,
+                Some(_) => State::Closed,
+            },
+        }
+    })
+}
+
+/// Joins segments of the same tier into about [`MAX_BLOCKS`] blocks.
+fn merge(segments: &[Block]) -> Vec<Block> {
+    let tiers = segments.chunk_by(|one, next| (one.state == State::Remote) == (next.state == State::Remote));
+    let blocks = tiers.flat_map(|tier| tier.chunks(segments.len().div_ceil(MAX_BLOCKS))).map(|run| Block {
+        start: run[0].start,
+        bytes: run.iter().map(|segment| segment.bytes).sum(),
+        max_timestamp: run.iter().filter_map(|segment| segment.max_timestamp).max(),
+        count: run.len(),
+        ..run[run.len() - 1]
     });
     blocks.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overlapping_remote_segments_are_drawn_once_and_end_at_the_local_ones() {
+        let remote = [(0, 9), (2, 7), (5, 14), (18, 24), (25, 29)].map(|(start_offset, last_offset)| RemoteSegment {
+            start_offset,
+            last_offset,
+            ..Default::default()
+        });
+        let local = [20, 30, 40].map(|base_offset| Segment { base_offset, bytes: 1, max_timestamp: None });
+        let blocks = remote_blocks(&remote, &local).into_iter().chain(local_blocks(&local, Some(30), 45));
+        let drawn = Vec::from_iter(blocks.map(|it| format!("{}..{} {}", it.start, it.end, it.state.name())));
+        assert_eq!(
+            drawn.join(", "),
+            "0..5 remote, 5..15 remote, 18..20 remote, 20..30 copied, 30..40 closed, 40..45 active"
+        );
+    }
 }

@@ -15,7 +15,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 pub enum Command {
     /// Prints the content of segments, indexes and snapshots, exactly as kafka-dump-log does.
     Dump(dump::Arguments),
-    /// Checks logs, indexes, snapshots and checkpoints; changes nothing
+    /// Checks logs, indexes, snapshots, checkpoints and remote segments; changes nothing
     Verify(verify::Arguments),
     /// Rebuilds index files; the broker must be stopped
     RebuildIndex(rebuild_index::Arguments),

@@ -1,5 +1,6 @@
 //! Checks a local node, running or not: its configs, its directories and the OS limits.
 
+mod remote;
 mod security;
 
 use std::path::{Path, PathBuf};
@@ -7,6 +8,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use milena::local_cluster::{node_count, node_dir};
+use milena_cli::commands::doctor::Node;
 use milena_config::BrokerConfig;
 use milena_format::Info;
 use milena_io::{Disk, RealDisk};
@@ -14,6 +16,7 @@ use milena_log::{DirKind, PartitionDirName};
 use milena_node::check_supported;
 use milena_operations::abbreviate;
 use milena_operations::doctor::{Findings, Level, check_disk_space};
+use milena_remote::settings::Settings;
 use rustix::fs::{Access, access, statvfs};
 use rustix::process::{Resource, getrlimit};
 
@@ -29,10 +32,15 @@ const MIN_MAP_COUNT: u64 = 262_144;
 ///
 /// # Errors
 /// The properties file cannot be read.
-pub fn check(config: Option<PathBuf>, data_dir: Option<String>, findings: &mut Findings) -> Result<()> {
+pub fn check(Node { config, data_dir, remote_storage }: Node, findings: &mut Findings) -> Result<()> {
+    if let (None, None, Some(url)) = (&config, &data_dir, &remote_storage) {
+        remote::check(Settings::from_url(url), findings);
+        return Ok(());
+    }
     // Without a file, the user asked about the directory and not about the configs.
     let has_file = config.is_some();
-    let arguments = settings::Arguments { config, overrides: Vec::new(), data_dir, listen: None };
+    let overrides = remote_storage.iter().map(|url| format!("milena.remote.storage.url={url}")).collect();
+    let arguments = settings::Arguments { config, overrides, data_dir, listen: None };
     let settings = arguments.settings()?;
     for warning in settings.warnings().into_iter().chain(settings.without_effect()) {
         let advice = "The node still starts. `docs/configuration.md` lists the settings that have an effect.";
@@ -61,6 +69,10 @@ pub fn check(config: Option<PathBuf>, data_dir: Option<String>, findings: &mut F
                     security::check(&config, &security, findings);
                 }
                 Ok(_) => {}
+            }
+            // Invalid settings are reported above.
+            if let Ok(Some(settings)) = Settings::from_config(&config) {
+                remote::check(Ok(settings), findings);
             }
             for setting in settings::unreachable_replicas(&config) {
                 let advice = "The node still starts. Set it to 1, unless more brokers will join.";

@@ -11,7 +11,7 @@ use milena_client::{Admin, Error};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use super::{Findings, Level, check_disk_space, coordinators, quorum, replicas, writes};
+use super::{Findings, Level, Stores, check_disk_space, coordinators, quorum, remote, replicas, writes};
 use crate::abbreviate;
 use crate::cluster_state::{
     GRANT_DESCRIBE, NEEDS_DESCRIBE, RESTORE_QUORUM, UPGRADE_QUORUM, active_controller, is_denied, lacks_majority,
@@ -30,12 +30,12 @@ const SKEW_MS: (i64, i64) = (1000, 60_000);
 ///
 /// # Errors
 /// The cluster cannot be described.
-pub async fn check(admin: &Admin, budget: Duration, findings: &mut Findings) -> Result<(), Error> {
+pub async fn check(admin: &Admin, budget: Duration, stores: Stores, findings: &mut Findings) -> Result<(), Error> {
     let admin = &admin.within(budget);
     let controller = admin.detached();
     let cluster = with_fenced(&admin.within(budget / 2)).await?;
     let (fenced, brokers): (Vec<_>, Vec<_>) = cluster.brokers.into_iter().partition(|broker| broker.fenced);
-    let [mut of_brokers, mut of_data] = <[Findings; 2]>::default();
+    let [mut of_brokers, mut of_data, mut of_stores] = <[Findings; 3]>::default();
     let read_quorum = async {
         let before = now_ms();
         let quorum = controller.within(budget / 3 * 2).describe_quorum().await;
@@ -61,7 +61,12 @@ pub async fn check(admin: &Admin, budget: Duration, findings: &mut Findings) -> 
                 // The controller places replicas on fenced brokers too.
                 let registered = brokers.len() + fenced.len();
                 let admin = admin.skipping(&reports.stalled());
-                Box::pin(data(&admin, &responsive, registered, &topics, &mut of_data)).await;
+                let probe = async {
+                    if stores == Stores::Probe && !reports.remote.stores.is_empty() {
+                        Box::pin(remote::probe(&admin, &reports.remote, &mut of_stores)).await;
+                    }
+                };
+                tokio::join!(Box::pin(data(&admin, &responsive, registered, &topics, &mut of_data)), probe);
             }
         }
         reports
@@ -82,7 +87,8 @@ pub async fn check(admin: &Admin, budget: Duration, findings: &mut Findings) -> 
     }
     let is_stale = lacks_majority(&quorum) || !reports.unresponsive.is_empty();
     controller_and_clock(quorum, before, after, findings);
-    findings.append([of_data]);
+    findings.append([of_data, of_stores]);
+    remote::check(&reports.remote, findings);
     if is_stale {
         doubt_metadata(findings);
     }

@@ -1,4 +1,6 @@
-//! `milena log verify`: a read-only check of log files.
+//! `milena log verify`: a read-only check of log files and remote segments.
+
+mod remote;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -7,7 +9,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use indicatif::{HumanBytes, HumanDuration, ProgressBar};
+use milena_cli::connect;
+use milena_cli::output::{Format, escape};
 use milena_io::{Disk, RealDisk};
 use milena_log::{BrokerCondition, Finding, PartitionDirName, Verified, VerifyReport, counted};
 use milena_types::Offset;
@@ -21,50 +26,57 @@ Examples:
   milena log verify /var/lib/milena                       a whole log directory
   milena log verify /var/lib/milena/orders-0              one partition
   milena log verify data/orders-0/00000000000000000042.log  one segment with its indexes
+  milena log verify --topic orders -b host:9092           the remote segments of a tiered topic
   milena log verify -o json /var/lib/milena | jq '.findings[]'
 
 The check is read-only, so a broker may be running. Its writes in progress are reported as notes, not as problems.
-Exit code: 0 if no problem was found (there may be notes), 1 if there are problems or a path cannot be checked, 4 if a
-path does not exist.";
+Exit code: 0 if no problem was found (there may be notes), 1 if there are problems or the check cannot be done, 4 if a
+path or topic does not exist.";
 
 /// Arguments of `milena log verify`.
 #[derive(clap::Args)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, mut_arg("output", text_or_json))]
 #[group(skip)]
 pub struct Arguments {
     /// Log directories, partition directories or single files
-    #[arg(value_name = "DIR|FILE", required = true)]
+    #[arg(value_name = "DIR|FILE", required_unless_present = "topic")]
     paths: Vec<PathBuf>,
-    /// Output format
-    #[arg(long, short, value_name = "FORMAT", default_value = "text")]
-    output: Format,
+    /// Checks the remote segments of this topic in a running cluster; can be repeated
+    #[arg(long, value_name = "TOPIC")]
+    topic: Vec<String>,
+    #[command(flatten)]
+    at: connect::Arguments,
 }
 
-/// The output format of findings.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Format {
-    /// One line per finding
-    Text,
-    /// One JSON object
-    Json,
+/// Findings are lines or one JSON object, and no table.
+fn text_or_json(output: clap::Arg) -> clap::Arg {
+    let format = |name: String| if name == "json" { Format::Json } else { Format::Table };
+    output
+        .value_name("FORMAT")
+        .value_parser(PossibleValuesParser::new(["text", "json"]).map(format))
+        .default_value("text")
 }
 
-/// Verifies the given paths.
+/// Verifies the given paths and topics.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let started = Instant::now();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new());
     let targets = arguments.paths.iter().map(|path| Target::new(path)).collect::<Result<Vec<_>>>()?;
     let total = targets.iter().map(|target| target.bytes(&*disk)).sum();
     let mut reporter =
-        Reporter { format: arguments.output, bar: bar(total), problems: 0, notes: 0, findings: Vec::new() };
+        Reporter { format: arguments.at.format(), bar: bar(total), problems: 0, notes: 0, findings: Vec::new() };
     let mut verified = Verified::default();
     for target in &targets {
-        if target.condition == BrokerCondition::Running && arguments.output == Format::Text {
+        if target.condition == BrokerCondition::Running && reporter.format != Format::Json {
             let dir = target.log_dir().display();
             reporter
                 .line(format_args!("a broker is running on {dir}: writes in progress are not reported as problems"));
         }
         verified += target.verify(&disk, &mut reporter)?;
+    }
+    if !arguments.topic.is_empty() {
+        verified +=
+            arguments.at.with_admin(async |admin| remote::verify(admin, &arguments.topic, &mut reporter).await)?;
     }
     reporter.bar.finish_and_clear();
     reporter.summary(&verified, started)?;
@@ -186,7 +198,7 @@ impl VerifyReport for Reporter {
             Format::Json => self
                 .findings
                 .push(json!({"kind": kind, "file": file, "position": finding.position, "what": finding.description})),
-            Format::Text => {
+            _ => {
                 let at = finding.position.map_or(String::new(), |position| format!(" at byte {position}"));
                 self.line(format_args!("{kind}: {file}{at}: {}", finding.description));
             }
@@ -202,7 +214,7 @@ impl Reporter {
     /// Prints a line above the progress bar. Write errors are ignored, because the exit code still reports the result.
     fn line(&self, text: std::fmt::Arguments<'_>) {
         self.bar.suspend(|| {
-            let _ = writeln!(io::stdout(), "{text}");
+            let _ = writeln!(io::stdout(), "{}", escape(&text.to_string()));
         });
     }
 

@@ -1,0 +1,105 @@
+//! Checks tiered storage: the copy lag, failing partitions, and each broker's access to its store.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+use milena_client::{Admin, Target};
+use milena_protocol::extended::describe_log_dirs_request::RemoteQuery;
+
+use super::{Findings, Level};
+use crate::abbreviate;
+use crate::cluster_state::is_denied;
+use crate::recovery::brokers;
+use crate::tiers::{RemoteReports, RemoteStatus, request};
+
+const CHECK: &str = "tiered storage";
+/// The name of the check that writes to a store.
+pub const STORE_CHECK: &str = "object store";
+/// A partition with more uncopied segments gets a warning.
+const MAX_LAG_SEGMENTS: i64 = 10;
+
+/// Reports nothing on a cluster without tiered storage.
+pub(super) fn check(reports: &RemoteReports, findings: &mut Findings) {
+    if let Some((broker, problem)) = reports.metadata_problems.first_key_value() {
+        let message = format!("__remote_log_metadata on broker {broker}: {problem}");
+        let advice = format!(
+            "Copies and remote reads need this topic. Check the log of {}, and each tiered topic with \
+             `milena log verify --topic NAME`.",
+            brokers(reports.metadata_problems.keys())
+        );
+        findings.add(Level::Warning, CHECK, message, advice);
+    }
+    if reports.partitions.is_empty() {
+        return;
+    }
+    let sum = |figure: fn(&RemoteStatus) -> i64| reports.partitions.values().map(figure).fold(0, i64::saturating_add);
+    let lag = format!("copy lag: {}", amount(sum(|it| it.lag_segments), sum(|it| it.lag_bytes)));
+    let behind = reports.partitions.iter().filter(|(_, it)| it.lag_segments > MAX_LAG_SEGMENTS);
+    let behind = abbreviate(behind.map(|(name, _)| name));
+    if let Some((partitions, error)) = reports.failing() {
+        let advice = "The leaders retry. Uncopied segments stay on the brokers' disks, so watch the free space.";
+        findings.add(Level::Error, CHECK, format!("{lag}; failing for {partitions}: {error}"), advice);
+    } else if !behind.is_empty() {
+        let advice = "If the lag keeps growing, check the store's speed, remote.log.manager.copy.max.bytes.per.second \
+                      and the topics' remote.copy.lag.ms.";
+        findings.add(Level::Warning, CHECK, format!("{lag}; more than {MAX_LAG_SEGMENTS} in {behind}"), advice);
+    } else {
+        findings.ok(CHECK, format!("{lag}; remote: {}", amount(sum(|it| it.segments), sum(|it| it.bytes))));
+    }
+}
+
+fn amount(segments: i64, bytes: i64) -> String {
+    let noun = if segments == 1 { "segment" } else { "segments" };
+    format!("{segments} {noun} ({:.1} MiB)", bytes as f64 / f64::from(1 << 20))
+}
+
+/// Has each broker write, read and delete an object with its own credentials.
+pub(super) async fn probe(admin: &Admin, reports: &RemoteReports, findings: &mut Findings) {
+    // A slow store must not delay the other checks' responses.
+    let admin = admin.detached();
+    let query = RemoteQuery { probe: true, ..Default::default() };
+    let probe =
+        |id| request(&admin, Target::Broker(id), query.clone(), |it| (it.problem.into_owned(), it.advice.into_owned()));
+    let probes: Vec<_> = reports.stores.keys().copied().map(probe).collect();
+    let mut outcomes = BTreeMap::<_, Vec<i32>>::new();
+    for ((&broker, store), outcome) in reports.stores.iter().zip(join_all(probes).await) {
+        if is_denied(&outcome) {
+            let advice = "A test write needs Alter on the cluster. `milena doctor --config` on a broker needs no ACL.";
+            return findings.add(Level::Note, STORE_CHECK, "not tested", advice);
+        }
+        match outcome {
+            Ok(Some(outcome)) => outcomes.entry((store, outcome)).or_default().push(broker),
+            Ok(None) => {}
+            Err(error) => findings.failed(STORE_CHECK, &format!("broker {broker}: {error}")),
+        }
+    }
+    for ((store, (problem, advice)), ids) in outcomes {
+        if problem.is_empty() {
+            findings.ok(STORE_CHECK, format!("{store}: {} can write, read and delete", brokers(&ids)));
+        } else {
+            findings.add(Level::Error, STORE_CHECK, format!("{store}: {} {problem}", brokers(&ids)), advice);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_client::TopicPartition;
+
+    use super::*;
+
+    #[test]
+    fn a_long_lag_is_a_warning_and_a_failure_an_error() {
+        for (lag_segments, error, level, message) in [
+            (1, None, Level::Ok, "copy lag: 1 segment (1.5 MiB); remote: 0 segments (0.0 MiB)"),
+            (11, None, Level::Warning, "copy lag: 11 segments (1.5 MiB); more than 10 in t-0"),
+            (1, Some("403".to_owned()), Level::Error, "copy lag: 1 segment (1.5 MiB); failing for t-0: 403"),
+        ] {
+            let status = RemoteStatus { lag_segments, lag_bytes: 3 << 19, error, ..Default::default() };
+            let partitions = [(TopicPartition::new("t", 0), status)].into();
+            let mut findings = Findings::default();
+            check(&RemoteReports { partitions, ..Default::default() }, &mut findings);
+            assert_eq!(Vec::from_iter(findings.all.iter().map(|it| (it.level, &*it.message))), [(level, message)]);
+        }
+    }
+}
