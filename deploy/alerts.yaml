@@ -111,6 +111,23 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} cannot compact {{ $value }} partitions. Run milena log verify.'
+      - alert: MilenaRemoteStorageFailing
+        expr: milena_remote_failing_seconds > 300
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} cannot copy or delete remote segments, so its disks may fill. Run milena doctor.'
+      - alert: MilenaRemoteCopyLag
+        expr: kafka_server_brokertopicmetrics_remotecopylagsegments{topic!=""} > 10
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $value }} segments of {{ $labels.topic }} on {{ $labels.instance }} are not copied to the object store.'
+      - alert: MilenaRemoteReadFailures
+        expr: rate(kafka_server_brokertopicmetrics_remotefetcherrors_total[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Remote reads keep failing on {{ $labels.instance }}. Run milena doctor and milena log verify --topic.'
       - alert: MilenaProduceFailures
         expr: rate(kafka_server_brokertopicmetrics_failedproducerequests_total[5m]) > 0.1
         for: 10m

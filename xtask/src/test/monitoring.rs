@@ -17,10 +17,12 @@ use crate::scrape;
 pub(super) fn run(settings: &Settings) -> Result<Outcome> {
     or_skip(system::need("prometheus", "prometheus").and_then(|()| system::need("promtool", "promtool")))?;
     let deploy = cache::repository().join("deploy");
-    let (mut server, address) = scrape::start(settings.milena()?)?;
+    let store = tempfile::tempdir()?;
+    let options = settings.milena()?.set("milena.remote.storage.url", &format!("file://{}", store.path().display()));
+    let (mut server, address) = scrape::start(options)?;
     let prometheus = Prometheus::start(server.dir(), &address, &deploy.join("alerts.yaml"))?;
     for line in [
-        "topic create t",
+        "topic create t -c remote.storage.enable=true",
         "quota set --default-client-id producer_byte_rate=1e9",
         "perf produce t -n 10001",
         "consume t --last 1 -e",
