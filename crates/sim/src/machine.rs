@@ -11,6 +11,7 @@ use milena_format::{FormatOptions, QuorumMode, format};
 use milena_io::{Clock, Disk, FileExt, OpenMode, SimDisk, SimRng};
 use milena_metadata::MetadataVersion;
 use milena_node::{Node, NodeError};
+use milena_objects::MemoryStore;
 use milena_runtime::Env;
 use tokio::sync::Notify;
 
@@ -40,6 +41,7 @@ pub(crate) struct Machine {
     pub(crate) clock: Arc<HostClock>,
     pub(crate) disk: SimDisk,
     interface: Arc<Interface>,
+    pub(crate) store: MemoryStore,
     pub(crate) state: Cell<NodeState>,
     /// The current process's SIGTERM.
     pub(crate) stop: RefCell<Rc<Notify>>,
@@ -52,13 +54,21 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    pub(crate) fn new(name: &str, settings: &Settings, disk: SimDisk, clock: HostClock, interface: Interface) -> Self {
+    pub(crate) fn new(
+        name: &str,
+        settings: &Settings,
+        disk: SimDisk,
+        clock: HostClock,
+        interface: Interface,
+        store: MemoryStore,
+    ) -> Self {
         Self {
             name: name.to_owned(),
             config: BrokerConfig::load(settings).unwrap_or_else(|errors| panic!("{name}: {errors:?}")),
             clock: Arc::new(clock),
             disk,
             interface: Arc::new(interface),
+            store,
             state: Cell::new(NodeState::Down),
             stop: RefCell::default(),
             may_fail: Cell::new(false),
@@ -110,6 +120,7 @@ impl Machine {
     async fn run_node(&self, seed: u64) -> Result<(), NodeError> {
         let env = Env::simulated(self.clock.clone(), Arc::new(self.disk.clone()), seed);
         let env = env.with_network(self.interface.clone()).with_connector(self.interface.clone());
+        let env = env.with_object_store(Arc::new(self.store.clone()));
         let node = Node::start(self.config.clone(), env, true).await?;
         self.state.set(NodeState::Running);
         let stop = Rc::clone(&self.stop.borrow());

@@ -15,6 +15,7 @@ use milena_config::Settings;
 use milena_format::QuorumMode;
 use milena_io::{Clock, Fault, Rng, SimDisk, SimRng};
 use milena_metadata::MetadataVersion;
+use milena_objects::{Faults, MemoryStore};
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep};
@@ -70,6 +71,7 @@ pub struct Simulation {
     runtime: Rc<Runtime>,
     scheduler: Arc<Mutex<Waker>>,
     start: Instant,
+    store: MemoryStore,
     rng: SimRng,
     trace: Trace,
 }
@@ -79,7 +81,8 @@ impl Simulation {
         let (mut rng, start) = (SimRng::new(seed), Instant::now());
         let network = Network::start(rng.next_u64(), trace.clone());
         let scheduler = Arc::new(Mutex::new(Waker::noop().clone()));
-        Self { processes: Vec::new(), machines: BTreeMap::new(), network, runtime, scheduler, start, rng, trace }
+        let store = MemoryStore::new(seed, Arc::new(HostClock::new(start)));
+        Self { processes: Vec::new(), machines: BTreeMap::new(), network, runtime, scheduler, start, store, rng, trace }
     }
 
     /// A seeded random number in `0..bound`.
@@ -113,7 +116,7 @@ impl Simulation {
     fn add_machine(&mut self, name: &str, settings: &Settings) {
         let disk = SimDisk::new(self.rng.next_u64());
         let interface = Interface::new(&self.network, name, Some(disk.clone()));
-        let machine = Machine::new(name, settings, disk, HostClock::new(self.start), interface);
+        let machine = Machine::new(name, settings, disk, HostClock::new(self.start), interface, self.store.client());
         self.machines.insert(name.to_owned(), Rc::new(machine));
     }
 
@@ -130,6 +133,17 @@ impl Simulation {
     /// A node's disk.
     pub fn disk(&self, name: &str) -> &SimDisk {
         &self.machines[name].disk
+    }
+
+    /// The object store that all nodes share.
+    pub fn store(&self) -> &MemoryStore {
+        &self.store
+    }
+
+    /// Sets the faults of one node's requests to the object store. They outlast its process.
+    pub fn set_store_faults(&mut self, name: &str, faults: Faults) {
+        self.record(format_args!("the store of {name}: {faults:?}"));
+        self.machines[name].store.set_faults(faults);
     }
 
     /// Whether a node has no process.

@@ -20,11 +20,12 @@ use milena_testkit::seeds;
 
 use crate::cluster::LOG_DIRS;
 use crate::cluster::operations::await_voters;
+use crate::tiered;
 use crate::topology::{Node, Quorum, Topology};
 use drills::{DRILLS, Layout};
 use files::METADATA_DIR;
 use oracle::Oracle;
-use writes::Writer;
+use writes::{PLAIN, TRIMMED, Writer};
 
 const BROKERS: [Node; 3] = ["node-1", "node-2", "node-3"];
 /// The simulated time that a cluster has for each recovery. It covers two passes of the metadata log's scrubber.
@@ -71,6 +72,8 @@ struct Accidents<'a> {
     sim: &'a mut Simulation,
     topology: Topology,
     log_dirs: &'static [&'static str],
+    /// Whether the topics [`PLAIN`] and [`TRIMMED`] are tiered.
+    is_tiered: bool,
     oracle: Oracle,
     writer: Writer,
     full_disks: BTreeSet<Node>,
@@ -79,7 +82,7 @@ struct Accidents<'a> {
 }
 
 impl<'a> Accidents<'a> {
-    fn start(sim: &'a mut Simulation, layout: Layout) -> Self {
+    fn start(sim: &'a mut Simulation, layout: Layout, is_tiered: bool) -> Self {
         let topology = layout.choose(sim);
         let (replicas, min_isr) = sim.pick(&[(3, 2), (3, 2), (3, 2), (3, 1), (2, 1), (2, 2)]);
         let log_dirs = &LOG_DIRS[..sim.pick(&[1, 1, 2])];
@@ -93,6 +96,7 @@ impl<'a> Accidents<'a> {
             format!("transaction.state.log.replication.factor={replicas}"),
             sim.pick(&["", "", "", "", "", "log.flush.interval.messages=1"]).to_owned(),
             sim.pick(&["", "", TRIMMED_METADATA]).to_owned(),
+            if is_tiered { tiered::PROPERTIES } else { "" }.to_owned(),
         ];
         sim.record(format_args!("{varied:?}"));
         topology.start(sim, &(PROPERTIES.to_owned() + &varied.join("\n")));
@@ -101,10 +105,14 @@ impl<'a> Accidents<'a> {
         }
         sim.require_majority(topology.controllers.len() / 2 + 1);
         let writer = Writer::start(sim, replicas);
+        if is_tiered {
+            tiered::enable(sim, &[PLAIN, TRIMMED]);
+        }
         Self {
             sim,
             topology,
             log_dirs,
+            is_tiered,
             oracle: Oracle::default(),
             writer,
             full_disks: BTreeSet::new(),
@@ -131,13 +139,13 @@ impl<'a> Accidents<'a> {
     }
 }
 
-fn run_accidents(sim: &mut Simulation, seed: u64) {
+fn run_accidents(sim: &mut Simulation, seed: u64, is_tiered: bool) {
     let (name, layout, drill) = DRILLS[seed as usize % DRILLS.len()];
     sim.record(format_args!("drill: {name}"));
-    let mut cluster = Accidents::start(sim, layout);
+    let mut cluster = Accidents::start(sim, layout, is_tiered);
     drill(&mut cluster);
     // A later fault can repair or excuse a drill's loss, so each drill also runs alone.
-    let faults = [0, 3, 6, 4, 9][seed as usize / DRILLS.len() % 5];
+    let faults = [0, 3, 6, 4, 9][(seed as usize / DRILLS.len() + usize::from(is_tiered)) % 5];
     (0..faults).for_each(|_| cluster.inject_fault());
     cluster.end_faults();
     cluster.check();
@@ -155,11 +163,19 @@ fn selected_seeds() -> Vec<u64> {
 
 #[test]
 fn a_record_survives_accidents_while_one_replica_has_it() {
-    let seeds = selected_seeds();
+    run_seeds(&selected_seeds(), false);
+}
+
+#[test]
+fn a_record_survives_accidents_in_either_tier() {
+    run_seeds(&Vec::from_iter(seeds(DRILLS.len() as u64)), true);
+}
+
+fn run_seeds(seeds: &[u64], is_tiered: bool) {
     assert!(!seeds.is_empty(), "no seed is selected");
     let mut failures = Vec::new();
-    for &seed in &seeds {
-        if let Err(panic) = catch_unwind(|| run(seed, |sim| run_accidents(sim, seed))) {
+    for &seed in seeds {
+        if let Err(panic) = catch_unwind(|| run(seed, |sim| run_accidents(sim, seed, is_tiered))) {
             let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
             let first_line = message.and_then(|message| message.lines().next()).unwrap_or_default();
             failures.push(format!("seed {seed} ({}): {first_line}", DRILLS[seed as usize % DRILLS.len()].0));
@@ -171,7 +187,7 @@ fn a_record_survives_accidents_while_one_replica_has_it() {
 #[test]
 fn the_same_seed_gives_the_same_trace_of_a_recovery() {
     for seed in seeds(3) {
-        let trace = || run_traced(seed, |sim| run_accidents(sim, seed));
+        let trace = || run_traced(seed, |sim| run_accidents(sim, seed, false));
         assert_eq!(trace().first_difference(&trace()), None, "two runs of seed {seed} differ");
     }
 }

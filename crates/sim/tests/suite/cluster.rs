@@ -10,21 +10,23 @@ use std::fmt::Write;
 use milena_sim::{ClientHost, Crash, QuorumStatus, Simulation, run, run_traced};
 use milena_testkit::seeds;
 
-use crate::history::{ORDERS, PAYMENTS};
+use crate::history::{INVOICES, ORDERS, PAYMENTS};
 use crate::load::{Load, SETTINGS, pause};
 use crate::share::{self, ShareLoad};
 use crate::topology::{Node, Quorum, Topology};
 use crate::watcher::Watcher;
-use crate::workload;
+use crate::{tiered, workload};
 
 /// The numbers of nodes, brokers and controllers. Consecutive seeds take them in turn.
 const LAYOUTS: [(usize, usize, usize); 8] =
     [(3, 3, 3), (5, 5, 5), (6, 3, 3), (4, 3, 1), (3, 3, 3), (5, 4, 3), (5, 3, 5), (3, 3, 1)];
 pub(crate) const LOG_DIRS: [&str; 2] = ["/data", "/second"];
 
+const TIERED_TOPICS: &[&str] = &[ORDERS, PAYMENTS, INVOICES, cleanup::EXPIRING, cleanup::TRIMMED];
+
 /// Timeouts that some faults exceed and others do not. The leader trims the metadata log past a node that is down for a
 /// few seconds, and a snapshot takes several requests.
-const PROPERTIES: &str = "\
+pub(crate) const PROPERTIES: &str = "\
     broker.heartbeat.interval.ms=300
     broker.session.timeout.ms=1500
     leader.imbalance.check.interval.seconds=4
@@ -50,6 +52,8 @@ struct Cluster<'a> {
     topology: Topology,
     /// Whether records are fsynced before they are acknowledged, so that any number of brokers may lose power.
     fsync: bool,
+    /// Empty in a cluster without tiered storage.
+    tiered_topics: &'a [&'a str],
     watcher: Watcher,
     load: Load,
     share_load: Option<ShareLoad>,
@@ -65,7 +69,7 @@ struct Cluster<'a> {
 impl<'a> Cluster<'a> {
     /// Starts the nodes and the load. Half of the static quorums have the features of Kafka 3.9: no eligible leader
     /// replicas, and the older protocols for groups and transactions.
-    fn start(sim: &'a mut Simulation, seed: u64) -> Self {
+    fn start(sim: &'a mut Simulation, seed: u64, tiered_topics: &'a [&str]) -> Self {
         let (nodes, brokers, controllers) = LAYOUTS[seed as usize % LAYOUTS.len()];
         let quorum = [Quorum::Static, Quorum::Dynamic, Quorum::AutoJoin][seed as usize % 3];
         let release = if quorum == Quorum::Static { sim.pick(&["3.9", "4.4"]) } else { "4.4" };
@@ -81,12 +85,18 @@ impl<'a> Cluster<'a> {
         sim.record(format_args!("{protocol} groups, {varied:?}"));
         let mut properties = PROPERTIES.to_owned() + share::PROPERTIES;
         SETTINGS.iter().chain(&varied).for_each(|(key, value)| writeln!(properties, "{key}={value}").unwrap());
+        if !tiered_topics.is_empty() {
+            properties += tiered::PROPERTIES;
+        }
         topology.start(sim, &properties);
         sim.block_on(async move |clients| operations::await_voters(&clients, topology).await);
         // At most one voter is removed at a time, which leaves the majority of an odd number the same.
         sim.require_majority(controllers / 2 + 1);
         sim.block_on(workload::create_topics);
         sim.block_on(cleanup::create_topics);
+        if !tiered_topics.is_empty() {
+            tiered::enable(sim, tiered_topics);
+        }
         // A share group doubles the cost of a run.
         let has_share_group = seed % 7 == 1 && release == "4.4";
         let share_load = has_share_group.then(|| ShareLoad::start(sim, [ORDERS, PAYMENTS][seed as usize % 2]));
@@ -95,6 +105,7 @@ impl<'a> Cluster<'a> {
             sim,
             topology,
             fsync,
+            tiered_topics,
             watcher,
             load,
             share_load,
@@ -106,6 +117,10 @@ impl<'a> Cluster<'a> {
     }
 
     fn await_operation(&mut self) {
+        // A new replica of a tiered topic starts from the store.
+        if !self.tiered_topics.is_empty() {
+            tiered::repair_store(self.sim, self.topology.brokers);
+        }
         if let Some(host) = self.operation.take() {
             self.sim.join(host);
         }
@@ -122,7 +137,7 @@ impl<'a> Cluster<'a> {
     /// have removed records.
     fn finish(mut self) -> Vec<&'static str> {
         self.await_full_isr();
-        let Self { sim, topology, watcher, load, share_load, created, cleanup_writes, .. } = self;
+        let Self { sim, topology, tiered_topics, watcher, load, share_load, created, cleanup_writes, .. } = self;
         let history = load.finish(sim);
         watcher.await_full_isr(sim);
         let broker = sim.pick(topology.brokers);
@@ -139,15 +154,20 @@ impl<'a> Cluster<'a> {
             assert!(partitions.keys().any(|(name, _)| *name == topic), "the created topic {topic} is lost");
         }
         for (partition, state) in &partitions {
-            replicas::check_identical(sim, partition, &state.replicas);
+            replicas::check_identical(sim, partition, &state.replicas, tiered_topics.contains(&&*partition.0));
         }
         replicas::check_metadata_logs(sim, topology.nodes());
-        sim.block_on(async move |clients| cleanup::check(&clients, cleanup_writes.take()).await)
+        let cleaned = sim.block_on(async move |clients| cleanup::check(&clients, cleanup_writes.take()).await);
+        if tiered_topics.contains(&ORDERS) {
+            tiered::await_remote(sim, ORDERS, 0);
+            tiered::check_deletion(sim, ORDERS, topology.brokers);
+        }
+        cleaned
     }
 }
 
-fn run_with_faults(sim: &mut Simulation, seed: u64, faults: usize) -> Vec<&'static str> {
-    let mut cluster = Cluster::start(sim, seed);
+fn run_with_faults(sim: &mut Simulation, seed: u64, faults: usize, tiered_topics: &[&str]) -> Vec<&'static str> {
+    let mut cluster = Cluster::start(sim, seed, tiered_topics);
     for _ in 0..faults {
         pause(cluster.sim, 1500);
         cluster.inject_fault();
@@ -161,7 +181,7 @@ fn a_cluster_loses_nothing_under_faults_and_its_replicas_are_identical() {
     let mut cleaned = Vec::new();
     for seed in seeds(32) {
         run(seed, |sim| {
-            cleaned.extend(run_with_faults(sim, seed, 8));
+            cleaned.extend(run_with_faults(sim, seed, 8, &[]));
             quorums.push(sim.quorum());
         });
     }
@@ -173,9 +193,18 @@ fn a_cluster_loses_nothing_under_faults_and_its_replicas_are_identical() {
 }
 
 #[test]
+fn a_cluster_loses_nothing_under_faults_of_its_nodes_and_its_object_store() {
+    for seed in seeds(4) {
+        run(seed, |sim| drop(run_with_faults(sim, seed, 8, TIERED_TOPICS)));
+    }
+}
+
+#[test]
 fn the_same_seed_gives_the_same_trace_of_a_cluster() {
-    for seed in seeds(3) {
-        let [first, second] = [seed; 2].map(|seed| run_traced(seed, |sim| drop(run_with_faults(sim, seed, 4))));
+    for seed in seeds(4) {
+        let tiered_topics = if seed % 4 == 3 { TIERED_TOPICS } else { &[] };
+        let [first, second] =
+            [seed; 2].map(|seed| run_traced(seed, |sim| drop(run_with_faults(sim, seed, 4, tiered_topics))));
         if let Some(difference) = first.first_difference(&second) {
             panic!("two runs of seed {seed} differ:\n{difference}");
         }

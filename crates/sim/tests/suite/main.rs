@@ -12,6 +12,7 @@ mod repair;
 mod scenario;
 mod share;
 mod short_replica;
+mod tiered;
 mod topology;
 mod watcher;
 mod workload;

@@ -9,7 +9,7 @@ use milena_rpc::Peer;
 use milena_sim::PORT;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::files::Replica;
+use super::files::{Replica, remote_writes};
 use super::oracle::Replicas;
 use super::writes::{Kind, OFFSETS_LOG, Write, Writer};
 use super::{Accidents, BROKERS, RECOVERY_TIMEOUT};
@@ -123,6 +123,10 @@ impl Accidents<'_> {
         write.is_acknowledged && !self.is_excused(write) && !self.writer.ledger.borrow().is_removable(write)
     }
 
+    fn must_be_local(&self, write: &Write) -> bool {
+        self.must_exist(write) && !remote_writes(self.sim, &write.topic).contains(&write.id)
+    }
+
     fn describe(&self, problem: &str, write: &Write) -> String {
         let Write { id, topic, kind, offset, .. } = write;
         let holders = self.oracle.explain(self.sim, topic, *id);
@@ -133,7 +137,7 @@ impl Accidents<'_> {
     fn find_loss(&self, all: &Replicas) -> Option<String> {
         let is_lost = |write: &&Write| {
             let mut replicas = all.get(&write.topic).into_iter().flatten();
-            self.must_exist(write) && replicas.all(|(_, replica)| replica.find(write.id, write.offset).is_none())
+            replicas.all(|(_, replica)| replica.find(write.id, write.offset).is_none()) && self.must_be_local(write)
         };
         self.writer.ledger.borrow().writes.iter().find(is_lost).map(|write| self.describe("lost", write))
     }
@@ -167,7 +171,7 @@ impl Accidents<'_> {
                 None => Some("a transaction hangs"),
                 Some(found) => (is_committed == Some(!found)).then_some("a transaction has changed its outcome"),
             },
-            (_, found) => (found.is_none() && self.must_exist(write)).then_some("not restored"),
+            (_, found) => (found.is_none() && self.must_be_local(write)).then_some("not restored"),
         }
     }
 

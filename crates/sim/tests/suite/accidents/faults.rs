@@ -12,6 +12,7 @@ use super::damage::LOGS;
 use super::writes::BURST_TIMEOUT;
 use super::{Accidents, BROKERS};
 use crate::load::pause;
+use crate::tiered;
 use crate::topology::{Node, id};
 
 /// A node that cannot stop, for lack of a quorum, is killed after this time.
@@ -24,6 +25,9 @@ impl Accidents<'_> {
         let broker = self.sim.pick(&BROKERS);
         let topic = self.sim.pick(&LOGS);
         self.start_operation(broker);
+        if self.is_tiered {
+            tiered::disturb_store(self.sim, &BROKERS);
+        }
         self.writer.burst(self.sim);
         pause(self.sim, 80);
         match self.sim.random_below(20) {
@@ -173,6 +177,9 @@ impl Accidents<'_> {
     pub(super) fn end_faults(&mut self) {
         BROKERS.iter().for_each(|broker| self.sim.hang_fsyncs(broker, None));
         self.sim.repair_links();
+        if self.is_tiered {
+            tiered::repair_store(self.sim, &BROKERS);
+        }
         // A full disk fails the directory of a leader until a restart.
         std::mem::take(&mut self.full_disks).into_iter().for_each(|node| self.sim.crash_node_now(node, Crash::Kill));
         self.shuffled(self.topology.nodes()).into_iter().for_each(|node| self.bring_back(node));

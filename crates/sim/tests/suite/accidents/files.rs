@@ -6,9 +6,11 @@ use std::path::{Path, PathBuf};
 
 use milena_io::{Disk, FileExt, OpenMode, SimDisk};
 use milena_records::{Batch, EndTransaction, batches};
+use milena_sim::Simulation;
 
 use super::writes::WriteId;
 use crate::cluster::LOG_DIRS;
+use crate::tiered;
 
 pub(super) const METADATA_DIR: &str = "/metadata";
 
@@ -82,6 +84,18 @@ pub(super) fn cut_writes(disk: &SimDisk, dir: &Path) -> Vec<WriteId> {
         let bytes = content(disk, &dir.join(&entry.name));
         let valid = batches(&bytes).map_while(Result::ok).filter(|batch| batch.verify_crc().is_ok());
         found.extend(valid.flat_map(|batch| writes_in(&batch)).map(|(id, _)| id));
+    }
+    found
+}
+
+/// The writes in the completely uploaded segments of a topic.
+pub(super) fn remote_writes(sim: &Simulation, topic: &str) -> Vec<WriteId> {
+    let mut found = Vec::new();
+    for segment in tiered::keys(sim, topic).iter().filter_map(|key| key.strip_suffix(".rsm-manifest")) {
+        for batch in batches(&sim.store().object(&format!("{segment}.log")).unwrap_or_default()) {
+            let batch = batch.ok().filter(|batch| batch.verify_crc().is_ok());
+            found.extend(writes_in(&batch.expect("a damaged segment was uploaded")).into_iter().map(|(id, _)| id));
+        }
     }
     found
 }

@@ -6,6 +6,7 @@
 //! | a valid batch | intact |
 //! |---|---|
 //! | in a segment or a complete `*.swap` file, fsynced or not, on a node that runs or is down | yes |
+//! | in a remote segment whose upload is complete | yes |
 //! | behind a flipped bit, or a shortened or removed segment, below the checkpointed recovery point | yes |
 //! | behind a gap or a torn batch above that point | no: recovery cannot know what else the crash has lost |
 //! | with a flipped bit in its offset or epoch, which no checksum covers | no |
@@ -19,7 +20,7 @@ use std::path::Path;
 use milena_sim::Simulation;
 
 use super::BROKERS;
-use super::files::{METADATA_DIR, Replica, StoredBatch, cut_writes, replica_dirs};
+use super::files::{METADATA_DIR, Replica, StoredBatch, cut_writes, remote_writes, replica_dirs};
 use super::writes::{TRANSACTION_LOG, WriteId};
 use crate::topology::Node;
 
@@ -68,6 +69,8 @@ impl Oracle {
             let intact = remaining.iter().flat_map(|replica| replica.intact());
             let intact = BTreeSet::from_iter(intact.map(|batch| (batch.offsets.end, batch.epoch)));
             let held = replicas.get(node).into_iter().flat_map(|replica| &replica.batches);
+            let remote = remote_writes(sim, topic);
+            let held = held.filter(|batch| !batch.writes.iter().any(|(id, _)| remote.contains(id)));
             let destroyed = Vec::from_iter(held.filter(|batch| !intact.contains(&(batch.offsets.end, batch.epoch))));
             let Some(first) = destroyed.first() else { continue };
             let offsets = Vec::from_iter(destroyed.iter().map(|batch| &batch.offsets));

@@ -8,6 +8,7 @@ use milena_sim::{Crash, LinkFault};
 use super::{Cluster, LOG_DIRS};
 use crate::history::ORDERS;
 use crate::load::{CLIENT_HOSTS, pause};
+use crate::tiered;
 use crate::topology::{Node, Quorum, active_controller, node};
 
 /// Longer than every timeout of the cluster.
@@ -32,6 +33,9 @@ impl Cluster<'_> {
         if self.sim.random_below(3) == 0 {
             self.start_operation();
             pause(self.sim, 100);
+        }
+        if !self.tiered_topics.is_empty() {
+            tiered::disturb_store(self.sim, self.topology.brokers);
         }
         let node = self.victim();
         self.load.burst(self.sim);

@@ -29,30 +29,36 @@ pub(crate) struct Replica {
     active_base_offset: i64,
 }
 
-pub(super) fn check_identical(sim: &mut Simulation, partition: &PartitionId, replicas: &[i32]) {
+pub(super) fn check_identical(sim: &mut Simulation, partition: &PartitionId, replicas: &[i32], is_tiered: bool) {
     let wanted = [TopicPartition::new(&*partition.0, partition.1)];
     let log_start = sim.block_on(async move |clients| {
         let mut consumer = clients.build(Client::builder()).consumer().build().unwrap();
         consumer.beginning_offsets(&wanted).await.into_iter().next().unwrap().1.unwrap()
     });
-    await_identical(sim, partition, log_start, &Vec::from_iter(replicas.iter().copied().map(node)));
+    await_identical(sim, partition, log_start, &Vec::from_iter(replicas.iter().copied().map(node)), is_tiered);
 }
 
 /// Every node has the metadata log, as a voter or an observer.
 pub(super) fn check_metadata_logs(sim: &mut Simulation, nodes: &[Node]) {
-    await_identical(sim, &(METADATA_TOPIC.to_owned(), 0), 0, nodes);
+    await_identical(sim, &(METADATA_TOPIC.to_owned(), 0), 0, nodes, false);
 }
 
-fn await_identical(sim: &mut Simulation, partition: &PartitionId, log_start: i64, nodes: &[Node]) {
+fn await_identical(sim: &mut Simulation, partition: &PartitionId, log_start: i64, nodes: &[Node], is_tiered: bool) {
     let mut attempts = 1;
-    while let Some(offset) = first_difference(sim, partition, log_start, nodes) {
+    while let Some(offset) = first_difference(sim, partition, log_start, nodes, is_tiered) {
         assert!(attempts < MAX_ATTEMPTS, "the replicas of {partition:?} differ at offset {offset}");
         attempts += 1;
         sim.run_for(ATTEMPT_INTERVAL);
     }
 }
 
-fn first_difference(sim: &Simulation, partition: &PartitionId, log_start: i64, nodes: &[Node]) -> Option<i64> {
+fn first_difference(
+    sim: &Simulation,
+    partition: &PartitionId,
+    log_start: i64,
+    nodes: &[Node],
+    is_tiered: bool,
+) -> Option<i64> {
     let replicas = Vec::from_iter(nodes.iter().map(|node| read_past_holes(sim.disk(node), partition)));
     // Nothing restores the records below the log start offset.
     let hole_end = replicas.iter().filter_map(|replica| replica.hole_end).max();
@@ -63,6 +69,7 @@ fn first_difference(sim: &Simulation, partition: &PartitionId, log_start: i64, n
     let first_comparable = |replica: &Replica| match &*partition.0 {
         METADATA_TOPIC | EXPIRING | TRIMMED => replica.start_offset,
         topic if topic.starts_with("__") || topic == COMPACTED => replica.active_base_offset,
+        _ if is_tiered => replica.start_offset,
         _ => 0,
     };
     let from = replicas.iter().map(first_comparable).chain(hole_end).max().unwrap();
