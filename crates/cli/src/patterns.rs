@@ -4,6 +4,7 @@
 use anyhow::{Context, Result};
 use milena_client::Admin;
 use milena_client::admin::TopicListing;
+use milena_operations::is_internal;
 use regex_lite::Regex;
 
 use crate::failure::{NotFound, usage};
@@ -28,7 +29,8 @@ pub(crate) async fn list(admin: &Admin, texts: &[String], internal: bool) -> Res
     let regex = regex(texts)?;
     let mut topics = admin.list_topics().await.context("listing topics")?;
     topics.retain(|it| {
-        texts.contains(&it.name) || (internal || !it.internal) && (texts.is_empty() || regex.is_match(&it.name))
+        texts.contains(&it.name)
+            || (internal || !is_internal(&it.name, it.internal)) && (texts.is_empty() || regex.is_match(&it.name))
     });
     topics.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(topics)

@@ -10,7 +10,7 @@ use milena_client::admin::{GroupListing, OffsetSpec};
 use milena_client::{Admin, Topic, TopicPartition};
 use milena_operations::doctor::{self, Findings, Stores};
 use milena_operations::groups::{self, PartitionLag};
-use milena_operations::offsets;
+use milena_operations::{is_internal, offsets};
 
 use crate::error::{PageError, Result};
 use crate::status::{Probe, Status};
@@ -210,7 +210,13 @@ impl ClusterView {
     /// The high watermarks of all topics that are not internal, and when they were read.
     pub(crate) async fn all_ends(&self) -> Result<Arc<(PerPartition, Instant)>> {
         let load = async {
-            let public: Vec<_> = self.topics().await?.iter().filter(|topic| !topic.is_internal).cloned().collect();
+            let public: Vec<_> = self
+                .topics()
+                .await?
+                .iter()
+                .filter(|topic| !is_internal(&topic.name, topic.is_internal))
+                .cloned()
+                .collect();
             Ok((self.offsets(&public, OffsetSpec::Latest).await, Instant::now()))
         };
         self.cached(&self.shared.ends, Box::pin(load)).await

@@ -21,6 +21,11 @@ pub mod users;
 #[error("{0}")]
 pub struct ParseError(pub String);
 
+/// Whether lists hide a topic and deletions spare it. Brokers do not mark the metadata of tiered storage as internal.
+pub fn is_internal(topic: &str, is_marked: bool) -> bool {
+    is_marked || topic == "__remote_log_metadata"
+}
+
 /// Joins the first few names and counts the rest.
 pub fn abbreviate<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
     const MAX_SHOWN: usize = 5;

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use milena_client::Admin;
 use milena_client::admin::{ListedOffset, OffsetSpec, Outcomes, TopicPartition};
-use milena_operations::{offsets, tiers, time};
+use milena_operations::{is_internal, offsets, tiers, time};
 use milena_protocol::ErrorCode;
 use serde_json::json;
 
@@ -58,7 +58,7 @@ async fn partitions(admin: &Admin, topics: &[String]) -> Result<Vec<TopicPartiti
     }
     if topics.is_empty() || !missing.is_empty() {
         for topic in admin.list_topics().await.context("listing topics")? {
-            if missing.remove(&topic.name) || (topics.is_empty() && !topic.internal) {
+            if missing.remove(&topic.name) || (topics.is_empty() && !is_internal(&topic.name, topic.internal)) {
                 partitions.extend((0..).take(topic.partitions).map(|number| TopicPartition::new(&*topic.name, number)));
             }
         }

@@ -7,6 +7,7 @@ use milena_client::Admin;
 use milena_client::admin::{
     ConfigEntry, ConfigResource, CreatedTopic, NewPartitions, NewTopic, TopicDescription, TopicListing, TopicPartition,
 };
+use milena_operations::is_internal;
 use milena_protocol::ErrorCode;
 use serde_json::{Map, Value, json};
 
@@ -95,7 +96,7 @@ struct Delete {
     /// Ignores topics that do not exist.
     #[arg(long)]
     if_exists: bool,
-    /// Allows deleting internal topics, which loses all groups or transactions.
+    /// Allows deleting internal topics, which loses all groups, transactions or remote metadata.
     #[arg(long)]
     internal: bool,
     /// Confirms a deletion by pattern, which otherwise only lists the topics.
@@ -148,7 +149,11 @@ async fn describe(admin: &Admin, output: Output, names: &[String]) -> Result<Exi
     let mut names = patterns::expand(admin, names).await?;
     if names.is_empty() {
         let listed = admin.list_topics().await?;
-        names = listed.into_iter().filter(|topic| !topic.internal).map(|topic| topic.name).collect();
+        names = listed
+            .into_iter()
+            .filter(|topic| !is_internal(&topic.name, topic.internal))
+            .map(|topic| topic.name)
+            .collect();
         names.sort();
     }
     let mut results = ItemResults::new("described");
@@ -261,10 +266,11 @@ impl Delete {
         let topics = patterns::expand_or_skip(admin, &self.topics, self.if_exists).await?;
         let listed = admin.list_topics().await.context("listing topics")?;
         if !self.internal
-            && let Some(found) = listed.iter().find(|topic| topic.internal && topics.contains(&topic.name))
+            && let Some(found) =
+                listed.iter().find(|topic| is_internal(&topic.name, topic.internal) && topics.contains(&topic.name))
         {
             bail!(
-                "topic {}: stores the cluster's groups or transactions; pass --internal to delete it with them",
+                "topic {}: stores the cluster's groups, transactions or remote metadata; pass --internal to delete it with them",
                 found.name
             );
         }

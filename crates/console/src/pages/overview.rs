@@ -10,6 +10,7 @@ use milena_client::{Partition, Target};
 use milena_http::Response;
 use milena_operations::cluster_state::{is_caught_up, is_denied, with_fenced};
 use milena_operations::doctor::{Finding, Level};
+use milena_operations::is_internal;
 use milena_protocol::messages::DescribeClusterRequest;
 
 use super::topics::{TopicRow, topic_rows};
@@ -56,7 +57,8 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
     let started = Instant::now();
     let cluster = with_fenced(cx.admin()).await?;
     let round_trip = started.elapsed().as_secs_f64() * 1000.0;
-    let mut public: Vec<_> = topics.iter().filter(|topic| !topic.is_internal).cloned().collect();
+    let mut public: Vec<_> =
+        topics.iter().filter(|topic| !is_internal(&topic.name, topic.is_internal)).cloned().collect();
     let (ends, read_at) = &*view.all_ends().await?;
     let records = Sample::Counter { total: ends.values().map(|end| *end as f64).sum(), parts: ends.len() };
     let records = [("produced", cx.session.history.lock().record("records".to_owned(), records, *read_at))];

@@ -9,6 +9,7 @@ use askama::Template;
 use milena_client::admin::{NewTopic, OffsetSpec};
 use milena_client::{Partition, Topic, TopicPartition};
 use milena_http::Response;
+use milena_operations::is_internal;
 use milena_operations::units;
 
 use crate::chart::Line;
@@ -61,8 +62,11 @@ fn problem(status: &Status, topic: &Topic) -> Option<String> {
 pub(crate) async fn list(cx: &Context) -> Result<Response> {
     let (all, sizes, groups) = tokio::join!(cx.cluster().topics(), cx.cluster().sizes(), cx.cluster().groups());
     let (matches, internal, groups) = (cx.search(), cx.params.has("internal"), groups.unwrap_or_default());
-    let mut topics: Vec<_> =
-        all?.iter().filter(|it| (internal || !it.is_internal) && matches(&it.name)).cloned().collect();
+    let mut topics: Vec<_> = all?
+        .iter()
+        .filter(|it| (internal || !is_internal(&it.name, it.is_internal)) && matches(&it.name))
+        .cloned()
+        .collect();
     if let Some(column) = cx.params.get("sort") {
         let consumers = consumers(&groups);
         topics.sort_by_cached_key(|topic| {
@@ -170,9 +174,10 @@ pub(crate) async fn create(cx: &Context) -> Result<Response> {
 
 pub(crate) async fn delete(cx: &Context) -> Result<Response> {
     let name = cx.params.required("topic")?;
-    if cx.topic().await?.is_internal {
+    let described = cx.topic().await?;
+    if is_internal(&described.name, described.is_internal) {
         return Err(PageError::invalid(
-            "An internal topic stores groups or transactions. Use `milena topic delete --internal`.",
+            "An internal topic stores groups, transactions or remote metadata. Use `milena topic delete --internal`.",
         ));
     }
     if !cx.params.is("confirm", name) {
