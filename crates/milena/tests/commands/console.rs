@@ -6,6 +6,7 @@ mod outages;
 mod pages;
 mod records;
 mod site;
+mod tiers;
 mod webdriver;
 
 use milena_client::{Client, Record};

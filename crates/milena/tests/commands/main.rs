@@ -25,6 +25,7 @@ mod schemas;
 mod security;
 mod signals;
 mod telemetry;
+mod tiers;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Output, Stdio};
