@@ -197,6 +197,8 @@ impl Side<'_> {
             response["records"] = Stored::split(&records(&response)?)?.first().map(Stored::base_offset).into();
             if let Some(aborted) = response["abortedTransactions"].as_array_mut() {
                 aborted.retain(|abort| abort["firstOffset"].as_i64() <= Some(*offset));
+                // The writers of the metadata topic also take producer ids.
+                aborted.iter_mut().for_each(|abort| *abort = abort["firstOffset"].take());
             }
             self.observed.push(format!("{}, Fetch {offset}: {response}", topic.name));
         }
