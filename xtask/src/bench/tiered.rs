@@ -6,12 +6,13 @@ mod s3;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
 use milena_system_tests::tiered::topic::{EARLIEST_LOCAL, LAST_TIERED, Topic};
 use milena_testkit::batch::Batch;
 use milena_testkit::server::Server;
+use milena_testkit::wait::poll;
 use serde_json::Value;
 
 use super::{Args, figures, kbench};
@@ -22,6 +23,9 @@ type Cell = fn(&Bench<'_>, &Path) -> Result<()>;
 
 const CELLS: [(&str, Cell); 4] =
     [("copy-read", directory::run), ("download", s3::download), ("hung", s3::hung), ("segments", catalog::run)];
+
+/// The server pays for each poll, so polls are rare.
+const COPY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 struct Bench<'a> {
     args: &'a Args,
@@ -122,7 +126,11 @@ impl Filled {
 
     fn copy(&self) -> Result<()> {
         self.topic.configure(&[("remote.storage.enable", "true")])?;
-        self.topic.await_offset(LAST_TIERED, self.last_offset - 1)
+        let last_tiered = || {
+            std::thread::sleep(COPY_POLL_INTERVAL);
+            self.topic.offset(LAST_TIERED)
+        };
+        poll("the copies", last_tiered, |offset| *offset == self.last_offset - 1).map(drop)
     }
 
     fn delete_local_segments(&self) -> Result<()> {

@@ -84,17 +84,22 @@ pub(super) fn hung(bench: &Bench<'_>, dir: &Path) -> Result<()> {
     let proxy = Proxy::start(s3.addr(), Duration::ZERO)?;
     let tiered = start(bench, &dir.join("tiered"), &proxy)?;
     let plain = Options::new(milena(bench.args)?).production(0, &[]).dir(&dir.join("plain")).start()?;
-    let filled = bench.fill(&tiered, "cold", 16, 8)?;
-    filled.copy()?;
-    filled.delete_local_segments()?;
-    proxy.set(Mode::Hung);
     let load = format!(
-        "mix --keep --partitions 4 --connections 1 --records 8 --rate {} --config segment.bytes=8388608",
+        "mix --partitions 4 --connections 1 --records 8 --rate {} --config segment.bytes=8388608",
         bench.scaled(20_000)
     );
-    let hung_load = format!("{load} --config remote.storage.enable=true --cold-topic cold --cold-readers 10");
-    let sides = [(tiered, hung_load), (plain, load)];
-    let rounds = bench.rounds(|number| take_turns(number, &sides, |(server, load)| bench.kbench(server, load)))?;
+    // Each round has a new outage, because kbench stops at the error that a download's timeout causes.
+    let measure_hung = |number| {
+        let cold = format!("cold-{number}");
+        let filled = bench.fill(&tiered, &cold, 16, 8)?;
+        filled.copy()?;
+        filled.delete_local_segments()?;
+        proxy.set(Mode::Hung);
+        let load = format!("{load} --config remote.storage.enable=true --cold-topic {cold} --cold-readers 10");
+        bench.kbench(&tiered, &load).inspect(|_| proxy.set(Mode::Up))
+    };
+    let measure = |number, is_hung| if is_hung { measure_hung(number) } else { bench.kbench(&plain, &load) };
+    let rounds = bench.rounds(|number| take_turns(number, &[true, false], |is_hung| measure(number, *is_hung)))?;
     for quantile in ["p50", "p99"] {
         let label = format!("{quantile} of Produce in µs, a hung store / no tiering");
         print_ratio(&label, &rounds, |run| field(&run["latency_us"], &format!("/{quantile}")));
