@@ -67,7 +67,12 @@ impl AbortedTxn {
     pub fn parse_index(index: &[u8], offsets: Range<Offset>) -> Option<Vec<Self>> {
         let mut previous = offsets.start.saturating_add(-1);
         let parse = |bytes: &[u8]| {
-            let entry = Self::decode(offsets.start, bytes.get(..Self::SIZE)?);
+            let mut entry = Self::decode(offsets.start, bytes.get(..Self::SIZE)?);
+            // A Kafka follower that appends several batches at once can record the start of a transaction after the
+            // marker. Such a value must not end a search.
+            if entry.last_stable_offset > entry.last_offset.saturating_add(1) {
+                entry.last_stable_offset = Offset::ZERO;
+            }
             entry.is_valid(std::mem::replace(&mut previous, entry.last_offset), offsets.end).then_some(entry)
         };
         index.chunks(Self::SIZE).map(parse).collect()
@@ -147,6 +152,13 @@ mod tests {
         let mut written = Vec::new();
         entry.encode(Offset(0), &mut written);
         assert_eq!((written.len(), written), (AbortedTxn::SIZE, kafkas));
+    }
+
+    #[test]
+    fn a_last_stable_offset_beyond_the_marker_is_ignored() {
+        let index = [&[0, 0], [2_i64, 1276, 1278, 1283].map(i64::to_be_bytes).as_flattened()].concat();
+        let entries = AbortedTxn::parse_index(&index, Offset(1265)..Offset(1296)).unwrap();
+        assert_eq!(entries[0].last_stable_offset, Offset::ZERO);
     }
 
     #[test]
