@@ -1,12 +1,16 @@
 //! Apache Kafka and Milena take turns on the same directories, and read and expire each other's remote segments.
 
 use std::path::Path;
+use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use milena_testkit::server::{Kind, Options, Server};
+use serde_json::Value;
 
 use super::stores::{self, await_segments, with_server};
 use super::topic::{EARLIEST_LOCAL, Topic};
+use crate::storage::binary;
+use crate::system;
 
 pub(super) fn run(milena: &Options, libs: &Path) -> Result<usize> {
     let temp = tempfile::tempdir()?;
@@ -14,17 +18,23 @@ pub(super) fn run(milena: &Options, libs: &Path) -> Result<usize> {
     let kafka = Kind::Kafka(libs.to_owned());
     let options = stores::directory(Options::new(kafka.clone()), store, 1)?;
     with_server(options.set("transaction.state.log.num.partitions", "1"), |server| {
+        let broker = server.addr().to_string();
+        let command =
+            |line: &str| system::output(Command::new(binary(milena)?).args(line.split(' ')).args(["-b", &broker]));
         let mut plain = Topic::create(server.addr(), "plain")?;
         let mut aborted = Topic::create(server.addr(), "aborted")?;
         plain.write(1)?;
         aborted.write(1)?;
         add_segments(&mut plain, &mut aborted, 1)?;
+        let offsets: Value = serde_json::from_str(&command("offsets plain -o json")?)?;
+        ensure!(offsets[0]["local_start"] == 150 && offsets[0]["remote_end"] == 150, "{offsets}");
         server.stop()?;
 
         start_as(server, milena.kind())?;
         plain.check(0)?;
         aborted.check(0)?;
         add_segments(&mut plain, &mut aborted, 2)?;
+        command("log verify --topic aborted")?;
         plain.configure(&[("retention.bytes", "4500000")])?;
         await_segments(store, &plain.id, &[50, 100, 150, 200, 250])?;
         plain.delete_records(75)?;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use milena_testkit::cluster::{Cluster, Resource};
@@ -14,6 +15,8 @@ use super::stores::{self, METADATA_TOPIC, await_segments};
 use super::topic::{Topic, read_committed};
 use crate::cluster::logs::{self, ReplicaLog};
 use crate::cluster::workload::{ASSIGNMENT, INTERNAL_TOPICS, Programs, Workload};
+use crate::storage::binary;
+use crate::system;
 
 const TOPIC: &str = "mixed";
 const KAFKA: i32 = 1;
@@ -21,6 +24,7 @@ const KAFKA: i32 = 1;
 pub(super) fn run(milena: &Options, libs: &Path) -> Result<usize> {
     let programs = Programs::install(libs.to_owned())?;
     programs.build()?;
+    let program = binary(milena)?;
     let store = tempfile::tempdir()?;
     let kafka = stores::directory(Options::new(Kind::Kafka(libs.to_owned())), store.path(), 3)?;
     let milena = stores::directory(milena.clone(), store.path(), 3)?;
@@ -28,9 +32,10 @@ pub(super) fn run(milena: &Options, libs: &Path) -> Result<usize> {
     let mut cluster = Cluster::start(milena.clone(), vec![kafka, milena, from_last_tiered])?;
     let result = under_load(&mut cluster, &programs)
         .and_then(|history| check(&cluster, &history))
+        .and_then(|()| verify(&cluster, program))
         .and_then(|()| expire(&cluster, store.path()));
     result.with_context(|| format!("the store is {}, and {}", store.keep().display(), cluster.keep()))?;
-    Ok(3)
+    Ok(4)
 }
 
 fn under_load(cluster: &mut Cluster, programs: &Programs) -> Result<Vec<Entry>> {
@@ -113,6 +118,14 @@ fn check(cluster: &Cluster, history: &[Entry]) -> Result<()> {
         partitions.push(served);
     }
     history::expect_none(logs::check_logs(&partitions, history)?)
+}
+
+/// Only a Milena leader verifies remote segments, so Kafka gives up partition 0 meanwhile.
+fn verify(cluster: &Cluster, binary: &Path) -> Result<()> {
+    assign(cluster, 0, &[2, 3, KAFKA])?;
+    Topic::open(cluster.node(2).addr(), TOPIC)?;
+    system::run(Command::new(binary).args(["log", "verify", "--topic", TOPIC, "-b", &cluster.bootstrap()]))?;
+    assign(cluster, 0, ASSIGNMENT[0])
 }
 
 /// Each leader deletes the segments of both implementations.
