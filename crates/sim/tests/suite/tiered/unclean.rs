@@ -17,7 +17,7 @@ use crate::topology::{Node, Quorum, Topology, id};
 use crate::watcher::Watcher;
 use crate::workload::{CLOSE_TIMEOUT, POLL_TIMEOUT, client};
 
-const TOPIC: &str = "t";
+pub(super) const TOPIC: &str = "t";
 /// The third broker never fails, so copies go on while only one replica runs.
 const PROPERTIES: &str = "
     log.dirs=/data
@@ -28,7 +28,7 @@ const PROPERTIES: &str = "
 
 /// Each record's value is its number in the order of sending.
 #[derive(Default)]
-struct Writes {
+pub(super) struct Writes {
     sent: u32,
     /// The offset of each acknowledged record.
     offsets: BTreeMap<u32, i64>,
@@ -36,7 +36,7 @@ struct Writes {
 
 impl Writes {
     /// Writes over a few segments. A write that fails is given up.
-    fn write(&mut self, sim: &mut Simulation) {
+    pub(super) fn write(&mut self, sim: &mut Simulation) {
         for _ in 0..4 {
             let number = self.sent;
             self.sent += 1;
@@ -50,7 +50,7 @@ impl Writes {
     }
 
     /// Writes to a healthy cluster until the first new record is only in the store. Returns the log up to that record.
-    fn write_remote(&mut self, sim: &mut Simulation) -> Vec<u32> {
+    pub(super) fn write_remote(&mut self, sim: &mut Simulation) -> Vec<u32> {
         let number = self.sent;
         self.write(sim);
         sim.run_for(POLL_TIMEOUT);
@@ -62,7 +62,7 @@ impl Writes {
         log[..=offset as usize].to_vec()
     }
 
-    fn read(&self, sim: &mut Simulation) -> Vec<u32> {
+    pub(super) fn read(&self, sim: &mut Simulation) -> Vec<u32> {
         let log = sim.block_on(read);
         let acknowledged = log.iter().zip(0..).filter(|(number, _)| self.offsets.contains_key(number));
         assert!(acknowledged.clone().map(|(number, _)| number).is_sorted(), "lineages are mixed: {log:?}");
