@@ -33,16 +33,15 @@ pub(super) fn backend(bucket: &Bucket, variables: &Variables) -> Result<Backend,
     let server = setting("endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"], "endpoint_url");
     let url = bucket_url(bucket, server, region)?;
     let http = http::client(&url, bucket, setting("ca_file", &["AWS_CA_BUNDLE"], "ca_bundle"), variables)?;
-    let sts = variables.get("AWS_ENDPOINT_URL_STS").map_or_else(|| aws_endpoint("sts", region), str::to_owned);
     let builder = builder
         .with_bucket_name(&bucket.name)
         .with_region(region)
         // In this style, the library takes the endpoint for the bucket's URL.
         .with_virtual_hosted_style_request(true)
         .with_endpoint(&url)
-        .with_config(Key::StsEndpoint, sts)
-        // SHA-256 can cost several times as much as the rest of an upload. TLS or `content_md5` protects the bytes.
-        .with_unsigned_payload(true)
+        .with_config(Key::StsEndpoint, sts_url(variables, region))
+        // SHA-256 can cost several times as much as the rest of an upload, so it is used only if nothing else protects it.
+        .with_unsigned_payload(url.starts_with("https:") || bucket.is("content_md5"))
         .with_retry(no_retries())
         .with_http_connector(http.clone());
     let mut api = builder.clone().build().map_err(malformed)?;
@@ -61,6 +60,12 @@ pub(super) fn backend(bucket: &Bucket, variables: &Variables) -> Result<Backend,
 
 fn aws_endpoint(service: &str, region: &str) -> String {
     format!("https://{service}.{region}.amazonaws.com{}", if region.starts_with("cn-") { ".cn" } else { "" })
+}
+
+pub(super) fn sts_url(variables: &Variables, region: &str) -> String {
+    variables
+        .first(&["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"])
+        .map_or_else(|| aws_endpoint("sts", region), str::to_owned)
 }
 
 pub(super) fn bucket_url(bucket: &Bucket, server: Option<&str>, region: &str) -> Result<String, OpenError> {

@@ -116,3 +116,14 @@ fn a_bucket_is_part_of_the_host_only_where_that_can_work() {
         assert_eq!(s3::bucket_url(&bucket("s3", options), server, "r").unwrap(), url);
     }
 }
+
+#[test]
+fn a_web_identity_token_goes_to_aws_only_if_no_variable_names_another_server() {
+    for (set, url) in [
+        ("", "https://sts.r.amazonaws.com"),
+        ("AWS_ENDPOINT_URL=http://a.test", "http://a.test"),
+        ("AWS_ENDPOINT_URL=http://a.test AWS_ENDPOINT_URL_STS=http://b.test", "http://b.test"),
+    ] {
+        assert_eq!(s3::sts_url(&variables(set), "r"), url);
+    }
+}

@@ -27,6 +27,8 @@ const MAX_PARTS_IN_FLIGHT: usize = 2;
 struct Parts<'a> {
     pieces: BoxStream<'a, io::Result<Bytes>>,
     rest: Option<Bytes>,
+    /// The bytes of the parts so far.
+    size: u64,
 }
 
 impl<'a> Parts<'a> {
@@ -43,7 +45,7 @@ impl<'a> Parts<'a> {
                 })
             })),
         };
-        Self { pieces, rest: None }
+        Self { pieces, rest: None, size: 0 }
     }
 
     /// The next part, which is empty after the last.
@@ -57,12 +59,29 @@ impl<'a> Parts<'a> {
             missing -= piece.len();
             part.push(piece);
         }
+        self.size += (PART_BYTES - missing) as u64;
         Ok(part.into_iter().filter(|piece| !piece.is_empty()).collect())
     }
 }
 
 pub(super) async fn put(store: &CloudStore, path: Path, body: Body) -> io::Result<()> {
+    let is_log = !matches!(body, Body::Bytes(_));
     let mut parts = Parts::new(store, body);
+    send(store, path.clone(), &mut parts).await?;
+    if is_log { check_readable(store, path, parts.size).await } else { Ok(()) }
+}
+
+/// The local segment is deleted after its copy. A store can accept an object and then not serve it, because of an archive
+/// class, a policy or a lost part. Unlike HEAD, a read of one byte shows all three.
+async fn check_readable(store: &CloudStore, path: Path, size: u64) -> io::Result<()> {
+    let stored = store.spawn(|backend| backend.get(path.clone(), 0..0, store.buffers.take(0))).await?.object_size;
+    if stored != size {
+        return Err(io::Error::other(format!("{path}: has {stored} bytes instead of {size} after its upload")));
+    }
+    Ok(())
+}
+
+async fn send(store: &CloudStore, path: Path, parts: &mut Parts<'_>) -> io::Result<()> {
     let first = parts.next().await?;
     if first.content_length() < PART_BYTES {
         return store.spawn(|backend| backend.put(path, first, PutMode::Overwrite)).await;
@@ -93,7 +112,7 @@ struct Upload<'a> {
 }
 
 impl Upload<'_> {
-    async fn complete(&mut self, mut part: PutPayload, mut parts: Parts<'_>) -> io::Result<()> {
+    async fn complete(&mut self, mut part: PutPayload, parts: &mut Parts<'_>) -> io::Result<()> {
         let mut in_flight = VecDeque::new();
         let mut sent = Vec::new();
         while part.content_length() > 0 {

@@ -61,8 +61,9 @@ fn advice(status: u16, code: &str, method: &Method) -> &'static str {
         (_, "RequestTimeTooSkewed") => "correct the clock of this machine",
         (_, "NoSuchBucket" | "InvalidBucketName") => "create the bucket, or correct its name",
         (_, "ContainerNotFound") => "create the container, or correct its name",
+        (_, "BadDigest" | "XAmzContentSHA256Mismatch") => "check the network and any proxy, which changed the upload",
         (_, "InvalidStorageClass") => "choose a storage class that the store has",
-        (_, "InvalidObjectState" | "BlobArchived") => "restore the object from its archive class",
+        (_, "InvalidObjectState" | "BlobArchived") => "use no archive class, and restore the objects that have one",
         (_, "AuthenticationFailed" | "AuthorizationFailure") => {
             "check the account, its key or SAS token, and its firewall"
         }

@@ -179,3 +179,24 @@ async fn a_sas_token_is_sent_and_never_shown() {
     store.delete("a").await.unwrap();
     assert_probe_names(&*with_token("hunter2"), "403").await;
 }
+
+#[tokio::test]
+async fn without_tls_the_signature_covers_the_body() {
+    // The start of the SHA-256 of the body.
+    let store = s3("", |request| demand(request, "x-amz-content-sha256", "ba7816bf8f01cfea"));
+    store.put("a", body("abc")).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_log_that_cannot_be_read_back_in_its_size_is_not_uploaded() {
+    for (size, read_back, expected) in [
+        (3, error(403, "InvalidObjectState"), "archive class"),
+        (3, error(404, "NoSuchKey"), "NoSuchKey"),
+        (PART + 1, response(206, &format!("content-range: bytes 0-0/{PART}\r\n"), "0"), "instead of 8388609"),
+    ] {
+        let store = s3("", move |request| (request.method == "GET").then(|| read_back.clone()));
+        let log = Body::Stream(Box::pin(futures_util::stream::iter([Ok(pattern(size))])));
+        let error = store.put("a", log).await.unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
