@@ -92,6 +92,9 @@ impl Bucket {
             _ if FLAGS.contains(&name) && value.parse::<bool>().is_err() => return invalid("use true or false"),
             _ if value.is_empty() => return invalid("it must not be empty"),
             "account" | "region" | "storage_class" if !is_name(&value) => return invalid("it must be one word"),
+            "storage_class" if ["GLACIER", "DEEP_ARCHIVE"].contains(&&*value) => {
+                return invalid("objects of an archive class cannot be read; use GLACIER_IR");
+            }
             "credentials" if !AWS_SOURCES.contains(&&*value) => {
                 return invalid(&format!("use {}", AWS_SOURCES.join(", ")));
             }

@@ -23,6 +23,7 @@ fn a_bad_url_is_explained_and_not_quoted() {
         ("s3://b?password=hunter2", "unknown option \"password\"; use endpoint, region"),
         ("gs://b?region=r", "unknown option"),
         ("s3://b?path_style=yes", "true or false"),
+        ("s3://b?storage_class=GLACIER", "archive class"),
         ("s3://b?endpoint=localhost:9000", "http://HOST:PORT"),
         ("s3://b?endpoint=http://localhost:99999", "http://HOST:PORT"),
         ("s3://b//a", "prefix"),
