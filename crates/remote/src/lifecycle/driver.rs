@@ -129,6 +129,8 @@ impl<'a> Driver<'a> {
         match replica {
             Some(replica) => match Policy::of(&replica.settings().log) {
                 Some(policy) => Role::Replica(policy),
+                // It has inherited compaction from the broker's defaults, which no validation prevents.
+                None if replica.settings().log.tiered => Role::None,
                 None if replica.is_leader() && (!is_rebuilt || replica.settings().log.was_tiered) => Role::Disabled,
                 None => Role::None,
             },

@@ -101,6 +101,16 @@ fn tiering_can_be_disabled_and_enabled_again() {
 }
 
 #[test]
+fn a_tiered_topic_that_inherits_compaction_keeps_its_segments() {
+    simulate(async {
+        let node = Node::offloaded().await;
+        node.configure(&[("cleanup.policy", "compact")]);
+        pass(60).await;
+        node.assert_remote(&[0, 2, 4]);
+    });
+}
+
+#[test]
 fn any_broker_finishes_the_deletion_of_a_topic() {
     simulate(async {
         let node = Node::offloaded().await;
