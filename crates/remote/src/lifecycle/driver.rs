@@ -28,6 +28,9 @@ use crate::segment::TopicIdPartition;
 const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// A burst of images shares one scan.
 const MIN_SCAN_INTERVAL: Duration = Duration::from_millis(50);
+/// A hung write keeps its log locked, and all partitions share this thread. A step is put off after this wait.
+const LOCK_TIMEOUT: Duration = Duration::from_millis(20);
+const LOCK_RETRY_DELAY: Duration = Duration::from_secs(1);
 const SWEEPS_PER_AGE: u32 = 4;
 /// The lowest epoch of a quorum that `storage recover-quorum` has rebuilt.
 pub(super) const REBUILT_EPOCH: LeaderEpoch = LeaderEpoch(1 << 26);
@@ -152,13 +155,16 @@ impl<'a> Driver<'a> {
         let mut running = FuturesUnordered::new();
         loop {
             let now = self.now();
-            let (context, jobs) = self.step(&id, &mut engine, now);
-            for (lane, job) in jobs {
-                let context = context.clone();
-                // The box keeps an idle partition small.
-                running.push(Box::pin(async move { (lane, context.run(job).await) }));
+            let mut delay = LOCK_RETRY_DELAY;
+            if self.replica(&id).is_none_or(|replica| replica.log_mutex().try_lock_for(LOCK_TIMEOUT).is_some()) {
+                let (context, jobs) = self.step(&id, &mut engine, now);
+                for (lane, job) in jobs {
+                    let context = context.clone();
+                    // The box keeps an idle partition small.
+                    running.push(Box::pin(async move { (lane, context.run(job).await) }));
+                }
+                delay = engine.next_deadline(now) - now.monotonic;
             }
-            drop(context);
             if signal.stamp.get().is_none() && running.is_empty() {
                 self.parts.metrics.set_status(&id, None);
                 return id;
@@ -167,7 +173,7 @@ impl<'a> Driver<'a> {
                 biased;
                 Some(ended) = running.next() => ended,
                 () = signal.changed.notified() => continue,
-                () = sleep(engine.next_deadline(now) - now.monotonic) => continue,
+                () = sleep(delay) => continue,
             };
             match (engine.finish(self.now(), lane, &outcome), outcome) {
                 (0, Outcome::Failed(message)) => tracing::warn!(partition = %id, "{message}"),

@@ -7,6 +7,7 @@ mod sweep;
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use milena_protocol::ErrorCode;
 use milena_replica::partition::{Partition, TieredLog, TieringError};
@@ -27,6 +28,8 @@ use crate::segment::{RemoteSegment, SegmentState, TopicIdPartition};
 const MAX_SEARCHES: usize = 8;
 /// The threads that verify segments, and as many for checkpoints.
 const POOL_THREADS: usize = 2;
+/// A job ends if its log stays locked this long, because the wait blocks all partitions.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, thiserror::Error)]
 enum JobError {
@@ -145,10 +148,16 @@ impl Context<'_> {
 
     /// The replica, unless its role, lineage or settings have changed or the catalog has lost records.
     fn unchanged_replica(&self) -> Result<&Arc<Partition>> {
-        let replica = self.replica.as_ref().ok_or(SUPERSEDED)?;
+        let replica = self.replica_in_lineage()?;
         let role = Policy::of(&replica.settings().log).map_or(Role::Disabled, Role::Replica);
-        let is_unchanged = role == self.role && replica.is_unchanged(&self.log) && !self.has_new_losses();
+        let is_unchanged = role == self.role && !self.has_new_losses();
         is_unchanged.then_some(replica).ok_or(SUPERSEDED)
+    }
+
+    /// The replica, unless its leader or lineage has changed or its log hangs.
+    fn replica_in_lineage(&self) -> Result<&Arc<Partition>> {
+        let responsive = self.replica.as_ref().filter(|it| it.log_mutex().try_lock_for(LOCK_TIMEOUT).is_some());
+        responsive.filter(|it| it.is_unchanged(&self.log)).ok_or(SUPERSEDED)
     }
 
     fn has_new_losses(&self) -> bool {

@@ -138,7 +138,8 @@ impl Context<'_> {
             return Err(JobError::CustomMetadataTooLarge(size));
         }
         // A change of the topic's other settings does not void the upload.
-        if !self.replica.as_ref().is_some_and(|replica| replica.is_unchanged(&self.log)) || self.is_deleted(&segment)? {
+        self.replica_in_lineage()?;
+        if self.is_deleted(&segment)? {
             return Err(SUPERSEDED);
         }
         self.record(SegmentState::CopyFinished, [&segment]).await

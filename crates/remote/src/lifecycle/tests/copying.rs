@@ -129,3 +129,19 @@ fn lost_replies_and_errors_leave_no_stray_object() {
         node.assert_remote(&[40, 42, 44]);
     });
 }
+
+#[test]
+#[expect(clippy::await_holding_lock, reason = "it stands for a write that hangs")]
+fn a_log_that_stays_locked_delays_no_other_partition() {
+    simulate(async {
+        let node = Node::new(&[]);
+        let other = Arc::clone(node.replicas.topics().by_id(id(1)).unwrap().partition(1).unwrap());
+        fill(&other, 1, 0);
+        let hung = other.log();
+        pass(3).await;
+        node.assert_remote(&[0, 2, 4]);
+        drop(hung);
+        pass(3).await;
+        assert_eq!(other.highest_remote_offset(), Some(Offset(1)));
+    });
+}
