@@ -89,6 +89,11 @@ impl Segments {
         self.highest_offsets.get(&epoch).copied()
     }
 
+    /// The [`highest_offset`](Self::highest_offset) of the last epoch up to `epoch` that has one.
+    pub fn highest_offset_up_to(&self, epoch: LeaderEpoch) -> Option<Offset> {
+        self.highest_offsets.range(..=epoch).next_back().map(|(_, offset)| *offset)
+    }
+
     /// Adds a segment, unless its id is known.
     pub(super) fn add(&mut self, mut segment: RemoteSegment) {
         if let Some(page) = self.pages.first() {

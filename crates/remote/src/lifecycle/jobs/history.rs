@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_replica::partition::{RemoteCheck, TieredLog};
-use milena_types::{LeaderEpoch, Offset};
+use milena_types::Offset;
 use tokio::time::timeout;
 
 use super::{Context, Result};
@@ -54,8 +54,7 @@ impl Context<'_> {
         let survey = Survey::new(&self.log, &known);
         if survey.lineage().last_epoch().is_none() {
             // The offsets of expired segments are not used again.
-            let highest =
-                (0..=self.log.leader_epoch.0).rev().find_map(|epoch| known.highest_offset(LeaderEpoch(epoch)));
+            let highest = known.highest_offset_up_to(self.log.leader_epoch);
             let start = restored.max(highest.map(|highest| highest.saturating_add(1)));
             if let Some(start) = start.filter(|start| *start > self.log.log_end) {
                 return Ok(RemoteCheck::StartAt(start));
