@@ -142,6 +142,8 @@ pub struct RemoteMetrics {
     reads: Histogram,
     windows: Mutex<[Window<Distribution>; 3]>,
     counts: Mutex<Counts>,
+    /// The bytes that were copied and fetched.
+    rates: Mutex<[Rate; 2]>,
     /// Indexed by [`Activity`].
     loads: Mutex<[Load; 5]>,
     statuses: Mutex<BTreeMap<TopicIdPartition, Status>>,
@@ -151,6 +153,23 @@ pub struct RemoteMetrics {
 struct Counts {
     total: [u64; METERS.len()],
     by_topic: BTreeMap<Box<str>, [u64; METERS.len()]>,
+}
+
+/// The growth of a total per second, from the first scrape on.
+#[derive(Default)]
+struct Rate {
+    first: Option<(std::time::Instant, u64)>,
+    window: Window<(Duration, u64)>,
+}
+
+impl Rate {
+    fn per_second(&mut self, out: &Exposition, total: u64) -> f64 {
+        let (began, initial) = *self.first.get_or_insert((out.now, total));
+        let elapsed = out.now - began;
+        let count = total.saturating_sub(initial);
+        let (start, earlier) = *self.window.advance(out.now, &(elapsed, count));
+        count.saturating_sub(earlier) as f64 / elapsed.saturating_sub(start).as_secs_f64().max(1.0)
+    }
 }
 
 #[derive(Default)]
@@ -245,6 +264,11 @@ impl RemoteMetrics {
             let mut family = out.counter(&name, help);
             family.value(counts.total[index]);
             counts.by_topic.iter().for_each(|(topic, it)| family.sample(&Labels::new("topic", topic), it[index]));
+        }
+        let quotas = [("copy", Meter::CopyBytes), ("fetch", Meter::FetchBytes)];
+        for ((quota, meter), rate) in quotas.into_iter().zip(&mut *self.rates.lock()) {
+            let rate = rate.per_second(out, counts.total[meter as usize]);
+            out.gauge(&format!("kafka_server_rlm{quota}_byte_rate"), "Bytes per second under the quota.").value(rate);
         }
         for (request, expired) in [("fetch", &self.expired_fetches), ("listoffsets", &self.expired_list_offsets)] {
             let name = format!("kafka_server_delayedremote{request}metrics_expires_total");
@@ -346,6 +370,17 @@ pub(crate) mod tests {
         assert_eq!(sample(&metrics, "remotefetchbytes_total"), Some(3.0));
         assert_eq!(sample(&metrics, "remotefetchbytes_total{topic=\"a\"}"), None);
         assert_eq!(sample(&metrics, "remotefetchbytes_total{topic=\"b\"}"), Some(2.0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_byte_rate_covers_the_recent_scrapes() {
+        let metrics = RemoteMetrics::default();
+        for (bytes, rate) in [(7, 0.0), (600, 10.0), (0, 0.0)] {
+            metrics.count("a", Meter::CopyBytes, bytes);
+            tokio::time::sleep(Duration::from_secs(60)).await;
+            assert_eq!(sample(&metrics, "rlmcopy_byte_rate"), Some(rate));
+            assert_eq!(sample(&metrics, "rlmfetch_byte_rate"), Some(0.0));
+        }
     }
 
     #[tokio::test(start_paused = true)]
