@@ -3,16 +3,19 @@
 mod copy;
 mod delete;
 mod history;
+mod store_check;
 mod sweep;
 
+use std::cell::Cell;
 use std::io;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use milena_protocol::ErrorCode;
 use milena_replica::partition::{Partition, TieredLog, TieringError};
 use milena_runtime::{Env, ThreadPool};
-use milena_types::BrokerId;
+use milena_types::{BrokerId, LeaderEpoch, Offset};
 
 use super::Lifecycle;
 use super::engine::{Job, Outcome, Role};
@@ -49,6 +52,14 @@ enum JobError {
     LogStartNotReplicated,
     #[error("its custom metadata has {0} bytes; raise remote.log.metadata.custom.metadata.max.bytes")]
     CustomMetadataTooLarge(usize),
+    #[error(
+        "the store has no object in {directory}; check the bucket and prefix, or if the objects are lost, delete the records before {end}"
+    )]
+    EmptyStore { directory: String, end: Offset },
+    #[error(
+        "the store has no object in {directory}; check the bucket and prefix, or if the objects are gone, create any object there"
+    )]
+    NothingToPurge { directory: String },
 }
 
 const SUPERSEDED: JobError = JobError::Log(TieringError::Superseded);
@@ -98,6 +109,9 @@ impl Resources {
     }
 }
 
+/// The leader epoch and the catalog's losses with which a partition last passed [`Context::check_store`].
+pub(super) type StoreChecked = Rc<Cell<Option<(LeaderEpoch, u32)>>>;
+
 /// A partition, as the engine saw it when it started a job.
 #[derive(Clone)]
 pub(super) struct Context<'a> {
@@ -108,6 +122,7 @@ pub(super) struct Context<'a> {
     pub replica: Option<Arc<Partition>>,
     pub log: Arc<TieredLog>,
     pub losses: u32,
+    pub store_checked: StoreChecked,
 }
 
 impl Context<'_> {
@@ -121,7 +136,7 @@ impl Context<'_> {
             Job::CatchUp => ("look up the remote segments", self.catch_up().await.map(drop)),
             Job::Adopt => ("lead before the log is compared with remote storage", self.adopt().await),
             Job::CompleteEpochs => ("restore the leader epochs from remote storage", self.complete_epochs().await),
-            Job::Recover => ("search remote storage for missing segments", self.recover().await),
+            Job::Recover => ("search remote storage for missing segments", self.search_gaps().await),
             Job::Copy(candidates) => ("copy a segment to remote storage", self.copy(&candidates).await),
             Job::Sweep => ("sweep remote storage", self.sweep().await),
             Job::RaiseLogStart(offset) => ("expire remote segments", self.expire(offset).await),

@@ -44,6 +44,7 @@ impl Context<'_> {
         self.count(Meter::CopyRequests, 1);
         // While the store is down, an attempt ends here, before it reads the disk or writes a record.
         self.check_ownership().await?;
+        self.check_store().await?;
         if self.throttle(local).await? {
             self.check_ownership().await?;
         }

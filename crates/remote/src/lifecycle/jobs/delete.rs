@@ -57,6 +57,7 @@ impl Context<'_> {
     }
 
     async fn delete_batch(&self, batch: &[Arc<RemoteSegment>]) -> Result {
+        self.check_store().await?;
         self.confirm_role().await?;
         let known = self.catch_up().await?;
         let batch: Vec<_> = batch.iter().filter_map(|segment| known.get(segment.id).map(Arc::as_ref)).collect();

@@ -68,12 +68,21 @@ impl Context<'_> {
         let found = self.search(&known).await?;
         let epochs = match predecessor(&self.log, finished(&known).chain(&found)) {
             Some(segment) => rebuild::state_after(&self.parts.store, segment).await?.epochs().to_vec(),
-            None => Vec::new(),
+            None => {
+                self.check_store().await?;
+                Vec::new()
+            }
         };
         self.on_pool(&self.resources.checkpointers, move |replica, log| replica.complete_epochs(log, &epochs)).await
     }
 
-    pub(super) async fn recover(&self) -> Result {
+    /// If it succeeds, the offsets that are still missing at the log start count as deleted.
+    pub(super) async fn search_gaps(&self) -> Result {
+        self.recover().await?;
+        self.check_store().await
+    }
+
+    async fn recover(&self) -> Result {
         let before = self.catch_up().await?;
         let found = self.search(&before).await?;
         let after = self.catch_up().await?;

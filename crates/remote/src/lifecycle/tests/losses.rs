@@ -157,3 +157,80 @@ fn a_gap_is_reported_and_hides_nothing() {
         assert!(node.status().failure.unwrap().message.starts_with("offsets 2 to 3 are in neither tier"));
     });
 }
+
+impl World {
+    /// Replaces the store with an empty one, as a wrong prefix does, and returns the right one.
+    fn use_wrong_store(&mut self) -> MemoryStore {
+        std::mem::replace(&mut self.objects, MemoryStore::new(1, self.clock.clone()))
+    }
+}
+
+#[test]
+fn a_wrong_store_raises_no_log_start_and_gets_no_copy() {
+    let lose_metadata: fn(&mut World) = |world| world.catalog = Catalog::in_memory();
+    let lose_epochs_too = |world: &mut World| {
+        world.catalog.lose_records();
+        world.disk.remove_file(Path::new("/a/t-0/leader-epoch-checkpoint")).unwrap();
+    };
+    for lose in [lose_metadata, lose_epochs_too, |_| {}] {
+        simulate(async {
+            let mut world = Node::offloaded().await.stop().await;
+            let objects = world.use_wrong_store();
+            lose(&mut world);
+            let node = world.start(1, &[]);
+            fill(&node.partition, 1, 0);
+            pass(2 * SWEEP_AGE).await;
+            assert_eq!(node.offsets(), [0, 4, 8]);
+            assert!(node.keys().is_empty());
+            assert!(node.status().failure.unwrap().message.contains("check the bucket"));
+            let node = World { objects, ..node.stop().await }.start(2, &[]);
+            pass(2 * SWEEP_AGE).await;
+            assert_eq!(node.offsets(), [0, 4, 8]);
+            assert_eq!(node.segments()[0].start_offset, Offset::ZERO);
+            assert_eq!(node.partition.highest_remote_offset(), Some(Offset(7)));
+        });
+    }
+}
+
+#[test]
+fn a_wrong_store_does_not_finish_a_deletion() {
+    for delete in [Node::delete_topic, |node: &Node| node.delete_records(2)] {
+        simulate(async {
+            let mut world = Node::offloaded().await.stop().await;
+            world.use_wrong_store();
+            let node = world.start(1, &[]);
+            let segments = node.segments();
+            delete(&node);
+            pass(60).await;
+            assert_eq!(node.segments(), segments);
+        });
+    }
+}
+
+#[test]
+fn an_emptied_store_is_used_again_once_its_records_are_deleted() {
+    simulate(async {
+        let mut world = Node::offloaded().await.stop().await;
+        world.use_wrong_store();
+        let node = world.start(1, &[]);
+        fill(&node.partition, 1, 0);
+        pass(3).await;
+        assert!(node.status().failure.unwrap().message.ends_with("delete the records before 6"));
+        node.delete_records(6);
+        pass(60).await;
+        node.assert_remote(&[6]);
+    });
+}
+
+#[test]
+fn a_store_is_rightly_empty_after_an_earlier_leader_has_deleted_all_segments() {
+    simulate(async {
+        let node = Node::offloaded().await;
+        for _ in 0..3 {
+            node.forget(0).await.iter().for_each(|key| _ = node.world.objects.remove(key));
+        }
+        node.elect(1, 1, &[1]);
+        pass(3).await;
+        assert_eq!(node.offsets(), [4, 4, 6]);
+    });
+}
