@@ -86,8 +86,7 @@ impl<'a> Target<'a> {
 
 /// Any other leader would start at offset 0, and a Kafka broker would then delete the remote segments.
 async fn check_broker(admin: &Admin, id: i32) -> Result<()> {
-    let request =
-        DescribeLogDirsRequest { topics: Some(Vec::new()), remote: Some(Default::default()), ..Default::default() };
+    let request = DescribeLogDirsRequest { topics: Some(Vec::new()), include_recovery: true, ..Default::default() };
     let has_store = admin
         .client()
         .call(milena_client::Target::Broker(id), &request)
