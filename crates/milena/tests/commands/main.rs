@@ -21,6 +21,7 @@ mod nodes;
 mod operations;
 mod overview;
 mod released_data;
+mod restore;
 mod schemas;
 mod security;
 mod signals;
