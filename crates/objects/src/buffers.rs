@@ -8,11 +8,13 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 /// Smaller buffers are left to the allocator.
-const MIN_POOLED_BYTES: usize = 512 << 10;
+const MIN_POOLED_BYTES: usize = 256 << 10;
 /// Pooled buffers have a multiple of this size, so that similar requests share them.
 const STEP_BYTES: usize = 32 << 10;
 /// For the alignment of direct I/O.
 const SLACK_BYTES: usize = 12 << 10;
+/// A longer range is usually the limit on a small object, such as a manifest.
+const MAX_EXPECTED_BYTES: usize = 5 << 20;
 const MAX_IDLE_BYTES: usize = 17 << 20;
 
 /// The idle buffers, oldest first.
@@ -30,7 +32,11 @@ impl Buffers {
     /// memory for each thread, and a cache of downloads would otherwise grow on all of the store's.
     pub(crate) fn for_download(&self, range: &Range<u64>) -> Buffer {
         let len = range.end.saturating_sub(range.start) as usize;
-        self.take(if (MIN_POOLED_BYTES..MAX_IDLE_BYTES).contains(&len) { len + SLACK_BYTES } else { 0 })
+        self.take(match len {
+            ..MIN_POOLED_BYTES => len,
+            MIN_POOLED_BYTES..=MAX_EXPECTED_BYTES => len + SLACK_BYTES,
+            _ => 0,
+        })
     }
 
     /// A buffer with any content.
@@ -78,5 +84,16 @@ impl Drop for Buffer {
                 idle.pop_front();
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_is_allocated_by_the_caller_and_a_limit_is_not() {
+        let sizes = [1000, 4 << 20, 8 << 20].map(|end| Buffers::default().for_download(&(0..end)).len);
+        assert_eq!(sizes, [1000, (4 << 20) + SLACK_BYTES, 0]);
     }
 }

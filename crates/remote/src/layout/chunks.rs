@@ -90,7 +90,6 @@ pub(super) fn compress(bytes: &[u8]) -> io::Result<Vec<u8>> {
 }
 
 /// Returns `None` unless `frames` hold exactly `size` bytes.
-pub(super) fn decompress(frames: &[u8], size: usize) -> Option<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(size);
+pub(super) fn decompress(frames: &[u8], size: usize, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
     (zstd_safe::decompress(&mut bytes, frames) == Ok(size)).then_some(bytes)
 }

@@ -43,8 +43,11 @@ impl SegmentStore {
         let Some(chunks) = &manifest.chunks else { return self.get_exact(&key, range, manifest.log_size).await };
         let (original, stored) = chunks.covering(&range, manifest.log_size);
         let frames = self.get_exact(&key, stored.clone(), chunks.object_size()).await?;
+        let size = (original.end - original.start) as usize;
+        // The allocator keeps freed memory for each thread, so all of a cache's is allocated on one.
+        let buffer = Vec::with_capacity(size);
         let decode = move || {
-            let mut bytes = decompress(&frames, (original.end - original.start) as usize).ok_or_else(|| {
+            let mut bytes = decompress(&frames, size, buffer).ok_or_else(|| {
                 corrupt(&key, format_args!("the compressed bytes {} to {} are corrupt", stored.start, stored.end))
             })?;
             // A cache counts only the length.

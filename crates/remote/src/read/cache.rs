@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use milena_protocol::Uuid;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SetOnce};
@@ -31,6 +31,8 @@ const EXTRA_BYTES: u64 = 32 << 10;
 const ENTRY_OVERHEAD: usize = 512;
 /// An index counts only once it has arrived, because its size is unknown.
 const MAX_INDEX_DOWNLOADS: usize = 16;
+/// Only the decompressed bytes count.
+const MAX_COMPRESSED_DOWNLOADS: usize = 8;
 const MAX_IDLE: Duration = Duration::from_secs(600);
 /// How often the first waiting read checks whether responses have released memory.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(2);
@@ -169,6 +171,7 @@ pub(super) struct Cache {
     /// The queue of the reads that wait for space.
     admission: Semaphore,
     index_downloads: Semaphore,
+    compressed_downloads: Semaphore,
     spawner: Spawner,
     metrics: Arc<RemoteMetrics>,
 }
@@ -180,9 +183,16 @@ impl Cache {
         spawner: Spawner,
         metrics: Arc<RemoteMetrics>,
     ) -> Arc<Self> {
-        let admission = Semaphore::new(1);
-        let index_downloads = Semaphore::new(MAX_INDEX_DOWNLOADS);
-        Arc::new(Self { capacity, store, entries: Mutex::default(), admission, index_downloads, spawner, metrics })
+        Arc::new(Self {
+            capacity,
+            store,
+            entries: Mutex::default(),
+            admission: Semaphore::new(1),
+            index_downloads: Semaphore::new(MAX_INDEX_DOWNLOADS),
+            compressed_downloads: Semaphore::new(MAX_COMPRESSED_DOWNLOADS),
+            spawner,
+            metrics,
+        })
     }
 
     /// Whether reads wait for space.
@@ -282,7 +292,8 @@ impl Cache {
             let load = async move {
                 let log = cache.open(&segment).await?;
                 let _permit = cache.index_downloads.acquire().await;
-                Ok(Content::Bytes(cache.store.read_index(&log.manifest, kind).await?))
+                // The store's buffer may be larger, and belong to the allocator of another thread.
+                Ok(Content::Bytes(Bytes::copy_from_slice(&cache.store.read_index(&log.manifest, kind).await?)))
             };
             self.start(&mut entries, key, 0, Box::pin(load))
         });
@@ -371,9 +382,12 @@ impl Cache {
             return None;
         }
         let mut start = |part: Range<u64>| {
-            let store = self.store.clone();
+            let cache = Arc::clone(self);
             let manifest = Arc::clone(&log.manifest);
-            let load = async move { Ok(Content::Bytes(store.read_log(&manifest, part.start..part.end).await?)) };
+            let load = async move {
+                let _permit = OptionFuture::from((alignment > 1).then(|| cache.compressed_downloads.acquire())).await;
+                Ok(Content::Bytes(cache.store.read_log(&manifest, part.start..part.end).await?))
+            };
             self.start(&mut entries, (id, Part::Log(part.start)), (part.end - part.start) as usize, Box::pin(load))
         };
         Some(parts.into_iter().map(|(cached, part)| (part.clone(), cached.unwrap_or_else(|| start(part)))).collect())
