@@ -15,6 +15,9 @@ const STEP_BYTES: usize = 32 << 10;
 const SLACK_BYTES: usize = 12 << 10;
 /// A longer range is usually the limit on a small object, such as a manifest.
 const MAX_EXPECTED_BYTES: usize = 5 << 20;
+/// glibc gives an allocation of this size a mapping of its own, which it keeps when it is resized. On the heap, the gaps
+/// between cached buffers of many sizes would double their memory.
+const MAPPED_BYTES: usize = 33 << 20;
 const MAX_IDLE_BYTES: usize = 17 << 20;
 
 /// The idle buffers, oldest first.
@@ -41,11 +44,19 @@ impl Buffers {
 
     /// A buffer with any content.
     pub(crate) fn take(&self, len: usize) -> Buffer {
-        let size = if len < MIN_POOLED_BYTES { len } else { len.next_multiple_of(STEP_BYTES) };
+        if len < MIN_POOLED_BYTES {
+            return Buffer { bytes: vec![0; len], len, pool: self.clone() };
+        }
+        let size = len.next_multiple_of(STEP_BYTES);
         let mut idle = self.0.lock();
-        let reused = idle.iter().rposition(|bytes| bytes.len() == size).and_then(|at| idle.remove(at));
+        let closest = (0..idle.len()).rev().min_by_key(|at| idle[*at].len().abs_diff(size));
+        let reused = closest.filter(|at| idle[*at].len() <= 2 * size).and_then(|at| idle.remove(at));
         drop(idle);
-        Buffer { bytes: reused.unwrap_or_else(|| vec![0; size]), len, pool: self.clone() }
+        let mut bytes = reused.unwrap_or_else(|| Vec::with_capacity(MAPPED_BYTES));
+        bytes.reserve_exact(size.saturating_sub(bytes.len()));
+        bytes.resize(size, 0);
+        bytes.shrink_to_fit();
+        Buffer { bytes, len, pool: self.clone() }
     }
 }
 
