@@ -8,9 +8,11 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 /// Smaller buffers are left to the allocator.
-const MIN_POOLED_BYTES: usize = 256 << 10;
-/// Pooled buffers have a multiple of this size, so that similar requests share them.
-const STEP_BYTES: usize = 32 << 10;
+const MIN_POOLED_BYTES: usize = 16 << 10;
+/// Pooled buffers have a multiple of this size.
+const STEP_BYTES: usize = 4 << 10;
+/// Shorter transfers use the page cache.
+pub(crate) const MIN_DIRECT_BYTES: usize = 256 << 10;
 /// For the alignment of direct I/O.
 const SLACK_BYTES: usize = 12 << 10;
 /// A longer range is usually the limit on a small object, such as a manifest.
@@ -36,8 +38,8 @@ impl Buffers {
     pub(crate) fn for_download(&self, range: &Range<u64>) -> Buffer {
         let len = range.end.saturating_sub(range.start) as usize;
         self.take(match len {
-            ..MIN_POOLED_BYTES => len,
-            MIN_POOLED_BYTES..=MAX_EXPECTED_BYTES => len + SLACK_BYTES,
+            ..MIN_DIRECT_BYTES => len,
+            MIN_DIRECT_BYTES..=MAX_EXPECTED_BYTES => len + SLACK_BYTES,
             _ => 0,
         })
     }

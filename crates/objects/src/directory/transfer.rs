@@ -44,7 +44,7 @@ mod direct {
 
     /// The alignment of positions, lengths and addresses.
     const BLOCK: usize = 4096;
-    const MIN_BYTES: u64 = 256 << 10;
+    const MIN_BYTES: u64 = crate::buffers::MIN_DIRECT_BYTES as u64;
     /// The size of each write. `sendfile` would write only 64 KiB at a time.
     const PIPE_BYTES: usize = 1 << 20;
 
