@@ -43,6 +43,9 @@ pub async fn probe(store: &dyn ObjectStore, key: &str) -> Result<(), ProbeError>
     tokio::time::timeout(TIMEOUT, steps).await.unwrap_or_else(timed_out).map_err(|error| {
         let unknown = || Failure::new(error.kind(), &error, "check that the store is up, and its endpoint or mount");
         let Failure { cause, advice, .. } = Failure::of(&error).cloned().unwrap_or_else(unknown);
+        // The server has taken the listing for the download of an object.
+        let has_path = step == "list" && cause.contains("NoSuchKey");
+        let advice = if has_path { "remove the bucket from the endpoint".to_owned() } else { advice };
         ProbeError { step, cause, advice }
     })
 }

@@ -93,6 +93,15 @@ impl RemoteReports {
         }
     }
 
+    /// Names two brokers whose stores differ.
+    pub fn disagreement(&self) -> Option<String> {
+        let (first, store) = self.stores.first_key_value()?;
+        // The prefix of Aiven's plugin ends with a slash.
+        let (second, other) =
+            self.stores.iter().find(|(_, it)| it.trim_end_matches('/') != store.trim_end_matches('/'))?;
+        Some(format!("broker {first} uses {store}, but broker {second} uses {other}"))
+    }
+
     /// The sum of a figure over the first `count` partitions of a topic, unless one is missing.
     pub fn topic_sum(&self, topic: &str, count: usize, figure: fn(&RemoteStatus) -> i64) -> Option<i64> {
         let status = |index| self.partitions.get(&TopicPartition::new(topic, index));

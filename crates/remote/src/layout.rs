@@ -133,7 +133,10 @@ impl SegmentStore {
 
 impl fmt::Display for SegmentStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.objects.fmt(f)
+        match self.prefix() {
+            "" => self.objects.fmt(f),
+            prefix => write!(f, "{}/{prefix}", self.objects),
+        }
     }
 }
 

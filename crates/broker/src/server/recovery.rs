@@ -63,7 +63,8 @@ pub(super) fn open_logs(
     for topic in BTreeSet::from_iter(tiered.map(|replica| &replica.topic.name)) {
         tracing::warn!(
             topic,
-            "remote.storage.enable is set: only the local records are served, and retention deletes none of them"
+            "remote.storage.enable is set: only the local records are served, and retention deletes none of them, \
+             until the node is started with --remote-storage URL or its other store settings"
         );
     }
     let found = storage.open_and_mark(replicas, &image, || {

@@ -115,3 +115,20 @@ fn doctor_tests_a_store_by_its_url_or_a_config() {
     run(&server, "topic create t");
     assert_output(&server, "log verify --topic t", 1, "not a Milena broker with tiered storage");
 }
+
+#[test]
+fn doctor_finds_a_restart_with_another_store_or_none() {
+    let store = tempfile::tempdir().unwrap();
+    let other = tempfile::tempdir().unwrap();
+    let mut server = with_store(store.path()).start().unwrap();
+    create_tiered(&server);
+    let other_url = format!("file://{}", other.path().display());
+    for (url, finding) in
+        [(&*other_url, "broker 1 cannot find t-"), ("", "off on broker 1, but these topics use it: t")]
+    {
+        server.stop().unwrap();
+        server.set("milena.remote.storage.url", url).unwrap();
+        server.start().unwrap();
+        await_output(&server, "doctor", 1, finding);
+    }
+}

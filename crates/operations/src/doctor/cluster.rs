@@ -62,6 +62,11 @@ pub async fn check(admin: &Admin, budget: Duration, stores: Stores, findings: &m
                 let registered = brokers.len() + fenced.len();
                 let admin = admin.skipping(&reports.stalled());
                 let probe = async {
+                    let switched_off =
+                        remote::switched_off(&admin, &responsive, &topics, &reports.remote, &mut of_stores);
+                    if let Err(error) = Box::pin(switched_off).await {
+                        of_stores.failed(remote::CHECK, &error);
+                    }
                     if stores == Stores::Probe && !reports.remote.stores.is_empty() {
                         Box::pin(remote::probe(&admin, &reports.remote, &mut of_stores)).await;
                     }

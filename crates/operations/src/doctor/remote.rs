@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use milena_client::{Admin, Target};
+use milena_client::admin::{ConfigEntry, ConfigResource, ResourceType, TopicDescription};
+use milena_client::{Admin, Error, Target};
 use milena_protocol::extended::describe_log_dirs_request::RemoteQuery;
 
 use super::{Findings, Level};
 use crate::abbreviate;
-use crate::cluster_state::is_denied;
+use crate::cluster_state::{is_denied, topic_configs};
 use crate::recovery::brokers;
 use crate::tiers::{RemoteReports, RemoteStatus, request};
 
-const CHECK: &str = "tiered storage";
+pub(super) const CHECK: &str = "tiered storage";
 /// The name of the check that writes to a store.
 pub const STORE_CHECK: &str = "object store";
 /// A partition with more uncopied segments gets a warning.
@@ -28,6 +29,11 @@ pub(super) fn check(reports: &RemoteReports, findings: &mut Findings) {
             brokers(reports.metadata_problems.keys())
         );
         findings.add(Level::Warning, CHECK, message, advice);
+    }
+    if let Some(stores) = reports.disagreement() {
+        let advice =
+            "Unless both are the same store, a new leader cannot read the copies. Give every node the same URL.";
+        findings.add(Level::Warning, STORE_CHECK, stores, advice);
     }
     if reports.partitions.is_empty() {
         return;
@@ -46,6 +52,39 @@ pub(super) fn check(reports: &RemoteReports, findings: &mut Findings) {
     } else {
         findings.ok(CHECK, format!("{lag}; remote: {}", amount(sum(|it| it.segments), sum(|it| it.bytes))));
     }
+}
+
+/// Reports the brokers that run without tiered storage although topics use it.
+pub(super) async fn switched_off(
+    admin: &Admin,
+    ids: &[i32],
+    topics: &[TopicDescription],
+    reports: &RemoteReports,
+    findings: &mut Findings,
+) -> Result<(), Error> {
+    // Kafka reports no store either, so the setting decides.
+    let silent = ids.iter().filter(|id| !reports.stores.contains_key(id) && !admin.skips(**id));
+    let silent: Vec<_> = silent.map(|id| ConfigResource { kind: ResourceType::Broker, name: id.to_string() }).collect();
+    if silent.is_empty() || topics.iter().all(|topic| topic.name != "__remote_log_metadata") {
+        return Ok(());
+    }
+    let is_on = |entry: &ConfigEntry, key| entry.name == key && entry.value.as_deref() == Some("true");
+    let mut off = Vec::new();
+    for (broker, entries) in admin.describe_configs(silent, false).await? {
+        if !entries?.iter().any(|entry| is_on(entry, "remote.log.storage.system.enable")) {
+            off.extend(broker.name.parse::<i32>());
+        }
+    }
+    let hosted =
+        topics.iter().filter(|topic| topic.partitions.iter().flat_map(|it| &it.replicas).any(|id| off.contains(id)));
+    let tiered = topic_configs(admin, hosted, |entry| is_on(&entry, "remote.storage.enable").then_some(())).await?;
+    if !tiered.is_empty() {
+        let message = format!("off on {}, but these topics use it: {}", brokers(&off), abbreviate(tiered.keys()));
+        let advice = "Consumers miss their remote records, and the disks fill. Restart with --remote-storage URL, or the \
+                      earlier settings.";
+        findings.add(Level::Error, CHECK, message, advice);
+    }
+    Ok(())
 }
 
 fn amount(segments: i64, bytes: i64) -> String {

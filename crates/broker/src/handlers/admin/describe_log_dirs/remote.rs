@@ -1,6 +1,7 @@
 //! Milena's reports on tiered storage. Like the sizes of logs, they need Describe on the cluster. A probe writes to the
 //! store and also needs Alter on the cluster, and a verification reads records and also needs Read on the topic.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use milena_remote::verify::{Cursor, gaps, is_defect};
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Replicas;
 use milena_types::Offset;
+use tokio::time::timeout;
 
 /// A verification returns its position after this time, well within a client's timeout.
 const VERIFY_TIME: Duration = Duration::from_secs(2);
@@ -82,9 +84,7 @@ async fn report(
 ) -> Result<Report, Failure> {
     if query.probe {
         caller.cluster(Operation::Alter)?;
-        let Err(error) = remote.verifier().probe().await else { return Ok(Report::default()) };
-        let problem = format!("cannot {}: {}", error.step, error.cause);
-        return Ok(Report { advice: error.advice.into(), ..with_problem(problem) });
+        return Ok(probe(remote).await);
     }
     let lists = query.segment_id.is_zero();
     caller.topic(if lists { Operation::Describe } else { Operation::Read }, &query.topic)?;
@@ -93,6 +93,29 @@ async fn report(
     let at =
         TopicIdPartition { topic_id: partition.topic.id, partition: partition.index, topic: (*query.topic).into() };
     if lists { Ok(list(&partition, &at, remote)?) } else { verify(query, &at, remote).await }
+}
+
+async fn probe(remote: &RemoteLogManager) -> Report {
+    if let Err(error) = remote.verifier().probe().await {
+        let problem = format!("cannot {}: {}", error.step, error.cause);
+        return Report { advice: error.advice.into(), ..with_problem(problem) };
+    }
+    let Ok(Some(key)) = timeout(VERIFY_TIME, missing_sample(remote)).await else { return Report::default() };
+    let advice = "check that the bucket and prefix are the earlier ones; `milena log verify --topic NAME` lists the missing objects";
+    Report { advice: advice.into(), ..with_problem(format!("cannot find {key}")) }
+}
+
+/// A wrong bucket or prefix can be written too, so this looks for the earliest copy that a led partition starts with.
+async fn missing_sample(remote: &RemoteLogManager) -> Option<String> {
+    let first = |at: &TopicIdPartition| {
+        remote.catalog().segments(at).ok()?.iter().find(|it| it.state == SegmentState::CopyFinished).cloned()
+    };
+    let led = remote.metrics().statuses();
+    let segment = led.iter().filter_map(|(at, _)| first(at)).min_by_key(|it| it.event_timestamp_ms)?;
+    let key = remote.store().keys(&segment).ok()?.into_iter().next()?;
+    let error = remote.store().objects().get(&key, 0..1).await.err()?;
+    // It may have expired meanwhile.
+    (error.kind() == ErrorKind::NotFound && first(&segment.partition)?.id == segment.id).then_some(key)
 }
 
 fn list(partition: &Partition, at: &TopicIdPartition, remote: &RemoteLogManager) -> Result<Report, ErrorCode> {

@@ -1,8 +1,8 @@
 //! `milena log verify --topic`: each partition's leader checks its remote segments, so the command needs no access to
 //! the store.
 
-use anyhow::{Context, Result};
-use milena_client::{Admin, TopicPartition};
+use anyhow::{Context, Result, bail};
+use milena_client::{Admin, Error, TopicPartition};
 use milena_log::{Finding, Verified, VerifyReport};
 use milena_operations::tiers::{self, RemoteSegment, Verification};
 use milena_protocol::ErrorCode;
@@ -59,6 +59,9 @@ async fn segment(
         let step = match tiers::verify(admin, at, segment, &last).await {
             // It has expired since the listing.
             Err(error) if error.code() == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => break,
+            Err(error @ Error::Timeout { last: None, .. }) => {
+                bail!("{error}; the leader's store may be slow or down, so run `milena doctor` or raise --timeout")
+            }
             step => step?.context(UNSUPPORTED)?,
         };
         verified.segments += u64::from(last.position == 0);
