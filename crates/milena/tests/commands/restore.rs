@@ -247,7 +247,8 @@ fn a_restore_that_has_failed_continues_and_keeps_newer_offsets() {
     run(&new, "acl delete User:other read --group second");
     assert_eq!(read(&new, "t -g first -c 1"), "b");
     write(&new, "t", "ef");
-    assert_output(&new, &store.restore("--execute"), 0, "resume");
+    assert_output(&new, &store.restore("--execute --set retention.ms=-1"), 0, "resume");
+    await_output(&new, "kafka-topics {at} --describe --topic t", 0, "retention.ms=-1");
     assert_eq!([group(&new, "first").0, group(&new, "second").0], [2, 1]);
     await_tiered(&new, "t", 3);
     assert_eq!(read(&new, "t --from beginning -e"), "abcef");
@@ -331,4 +332,34 @@ fn a_backup_keeps_the_offsets_of_a_stopped_coordinator_and_fits_a_smaller_cluste
     let leader = new.partitions("t").unwrap()[0].leader;
     new.node_mut(leader).stop().unwrap();
     assert_eq!(read(new.node(3 - leader), "t --from beginning -c 3"), "abc");
+}
+
+#[test]
+fn the_acls_of_a_chosen_topic_are_added_once_also_by_a_later_run() {
+    let store = Store::new();
+    let old = store.options().start().unwrap();
+    tiered_topic(&old, "t", "ab");
+    run(&old, "acl add User:ANONYMOUS all --topic t");
+    store.await_backup(false);
+    drop(old);
+
+    let mut new = store.options().set("authorizer.class.name", "").start().unwrap();
+    let restore = store.restore("--topic t --force --execute");
+    assert_output(&new, &restore, 0, "no authorizer");
+    new.stop().unwrap();
+    new.set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer").unwrap();
+    new.start().unwrap();
+    assert_eq!(run_json(&new, &restore)["acls"], 1);
+    run(&new, "acl delete User:ANONYMOUS all --topic t");
+    assert_eq!(run_json(&new, &restore)["acls"], 0);
+}
+
+#[test]
+fn brokers_with_different_stores_get_a_warning_and_no_restore() {
+    let store = Store::new();
+    let other = Store::new();
+    let cluster = Cluster::start(store.options(), vec![store.options(), other.options()]).unwrap();
+    let finding = format!("but broker 2 uses {}", other.url());
+    assert_output(cluster.node(1), &store.restore("--force --execute"), 1, &finding);
+    await_output(cluster.node(1), "doctor", 0, &finding);
 }

@@ -66,8 +66,8 @@ impl Bucket {
         }
         let Some(own) = others.remove(&target) else {
             bail!(
-                "this cluster writes no backups to {store}; start it with that store and with \
-                 milena.remote.backup.interval.ms above 0, and run `milena doctor`"
+                "this cluster writes no backups to {store}; check that `milena doctor` shows the same store, and that \
+                 milena.remote.backup.interval.ms is above 0"
             );
         };
         let ownership = Ownership::new(Arc::clone(&objects), store.prefix());

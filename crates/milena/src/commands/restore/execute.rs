@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use jiff::Timestamp;
 use milena_cli::failure;
 use milena_cli::output::{Output, Progress, warn};
-use milena_client::admin::OffsetSpec;
+use milena_client::admin::{ConfigChange, ConfigResource, OffsetSpec};
 use milena_client::{Admin, CommittedOffset, Error, TopicPartition};
 use milena_protocol::ErrorCode;
 use milena_remote::backup::GroupKind;
@@ -30,7 +30,7 @@ const LASTING_ERRORS: [ErrorCode; 3] =
 pub async fn run(plan: &mut Plan<'_>, bucket: &Bucket, target: &Target<'_>, output: Output) {
     let mut progress = Progress::new(plan.topics.len() as u64, "topics created");
     for topic in plan.topics.iter_mut().filter(|topic| topic.error.is_none()) {
-        create(topic, bucket, target).await.unwrap_or_else(|error| topic.fail(&error));
+        create(topic, plan.overrides, bucket, target).await.unwrap_or_else(|error| topic.fail(&error));
         progress.add(1);
     }
     progress.end();
@@ -61,13 +61,20 @@ pub async fn run(plan: &mut Plan<'_>, bucket: &Bucket, target: &Target<'_>, outp
     }
 }
 
-async fn create(plan: &TopicPlan, bucket: &Bucket, target: &Target<'_>) -> Result<()> {
+async fn create(plan: &TopicPlan, overrides: &[(String, String)], bucket: &Bucket, target: &Target<'_>) -> Result<()> {
     match plan.action {
+        Action::Resume if !overrides.is_empty() => return set_configs(&plan.name, overrides, target.admin).await,
         Action::Skip | Action::Resume => return Ok(()),
         Action::Restore => claim(plan, bucket, false).await?,
         Action::CreateEmpty => {}
     }
     target.create(&plan.name, &plan.topic, plan.next_producer_id, false).await
+}
+
+async fn set_configs(topic: &str, configs: &[(String, String)], admin: &Admin) -> Result<()> {
+    let changes = configs.iter().map(|(key, value)| ConfigChange::Set(key.clone(), value.clone())).collect();
+    let outcomes = admin.alter_configs(vec![(ConfigResource::topic(topic), changes)], false).await?;
+    outcomes.into_iter().try_for_each(|(_, outcome)| outcome).context("--set")
 }
 
 async fn claim(plan: &TopicPlan, bucket: &Bucket, is_complete: bool) -> Result<()> {

@@ -71,6 +71,8 @@ impl TopicPlan {
 pub struct Plan<'a> {
     pub source: Option<&'a Backup>,
     pub topics: Vec<TopicPlan>,
+    /// The configs of `--set`, which may differ from those of an interrupted run.
+    pub overrides: &'a [(String, String)],
     pub settings: Missing,
     /// The topics with objects that are in no backup and were not chosen.
     pub unlisted: Vec<String>,
@@ -108,16 +110,17 @@ impl<'a> Planner<'a> {
         }
         progress.end();
         if let Some(source) = self.source.filter(|_| !self.arguments.topics.is_empty()) {
-            let created = plan.topics.iter().filter(|it| it.action != Action::Skip && it.error.is_none());
-            plan.settings =
-                Missing::of_topics(source, &created.map(|it| &*it.name).collect(), self.target.admin).await?;
+            // An untiered topic that exists may be the new cluster's own.
+            let restored = plan.topics.iter().filter(|it| it.topic.is_tiered || it.action != Action::Skip);
+            let restored = restored.filter(|it| it.error.is_none()).map(|it| (&*it.name, it.topic.id));
+            plan.settings = Missing::of_topics(source, restored.collect(), self.bucket, self.target.admin).await?;
         }
         Ok(plan)
     }
 
     async fn choose_topics(&self) -> Result<Plan<'a>> {
         let warnings = self.bucket.unreadable.iter().map(ToString::to_string).collect();
-        let mut plan = Plan { source: self.source, warnings, ..Plan::default() };
+        let mut plan = Plan { source: self.source, overrides: self.overrides, warnings, ..Plan::default() };
         let known = self.known_topics().await?;
         let wanted = &self.arguments.topics;
         let mut chosen = BTreeSet::new();

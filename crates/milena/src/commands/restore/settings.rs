@@ -1,6 +1,6 @@
 //! Restores ACLs, quotas and group configs. A value that the new cluster has is kept.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
 use milena_client::Admin;
@@ -30,7 +30,7 @@ pub struct Missing {
     /// Those that this run leaves out.
     pub omitted: Vec<&'static str>,
     /// The parts that this run completes.
-    parts: Vec<&'static str>,
+    parts: Vec<String>,
 }
 
 impl Missing {
@@ -38,26 +38,40 @@ impl Missing {
         let is_restored = |part| bucket.backups.is_restored(bucket.own.incarnation, source.incarnation, part);
         let mut missing = Self { were_restored: is_restored(SETTINGS).await?, ..Self::default() };
         if !is_restored(ACLS).await? && missing.add_acls(source.acls.iter().map(acl).collect(), admin).await? {
-            missing.parts.push(ACLS);
+            missing.parts.push(ACLS.to_owned());
         }
         if !missing.were_restored {
             missing.add_quotas(source, admin).await.context("describing quotas")?;
             missing.add_group_configs(source, admin).await.context("describing group configs")?;
-            missing.parts.push(SETTINGS);
+            missing.parts.push(SETTINGS.to_owned());
         }
         Ok(missing)
     }
 
     /// The ACLs that name one of these topics. Any other setting would affect the cluster's own topics and clients.
-    pub async fn of_topics(source: &Backup, names: &BTreeSet<&str>, admin: &Admin) -> Result<Self> {
+    pub async fn of_topics(source: &Backup, topics: Vec<(&str, Uuid)>, bucket: &Bucket, admin: &Admin) -> Result<Self> {
         let omitted = vec!["with --topic: quotas, group configs, and ACLs that do not name a chosen topic in full"];
         let mut missing = Self { omitted, ..Self::default() };
+        let is_restored =
+            async |part: &str| bucket.backups.is_restored(bucket.own.incarnation, source.incarnation, part).await;
+        if is_restored(ACLS).await? {
+            return Ok(missing);
+        }
+        let mut parts = BTreeMap::new();
+        for (name, id) in topics {
+            let part = format!("{ACLS}-{id}");
+            if !is_restored(&part).await? {
+                parts.insert(name, part);
+            }
+        }
         let acls = source.acls.iter().map(acl).filter(|acl| {
             acl.resource_type == AclResourceType::TOPIC
                 && acl.pattern_type == AclPatternType::LITERAL
-                && names.contains(&*acl.resource_name)
+                && parts.contains_key(&*acl.resource_name)
         });
-        missing.add_acls(acls.collect(), admin).await?;
+        if missing.add_acls(acls.collect(), admin).await? {
+            missing.parts.extend(parts.into_values());
+        }
         Ok(missing)
     }
 

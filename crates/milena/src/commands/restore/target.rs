@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
+use milena_client::admin::BrokerDescription;
 use milena_client::{Admin, check};
+use milena_operations::tiers::RemoteReports;
 use milena_protocol::Uuid;
 use milena_protocol::extended::create_topics_request::{CreatableTopic, CreatableTopicConfig, RestoredTopic};
 use milena_protocol::extended::{CreateTopicsRequest, DescribeLogDirsRequest};
@@ -27,9 +29,7 @@ impl<'a> Target<'a> {
     /// Waits for a cluster that has just started.
     pub async fn read(admin: &'a Admin, timeout: Duration) -> Result<Self> {
         let brokers = admin.describe_cluster().await?.brokers;
-        for broker in &brokers {
-            check_broker(admin, broker.id).await.with_context(|| format!("broker {}", broker.id))?;
-        }
+        check_stores(admin, &brokers).await?;
         let groups = admin.list_groups(&[], &[]).await.context("listing the groups")?;
         let active = groups.into_iter().filter(|group| !matches!(&*group.state, "Empty" | "Dead"));
         let active_groups = active.map(|group| group.id).collect();
@@ -84,16 +84,20 @@ impl<'a> Target<'a> {
     }
 }
 
-/// Any other leader would start at offset 0, and a Kafka broker would then delete the remote segments.
-async fn check_broker(admin: &Admin, id: i32) -> Result<()> {
+/// A leader without the store would start at offset 0, and a Kafka broker would then delete the remote segments.
+async fn check_stores(admin: &Admin, brokers: &[BrokerDescription]) -> Result<()> {
+    let mut reports = RemoteReports::default();
+    for &BrokerDescription { id, .. } in brokers {
+        reports.stores.insert(id, store(admin, id).await.with_context(|| format!("broker {id}"))?);
+    }
+    reports.disagreement().map_or(Ok(()), |stores| bail!("{stores}; give every node the same URL"))
+}
+
+async fn store(admin: &Admin, id: i32) -> Result<String> {
     let request = DescribeLogDirsRequest { topics: Some(Vec::new()), include_recovery: true, ..Default::default() };
-    let has_store = admin
+    let store = admin
         .client()
         .call(milena_client::Target::Broker(id), &request)
-        .read(|response| check(response.error_code, None).map(|()| response.remote.is_some()));
-    ensure!(
-        has_store.await?,
-        "it is not a Milena broker with tiered storage; start every node with --remote-storage URL"
-    );
-    Ok(())
+        .read(|response| check(response.error_code, None).map(|()| response.remote.map(|it| it.store.into_owned())));
+    store.await?.context("it is not a Milena broker with tiered storage; start every node with --remote-storage URL")
 }
