@@ -213,7 +213,8 @@ fn share_fetch(client: &mut RawClient, topic: &Topic, last: i64) -> Result<Vec<i
     let next = || {
         let body = json!({
             "groupId": GROUP, "memberId": "member", "shareSessionEpoch": epochs.next(), "maxWaitMs": 100, "minBytes": 1,
-            "maxRecords": 500, "batchSize": 500, "topics": [{"topicId": topic.id, "partitions": [{"partitionIndex": 0}]}],
+            "maxBytes": 1 << 20, "maxRecords": 500, "batchSize": 500,
+            "topics": [{"topicId": topic.id, "partitions": [{"partitionIndex": 0}]}],
         });
         let response = client.call("ShareFetch", 2, &body)?;
         ensure!(response["errorCode"] == 0, "{response}");

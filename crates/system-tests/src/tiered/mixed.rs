@@ -40,7 +40,7 @@ pub(super) fn run(milena: &Options, libs: &Path) -> Result<usize> {
 
 fn under_load(cluster: &mut Cluster, programs: &Programs) -> Result<Vec<Entry>> {
     let mut workload = Workload::start(cluster, programs, TOPIC, "consumer")?;
-    let configs = [("remote.storage.enable", "true"), ("segment.ms", "2000"), ("local.retention.bytes", "1")];
+    let configs = [("remote.storage.enable", "true"), ("local.retention.bytes", "1")];
     cluster.alter_configs(Resource::Topic(TOPIC), &configs.map(|(key, value)| (key, Some(value))))?;
     await_local_deletions(cluster)?;
     // Kafka has copied partition 0, and Milena partition 1. The kills make the new replicas leaders.
