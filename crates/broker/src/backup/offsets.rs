@@ -29,7 +29,6 @@ use crate::peers::sender::BrokerLink;
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 const EARLIEST_TIMESTAMP: i64 = -2;
-const CONSUMER_REPLICA_ID: i32 = -1;
 /// The last version of OffsetFetch with topic names.
 const OFFSET_FETCH_VERSION: i16 = 9;
 const GROUPS_PER_REQUEST: usize = 100;
@@ -66,7 +65,7 @@ pub(super) async fn update(
             let leader = leader.ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
             let mut link = BrokerLink::new(env, Arc::clone(metadata), leader, "backup");
             report.read_groups(&mut link, query.groups).await?;
-            report.read_log_starts(&mut link, query.partitions).await
+            report.read_log_starts(&mut link, metadata.node.id, query.partitions).await
         };
         if let Err(error) = timeout(BROKER_TIMEOUT, read).await.unwrap_or(Err(ErrorCode::REQUEST_TIMED_OUT.into())) {
             report.error = Some(error);
@@ -101,9 +100,11 @@ fn queries<'a>(image: &'a Image, backup: &Backup) -> BTreeMap<Option<BrokerId>, 
 }
 
 impl Report {
+    /// Asks as a replica, because a leader that was started without the store gives consumers its local start offset.
     async fn read_log_starts(
         &mut self,
         link: &mut BrokerLink,
+        node_id: BrokerId,
         topics: BTreeMap<&str, Vec<i32>>,
     ) -> Result<(), RpcError> {
         let earliest = |partition_index| ListOffsetsPartition {
@@ -115,8 +116,7 @@ impl Report {
             name: name.into(),
             partitions: indexes.into_iter().map(earliest).collect(),
         });
-        let request =
-            ListOffsetsRequest { replica_id: CONSUMER_REPLICA_ID, topics: topics.collect(), ..Default::default() };
+        let request = ListOffsetsRequest { replica_id: node_id.0, topics: topics.collect(), ..Default::default() };
         let response = link.call(&request, 7).await?;
         for topic in response.decode()?.topics {
             for partition in topic.partitions {

@@ -363,3 +363,18 @@ fn brokers_with_different_stores_get_a_warning_and_no_restore() {
     assert_output(cluster.node(1), &store.restore("--force --execute"), 1, &finding);
     await_output(cluster.node(1), "doctor", 0, &finding);
 }
+
+#[test]
+fn a_leader_that_restarts_without_the_store_does_not_raise_the_log_start_of_the_backup() {
+    let store = Store::new();
+    let options = store.options().set("offsets.topic.replication.factor", "1");
+    let mut cluster = Cluster::start(store.options(), vec![options; 2]).unwrap();
+    run(cluster.node(1), &format!("topic create t -p 1 -r 1 {TIERED}"));
+    write(cluster.node(1), "t", "abc");
+    await_output(cluster.node(1), "kafka-get-offsets {at} --topic t --time earliest-local", 0, "t:0:2\n");
+    let leader = cluster.node_mut(cluster.partitions("t").unwrap()[0].leader);
+    leader.stop().unwrap();
+    leader.set("milena.remote.storage.url", "").unwrap();
+    leader.start().unwrap();
+    assert_has(&store.await_backup(false), &[r#""log_start_offsets":[0]"#]);
+}
