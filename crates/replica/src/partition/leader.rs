@@ -70,6 +70,7 @@ impl Partition {
             // If the fetcher sends an epoch, the metadata that makes it a replica may not have arrived yet.
             return Err(epochs.current.map_or(ErrorCode::NOT_LEADER_OR_FOLLOWER, |_| ErrorCode::UNKNOWN_LEADER_EPOCH));
         }
+        epochs.last_fetched.map_or(Ok(()), |epoch| Self::check_epoch_known(log, epoch))?;
         let is_in_log = (log.local_log_start_offset()..=log.log_end_offset()).contains(&fetch.offset);
         let diverging = epochs.last_fetched.map(|epoch| divergence(self.epoch_end(log, epoch), epoch, fetch.offset));
         Ok(is_in_log && diverging.transpose()?.flatten().is_none())
@@ -79,12 +80,14 @@ impl Partition {
     /// record of the epoch `last_fetched`.
     ///
     /// # Errors
-    /// OFFSET_OUT_OF_RANGE if this log does not know that epoch, and KAFKA_STORAGE_ERROR until a repair shows its end.
+    /// OFFSET_OUT_OF_RANGE if this log does not know that epoch, and KAFKA_STORAGE_ERROR until a repair or tiered storage
+    /// shows its end.
     pub fn diverging_epoch(&self, last_fetched: LeaderEpoch, offset: Offset) -> Result<Option<EpochEnd>, ErrorCode> {
         if last_fetched == self.leader_epoch() && self.is_leader() && offset <= self.log_end_offset() {
             return Ok(None);
         }
         let log = self.log();
+        Self::check_epoch_known(&log, last_fetched)?;
         let diverging = divergence(self.epoch_end(&log, last_fetched), last_fetched, offset)?;
         // The epoch may lie in the hole, and the follower would truncate the last copy of its records.
         let may_hide_epoch = |Damage { offsets, kind }: &Damage| {

@@ -123,6 +123,17 @@ impl Partition {
         self.epoch_end(&self.log.lock(), epoch)
     }
 
+    /// Fails with a retriable error while `epoch` may be among those that only tiered storage still knows.
+    ///
+    /// # Errors
+    /// KAFKA_STORAGE_ERROR.
+    pub fn check_epoch_known(log: &Log, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
+        let is_known = log.config().tiering.is_none()
+            || log.has_all_epochs()
+            || log.leader_epochs().first().is_some_and(|first| first.epoch <= epoch);
+        if is_known { Ok(()) } else { Err(ErrorCode::KAFKA_STORAGE_ERROR) }
+    }
+
     pub(super) fn epoch_end(&self, log: &Log, epoch: LeaderEpoch) -> Option<EpochEnd> {
         if epoch == self.leader_epoch() && self.is_leader() {
             return Some(EpochEnd { epoch, end_offset: log.log_end_offset() });

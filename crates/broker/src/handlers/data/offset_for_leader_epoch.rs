@@ -11,6 +11,7 @@ use milena_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
 use milena_protocol::{ApiKey, ErrorCode};
+use milena_replica::partition::Partition;
 use milena_types::LeaderEpoch;
 
 use crate::guarded::{GuardedReplicas, GuardedTopics};
@@ -62,7 +63,9 @@ fn end_of_epoch(
     let partition = topic?.replica(requested.partition)?;
     let current_epoch = requested.current_leader_epoch;
     partition.check_leader((current_epoch != NO_EPOCH).then_some(LeaderEpoch(current_epoch)))?;
-    let end = partition.end_offset_for_epoch(LeaderEpoch(requested.leader_epoch));
+    let epoch = LeaderEpoch(requested.leader_epoch);
+    Partition::check_epoch_known(&partition.log(), epoch)?;
+    let end = partition.end_offset_for_epoch(epoch);
     Ok(end.map_or((NO_EPOCH, -1), |end| (end.epoch.0, end.end_offset.0)))
 }
 

@@ -119,7 +119,10 @@ fn rebuilt_epochs_justify_nothing_until_they_are_completed() {
             assert_eq!(node.partition.commit_status(append(&node.partition, &[0])), Some(Ok(())));
             assert!(matches!(node.export(4), Err(TieringError::NotReady)));
             assert!(matches!(node.raise_log_start(4), Err(TieringError::NotReady)));
+            let divergence = || node.partition.diverging_epoch(epochs[0].epoch, Offset(4));
+            assert_eq!(divergence(), Err(ErrorCode::KAFKA_STORAGE_ERROR));
             node.partition.complete_epochs(&node.partition.tiered_log(), &epochs[..2]).unwrap();
+            assert_eq!(divergence().unwrap().unwrap().end_offset, epochs[1].start_offset);
             let node = node.lose_power(6);
             assert_eq!(node.partition.tiered_log().epochs[..4], epochs);
             assert_eq!(node.offsets()[..2], [0, 4]);
