@@ -63,7 +63,7 @@ pub use log::{
     Appended, Cleanable, CleaningLimits, DueSegments, FetchedBatches, Flush, Log, LogView, MissingRecords, Preparation,
     Recovery, Removal, Slice, TimestampOffset, TxnMarker, read_optimistically,
 };
-pub use log::{LocalSegment, RemoteState, SegmentExport, export_segment, repair_snapshot};
+pub use log::{ExportCheck, LocalSegment, RemoteState, SegmentExport, export_segment, repair_snapshot};
 pub use missing::first_missing_offset;
 pub use names::{DirKind, PartitionDirName};
 pub use partition_metadata::{read_topic_id, sync_topic_id, write_topic_id, write_topic_id_unsynced};

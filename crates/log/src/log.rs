@@ -53,7 +53,7 @@ pub use remove::Removal;
 pub use repair::{Accepted, Patch, RepairHost, ScrubCursor, Scrubbed, replay_restored, scrub};
 pub use retention::DueSegments;
 use tiered::RemoteProgress;
-pub use tiered::{LocalSegment, RemoteState, SegmentExport, export_segment, repair_snapshot};
+pub use tiered::{ExportCheck, LocalSegment, RemoteState, SegmentExport, export_segment, repair_snapshot};
 pub use timestamps::TimestampOffset;
 pub use transactions::TxnMarker;
 pub use view::{LogView, read_optimistically};

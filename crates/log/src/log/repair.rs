@@ -29,6 +29,7 @@ use crate::scan::{Hole, Walk, Window};
 use crate::segment::Segment;
 
 /// A segment that is read without the log's lock.
+#[derive(Clone)]
 pub(super) struct SegmentView {
     pub(super) files: PartitionFiles,
     pub(super) segment: Segment,

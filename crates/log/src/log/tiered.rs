@@ -7,7 +7,7 @@ use milena_io::OpenMode;
 use milena_records::EndTransaction;
 use milena_types::{LeaderEpoch, Offset};
 
-pub use export::{SegmentExport, export_segment, repair_snapshot};
+pub use export::{ExportCheck, SegmentExport, export_segment, repair_snapshot};
 pub use restart::RemoteState;
 
 use super::{Log, TxnMarker};

@@ -74,6 +74,7 @@ fn with_log(bytes: &[u8]) -> SegmentData {
     let log = SimDisk::new(0).open(Path::new("/log"), OpenMode::Create).unwrap();
     log.write_at(bytes, 0).unwrap();
     SegmentData {
+        check: None,
         log,
         offset_index: Bytes::new(),
         time_index: Bytes::new(),

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use milena_io::objects::Body;
 use milena_io::{File, FileExt};
+use milena_log::ExportCheck;
 use milena_records::layout::{ATTRIBUTES_AT, CODEC_MASK, MAGIC, MAGIC_AT};
 use parking_lot::Mutex;
 
@@ -33,6 +34,8 @@ pub struct SegmentData {
     pub leader_epochs: Bytes,
     /// The aborted transactions, if the segment has the file.
     pub txn_index: Option<Bytes>,
+    /// Verifies the log after its upload. The copy then outlives all replicas, so it must not have later damage.
+    pub check: Option<Arc<ExportCheck>>,
 }
 
 impl SegmentData {
@@ -64,8 +67,14 @@ impl SegmentStore {
         for (kind, index) in data.indexes() {
             self.objects.put(&ObjectKind::Index(kind).key(&stem), Body::Bytes(index.clone())).await?;
         }
-        self.objects.put(&ObjectKind::Log.key(&stem), Body::File(data.log, segment.size.into())).await?;
+        self.objects.put(&ObjectKind::Log.key(&stem), Body::File(Arc::clone(&data.log), segment.size.into())).await?;
+        self.check_log(&data).await?;
         Ok(None)
+    }
+
+    async fn check_log(&self, data: &SegmentData) -> io::Result<()> {
+        let Some(check) = data.check.clone() else { return Ok(()) };
+        run_on(&self.encoders, move || check.run().map_err(io::Error::other)).await
     }
 
     /// Deletes those objects of a segment that exist.
@@ -91,6 +100,7 @@ impl SegmentStore {
             self.objects.put(&log_key, Body::File(Arc::clone(&data.log), segment.size.into())).await?;
             None
         };
+        self.check_log(data).await?;
         let indexes = Vec::from_iter(data.indexes().into_iter().map(|(_, index)| &index[..])).concat();
         let text = manifest::encode(segment, data, chunk_size, frames.as_deref())?;
         let manifest_key = ObjectKind::Manifest.key(stem);

@@ -132,6 +132,7 @@ impl World {
             event_timestamp_ms: 0,
         };
         let mut data = SegmentData {
+            check: None,
             log: buffer::Buffer(vec![batches.concat().into()]).into_file(&Arc::default()),
             offset_index: offset_index.into(),
             time_index: time_index.into(),

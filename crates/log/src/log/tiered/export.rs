@@ -3,6 +3,7 @@
 //! The copy outlives all replicas and cannot be repaired, so every batch is verified. The indexes have no checksums, and
 //! are derived in the same pass.
 
+use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -47,6 +48,36 @@ pub struct SegmentExport {
     pub producer_snapshot: Vec<u8>,
     /// The leader epochs from the log start offset to `end_offset`.
     pub epoch_checkpoint: Vec<u8>,
+    /// Run it after the upload of `file`.
+    pub check: ExportCheck,
+}
+
+/// Finds damage that an exported file has suffered since the export, and that its upload may therefore have.
+pub struct ExportCheck {
+    view: SegmentView,
+    file: Arc<dyn File>,
+}
+
+impl ExportCheck {
+    /// Verifies every batch again.
+    ///
+    /// # Errors
+    /// [`LogError::Corrupt`] or [`LogError::Io`].
+    pub fn run(&self) -> Result<()> {
+        let mut walk = self.view.walk(&*self.file);
+        while let Some(step) = self.view.reading(walk.next())? {
+            if let Step::Hole(hole) = step {
+                return Err(self.view.corrupt(hole));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Debug for ExportCheck {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ExportCheck").field(&self.view.offsets).finish()
+    }
 }
 
 /// Reads and verifies a rolled segment, without holding the log's lock.
@@ -161,6 +192,7 @@ impl SegmentView {
             end_offset,
             max_timestamp_ms: timestamp_or_modified(&self.files, &self.segment, indexes.newest.timestamp)?,
             epochs,
+            check: ExportCheck { view: self.clone(), file: Arc::clone(&file) },
             file,
             size: indexes.size,
             offset_index: indexes.offsets,

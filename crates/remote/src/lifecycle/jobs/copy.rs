@@ -132,6 +132,7 @@ impl Context<'_> {
             producer_snapshot: export.producer_snapshot.into(),
             leader_epochs: export.epoch_checkpoint.into(),
             txn_index: export.txn_index.map(Into::into),
+            check: Some(export.check.into()),
         };
         segment.custom_metadata = self.parts.store.upload(&segment, data).await?;
         let size = segment.custom_metadata.as_deref().map_or(0, <[u8]>::len);

@@ -145,3 +145,16 @@ fn a_log_that_stays_locked_delays_no_other_partition() {
         assert_eq!(other.highest_remote_offset(), Some(Offset(1)));
     });
 }
+
+#[test]
+fn a_segment_that_is_damaged_during_its_upload_does_not_count_as_copied() {
+    simulate(async {
+        let node = Node::new(&[]);
+        node.fail(Some(Operation::Put), Faults::hang());
+        pass(2).await;
+        node.world.disk.flip_bit(Path::new("/a/t-0/00000000000000000000.log"), 30, 0);
+        node.heal().await;
+        assert_eq!(node.partition.highest_remote_offset(), None);
+        assert!(!node.keys().iter().any(|key| key.ends_with(".rsm-manifest")));
+    });
+}
