@@ -64,7 +64,11 @@ impl<'a> GuardedView<'a> {
 
     /// Fails with TOPIC_AUTHORIZATION_FAILED, or with CLUSTER_AUTHORIZATION_FAILED for a restored topic, whose id gives
     /// access to the remote records of any topic.
-    pub(crate) fn creatable(&self, name: &'a str, restored: Option<&'a RestoredTopic<'a>>) -> Result<CreatableName<'a>, ErrorCode> {
+    pub(crate) fn creatable(
+        &self,
+        name: &'a str,
+        restored: Option<&'a RestoredTopic<'a>>,
+    ) -> Result<CreatableName<'a>, ErrorCode> {
         self.caller().cluster_or_topic(Operation::Create, name)?;
         if restored.is_some() && !self.caller().may_on_cluster(Operation::Alter) {
             return Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
@@ -162,7 +166,9 @@ pub(crate) struct CreatableName<'a> {
 impl CreatableName<'_> {
     /// Checks that a restored topic replaces no other, and leaves half of the leader epochs and producer ids unused.
     pub(crate) fn check_restored(&self) -> Result<(), ApiError> {
-        let Some(&RestoredTopic { topic_id, leader_epoch, next_producer_id, .. }) = self.restored else { return Ok(()) };
+        let Some(&RestoredTopic { topic_id, leader_epoch, next_producer_id, .. }) = self.restored else {
+            return Ok(());
+        };
         let message = if topic_id.is_reserved() || self.image.topics().get_by_id(topic_id).is_some() {
             format!("Topic id {topic_id} is reserved or in use.")
         } else if !(0..i32::MAX / 2).contains(&leader_epoch) {

@@ -1,8 +1,8 @@
 //! Tiered storage (KIP-405): which segments are in the object store, and how they are copied, read and expired.
 
-mod document;
 pub mod backup;
 pub mod catalog;
+mod document;
 pub mod layout;
 pub mod lifecycle;
 pub mod lineage;

@@ -44,7 +44,11 @@ fn scratch_directory(directory: &Directory, findings: &mut Findings) -> Result<T
     let existing = root.ancestors().find(|it| it.exists()).unwrap_or(&root);
     let is_empty = existing != root || fs::read_dir(&root).is_ok_and(|mut entries| entries.next().is_none());
     let was_used = directory.witness.iter().flat_map(fs::read_to_string).any(|used| root == path::Path::new(&used));
-    ensure!(!(is_empty && was_used), "{} is missing or empty, but the node has used it; check its mount", root.display());
+    ensure!(
+        !(is_empty && was_used),
+        "{} is missing or empty, but the node has used it; check its mount",
+        root.display()
+    );
     let scratch = TempDir::with_prefix_in("+milena-probe-", existing)
         .with_context(|| format!("this user cannot write to {}", existing.display()))?;
     if existing != root {
