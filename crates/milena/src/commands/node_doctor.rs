@@ -275,7 +275,7 @@ mod tests {
         let settings_findings = |text: &str| {
             std::fs::write(&file, format!("{node}{text}")).unwrap();
             let mut findings = Findings::default();
-            check(Some(file.clone()), None, &mut findings).unwrap();
+            check(Node { config: Some(file.clone()), data_dir: None, remote_storage: None }, &mut findings).unwrap();
             let settings = findings.all.into_iter().filter(|finding| finding.check == "settings");
             settings.map(|finding| (finding.level, finding.message)).collect::<Vec<_>>()
         };
@@ -313,7 +313,11 @@ mod tests {
     fn each_node_of_a_local_cluster_is_checked() {
         let (dir, mut findings) = (tempfile::tempdir().unwrap(), Findings::default());
         std::fs::write(dir.path().join("node-count"), "2").unwrap();
-        check(None, Some(dir.path().display().to_string()), &mut findings).unwrap();
+        check(
+            Node { config: None, data_dir: Some(dir.path().display().to_string()), remote_storage: None },
+            &mut findings,
+        )
+        .unwrap();
         assert!(findings.all.iter().any(|finding| finding.message.contains("node-2")), "{findings:?}");
     }
 }
