@@ -37,6 +37,8 @@ pub(super) fn run(milena: &Options, libs: &Path) -> Result<usize> {
         command("log verify --topic aborted")?;
         plain.configure(&[("retention.bytes", "4500000")])?;
         await_segments(store, &plain.id, &[50, 100, 150, 200, 250])?;
+        // If Kafka expires by size while it copies, it can delete one segment too many.
+        plain.configure(&[("retention.bytes", "-1")])?;
         plain.delete_records(75)?;
         server.kill()?;
 
@@ -44,6 +46,7 @@ pub(super) fn run(milena: &Options, libs: &Path) -> Result<usize> {
         plain.check(75)?;
         aborted.check(0)?;
         add_segments(&mut plain, &mut aborted, 3)?;
+        plain.configure(&[("retention.bytes", "4500000")])?;
         await_segments(store, &plain.id, &[200, 250, 300, 350, 400])?;
         server.stop()?;
 
