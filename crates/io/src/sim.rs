@@ -93,6 +93,7 @@ struct State {
     rng: SimRng,
     steps: u64,
     reads: u64,
+    bytes_read: u64,
     crash_at: Option<u64>,
     fail_at: Option<(u64, FaultKind)>,
     crashed: bool,
@@ -121,6 +122,7 @@ impl SimDisk {
             rng: SimRng::new(seed),
             steps: 0,
             reads: 0,
+            bytes_read: 0,
             crash_at: None,
             fail_at: None,
             crashed: false,
@@ -156,6 +158,11 @@ impl SimDisk {
     /// Reads of files so far.
     pub fn reads(&self) -> u64 {
         self.state.lock().reads
+    }
+
+    /// Bytes that those reads have returned.
+    pub fn bytes_read(&self) -> u64 {
+        self.state.lock().bytes_read
     }
 
     /// Cuts the power during this step (the first step is 1). `None` cancels it.

@@ -81,7 +81,9 @@ impl File for SimFile {
         }
         state.fault(StepKind::Read, &self.path)?;
         state.reads += 1;
-        Ok(state.tree.content_mut(self.inode).read(buf, position))
+        let read = state.tree.content_mut(self.inode).read(buf, position);
+        state.bytes_read += read as u64;
+        Ok(read)
     }
 
     fn write_vectored_at(&self, bufs: &[IoSlice<'_>], position: u64) -> io::Result<()> {
