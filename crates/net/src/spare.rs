@@ -2,7 +2,7 @@
 //! which may be unnameable, like a future's. They belong to the thread, so an idle connection holds none. Lists that
 //! borrow from a request are not `'static`, and use `milena_protocol`'s `reuse` instead.
 
-use std::any::Any;
+use std::any::{Any, TypeId};
 use std::cell::RefCell;
 
 /// Maximum size of one spare, in bytes.
@@ -11,8 +11,8 @@ const MAX_SPARE_BYTES: usize = 128 << 10;
 const MAX_LIST_BYTES: usize = 1 << 20;
 
 thread_local! {
-    /// A [`SpareList`] for each of the few types.
-    static LISTS: RefCell<Vec<Box<dyn Any>>> = const { RefCell::new(Vec::new()) };
+    /// A [`SpareList`] for each of the few types. The ids spare the search a virtual call per list.
+    static LISTS: RefCell<Vec<(TypeId, Box<dyn Any>)>> = const { RefCell::new(Vec::new()) };
 }
 
 struct SpareList<T> {
@@ -44,13 +44,11 @@ pub fn keep<T: 'static>(spare: T, bytes: usize) {
 
 fn with_list<T: 'static, R>(work: impl FnOnce(&mut SpareList<T>) -> R) -> R {
     LISTS.with_borrow_mut(|lists| {
-        if let Some(list) = lists.iter_mut().find_map(|list| list.downcast_mut()) {
-            return work(list);
-        }
-        let mut list = SpareList { spares: Vec::new(), bytes: 0 };
-        let result = work(&mut list);
-        lists.push(Box::new(list));
-        result
+        let index = lists.iter().position(|(id, _)| *id == TypeId::of::<T>()).unwrap_or_else(|| {
+            lists.push((TypeId::of::<T>(), Box::new(SpareList::<T> { spares: Vec::new(), bytes: 0 })));
+            lists.len() - 1
+        });
+        work(lists[index].1.downcast_mut().expect("a list has the type of its id"))
     })
 }
 
