@@ -311,6 +311,10 @@ impl Service for Dispatch {
         Client { session, sasl, metrics: self.policies.requests.reactor(self.listener, peer.reactor) }
     }
 
+    fn moved(&self, client: &mut Client, peer: &Peer) {
+        client.metrics = self.policies.requests.reactor(self.listener, peer.reactor);
+    }
+
     fn unauthenticated_frame_limit(&self, Client { session, sasl, .. }: &Client) -> Option<usize> {
         sasl.as_ref().filter(|_| session.principal.is_none()).map(|sasl| sasl.max_frame_bytes())
     }

@@ -8,6 +8,9 @@ use milena_config::BrokerConfig;
 use milena_config::broker::Listener;
 use milena_net::{ConnectionLimits, ListenerConfig, ListenerLimits, NetConfig, address};
 
+/// The busy share of one reactor from which requests lose more in its queue than by waking other threads.
+const SPREAD_LOAD: f64 = 0.75;
+
 /// The network layer's configuration. Without `num.network.threads` there is one reactor per core. Without
 /// `socket.receive.buffer.bytes` and `socket.send.buffer.bytes` the OS sizes the socket buffers, because Kafka's
 /// default of 100 KiB makes receiving large requests cost 50% more.
@@ -19,6 +22,7 @@ pub fn net_config(config: &BrokerConfig) -> NetConfig {
     NetConfig {
         listeners: config.broker_listeners().map(listener_config).collect(),
         reactors: given(config.explicit_num_network_threads()),
+        spread_load: config.explicit_num_network_threads().is_none().then_some(SPREAD_LOAD),
         max_frame_bytes: limit(config.socket_request_max_bytes()),
         max_idle: config.connections_max_idle(),
         connections: connection_limits(config),

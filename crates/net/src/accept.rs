@@ -1,4 +1,4 @@
-//! The accept loop of one listener. It assigns connections to the reactors round-robin.
+//! The accept loop of one listener. It assigns connections to the reactors.
 
 use std::io;
 use std::net::SocketAddr;
@@ -44,7 +44,6 @@ pub(crate) async fn run(
         Err(e) => return tracing::error!("listener {name} at {address} cannot be polled: {e}"),
     };
     let protected = shared.connections.is_protected(&name);
-    let mut next_reactor = 0;
     let mut exhausted = false;
     loop {
         match socket.accept().await {
@@ -61,7 +60,7 @@ pub(crate) async fn run(
             }
             Ok((socket, remote)) => {
                 exhausted = false;
-                assign(socket, remote, &name, removal.clone(), &shared, &queues, &mut next_reactor).await;
+                assign(socket, remote, &name, removal.clone(), &shared, &queues).await;
             }
             Err(e) if is_out_of_files(&e) && close_idle_file() => {}
             Err(e) if is_exhausted(&e) => {
@@ -83,7 +82,6 @@ async fn assign(
     removal: Removal,
     shared: &ServerState,
     queues: &[mpsc::Sender<Accepted>],
-    next_reactor: &mut usize,
 ) {
     // An IPv4 peer of an IPv6 socket.
     let remote = SocketAddr::new(remote.ip().to_canonical(), remote.port());
@@ -96,10 +94,10 @@ async fn assign(
         }
     };
     let Ok(local) = socket.local_addr() else { return };
-    let reactor = *next_reactor % queues.len();
-    *next_reactor = next_reactor.wrapping_add(1);
+    let id = shared.next_connection_id.fetch_add(1, Ordering::Relaxed);
+    let reactor = shared.placement.reactor(shared.placement.home(id));
     let peer = Peer {
-        id: shared.next_connection_id.fetch_add(1, Ordering::Relaxed),
+        id,
         listener: Arc::clone(name),
         local: SocketAddr::new(local.ip().to_canonical(), local.port()),
         remote,

@@ -66,6 +66,9 @@ pub struct NetConfig {
     pub refuse_until_started: bool,
     /// Reactor threads (`num.network.threads`); `None` is one per available core.
     pub reactors: Option<usize>,
+    /// All connections share the first reactor until it is busy for this share of its time. With `None`, and in the
+    /// simulator, they are always spread over all reactors.
+    pub spread_load: Option<f64>,
     /// Maximum frame size in bytes, excluding the length prefix (`socket.request.max.bytes`).
     pub max_frame_bytes: usize,
     /// Shared memory limit for partial frames, pending requests, and the unsent replies of connections above
@@ -100,6 +103,7 @@ impl Default for NetConfig {
             inter_broker_listener: None,
             refuse_until_started: false,
             reactors: None,
+            spread_load: None,
             max_frame_bytes: 100 << 20,
             max_receive_memory_bytes: 512 << 20,
             stalled_frame_timeout: Duration::from_secs(10),

@@ -1,29 +1,23 @@
 //! One connection, run as one task. Each wake-up polls deferred replies, serves buffered frames, sends ready replies
 //! and reads once, and repeats until it would block.
 
-use std::any::Any;
 use std::borrow::Cow;
 use std::fmt;
+use std::future::poll_fn;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use crate::accept::Accepted;
+use crate::client::{Client, MoveQueues, panic_message};
 use crate::frames::{FrameState, Frames, Gate};
-use crate::handshake::Established;
-use crate::limits::Permit;
 use crate::outgoing::{FileRange, Piece};
 use crate::prefetch::Prefetcher;
 use crate::queue::{ReplyLimits, ReplyQueue};
-use crate::received::ReceiveBuffer;
 use crate::replies::Replies;
 use crate::reserve::{Allowance, HEAD_BYTES, Reservation};
 use crate::round::{BRIEF_BYTES, Schedule, Turn, yield_turn};
-use crate::state::{ConnectionEntry, Eviction, ReactorState};
-use crate::stream::Stream;
+use crate::state::{ConnectionEntry, Eviction, ReactorState, Registration};
 use crate::{Peer, Service};
 
 /// Bytes sent per turn before yielding to other connections.
@@ -59,78 +53,99 @@ impl fmt::Display for CloseReason {
     }
 }
 
-/// A connection. The future completes when the connection closes.
+/// A connection on its reactor. The first fields are dropped in the order that closing needs.
 pub(crate) struct Connection<S: Service> {
-    stream: Stream,
-    peer: Peer,
-    service: Arc<S>,
-    /// `Some` until the connection is dropped.
-    session: Option<S::Session>,
-    received: ReceiveBuffer,
-    reservation: Reservation,
+    registration: Registration,
     queue: ReplyQueue,
+    client: Client<S>,
+    reservation: Reservation,
     prefetcher: Prefetcher,
     schedule: Schedule,
     /// Lower until the peer has authenticated.
     max_frame_bytes: usize,
     is_authenticated: bool,
-    /// Its part of the memory limit before authentication.
-    unauthenticated_bytes: u64,
     /// The peer has closed its sending side.
     eof: bool,
+    /// Its reactor while the connections are spread.
+    home: usize,
+    /// The reactor that it moves to once its replies are sent.
+    destination: Option<usize>,
+    move_queues: MoveQueues<S>,
     entry: Rc<ConnectionEntry>,
     reactor: Rc<ReactorState>,
-    _permit: Permit,
 }
 
-// Nothing in it is pinned.
-impl<S: Service> Unpin for Connection<S> {}
-
 impl<S: Service> Connection<S> {
-    /// Takes over an accepted connection on its reactor.
-    pub(crate) fn open(reactor: Rc<ReactorState>, service: Arc<S>, (accepted, user): Established) -> io::Result<Self> {
-        let Accepted { socket: stream, peer, permit, removal } = accepted;
-        let session = catch_unwind(AssertUnwindSafe(|| service.connect(&peer, user)))
-            .map_err(|panic| io::Error::other(format!("the service panicked: {}", message(&*panic))))?;
+    /// Serves a client on the calling reactor until it closes or moves.
+    pub(crate) fn spawn(client: Client<S>, reactor: Rc<ReactorState>, move_queues: MoveQueues<S>) {
+        let id = client.session.peer.id;
         // After the service has looked up the listener's security, which a removed listener no longer has.
-        let entry = reactor.register(peer.id, removal);
+        let (entry, registration) = reactor.register(id, client.removal.clone());
         let mut connection = Self {
-            stream,
-            peer,
-            service,
-            session: Some(session),
-            received: ReceiveBuffer::default(),
-            reservation: Reservation::None,
+            registration,
             queue: ReplyQueue::new(),
+            client,
+            reservation: Reservation::None,
             prefetcher: Prefetcher::default(),
             schedule: Schedule::default(),
             max_frame_bytes: 0,
             is_authenticated: false,
-            unauthenticated_bytes: 0,
             eof: false,
+            home: reactor.shared.placement.home(id),
+            destination: None,
+            move_queues,
             entry,
             reactor,
-            _permit: permit,
         };
         connection.check_authentication();
-        Ok(connection)
+        tokio::task::spawn_local(async move {
+            if let Some(destination) = poll_fn(|cx| connection.poll(cx)).await {
+                connection.move_to(destination);
+            }
+        });
+    }
+
+    #[cold]
+    fn move_to(self, destination: usize) {
+        drop(self.registration);
+        if let Err(unsent) = self.move_queues[destination].send(Box::new(self.client)) {
+            // That reactor has just begun to shut down.
+            Self::spawn(*unsent.0, self.reactor, self.move_queues);
+        }
+    }
+
+    /// A move restarts the connection's deadlines, so none of them may be running.
+    #[cold]
+    fn may_move_to(&self, destination: usize) -> bool {
+        self.is_authenticated
+            && !self.reactor.shared.memory.is_exhausted()
+            && matches!(self.reservation, Reservation::None)
+            && !self.has_stopped_reading()
+            && !self.move_queues[destination].is_closed()
     }
 
     /// Lifts the deadline and the lower frame limit once the peer has authenticated.
     #[cold]
     fn check_authentication(&mut self) {
-        let limit = self.session.as_ref().and_then(|session| self.service.unauthenticated_frame_limit(session));
+        let limit = self
+            .client
+            .session
+            .state
+            .as_ref()
+            .and_then(|session| self.client.session.service.unauthenticated_frame_limit(session));
         self.max_frame_bytes = limit.unwrap_or(usize::MAX).min(self.reactor.shared.config.max_frame_bytes);
         self.is_authenticated = limit.is_none();
         if self.is_authenticated {
             self.entry.unauthenticated_since.set(None);
-            self.claim_unauthenticated(0);
+            self.reactor.claim_unauthenticated(self.client.session.peer.id, &self.entry, 0);
         }
     }
 
     fn limits(&self) -> ReplyLimits {
         let config = &self.reactor.shared.config;
-        ReplyLimits { max_in_flight: config.max_in_flight, max_unsent_bytes: config.max_unsent_bytes }
+        // Deferred replies cannot move, and a client that pipelines might never be without one.
+        let max_in_flight = if self.destination.is_some() { 0 } else { config.max_in_flight };
+        ReplyLimits { max_in_flight, max_unsent_bytes: config.max_unsent_bytes }
     }
 
     /// Does all work that is possible without blocking.
@@ -139,9 +154,9 @@ impl<S: Service> Connection<S> {
         let mut sent = 0;
         let mut buffer_was_full = false;
         // The buffer exceeds this length only after a read.
-        let mut unserved = self.received.len();
+        let mut unserved = self.client.received.len();
         loop {
-            let received = self.received.len();
+            let received = self.client.received.len();
             self.serve();
             self.queue.poll_fresh(cx);
             if self.queue.closing().is_some_and(|closing| closing.now) {
@@ -150,7 +165,7 @@ impl<S: Service> Connection<S> {
             if received > unserved && self.schedule.should_delay_send(self.outcome(received)) {
                 return requeue(cx);
             }
-            unserved = self.received.len();
+            unserved = self.client.received.len();
             let flushed = match self.flush(cx, &mut sent) {
                 Poll::Ready(Ok(())) => true,
                 Poll::Ready(Err(e)) => return Poll::Ready(CloseReason::Failed(e)),
@@ -184,7 +199,7 @@ impl<S: Service> Connection<S> {
     /// Classifies the turn that served `received` bytes as brief or long.
     fn outcome(&self, received: usize) -> Turn {
         let out = &self.queue.out;
-        let all_replied = self.received.len() == 0 && !self.queue.has_outstanding();
+        let all_replied = self.client.received.len() == 0 && !self.queue.has_outstanding();
         if !all_replied || received > BRIEF_BYTES || out.len() > BRIEF_BYTES as u64 {
             return Turn::Long;
         }
@@ -206,7 +221,7 @@ impl<S: Service> Connection<S> {
 
     fn has_servable_frame(&self) -> bool {
         self.queue.may_serve(self.limits())
-            && matches!(self.received.head(self.max_frame_bytes), FrameState::Complete(_))
+            && matches!(self.client.received.head(self.max_frame_bytes), FrameState::Complete(_))
     }
 
     /// Passes complete frames to the service, as far as the reply limits allow.
@@ -214,32 +229,33 @@ impl<S: Service> Connection<S> {
         let limits = self.limits();
         while self.queue.may_serve(limits) {
             let max_frame_bytes = self.max_frame_bytes;
-            match self.received.head(max_frame_bytes) {
+            match self.client.received.head(max_frame_bytes) {
                 FrameState::Complete(_) => {}
                 FrameState::Unknown | FrameState::Partial(_) => return,
                 FrameState::Invalid(prefix) => {
-                    self.received.clear();
+                    self.client.received.clear();
                     self.queue.close(Cow::Owned(format!(
                         "received a frame of {prefix} bytes, expected 0 to {max_frame_bytes}"
                     )));
                     return;
                 }
             }
-            let Some(session) = &mut self.session else { return };
+            let Some(session) = &mut self.client.session.state else { return };
             let gate = Gate::default();
-            let mut frames = Frames::new(self.received.bytes_mut(), max_frame_bytes, &gate);
+            let mut frames = Frames::new(self.client.received.bytes_mut(), max_frame_bytes, &gate);
             let mut replies = Replies::new(&mut self.queue, &gate, &self.reactor.shared.memory, limits);
-            self.service.serve(session, &mut frames, &mut replies);
+            self.client.session.service.serve(session, &mut frames, &mut replies);
             let (taken, bytes) = (frames.taken(), frames.taken_bytes());
             if !replies.is_complete(taken) || taken == 0 {
                 if replies.is_complete(taken) && !self.queue.may_serve(limits) {
                     // The service has muted the connection.
                     break;
                 }
-                tracing::error!(peer = %self.peer.remote, "the service took {taken} frames and did not reply to each exactly once");
+                let peer = self.client.session.peer.remote;
+                tracing::error!(%peer, "the service took {taken} frames and did not reply to each exactly once");
                 self.queue.close_now(Cow::Borrowed("frames without a reply"));
             }
-            self.received.served(bytes, taken);
+            self.client.received.served(bytes, taken);
             self.reservation.served();
             self.reactor.begin_frame(&self.entry);
             if !self.is_authenticated {
@@ -247,14 +263,14 @@ impl<S: Service> Connection<S> {
             }
         }
         if self.queue.is_shut() {
-            self.received.clear();
+            self.client.received.clear();
         }
     }
 
     /// Sends ready replies. Pending while the socket is full, during a disk read, or after the per-turn limit.
     fn flush(&mut self, cx: &mut Context<'_>, sent: &mut usize) -> Poll<io::Result<()>> {
         if let Some(errors) = self.queue.out.errors.take() {
-            self.service.count_errors(&errors);
+            self.client.session.service.count_errors(&errors);
             errors.recycle();
         }
         while let Some(piece) = self.queue.out.next() {
@@ -263,13 +279,13 @@ impl<S: Service> Connection<S> {
                 return Poll::Pending;
             }
             let result = match piece {
-                Piece::Bytes { bytes, more } => self.stream.try_send(bytes, more),
+                Piece::Bytes { bytes, more } => self.client.stream.try_send(bytes, more),
                 Piece::File(FileRange { file, position, len, cold: false, .. }) => {
-                    self.stream.try_send_file(&**file, *position, *len)
+                    self.client.stream.try_send_file(&**file, *position, *len)
                 }
                 Piece::File(FileRange { file, position, len, .. }) => {
                     let cached = ready!(self.prefetcher.poll(cx, file, *position, *len));
-                    let sent = self.stream.try_send_file(&**file, *position, cached);
+                    let sent = self.client.stream.try_send_file(&**file, *position, cached);
                     sent.inspect(|count| self.prefetcher.sent(*count as u64))
                 }
             };
@@ -281,7 +297,7 @@ impl<S: Service> Connection<S> {
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
                     self.queue.out.compact();
-                    ready!(self.stream.poll_writable(cx))?;
+                    ready!(self.client.stream.poll_writable(cx))?;
                 }
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 Err(e) => {
@@ -299,8 +315,7 @@ impl<S: Service> Connection<S> {
     /// What to read next. If the memory limit restricts it, registers for a wake-up.
     fn allowance(&mut self, cx: &Context<'_>) -> Allowance {
         if let Reservation::Replying { .. } = self.reservation
-            && !self.queue.has_outstanding()
-            && self.queue.out.is_empty()
+            && self.queue.is_empty()
         {
             self.reservation = Reservation::None;
         }
@@ -314,15 +329,16 @@ impl<S: Service> Connection<S> {
 
     #[cold]
     fn allowance_at_limit(&mut self, cx: &Context<'_>) -> Allowance {
-        let (max_frame_bytes, id) = (self.max_frame_bytes, self.peer.id);
+        let (max_frame_bytes, id) = (self.max_frame_bytes, self.client.session.peer.id);
         let shared = &self.reactor.shared;
-        let allowance = if self.received.fits(max_frame_bytes) && !matches!(self.reservation, Reservation::Reading(_)) {
-            Allowance::UpTo(usize::MAX)
-        } else {
-            let received = (self.received.head(max_frame_bytes), &*self.received.bytes_mut());
-            let recognizes = |head: &[u8]| self.service.may_use_reserve(head);
-            self.reservation.allowance(&shared.reserve, (id, cx.waker()), received, recognizes)
-        };
+        let allowance =
+            if self.client.received.fits(max_frame_bytes) && !matches!(self.reservation, Reservation::Reading(_)) {
+                Allowance::UpTo(usize::MAX)
+            } else {
+                let received = (self.client.received.head(max_frame_bytes), &*self.client.received.bytes_mut());
+                let recognizes = |head: &[u8]| self.client.session.service.may_use_reserve(head);
+                self.reservation.allowance(&shared.reserve, (id, cx.waker()), received, recognizes)
+            };
         if let Allowance::UpTo(_) = allowance {
             self.stop_waiting();
             return allowance;
@@ -336,27 +352,24 @@ impl<S: Service> Connection<S> {
     }
 
     fn stop_waiting(&self) {
-        if self.entry.waits_for_memory.replace(false) {
-            self.reactor.shared.memory.cancel_wait(self.peer.id);
-            self.reactor.shared.reserve.cancel_wait(self.peer.id);
-        }
+        self.reactor.stop_waiting(self.client.session.peer.id, &self.entry);
     }
 
     /// Reads once. Returns whether it read all it could take, in which case more data may be available.
     fn read(&mut self, cx: &mut Context<'_>, allowance: Allowance) -> Poll<io::Result<bool>> {
-        ready!(self.stream.poll_readable(cx))?;
+        ready!(self.client.stream.poll_readable(cx))?;
         let mut pool = self.reactor.pool.borrow_mut();
         let mut head = [0; HEAD_BYTES];
         let free_space = match allowance {
             Allowance::Nothing => return Poll::Ready(Ok(false)),
             Allowance::Head(len) => &mut head[..len],
             Allowance::UpTo(max) => {
-                let free_space = self.received.free_space(&mut pool, self.max_frame_bytes);
+                let free_space = self.client.received.free_space(&mut pool, self.max_frame_bytes);
                 let len = free_space.len().min(max);
                 &mut free_space[..len]
             }
         };
-        let count = match self.stream.try_read(free_space) {
+        let count = match self.client.stream.try_read(free_space) {
             Ok(count) => count,
             Err(e) if matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
                 return Poll::Ready(Ok(false));
@@ -366,8 +379,8 @@ impl<S: Service> Connection<S> {
         let was_full = count == free_space.len();
         self.eof = count == 0;
         match allowance {
-            Allowance::Head(_) => self.received.stash(&mut pool, &head[..count]),
-            _ => self.received.filled(count),
+            Allowance::Head(_) => self.client.received.stash(&mut pool, &head[..count]),
+            _ => self.client.received.filled(count),
         }
         self.reactor.touch(&self.entry);
         Poll::Ready(Ok(was_full))
@@ -376,42 +389,30 @@ impl<S: Service> Connection<S> {
     /// Ends the turn, and returns unneeded buffers to the pool.
     fn release_buffers(&mut self) {
         let mut pool = self.reactor.pool.borrow_mut();
-        self.received.release_buffers(&mut pool);
+        self.client.received.release_buffers(&mut pool);
         if self.queue.out.is_empty() {
             pool.put_output(std::mem::take(&mut self.queue.out.bytes));
         }
         drop(pool);
         // A head alone must not get a waiting connection closed.
-        let received = Some(self.received.held()).filter(|held| *held > HEAD_BYTES as u64);
-        self.claim(received.unwrap_or(0) + self.held_by_replies());
+        let received = Some(self.client.received.held()).filter(|held| *held > HEAD_BYTES as u64);
+        self.reactor.claim(&self.entry, received.unwrap_or(0) + self.held_by_replies());
         if !self.is_authenticated {
             // The announced size counts, because the reserve sets it aside.
             let announced =
-                if let FrameState::Partial(len) = self.received.head(self.max_frame_bytes) { len } else { 0 };
-            self.claim_unauthenticated(self.received.held().max(announced as u64));
+                if let FrameState::Partial(len) = self.client.received.head(self.max_frame_bytes) { len } else { 0 };
+            self.reactor.claim_unauthenticated(
+                self.client.session.peer.id,
+                &self.entry,
+                self.client.received.held().max(announced as u64),
+            );
         }
-    }
-
-    #[cold]
-    fn claim_unauthenticated(&mut self, bytes: u64) {
-        let before = std::mem::replace(&mut self.unauthenticated_bytes, bytes);
-        self.reactor.change_unauthenticated(self.peer.id, before, bytes);
     }
 
     /// Memory held by replies if it exceeds the per-connection allowance, otherwise 0.
     fn held_by_replies(&self) -> u64 {
         let held = self.queue.held();
         if held > self.reactor.shared.config.max_unsent_bytes as u64 { held } else { 0 }
-    }
-
-    fn claim(&self, bytes: u64) {
-        let claimed = self.entry.claim.replace(bytes);
-        if claimed == 0 {
-            self.reactor.begin_frame(&self.entry);
-        }
-        if claimed != bytes {
-            self.reactor.shared.memory.change(claimed, bytes);
-        }
     }
 
     fn wake_up(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
@@ -425,51 +426,37 @@ impl<S: Service> Connection<S> {
         if self.queue.out.bytes.capacity() == 0 {
             self.queue.out.bytes = self.reactor.pool.borrow_mut().take_output(self.schedule.is_brief());
         }
+        self.reactor.spread_if_busy();
+        let placed = self.reactor.shared.placement.reactor(self.home);
+        self.destination = (placed != self.client.session.peer.reactor && self.may_move_to(placed)).then_some(placed);
         let end = self.turn(cx);
         self.release_buffers();
         end
     }
-}
 
-impl<S: Service> Future for Connection<S> {
-    type Output = ();
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+    /// Completes when the connection has closed, or with its destination when it is ready to move.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>> {
         match catch_unwind(AssertUnwindSafe(|| self.wake_up(cx))) {
+            Ok(Poll::Pending) if self.destination.is_some() && self.queue.is_empty() => {
+                return Poll::Ready(self.destination);
+            }
             Ok(Poll::Pending) => return Poll::Pending,
             Ok(Poll::Ready(end)) => {
-                let Peer { remote, listener, .. } = &self.peer;
+                let Peer { remote, listener, .. } = &self.client.session.peer;
                 match &end {
                     CloseReason::Requested(_) | CloseReason::Evicted(Eviction::Stalled | Eviction::Unauthenticated) => {
                         tracing::info!(peer = %remote, %listener, "connection ended: {end}");
                     }
                     _ => tracing::debug!(peer = %remote, %listener, "connection ended: {end}"),
                 }
-                self.stream.discard_input();
+                self.client.stream.discard_input();
             }
             Err(panic) => {
-                tracing::error!(peer = %self.peer.remote, "closing the connection after a panic: {}", message(&*panic));
+                let peer = self.client.session.peer.remote;
+                tracing::error!(%peer, "closing the connection after a panic: {}", panic_message(&*panic));
             }
         }
-        Poll::Ready(())
-    }
-}
-
-impl<S: Service> Drop for Connection<S> {
-    fn drop(&mut self) {
-        self.claim(0);
-        self.claim_unauthenticated(0);
-        self.stop_waiting();
-        self.reactor.unregister(self.peer.id);
-        let outstanding = std::mem::replace(&mut self.queue, ReplyQueue::new());
-        let session = self.session.take();
-        let ended = catch_unwind(AssertUnwindSafe(|| {
-            drop(outstanding);
-            session.into_iter().for_each(|session| self.service.disconnect(session));
-        }));
-        if let Err(panic) = ended {
-            tracing::error!(peer = %self.peer.remote, "panic while closing a connection: {}", message(&*panic));
-        }
+        Poll::Ready(None)
     }
 }
 
@@ -477,10 +464,4 @@ impl<S: Service> Drop for Connection<S> {
 fn requeue(cx: &Context<'_>) -> Poll<CloseReason> {
     cx.waker().wake_by_ref();
     Poll::Pending
-}
-
-/// The message of a panic payload.
-fn message(panic: &(dyn Any + Send)) -> &str {
-    let text = panic.downcast_ref::<&str>().copied();
-    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message")
 }

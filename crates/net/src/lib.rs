@@ -1,10 +1,12 @@
 //! Listeners, reactor threads, framing, pooled buffers and ordered replies. This crate knows no Kafka API: a
 //! [`Service`] turns frames into replies.
 
-/// Accepts connections and assigns them to the reactors round-robin.
+/// Accepts connections and assigns them to the reactors.
 mod accept;
 /// Host names and addresses, resolved as a JVM resolves them.
 pub mod address;
+/// The part of a connection that can move between reactors.
+mod client;
 /// Listener configuration and limits.
 mod config;
 /// The task that runs one connection.
@@ -26,6 +28,8 @@ mod listener_set;
 mod metrics;
 /// The output buffer of bytes and file ranges.
 mod outgoing;
+/// Which reactor serves a connection.
+mod placement;
 /// The pool of free buffers.
 mod pool;
 /// Loading file ranges into the page cache before they are sent.

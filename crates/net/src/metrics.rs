@@ -106,6 +106,11 @@ impl ReactorLoad {
         self.reactors.push((Instant::now(), runtime.metrics()));
     }
 
+    /// The time that all reactors together have worked.
+    pub(crate) fn busy(&self) -> Duration {
+        self.reactors.iter().map(|(_, runtime)| runtime.worker_total_busy_duration(0)).sum()
+    }
+
     pub(crate) fn collect(&mut self, out: &mut Exposition) {
         let (mut busy, mut total) = (Duration::ZERO, Duration::ZERO);
         let mut family = out.counter("milena_reactor_busy_seconds_total", "Time that a reactor did not wait for work.");

@@ -12,6 +12,7 @@ use crate::later::{self, RecyclableFuture};
 use crate::metrics::ReplyTimer;
 use crate::outgoing::{Outgoing, TooLong};
 use crate::reply::{Content, Pipelining, Reply};
+use crate::spare;
 
 /// Number of unsent file ranges at which a connection's next frames wait.
 const MAX_UNSENT_RANGES: usize = 1024;
@@ -50,6 +51,23 @@ enum SlotState {
 struct SlotWaker {
     woken: AtomicBool,
     task: Waker,
+}
+
+impl SlotWaker {
+    /// A waker that counts as woken, in recycled memory if this thread has some.
+    fn new(task: &Waker) -> Arc<Self> {
+        let waker = Self { woken: AtomicBool::new(true), task: task.clone() };
+        let Some(mut recycled) = spare::take::<Arc<Self>>() else { return Arc::new(waker) };
+        *Arc::get_mut(&mut recycled).expect("a spare waker is not shared") = waker;
+        recycled
+    }
+
+    fn recycle(mut self: Arc<Self>) {
+        if let Some(waker) = Arc::get_mut(&mut self) {
+            waker.task = Waker::noop().clone();
+            spare::keep(self, size_of::<Self>());
+        }
+    }
 }
 
 impl Wake for SlotWaker {
@@ -169,6 +187,11 @@ impl ReplyQueue {
         !self.slots.is_empty()
     }
 
+    /// Whether every reply has been sent.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.slots.is_empty() && self.out.is_empty()
+    }
+
     /// Memory held by unsent replies, in bytes.
     #[inline]
     pub(crate) fn held(&self) -> u64 {
@@ -248,6 +271,7 @@ impl ReplyQueue {
         let close = reply.close.or(sealed.err().map(|TooLong| Cow::Borrowed(TooLong::REASON)));
         match close {
             Some(reason) => self.close_as(Closing { reason, now: false }),
+            None if after.is_empty() && after.errors.is_none() => {}
             None => self.out.append(after),
         }
     }
@@ -267,8 +291,13 @@ impl Slot {
 impl SlotState {
     /// Replaces the future with its reply.
     fn resolve(&mut self, reply: Reply) {
-        if let Self::First(future) | Self::Behind(future, _) = std::mem::replace(self, Self::Done(reply)) {
-            future.recycle();
+        match std::mem::replace(self, Self::Done(reply)) {
+            Self::First(future) => future.recycle(),
+            Self::Behind(future, waker) => {
+                future.recycle();
+                waker.recycle();
+            }
+            Self::Fresh(_) | Self::Done(_) => {}
         }
     }
 
@@ -277,12 +306,7 @@ impl SlotState {
         if let Self::Fresh(_) = self
             && let Self::Fresh(reply) = std::mem::replace(self, Self::Done(Reply::none()))
         {
-            *self = if first {
-                Self::First(reply)
-            } else {
-                let waker = SlotWaker { woken: AtomicBool::new(true), task: cx.waker().clone() };
-                Self::Behind(reply, Arc::new(waker))
-            };
+            *self = if first { Self::First(reply) } else { Self::Behind(reply, SlotWaker::new(cx.waker())) };
         }
         let polled = match self {
             Self::First(reply) => reply.as_mut().poll(cx),

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
+use tokio::runtime::{Builder, LocalOptions, LocalRuntime, RuntimeMetrics};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use crate::accept::{self, Accepted};
+use crate::client::{Client, MoveQueues};
 use crate::connection::Connection;
 use crate::handshake::{Established, Handshakes};
 use crate::limits::lock;
@@ -23,7 +24,8 @@ use crate::{Service, round};
 const MAX_READERS: usize = 4;
 
 /// The inputs of a reactor.
-pub(crate) struct ReactorSetup<S> {
+pub(crate) struct ReactorSetup<S: Service> {
+    pub(crate) index: usize,
     pub(crate) shared: Arc<ServerState>,
     pub(crate) service: Arc<S>,
     /// Listeners that this reactor accepts from.
@@ -33,6 +35,9 @@ pub(crate) struct ReactorSetup<S> {
     pub(crate) accepted: mpsc::Receiver<Accepted>,
     /// The senders to `accepted` of all reactors.
     pub(crate) queues: Arc<[mpsc::Sender<Accepted>]>,
+    /// Connections that come from other reactors.
+    pub(crate) moved: mpsc::UnboundedReceiver<Box<Client<S>>>,
+    pub(crate) move_queues: MoveQueues<S>,
 }
 
 /// A running reactor.
@@ -47,16 +52,16 @@ pub(crate) struct ReactorHandle {
 impl<S: Service> ReactorSetup<S> {
     /// Runs the reactor on a new thread. Returns once its runtime is built.
     #[allow(clippy::disallowed_methods, reason = "the simulator uses `spawn_local`")]
-    pub(crate) fn spawn_thread(self, index: usize) -> io::Result<ReactorHandle> {
+    pub(crate) fn spawn_thread(self) -> io::Result<ReactorHandle> {
         let ((stop, stopped), (running, exited)) = (oneshot::channel(), oneshot::channel());
         let (built, result) = std::sync::mpsc::sync_channel(1);
-        let thread = thread::Builder::new().name(format!("reactor-{index}")).spawn(move || {
+        let thread = thread::Builder::new().name(format!("reactor-{}", self.index)).spawn(move || {
             let _running = running;
             match runtime() {
                 Ok(runtime) => {
                     lock(&self.shared.load).add(runtime.handle());
                     let _ = built.send(Ok(()));
-                    runtime.block_on(self.run(stopped));
+                    runtime.block_on(self.run(stopped, Some(runtime.metrics())));
                 }
                 Err(error) => drop(built.send(Err(error))),
             }
@@ -70,16 +75,16 @@ impl<S: Service> ReactorSetup<S> {
         let ((stop, stopped), (running, exited)) = (oneshot::channel(), oneshot::channel());
         tokio::task::spawn_local(async move {
             let _running = running;
-            self.run(stopped).await;
+            self.run(stopped, None).await;
         });
         ReactorHandle { stop: Some(stop), exited, thread: None }
     }
 
     /// Returns when the server has stopped and all connections are closed.
-    async fn run(mut self, mut stopped: oneshot::Receiver<Duration>) {
+    async fn run(mut self, mut stopped: oneshot::Receiver<Duration>, runtime: Option<RuntimeMetrics>) {
         // A simulator's thread may have run another reactor before.
         round::begin();
-        let state = Rc::new(ReactorState::new(Arc::clone(&self.shared)));
+        let state = Rc::new(ReactorState::new(Arc::clone(&self.shared), self.index, runtime));
         let mut loops = JoinSet::new();
         loops.spawn_local(Rc::clone(&state).run_sweeps());
         let mut acceptors = JoinSet::new();
@@ -101,11 +106,16 @@ impl<S: Service> ReactorSetup<S> {
                     self.service.reactor_failed();
                 },
                 () = self.all_listeners.added() => self.listeners = self.all_listeners.take_new(),
+                Some(client) = self.moved.recv() => self.spawn(&state, client.arrive(self.index)),
                 Some(established) = handshakes.next() => self.serve(&state, Ok(established)),
                 Some(accepted) = self.accepted.recv() => self.admit(accepted, &state, &mut handshakes),
             }
         };
         acceptors.shutdown().await;
+        self.moved.close();
+        while let Some(client) = self.moved.recv().await {
+            self.spawn(&state, client.arrive(self.index));
+        }
         // Dropping the set would count as the removal of its listeners, and a sweep would close their connections.
         let _all_listeners = Arc::clone(&self.all_listeners);
         drop((self, handshakes));
@@ -133,8 +143,12 @@ impl<S: Service> ReactorSetup<S> {
     }
 
     fn serve(&self, state: &Rc<ReactorState>, established: io::Result<Established>) {
-        match established.and_then(|it| Connection::open(Rc::clone(state), Arc::clone(&self.service), it)) {
-            Ok(connection) => drop(tokio::task::spawn_local(connection)),
+        self.spawn(state, established.and_then(|it| Client::connect(Arc::clone(&self.service), it)));
+    }
+
+    fn spawn(&self, state: &Rc<ReactorState>, client: io::Result<Client<S>>) {
+        match client {
+            Ok(client) => Connection::spawn(client, Rc::clone(state), Arc::clone(&self.move_queues)),
             Err(error) => tracing::error!("cannot set up a connection: {error}"),
         }
     }

@@ -71,7 +71,7 @@ impl BoundServer {
 
     /// Number of reactors to start.
     pub fn reactors(&self) -> usize {
-        self.shared.config.reactors.unwrap_or_else(|| self.env.cores()).max(1)
+        self.shared.placement.reactors()
     }
 
     /// Starts the reactors, which accept and serve connections until [`Server::shutdown`]. Each is a thread, or a local task in the
@@ -89,20 +89,25 @@ impl BoundServer {
         let mut server = Server { addresses: self.local_addrs(), connections: self.limits(), reactors: Vec::new() };
         let (queues, receivers): (Vec<_>, Vec<_>) = (0..count).map(|_| mpsc::channel(MAX_QUEUED_CONNECTIONS)).unzip();
         let queues: Arc<[_]> = queues.into();
+        let (move_queues, moved): (Vec<_>, Vec<_>) = (0..count).map(|_| mpsc::unbounded_channel()).unzip();
+        let move_queues: Arc<[_]> = move_queues.into();
         let mut assigned: Vec<Vec<_>> = (0..count).map(|_| Vec::new()).collect();
         for (index, listener) in listeners.into_iter().enumerate() {
             assigned[index % count].push(listener);
         }
-        for (index, (accepted, listeners)) in receivers.into_iter().zip(assigned).enumerate() {
+        for (index, ((accepted, moved), listeners)) in receivers.into_iter().zip(moved).zip(assigned).enumerate() {
             let setup = ReactorSetup {
+                index,
                 shared: Arc::clone(&self.shared),
                 service: Arc::clone(&service),
                 listeners,
                 all_listeners: Arc::clone(&self.listeners),
                 accepted,
                 queues: Arc::clone(&queues),
+                moved,
+                move_queues: Arc::clone(&move_queues),
             };
-            let reactor = if self.env.is_simulated() { Ok(setup.spawn_local()) } else { setup.spawn_thread(index) };
+            let reactor = if self.env.is_simulated() { Ok(setup.spawn_local()) } else { setup.spawn_thread() };
             server.reactors.push(reactor.map_err(NetError::Reactor)?);
         }
         Ok(server)

@@ -17,15 +17,15 @@ pub struct Peer {
     pub local: SocketAddr,
     /// The remote address. An IPv4 peer has an IPv4 address even on an IPv6 socket.
     pub remote: SocketAddr,
-    /// Index of the connection's reactor, less than the number of reactors.
+    /// Index of the connection's reactor, less than the number of reactors. It changes with [`Service::moved`].
     pub reactor: usize,
 }
 
 /// Turns frames into replies. All calls for a connection come from its reactor, inside a tokio runtime that
 /// has `spawn_local` and timers. A panic in any of them closes that connection only.
 pub trait Service: Send + Sync + 'static {
-    /// State of one connection; lives on its reactor.
-    type Session: 'static;
+    /// State of one connection.
+    type Session: Send + 'static;
 
     /// Whether to reject a new connection, and how long to hold it first, which slows down a client that reconnects.
     fn reject_after(&self, _peer: &Peer) -> Option<Duration> {
@@ -34,6 +34,9 @@ pub trait Service: Send + Sync + 'static {
 
     /// A connection was accepted, and has completed any TLS handshake. `user` is the name from its certificate.
     fn connect(&self, peer: &Peer, user: Option<String>) -> Self::Session;
+
+    /// The connection has moved to the reactor of `peer`. It has no outstanding replies.
+    fn moved(&self, _session: &mut Self::Session, _peer: &Peer) {}
 
     /// The maximum frame size in bytes while the peer has yet to authenticate. Until this returns `None`,
     /// [`NetConfig::authentication_timeout`](crate::NetConfig::authentication_timeout) applies.

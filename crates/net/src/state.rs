@@ -11,6 +11,7 @@ use std::time::Duration;
 use milena_metrics::{Collector, Exposition};
 use milena_runtime::{Env, ThreadPool};
 use milena_security::NodeSecurity;
+use tokio::runtime::RuntimeMetrics;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -18,6 +19,7 @@ use crate::NetConfig;
 use crate::limits::{Connections, ReceiveMemory, lock};
 use crate::listener_set::Removal;
 use crate::metrics::ReactorLoad;
+use crate::placement::{Balancer, Placement};
 use crate::pool::{BufferPool, READ_BUFFER_BYTES};
 use crate::reserve::RESERVE_DIVISOR;
 use crate::unauthenticated::UnauthenticatedMemory;
@@ -34,6 +36,7 @@ pub(crate) struct ServerState {
     /// For frames that are read while `memory` is exhausted.
     pub(crate) reserve: Arc<ReceiveMemory>,
     pub(crate) load: Mutex<ReactorLoad>,
+    pub(crate) placement: Placement,
     pub(crate) next_connection_id: AtomicU64,
     pub(crate) security: Arc<NodeSecurity>,
     pub(crate) handshake_threads: ThreadPool,
@@ -47,7 +50,9 @@ impl ServerState {
         let reserve = Arc::new(ReceiveMemory::new(config.max_receive_memory_bytes / RESERVE_DIVISOR));
         let security = Arc::clone(env.security());
         let handshake_threads = env.pool("handshake", env.cores() / 2);
+        let reactors = config.reactors.unwrap_or_else(|| env.cores()).max(1);
         Self {
+            placement: Placement::new(reactors, config.spread_load.filter(|_| !env.is_simulated())),
             config,
             connections: env.metrics().register(connections),
             load: Mutex::default(),
@@ -74,6 +79,9 @@ impl Collector for ServerState {
 pub(crate) struct ReactorState {
     pub(crate) shared: Arc<ServerState>,
     pub(crate) pool: RefCell<BufferPool>,
+    /// `None` in the simulator, where real time must decide nothing.
+    runtime: Option<RuntimeMetrics>,
+    balancer: Option<RefCell<Balancer>>,
     /// Time of the last sweep, since the reactor started. A coarse clock that costs nothing to read.
     now: Cell<Duration>,
     entries: RefCell<BTreeMap<u64, Rc<ConnectionEntry>>>,
@@ -111,6 +119,8 @@ pub(crate) struct ConnectionEntry {
     pub(crate) waits_for_memory: Cell<bool>,
     /// When the connection was registered, until it has authenticated.
     pub(crate) unauthenticated_since: Cell<Option<Duration>>,
+    /// Its part of the memory limit before authentication.
+    unauthenticated_bytes: Cell<u64>,
     removal: Option<Removal>,
     eviction: Cell<Option<Eviction>>,
     waker: RefCell<Option<Waker>>,
@@ -148,9 +158,23 @@ impl ConnectionEntry {
     }
 }
 
+/// Unregisters a connection from its reactor when dropped, and releases its memory.
+pub(crate) struct Registration {
+    reactor: Rc<ReactorState>,
+    id: u64,
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.reactor.unregister(self.id);
+    }
+}
+
 impl ReactorState {
-    pub(crate) fn new(shared: Arc<ServerState>) -> Self {
+    pub(crate) fn new(shared: Arc<ServerState>, index: usize, runtime: Option<RuntimeMetrics>) -> Self {
         Self {
+            runtime,
+            balancer: Balancer::new(&shared.placement, Instant::now()).filter(|_| index == 0).map(RefCell::new),
             shared,
             pool: RefCell::default(),
             now: Cell::default(),
@@ -162,27 +186,51 @@ impl ReactorState {
     }
 
     /// Registers a connection.
-    pub(crate) fn register(&self, id: u64, removal: Removal) -> Rc<ConnectionEntry> {
+    pub(crate) fn register(self: &Rc<Self>, id: u64, removal: Removal) -> (Rc<ConnectionEntry>, Registration) {
         let entry = Rc::new(ConnectionEntry { removal: Some(removal), ..ConnectionEntry::default() });
         entry.evict_if_listener_is_removed();
         self.touch(&entry);
         entry.unauthenticated_since.set(Some(self.now.get()));
         self.entries.borrow_mut().insert(id, Rc::clone(&entry));
-        entry
+        (entry, Registration { reactor: Rc::clone(self), id })
     }
 
-    /// Unregisters a connection.
-    pub(crate) fn unregister(&self, id: u64) {
-        let mut entries = self.entries.borrow_mut();
-        entries.remove(&id);
-        if entries.is_empty() {
+    fn unregister(&self, id: u64) {
+        let entry = self.entries.borrow_mut().remove(&id).expect("a registration has an entry");
+        self.claim(&entry, 0);
+        self.claim_unauthenticated(id, &entry, 0);
+        self.stop_waiting(id, &entry);
+        if self.entries.borrow().is_empty() {
             self.empty.notify_one();
         }
     }
 
+    /// Records the receive memory that a connection holds.
+    #[inline]
+    pub(crate) fn claim(&self, entry: &ConnectionEntry, bytes: u64) {
+        let claimed = entry.claim.replace(bytes);
+        if claimed == 0 {
+            self.begin_frame(entry);
+        }
+        if claimed != bytes {
+            self.shared.memory.change(claimed, bytes);
+        }
+    }
+
+    /// Ends a connection's wait for memory, if any.
+    #[inline]
+    pub(crate) fn stop_waiting(&self, id: u64, entry: &ConnectionEntry) {
+        if entry.waits_for_memory.replace(false) {
+            self.shared.memory.cancel_wait(id);
+            self.shared.reserve.cancel_wait(id);
+        }
+    }
+
     /// Records the memory that an unauthenticated connection needs, and closes one if they need too much.
-    pub(crate) fn change_unauthenticated(&self, id: u64, before: u64, after: u64) {
-        if let Some(largest) = self.unauthenticated.borrow_mut().change(id, before, after)
+    #[cold]
+    pub(crate) fn claim_unauthenticated(&self, id: u64, entry: &ConnectionEntry, bytes: u64) {
+        let before = entry.unauthenticated_bytes.replace(bytes);
+        if let Some(largest) = self.unauthenticated.borrow_mut().change(id, before, bytes)
             && let Some(entry) = self.entries.borrow().get(&largest)
         {
             entry.evict(Eviction::Unauthenticated);
@@ -202,6 +250,17 @@ impl ReactorState {
     /// Whether the reactor is shutting down and has stopped reading.
     pub(crate) fn is_stopping(&self) -> bool {
         self.stopping.get()
+    }
+
+    /// Spreads the server's connections if they are too much for this reactor.
+    #[inline]
+    pub(crate) fn spread_if_busy(&self) {
+        if let Some(balancer) = &self.balancer
+            && let Some(runtime) = &self.runtime
+        {
+            let busy = runtime.worker_total_busy_duration(0);
+            balancer.borrow_mut().spread_if_busy(&self.shared.placement, busy, Instant::now);
+        }
     }
 
     fn sweep(&self, now: Duration) {
@@ -254,6 +313,10 @@ impl ReactorState {
         loop {
             ticks.tick().await;
             self.sweep(started.elapsed());
+            if let Some(balancer) = &self.balancer {
+                let busy = lock(&self.shared.load).busy();
+                balancer.borrow_mut().gather_if_idle(&self.shared.placement, busy, Instant::now());
+            }
         }
     }
 

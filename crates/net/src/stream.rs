@@ -58,6 +58,18 @@ impl Stream {
         }
     }
 
+    /// Moves the socket from another thread's runtime to that of the calling thread.
+    pub(crate) fn reregister(self) -> io::Result<Self> {
+        match self {
+            Self::Tcp(socket) => TcpStream::from_std(socket.into_std()?).map(Self::Tcp),
+            Self::Tls(mut stream) => {
+                stream.socket = stream.socket.reregister()?;
+                Ok(Self::Tls(stream))
+            }
+            Self::Simulated(_) => Ok(self),
+        }
+    }
+
     /// Waits until the socket is readable, without holding a buffer.
     #[inline]
     pub(crate) fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

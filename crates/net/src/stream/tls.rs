@@ -30,7 +30,7 @@ thread_local! {
 
 /// The server's side of a TLS connection.
 pub(crate) struct TlsStream {
-    socket: Stream,
+    pub(super) socket: Stream,
     tls: UnbufferedServerConnection,
     /// Ciphertext that rustls has not consumed.
     partial: Vec<u8>,

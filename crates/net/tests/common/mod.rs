@@ -31,6 +31,8 @@ pub enum Event {
     Served(Vec<u8>),
     /// A request has released its memory claim.
     Released,
+    /// A connection has moved to this reactor.
+    Moved(usize),
     Disconnected,
 }
 
@@ -155,6 +157,7 @@ impl TestService {
         match frame.first() {
             Some(b'l' | b'w' | b'h' | b'k' | b'N' | b'y') => self.later(frame, replies),
             Some(b'B') => self.block(frame, replies),
+            Some(b'@') => replies.ready(|out| out.bytes.extend(std::thread::current().name().unwrap().bytes())),
             Some(b'n') => replies.none(),
             Some(b'c') => replies.close("on purpose"),
             Some(b'C') => replies.close_now("on purpose"),
@@ -188,6 +191,10 @@ impl Service for TestService {
     fn connect(&self, peer: &Peer, _user: Option<String>) {
         self.peers.lock().unwrap().push(peer.clone());
         self.record(Event::Connected);
+    }
+
+    fn moved(&self, (): &mut (), peer: &Peer) {
+        self.record(Event::Moved(peer.reactor));
     }
 
     fn unauthenticated_frame_limit(&self, (): &()) -> Option<usize> {

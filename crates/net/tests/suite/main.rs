@@ -6,6 +6,7 @@ mod bytes;
 mod common;
 mod limits;
 mod order;
+mod placement;
 mod replication;
 mod stop;
 mod tls;
