@@ -7,6 +7,8 @@ mod handshake;
 /// Pending and received responses.
 pub(crate) mod response;
 mod sasl;
+/// A connection without a driver.
+pub(crate) mod serial;
 #[cfg(test)]
 mod tests;
 

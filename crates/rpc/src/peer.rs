@@ -1,21 +1,21 @@
 //! A connection to another node of the cluster, for a caller that sends one request at a time.
 
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use metrics::Histogram;
 use milena_protocol::{ErrorCode, Message, Request};
-use tokio::task::unconstrained;
 use tokio::time::Instant;
 
+use crate::connection::ConnectionConfig;
 use crate::connection::response::Response;
-use crate::connection::{Connection, ConnectionConfig, RequestFrame};
+use crate::connection::serial::SerialConnection;
 use crate::error::RpcError;
-use crate::metrics::ConnectionMetrics;
+use crate::throttle::Throttle;
 use crate::transport::Connector;
 use crate::versions::NodeApiVersions;
 
@@ -32,12 +32,16 @@ pub struct Peer {
     connector: Arc<dyn Connector>,
     client_id: String,
     request_timeout: Duration,
-    open: Option<OpenConnection>,
+    /// Nodes do not throttle each other, so nothing waits for it.
+    throttle: Throttle,
+    /// A call takes it, and puts it back unless the exchange fails.
+    open: Option<Box<OpenConnection>>,
 }
 
 struct OpenConnection {
-    connection: Connection,
-    driver: BoxFuture<'static, RpcError>,
+    connection: SerialConnection,
+    host: String,
+    port: u16,
     /// The time of the first error since the last success.
     failing_since: Option<Instant>,
 }
@@ -45,13 +49,14 @@ struct OpenConnection {
 impl Peer {
     /// A peer that is not connected yet. A request that takes longer than `request_timeout` closes the connection.
     pub fn new(connector: Arc<dyn Connector>, client_id: String, request_timeout: Duration) -> Self {
-        Self { connector, client_id, request_timeout, open: None }
+        let throttle = Throttle::new(Duration::ZERO, Histogram::noop());
+        Self { connector, client_id, request_timeout, throttle, open: None }
     }
 
     /// Connects unless the connection to this address is open, and returns the node's API versions.
     ///
     /// # Errors
-    /// Those of [`Connection::open`].
+    /// Those of [`Connection::open`](crate::Connection::open).
     pub async fn connect(&mut self, host: &str, port: u16) -> Result<Arc<NodeApiVersions>, RpcError> {
         let open = self.take_or_open(host, port).await?;
         Ok(Arc::clone(self.open.insert(open).connection.versions()))
@@ -68,12 +73,20 @@ impl Peer {
         request: &R,
         max_version: i16,
     ) -> Result<Response<R>, RpcError> {
-        let timeout = self.request_timeout;
-        self.exchange(host, port, async |connection| {
-            let version = connection.versions().highest(R::KEY, &(0..=max_version))?;
-            connection.send(request, version, timeout).await?.await
-        })
-        .await
+        let mut open = self.take_or_open(host, port).await?;
+        let version = open.connection.versions().highest(R::KEY, &(0..=max_version));
+        match version.and_then(|version| open.connection.encode(request, &self.client_id, version).map(|()| version)) {
+            Ok(version) => {
+                let frame = open.connection.exchange().await?;
+                self.open = Some(open);
+                Ok(Response::new(frame, version, self.throttle.clone()))
+            }
+            Err(error) => {
+                self.open = Some(open);
+                self.note_outcome(false);
+                Err(error)
+            }
+        }
     }
 
     /// Sends an encoded request with its header. Neither it nor the response has a size prefix.
@@ -84,14 +97,11 @@ impl Peer {
     /// # Panics
     /// If the frame is shorter than a header, or longer than a size prefix allows.
     pub async fn call_frame(&mut self, host: &str, port: u16, frame: Vec<u8>) -> Result<Bytes, RpcError> {
-        let correlation = i32::from_be_bytes(*frame[4..].first_chunk().expect("a request has a header"));
-        let size = i32::try_from(frame.len()).expect("a request is smaller than 2 GiB").to_be_bytes();
-        let frame = RequestFrame { bytes: size.to_vec(), gaps: vec![(size.len(), frame.into())] };
-        let timeout = self.request_timeout;
-        self.exchange(host, port, async |connection| {
-            connection.send_frame(frame, correlation, timeout, true).await?.await
-        })
-        .await
+        let mut open = self.take_or_open(host, port).await?;
+        open.connection.set_frame(frame);
+        let response = open.connection.exchange().await?;
+        self.open = Some(open);
+        Ok(response)
     }
 
     /// Records whether the last request succeeded. A connection on which errors persist is closed, so that the name is
@@ -118,49 +128,17 @@ impl Peer {
         self.open = None;
     }
 
-    async fn exchange<T>(
-        &mut self,
-        host: &str,
-        port: u16,
-        exchange: impl AsyncFnOnce(&Connection) -> Result<T, RpcError>,
-    ) -> Result<T, RpcError> {
-        let mut open = self.take_or_open(host, port).await?;
-        let mut is_closed = false;
-        let result = {
-            // Only the driver makes the response progress, so it needs no waker. Waking the own task costs system calls.
-            let mut response = pin!(unconstrained(exchange(&open.connection)));
-            poll_fn(|cx| {
-                if let Poll::Ready(result) = poll_now(response.as_mut()) {
-                    return Poll::Ready(result);
-                }
-                let closed = open.driver.as_mut().poll(cx);
-                is_closed = closed.is_ready();
-                match (poll_now(response.as_mut()), closed) {
-                    (Poll::Pending, Poll::Ready(error)) => Poll::Ready(Err(error)),
-                    (result, _) => result,
-                }
-            })
-            .await
-        };
-        self.open = (!is_closed).then_some(open);
-        if result.is_err() {
-            self.note_outcome(false);
-        }
-        result
-    }
-
-    async fn take_or_open(&mut self, host: &str, port: u16) -> Result<OpenConnection, RpcError> {
-        if let Some(mut open) = self.open.take().filter(|open| open.connection.is_to(host, port)) {
-            // Nothing has polled the driver since the last call, and the node may have closed the connection.
-            if poll_now(open.driver.as_mut()).is_pending() {
-                return Ok(open);
-            }
+    async fn take_or_open(&mut self, host: &str, port: u16) -> Result<Box<OpenConnection>, RpcError> {
+        if let Some(mut open) = self.open.take().filter(|open| open.host == host && open.port == port)
+            && poll_fn(|cx| Poll::Ready(open.connection.reuse(cx))).await
+        {
+            return Ok(open);
         }
         self.open(host, port).await
     }
 
-    /// Boxed, so that the handshake and the driver are not compiled again in every crate that awaits a call.
-    fn open<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, Result<OpenConnection, RpcError>> {
+    /// Boxed, so that the handshake is not compiled again in every crate that awaits a call.
+    fn open<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, Result<Box<OpenConnection>, RpcError>> {
         let config = ConnectionConfig {
             client_id: &self.client_id,
             setup_timeout: self.request_timeout.min(MAX_SETUP_TIMEOUT),
@@ -170,14 +148,10 @@ impl Peer {
             max_throttle: Duration::ZERO,
         };
         let connector = &*self.connector;
+        let request_timeout = self.request_timeout;
         Box::pin(async move {
-            let (connection, driver) =
-                Connection::open(connector, host, port, config, &ConnectionMetrics::noop).await?;
-            Ok(OpenConnection { connection, driver: Box::pin(driver), failing_since: None })
+            let connection = SerialConnection::open(connector, host, port, config, request_timeout).await?;
+            Ok(Box::new(OpenConnection { connection, host: host.to_owned(), port, failing_since: None }))
         })
     }
-}
-
-fn poll_now<F: Future + ?Sized>(future: Pin<&mut F>) -> Poll<F::Output> {
-    future.poll(&mut Context::from_waker(Waker::noop()))
 }

@@ -4,13 +4,13 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::io::{AsyncReadExt, AsyncWrite};
+use tokio::io::AsyncWrite;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, Sleep};
 
@@ -83,8 +83,6 @@ pub(super) struct Driver {
     unflushed: bool,
     in_flight: VecDeque<PendingRequest>,
     frames: FrameReader,
-    /// The stream's current receive low-water mark, in bytes.
-    low_water: usize,
     metrics: MetricsGuard,
     max_idle: Duration,
     last_use: Instant,
@@ -113,7 +111,6 @@ impl Driver {
             unflushed: false,
             in_flight: VecDeque::new(),
             frames: FrameReader::new(config.max_response),
-            low_water: 1,
             metrics: MetricsGuard::new(metrics),
             max_idle: config.max_idle,
             last_use: Instant::now(),
@@ -267,29 +264,14 @@ impl Driver {
     /// Reads the available bytes and dispatches complete responses. Returns whether it read anything.
     fn read(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         let mut received = false;
-        loop {
-            let read = pin!(self.stream.read_buf(self.frames.read_buffer())).poll(cx);
-            match read {
-                Poll::Pending => return self.set_low_water().map(|()| received),
-                Poll::Ready(Ok(0)) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                Poll::Ready(bytes) => {
-                    self.metrics.incoming_byte_total.increment(bytes? as u64);
-                    received = true;
-                }
-            }
+        while let Poll::Ready(bytes) = self.frames.poll_read(&mut *self.stream, cx)? {
+            self.metrics.incoming_byte_total.increment(bytes as u64);
+            received = true;
             while let Some(frame) = self.frames.next().map_err(io::Error::other)? {
                 self.complete_request(frame)?;
             }
         }
-    }
-
-    /// Avoids a wakeup for each chunk of a large response, which costs nearly as much as reading the chunk.
-    fn set_low_water(&mut self) -> io::Result<()> {
-        let bytes = self.frames.low_water();
-        if std::mem::replace(&mut self.low_water, bytes) != bytes {
-            self.stream.set_low_water(bytes)?;
-        }
-        Ok(())
+        Ok(received)
     }
 
     fn complete_request(&mut self, frame: Bytes) -> io::Result<()> {

@@ -4,8 +4,14 @@
 //! allocating fresh memory for each response would cost more than the copy from the socket.
 
 use std::collections::VecDeque;
+use std::io;
+use std::pin::pin;
+use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes, BytesMut};
+use tokio::io::AsyncReadExt;
+
+use crate::transport::Transport;
 
 /// Buffer sizes are multiples of this.
 const BUFFER_UNIT: usize = 64 << 10;
@@ -30,6 +36,8 @@ pub(crate) struct FrameReader {
     /// The size of the last response. The next one is likely to be no larger.
     expected: usize,
     max: usize,
+    /// The stream's current receive low-water mark, in bytes.
+    stream_low_water: usize,
 }
 
 /// A response size that is negative or exceeds the limit.
@@ -49,12 +57,44 @@ impl InvalidFrameSize {
 
 impl FrameReader {
     pub(crate) fn new(max: usize) -> Self {
-        Self { buffer: BytesMut::new(), size: 0, pool: VecDeque::new(), expected: MIN_READ_SIZE, max }
+        Self {
+            buffer: BytesMut::new(),
+            size: 0,
+            pool: VecDeque::new(),
+            expected: MIN_READ_SIZE,
+            max,
+            stream_low_water: 1,
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.buffer.is_empty()
+    }
+
+    /// Reads once, and returns the number of bytes. The end of the stream is an error.
+    pub(crate) fn poll_read(&mut self, stream: &mut dyn Transport, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let read = pin!(stream.read_buf(self.read_buffer())).poll(cx)?;
+        match read {
+            Poll::Ready(0) => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
+            Poll::Ready(bytes) => Poll::Ready(Ok(bytes)),
+            Poll::Pending => {
+                // A wake-up for each chunk of a large response would cost nearly as much as reading the chunk.
+                let bytes = self.low_water();
+                if std::mem::replace(&mut self.stream_low_water, bytes) != bytes {
+                    stream.set_low_water(bytes)?;
+                }
+                Poll::Pending
+            }
+        }
     }
 
     /// Returns the buffer to read into, with spare capacity.
     pub(crate) fn read_buffer(&mut self) -> &mut BytesMut {
         let received = self.buffer.len();
+        // The start of the buffer is in the CPU cache, and a response that begins there is moved only if the buffer grows.
+        if received == 0 && self.size >= self.expected && self.buffer.try_reclaim(self.size) {
+            return &mut self.buffer;
+        }
         // Grow in proportion to the bytes received, so that a size prefix alone cannot force a large allocation.
         let more = self.missing().map_or(self.expected, |missing| missing.clamp(1, MAX_PREALLOCATION.max(received)));
         if !self.buffer.try_reclaim(more) {
@@ -69,7 +109,7 @@ impl FrameReader {
     }
 
     /// How many bytes to wait for before the next read. Never more than are certain to arrive.
-    pub(crate) fn low_water(&self) -> usize {
+    fn low_water(&self) -> usize {
         self.missing().filter(|missing| *missing >= LOW_WATER.0).map_or(1, |missing| missing.min(LOW_WATER.1))
     }
 
@@ -204,6 +244,13 @@ mod tests {
             frames.next().unwrap();
             assert_eq!(frames.low_water(), low_water);
         }
+    }
+
+    #[test]
+    fn a_response_begins_at_the_start_of_a_buffer_that_is_free() {
+        let mut frames = FrameReader::new(1 << 20);
+        let starts = [300_000, 100, 100_000, 250_000].map(|len| response(&mut frames, len).as_ptr());
+        assert_eq!(starts, [starts[0]; 4]);
     }
 
     #[test]

@@ -119,6 +119,53 @@ async fn a_peer_negotiates_the_version_and_reconnects_after_the_node_closed_the_
     assert_eq!(response[..6], [0, 0, 0, 77, 0, 2]);
 }
 
+/// A connected peer, and the node's end of a stream that takes a few bytes at a time.
+async fn connected_peer() -> (crate::Peer, DuplexStream) {
+    let (ours, mut node) = duplex(8);
+    let mut peer = crate::Peer::new(Arc::new(Pipe(Mutex::new(Some(ours)))), "test".into(), TIMEOUT);
+    let api_keys = vec![ApiVersion { api_key: ApiKey::LIST_GROUPS.0, min_version: 1, max_version: 3 }];
+    let versions = ApiVersionsResponse { api_keys, ..Default::default() };
+    tokio::join!(peer.connect("node", 1), respond(&mut node, &versions)).0.unwrap();
+    (peer, node)
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_call_of_a_peer_has_the_whole_timeout_and_only_a_failed_exchange_closes_the_connection() {
+    let (mut peer, mut node) = connected_peer().await;
+    let request = ListGroupsRequest::default();
+    assert!(matches!(peer.call("node", 1, &request, 0).await, Err(RpcError::UnsupportedVersion { .. })));
+    for _ in 0..3 {
+        let slowly = async {
+            tokio::time::sleep(TIMEOUT * 9 / 10).await;
+            respond(&mut node, &ListGroupsResponse::default()).await;
+        };
+        tokio::join!(peer.call("node", 1, &request, 3), slowly).0.unwrap();
+    }
+    let started = tokio::time::Instant::now();
+    assert!(matches!(peer.call("node", 1, &request, 3).await, Err(RpcError::Timeout { after: TIMEOUT, .. })));
+    assert_eq!(started.elapsed(), TIMEOUT);
+    assert!(node.write_u8(0).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_closes_the_connection_when_a_call_is_cancelled() {
+    let (mut peer, mut node) = connected_peer().await;
+    let request = ListGroupsRequest::default();
+    assert!(tokio::time::timeout(TIMEOUT / 2, peer.call("node", 1, &request, 3)).await.is_err());
+    assert!(node.write_u8(0).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_rejects_the_response_to_another_request() {
+    let (mut peer, mut node) = connected_peer().await;
+    let wrongly = async {
+        node.read_exact(&mut [0; 12]).await.unwrap();
+        node.write_all(&[0, 0, 0, 4, 0, 0, 0, 9]).await.unwrap();
+    };
+    let error = tokio::join!(biased; peer.call_frame("node", 1, vec![0; 8]), wrongly).0.unwrap_err();
+    assert!(error.to_string().contains(driver::BAD_CORRELATION_ID), "{error}");
+}
+
 /// Has a login, and must not be asked for a stream.
 #[derive(Debug)]
 struct LoginOnly(Properties);
