@@ -61,7 +61,7 @@ pub use kept::kept_bytes;
 pub use log::{Accepted, Patch, RepairHost, ReplicaParams, ScrubCursor, Scrubbed, replay_restored, scrub};
 pub use log::{
     Appended, Cleanable, CleaningLimits, DueSegments, FetchedBatches, Flush, Log, LogView, MissingRecords, Preparation,
-    Recovery, Removal, Slice, TimestampOffset, TxnMarker, read_optimistically,
+    Recovery, Removal, Slice, TailBudget, TimestampOffset, TxnMarker, read_optimistically,
 };
 pub use log::{ExportCheck, LocalSegment, RemoteState, SegmentExport, export_segment, repair_snapshot};
 pub use missing::first_missing_offset;

@@ -235,6 +235,9 @@ impl Log {
             let (last_offset, size) = (Offset(batch.last_offset()), batch.size() as u64);
             assert!(last_offset >= end, "a batch that ends at offset {last_offset} is appended at offset {end}");
             self.recent.appended(Start { offset: end, segment: active.base_offset, position: active.size, size });
+            if let Some(cache) = &mut self.recent.tail_cache {
+                cache.push(active.file(files)?, active.size, batch.bytes(), self.recent.high_watermark >= end);
+            }
             active.record_batch(last_offset, batch.max_timestamp(), size, self.config.index_interval_bytes);
             if let Some(aborted) =
                 batch.as_batch().and_then(ProducerBatch::of).and_then(|batch| self.producers.apply(&batch))

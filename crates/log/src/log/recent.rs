@@ -6,6 +6,8 @@ use std::collections::VecDeque;
 use milena_types::Offset;
 use parking_lot::Mutex;
 
+use super::tail_cache::TailCache;
+
 /// Bounds for the number of batch positions kept. Within them, at most a quarter of the batches are above the high
 /// watermark, so that consumers that trail it find theirs too.
 const MIN_BATCHES: usize = 8;
@@ -33,7 +35,7 @@ pub(super) struct Recent {
     /// Ascending. Grows with the lag of the high watermark, and is freed when the log is idle.
     batches: VecDeque<Start>,
     /// [`Offset::MAX`] in a log that has none.
-    high_watermark: Offset,
+    pub(super) high_watermark: Offset,
     found: Mutex<[Option<Start>; 2]>,
     /// The start of the recent range by size, and its next start after [`RECENT_BYTES`] more.
     by_bytes: [Offset; 2],
@@ -41,6 +43,8 @@ pub(super) struct Recent {
     since: u64,
     /// The log end offsets at the last two calls of [`age`](Self::age).
     by_time: [Offset; 2],
+    /// Only while followers fetch small batches.
+    pub(super) tail_cache: Option<Box<TailCache>>,
 }
 
 impl Default for Recent {
@@ -53,6 +57,7 @@ impl Default for Recent {
             by_bytes: [Offset::MAX; 2],
             since: 0,
             by_time: [Offset::MIN; 2],
+            tail_cache: None,
         }
     }
 }
@@ -95,6 +100,7 @@ impl Recent {
     /// Data appended before the previous call stops being recent.
     pub(super) fn age(&mut self, log_end: Offset) {
         self.by_time = [self.by_time[1], log_end];
+        self.tail_cache = None;
         let old = self.batches.partition_point(|start| start.offset < self.by_time[0]);
         if old > 0 {
             self.batches.drain(..old);
@@ -118,9 +124,9 @@ impl Recent {
         self.by_bytes[0].max(self.by_time[0])
     }
 
-    /// Clears the cached batch positions.
+    /// Clears the cached batches and their positions.
     pub(super) fn clear(&mut self) {
-        (self.batches, self.found) = Default::default();
+        (self.batches, self.found, self.tail_cache) = Default::default();
     }
 }
 

@@ -13,6 +13,7 @@ mod prepare;
 mod producers;
 mod repair;
 mod retention;
+mod tail_cache;
 mod tiered;
 mod timestamps;
 mod transactions;

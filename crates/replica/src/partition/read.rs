@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use milena_log::{AbortedTxn, Log, LogError, LogView, Slice};
+use milena_log::{AbortedTxn, Log, LogError, LogView, Slice, TailBudget};
 use milena_types::Offset;
 use parking_lot::MutexGuard;
 
@@ -121,6 +121,25 @@ impl Partition {
             Some(slice) => Ok(Some(slice)),
             None => log.read(offset, max_bytes, end, true),
         }
+    }
+
+    /// Copies a slice from the log's tail cache into a buffer of its length. Returns false if it must be read from its file.
+    /// A follower's read passes a `budget`, from which the next appends may be cached.
+    #[inline]
+    pub fn copy_cached(&self, slice: &Slice, buffer: &mut [u8], budget: Option<&TailBudget>) -> bool {
+        if !self.has_peers() {
+            return false;
+        }
+        // Reading the file is cheaper than waiting for an append.
+        let Some(mut log) = self.log.try_lock() else { return false };
+        if let Some(bytes) = log.cached_bytes(slice) {
+            buffer.copy_from_slice(bytes);
+            return true;
+        }
+        if let Some(budget) = budget {
+            log.cache_tail_after(slice, budget);
+        }
+        false
     }
 
     /// Offset after the last record that a reader may see.

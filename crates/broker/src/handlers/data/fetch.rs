@@ -24,6 +24,7 @@ use std::time::Duration;
 use milena_api::{Api, Call, Handler, ListenerKind, OwnedRequest, RequestError, later};
 use milena_io::Clock;
 use milena_isr::ReplicationQuota;
+use milena_log::TailBudget;
 use milena_metrics::{Collector, Exposition};
 use milena_net::{Outgoing, Replies, Reply};
 use milena_protocol::ApiKey;
@@ -41,12 +42,15 @@ pub(in crate::handlers) const API: Api<Arc<FetchState>> =
 
 /// How long a fetch session must be idle before a new one may evict it. Not configurable in Kafka either.
 const SESSION_EVICTION: Duration = Duration::from_secs(120);
+/// The memory for the tail caches of all logs.
+const MAX_TAIL_CACHE_BYTES: usize = 8 << 20;
 
 /// What fetches use.
 pub(in crate::handlers) struct FetchState {
     replicas: GuardedReplicas,
     metadata: GuardedMetadata,
     sessions: FetchSessions,
+    tail_budget: TailBudget,
     isr_changes: Arc<IsrChanges>,
     /// `leader.replication.throttled.rate`.
     quota: ReplicationQuota,
@@ -65,7 +69,19 @@ impl FetchState {
         let slots = usize::try_from(metadata.config().max_incremental_fetch_session_cache_slots()).unwrap_or(0);
         let sessions = FetchSessions::new(slots, SESSION_EVICTION, env.random_seed());
         let (quota, clock) = (ReplicationQuota::default(), env.clock());
-        env.register(Self { replicas, metadata, sessions, isr_changes, quota, clock, readers, remote, workers })
+        let tail_budget = TailBudget::new(MAX_TAIL_CACHE_BYTES);
+        env.register(Self {
+            replicas,
+            metadata,
+            sessions,
+            tail_budget,
+            isr_changes,
+            quota,
+            clock,
+            readers,
+            remote,
+            workers,
+        })
     }
 }
 
@@ -94,11 +110,14 @@ fn serve(call: &Call<'_>, state: &Arc<FetchState>, replies: &mut Replies<'_>) ->
     if fetch.has_invalid_isolation() {
         return replies.try_ready(|out| reply::reject_isolation(call, out));
     }
-    let mut read = read::read(&fetch, read::ReadSource::Memory);
-    if read.is_complete(&fetch) {
-        replies.try_ready(|out| reply::respond(&fetch, &mut read, state, out))?;
-        fetch.recycle();
-        return Ok(());
+    // A fetch that waits reads again after it has joined its partitions.
+    if !fetch.expects_to_wait() {
+        let mut read = read::read(&fetch, read::ReadSource::Memory);
+        if read.is_complete(&fetch) {
+            replies.try_ready(|out| reply::respond(&fetch, &mut read, state, out))?;
+            fetch.recycle();
+            return Ok(());
+        }
     }
     later(wait::respond_later(fetch, Arc::clone(state)), replies);
     Ok(())

@@ -38,6 +38,8 @@ const MAX_BYTES: i32 = 1 << 30;
 /// Memory limit for unknown partitions in a session or a waiting fetch, in bytes. Existing partitions are finite, but a
 /// client can invent any number of others.
 const MAX_UNKNOWN_BYTES: usize = 256 << 10;
+/// Up to this many slots are scanned for a partition, which costs less than hashing its key.
+const MAX_SCANNED_SLOTS: usize = 32;
 
 /// A decoded Fetch request that does not borrow from its frame.
 #[cfg_attr(test, derive(Default))]
@@ -85,6 +87,13 @@ impl Fetch {
     /// Whether the isolation level is invalid. Kafka checks it only when there is a partition to read from.
     pub(super) fn has_invalid_isolation(&self) -> bool {
         !(0..=1).contains(&self.isolation) && self.partitions.lock().slots().iter().any(|slot| !slot.is_unknown())
+    }
+
+    /// Whether it wants records, and none of its partitions has any.
+    pub(super) fn expects_to_wait(&self) -> bool {
+        let isolation = self.isolation();
+        let is_at_end = |slot: &Slot| slot.partition.as_ref().is_ok_and(|it| slot.offset == it.readable_to(isolation));
+        self.min_bytes > 0 && !self.max_wait.is_zero() && self.partitions.lock().slots().iter().all(is_at_end)
     }
 
     /// The requested isolation level.
@@ -315,6 +324,9 @@ fn key(id: Uuid, name: &str, by_id: bool) -> TopicKey {
 /// Adds the requested partitions, or updates those already present.
 fn add(partitions: &mut FetchPartitions, requested: &[RequestedTopic<'_>], by_id: bool) {
     for &(topic, found) in requested {
+        if found.is_ok_and(|found| update_few(partitions.slots(), &found.identity, &topic.partitions)) {
+            continue;
+        }
         let identity = match found {
             Ok(found) => Arc::clone(&found.identity),
             Err(_) => Arc::new(TopicIdentity { name: topic.topic.to_string(), id: topic.topic_id }),
@@ -330,6 +342,16 @@ fn add(partitions: &mut FetchPartitions, requested: &[RequestedTopic<'_>], by_id
             update(slot, partition);
         }
     }
+}
+
+/// Updates the slots of a small session without hashing. Returns whether it has found all partitions.
+fn update_few(slots: &mut [Slot], topic: &Arc<TopicIdentity>, requested: &[FetchPartition]) -> bool {
+    slots.len() <= MAX_SCANNED_SLOTS
+        && requested.iter().all(|requested| {
+            let slot =
+                slots.iter_mut().find(|slot| slot.index == requested.partition && Arc::ptr_eq(&slot.topic, topic));
+            slot.map(|slot| update(slot, requested)).is_some()
+        })
 }
 
 fn update(slot: &mut Slot, requested: &FetchPartition) {

@@ -1,5 +1,7 @@
 //! What a leader does for a follower's Fetch besides reading: it records the follower's progress, and throttles it.
 
+use std::time::Duration;
+
 use milena_acl::{Authorized, kind};
 use milena_isr::FollowerFetch;
 use milena_protocol::ErrorCode;
@@ -15,6 +17,8 @@ use super::sessions::Slot;
 const IDLE_ROUNDS: u8 = 8;
 /// Parked partitions are recorded as fetched this many times per `replica.lag.time.max.ms`.
 const REFRESHES_PER_MAX_LAG: u32 = 10;
+/// While a session has progress in some partitions, the others are recorded as fetched at this interval.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The sender of a replica Fetch.
 #[derive(Clone, Copy)]
@@ -62,8 +66,16 @@ pub(super) fn record_progress(fetch: &Fetch, state: &FetchState) {
         }
     };
     let mut partitions = fetch.partitions.lock();
-    partitions.slots().iter_mut().for_each(record);
-    partitions.parked_if_due(now, max_lag / REFRESHES_PER_MAX_LAG).for_each(record);
+    let interval = max_lag / REFRESHES_PER_MAX_LAG;
+    let skips_unchanged = is_eligible
+        && now.saturating_sub(partitions.recorded_at) < interval.min(REFRESH_INTERVAL)
+        && partitions.slots().iter().any(|slot| slot.idle_rounds == 0);
+    if !skips_unchanged {
+        partitions.recorded_at = now;
+    }
+    // A slot of a follower outside the ISR never has a second idle round.
+    partitions.slots().iter_mut().filter(|slot| !skips_unchanged || slot.idle_rounds <= 1).for_each(record);
+    partitions.parked_if_due(now, interval).for_each(record);
 }
 
 fn is_listed_as_throttled(partition: &Partition, state: &FetchState) -> bool {

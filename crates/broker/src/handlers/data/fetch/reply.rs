@@ -11,7 +11,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use milena_io::FileExt;
-use milena_log::{AbortedTxn, Slice};
+use milena_log::{AbortedTxn, Slice, TailBudget};
 use milena_net::{FileOwner, FileRange, Outgoing};
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use milena_protocol::messages::fetch_response::{
@@ -60,7 +60,7 @@ pub(super) fn respond(
         return fail_all(fetch, 0, error, out);
     }
     // Copying may block on the disk, so it happens before the lock is taken.
-    let copied = Copied::small(&mut read.partitions);
+    let copied = Copied::small(&mut read.partitions, fetch.follower.map(|_| &state.tail_budget));
     let mut partitions = fetch.partitions.lock();
     let incremental = match fetch.session {
         SessionUse::Incremental { id, request } if request != partitions.newest_request() => {
@@ -183,19 +183,16 @@ fn session_id(fetch: &Fetch, size: usize, sessions: &FetchSessions) -> i32 {
 /// unknown topic ids, then other unknown partitions.
 fn select_slots(slots: &mut [Slot], reads: &[PartitionRead], incremental: bool) -> Reused<usize> {
     let mut listed = reused!(usize);
-    let rank_of = |read: &PartitionRead| match read.error {
-        ErrorCode::UNKNOWN_TOPIC_ID if read.unknown => 1,
-        _ => 2 * u8::from(read.unknown),
-    };
-    for rank in 0..=2 {
-        for (at, (slot, read)) in slots.iter_mut().zip(reads).enumerate() {
-            let moved = slot.sent_high_watermark != read.high_watermark || slot.sent_log_start != read.log_start;
-            let changed = moved || read.len() > 0 || read.error != ErrorCode::NONE || read.is_redirected();
-            if rank_of(read) == rank && (changed || !incremental) {
-                (slot.sent_high_watermark, slot.sent_log_start) = (read.high_watermark, read.log_start);
-                listed.push(at);
-            }
+    for (at, (slot, read)) in slots.iter_mut().zip(reads).enumerate() {
+        let moved = slot.sent_high_watermark != read.high_watermark || slot.sent_log_start != read.log_start;
+        let changed = moved || read.len() > 0 || read.error != ErrorCode::NONE || read.is_redirected();
+        if changed || !incremental {
+            (slot.sent_high_watermark, slot.sent_log_start) = (read.high_watermark, read.log_start);
+            listed.push(at);
         }
+    }
+    if reads.iter().any(|read| read.unknown) {
+        listed.sort_by_key(|&at| reads[at].unknown.then_some(reads[at].error != ErrorCode::UNKNOWN_TOPIC_ID));
     }
     listed
 }
@@ -205,7 +202,7 @@ thread_local! {
     static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// Small slices of records, copied from their files.
+/// Small slices of records, copied from their files or tail caches.
 struct Copied {
     buffer: Vec<u8>,
     /// Bytes of `buffer` in use.
@@ -214,16 +211,16 @@ struct Copied {
 }
 
 impl Copied {
-    fn small(reads: &mut [PartitionRead]) -> Self {
+    fn small(reads: &mut [PartitionRead], tail_budget: Option<&TailBudget>) -> Self {
         let mut copied = Self { buffer: BUFFER.take(), len: 0, ranges: reused!(Option<Range<usize>>) };
         for read in reads {
-            let range = copied.copy(read);
+            let range = copied.copy(read, tail_budget);
             copied.ranges.push(range);
         }
         copied
     }
 
-    fn copy(&mut self, read: &mut PartitionRead) -> Option<Range<usize>> {
+    fn copy(&mut self, read: &mut PartitionRead, tail_budget: Option<&TailBudget>) -> Option<Range<usize>> {
         let start = self.len;
         let Some(slice) = &read.slice else { return Some(start..start) };
         let end = start + slice.len;
@@ -231,7 +228,9 @@ impl Copied {
             return None;
         }
         self.buffer.resize(self.buffer.len().max(end), 0);
-        if let Err(error) = slice.file.read_exact_at(&mut self.buffer[start..end], slice.position) {
+        let buffer = &mut self.buffer[start..end];
+        let is_cached = read.partition.as_ref().is_some_and(|it| it.copy_cached(slice, buffer, tail_budget));
+        if !is_cached && let Err(error) = slice.file.read_exact_at(buffer, slice.position) {
             // A replica that has become a follower may have truncated the range away.
             if error.kind() == ErrorKind::UnexpectedEof && read.partition.as_ref().is_some_and(|it| !it.is_leader()) {
                 read.fail(ErrorCode::NOT_LEADER_OR_FOLLOWER);

@@ -1,22 +1,20 @@
 //! Fetch sessions (KIP-227). The broker caches a client's partitions between requests, so that requests and responses
 //! carry only changes. Sessions keep resolved partitions.
 
+mod cache;
 mod parked;
 
-use milena_api::Session;
-use milena_io::{Rng, SimRng};
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
 
 use milena_net::spare;
 use milena_protocol::{ErrorCode, Uuid, reused};
 use parking_lot::Mutex;
-use rustc_hash::FxHashMap;
 
 use crate::guarded::GuardedTopics;
+pub(crate) use cache::FetchSessions;
 use milena_replica::partition::{FetchEpochs, Partition, TopicIdentity};
 use milena_types::{LeaderEpoch, Offset};
 use parked::ParkedSlots;
@@ -148,6 +146,8 @@ pub(crate) struct FetchPartitions {
     request: u64,
     /// The partitions that have no slot at present.
     parked: ParkedSlots,
+    /// When a follower's progress was last recorded for all slots, on the monotonic clock.
+    pub recorded_at: Duration,
 }
 
 impl FetchPartitions {
@@ -159,7 +159,7 @@ impl FetchPartitions {
 
     /// Clears the partitions and keeps their memory for [`Self::recycled`], unless they are still shared.
     pub(crate) fn recycle(mut partitions: Arc<Mutex<Self>>) {
-        let Some(Self { slots, topics, last_topic, positions, forgotten, request, parked: _ }) =
+        let Some(Self { slots, topics, last_topic, positions, forgotten, request, parked: _, recorded_at: _ }) =
             Arc::get_mut(&mut partitions).map(Mutex::get_mut)
         else {
             return;
@@ -232,6 +232,9 @@ impl FetchPartitions {
 
     /// Moves the slots for which `served` is true to the back, so that no partition starves.
     pub(crate) fn rotate(&mut self, served: impl Fn(usize) -> bool) {
+        if (0..self.slots.len()).map(&served).is_sorted() {
+            return;
+        }
         let mut new_positions = reused!(usize);
         new_positions.resize(self.slots.len(), 0);
         let waiting = (0..self.slots.len()).filter(|&at| !served(at)).count();
@@ -321,164 +324,6 @@ impl TopicSlots<'_> {
             slots.len() - 1
         });
         &mut self.slots[at]
-    }
-}
-
-/// A cached fetch session.
-pub(crate) struct FetchSession {
-    /// The session id, never 0.
-    pub id: i32,
-    /// Whether its requests name topics by id.
-    pub(crate) uses_topic_ids: bool,
-    /// The session's partitions.
-    pub partitions: Arc<Mutex<FetchPartitions>>,
-    /// The connection that began it.
-    owner: Arc<Session>,
-    is_followers: bool,
-    epoch: i32,
-    /// The partition count.
-    size: usize,
-    started: Instant,
-    used: Instant,
-}
-
-impl FetchSession {
-    /// A session belongs to a principal, on any of its connections.
-    fn belongs_to(&self, client: &Arc<Session>) -> bool {
-        Arc::ptr_eq(&self.owner, client) || self.owner.principal == client.principal
-    }
-}
-
-/// All sessions of the broker.
-pub(crate) struct FetchSessions {
-    max_sessions: usize,
-    eviction: Duration,
-    sessions: Mutex<FxHashMap<i32, FetchSession>>,
-    /// Draws session ids.
-    ids: Mutex<SimRng>,
-}
-
-impl FetchSessions {
-    /// Creates a cache of `max_sessions` sessions (`max.incremental.fetch.session.cache.slots`). A session that is idle for
-    /// longer than `eviction` may be evicted by any new session. A session in use for longer than that may be evicted
-    /// by a new one with more partitions.
-    pub(crate) fn new(max_sessions: usize, eviction: Duration, seed: u64) -> Self {
-        Self { max_sessions, eviction, sessions: Mutex::default(), ids: Mutex::new(SimRng::new(seed)) }
-    }
-
-    /// The number of sessions, and of their partitions.
-    pub(crate) fn counts(&self) -> (usize, usize) {
-        let sessions = self.sessions.lock();
-        (sessions.len(), sessions.values().map(|session| session.size).sum())
-    }
-
-    /// Creates a session over `partitions`, whose count is `size`. Returns its id, or 0 when the cache is full. A
-    /// follower's session may evict any consumer's.
-    pub(crate) fn begin(
-        &self,
-        owner: &Arc<Session>,
-        partitions: &Arc<Mutex<FetchPartitions>>,
-        size: usize,
-        uses_topic_ids: bool,
-        is_followers: bool,
-        now: Instant,
-    ) -> i32 {
-        let mut sessions = self.sessions.lock();
-        if sessions.len() >= self.max_sessions && !self.evict_one(&mut sessions, is_followers, size, now) {
-            return 0;
-        }
-        let id = loop {
-            let id = 1 + self.ids.lock().below(i32::MAX as u64) as i32;
-            if !sessions.contains_key(&id) {
-                break id;
-            }
-        };
-        let (partitions, owner) = (Arc::clone(partitions), Arc::clone(owner));
-        sessions.insert(
-            id,
-            FetchSession {
-                id,
-                uses_topic_ids,
-                partitions,
-                owner,
-                is_followers,
-                epoch: 1,
-                size,
-                started: now,
-                used: now,
-            },
-        );
-        id
-    }
-
-    /// Updates a session's partition count.
-    pub(crate) fn resized(&self, id: i32, size: usize) {
-        self.sessions.lock().entry(id).and_modify(|session| session.size = size);
-    }
-
-    /// Ends a session if it belongs to `client`.
-    pub(crate) fn close(&self, id: i32, client: &Arc<Session>) {
-        let mut sessions = self.sessions.lock();
-        if sessions.get(&id).is_some_and(|session| session.belongs_to(client)) {
-            sessions.remove(&id);
-        }
-    }
-
-    /// Ends a session.
-    pub(crate) fn end(&self, id: i32) {
-        self.sessions.lock().remove(&id);
-    }
-
-    /// Continues a session and returns its partitions. Those that are now denied have an error.
-    ///
-    /// # Errors
-    /// FETCH_SESSION_ID_NOT_FOUND, FETCH_SESSION_TOPIC_ID_ERROR or INVALID_FETCH_SESSION_EPOCH, in Kafka's order.
-    pub(crate) fn resume(
-        &self,
-        id: i32,
-        client: &Arc<Session>,
-        topics: &GuardedTopics<'_>,
-        epoch: i32,
-        uses_topic_ids: bool,
-        now: Instant,
-    ) -> Result<Arc<Mutex<FetchPartitions>>, ErrorCode> {
-        let mut sessions = self.sessions.lock();
-        let session = sessions.get_mut(&id).filter(|session| session.belongs_to(client));
-        let session = session.ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
-        if session.epoch != epoch {
-            return Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH);
-        }
-        if session.uses_topic_ids != uses_topic_ids {
-            return Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
-        }
-        session.epoch = epoch.checked_add(1).unwrap_or(1);
-        session.used = now;
-        let partitions = Arc::clone(&session.partitions);
-        drop(sessions);
-        if topics.is_restricted() && !partitions.lock().authorize_again(topics) {
-            self.end(id);
-            return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
-        }
-        Ok(partitions)
-    }
-
-    /// Evicts a session in favour of a new one with `size` partitions. Returns false if none may be evicted.
-    fn evict_one(
-        &self,
-        sessions: &mut FxHashMap<i32, FetchSession>,
-        is_followers: bool,
-        size: usize,
-        now: Instant,
-    ) -> bool {
-        let stale = sessions.values().filter(|session| now - session.used > self.eviction);
-        let rank = |session: &&FetchSession| (session.is_followers, session.size);
-        let is_evictable = |session: &&FetchSession| {
-            session.used - session.started > self.eviction || session.is_followers != is_followers
-        };
-        let lower = sessions.values().filter(|session| rank(session) < (is_followers, size)).filter(is_evictable);
-        let evicted = stale.min_by_key(|session| session.used).or_else(|| lower.min_by_key(rank));
-        let evicted = evicted.map(|session| session.id);
-        evicted.and_then(|id| sessions.remove(&id)).is_some()
     }
 }
 

@@ -5,6 +5,7 @@ use std::task::{Context, Waker};
 
 use milena_api::Session;
 use milena_config::effect::RACK_AWARE_SELECTOR;
+use milena_io::{SimClock, SimDisk};
 use milena_isr::Leadership;
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use milena_protocol::messages::fetch_response::FetchResponse;
@@ -12,7 +13,7 @@ use milena_protocol::{ErrorCode, Message, MetadataRecord, Reader, Request, Write
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Replicas;
 use milena_replica::testing::image::{self, LISTENER};
-use milena_replica::testing::partitions::{EPOCH, append, led_by, settings, topic};
+use milena_replica::testing::partitions::{EPOCH, append, led_by, settings, topic, topic_on};
 use milena_runtime::Env;
 use milena_types::{BrokerId, Offset};
 
@@ -38,6 +39,7 @@ pub(super) fn state(replicas: Replicas, overrides: &[&str]) -> Arc<FetchState> {
         replicas: GuardedReplicas::new(Arc::new(replicas)),
         metadata: GuardedMetadata::new(MetadataCache::for_test(image, overrides)),
         sessions: FetchSessions::new(10, SESSION_EVICTION, 0),
+        tail_budget: TailBudget::new(MAX_TAIL_CACHE_BYTES),
         isr_changes: Arc::default(),
         quota: ReplicationQuota::default(),
         clock: Arc::clone(env.clock()),
@@ -115,6 +117,23 @@ fn followers_read_to_the_log_end_and_their_next_fetches_commit() {
 }
 
 #[test]
+fn after_a_followers_first_fetch_no_small_batch_is_read_back() {
+    let disk = Arc::new(SimDisk::new(0));
+    let state = state(topic_on(&disk, &[&[]]), &[]);
+    let partition = Arc::clone(state.replicas.unguarded().topics().partitions().next().unwrap());
+    partition.apply_leadership(&led_by(1, EPOCH, &[1, 2])).unwrap();
+    for (offset, reads) in [(0, 2), (1, 0), (2, 0)] {
+        append(&partition, &[offset]);
+        let before = disk.reads();
+        let replicated = send(&state, &request(2, &[offset])).responses[0].partitions[0].records.unwrap();
+        assert_eq!(milena_records::Batch::parse(replicated.bytes()).unwrap().base_offset(), offset);
+        send(&state, &request(2, &[offset + 1]));
+        assert_eq!(send(&state, &request(-1, &[offset])).responses[0].partitions[0].records, Some(replicated));
+        assert_eq!(disk.reads() - before, reads);
+    }
+}
+
+#[test]
 fn a_stale_unknown_or_diverging_follower_commits_nothing() {
     let (state, partitions) = leader(1, &[1, 2], &[]);
     append(&partitions[0], &[1, 2]);
@@ -183,6 +202,24 @@ fn only_a_follower_outside_the_isr_is_throttled() {
     assert_eq!([3, 3, 2].map(has_records), [true, false, true]);
     partitions[0].set_settings(settings(&[("leader.replication.throttled.replicas", "0:2,1:1")]));
     assert!(has_records(3));
+}
+
+#[test]
+fn beside_a_busy_partition_an_unchanged_one_is_recorded_at_intervals_unless_it_is_out_of_sync() {
+    let (mut state, partitions) = leader(3, &[1, 2], &[]);
+    let without_follower = Leadership { replicas: [1, 2].map(BrokerId).into(), ..led_by(1, EPOCH, &[1]) };
+    partitions[2].apply_leadership(&without_follower).unwrap();
+    let clock = Arc::new(SimClock::new(0));
+    Arc::get_mut(&mut state).unwrap().clock = clock.clone();
+    let session_id = send(&state, &FetchRequest { session_epoch: 0, ..request(2, &[0; 3]) }).session_id;
+    let rounds: [(&[i64], _); 5] =
+        [(&[0], [20, 20, 20]), (&[0], [40, 20, 40]), (&[0], [60; 3]), (&[0], [80, 60, 80]), (&[], [100; 3])];
+    for (session_epoch, (offsets, expected_ms)) in (1..).zip(rounds) {
+        clock.advance(Duration::from_millis(20));
+        send(&state, &FetchRequest { session_id, session_epoch, ..request(2, offsets) });
+        let recorded_ms = [0, 1, 2].map(|at| partitions[at].last_fetch_time(&[BrokerId(2)]).unwrap().as_millis());
+        assert_eq!(recorded_ms, expected_ms);
+    }
 }
 
 #[tokio::test(start_paused = true)]

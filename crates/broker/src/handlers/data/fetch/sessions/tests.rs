@@ -1,3 +1,7 @@
+use std::time::Duration;
+
+use tokio::time::Instant;
+
 use super::*;
 
 fn slot(index: i32) -> Slot {
@@ -94,7 +98,7 @@ fn the_epoch_wraps_to_one() {
     let sessions = FetchSessions::new(1, Duration::from_secs(120), 0);
     let now = Instant::now();
     let id = sessions.begin(&Arc::default(), &Arc::default(), 1, true, false, now);
-    sessions.sessions.lock().get_mut(&id).unwrap().epoch = i32::MAX;
+    sessions.shard_of(id).get_mut(&id).unwrap().epoch = i32::MAX;
     assert!(sessions.resume(id, &Arc::default(), &topics(), i32::MAX, true, now).is_ok());
     assert!(sessions.resume(id, &Arc::default(), &topics(), 1, true, now).is_ok());
 }
@@ -111,7 +115,7 @@ fn a_full_cache_evicts_only_idle_sessions() {
         sessions.resume(first, &Arc::default(), &topics(), 1, true, now).err(),
         Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)
     );
-    assert_eq!(sessions.sessions.lock().len(), 1);
+    assert_eq!(sessions.counts(), (1, 1));
 }
 
 #[test]
@@ -159,4 +163,47 @@ fn a_follower_evicts_a_consumer_but_no_consumer_evicts_a_follower() {
     let later = now + Duration::from_secs(121);
     assert!(sessions.resume(follower, &Arc::default(), &topics(), 1, true, later).is_ok());
     assert_eq!(sessions.begin(&Arc::default(), &Arc::default(), 9, true, false, later), 0);
+}
+
+#[test]
+fn a_session_is_resumed_while_another_shard_is_locked() {
+    let sessions = FetchSessions::new(2, Duration::from_secs(120), 0);
+    let now = Instant::now();
+    let [first, second] = [(); 2].map(|()| sessions.begin(&Arc::default(), &Arc::default(), 1, true, false, now));
+    assert_ne!(first as usize % cache::SHARDS, second as usize % cache::SHARDS);
+    let _locked = sessions.shard_of(first);
+    assert!(sessions.resume(second, &Arc::default(), &topics(), 1, true, now).is_ok());
+    assert!(sessions.resume(-second, &Arc::default(), &topics(), 2, true, now).is_err());
+}
+
+#[test]
+fn the_limit_and_the_order_of_eviction_cover_all_shards() {
+    let sessions = FetchSessions::new(3, Duration::from_secs(120), 0);
+    let start = Instant::now();
+    let begin = |size, is_followers, second| {
+        let now = start + Duration::from_secs(second);
+        sessions.begin(&Arc::default(), &Arc::default(), size, true, is_followers, now)
+    };
+    let ids = [begin(9, false, 0), begin(1, false, 100), begin(2, false, 100)];
+    assert_eq!(begin(99, false, 100), 0);
+    for kept in [[false, true, true], [false, false, true]] {
+        assert_ne!(begin(4, true, 121), 0);
+        assert_eq!(ids.map(|id| sessions.shard_of(id).contains_key(&id)), kept, "the idle one, then the smallest");
+    }
+    ids.into_iter().for_each(|id| sessions.end(id));
+    assert_eq!(sessions.counts(), (2, 8));
+    assert_ne!(begin(1, false, 121), 0);
+}
+
+#[test]
+fn concurrent_reactors_do_not_exceed_the_limit() {
+    let sessions = &FetchSessions::new(50, Duration::from_secs(120), 0);
+    let now = Instant::now();
+    std::thread::scope(|scope| {
+        for _ in 0..4 {
+            let begin = move |number| _ = sessions.begin(&Arc::default(), &Arc::default(), 1, true, number > 50, now);
+            scope.spawn(move || (0..100).for_each(begin));
+        }
+    });
+    assert_eq!(sessions.counts(), (50, 50));
 }

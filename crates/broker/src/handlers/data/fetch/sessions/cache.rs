@@ -1,0 +1,193 @@
+//! The broker's fetch sessions. They are sharded by their random ids, so that two fetches rarely take the same lock. The
+//! limit and the eviction apply to all shards together.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use milena_api::Session;
+use milena_io::{Rng, SimRng};
+use milena_protocol::ErrorCode;
+use parking_lot::{Mutex, MutexGuard};
+use rustc_hash::FxHashMap;
+use tokio::time::Instant;
+
+use super::FetchPartitions;
+use crate::guarded::GuardedTopics;
+
+/// Several for each core of a large machine.
+pub(super) const SHARDS: usize = 256;
+
+/// A cached fetch session.
+pub(super) struct FetchSession {
+    /// Whether its requests name topics by id.
+    uses_topic_ids: bool,
+    partitions: Arc<Mutex<FetchPartitions>>,
+    /// The connection that began it.
+    owner: Arc<Session>,
+    is_followers: bool,
+    pub(super) epoch: i32,
+    /// The partition count.
+    size: usize,
+    started: Instant,
+    used: Instant,
+}
+
+impl FetchSession {
+    /// A session belongs to a principal, on any of its connections.
+    fn belongs_to(&self, client: &Arc<Session>) -> bool {
+        Arc::ptr_eq(&self.owner, client) || self.owner.principal == client.principal
+    }
+}
+
+/// Sessions by id, on a cache line of their own.
+#[derive(Default)]
+#[repr(align(64))]
+struct Shard(Mutex<FxHashMap<i32, FetchSession>>);
+
+/// Why a session may be evicted. The lowest is evicted first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Evictable {
+    Idle { since: Instant },
+    Outranked { is_followers: bool, size: usize },
+}
+
+/// All sessions of the broker.
+pub(crate) struct FetchSessions {
+    max_sessions: usize,
+    eviction: Duration,
+    shards: Box<[Shard]>,
+    /// The number of sessions, including those that are being added.
+    count: AtomicUsize,
+    /// Draws session ids.
+    ids: Mutex<SimRng>,
+}
+
+impl FetchSessions {
+    /// Creates a cache of `max_sessions` sessions (`max.incremental.fetch.session.cache.slots`). A session that is idle for
+    /// longer than `eviction` may be evicted by any new session. A session in use for longer than that may be evicted
+    /// by a new one with more partitions.
+    pub(crate) fn new(max_sessions: usize, eviction: Duration, seed: u64) -> Self {
+        let shards = (0..SHARDS).map(|_| Shard::default()).collect();
+        Self { max_sessions, eviction, shards, count: AtomicUsize::new(0), ids: Mutex::new(SimRng::new(seed)) }
+    }
+
+    pub(super) fn shard_of(&self, id: i32) -> MutexGuard<'_, FxHashMap<i32, FetchSession>> {
+        self.shards[id.unsigned_abs() as usize % SHARDS].0.lock()
+    }
+
+    /// The number of sessions, and of their partitions.
+    pub(crate) fn counts(&self) -> (usize, usize) {
+        let partitions = |shard: &Shard| shard.0.lock().values().map(|session| session.size).sum::<usize>();
+        (self.count.load(Relaxed), self.shards.iter().map(partitions).sum())
+    }
+
+    /// Creates a session over `partitions`, whose count is `size`. Returns its id, or 0 when the cache is full. A
+    /// follower's session may evict any consumer's.
+    pub(crate) fn begin(
+        &self,
+        owner: &Arc<Session>,
+        partitions: &Arc<Mutex<FetchPartitions>>,
+        size: usize,
+        uses_topic_ids: bool,
+        is_followers: bool,
+        now: Instant,
+    ) -> i32 {
+        let add = |count| (count < self.max_sessions).then_some(count + 1);
+        if self.count.fetch_update(Relaxed, Relaxed, add).is_err() && !self.evict_one(is_followers, size, now) {
+            return 0;
+        }
+        let (id, mut sessions) = loop {
+            let id = 1 + self.ids.lock().below(i32::MAX as u64) as i32;
+            let sessions = self.shard_of(id);
+            if !sessions.contains_key(&id) {
+                break (id, sessions);
+            }
+        };
+        let (partitions, owner) = (Arc::clone(partitions), Arc::clone(owner));
+        sessions.insert(
+            id,
+            FetchSession { uses_topic_ids, partitions, owner, is_followers, epoch: 1, size, started: now, used: now },
+        );
+        id
+    }
+
+    /// Updates a session's partition count.
+    pub(crate) fn resized(&self, id: i32, size: usize) {
+        self.shard_of(id).entry(id).and_modify(|session| session.size = size);
+    }
+
+    /// Ends a session if it belongs to `client`.
+    pub(crate) fn close(&self, id: i32, client: &Arc<Session>) {
+        let is_owner = self.shard_of(id).get(&id).is_some_and(|session| session.belongs_to(client));
+        if is_owner {
+            self.end(id);
+        }
+    }
+
+    /// Ends a session.
+    pub(crate) fn end(&self, id: i32) {
+        if self.remove(id).is_some() {
+            self.count.fetch_sub(1, Relaxed);
+        }
+    }
+
+    /// Returns the session, so that its partitions are dropped without the lock.
+    fn remove(&self, id: i32) -> Option<FetchSession> {
+        self.shard_of(id).remove(&id)
+    }
+
+    /// Continues a session and returns its partitions. Those that are now denied have an error.
+    ///
+    /// # Errors
+    /// FETCH_SESSION_ID_NOT_FOUND, FETCH_SESSION_TOPIC_ID_ERROR or INVALID_FETCH_SESSION_EPOCH, in Kafka's order.
+    pub(crate) fn resume(
+        &self,
+        id: i32,
+        client: &Arc<Session>,
+        topics: &GuardedTopics<'_>,
+        epoch: i32,
+        uses_topic_ids: bool,
+        now: Instant,
+    ) -> Result<Arc<Mutex<FetchPartitions>>, ErrorCode> {
+        let mut sessions = self.shard_of(id);
+        let session = sessions.get_mut(&id).filter(|session| session.belongs_to(client));
+        let session = session.ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
+        if session.epoch != epoch {
+            return Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH);
+        }
+        if session.uses_topic_ids != uses_topic_ids {
+            return Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
+        }
+        session.epoch = epoch.checked_add(1).unwrap_or(1);
+        session.used = now;
+        let partitions = Arc::clone(&session.partitions);
+        drop(sessions);
+        if topics.is_restricted() && !partitions.lock().authorize_again(topics) {
+            self.end(id);
+            return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+        }
+        Ok(partitions)
+    }
+
+    /// Evicts a session in favour of a new one with `size` partitions, which takes its place in the count. Returns false if
+    /// none may be evicted.
+    fn evict_one(&self, is_followers: bool, size: usize, now: Instant) -> bool {
+        let evictable = |session: &FetchSession| {
+            if now - session.used > self.eviction {
+                return Some(Evictable::Idle { since: session.used });
+            }
+            let is_protected = session.is_followers == is_followers && session.used - session.started <= self.eviction;
+            (!is_protected && (session.is_followers, session.size) < (is_followers, size))
+                .then_some(Evictable::Outranked { is_followers: session.is_followers, size: session.size })
+        };
+        let lowest = |shard: &Shard| shard.0.lock().iter().filter_map(|(id, it)| Some((evictable(it)?, *id))).min();
+        while let Some((_, id)) = self.shards.iter().filter_map(lowest).min() {
+            // Another reactor may have removed it since the scan.
+            if self.remove(id).is_some() {
+                return true;
+            }
+        }
+        false
+    }
+}
