@@ -60,6 +60,11 @@ pub trait Disk: Send + Sync + std::fmt::Debug {
     /// Removes a file's name. Its handles work until the real disk evicts their descriptor; reads then fail with `UnexpectedEof`.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
 
+    /// As [`remove_file`](Disk::remove_file), as [background work](crate::background). It may write unsynced data first.
+    fn remove_file_in_background(&self, path: &Path) -> io::Result<()> {
+        self.remove_file(path)
+    }
+
     /// Removes a directory recursively. For a symbolic link, removes only the link.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
 
@@ -165,6 +170,11 @@ pub trait File: Send + Sync + std::fmt::Debug {
 
     /// Makes the bytes and the length durable.
     fn sync_data(&self) -> io::Result<()>;
+
+    /// As [`sync_data`](File::sync_data), as [background work](crate::background). It may take longer.
+    fn sync_data_in_background(&self) -> io::Result<()> {
+        self.sync_data()
+    }
 
     /// Makes the bytes and all metadata durable.
     fn sync_all(&self) -> io::Result<()>;

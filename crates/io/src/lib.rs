@@ -3,6 +3,7 @@
 //! Defines the traits ([`Disk`], [`File`], [`Clock`], [`Rng`]) with their production and test implementations. Knows
 //! nothing of Kafka's file formats. The system calls that differ between operating systems are in [`platform`].
 
+pub mod background;
 pub mod clock;
 pub mod disk;
 pub mod objects;

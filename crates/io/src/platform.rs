@@ -69,6 +69,9 @@ dispatch! {
     /// Fsyncs a file's data and length, through the drive's cache.
     pub(crate) fn sync_data(file: &File) -> io::Result<()>;
 
+    /// Fsyncs a range of a file's data, or fails with `Unsupported`.
+    pub(crate) fn sync_range(file: &File, position: u64, len: usize) -> io::Result<()>;
+
     /// Fsyncs a file or directory with all of its metadata, through the drive's cache.
     pub(crate) fn sync_all(file: &File) -> io::Result<()>;
 

@@ -2,6 +2,7 @@
 //! callers see whole writes or an error.
 
 mod cache;
+mod writeback;
 
 use std::collections::HashSet;
 use std::fs::{self, OpenOptions};
@@ -15,12 +16,14 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 
 use crate::disk::{Disk, DiskLock, Entry, File, Metadata, OpenMode};
-use crate::platform;
+use crate::{background, platform};
 use cache::{CachedFile, evicting};
 pub use cache::{close_idle_file, open_files_limit};
 
 /// Maximum number of buffers in one `pwritev`.
 const IOV_MAX: usize = 1024;
+/// The bytes that are dropped from the page cache in one step, which takes about 0.1 ms.
+const EVICT_BYTES: u64 = 512 << 10;
 
 /// The operating system's file system.
 #[derive(Debug, Default, Clone)]
@@ -56,6 +59,21 @@ impl Disk for RealDisk {
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         cache::forget(path);
         fs::remove_file(path)
+    }
+
+    fn remove_file_in_background(&self, path: &Path) -> io::Result<()> {
+        // The removal would free all cached pages in one call.
+        let len = fs::metadata(path).map_or(0, |found| found.len());
+        if len > EVICT_BYTES
+            && let Ok(file) = fs::File::open(path)
+        {
+            for start in (0..len).step_by(EVICT_BYTES as usize) {
+                background::yield_if_due();
+                platform::evict(&file, start, start + EVICT_BYTES);
+            }
+        }
+        background::yield_if_due();
+        self.remove_file(path)
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -269,6 +287,20 @@ impl File for fs::File {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_that_is_removed_in_the_background_stays_readable_through_its_handles() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("segment");
+        let disk = RealDisk::new();
+        let bytes = vec![7; 2 * EVICT_BYTES as usize + 1];
+        fs::write(&path, &bytes).unwrap();
+        let file = disk.open(&path, OpenMode::Write).unwrap();
+        file.sync_data_in_background().unwrap();
+        disk.remove_file_in_background(&path).unwrap();
+        assert!(crate::FileExt::read_all(&*file, u64::MAX).unwrap() == bytes);
+        assert_eq!(disk.remove_file_in_background(&path).unwrap_err().kind(), io::ErrorKind::NotFound);
+    }
 
     #[test]
     fn a_removed_file_is_distinguished_from_a_new_one_at_its_path() {

@@ -86,6 +86,12 @@ pub(super) fn sync_data(file: &File) -> io::Result<()> {
     file.sync_data()
 }
 
+/// On Linux, `msync` also covers the pages that were written without the mapping.
+pub(super) fn sync_range(file: &File, position: u64, len: usize) -> io::Result<()> {
+    let mapping = memmap2::MmapOptions::new().offset(position).len(len).map_raw_read_only(file);
+    mapping.map_err(|_| io::ErrorKind::Unsupported)?.flush()
+}
+
 pub(super) fn sync_all(file: &File) -> io::Result<()> {
     file.sync_all()
 }

@@ -59,6 +59,10 @@ pub(super) fn sync_data(file: &File) -> io::Result<()> {
     sync_all(file)
 }
 
+pub(super) fn sync_range(_file: &File, _position: u64, _len: usize) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 pub(super) fn sync_all(file: &File) -> io::Result<()> {
     // On macOS `fsync` leaves the data in the drive's cache. Network file systems offer nothing stronger.
     #[cfg(target_vendor = "apple")]

@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Condvar, Mutex};
 use rustix::process::{Resource, getrlimit};
 
+use super::writeback::write_back;
 use crate::disk::{File, OpenMode, is_out_of_files};
 use crate::platform;
 
@@ -152,6 +153,8 @@ pub(super) struct CachedFile {
     descriptor: Mutex<Option<Arc<fs::File>>>,
     /// Used since the clock hand last passed.
     used: AtomicBool,
+    /// Where the next [`write_back`] starts. It does not affect durability.
+    written_back: AtomicU64,
     reopen_mode: OpenMode,
     id: u64,
     this: Weak<Self>,
@@ -166,7 +169,8 @@ impl CachedFile {
         let id = registry.next_id;
         registry.next_id += 1;
         let used = AtomicBool::new(true);
-        let file = Arc::new_cyclic(|this| Self { descriptor, used, reopen_mode, id, this: this.clone() });
+        let written_back = AtomicU64::new(0);
+        let file = Arc::new_cyclic(|this| Self { descriptor, used, written_back, reopen_mode, id, this: this.clone() });
         registry.set_path(id, Some(path.into()));
         registry.open.insert(id, file.this.clone());
         Ok(file)
@@ -260,6 +264,12 @@ impl File for CachedFile {
 
     fn sync_data(&self) -> io::Result<()> {
         self.descriptor()?.map_or(Ok(()), |file| file.sync_data())
+    }
+
+    fn sync_data_in_background(&self) -> io::Result<()> {
+        let Some(file) = self.descriptor()? else { return Ok(()) };
+        write_back(&file, &self.written_back)?;
+        file.sync_data()
     }
 
     fn sync_all(&self) -> io::Result<()> {
