@@ -38,11 +38,23 @@ impl Plan {
     /// Clears the plan and keeps its allocations for reuse.
     pub(super) fn put_back(mut self) {
         if self.parts.capacity() <= MAX_REUSED_PARTS {
-            self.requests.clear();
-            self.topics.clear();
-            self.parts.clear();
+            self.clear();
             KEPT.set(self);
         }
+    }
+
+    /// Removes all requests.
+    pub(super) fn clear(&mut self) {
+        self.requests.clear();
+        self.topics.clear();
+        self.parts.clear();
+    }
+
+    /// The bytes that the plan keeps when it is cleared.
+    pub(super) fn capacity_bytes(&self) -> usize {
+        self.requests.capacity() * size_of::<Request>()
+            + self.topics.capacity() * size_of::<Topic>()
+            + self.parts.capacity() * size_of::<ProducePart>()
     }
 
     /// Approximate memory use, in bytes.

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use milena_net::{Outgoing, Replies, Reply};
+use milena_net::{Outgoing, Replies};
 use milena_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, ProduceResponse,
     TopicProduceResponse,
@@ -12,7 +12,6 @@ use milena_protocol::{ApiKey, ErrorCode};
 use super::check::FIRST_TOPIC_ID_VERSION;
 use super::plan::{Plan, ProducePart, Request, Topic};
 use crate::handlers::data::leader_hints::{LeaderHints, LeaderLookup};
-use milena_api::frame;
 use milena_api::{Header, RequestError, write_response};
 
 /// First version that returns the current leader with NOT_LEADER_OR_FOLLOWER.
@@ -36,17 +35,8 @@ pub(super) fn respond(
     replies.try_ready(|out| put(request, plan, leaders, out))
 }
 
-/// Like [`respond`], for a deferred response.
-pub(super) fn later(request: &Request, plan: &Plan, leaders: LeaderLookup<'_>) -> Reply {
-    let reply = if request.acks == 0 {
-        check_unacknowledged(request, plan).map(|()| Reply::none())
-    } else {
-        frame(|out| put(request, plan, leaders, out)).map(Reply::frame)
-    };
-    reply.unwrap_or_else(|rejection| Reply::close(rejection.to_string()))
-}
-
-fn check_unacknowledged(request: &Request, plan: &Plan) -> Result<(), RequestError> {
+/// Checks the outcome of a request with acks=0.
+pub(super) fn check_unacknowledged(request: &Request, plan: &Plan) -> Result<(), RequestError> {
     let mut parts = plan.topics(request).iter().flat_map(|topic| &plan.parts[topic.parts.clone()]);
     if let Some(logged) = &request.logged {
         logged.responded(&|visit| parts.clone().filter(|part| !part.replaced).for_each(|part| visit(part.error.0)));

@@ -1,23 +1,30 @@
 //! Deferred Produce responses: after transaction verification, after a worker has finished an expensive append, or after
 //! the commit. The reactor is not blocked.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use milena_api::Session;
-use milena_net::{Claim, Pipelining, Replies, Reply};
+use milena_api::{RequestError, Session};
+use milena_net::{Claim, Pipelining, Replies, Reply, spare};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 
-use super::plan::Plan;
+use super::plan::{Plan, Request};
 use super::records::ValidationBudget;
 use super::verify::{self, PendingVerification};
 use super::{ProduceState, append, check, reply};
+use crate::handlers::data::leader_hints::LeaderLookup;
 use crate::purgatory::Waiting;
 
 /// Responds to each request once its batches are committed. Later requests of the connection are served meanwhile.
 pub(super) fn for_commit(plan: Plan, session: &Arc<Session>, state: &Arc<ProduceState>, replies: &mut Replies<'_>) {
-    defer_each(plan, Pipelining::Continue, session, state, replies);
+    let requests = plan.requests.len();
+    let claim = replies.claim(plan.size());
+    let responder = Responder::new(plan, claim, session, state);
+    for request in 0..requests {
+        replies.later(Rc::clone(&responder).respond(request), Pipelining::Continue);
+    }
 }
 
 /// Hands the pending batches to a worker and responds afterwards.
@@ -63,7 +70,12 @@ impl Job {
     ) -> Self {
         let frames: Vec<Vec<u8>> = frames.iter().map(|frame| frame.to_vec()).collect();
         let _claim = replies.claim(frames.iter().map(Vec::len).sum());
-        let plan = defer_each(plan, Pipelining::Hold, session, state, replies);
+        let requests = plan.requests.len();
+        let responder = Responder::new(Plan::default(), replies.claim(plan.size()), session, state);
+        let plan = Arc::new(Mutex::new(plan));
+        for request in 0..requests {
+            replies.later(Rc::clone(&responder).respond_after_job(request, Arc::clone(&plan)), Pipelining::Hold);
+        }
         let plan = plan.try_lock_owned().expect("no response is polled before the handler has returned");
         Self { frames, plan, state: Arc::clone(state), _claim }
     }
@@ -109,53 +121,85 @@ fn slices(frames: &mut [Vec<u8>]) -> Vec<&mut [u8]> {
     frames.iter_mut().map(Vec::as_mut_slice).collect()
 }
 
-/// What the deferred responses of one plan share.
+/// What the deferred responses of one plan share. It is reused, with the allocations of its plan.
+#[derive(Default)]
 struct Responder {
-    plan: Arc<Mutex<Plan>>,
+    plan: RefCell<Plan>,
+    /// `None` in a spare.
+    origin: Option<Origin>,
+}
+
+/// Where and when the requests of a plan arrived.
+struct Origin {
     session: Arc<Session>,
     state: Arc<ProduceState>,
+    since: Instant,
     _claim: Claim,
 }
 
-/// Defers the response of each request. None completes while the plan is locked.
-fn defer_each(
-    plan: Plan,
-    pipelining: Pipelining,
-    session: &Arc<Session>,
-    state: &Arc<ProduceState>,
-    replies: &mut Replies<'_>,
-) -> Arc<Mutex<Plan>> {
-    let (requests, _claim) = (plan.requests.len(), replies.claim(plan.size()));
-    let (plan, session, state) = (Arc::new(Mutex::new(plan)), Arc::clone(session), Arc::clone(state));
-    let (responder, since) = (Rc::new(Responder { plan: Arc::clone(&plan), session, state, _claim }), Instant::now());
-    for request in 0..requests {
-        replies.later(Rc::clone(&responder).respond(request, since), pipelining);
-    }
-    plan
-}
-
 impl Responder {
-    async fn respond(self: Rc<Self>, request: usize, since: Instant) -> Reply {
-        let mut plan = self.plan.lock().await;
-        if !plan.poll_complete(request, false) {
-            let (mut waiting, mut is_late) = (Waiting::join(plan.awaited(request)), false);
-            let deadline = since + plan.requests[request].timeout;
-            while !plan.poll_complete(request, is_late) {
-                drop(plan);
-                if is_late {
-                    waiting.changed().await;
-                } else {
-                    is_late = !waiting.changed_before(deadline).await;
-                }
-                plan = self.plan.lock().await;
+    fn new(plan: Plan, _claim: Claim, session: &Arc<Session>, state: &Arc<ProduceState>) -> Rc<Self> {
+        let mut shared: Rc<Self> = spare::take().unwrap_or_default();
+        let responder = Rc::get_mut(&mut shared).expect("a spare is not shared");
+        responder.plan.replace(plan).put_back();
+        responder.origin =
+            Some(Origin { session: Arc::clone(session), state: Arc::clone(state), since: Instant::now(), _claim });
+        shared
+    }
+
+    fn origin(&self) -> &Origin {
+        self.origin.as_ref().expect("only a spare has no origin")
+    }
+
+    /// Responds after a [`Job`] has unlocked the plan. The first response takes the plan over for all.
+    async fn respond_after_job(self: Rc<Self>, request: usize, plan: Arc<Mutex<Plan>>) -> Reply {
+        let plan = std::mem::take(&mut *plan.lock().await);
+        if !plan.requests.is_empty() {
+            self.plan.replace(plan);
+        }
+        self.respond(request).await
+    }
+
+    async fn respond(self: Rc<Self>, request: usize) -> Reply {
+        let mut waiting = Waiting::join(self.plan.borrow().awaited(request));
+        let deadline = self.origin().since + self.plan.borrow().requests[request].timeout;
+        let mut is_late = false;
+        while !self.plan.borrow_mut().poll_complete(request, is_late) {
+            if is_late {
+                waiting.changed().await;
+            } else {
+                is_late = !waiting.changed_before(deadline).await;
             }
         }
-        let reply = reply::later(&plan.requests[request], &plan, self.state.leaders(&self.session));
+        self.reply(request)
+    }
+
+    fn reply(self: Rc<Self>, request: usize) -> Reply {
+        if self.plan.borrow().requests[request].acks == 0 {
+            let checked = self.finish(request, |request, plan, _| reply::check_unacknowledged(request, plan));
+            return checked.map_or_else(Reply::close, |()| Reply::none());
+        }
+        Reply::write(move |out| self.finish(request, |request, plan, leaders| reply::put(request, plan, leaders, out)))
+    }
+
+    /// Ends a request with `respond`. After the last one, the responder becomes a spare.
+    fn finish(
+        mut self: Rc<Self>,
+        request: usize,
+        respond: impl FnOnce(&Request, &Plan, LeaderLookup<'_>) -> Result<(), RequestError>,
+    ) -> Result<(), String> {
+        let Origin { session, state, .. } = self.origin();
+        let mut plan = self.plan.borrow_mut();
+        let responded = respond(&plan.requests[request], &plan, state.leaders(session));
         // The plan lives until its last response is built, so release the log entry now.
         plan.requests[request].logged = None;
-        if Rc::strong_count(&self) == 1 {
-            std::mem::take(&mut *plan).put_back();
+        drop(plan);
+        if let Some(responder) = Rc::get_mut(&mut self) {
+            responder.origin = None;
+            responder.plan.get_mut().clear();
+            let bytes = size_of::<Self>() + responder.plan.get_mut().capacity_bytes();
+            spare::keep(self, bytes);
         }
-        reply
+        responded.map_err(|error| error.to_string())
     }
 }
