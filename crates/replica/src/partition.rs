@@ -14,6 +14,7 @@ mod offsets;
 mod read;
 mod remote_check;
 mod role;
+mod signal;
 mod tiering;
 mod traffic;
 mod waiters;
@@ -44,6 +45,7 @@ pub use leader::{FetchEpochs, FetchRecorded};
 pub use read::{FetchedSlice, Isolation};
 pub use remote_check::RemoteCheck;
 pub use role::leadership;
+pub use signal::Signal;
 pub use tiering::{TieredLog, TieringError};
 pub use waiters::{Interest, Waiter, Waiters, WokenList};
 

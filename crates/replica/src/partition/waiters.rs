@@ -7,6 +7,8 @@ use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 
+use super::signal::Signal;
+
 /// The change that a waiter is interested in. Every waiter is also woken by a change of the role, the ISR or the log
 /// start offset, and by the partition's removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,7 +22,7 @@ pub enum Interest {
 /// How a waiter is woken.
 pub enum Waiter {
     /// At every change.
-    Request(Arc<Notify>),
+    Request(Arc<Signal>),
     /// Once, by adding this key to the list. So one list can watch many idle partitions at no cost.
     Parked(Arc<WokenList>, (u64, i32)),
 }
@@ -99,8 +101,8 @@ impl WaitList {
     fn wake_each(&self) {
         let mut waiting = self.waiting.lock();
         waiting.by_id.retain(|_, waiter| match waiter {
-            Waiter::Request(notify) => {
-                notify.notify_one();
+            Waiter::Request(signal) => {
+                signal.raise();
                 true
             }
             Waiter::Parked(list, key) => {
