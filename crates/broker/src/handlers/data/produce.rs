@@ -15,6 +15,7 @@ mod repeats;
 #[cfg(test)]
 mod replication_tests;
 mod reply;
+mod success;
 mod trace;
 mod verify;
 mod wait;

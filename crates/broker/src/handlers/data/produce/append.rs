@@ -1,14 +1,33 @@
 //! Appends the batches of Produce requests that are processed together. Records are validated before the partition lock
 //! is taken, and each partition gets one write.
 
-use milena_log::{ProducerAppendError, VerificationGuard};
+use std::sync::Arc;
+
+use milena_log::{Appended, ProducerAppendError, VerificationGuard};
 use milena_protocol::reuse::Reused;
 use milena_protocol::{ErrorCode, reused};
+use milena_replica::partition::{AppendError, CommitTicket, Partition};
 use milena_replica::settings::PartitionSettings;
 
 use super::plan::{Plan, ProducePart};
 use super::records::{self, Accepted, ValidationBudget, Validator};
 use super::trace::AppendTrace;
+
+/// A batch that is about to be appended.
+struct Due<'f> {
+    /// Its position in [`Plan::parts`].
+    part: usize,
+    received: &'f mut [u8],
+    /// Set once its records are found valid.
+    accepted: Accepted,
+}
+
+impl Due<'_> {
+    /// See [`Accepted::stored`].
+    fn stored(&mut self, append_time: Option<i64>) -> &mut [u8] {
+        self.accepted.stored(self.received, append_time)
+    }
+}
 
 /// Appends the pending batches and records their offsets. Returns false if that exceeds `budget`, in which
 /// case the last batches of some partitions are still pending.
@@ -17,20 +36,18 @@ pub(super) fn append(frames: &mut [&mut [u8]], plan: &mut Plan, budget: Validati
     // Whether a batch is rejected must not depend on which requests arrived together.
     let Some(first) = parts.iter().find(|part| part.is_pending()).map(|part| part.frame) else { return true };
     let is_due = |part: &ProducePart| part.is_pending() && (budget == ValidationBudget::Short || part.frame == first);
-    let due = parts.iter().enumerate().filter(|(_, part)| is_due(part));
-    let mut order = reused!(usize).with(due.map(|(at, _)| at));
-    order.sort_unstable_by_key(|&at| (parts[at].partition_key(), at));
     let received = frames[first].len();
-    let mut batches = batch_slices(frames, parts);
+    let mut due = due_batches(frames, parts, is_due);
+    due.sort_unstable_by_key(|batch| (parts[batch.part].partition_key(), batch.part));
     Validator::with(|validator| {
         validator.begin(budget, received, parts.iter().map(|part| part.rejected.len()).sum());
-        let mut rest = &order[..];
-        while let Some(&first) = rest.first() {
-            let key = parts[first].partition_key();
-            let len = rest.iter().take_while(|&&at| parts[at].partition_key() == key).count();
-            let (group, after) = rest.split_at(len);
-            append_group(group, parts, &mut batches, now_ms, validator);
-            if group.iter().any(|&at| parts[at].is_pending()) {
+        let mut rest = &mut due[..];
+        while let [first, others @ ..] = rest {
+            let key = parts[first.part].partition_key();
+            let len = 1 + others.iter().take_while(|batch| parts[batch.part].partition_key() == key).count();
+            let (group, after) = rest.split_at_mut(len);
+            append_group(group, parts, now_ms, validator);
+            if group.iter().any(|batch| parts[batch.part].is_pending()) {
                 break;
             }
             rest = after;
@@ -39,72 +56,85 @@ pub(super) fn append(frames: &mut [&mut [u8]], plan: &mut Plan, budget: Validati
     !parts.iter().any(ProducePart::is_pending)
 }
 
-/// The bytes of each part's batch: disjoint pieces of the frames, in the order of the parts.
-fn batch_slices<'f>(frames: &'f mut [&mut [u8]], parts: &[ProducePart]) -> Reused<Option<&'f mut [u8]>> {
-    let mut slices = reused!(Option<&'static mut [u8]>);
-    let mut parts = parts.iter().peekable();
+/// The batches of the parts that are due: disjoint pieces of the frames, in the order of the parts.
+fn due_batches<'f>(
+    frames: &'f mut [&mut [u8]],
+    parts: &[ProducePart],
+    is_due: impl Fn(&ProducePart) -> bool,
+) -> Reused<Due<'f>> {
+    let mut due = reused!(Due<'static>);
+    let mut next = 0;
     for (number, frame) in frames.iter_mut().enumerate() {
         let (mut rest, mut at) = (&mut **frame, 0);
-        while let Some(part) = parts.next_if(|part| part.frame == number) {
-            if part.batch.is_empty() {
-                slices.push(None);
-                continue;
+        while let Some(part) = parts.get(next).filter(|part| part.frame == number) {
+            if is_due(part) {
+                let (before, after) = rest.split_at_mut(part.batch.end - at);
+                due.push(Due {
+                    part: next,
+                    received: &mut before[part.batch.start - at..],
+                    accepted: Accepted::default(),
+                });
+                (rest, at) = (after, part.batch.end);
             }
-            let (before, after) = rest.split_at_mut(part.batch.end - at);
-            slices.push(Some(&mut before[part.batch.start - at..]));
-            (rest, at) = (after, part.batch.end);
+            next += 1;
         }
     }
-    slices
+    due
 }
 
 /// Appends the batches of one partition.
-fn append_group(
-    group: &[usize],
-    parts: &mut [ProducePart],
-    batches: &mut [Option<&mut [u8]>],
-    now_ms: i64,
-    validator: &mut Validator,
-) {
-    let Some(partition) = parts[group[0]].partition.clone() else { return };
-    let mut good = check_records(group, &partition.settings(), parts, batches, now_ms, validator);
+fn append_group(group: &mut [Due<'_>], parts: &mut [ProducePart], now_ms: i64, validator: &mut Validator) {
+    let Some(partition) = parts[group[0].part].partition.clone() else { return };
+    let good = check_records(group, &partition.settings(), parts, now_ms, validator);
     if good.is_empty() {
         return;
     }
-    let guards = reused!(Option<VerificationGuard>).with(good.iter().map(|(at, _)| parts[*at].guard));
-    let mut taken = reused!(&'static mut [u8]);
-    let has_append_time = good.iter().any(|(_, accepted)| accepted.append_time.is_some());
+    let has_append_time = good.iter().any(|batch| batch.accepted.append_time.is_some());
     let (stamping, append_time) = has_append_time.then(|| partition.append_time()).unzip();
-    for (at, accepted) in &mut *good {
-        taken.extend(batches[*at].take().map(|received| accepted.stored(received, append_time)));
-    }
-    let trace = AppendTrace::begin(&partition, &taken);
-    let appended = partition.append_as_leader(&mut taken, &guards, now_ms);
+    let appended = if let [only] = good {
+        let guard = parts[only.part].guard;
+        write(&partition, &mut [only.stored(append_time)], &[guard], now_ms)
+    } else {
+        let guards = reused!(Option<VerificationGuard>).with(good.iter().map(|batch| parts[batch.part].guard));
+        let mut stored = reused!(&'static mut [u8]).with(good.iter_mut().map(|batch| batch.stored(append_time)));
+        write(&partition, &mut stored, &guards, now_ms)
+    };
     drop(stamping);
-    if let (Some(trace), Ok((appended, _))) = (trace, &appended) {
-        trace.end(&partition, &taken, appended);
-    }
-    let offsets = reused!(i64).with(taken.iter().map(|batch| base_offset(batch)));
-    drop(taken);
     match appended {
         Ok((appended, ticket)) => {
             let is_committed = partition.commit_status(ticket) == Some(Ok(()));
             let is_written = is_committed || partition.write_status(ticket) == Some(Ok(()));
-            for ((at, accepted), &base_offset) in good.iter().zip(&*offsets) {
-                parts[*at].base_offset = base_offset;
-                parts[*at].append_time = accepted.append_time.unwrap_or(-1);
-                parts[*at].log_start_offset = partition.log_start_offset().0;
-                let is_done = if parts[*at].awaits_isr { is_committed } else { is_written };
-                parts[*at].ticket = (!is_done).then_some(ticket);
+            for batch in &mut *good {
+                let part = &mut parts[batch.part];
+                part.base_offset = base_offset(batch.stored(None));
+                part.append_time = batch.accepted.append_time.unwrap_or(-1);
+                part.log_start_offset = partition.log_start_offset().0;
+                let is_done = if part.awaits_isr { is_committed } else { is_written };
+                part.ticket = (!is_done).then_some(ticket);
             }
             for (index, why) in appended.rejected {
-                record_unwritten(&mut parts[good[index].0], why);
+                record_unwritten(&mut parts[good[index].part], why);
             }
         }
         Err(error) => {
-            good.iter().for_each(|(at, _)| parts[*at].fail(partition.append_error(&error), None));
+            good.iter().for_each(|batch| parts[batch.part].fail(partition.append_error(&error), None));
         }
     }
+}
+
+/// Writes batches to the log, and traces that.
+fn write(
+    partition: &Arc<Partition>,
+    batches: &mut [&mut [u8]],
+    guards: &[Option<VerificationGuard>],
+    now_ms: i64,
+) -> Result<(Appended, CommitTicket), AppendError> {
+    let trace = AppendTrace::begin(partition, batches);
+    let appended = partition.append_as_leader(batches, guards, now_ms);
+    if let (Some(trace), Ok((appended, _))) = (trace, &appended) {
+        trace.end(partition, batches, appended);
+    }
+    appended
 }
 
 /// Records why the producer state kept a batch out of the log. A duplicate gets the offset and timestamp of its
@@ -125,31 +155,34 @@ fn record_unwritten(part: &mut ProducePart, why: ProducerAppendError) {
     part.ticket = None;
 }
 
-/// Validates the records of one partition's batches, and returns the accepted batches.
-fn check_records(
-    group: &[usize],
+/// Validates the records of one partition's batches. Moves the accepted ones to the front, in order, and returns them.
+fn check_records<'g, 'f>(
+    group: &'g mut [Due<'f>],
     settings: &PartitionSettings,
     parts: &mut [ProducePart],
-    batches: &mut [Option<&mut [u8]>],
     now_ms: i64,
     validator: &mut Validator,
-) -> Reused<(usize, Accepted)> {
-    let mut good = reused!((usize, Accepted));
-    for &at in group {
-        let part = &mut parts[at];
-        let Some(bytes) = &mut batches[at] else { continue };
+) -> &'g mut [Due<'f>] {
+    let mut good = 0;
+    for at in 0..group.len() {
+        let part = &mut parts[group[at].part];
+        let bytes = &mut *group[at].received;
         let accepted = records::accept(bytes, &settings.records, now_ms, validator);
         match accepted {
             // Reject it here, because the log would also fail the other requests' batches in the same append.
             Ok(accepted) if accepted.rebuilt.as_deref().unwrap_or(bytes).len() as u64 > settings.log.segment_bytes => {
                 part.fail(ErrorCode::RECORD_LIST_TOO_LARGE, None);
             }
-            Ok(accepted) => good.push((at, accepted)),
+            Ok(accepted) => {
+                group[at].accepted = accepted;
+                group.swap(good, at);
+                good += 1;
+            }
             Err(rejection) if validator.is_budget_exhausted(&rejection) => break,
             Err(rejection) => part.reject(rejection),
         }
     }
-    good
+    &mut group[..good]
 }
 
 /// The base offset that the append assigned to a batch.
@@ -201,6 +234,24 @@ mod tests {
             let outcomes: Vec<_> = plan.parts.iter().map(|part| (part.error, part.base_offset)).collect();
             assert_eq!(outcomes, offsets.map(|offset| (ErrorCode::NONE, offset)));
         }
+    }
+
+    #[test]
+    fn a_rejected_batch_leaves_the_others_of_each_partition_in_order() {
+        let replicas = test_partitions::topic(&[&[], &[]]);
+        let mut plan = Plan::default();
+        let batches = [(1, true), (0, false), (0, true), (1, false), (0, true), (1, true)];
+        let mut frames = batches.map(|(index, has_key)| {
+            let partition = replicas.topics().by_name("t").unwrap().leader(index).unwrap().clone();
+            partition.set_settings(test_partitions::settings(&[("cleanup.policy", "compact")]));
+            let mut builder = BatchBuilder::new();
+            builder.push(0, has_key.then_some(&b"key"[..]), Some(b"value"), &[]);
+            let frame = builder.build().unwrap();
+            plan.parts.push(ProducePart::new(plan.parts.len(), 0..frame.len(), index, Ok(partition)));
+            frame
+        });
+        assert!(append(&mut frames.each_mut().map(Vec::as_mut_slice), &mut plan, ValidationBudget::Short, 0));
+        assert_eq!(plan.parts.iter().map(|part| part.base_offset).collect::<Vec<_>>(), [0, -1, 0, -1, 1, 1]);
     }
 
     #[test]

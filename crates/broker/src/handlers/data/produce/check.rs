@@ -69,6 +69,7 @@ pub(super) fn request(
         timeout: millis(body.timeout_ms),
         transactional_id: transactional_id.map(Authorized::into_owned),
         topics: first_topic..plan.topics.len(),
+        parts: first..plan.parts.len(),
         throttle_ms: 0,
         logged: None,
     });

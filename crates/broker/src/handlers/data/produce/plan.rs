@@ -27,19 +27,19 @@ pub(super) struct Plan {
     pub parts: Vec<ProducePart>,
 }
 
-thread_local!(static KEPT: Cell<Plan> = Cell::default());
+thread_local!(static KEPT: Cell<Option<Plan>> = const { Cell::new(None) });
 
 impl Plan {
     /// An empty plan that reuses the allocations of this thread's previous one.
     pub(super) fn take() -> Self {
-        KEPT.take()
+        KEPT.take().unwrap_or_default()
     }
 
     /// Clears the plan and keeps its allocations for reuse.
     pub(super) fn put_back(mut self) {
         if self.parts.capacity() <= MAX_REUSED_PARTS {
             self.clear();
-            KEPT.set(self);
+            KEPT.set(Some(self));
         }
     }
 
@@ -71,21 +71,20 @@ impl Plan {
         &self.topics[request.topics.clone()]
     }
 
+    /// The parts of a request.
+    pub(super) fn parts(&self, request: &Request) -> &[ProducePart] {
+        &self.parts[request.parts.clone()]
+    }
+
     /// Whether the request's response is ready. With `is_late`, it no longer waits for followers.
     pub(super) fn poll_complete(&mut self, request: usize, is_late: bool) -> bool {
-        let Self { requests, topics, parts } = self;
-        let topics = &topics[requests[request].topics.clone()];
-        topics.iter().fold(true, |is_complete, topic| {
-            parts[topic.parts.clone()]
-                .iter_mut()
-                .fold(is_complete, |is_complete, part| part.poll_complete(is_late) && is_complete)
-        })
+        let parts = self.parts[self.requests[request].parts.clone()].iter_mut();
+        parts.fold(true, |is_complete, part| part.poll_complete(is_late) & is_complete)
     }
 
     /// The partitions that the request's response is waiting for.
     pub(super) fn awaited(&self, request: usize) -> impl Iterator<Item = Arc<Partition>> {
-        let topics = self.topics(&self.requests[request]);
-        let parts = topics.iter().flat_map(|topic| &self.parts[topic.parts.clone()]);
+        let parts = self.parts(&self.requests[request]).iter();
         parts.filter(|part| part.ticket.is_some()).filter_map(|part| part.partition.clone())
     }
 }
@@ -106,6 +105,8 @@ pub(super) struct Request {
     pub transactional_id: Option<OwnedAuthorized<kind::TransactionalId>>,
     /// Its topics, as positions in [`Plan::topics`].
     pub topics: Range<usize>,
+    /// Its batches, as positions in [`Plan::parts`].
+    pub parts: Range<usize>,
     /// Its entry in the request log.
     pub logged: Option<Arc<LoggedRequest>>,
 }

@@ -7,10 +7,11 @@ use milena_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, ProduceResponse,
     TopicProduceResponse,
 };
-use milena_protocol::{ApiKey, ErrorCode};
+use milena_protocol::{ApiKey, ErrorCode, Writer};
 
 use super::check::FIRST_TOPIC_ID_VERSION;
 use super::plan::{Plan, ProducePart, Request, Topic};
+use super::success;
 use crate::handlers::data::leader_hints::{LeaderHints, LeaderLookup};
 use milena_api::{Header, RequestError, write_response};
 
@@ -37,7 +38,7 @@ pub(super) fn respond(
 
 /// Checks the outcome of a request with acks=0.
 pub(super) fn check_unacknowledged(request: &Request, plan: &Plan) -> Result<(), RequestError> {
-    let mut parts = plan.topics(request).iter().flat_map(|topic| &plan.parts[topic.parts.clone()]);
+    let mut parts = plan.parts(request).iter();
     if let Some(logged) = &request.logged {
         logged.responded(&|visit| parts.clone().filter(|part| !part.replaced).for_each(|part| visit(part.error.0)));
     }
@@ -45,14 +46,31 @@ pub(super) fn check_unacknowledged(request: &Request, plan: &Plan) -> Result<(),
     failed.map_or(Ok(()), |part| Err(RequestError::SilentFailure(part.error.name())))
 }
 
+/// Encodes the response to a request.
 pub(super) fn put(
     request: &Request,
     plan: &Plan,
     leaders: LeaderLookup<'_>,
     out: &mut Outgoing,
 ) -> Result<(), RequestError> {
-    let responses = topic_responses(plan.topics(request), &plan.parts, request.version);
-    let mut response = ProduceResponse { responses, throttle_time_ms: request.throttle_ms, ..Default::default() };
+    if !success::applies(request, plan) {
+        return put_message(request, plan, leaders, out);
+    }
+    let mut writer = Writer::over(std::mem::take(&mut out.bytes));
+    let encoded = success::encode(request, plan, &mut writer);
+    out.bytes = writer.into_bytes();
+    Ok(encoded?)
+}
+
+/// Builds any response as a message, and encodes that.
+#[cold]
+fn put_message(
+    request: &Request,
+    plan: &Plan,
+    leaders: LeaderLookup<'_>,
+    out: &mut Outgoing,
+) -> Result<(), RequestError> {
+    let mut response = message(request, plan);
     let mut results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     if results.any(is_misdirected) && request.version >= FIRST_LEADER_VERSION {
         add_leaders(&mut response, LeaderHints::new(leaders));
@@ -62,6 +80,12 @@ pub(super) fn put(
     write_response(&header, out, &response)?;
     response.recycle();
     Ok(())
+}
+
+/// The response without leader hints.
+pub(super) fn message<'p>(request: &Request, plan: &'p Plan) -> ProduceResponse<'p> {
+    let responses = topic_responses(plan.topics(request), &plan.parts, request.version);
+    ProduceResponse { responses, throttle_time_ms: request.throttle_ms, ..Default::default() }
 }
 
 fn is_misdirected(result: &PartitionProduceResponse<'_>) -> bool {

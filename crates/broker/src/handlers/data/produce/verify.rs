@@ -48,20 +48,18 @@ pub(super) fn verify(
 ) -> Option<PendingVerification> {
     let (always_verify, now_ms) =
         (state.metadata.config().transaction_partition_verification_enable(), state.clock.now_ms());
-    let Plan { requests, topics, parts } = plan;
+    let Plan { requests, parts, .. } = plan;
     for (index, request) in requests.iter().enumerate().skip(from) {
         let support = support(request.version);
         let is_verified = always_verify || support == TransactionSupportedOperation::Implicit;
         let Some(id) = request.transactional_id.as_ref().filter(|_| is_verified) else { continue };
         let (mut opening, mut producer) = (Vec::new(), None);
-        for topic in &topics[request.topics.clone()] {
-            for at in topic.parts.clone() {
-                let part = &mut parts[at];
-                if let Some(own) = begin(part, &frames[part.frame][part.batch.clone()], support, now_ms) {
-                    // The batches of one request are known to have a single producer.
-                    producer = Some(own);
-                    opening.push(at);
-                }
+        for at in request.parts.clone() {
+            let part = &mut parts[at];
+            if let Some(own) = begin(part, &frames[part.frame][part.batch.clone()], support, now_ms) {
+                // The batches of one request are known to have a single producer.
+                producer = Some(own);
+                opening.push(at);
             }
         }
         let Some(producer) = producer else { continue };
