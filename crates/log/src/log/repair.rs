@@ -45,6 +45,10 @@ impl SegmentView {
         self.walk_through(Window::new(file, self.segment.size))
     }
 
+    pub(super) fn walk_in_background<'v>(&'v self, file: &'v dyn File) -> Walk<'v> {
+        self.walk_through(Window::in_background(file))
+    }
+
     fn walk_through<'v>(&'v self, window: Window<'v>) -> Walk<'v> {
         Walk::new(window, self.segment.size, self.offsets.clone(), &self.epochs)
     }

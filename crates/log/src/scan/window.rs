@@ -4,7 +4,7 @@
 use std::io;
 
 use crc_fast::{CrcAlgorithm, Digest};
-use milena_io::File;
+use milena_io::{File, background};
 use milena_records::layout::{ATTRIBUTES_AT, BATCH_OVERHEAD, LOG_OVERHEAD, MAGIC, MAGIC_AT};
 use milena_records::{Batch, EndTransaction, legacy};
 use milena_types::Offset;
@@ -33,7 +33,7 @@ impl<'f> Window<'f> {
         Self { file, buf: vec![0; BUFFER.min(size as usize)], start: 0, len: 0, yields: false }
     }
 
-    /// A small window that yields the CPU before each read.
+    /// A small window that yields the CPU between reads.
     pub(crate) fn in_background(file: &'f dyn File) -> Self {
         Self { yields: true, ..Self::new(file, BACKGROUND_BYTES) }
     }
@@ -44,7 +44,7 @@ impl<'f> Window<'f> {
         let have = if held.contains(&position) { (*held.end() - position) as usize } else { 0 };
         if have < min.max(1) {
             if self.yields {
-                std::thread::yield_now();
+                background::yield_if_due();
             }
             self.len = self.file.read_at(&mut self.buf, position)?;
             self.start = position;

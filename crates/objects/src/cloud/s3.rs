@@ -9,6 +9,7 @@ use http_body_util::BodyExt;
 use hyper::Method;
 use hyper::header::AUTHORIZATION;
 use md5::{Digest, Md5};
+use milena_io::background;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential};
 use object_store::client::{HttpClient, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService};
 use object_store::{Attribute, StaticCredentialProvider};
@@ -191,7 +192,10 @@ impl HttpService for ContentMd5 {
             let mut hash = Md5::new();
             let mut body = request.body().clone();
             while let Some(frame) = body.frame().await {
-                hash.update(frame?.into_data().unwrap_or_default());
+                for step in frame?.into_data().unwrap_or_default().chunks(background::STEP_BYTES) {
+                    hash.update(step);
+                    background::yield_if_due();
+                }
             }
             let value = BASE64_STANDARD.encode(hash.finalize()).parse().expect("base64 is ASCII");
             request.headers_mut().insert("content-md5", value);

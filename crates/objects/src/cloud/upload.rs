@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use hyper::Method;
-use milena_io::FileExt;
+use milena_io::background;
 use milena_io::objects::Body;
 use object_store::path::Path;
 use object_store::{PutMode, PutPayload};
@@ -41,7 +41,7 @@ impl<'a> Parts<'a> {
                 let buffers = store.buffers.clone();
                 store.workers.spawn_blocking(move || {
                     let mut buffer = buffers.take((range.end - range.start) as usize);
-                    file.read_exact_at(buffer.as_mut(), range.start).map(|()| buffer.freeze())
+                    background::read_exact_at(&*file, buffer.as_mut(), range.start).map(|()| buffer.freeze())
                 })
             })),
         };

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
+use milena_io::background::{self, STEP_BYTES};
 
 use crate::buffers::{Buffer, Buffers};
 
@@ -20,8 +21,11 @@ pub(super) fn copy(
     #[cfg(target_os = "linux")]
     let range = direct::copy(source, target, &range)?..range.end;
     let mut buffer = buffers.take((range.end - range.start) as usize);
-    milena_io::FileExt::read_exact_at(source, buffer.as_mut(), range.start)?;
-    target.write_all_at(buffer.as_ref(), range.start)?;
+    background::read_exact_at(source, buffer.as_mut(), range.start)?;
+    for (step, position) in buffer.as_ref().chunks(STEP_BYTES).zip(range.step_by(STEP_BYTES)) {
+        target.write_all_at(step, position)?;
+        background::yield_if_due();
+    }
     Ok(buffer.as_ref().len())
 }
 
@@ -40,7 +44,7 @@ mod direct {
     use rustix::fs::{OFlags, fcntl_setfl};
     use rustix::pipe::{SpliceFlags, fcntl_setpipe_size, splice};
 
-    use super::{Buffer, File, FileExt, Range, io};
+    use super::{Buffer, File, FileExt, Range, background, io};
 
     /// The alignment of positions, lengths and addresses.
     const BLOCK: usize = 4096;
@@ -68,6 +72,7 @@ mod direct {
             let end = range.end - range.end % BLOCK as u64;
             let mut written = range.start;
             while written < end {
+                background::yield_if_due();
                 let mut read = written;
                 let flags = SpliceFlags::empty();
                 let len = splice(&source, Some(&mut read), &writer, None, (end - written) as usize, flags).ok()?;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use hyper::Uri;
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
+use milena_io::background;
 use object_store::client::HttpRequestBody;
 use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -95,6 +96,9 @@ impl AsyncWrite for Watched {
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let call = Pin::new(&mut self.socket).poll_write_vectored(context, bufs);
+        if let Poll::Ready(Ok(sent)) = call {
+            background::yield_after(sent);
+        }
         self.watch(context, call)
     }
 

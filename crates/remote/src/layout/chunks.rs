@@ -5,7 +5,9 @@ use std::ops::Range;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use milena_io::background;
 use milena_protocol::Reader;
+use zstd_safe::{CCtx, InBuffer, OutBuffer};
 
 /// A chunk is decompressed in memory.
 pub(super) const MAX_CHUNK_BYTES: u32 = 128 << 20;
@@ -82,14 +84,47 @@ pub(super) fn encode_sizes(sizes: &[u32]) -> io::Result<String> {
 /// One frame that states its content size, which Aiven's plugin needs.
 pub(super) fn compress(bytes: &[u8]) -> io::Result<Vec<u8>> {
     let mut frame = Vec::with_capacity(zstd_safe::compress_bound(bytes.len()));
-    zstd_safe::compress(&mut frame, bytes, zstd_safe::CLEVEL_DEFAULT)
-        .map_err(|code| io::Error::other(zstd_safe::get_error_name(code)))?;
+    let missing =
+        compress_in_steps(bytes, &mut frame).map_err(|code| io::Error::other(zstd_safe::get_error_name(code)))?;
+    if missing > 0 {
+        return Err(io::Error::other("a compressed chunk exceeds its bound"));
+    }
     // An upload counts the length of the frames that it holds.
     frame.shrink_to_fit();
     Ok(frame)
 }
 
+/// Returns the bytes that did not fit into `frame`. With the pledged size, unconsumed input is an error.
+fn compress_in_steps(bytes: &[u8], frame: &mut Vec<u8>) -> zstd_safe::SafeResult {
+    let mut context = CCtx::create();
+    let mut output = OutBuffer::around(frame);
+    context.set_pledged_src_size(Some(bytes.len() as u64))?;
+    for step in bytes.chunks(background::STEP_BYTES) {
+        context.compress_stream(&mut output, &mut InBuffer::around(step))?;
+        background::yield_if_due();
+    }
+    context.end_stream(&mut output)
+}
+
 /// Returns `None` unless `frames` hold exactly `size` bytes.
 pub(super) fn decompress(frames: &[u8], size: usize, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
     (zstd_safe::decompress(&mut bytes, frames) == Ok(size)).then_some(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_io::{Rng, SimRng};
+
+    use super::*;
+
+    #[test]
+    fn an_incompressible_chunk_of_any_number_of_steps_is_one_frame_with_its_size() {
+        for size in [1, background::STEP_BYTES, 3 * background::STEP_BYTES + 1] {
+            let mut bytes = vec![0; size];
+            SimRng::new(1).fill(&mut bytes);
+            let frame = compress(&bytes).unwrap();
+            assert_eq!(zstd_safe::get_frame_content_size(&frame).ok(), Some(Some(size as u64)));
+            assert!(decompress(&frame, size, Vec::with_capacity(size)) == Some(bytes));
+        }
+    }
 }

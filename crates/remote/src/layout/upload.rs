@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use milena_io::objects::Body;
-use milena_io::{File, FileExt};
+use milena_io::{File, background};
 use milena_log::ExportCheck;
 use milena_records::layout::{ATTRIBUTES_AT, CODEC_MASK, MAGIC, MAGIC_AT};
 use parking_lot::Mutex;
@@ -140,7 +140,7 @@ impl SegmentStore {
             let (pool, log, sizes) = shared.clone();
             let frame = move || {
                 let mut chunk = vec![0; chunk_size.min(size - position) as usize];
-                log.read_exact_at(&mut chunk, position.into())?;
+                background::read_exact_at(&*log, &mut chunk, position.into())?;
                 let frame = compress(&chunk)?;
                 sizes.lock().push(frame.len() as u32);
                 Ok(Bytes::from(frame))

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use milena_io::{File, OpenMode, platform};
+use milena_io::{File, OpenMode, background, platform};
 use milena_types::Offset;
 use parking_lot::Mutex;
 
@@ -181,8 +181,7 @@ impl SegmentView {
     fn check_file(&self, file: &dyn File, cursor: ScrubCursor) -> Result<Checked> {
         let os_file = file.os_file().ok().filter(|_| cursor.is_background);
         os_file.iter().for_each(|file| platform::disable_readahead(file));
-        let mut walk =
-            if cursor.is_background { self.walk_through(Window::in_background(file)) } else { self.walk(file) };
+        let mut walk = if cursor.is_background { self.walk_in_background(file) } else { self.walk(file) };
         let first = self.seek(file, &mut walk, cursor)?;
         let start = walk.position;
         let from = walk.offsets.start;
@@ -207,7 +206,7 @@ impl SegmentView {
             // A few pages at a time, and one piece more, because the walk has read ahead.
             for piece in first / BACKGROUND_BYTES..=walk.position.div_ceil(BACKGROUND_BYTES) {
                 platform::evict(file, piece * BACKGROUND_BYTES, (piece + 1) * BACKGROUND_BYTES);
-                std::thread::yield_now();
+                background::yield_if_due();
             }
         }
         let has_wrong_files = holes.is_empty() && !indexes_match(self, &batches)?;

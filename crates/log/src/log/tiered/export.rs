@@ -64,7 +64,7 @@ impl ExportCheck {
     /// # Errors
     /// [`LogError::Corrupt`] or [`LogError::Io`].
     pub fn run(&self) -> Result<()> {
-        let mut walk = self.view.walk(&*self.file);
+        let mut walk = self.view.walk_in_background(&*self.file);
         while let Some(step) = self.view.reading(walk.next())? {
             if let Step::Hole(hole) = step {
                 return Err(self.view.corrupt(hole));
@@ -220,7 +220,7 @@ impl SegmentView {
         let mut producers = snapshot.unwrap_or_default();
         let mut aborted = Vec::new();
         let mut indexes = IndexFiles::new(base_offset);
-        let mut walk = self.walk(file);
+        let mut walk = self.walk_in_background(file);
         while let Some(step) = self.reading(walk.next())? {
             let batch = match step {
                 Step::Batch(batch) => batch,
