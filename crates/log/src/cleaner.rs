@@ -16,6 +16,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use milena_io::background;
 use milena_records::{AnyBatch, Batch, BatchError, BuildError, RecordError, any_batches};
 use milena_types::Offset;
 use parking_lot::Mutex;
@@ -175,10 +176,12 @@ struct Round<'c> {
 
 impl Round<'_> {
     fn should_continue(&mut self, bytes: usize) -> Result<(), CleanError> {
+        background::yield_if_due();
         if self.host.should_continue(bytes as u64) { Ok(()) } else { Err(CleanError::Aborted) }
     }
 
     fn source(&self, base_offset: Offset) -> Result<Source, CleanError> {
+        background::yield_if_due();
         self.log.lock().source(self.version, base_offset)?.ok_or(CleanError::Aborted)
     }
 
@@ -297,6 +300,7 @@ impl Cleaner {
                         return Ok(());
                     }
                     position += entry.size() as u64;
+                    background::yield_after(entry.size());
                 }
             }
             let next = dirty.get(at + 1).map_or(round.task.end, |next| next.base_offset);
@@ -308,11 +312,14 @@ impl Cleaner {
     /// Writes a group's segments into one and swaps it in.
     fn clean_group(&mut self, round: &mut Round<'_>, group: &[SegmentSizes]) -> Result<(), CleanError> {
         let base_offset = group[0].base_offset;
+        // A fresh slice makes a preemption under the lock unlikely.
+        background::yield_if_due();
         let target = round.log.lock().create_target(round.version, base_offset)?;
         let mut target = target.ok_or(CleanError::Aborted)?;
         let written = self.write_group(round, group, &mut target);
         let swapped = written.and_then(|()| {
             let mut deleted = Vec::new();
+            background::yield_if_due();
             let swapped = round.log.lock().swap_in(round.version, &target, group, &mut deleted);
             round.host.remove_later(deleted);
             if swapped? { Ok(()) } else { Err(CleanError::Aborted) }
@@ -327,6 +334,7 @@ impl Cleaner {
             let log = round.log.lock();
             (std::sync::Arc::clone(log.disk()), log.dir().to_owned())
         };
+        background::yield_if_due();
         let synced = disk.sync_dir(&dir).context("syncing", &dir);
         // Without a descriptor no fsync has failed, and the next flush syncs the directory.
         if synced.as_ref().is_err_and(|error| !error.is_out_of_files()) {
@@ -389,6 +397,7 @@ impl Cleaner {
                         }
                     }
                     at += entry.size();
+                    background::yield_after(entry.size());
                 }
                 let written = self.write_pieces(target)?;
                 round.should_continue(len + written)?;

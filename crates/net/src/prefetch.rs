@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use milena_io::{File, platform};
+use milena_io::{File, background, platform};
 use tokio::task::JoinHandle;
 
 /// Bytes probed at a time.
@@ -92,8 +92,7 @@ fn read(file: &dyn File, mut position: u64, len: u64) -> io::Result<()> {
             break;
         }
         position += read as u64;
-        // Yield, so that a reactor on the same CPU does not wait for the whole range.
-        std::thread::yield_now();
+        background::yield_if_due();
     }
     Ok(())
 }

@@ -29,8 +29,6 @@ use throttler::Throttler;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum backoff: scanning for dirty logs without a pause would keep a core busy.
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
-/// How often a cleaner yields the CPU, so that a reactor on the same core need not wait for the end of a time slice.
-const YIELD_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The cleaner threads. Their number follows the current value of `log.cleaner.threads`.
 pub struct LogCleaner(Arc<Shared>);
@@ -204,7 +202,7 @@ impl Shared {
             max_record_bytes: settings.records.max_record_bytes,
         };
         let mut cleaner = Cleaner::new(self.cleaner_config(settings.records.max_decompressed_bytes()));
-        let mut cleaning = Cleaning { shared: self, partition, number, yielded_at: self.storage.env().monotonic() };
+        let mut cleaning = Cleaning { shared: self, partition, number };
         record_segments(partition, Offset::ZERO)?;
         let cleaned = cleaner.clean(partition.log_mutex(), task, &mut cleaning)?;
         let log = partition.log();
@@ -277,16 +275,11 @@ struct Cleaning<'c> {
     shared: &'c Arc<Shared>,
     partition: &'c Arc<Partition>,
     number: usize,
-    yielded_at: Duration,
 }
 
 impl CleanerHost for Cleaning<'_> {
     fn should_continue(&mut self, bytes: u64) -> bool {
         let (partition, shared, env) = (self.partition, self.shared, self.shared.storage.env());
-        if env.monotonic() >= self.yielded_at + YIELD_INTERVAL {
-            std::thread::yield_now();
-            self.yielded_at = env.monotonic();
-        }
         let rate = || shared.config.load().log_cleaner_io_max_bytes_per_second();
         let (charged_at, now) = (rate(), env.monotonic());
         let until = now + shared.throttler.lock().charge(bytes, charged_at, now);

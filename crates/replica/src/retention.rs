@@ -5,6 +5,7 @@ pub(crate) mod tiered;
 
 use std::sync::Arc;
 
+use milena_io::background;
 use milena_log::{DueSegments, Log, LogError, LogView, Removal};
 
 use crate::partition::Partition;
@@ -19,6 +20,7 @@ use crate::storage::Storage;
 /// # Errors
 /// When the disk fails. Segments removed before the failure stay removed.
 pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage) -> Result<DueSegments, LogError> {
+    background::yield_if_due();
     let now_ms = storage.env().now_ms();
     if partition.is_retired() || partition.log().is_poisoned() {
         return Ok(DueSegments::default());
@@ -47,6 +49,7 @@ pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage)
 
 fn remove_segments(partition: &Arc<Partition>, storage: &Storage, removal: Removal) -> Result<(), LogError> {
     removal.sync()?;
+    background::yield_if_due();
     let mut deleted = Vec::new();
     let removed = partition.change_log_start(|log| log.remove_segments(removal, &mut deleted));
     partition.flush_finished_soon();

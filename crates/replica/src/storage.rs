@@ -288,7 +288,7 @@ impl Storage {
             let _call = directory.calls.begin();
             let removed = match &deletion.what {
                 Deleted::Partition(path, _) | Deleted::Directory(path) => directory.files.remove_partition(path),
-                Deleted::File(path) => self.disk.remove_file(path),
+                Deleted::File(path) => self.disk.remove_file_in_background(path),
             };
             // Only now is it impossible to reopen the files.
             if let Deleted::Partition(_, partition) = &deletion.what

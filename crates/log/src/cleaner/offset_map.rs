@@ -1,5 +1,6 @@
 //! The cleaner's map from key to latest offset. An open-addressing table of bounded size that stores only key hashes.
 
+use milena_io::background;
 use milena_records::{Batch, Record, Records};
 use milena_types::Offset;
 use siphasher::sip128::{Hash128, SipHasher13};
@@ -132,6 +133,10 @@ impl OffsetMap {
     /// Fills `run` with the next records; false at the end. Prefetches their slots in one loop, so that the cache
     /// misses overlap.
     fn next_run<'r>(&self, records: &mut Records<'r>, run: &mut Run<'r>) -> Result<bool, RewriteError> {
+        // A large batch takes many slices.
+        if run.len() == RUN {
+            background::yield_if_due();
+        }
         run.clear();
         for record in records.take(RUN) {
             let record = record?;
@@ -187,6 +192,7 @@ impl OffsetMap {
                 let at = self.slot_of(KeyHash([slot[0], slot[1]]));
                 self.slots[at] = slot;
             }
+            background::yield_after(ENTRY);
             // Both tables are processed from the end, so together they use little more memory than the new one.
             if old.len().is_multiple_of(SHRINK_STEP) {
                 old.shrink_to_fit();

@@ -81,8 +81,21 @@ impl Flush {
     /// [`LogError::Io`]; a failed fsync cannot be retried, so the log then rejects every change. It does not when only *spare* has failed or
     /// a file could not be opened for lack of descriptors: the next flush retries.
     pub fn sync(&self) -> Result<()> {
+        self.sync_with(|file| file.sync_data())
+    }
+
+    /// As [`sync`](Self::sync), for a flush that no request waits for. It leaves the CPU to requests, and may take longer.
+    ///
+    /// # Errors
+    /// As `sync`.
+    pub fn sync_in_background(&self) -> Result<()> {
+        // More than a rolled segment and the active one are a backlog, which must not grow.
+        if self.data.len() > 2 { self.sync() } else { self.sync_with(|file| file.sync_data_in_background()) }
+    }
+
+    fn sync_with(&self, sync_data: fn(&dyn File) -> std::io::Result<()>) -> Result<()> {
         self.free_spare()?;
-        let result = self.sync_all();
+        let result = self.sync_all(sync_data);
         if result.as_ref().is_err_and(|error| !error.is_out_of_files()) {
             self.shared.poisoned.store(true, Ordering::Release);
         }
@@ -103,12 +116,12 @@ impl Flush {
         self.spare.iter().try_for_each(|(path, file, end)| file.truncate(*end).context("trimming", path))
     }
 
-    fn sync_all(&self) -> Result<()> {
+    fn sync_all(&self, sync_data: fn(&dyn File) -> std::io::Result<()>) -> Result<()> {
         if self.shared.poisoned.load(Ordering::Acquire) {
             return Err(LogError::Poisoned { dir: self.dir.clone() });
         }
         for (path, file) in self.data.iter().chain(&self.indexes) {
-            file.sync_data().context("syncing", path)?;
+            sync_data(&**file).context("syncing", path)?;
         }
         let mut gate = self.shared.gate.lock();
         if self.generation < gate.generation {

@@ -8,7 +8,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use milena_io::{File, OpenMode};
+use milena_io::{File, OpenMode, background};
 use milena_types::Offset;
 
 use super::Log;
@@ -77,6 +77,7 @@ impl Preparation {
     /// Returns the bytes that were reserved.
     fn create_blanks(&self, mut bytes: u64) -> io::Result<u64> {
         for (name, suffix) in BLANKS {
+            background::yield_if_due();
             let file = self.files.disk.open(&self.files.dir.join(name), OpenMode::Create)?;
             if suffix == LOG && file.allocate(0, bytes).is_err() {
                 // A full disk needs the part that was reserved.

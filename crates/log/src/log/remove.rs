@@ -31,7 +31,7 @@ impl Removal {
     /// # Errors
     /// [`LogError::Io`](crate::LogError::Io); nothing is removed then.
     pub fn sync(&self) -> Result<()> {
-        self.flush.as_ref().map_or(Ok(()), Flush::sync)?;
+        self.flush.as_ref().map_or(Ok(()), Flush::sync_in_background)?;
         match self.disk.open(&self.snapshot, OpenMode::Write).and_then(|file| file.sync_data()) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
             synced => synced.context("syncing", &self.snapshot),

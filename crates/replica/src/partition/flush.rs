@@ -190,7 +190,9 @@ impl Partition {
         let begun = begin(&mut self.log.lock())?;
         if let Some(flush) = &begun {
             let _call = self.directory().calls.begin();
-            self.flusher.timed(|| flush.sync())?;
+            let config = Arc::clone(&self.settings().log);
+            let is_urgent = config.flush_messages < i64::MAX || config.flush_ms < i64::MAX;
+            self.flusher.timed(|| if is_urgent { flush.sync() } else { flush.sync_in_background() })?;
         }
         let mut log = self.log.lock();
         if begun.is_some_and(|flush| !log.flushed(flush)) {

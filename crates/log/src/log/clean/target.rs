@@ -202,7 +202,7 @@ impl Target {
         self.offsets.write_out()?;
         self.times.write_out()?;
         for output in self.outputs() {
-            output.file.sync_data().context("syncing", &output.path)?;
+            output.file.sync_data_in_background().context("syncing", &output.path)?;
         }
         Ok(())
     }
