@@ -157,8 +157,10 @@ impl<S: Service> Connection<S> {
         let mut unserved = self.client.received.len();
         loop {
             let received = self.client.received.len();
-            self.serve();
-            self.queue.poll_fresh(cx);
+            if received > 0 {
+                self.serve();
+                self.queue.poll_fresh(cx);
+            }
             if self.queue.closing().is_some_and(|closing| closing.now) {
                 return Poll::Ready(self.close_reason());
             }
@@ -220,14 +222,15 @@ impl<S: Service> Connection<S> {
     }
 
     fn has_servable_frame(&self) -> bool {
-        self.queue.may_serve(self.limits())
+        self.client.received.len() > 0
+            && self.queue.may_serve(self.limits())
             && matches!(self.client.received.head(self.max_frame_bytes), FrameState::Complete(_))
     }
 
     /// Passes complete frames to the service, as far as the reply limits allow.
     fn serve(&mut self) {
         let limits = self.limits();
-        while self.queue.may_serve(limits) {
+        while self.client.received.len() > 0 && self.queue.may_serve(limits) {
             let max_frame_bytes = self.max_frame_bytes;
             match self.client.received.head(max_frame_bytes) {
                 FrameState::Complete(_) => {}
@@ -273,6 +276,9 @@ impl<S: Service> Connection<S> {
             self.client.session.service.count_errors(&errors);
             errors.recycle();
         }
+        if self.queue.out.is_empty() {
+            return Poll::Ready(Ok(()));
+        }
         while let Some(piece) = self.queue.out.next() {
             if *sent >= MAX_SENT_PER_TURN {
                 yield_turn(cx);
@@ -281,11 +287,11 @@ impl<S: Service> Connection<S> {
             let result = match piece {
                 Piece::Bytes { bytes, more } => self.client.stream.try_send(bytes, more),
                 Piece::File(FileRange { file, position, len, cold: false, .. }) => {
-                    self.client.stream.try_send_file(&**file, *position, *len)
+                    self.client.stream.try_send_file(&**file, *position, *len, self.queue.out.len())
                 }
                 Piece::File(FileRange { file, position, len, .. }) => {
                     let cached = ready!(self.prefetcher.poll(cx, file, *position, *len));
-                    let sent = self.client.stream.try_send_file(&**file, *position, cached);
+                    let sent = self.client.stream.try_send_file(&**file, *position, cached, self.queue.out.len());
                     sent.inspect(|count| self.prefetcher.sent(*count as u64))
                 }
             };

@@ -139,16 +139,19 @@ impl Outgoing {
         }
     }
 
+    #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.bytes.is_empty() && self.ranges.is_empty()
     }
 
     /// Unsent bytes, including those in file ranges.
+    #[inline]
     pub(crate) fn len(&self) -> u64 {
         (self.bytes.len() - self.sent) as u64 + self.file_bytes
     }
 
     /// Number of unsent file ranges.
+    #[inline]
     pub(crate) fn ranges_left(&self) -> usize {
         self.ranges.len() - self.ranges_sent
     }

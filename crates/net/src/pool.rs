@@ -33,11 +33,16 @@ struct FreeList {
 
 impl FreeList {
     #[inline]
-    fn take(&mut self, min_len: usize) -> Option<Vec<u8>> {
-        let index = self.free.iter().rposition(|buffer| buffer.len() >= min_len)?;
-        let buffer = if index + 1 == self.free.len() { self.free.pop()? } else { self.free.remove(index) };
+    fn pop(&mut self) -> Option<Vec<u8>> {
+        let buffer = self.free.pop()?;
         self.fewest = self.fewest.min(self.free.len());
         Some(buffer)
+    }
+
+    fn take(&mut self, min_len: usize) -> Option<Vec<u8>> {
+        let index = self.free.iter().rposition(|buffer| buffer.len() >= min_len)?;
+        self.free[index..].rotate_left(1);
+        self.pop()
     }
 
     #[inline]
@@ -59,7 +64,7 @@ impl BufferPool {
     /// A buffer for at least `len` received bytes.
     pub(crate) fn take(&mut self, len: usize) -> Vec<u8> {
         if len <= READ_BUFFER_BYTES {
-            return self.standard.take(0).unwrap_or_else(|| vec![0; READ_BUFFER_BYTES]);
+            return self.standard.pop().unwrap_or_else(|| vec![0; READ_BUFFER_BYTES]);
         }
         let rounded = if len <= MAX_KEPT_BYTES { len.next_power_of_two() } else { len };
         self.large.take(len).unwrap_or_else(|| vec![0; rounded])
@@ -80,7 +85,7 @@ impl BufferPool {
     pub(crate) fn take_output(&mut self, brief: bool) -> Vec<u8> {
         let (short, long) = (&mut self.brief_output, &mut self.output);
         let (first, second) = if brief { (short, long) } else { (long, short) };
-        first.take(0).or_else(|| second.take(0)).unwrap_or_default()
+        first.pop().or_else(|| second.pop()).unwrap_or_default()
     }
 
     /// Returns an empty output buffer to the pool.

@@ -37,7 +37,7 @@ struct Slot {
 }
 
 enum SlotState {
-    /// Not polled yet.
+    /// Not polled yet, and behind other replies.
     Fresh(Pin<Box<dyn RecyclableFuture<Reply>>>),
     /// Polled with the task's waker, because it was at the front.
     First(Pin<Box<dyn RecyclableFuture<Reply>>>),
@@ -134,7 +134,8 @@ impl ReplyQueue {
         let holds = pipelining == Pipelining::Hold;
         self.held += usize::from(holds);
         self.fresh += 1;
-        self.slots.push_back(Slot { state: SlotState::Fresh(reply), holds, after: Outgoing::empty(), timer: None });
+        let state = if self.slots.is_empty() { SlotState::First(reply) } else { SlotState::Fresh(reply) };
+        self.slots.push_back(Slot { state, holds, after: Outgoing::empty(), timer: None });
     }
 
     /// Stops `timer` when the last queued reply is ready to send. An immediate reply behind a timed one is ready now.
@@ -168,11 +169,13 @@ impl ReplyQueue {
     }
 
     /// Whether serving has stopped for good.
+    #[inline]
     pub(crate) fn is_shut(&self) -> bool {
         self.shut
     }
 
     /// How the connection is about to end.
+    #[inline]
     pub(crate) fn closing(&self) -> Option<&Closing> {
         self.closing.as_ref()
     }
@@ -183,6 +186,7 @@ impl ReplyQueue {
     }
 
     /// Whether replies are outstanding.
+    #[inline]
     pub(crate) fn has_outstanding(&self) -> bool {
         !self.slots.is_empty()
     }
@@ -230,8 +234,9 @@ impl ReplyQueue {
 
     fn poll_from(&mut self, from: usize, cx: &mut Context<'_>) {
         self.fresh = 0;
-        for (index, slot) in self.slots.iter_mut().enumerate().skip(from) {
-            let Some(reply) = slot.state.poll(index == 0, cx) else { continue };
+        for index in from..self.slots.len() {
+            let slot = &mut self.slots[index];
+            let Some(reply) = slot.state.poll(cx) else { continue };
             self.behind += reply.len();
             // A reply that is written later must not see the effects of later requests.
             if !matches!(reply.content, Content::Write(_)) {
@@ -302,11 +307,11 @@ impl SlotState {
     }
 
     /// Polls the future if it may have been woken. Returns the reply if it has just completed.
-    fn poll(&mut self, first: bool, cx: &mut Context<'_>) -> Option<Reply> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Option<Reply> {
         if let Self::Fresh(_) = self
             && let Self::Fresh(reply) = std::mem::replace(self, Self::Done(Reply::none()))
         {
-            *self = if first { Self::First(reply) } else { Self::Behind(reply, SlotWaker::new(cx.waker())) };
+            *self = Self::Behind(reply, SlotWaker::new(cx.waker()));
         }
         let polled = match self {
             Self::First(reply) => reply.as_mut().poll(cx),
@@ -320,5 +325,29 @@ impl SlotState {
             Poll::Ready(reply) => Some(reply),
             Poll::Pending => None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_waker_is_reused_unless_something_can_still_wake_it() {
+        let mut queue = ReplyQueue::new();
+        let (wakers, _kept) = std::sync::mpsc::channel();
+        for _ in 0..3 {
+            queue.push(later::future(std::future::ready(Reply::none())), Pipelining::Continue);
+            let wakers = wakers.clone();
+            let keeps_waker = std::future::poll_fn(move |cx| {
+                wakers.send(cx.waker().clone()).unwrap();
+                Poll::Ready(Reply::none())
+            });
+            queue.push(later::future(keeps_waker), Pipelining::Continue);
+            queue.push(later::future(std::future::ready(Reply::none())), Pipelining::Continue);
+        }
+        queue.poll(&mut Context::from_waker(Waker::noop()));
+        assert!(queue.is_empty());
+        assert_eq!(std::iter::from_fn(spare::take::<Arc<SlotWaker>>).count(), 1);
     }
 }

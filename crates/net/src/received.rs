@@ -22,6 +22,7 @@ pub(crate) struct ReceiveBuffer {
 
 impl ReceiveBuffer {
     /// Bytes not served yet.
+    #[inline]
     pub(crate) fn len(&self) -> usize {
         self.end - self.start
     }
@@ -100,17 +101,19 @@ impl ReceiveBuffer {
     /// Ends the wake-up, and returns the buffer to the pool if little or nothing is left in it.
     #[inline]
     pub(crate) fn release_buffers(&mut self, pool: &mut BufferPool) {
-        if self.buffer.len() < READ_BUFFER_BYTES && self.len() > 0 {
+        if self.buffer.is_empty() || (self.buffer.len() < READ_BUFFER_BYTES && self.len() > 0) {
             return;
         }
-        if self.len() <= STASH_BYTES {
-            let stash = self.buffer[self.start..self.end].to_vec();
-            (self.start, self.end) = (0, stash.len());
-            pool.put(std::mem::replace(&mut self.buffer, stash));
+        if self.len() == 0 {
+            self.clear();
+            pool.put(std::mem::take(&mut self.buffer));
+        } else if self.len() <= STASH_BYTES {
+            self.stash(pool, &[]);
         }
     }
 
     /// Bytes of memory held between wake-ups.
+    #[inline]
     pub(crate) fn held(&self) -> u64 {
         self.buffer.len() as u64
     }

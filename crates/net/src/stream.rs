@@ -117,11 +117,14 @@ impl Stream {
         }
     }
 
-    /// Sends a range of a file. Sends less than requested if the socket fills up or the range is long.
-    pub(crate) fn try_send_file(&mut self, file: &dyn File, position: u64, len: u64) -> io::Result<usize> {
+    /// Sends a range of a file. Sends less than requested if the socket fills up or the range is long. `unsent` is
+    /// the number of bytes that the caller is going to send, with the range.
+    pub(crate) fn try_send_file(&mut self, file: &dyn File, position: u64, len: u64, unsent: u64) -> io::Result<usize> {
         let len = len.min(MAX_SENDFILE_BYTES) as usize;
         let sent = match self.try_sendfile(file, position, len) {
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => self.try_copy_file(file, position, len)?,
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+                self.try_copy_file(file, position, len, unsent)?
+            }
             sent => sent?,
         };
         if sent == 0 {
@@ -139,12 +142,13 @@ impl Stream {
 
     /// Reads and sends the start of a range. Bytes that the socket does not accept are read again by the next call.
     #[inline(never)]
-    fn try_copy_file(&mut self, file: &dyn File, position: u64, len: usize) -> io::Result<usize> {
-        if let Self::Tls(stream) = self {
-            return stream.try_send_file(file, position, len);
-        }
+    fn try_copy_file(&mut self, file: &dyn File, position: u64, len: usize, unsent: u64) -> io::Result<usize> {
         if let Some(bytes) = file.in_memory(position) {
-            return self.try_send(&bytes[..len.min(bytes.len())], bytes.len() < len);
+            let bytes = &bytes[..len.min(bytes.len())];
+            return self.try_send(bytes, (bytes.len() as u64) < unsent);
+        }
+        if let Self::Tls(stream) = self {
+            return stream.try_send_file(file, position, len, unsent);
         }
         let mut buffer = spare::take().unwrap_or_else(|| CopyBuffer(vec![0; COPY_BYTES]));
         let read = file.read_at(&mut buffer.0[..len.min(COPY_BYTES)], position);
@@ -198,7 +202,7 @@ mod tests {
         let mut stream = Stream::new(AcceptedSocket::Tcp(socket)).unwrap();
         while position < end {
             std::future::poll_fn(|cx| stream.poll_writable(cx)).await.unwrap();
-            match stream.try_send_file(&file, position, end - position) {
+            match stream.try_send_file(&file, position, end - position, end - position) {
                 Err(error) => assert_eq!(error.kind(), io::ErrorKind::WouldBlock),
                 Ok(sent) => position += sent as u64,
             }

@@ -171,6 +171,8 @@ impl TlsStream {
         self.flush()?;
         if self.encrypted == 0 {
             let chunk = &bytes[..bytes.len().min(CHUNK_BYTES)];
+            // A chunk's records are a little longer than whole packets. Their end shares a packet with the next chunk.
+            let more = more || chunk.len() < bytes.len();
             self.send_records(more, |mut traffic, records| traffic.encrypt(chunk, records))?;
             self.encrypted = chunk.len();
             self.flush()?;
@@ -179,13 +181,19 @@ impl TlsStream {
     }
 
     /// Reads the file only when the socket has accepted everything before.
-    pub(super) fn try_send_file(&mut self, file: &dyn File, position: u64, len: usize) -> io::Result<usize> {
+    pub(super) fn try_send_file(
+        &mut self,
+        file: &dyn File,
+        position: u64,
+        len: usize,
+        unsent: u64,
+    ) -> io::Result<usize> {
         if self.encrypted > 0 {
             return self.try_send(&[], false);
         }
         FILE_CHUNK.with_borrow_mut(|chunk| {
             let count = file.read_at(&mut chunk[..len.min(CHUNK_BYTES)], position)?;
-            self.try_send(&chunk[..count], false)
+            self.try_send(&chunk[..count], (count as u64) < unsent)
         })
     }
 
