@@ -95,14 +95,20 @@ impl Index<AbortedTxn> {
             .file(files)?
             .len()
             .context_at("checking the size of", || files.segment_file(base_offset, TXN_INDEX))?;
-        let (mut previous, mut valid) = (base_offset - 1, len == index.len() * Self::ENTRY);
+        Ok((len == index.len() * Self::ENTRY && index.is_valid(files, base_offset, end)?).then_some(index))
+    }
+
+    /// Whether all entries are valid in a segment with these offsets.
+    pub(crate) fn is_valid(&self, files: &PartitionFiles, base_offset: Offset, end: Offset) -> Result<bool> {
+        let mut previous = base_offset - 1;
+        let mut valid = true;
         let mut check = |entry: AbortedTxn| {
             valid &= entry.is_valid(previous, end);
             previous = entry.last_offset;
             valid
         };
-        index.for_each_after(files, |_| false, &mut check)?;
-        Ok(valid.then_some(index))
+        self.for_each_after(files, |_| false, &mut check)?;
+        Ok(valid)
     }
 
     /// Adds the transactions that overlap offsets `from` to `upper` (exclusive). Returns whether later segments may

@@ -75,6 +75,14 @@ pub struct Damage {
     pub kind: DamageKind,
 }
 
+impl Damage {
+    /// Whether the segment at `base_offset` must be recovered in full: it is damaged, or a repair may change its
+    /// producer state.
+    pub(crate) fn prevents_resume(&self, base_offset: Offset) -> bool {
+        self.kind.is_pending() || self.offsets.end > base_offset
+    }
+}
+
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "offsets {} to {}", self.offsets.start, self.offsets.end - 1)

@@ -3,6 +3,8 @@
 //! New entries are buffered in memory and written [`WRITE_OUT`] at a time. The file is read with `pread`, never mapped.
 //! An index is only a hint: callers check the batch header that an entry points to.
 
+mod resume;
+
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
@@ -184,11 +186,15 @@ impl<E: IndexEntry> Index<E> {
 
     /// The file, opened or created on first use.
     pub(crate) fn file(&self, files: &PartitionFiles) -> Result<&Arc<dyn File>> {
+        self.file_in_mode(files, OpenMode::Create)
+    }
+
+    fn file_in_mode(&self, files: &PartitionFiles, mode: OpenMode) -> Result<&Arc<dyn File>> {
         if let Some(file) = self.file.get() {
             return Ok(file);
         }
         let path = files.segment_file(self.base_offset, E::SUFFIX);
-        let file = files.disk.open(&path, OpenMode::Create).context("opening", &path)?;
+        let file = files.disk.open(&path, mode).context("opening", &path)?;
         Ok(self.file.get_or_init(|| file))
     }
 
@@ -236,15 +242,12 @@ impl<E: IndexEntry> Index<E> {
     /// Reads entries of the file from number `first` on.
     fn read(&self, files: &PartitionFiles, bytes: &mut [u8], first: u64) -> Result<()> {
         let path = || files.segment_file(self.base_offset, E::SUFFIX);
-        let file = match self.file.get() {
-            Some(file) => file,
-            None => {
-                // Do not create the file: if it is missing, a deletion has raced with this search.
-                let file = files.disk.open(&path(), OpenMode::Write).context_at("opening", path)?;
-                self.file.get_or_init(|| file)
-            }
-        };
-        file.read_exact_at(bytes, first * E::SIZE as u64).context_at("reading", path)
+        self.existing_file(files)?.read_exact_at(bytes, first * E::SIZE as u64).context_at("reading", path)
+    }
+
+    /// Does not create the file: if it is missing, a deletion has raced with the caller.
+    fn existing_file(&self, files: &PartitionFiles) -> Result<&Arc<dyn File>> {
+        self.file_in_mode(files, OpenMode::Write)
     }
 
     /// The number of leading entries that satisfy `before`. No later entry may satisfy it.

@@ -40,6 +40,8 @@ mod properties;
 mod rebuild;
 /// Segment recovery: validates each batch and rebuilds the indexes.
 mod recover;
+/// The state at which recovery resumes.
+mod resume;
 /// Scans batch headers without reading the records.
 mod scan;
 /// One segment: a `.log` file with its indexes.
@@ -64,6 +66,7 @@ pub use log::{
     Recovery, Removal, Slice, TailBudget, TimestampOffset, TxnMarker, read_optimistically,
 };
 pub use log::{ExportCheck, LocalSegment, RemoteState, SegmentExport, export_segment, repair_snapshot};
+pub use log::{JointFlush, PendingResumePoint};
 pub use missing::first_missing_offset;
 pub use names::{DirKind, PartitionDirName};
 pub use partition_metadata::{read_topic_id, sync_topic_id, write_topic_id, write_topic_id_unsynced};

@@ -15,6 +15,7 @@ mod read;
 mod recent;
 mod remove;
 mod repair;
+mod resume;
 mod retention;
 mod roll;
 mod tail_cache;
@@ -42,8 +43,8 @@ pub use append::Appended;
 pub use clean::{Cleanable, CleaningLimits};
 pub(crate) use clean::{LastWritten, LogVersion, SegmentSizes, Source, Target};
 pub(crate) use close::remove_partition_dir;
-pub use flush::Flush;
 use flush::{ChangeCounters, Shared};
+pub use flush::{Flush, JointFlush};
 pub use follower::FetchedBatches;
 pub use open::{Recovery, ReplicaParams};
 pub use prepare::Preparation;
@@ -52,6 +53,7 @@ pub use read::{MissingRecords, Slice};
 use recent::Recent;
 pub use remove::Removal;
 pub use repair::{Accepted, Patch, RepairHost, ScrubCursor, Scrubbed, replay_restored, scrub};
+pub use resume::PendingResumePoint;
 pub use retention::DueSegments;
 pub use tail_cache::TailBudget;
 use tiered::RemoteProgress;
@@ -76,6 +78,8 @@ pub use view::{LogView, read_optimistically};
 ///   point on, and of segments with unsynced indexes), *indexes* (of inactive segments), *epochs* (replace
 ///   `leader-epoch-checkpoint`), *names* (fsync the directory, and the parent of a new log). Then the recovery point
 ///   advances in memory. A flush triggered by a roll skips the active segment.
+/// - resume point: a flush, *indexes* (of the active segment), the caller's recovery-point checkpoint, *resume*
+///   (overwrite the file, without an fsync). A truncation below the point and a repair remove it first.
 /// - truncation: *drop* (later segments, newest first), *names*, *cut* (the remaining segment's index files, then its
 ///   `.log`), *producers* (durably delete snapshots past the new end and reload the producer state), *seal* (the next
 ///   append goes to a new file). The caller writes the recovery-point checkpoint before it appends again.
@@ -106,6 +110,10 @@ pub struct Log {
     log_end_offset: Offset,
     /// Everything below is durable.
     flushed_to: Offset,
+    /// The batches below are durable after a joint flush, but their epochs may not be checkpointed.
+    synced_to: Offset,
+    /// Whether a sync of the log directory's file system covers the log; `None` until that is needed.
+    is_on_parent_file_system: Option<bool>,
     epochs: EpochCache,
     remote: RemoteProgress,
     damage: DamageList,
@@ -166,13 +174,9 @@ impl Log {
     /// active segment while that is being written: the segment may roll before the next checkpoint, and recovery must
     /// then rebuild its indexes.
     pub fn recovery_point(&self) -> Offset {
-        let unsynced = self.finished_segments().iter().find(|segment| !segment.indexes_synced);
-        let active = self.active();
-        let limit = match unsynced {
-            Some(segment) => segment.base_offset,
-            None if active.indexes_synced => self.log_end_offset,
-            None => active.base_offset.max(self.log_end_offset - 1),
-        };
+        let unsynced = self.segments.iter().position(|segment| !segment.indexes_synced);
+        let limit =
+            unsynced.map_or(self.log_end_offset, |at| self.segments[at].base_offset.max(self.segment_end(at) - 1));
         self.flushed_to.min(limit)
     }
 

@@ -22,6 +22,8 @@ pub(crate) const EPOCHS: &str = "leader-epoch-checkpoint";
 pub(crate) const FIRST_SEGMENT: &str = ".first.deleted";
 /// An empty file that marks a tiered log which may end below its remote segments. Kafka ignores it.
 pub(crate) const REMOTE_CHECK: &str = "remote-check-pending";
+/// The [resume point](crate::resume). Kafka ignores it.
+pub(crate) const RESUME_POINT: &str = "resume-point-checkpoint";
 
 /// Maximum length of a file name, bytes.
 const NAME_MAX: usize = 255;

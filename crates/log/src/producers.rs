@@ -20,6 +20,7 @@ use verification::Verifications;
 pub use verification::{VerificationGuard, VerificationStart};
 
 use crate::aborted::AbortedTxn;
+use crate::resume::{Reader, Writer};
 use crate::scan::Header;
 
 /// Maximum capacity of [`Producers::ahead`] kept between appends.
@@ -277,6 +278,37 @@ impl Producers {
         self.all.is_empty()
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    /// For a resume point. Unlike a snapshot, it has all retained batches, and the transactions with unreplicated markers.
+    pub(crate) fn encode(&self, out: &mut Writer) {
+        out.count(self.all.len());
+        for (id, producer) in &self.all {
+            out.numbers([*id]);
+            producer.encode(out);
+        }
+        self.transactions.encode_ended(out);
+    }
+
+    pub(crate) fn decode(fields: &mut Reader<'_>) -> Option<Self> {
+        let mut producers = Self::default();
+        for _ in 0..fields.count()? {
+            let [id] = fields.numbers()?;
+            producers.insert(id, Producer::decode(fields)?);
+        }
+        producers.transactions.decode_ended(fields)?;
+        Some(producers)
+    }
+
+    fn insert(&mut self, id: i64, producer: Producer) {
+        if let Some(first_offset) = producer.open_transaction() {
+            self.transactions.begin(first_offset);
+        }
+        self.all.insert(id, Box::new(producer));
+    }
+
     /// Ordered by producer id.
     pub(crate) fn states(&self) -> impl Iterator<Item = ProducerState> {
         self.all.iter().map(|(id, producer)| producer.state(*id))
@@ -285,10 +317,7 @@ impl Producers {
     pub(crate) fn from_states(states: impl Iterator<Item = ProducerState>) -> Self {
         let mut producers = Self::default();
         for state in states {
-            if let Some(first_offset) = state.current_txn_first_offset {
-                producers.transactions.begin(first_offset);
-            }
-            producers.all.insert(state.producer_id, Box::new(Producer::from_state(&state)));
+            producers.insert(state.producer_id, Producer::from_state(&state));
         }
         producers
     }

@@ -8,6 +8,7 @@ use crate::error::{IoContext, Result};
 use crate::index::{Index, OffsetEntry, TimeEntry};
 use crate::names::PartitionFiles;
 use crate::producers::{ProducerBatch, Producers};
+use crate::resume::Prefix;
 use crate::scan::{Header, Hole, Step, Walk, Window, check_batch, end_transaction};
 use crate::segment::{Indexes, Segment};
 
@@ -28,6 +29,30 @@ pub(crate) struct RecoveredSegment {
     /// The last valid batch is of format 0 or 1. Avoid needless truncation then: the file's modification time may serve
     /// as its records' age.
     pub(crate) ends_with_legacy: bool,
+    /// The leading bytes that were not read.
+    skipped: u64,
+}
+
+impl RecoveredSegment {
+    /// The state after `last_batch`, or at the segment's start.
+    fn after(segment: &Segment, last_batch: Option<Header>) -> Self {
+        let skipped = last_batch.map_or(0, |batch| batch.end());
+        Self {
+            next_offset: last_batch.map_or(segment.base_offset, |batch| batch.last_offset + 1),
+            valid: skipped,
+            read: segment.size - skipped,
+            reason: None,
+            has_gaps: false,
+            ends_with_legacy: last_batch.is_some_and(|batch| batch.is_legacy()),
+            skipped,
+        }
+    }
+
+    /// Extends `has_gaps` to the skipped batches. That may read them all, so it is left until a gap needs an explanation.
+    pub(crate) fn find_skipped_gaps(&mut self, segment: &Segment, files: &PartitionFiles) -> Result<()> {
+        self.has_gaps = self.has_gaps || has_gaps(&[Segment::existing(segment.base_offset, self.skipped)], files)?;
+        Ok(())
+    }
 }
 
 /// Tells the holes of a replicated log, which recovery passes, from a torn tail.
@@ -91,7 +116,7 @@ impl Tolerance {
 /// becomes that of its valid batches, but the `.log` file is not modified.
 ///
 /// Given `producers` as of the segment's start, also rebuilds the transaction index and advances them to the segment's
-/// end.
+/// end. Given a `prefix`, reads only the batches after it, and `producers` are those at its end.
 pub(crate) fn rebuild(
     segment: &mut Segment,
     files: &PartitionFiles,
@@ -99,29 +124,35 @@ pub(crate) fn rebuild(
     epochs: &mut EpochCache,
     mut producers: Option<&mut Producers>,
     tolerance: Option<&Tolerance>,
+    prefix: Option<Prefix>,
 ) -> Result<RecoveredSegment> {
     let path = segment.path(files);
     let base = segment.base_offset;
+    let last_batch = prefix.as_ref().map(|prefix| prefix.last_batch);
     let mut indexes = Indexes { offsets: Index::new(base), times: Index::new(base) };
-    if producers.is_some() {
+    let mut newest = TimeEntry { timestamp: -1, offset: base };
+    if let Some(prefix) = prefix {
+        indexes = prefix.indexes;
+        newest = prefix.newest;
+        segment.resume_aborted(files, prefix.aborted)?;
+    } else if producers.is_some() {
         segment.reset_aborted(files)?;
     }
-    let mut newest = TimeEntry { timestamp: -1, offset: base };
-    let mut rebuilt = RecoveredSegment {
-        next_offset: base,
-        valid: 0,
-        read: segment.size,
-        reason: None,
-        has_gaps: false,
-        ends_with_legacy: false,
-    };
-    let mut last_entry = 0;
+    let mut rebuilt = RecoveredSegment::after(segment, last_batch);
+    let mut last_entry = indexes.offsets.last().map_or(0, |entry| entry.position);
     let file = std::sync::Arc::clone(segment.file(files)?);
     let mut window = Window::new(&*file, segment.size);
     let mut walk = tolerance.map(|tolerance| (tolerance, tolerance.walk(&*file, segment)));
+    if let Some(((_, walk), last_batch)) = walk.as_mut().zip(last_batch) {
+        walk.pass(last_batch);
+    }
     while rebuilt.valid < segment.size {
         let step = if let Some((tolerance, walk)) = &mut walk {
             let step = walk.next().context("reading", &path)?.expect("bytes are left");
+            if matches!(&step, Step::Batch(batch) if batch.end() == segment.size && batch.base_offset > rebuilt.next_offset)
+            {
+                rebuilt.find_skipped_gaps(segment, files)?;
+            }
             tolerance.judge(step, segment.size, &rebuilt, epochs)
         } else {
             let batch = check_batch(&mut window, rebuilt.valid, segment.size).context("reading", &path)?;

@@ -211,6 +211,16 @@ impl Segment {
         remove_if_exists(files, &files.segment_file(self.base_offset, TXN_INDEX))
     }
 
+    /// Sets the transaction index of a resume point, and removes later entries from its file.
+    pub(crate) fn resume_aborted(&mut self, files: &PartitionFiles, aborted: Index<AbortedTxn>) -> Result<()> {
+        if aborted.len() == 0 {
+            return self.reset_aborted(files);
+        }
+        aborted.trim(files)?;
+        self.set_aborted(aborted);
+        Ok(())
+    }
+
     /// Replaces the loaded indexes with rebuilt ones.
     pub(crate) fn set_indexes(&mut self, indexes: Indexes, newest: TimeEntry) {
         self.indexes = OnceLock::from(Box::new(indexes));

@@ -36,9 +36,10 @@ pub struct Directory {
     pub(crate) cordoned: AtomicBool,
     /// How many partitions are in it.
     pub(crate) partitions: AtomicUsize,
-    /// An fsync of its partitions' directory entries or topic ids failed in this run, so it gets no clean-shutdown
-    /// marker.
+    /// A sync of its file system or of a new partition failed in this run, so it gets no clean-shutdown marker.
     pub(crate) unsynced: AtomicBool,
+    /// A joint flush is queued or running.
+    pub(crate) has_joint_flush: AtomicBool,
     offline: AtomicBool,
     pub(crate) health: Arc<DirectoryHealth>,
 }
@@ -59,6 +60,7 @@ impl Directory {
             cordoned: AtomicBool::new(false),
             partitions: AtomicUsize::new(0),
             unsynced: AtomicBool::new(false),
+            has_joint_flush: AtomicBool::new(false),
             offline: AtomicBool::new(false),
             health: Arc::clone(health),
         }

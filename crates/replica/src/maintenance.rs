@@ -1,7 +1,8 @@
-//! Background tasks: checkpoints, retention, delayed file deletion, producer expiry, and aging the estimate of which
-//! records are in the page cache. One thread wakes once a second and runs the tasks that are due.
+//! Background tasks: flushes, checkpoints, retention, delayed file deletion, producer expiry, and aging the estimate of
+//! which records are in the page cache. One thread wakes once a second and runs the tasks that are due.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use milena_log::Checkpoint;
@@ -66,6 +67,8 @@ struct Scheduler {
     aging: Timer,
     /// For the partitions with `*.cut` files.
     kept: Timer,
+    /// When the last background flush began. `None` if startup has left work for one, which a crash loop must not put off.
+    last_flush: Option<Duration>,
 }
 
 /// The deadline of a periodic task, on the monotonic clock.
@@ -99,11 +102,25 @@ impl Scheduler {
         let delay = config.log_initial_task_delay();
         let high_watermark = Timer::after(now, config.replica_high_watermark_checkpoint_interval());
         let expiry = Timer::after(now, config.producer_id_expiration_check_interval());
+        storage.flushes_in_background.store(!config.milena_log_flush_lag().is_zero(), Ordering::Relaxed);
         drop(config);
+        let needs_flush = replicas.topics().partitions().any(|partition| storage.needs_background_flush(partition));
+        let last_flush = (!needs_flush).then_some(now);
         let [recovery_point, log_start, retention, aging] = [delay; 4].map(|delay| Timer::after(now, delay));
         let checkpoints = [high_watermark, recovery_point, log_start];
         let tick = Timer { due: now + TICK };
-        Self { storage, replicas, config: live, tick, checkpoints, expiry, retention, aging, kept: Timer { due: now } }
+        Self {
+            storage,
+            replicas,
+            config: live,
+            tick,
+            checkpoints,
+            expiry,
+            retention,
+            aging,
+            kept: Timer { due: now },
+            last_flush,
+        }
     }
 
     /// The time until the next tick.
@@ -144,6 +161,7 @@ impl Scheduler {
         self.storage.retry_stale_checkpoints(&self.replicas);
         self.storage.mover().retry_stalled();
         self.storage.flusher().retry();
+        self.flush_if_due(now);
         if self.retention.is_due(now, self.config.load().log_retention_check_interval()) {
             self.delete_old_segments();
         }
@@ -172,6 +190,16 @@ impl Scheduler {
         }
         if self.kept.is_due(now, KEPT_CHECK_INTERVAL) {
             self.check_kept_files();
+        }
+    }
+
+    fn flush_if_due(&mut self, now: Duration) {
+        self.storage.write_resume_points(&self.replicas);
+        let lag = self.config.load().milena_log_flush_lag();
+        self.storage.flushes_in_background.store(!lag.is_zero(), Ordering::Relaxed);
+        if !lag.is_zero() && self.last_flush.is_none_or(|last| now - last >= lag) {
+            self.last_flush = Some(now);
+            self.storage.flush_in_background(&self.replicas);
         }
     }
 

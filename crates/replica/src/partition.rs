@@ -13,6 +13,7 @@ mod loss;
 mod offsets;
 mod read;
 mod remote_check;
+mod resume;
 mod role;
 mod signal;
 mod tiering;

@@ -8,6 +8,7 @@
 //! Shutdown order, chosen so that a crash at any point is detected: close and fsync every log, write the checkpoints,
 //! write the clean-shutdown marker, release the locks.
 
+mod background_flush;
 mod checkpoints;
 mod deferred;
 mod incomplete;
@@ -47,7 +48,7 @@ pub use open::{OpenReport, Opened};
 pub use placement::{AssignedReplica, DirectoryAssignment, EVERY_DIRECTORY};
 pub(crate) use truncation::TruncationRequest;
 
-/// Above this many new partitions the whole file system is synced instead, because two fsyncs for each would take
+/// Above this many new or unflushed partitions the whole file system is synced instead, because their fsyncs would take
 /// seconds.
 const MAX_SEPARATE_FSYNCS: usize = 100;
 
@@ -78,6 +79,8 @@ pub struct Storage {
     preferred: Mutex<BTreeMap<(Arc<str>, i32), Uuid>>,
     /// A checkpoint could not be written after a truncation.
     has_stale_checkpoints: AtomicBool,
+    /// `milena.log.flush.lag.ms` is above 0.
+    pub(crate) flushes_in_background: AtomicBool,
     /// Replicas that are in another directory than the metadata says.
     assignments: Mutex<Vec<DirectoryAssignment>>,
     /// The lock on the metadata directory, if that is not one of the log directories.
@@ -265,7 +268,7 @@ impl Storage {
 
     /// A failed fsync cannot be retried. Skips the clean-shutdown marker so that the next start recovers.
     fn sync_failed(&self, path: &Path, error: &LogError) {
-        tracing::error!(path = %path.display(), %error, "a new partition can't be synced; the next start checks it");
+        tracing::error!(path = %path.display(), %error, "a log directory can't be synced; the next start checks it");
         if let Some(directory) = self.directory_of(path) {
             directory.unsynced.store(true, Ordering::Relaxed);
             directory.note_error(error);
@@ -336,6 +339,9 @@ impl Storage {
             self.checkpoint(replicas, which)?;
         }
         self.forget_deleted(replicas);
+        if closed.iter().all(Result::is_ok) {
+            self.write_final_resume_points(replicas);
+        }
         for (directory, closed) in online.into_iter().zip(closed) {
             closed?;
             let needs_recovery = directory.unsynced.load(Ordering::Relaxed) || self.has_deferred_log(&directory);

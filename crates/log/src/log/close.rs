@@ -196,8 +196,11 @@ impl Log {
 
     /// Whether one sync of the log directory's file system covers what a close writes.
     pub(crate) fn syncs_with(&self, root: &Path) -> bool {
-        self.closed_cleanly
-            || self.files.disk.syncs_together(root, &[&self.files.dir, &self.active().path(&self.files)])
+        self.closed_cleanly || self.is_on_file_system_of(root)
+    }
+
+    pub(super) fn is_on_file_system_of(&self, root: &Path) -> bool {
+        self.files.disk.syncs_together(root, &[&self.files.dir, &self.active().path(&self.files)])
     }
 
     /// Stage *remove* of a deletion: removes the directory recursively.

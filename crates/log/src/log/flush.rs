@@ -1,17 +1,22 @@
 //! Flushes a log, with the fsyncs outside the partition's lock.
 
+mod joint;
+
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use milena_io::{Disk, File};
 use milena_types::Offset;
 use parking_lot::Mutex;
 
+pub use joint::JointFlush;
+
 use super::Log;
 use crate::error::{IoContext, LogError, Result};
 use crate::names::EPOCHS;
 use crate::partition_metadata;
+use crate::resume::Boundary;
 use crate::segment::Segment;
 use crate::text::replace_file;
 
@@ -22,6 +27,10 @@ pub(super) struct Shared {
     pub(super) gate: Mutex<Gate>,
     /// The next segment's blanks are complete, with this many bytes reserved.
     pub(super) blanks: Mutex<Option<u64>>,
+    /// The resume point that is in its file. Its position is 0 if it should be replaced.
+    pub(super) resume_point: Mutex<Option<Boundary>>,
+    /// The directory's [cache id](Disk::cache_id); empty if it has none.
+    pub(super) cache_id: OnceLock<String>,
 }
 
 /// Serializes file trimming, directory fsyncs and epoch checkpoint writes among a log's flushes, and with its
@@ -136,7 +145,8 @@ impl Flush {
         if self.changes.parent != self.synced.parent {
             partition_metadata::sync_if_exists(&*self.disk, &self.dir)?;
         }
-        if self.changes.names != self.synced.names {
+        // A joint flush may have renamed newer epochs without having synced yet.
+        if self.changes.names != self.synced.names || (self.epochs.is_some() && gate.newest > self.number) {
             self.disk.sync_dir(&self.dir).context("syncing", &self.dir)?;
         }
         if self.changes.parent != self.synced.parent {
@@ -175,23 +185,9 @@ impl Log {
         if with_data.is_empty() && changes == self.synced {
             return Ok(None);
         }
-        self.flushes += 1;
         self.rolled = false;
-        let mut flush = Flush {
-            disk: Arc::clone(&self.files.disk),
-            dir: self.files.dir.clone(),
-            shared: Arc::clone(&self.shared),
-            generation: self.generation,
-            end_offset: self.segments.get(count).map_or(self.log_end_offset, |next| next.base_offset),
-            spare: Vec::new(),
-            data: Vec::new(),
-            indexes: Vec::new(),
-            finished: finished.iter().map(|at| self.segments[*at].base_offset).collect(),
-            epochs: (changes.epochs != self.synced.epochs).then(|| self.epochs.format()),
-            number: self.flushes,
-            changes,
-            synced: self.synced,
-        };
+        let mut flush = self.new_flush(self.segments.get(count).map_or(self.log_end_offset, |next| next.base_offset));
+        flush.finished = finished.iter().map(|at| self.segments[*at].base_offset).collect();
         let files = &self.files;
         for segment in with_data.into_iter().map(|at| &self.segments[at]) {
             flush.data.push((segment.path(files), Arc::clone(segment.file(files)?)));
@@ -203,6 +199,31 @@ impl Log {
             flush.indexes.extend(segment.index_files(files)?);
         }
         Ok(Some(flush))
+    }
+
+    /// A flush without any segment file.
+    fn new_flush(&mut self, end_offset: Offset) -> Flush {
+        let changes = ChangeCounters { epochs: self.epochs.version(), ..self.changes };
+        self.flushes += 1;
+        Flush {
+            disk: Arc::clone(&self.files.disk),
+            dir: self.files.dir.clone(),
+            shared: Arc::clone(&self.shared),
+            generation: self.generation,
+            end_offset,
+            spare: Vec::new(),
+            data: Vec::new(),
+            indexes: Vec::new(),
+            finished: Vec::new(),
+            epochs: (changes.epochs != self.synced.epochs).then(|| self.epochs.format()),
+            number: self.flushes,
+            changes,
+            synced: self.synced,
+        }
+    }
+
+    fn is_current(&self, flush: &Flush) -> bool {
+        flush.generation == self.generation && Arc::ptr_eq(&flush.shared, &self.shared)
     }
 
     /// Whether the `.log` file of the segment at index `at` needs an fsync: it has unsynced batches or may have been
@@ -230,7 +251,7 @@ impl Log {
     /// Records a completed flush and advances the recovery point. Returns false if the log was truncated meanwhile or
     /// is a different log. The caller must then flush again.
     pub fn flushed(&mut self, flush: Flush) -> bool {
-        if flush.generation != self.generation || !Arc::ptr_eq(&flush.shared, &self.shared) {
+        if !self.is_current(&flush) {
             return false;
         }
         self.flushed_to = self.flushed_to.max(flush.end_offset);

@@ -2,6 +2,7 @@
 
 mod listing;
 mod replica;
+mod resume;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use listing::DirContents;
 pub use replica::ReplicaParams;
 
 use super::Log;
-use super::flush::ChangeCounters;
+use super::flush::{ChangeCounters, Shared};
 use super::prepare::Requested;
 use super::tiered::{RemoteProgress, create_remote_check};
 use crate::config::{LogConfig, OpenParams};
@@ -22,9 +23,10 @@ use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::{IoContext, LogError, Result};
 use crate::index::{Index, IndexEntry};
 use crate::kept::{keep_segment, keep_tail};
-use crate::names::{EPOCHS, PartitionFiles, REMOTE_CHECK, TXN_INDEX};
+use crate::names::{EPOCHS, PartitionFiles, REMOTE_CHECK, RESUME_POINT, TXN_INDEX};
 use crate::producers::{Producers, RestoreSource, replay, restore, state_at};
 use crate::recover::{RecoveredSegment, Tolerance, has_batches, has_gaps, rebuild};
+use crate::resume::{Prefix, ResumePoint};
 use crate::segment::Segment;
 use crate::text::{read_text, replace_file};
 
@@ -52,7 +54,8 @@ impl Log {
     ///
     /// After a clean shutdown, reads only file names, sizes, the epoch checkpoint and the producer snapshot. Otherwise
     /// validates and reindexes every segment from the one that holds the recovery point on, and truncates at the first
-    /// invalid batch. A segment with missing index files is always read and reindexed.
+    /// invalid batch. It skips the batches below a valid resume point. A segment with missing index files is always read
+    /// and reindexed.
     ///
     /// # Errors
     /// [`LogError::Io`](crate::LogError::Io) if the disk fails. Corruption is repaired and reported in the
@@ -88,9 +91,13 @@ impl Log {
             epochs_in_file: None,
             recovered_from: None,
             producers: None,
+            resume_point: None,
         };
         let entries = loader.remove_temporary_files()?;
         let mut found = loader.load_segments(&entries)?;
+        if entries.iter().any(|entry| entry.name == RESUME_POINT) {
+            loader.resume_point = ResumePoint::read(&loader.files);
+        }
         let is_tiered = loader.config.tiered;
         let mut is_marked = entries.iter().any(|entry| entry.name == REMOTE_CHECK);
         if is_tiered && found.segments.is_empty() {
@@ -126,6 +133,8 @@ struct Loader {
     /// Producer state built during recovery. It has each producer's recent batches, whereas a snapshot has only the
     /// last.
     producers: Option<Producers>,
+    /// `None` once it has proved invalid.
+    resume_point: Option<ResumePoint>,
 }
 
 /// The state of the directory before opening.
@@ -196,9 +205,10 @@ impl Loader {
         segment: &mut Segment,
         producers: Option<&mut Producers>,
         tolerance: Option<&Tolerance>,
+        prefix: Option<Prefix>,
     ) -> Result<RecoveredSegment> {
-        let rebuilt =
-            rebuild(segment, &self.files, self.config.index_interval_bytes, &mut self.epochs, producers, tolerance)?;
+        let interval = self.config.index_interval_bytes;
+        let rebuilt = rebuild(segment, &self.files, interval, &mut self.epochs, producers, tolerance, prefix)?;
         self.recovery.segments_scanned += 1;
         self.recovery.bytes_scanned += rebuilt.read;
         Ok(rebuilt)
@@ -216,7 +226,7 @@ impl Loader {
     fn reindex_last(&mut self, segment: &mut Segment) -> Result<Offset> {
         let size = segment.size;
         let tolerance = self.tolerance(&[])?;
-        let rebuilt = self.rebuild(segment, None, tolerance.as_ref())?;
+        let rebuilt = self.rebuild(segment, None, tolerance.as_ref(), None)?;
         if let Some(tolerance) = &tolerance {
             self.record_holes(segment, rebuilt.next_offset, false, tolerance);
         }
@@ -235,8 +245,11 @@ impl Loader {
         let from = self.first_to_recover(segments);
         let first = segments[from].base_offset;
         self.index_missing_before(&mut segments[..from], &found.unindexed)?;
-        self.epochs.truncate_from_end(first);
-        let mut producers = state_at(&self.source(segments, first), from, &found.snapshots)?;
+        let (mut prefix, mut producers) = match self.resume(&segments[from], found)? {
+            Some((prefix, producers)) => (Some(prefix), producers),
+            None => (None, state_at(&self.source(segments, first), from, &found.snapshots)?),
+        };
+        self.epochs.truncate_from_end(prefix.as_ref().map_or(first, |prefix| prefix.last_batch.last_offset + 1));
         let mut end = segments[from].base_offset;
         let mut compacted = self.config.compact;
         for at in from..segments.len() {
@@ -248,8 +261,12 @@ impl Loader {
                 producers = state_at(&self.source(segments, first), at, &found.snapshots)?;
             }
             let tolerance = self.tolerance(&segments[at + 1..])?;
-            let rebuilt = self.rebuild(&mut segments[at], Some(&mut producers), tolerance.as_ref())?;
+            let mut rebuilt =
+                self.rebuild(&mut segments[at], Some(&mut producers), tolerance.as_ref(), prefix.take())?;
             end = rebuilt.next_offset;
+            if !compacted && segments.get(at + 1).is_some_and(|next| next.base_offset > end) {
+                rebuilt.find_skipped_gaps(&segments[at], &self.files)?;
+            }
             compacted |= rebuilt.has_gaps;
             let mut gap = self.gap(end, &segments[at + 1..], compacted)?;
             if tolerance.is_some_and(|it| self.record_holes(&segments[at], end, gap.is_some(), &it)) {
@@ -273,6 +290,7 @@ impl Loader {
                 segments[at].finish(&self.files)?;
             }
         }
+        self.restore_modification_time(&segments[from])?;
         self.recovered_from = Some(first);
         self.producers = Some(producers);
         Ok(end)
@@ -323,7 +341,7 @@ impl Loader {
     fn index_missing_before(&mut self, segments: &mut [Segment], unindexed: &[Offset]) -> Result<()> {
         for segment in segments.iter_mut().filter(|segment| unindexed.contains(&segment.base_offset)) {
             let size = segment.size;
-            let rebuilt = self.rebuild(segment, None, None)?;
+            let rebuilt = self.rebuild(segment, None, None, None)?;
             self.record_corruption(segment, rebuilt.valid, rebuilt.reason.as_ref());
             segment.size = size;
             segment.finish(&self.files)?;
@@ -435,7 +453,11 @@ impl Loader {
         unchanged += self.epochs.version() - without_records;
         self.epochs.truncate_from_start(log_start_offset);
         self.load_aborted(&mut segments, end, found)?;
-        let mut restored = restore(&self.source(&segments, end), &found.snapshots)?;
+        let resume_point = self.remaining_resume_point(end)?;
+        // A state from a resume point is complete, so no replay has to confirm it.
+        let resumed = self.producers.take_if(|_| resume_point.is_some());
+        let known = resumed.as_ref().map(|_| (end, Producers::default()));
+        let mut restored = restore(&self.source(&segments, end), &found.snapshots, known)?;
         // Without a valid snapshot, recovery misses producers whose batches were deleted. A later snapshot may have
         // them.
         let recovered_producers = self.producers.take().filter(|recovered| {
@@ -443,7 +465,7 @@ impl Loader {
             let has_stopped = self.damage.0.iter().any(|hole| Some(hole.offsets.end) > restored.snapshot);
             has_stopped || recovered.states().eq(restored.producers.states())
         });
-        restored.producers = recovered_producers.unwrap_or(restored.producers);
+        restored.producers = resumed.or(recovered_producers).unwrap_or(restored.producers);
         if !initial.created {
             // Close files that only startup needed: there may be thousands of logs.
             segments.iter_mut().for_each(Segment::release);
@@ -454,7 +476,7 @@ impl Loader {
         let lost = epochs_in_file.is_none() && !epochs.entries().is_empty();
         let unread = recovery == Recovery::default() && epochs.version() == unchanged && !lost;
         let untouched = params.clean && !initial.created && complete && unread;
-        let with_records = |entry: &&EpochEntry| entry.start_offset < end;
+        let with_records = |entry: &&EpochEntry| entry.start_offset != end;
         if epochs_in_file.is_some_and(|in_file| in_file.iter().filter(with_records).eq(epochs.entries())) {
             epochs.mark_unchanged();
         }
@@ -465,6 +487,8 @@ impl Loader {
             log_start_offset,
             log_end_offset: end,
             flushed_to: if params.clean { end } else { params.recovery_point.clamp(first, end) },
+            synced_to: Offset::ZERO,
+            is_on_parent_file_system: initial.fresh.then_some(true),
             epochs,
             remote: RemoteProgress::default(),
             damage,
@@ -475,7 +499,7 @@ impl Loader {
             synced_snapshot: (params.clean && at_end).then_some(end),
             written_snapshot: at_end.then_some(end),
             only_empty_epoch: 0,
-            shared: Arc::default(),
+            shared: Arc::new(Shared { resume_point: resume_point.into(), ..Shared::default() }),
             generation: 0,
             changes: ChangeCounters { names: u64::from(!untouched), parent: u64::from(initial.fresh), epochs: 0 },
             synced: ChangeCounters::default(),

@@ -66,7 +66,7 @@ impl Log {
 
     /// Stages *drop*, *names*, *cut*, *producers*. Also undoes a failed append, whose batches are above the log end offset.
     pub(super) fn truncate_log(&mut self, offset: Offset) -> Result<()> {
-        self.supersede_flushes();
+        self.invalidate_from(offset)?;
         self.recent.clear();
         self.drop_segments(|segment| segment.base_offset > offset)?;
         let files = &self.files;
@@ -75,6 +75,7 @@ impl Log {
         self.log_end_offset = removed.map_or(offset, |base_offset| base_offset.min(offset)).min(self.log_end_offset);
         self.log_start_offset = self.log_start_offset.min(self.log_end_offset);
         self.flushed_to = self.flushed_to.min(self.log_end_offset);
+        self.synced_to = self.synced_to.min(self.log_end_offset);
         self.epochs.truncate_from_end(self.log_end_offset);
         self.remote.invalidate_from(self.log_end_offset);
         self.closed_cleanly = false;
@@ -108,15 +109,15 @@ impl Log {
         let entries = files.disk.list(&files.dir).context("listing", &files.dir)?;
         let snapshots: Vec<Offset> = entries.iter().filter_map(|entry| segment_offset(&entry.name, SNAPSHOT)).collect();
         let (segments, end) = (&self.segments[..], self.log_end_offset);
-        self.producers =
-            restore(&RestoreSource { files, segments, end, clean: false, expire: None }, &snapshots)?.producers;
+        let source = RestoreSource { files, segments, end, clean: false, expire: None };
+        self.producers = restore(&source, &snapshots, self.resumed_producers())?.producers;
         self.synced_snapshot = None;
         self.written_snapshot = None;
         Ok(())
     }
 
     fn restart_at(&mut self, offset: Offset) -> Result<()> {
-        self.supersede_flushes();
+        self.invalidate_from(Offset::ZERO)?;
         self.recent.clear();
         self.producers = Producers::default();
         self.damage.0.clear();

@@ -5,6 +5,7 @@ use milena_types::Offset;
 
 use super::verification::Verification;
 use super::{Content, ProducerAppendError, ProducerBatch, ProducerState};
+use crate::resume::{Reader, Writer};
 
 /// Batches retained per producer: the maximum it may have in flight.
 const MAX_RETAINED_BATCHES: usize = 5;
@@ -188,6 +189,42 @@ impl Producer {
             coordinator_epoch: self.coordinator_epoch,
             current_txn_first_offset: self.current_txn_first_offset,
         }
+    }
+
+    pub(super) fn encode(&self, out: &mut Writer) {
+        let transaction = Offset::to_wire(self.current_txn_first_offset);
+        out.numbers([
+            self.epoch.into(),
+            self.coordinator_epoch.into(),
+            transaction,
+            self.last_timestamp,
+            self.count.into(),
+        ]);
+        for batch in self.batches() {
+            out.numbers([batch.last_sequence.into(), batch.offset_delta.into(), batch.last_offset.0, batch.timestamp]);
+        }
+    }
+
+    pub(super) fn decode(fields: &mut Reader<'_>) -> Option<Self> {
+        let [epoch, coordinator_epoch, transaction, last_timestamp, count] = fields.numbers()?;
+        let mut producer = Self {
+            epoch: epoch.try_into().ok()?,
+            count: count.try_into().ok()?,
+            coordinator_epoch: coordinator_epoch.try_into().ok()?,
+            current_txn_first_offset: Offset::from_wire(transaction),
+            last_timestamp,
+            ..Self::new()
+        };
+        for batch in producer.batches.get_mut(..usize::from(producer.count))? {
+            let [last_sequence, offset_delta, last_offset, timestamp] = fields.numbers()?;
+            *batch = Written {
+                last_sequence: last_sequence.try_into().ok()?,
+                offset_delta: offset_delta.try_into().ok()?,
+                last_offset: Offset(last_offset),
+                timestamp,
+            };
+        }
+        Some(producer)
     }
 
     /// A snapshot has only the last batch.

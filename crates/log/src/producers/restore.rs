@@ -38,12 +38,17 @@ pub(crate) struct Restored {
 /// durable, so that none reappears after the log has regrown to its offset with different data.
 ///
 /// An unreadable snapshot is skipped, because the log has the same information. Batches below the log start offset
-/// count while they exist. `snapshots` are the offsets of the snapshot files.
-pub(crate) fn restore(source: &RestoreSource<'_>, snapshots: &[Offset]) -> Result<Restored> {
+/// count while they exist. `snapshots` are the offsets of the snapshot files. `known` is the state at some offset,
+/// which replaces an older snapshot.
+pub(crate) fn restore(
+    source: &RestoreSource<'_>,
+    snapshots: &[Offset],
+    known: Option<(Offset, Producers)>,
+) -> Result<Restored> {
     if source.clean && snapshots.is_empty() {
         return Ok(Restored::default());
     }
-    let (restored, useless) = read_state(source, snapshots)?;
+    let (restored, useless) = read_state(source, snapshots, known)?;
     let (disk, dir) = (&*source.files.disk, &source.files.dir);
     if !useless.is_empty() {
         for offset in useless {
@@ -58,11 +63,15 @@ pub(crate) fn restore(source: &RestoreSource<'_>, snapshots: &[Offset]) -> Resul
 pub(crate) fn state_at(source: &RestoreSource<'_>, at: usize, snapshots: &[Offset]) -> Result<Producers> {
     let end = source.segments[at].base_offset;
     let below = RestoreSource { segments: &source.segments[..=at], end, ..*source };
-    read_state(&below, snapshots).map(|(restored, _)| restored.producers)
+    read_state(&below, snapshots, None).map(|(restored, _)| restored.producers)
 }
 
 /// The state at the log end, and the corrupt or unneeded snapshots.
-fn read_state(source: &RestoreSource<'_>, snapshots: &[Offset]) -> Result<(Restored, Vec<Offset>)> {
+fn read_state(
+    source: &RestoreSource<'_>,
+    snapshots: &[Offset],
+    known: Option<(Offset, Producers)>,
+) -> Result<(Restored, Vec<Offset>)> {
     let (useful, mut useless) = sorted(source, snapshots);
     let mut restored = Restored::default();
     let disk = &*source.files.disk;
@@ -83,7 +92,11 @@ fn read_state(source: &RestoreSource<'_>, snapshots: &[Offset]) -> Result<(Resto
         restored.producers.expire(now_ms, expiration_ms);
     }
     let first = source.segments.first().map_or(source.end, |first| first.base_offset);
-    replay(source, restored.snapshot.unwrap_or(first), &mut restored.producers, |_| Ok(()))?;
+    let mut from = restored.snapshot.unwrap_or(first);
+    if let Some(known) = known.filter(|(offset, _)| *offset > from) {
+        (from, restored.producers) = known;
+    }
+    replay(source, from, &mut restored.producers, |_| Ok(()))?;
     Ok((restored, useless))
 }
 

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_types::Offset;
 
+use crate::resume::{Reader, Writer};
+
 /// The transactions of one partition whose outcome is not known, or not known to be replicated.
 #[derive(Debug, Default)]
 pub(super) struct Transactions {
@@ -30,6 +32,19 @@ impl Transactions {
         if !self.ended.is_empty() {
             self.ended.retain(|_, marker| *marker >= high_watermark);
         }
+    }
+
+    pub(super) fn encode_ended(&self, out: &mut Writer) {
+        out.count(self.ended.len());
+        self.ended.iter().for_each(|(first_offset, marker)| out.numbers([first_offset.0, marker.0]));
+    }
+
+    pub(super) fn decode_ended(&mut self, fields: &mut Reader<'_>) -> Option<()> {
+        for _ in 0..fields.count()? {
+            let [first_offset, marker] = fields.numbers()?.map(Offset);
+            self.ended.insert(first_offset, marker);
+        }
+        Some(())
     }
 
     pub(super) fn first_unstable_offset(&self) -> Option<Offset> {

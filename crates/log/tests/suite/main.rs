@@ -12,6 +12,7 @@ mod model;
 mod prepare;
 mod producers;
 mod repair;
+mod resume;
 mod retention;
 mod tail_cache;
 mod tiered;

@@ -22,7 +22,7 @@ use milena_types::{BrokerEpoch, LeaderEpoch, Offset};
 
 const INTERVAL: u64 = 200;
 /// Crashes or failures per round, after which a test starts no new seed.
-const MIN_RUNS: u64 = 2500;
+const MIN_RUNS: u64 = 3500;
 
 fn config(preallocate: bool) -> LogConfig {
     LogConfig { segment_bytes: 1500, index_interval_bytes: INTERVAL, preallocate, ..LogConfig::default() }
@@ -35,6 +35,10 @@ enum Operation {
     Roll,
     Flush,
     FlushFinished,
+    /// A background flush, alone or as one of many.
+    ResumePoint {
+        jointly: bool,
+    },
     Checkpoint,
     /// A clean shutdown and restart.
     Restart,
@@ -44,7 +48,19 @@ enum Operation {
     Delete(u128),
 }
 
-fn operations(rng: &mut SimRng) -> Vec<Operation> {
+/// With an odd seed, a resume point follows some of the appends.
+fn operations(seed: u64) -> Vec<Operation> {
+    let rng = &mut SimRng::new(seed);
+    let mut all = Vec::new();
+    for operation in basic_operations(rng) {
+        let has_point = seed % 2 == 1 && matches!(operation, Operation::Append(..)) && rng.below(2) == 0;
+        all.push(operation);
+        all.extend(has_point.then(|| Operation::ResumePoint { jointly: rng.below(2) == 0 }));
+    }
+    all
+}
+
+fn basic_operations(rng: &mut SimRng) -> Vec<Operation> {
     let mut clock = 1000;
     let mut epoch = 0;
     let count = 6 + rng.below(14);
@@ -224,6 +240,24 @@ impl World {
         Ok(())
     }
 
+    fn write_resume_point(&mut self, jointly: bool) -> Result<(), LogError> {
+        let Some(point) = self.log.begin_resume_point(1)? else { return Ok(()) };
+        if jointly && let Some(flush) = self.log.begin_joint_flush(true)? {
+            flush.write_epochs()?;
+            self.directory.sync_file_system()?;
+            if flush.rename_epochs()? {
+                self.directory.sync_file_system()?;
+            }
+            self.log.flushed_jointly(flush);
+        } else {
+            self.log.flush()?;
+            point.sync_indexes()?;
+        }
+        self.flushed();
+        self.checkpoint()?;
+        point.write()
+    }
+
     /// Raises the log start offset and removes `count` segments.
     fn remove(&mut self, offset: i64, count: usize) -> Result<(), LogError> {
         self.log.set_log_start_offset(Offset(offset))?;
@@ -268,6 +302,7 @@ impl World {
                 }
                 self.finished_flushed();
             }
+            Operation::ResumePoint { jointly } => self.write_resume_point(*jointly)?,
             Operation::Checkpoint => self.checkpoint()?,
             Operation::Restart => {
                 match self.alone {
@@ -550,7 +585,7 @@ fn verify_indexes(disk: &SimDisk, log: &Log, bytes: &[u8]) {
 
 /// Runs a seed's operations until step `at` fails, continues, then restarts. Returns whether the run reached that step.
 fn fail(seed: u64, at: u64, kind: FaultKind) -> bool {
-    let operations = operations(&mut SimRng::new(seed));
+    let operations = operations(seed);
     let mut world = World::new(seed.wrapping_mul(31).wrapping_add(at));
     let (failing, power_loss) = (world.disk.steps() + at, at.is_multiple_of(2));
     world.disk.fail_at(Some((failing, kind)));
@@ -602,7 +637,7 @@ fn acknowledged_records_survive_a_failure_at_any_step_and_a_restart() {
 
 /// Runs a seed's operations until `crash_at`, recovers and checks. Returns the number of steps that the run took.
 fn run(seed: u64, crash_at: Option<u64>) -> u64 {
-    let operations = operations(&mut SimRng::new(seed));
+    let operations = operations(seed);
     let mut world = World::new(seed.wrapping_mul(31).wrapping_add(crash_at.unwrap_or(0)));
     let first = world.disk.steps();
     world.disk.crash_at(crash_at.map(|step| first + step));

@@ -27,6 +27,8 @@ pub(super) struct Flushes {
     roll_queued: AtomicBool,
     /// The next flush includes the active segment.
     with_active_segment: AtomicBool,
+    /// The next flush also includes it, and captures a resume point.
+    with_resume_point: AtomicBool,
     /// Records below this offset are acknowledged and visible only once they are durable. Changes only under the log's
     /// lock.
     must_flush_to: AtomicOffset,
@@ -129,6 +131,12 @@ impl Partition {
         }
     }
 
+    /// Requests a flush of the whole log that nothing waits for, with a resume point.
+    pub(crate) fn flush_in_background(self: &Arc<Self>) {
+        self.flushes.with_resume_point.store(true, Ordering::Release);
+        self.flush_finished_soon();
+    }
+
     /// Leaves the roll queue. Returns true if the caller must flush, false if another flush will do it.
     pub(crate) fn take_roll_flush(&self) -> bool {
         self.flushes.roll_queued.swap(false, Ordering::AcqRel) && self.flushes.request()
@@ -159,13 +167,15 @@ impl Partition {
     /// Runs on a flusher thread and performs the flushes requested so far.
     pub(crate) fn flush_now(self: &Arc<Self>) {
         self.flushes.state.store(RUNNING, Ordering::Release);
-        let with_active_segment = self.flushes.with_active_segment.swap(false, Ordering::AcqRel);
+        let with_resume_point = self.flushes.with_resume_point.swap(false, Ordering::AcqRel);
+        let with_active_segment = self.flushes.with_active_segment.swap(false, Ordering::AcqRel) || with_resume_point;
+        let point = with_resume_point.then(|| self.begin_resume_point(&self.log())).flatten();
         let flushed = self.flush(with_active_segment);
         if with_active_segment && !matches!(flushed, Ok(true)) {
             self.flushes.with_active_segment.store(true, Ordering::Release);
         }
         match flushed {
-            Ok(true) => {}
+            Ok(true) => point.into_iter().for_each(|point| self.sync_resume_point(point)),
             Ok(false) => self.flushes.state.store(AGAIN, Ordering::Release),
             Err(error) if self.is_retired() => tracing::debug!(partition = %self, %error, "not flushed"),
             Err(error) if error.is_out_of_files() && !self.log.lock().is_poisoned() => {
@@ -206,7 +216,7 @@ impl Partition {
     }
 
     /// A failed fsync cannot be retried, so pending records are never acknowledged and further appends are rejected.
-    fn flush_failed(&self, error: &LogError) {
+    pub(super) fn flush_failed(&self, error: &LogError) {
         let log = self.log.lock();
         let waited_for = self.flushes.must_flush_to.load(Ordering::Relaxed) > log.flushed_to();
         if !waited_for && !log.is_poisoned() {

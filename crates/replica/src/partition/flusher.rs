@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_log::PendingResumePoint;
 use milena_protocol::Uuid;
 use milena_runtime::{Env, Task, ThreadPool};
 use parking_lot::Mutex;
@@ -15,6 +16,8 @@ use crate::millis::millis;
 
 /// Threads that reserve space and create files. They mostly wait for the disk.
 const PREPARER_THREADS: usize = 2;
+/// A smaller segment takes fewer reads to scan than to resume.
+const MIN_RESUME_BYTES: u64 = 256 << 10;
 
 /// Flushes partitions on dedicated threads.
 pub struct Flusher {
@@ -31,6 +34,8 @@ pub struct Flusher {
     watched: Mutex<Vec<Arc<Partition>>>,
     /// Partitions whose flush could not open a file, by topic id and index.
     retries: Mutex<FxHashMap<(Uuid, i32), Arc<Partition>>>,
+    /// The points that are flushed, and wait for the recovery-point checkpoint.
+    pub(crate) resume_points: Mutex<Vec<(Arc<Partition>, PendingResumePoint)>>,
 }
 
 impl Flusher {
@@ -45,6 +50,7 @@ impl Flusher {
             metrics: env.metrics().register(Arc::default()),
             watched: Mutex::default(),
             retries: Mutex::default(),
+            resume_points: Mutex::default(),
         }
     }
 
@@ -73,20 +79,28 @@ impl Flusher {
     /// Queues a partition for the flush after a segment roll, which no request waits for. The partition may also be
     /// [queued](Self::queue) normally in the meantime.
     pub(crate) fn queue_roll(self: &Arc<Self>, partition: Arc<Partition>) {
-        let thread = match &mut *self.roll_threads.lock() {
-            Some(threads) => {
-                threads.entry(partition.directory().id).or_insert_with(|| self.env.pool("flusher", 1)).clone()
-            }
-            None => return,
-        };
         let flusher = Arc::clone(self);
-        thread.run(move || {
+        self.run_in_background(partition.directory().id, move || {
             if partition.take_roll_flush() {
                 // Shutdown waits for these flushes, so spread them over all threads.
                 let stopping = flusher.roll_threads.lock().is_none();
                 if stopping { flusher.queue(partition) } else { flush(&partition) }
             }
         });
+    }
+
+    /// Runs a job on the thread of a log directory, unless shutdown has begun.
+    pub(crate) fn run_in_background(&self, directory: Uuid, job: impl FnOnce() + Send + 'static) {
+        let thread = match &mut *self.roll_threads.lock() {
+            Some(threads) => threads.entry(directory).or_insert_with(|| self.env.pool("flusher", 1)).clone(),
+            None => return,
+        };
+        thread.run(job);
+    }
+
+    /// The size from which a segment gets a resume point. The simulator's logs are tiny, and would never have one.
+    pub(crate) fn min_resume_bytes(&self) -> u64 {
+        if self.env.is_simulated() { 1 } else { MIN_RESUME_BYTES }
     }
 
     /// Queues the preparation that the partition's log has [requested](milena_log::Log::request_preparation). A log
@@ -153,6 +167,7 @@ impl Flusher {
         self.preparers.stop();
         self.watched.lock().clear();
         self.retries.lock().clear();
+        self.resume_points.lock().clear();
     }
 }
 

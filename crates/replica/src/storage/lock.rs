@@ -42,6 +42,7 @@ impl Storage {
             incomplete: Mutex::default(),
             preferred: Mutex::default(),
             has_stale_checkpoints: false.into(),
+            flushes_in_background: false.into(),
             assignments: Mutex::default(),
             metadata: None,
         };

@@ -1,5 +1,6 @@
 //! Failures of one log directory out of two, by each kind of operation.
 
+mod background_flush;
 mod moves;
 mod steps;
 mod tiered;

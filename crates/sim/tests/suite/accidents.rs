@@ -18,8 +18,8 @@ use std::time::Duration;
 use milena_sim::{Simulation, run, run_traced};
 use milena_testkit::seeds;
 
-use crate::cluster::LOG_DIRS;
 use crate::cluster::operations::await_voters;
+use crate::cluster::{LOG_DIRS, flush_lag_ms};
 use crate::tiered;
 use crate::topology::{Node, Quorum, Topology};
 use drills::{DRILLS, Layout};
@@ -82,7 +82,7 @@ struct Accidents<'a> {
 }
 
 impl<'a> Accidents<'a> {
-    fn start(sim: &'a mut Simulation, layout: Layout, is_tiered: bool) -> Self {
+    fn start(sim: &'a mut Simulation, seed: u64, layout: Layout, is_tiered: bool) -> Self {
         let topology = layout.choose(sim);
         let (replicas, min_isr) = sim.pick(&[(3, 2), (3, 2), (3, 2), (3, 1), (2, 1), (2, 2)]);
         let log_dirs = &LOG_DIRS[..sim.pick(&[1, 1, 2])];
@@ -90,6 +90,7 @@ impl<'a> Accidents<'a> {
             format!("log.dirs={}", log_dirs.join(",")),
             format!("log.roll.ms={}", sim.pick(&[300, 2000])),
             format!("metadata.log.dir={METADATA_DIR}"),
+            format!("milena.log.flush.lag.ms={}", flush_lag_ms(seed)),
             format!("min.insync.replicas={min_isr}"),
             format!("offsets.topic.replication.factor={replicas}"),
             format!("transaction.state.log.min.isr={min_isr}"),
@@ -142,7 +143,7 @@ impl<'a> Accidents<'a> {
 fn run_accidents(sim: &mut Simulation, seed: u64, is_tiered: bool) {
     let (name, layout, drill) = DRILLS[seed as usize % DRILLS.len()];
     sim.record(format_args!("drill: {name}"));
-    let mut cluster = Accidents::start(sim, layout, is_tiered);
+    let mut cluster = Accidents::start(sim, seed, layout, is_tiered);
     drill(&mut cluster);
     // A later fault can repair or excuse a drill's loss, so each drill also runs alone.
     let faults = [0, 3, 6, 4, 9][(seed as usize / DRILLS.len() + usize::from(is_tiered)) % 5];

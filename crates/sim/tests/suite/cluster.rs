@@ -47,6 +47,11 @@ pub(crate) const PROPERTIES: &str = "\
     metadata.max.retention.bytes=1
 ";
 
+/// With the short lag most crashes find a resume point, and with the default most records are unflushed.
+pub(crate) fn flush_lag_ms(seed: u64) -> &'static str {
+    if seed % 7 < 3 { "1000" } else { "30000" }
+}
+
 struct Cluster<'a> {
     sim: &'a mut Simulation,
     topology: Topology,
@@ -79,6 +84,7 @@ impl<'a> Cluster<'a> {
         let varied = [
             ("log.dirs", &*log_dirs),
             ("log.flush.interval.messages", if fsync { "1" } else { "9223372036854775807" }),
+            ("milena.log.flush.lag.ms", flush_lag_ms(seed)),
             ("milena.fast.failover.enable", sim.pick(&["true", "true", "true", "false"])),
             ("controller.quorum.fetch.max.bytes", sim.pick(&["1", "1048576"])),
         ];

@@ -13,9 +13,9 @@ use crate::epochs::EpochCache;
 use crate::error::Result;
 use crate::log::Log;
 use crate::missing::Survey;
-use crate::names::PartitionFiles;
+use crate::names::{PartitionFiles, RESUME_POINT};
 use crate::recover::{Tolerance, has_batches};
-use crate::segment::Segment;
+use crate::segment::{Segment, remove_if_exists};
 
 /// What the broker knows of a replicated log.
 #[derive(Debug, Clone, Copy)]
@@ -52,7 +52,10 @@ impl Log {
         let checkpointed = params.recovery_point.max(params.log_start_offset);
         replica.committed = if params.clean { Offset::MAX } else { replica.committed.max(checkpointed) };
         replica.committed = damage.0.iter().map(|known| known.offsets.end).fold(replica.committed, Offset::max);
-        params.clean &= survey.unexpected_end.is_none();
+        if survey.unexpected_end.is_some() {
+            params.clean = false;
+            remove_if_exists(&files, &dir.join(RESUME_POINT))?;
+        }
         let (mut log, recovery) = Self::load(files, config, params, Some(replica))?;
         log.saved_damage = damage.clone();
         for found in std::mem::replace(&mut log.damage, damage).0 {

@@ -38,7 +38,7 @@ impl Patch {
     pub fn apply(mut self, log: &Mutex<Log>, host: &dyn RepairHost) -> Result<()> {
         let mut locked = self.lock(log)?;
         // Aborts a cleaning, which uses the same file names.
-        locked.supersede_flushes();
+        locked.invalidate_from(Offset::ZERO)?;
         self.version = locked.version();
         let start = locked.segments[locked.segment_at(self.offsets.start)].base_offset;
         let end = locked.segment_end(locked.segment_at(self.offsets.start.max(self.offsets.end - 1)));

@@ -81,7 +81,7 @@ impl Log {
     pub fn restart_from_remote(&mut self, state: &RemoteState, log_start: Offset) -> Result<()> {
         assert!(self.config.tiered, "{} is not tiered", self.dir().display());
         self.writable()?;
-        self.supersede_flushes();
+        self.invalidate_from(Offset::ZERO)?;
         self.recent.clear();
         let dropped = self.drop_segments(|_| true);
         let offset = state.next_offset;

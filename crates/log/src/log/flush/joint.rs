@@ -1,0 +1,91 @@
+//! Flushes many logs with one or two syncs of their file system, instead of several fsyncs for each.
+
+use milena_io::{FileExt, OpenMode};
+
+use super::{Flush, Log};
+use crate::error::{IoContext, Result};
+use crate::names::EPOCHS;
+
+/// The new epoch checkpoint until it is renamed. Another flush may use the `.tmp` name meanwhile.
+const NEXT_EPOCHS: &str = "next-epochs.deleted";
+
+/// One log's part in a sync of the file system. Call [`write_epochs`](Self::write_epochs), sync,
+/// [`rename_epochs`](Self::rename_epochs), sync again if that has renamed a file, and then [`Log::flushed_jointly`].
+#[derive(Debug)]
+pub struct JointFlush {
+    flush: Flush,
+    /// The epoch checkpoint stays outdated, so the recovery point can't advance.
+    skips_epochs: bool,
+}
+
+impl JointFlush {
+    /// Writes the epoch checkpoint under a temporary name, if it has changed.
+    ///
+    /// # Errors
+    /// [`LogError::Io`](crate::LogError::Io). The log is unaffected.
+    pub fn write_epochs(&self) -> Result<()> {
+        let Flush { disk, dir, shared, generation, epochs: Some(epochs), .. } = &self.flush else { return Ok(()) };
+        let gate = shared.gate.lock();
+        if *generation < gate.generation {
+            return Ok(());
+        }
+        let path = dir.join(NEXT_EPOCHS);
+        let file = disk.open(&path, OpenMode::Create).context("creating", &path)?;
+        file.write_at(epochs.as_bytes(), 0).and_then(|()| file.truncate(epochs.len() as u64)).context("writing", &path)
+    }
+
+    /// Renames that file, unless it is outdated. Returns whether it did.
+    ///
+    /// # Errors
+    /// As [`write_epochs`](Self::write_epochs).
+    pub fn rename_epochs(&self) -> Result<bool> {
+        let Flush { disk, dir, shared, generation, number, epochs: Some(_), .. } = &self.flush else {
+            return Ok(false);
+        };
+        let path = dir.join(NEXT_EPOCHS);
+        let mut gate = shared.gate.lock();
+        if *generation < gate.generation || *number < gate.newest {
+            // Startup removes a leftover.
+            _ = disk.remove_file(&path);
+            return Ok(false);
+        }
+        disk.rename(&path, &dir.join(EPOCHS)).context("renaming", &path)?;
+        gate.newest = *number;
+        Ok(true)
+    }
+}
+
+impl Log {
+    /// Prepares a joint flush of the whole log. Without `with_epochs` it writes no file. `None` if the log needs a flush
+    /// of its own, because it has rolled, or a link or a mount puts it on another file system than its log directory.
+    ///
+    /// # Errors
+    /// As [`begin_flush`](Self::begin_flush).
+    pub fn begin_joint_flush(&mut self, with_epochs: bool) -> Result<Option<JointFlush>> {
+        self.writable()?;
+        let is_local = self.is_on_parent_file_system.unwrap_or_else(|| self.is_on_file_system_of(self.files.parent()));
+        self.is_on_parent_file_system = Some(is_local);
+        if !is_local || self.finished_segments().iter().any(|segment| !segment.indexes_synced) {
+            return Ok(None);
+        }
+        let mut flush = self.new_flush(self.log_end_offset);
+        let skips_epochs = !with_epochs && flush.epochs.take().is_some();
+        Ok(Some(JointFlush { flush, skips_epochs }))
+    }
+
+    /// Records a completed joint flush, unless the log has been truncated, replaced or poisoned meanwhile.
+    pub fn flushed_jointly(&mut self, joint: JointFlush) {
+        if !self.is_current(&joint.flush) || self.is_poisoned() {
+            return;
+        }
+        self.synced_to = self.synced_to.max(joint.flush.end_offset);
+        if !joint.skips_epochs {
+            self.flushed(joint.flush);
+        }
+    }
+
+    /// Whether a power loss could take records that a flush can still save.
+    pub fn has_unsynced_records(&self) -> bool {
+        self.flushed_to.max(self.synced_to) < self.log_end_offset && self.check_open().is_ok()
+    }
+}

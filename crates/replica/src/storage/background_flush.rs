@@ -1,0 +1,140 @@
+//! The flush after `milena.log.flush.lag.ms`, which also writes the resume points. No request waits for it.
+//!
+//! Order: capture a log's point, flush the log, checkpoint the recovery points, write the point. Startup uses a point
+//! only below the recovery point, so the old one stays until the checkpoint vouches for the new one.
+
+use std::cmp::Reverse;
+
+use milena_io::background::yield_if_due;
+use milena_log::{JointFlush, PendingResumePoint};
+
+use super::*;
+
+/// Among many logs, one that is being written gets a resume point after this many bytes. Reading them takes about as
+/// long as opening the log, and appending them costs far more than the point.
+const BUSY_RESUME_BYTES: u64 = 1 << 20;
+/// Limit on the memory of the points in a joint flush. The logs with the least to scan wait for the next one.
+const MAX_PENDING_BYTES: usize = 16 << 20;
+
+/// A log in a joint flush.
+struct Member {
+    partition: Arc<Partition>,
+    flush: JointFlush,
+    point: Option<PendingResumePoint>,
+}
+
+impl Storage {
+    /// Whether a partition has anything for a background flush.
+    pub(crate) fn needs_background_flush(&self, partition: &Partition) -> bool {
+        let log = partition.log();
+        log.has_unsynced_records() || log.bytes_since_resume_point() >= self.flusher.min_resume_bytes()
+    }
+
+    /// Queues the flushes of all logs that need one.
+    pub(crate) fn flush_in_background(self: &Arc<Self>, replicas: &Replicas) {
+        let mut due = vec![Vec::new(); self.directories.len()];
+        for partition in replicas.topics().partitions().filter(|partition| self.needs_background_flush(partition)) {
+            due[partition.directory().index()].push(Arc::clone(partition));
+        }
+        for (directory, due) in self.directories.iter().zip(due).filter(|(directory, _)| !directory.is_offline()) {
+            // `syncfs` also writes the pages of other programs, so it is kept for the case that needs it.
+            if due.len() <= MAX_SEPARATE_FSYNCS || !self.can_flush_jointly(directory) {
+                due.iter().for_each(Partition::flush_in_background);
+            } else if !directory.has_joint_flush.swap(true, Ordering::AcqRel) {
+                let storage = Arc::clone(self);
+                let directory = Arc::clone(directory);
+                self.flusher.run_in_background(directory.id, move || {
+                    storage.flush_jointly(&directory, due);
+                    directory.has_joint_flush.store(false, Ordering::Release);
+                });
+            }
+        }
+    }
+
+    /// `syncfs` reports a failure once, so its success means nothing afterwards.
+    fn can_flush_jointly(&self, directory: &Directory) -> bool {
+        !directory.unsynced.load(Ordering::Relaxed) && self.disk.syncs_together(directory.path(), &[])
+    }
+
+    fn flush_jointly(&self, directory: &Directory, due: Vec<Arc<Partition>>) {
+        let _guard = self.env.fatal().guard("flusher");
+        if directory.is_offline() {
+            return;
+        }
+        let members = self.begin_joint_flush(directory, due);
+        if self.sync_members(directory, &members).is_err() || !self.can_flush_jointly(directory) {
+            // Their own fsyncs show which logs are affected.
+            let online = members.iter().filter(|_| !directory.is_offline());
+            return online.for_each(|member| member.partition.flush_in_background());
+        }
+        for Member { partition, flush, point } in members {
+            yield_if_due();
+            partition.log().flushed_jointly(flush);
+            self.flusher.resume_points.lock().extend(point.map(|point| (partition, point)));
+        }
+    }
+
+    /// Queues a separate flush for each log that can't take part.
+    fn begin_joint_flush(&self, directory: &Directory, mut due: Vec<Arc<Partition>>) -> Vec<Member> {
+        due.sort_by_cached_key(|partition| Reverse(partition.log().bytes_since_resume_point()));
+        let mut members = Vec::with_capacity(due.len());
+        let mut pending_bytes = 0;
+        for partition in due {
+            yield_if_due();
+            let mut log = partition.log();
+            let min_bytes =
+                if log.has_unsynced_records() { BUSY_RESUME_BYTES } else { self.flusher.min_resume_bytes() };
+            let is_due = log.bytes_since_resume_point() >= min_bytes && pending_bytes < MAX_PENDING_BYTES;
+            let point = is_due.then(|| partition.begin_resume_point(&log)).flatten();
+            pending_bytes += point.as_ref().map_or(0, PendingResumePoint::size);
+            let has_moved = partition.directory().id != directory.id;
+            let flush = log.begin_joint_flush(point.is_some());
+            drop(log);
+            match flush {
+                Ok(Some(flush)) if !has_moved => members.push(Member { partition, flush, point }),
+                _ => partition.flush_in_background(),
+            }
+        }
+        members
+    }
+
+    /// The watchdog does not time these calls, because other programs' writes can prolong them. A hung disk also
+    /// blocks the next checkpoint, which it does time.
+    fn sync_members(&self, directory: &Directory, members: &[Member]) -> Result<(), LogError> {
+        let sync = || directory.files.sync_file_system().inspect_err(|error| self.sync_failed(directory.path(), error));
+        for member in members {
+            yield_if_due();
+            member.flush.write_epochs()?;
+        }
+        sync()?;
+        let mut has_renamed = false;
+        for member in members {
+            yield_if_due();
+            has_renamed |= member.flush.rename_epochs()?;
+        }
+        if has_renamed { sync() } else { Ok(()) }
+    }
+
+    /// Checkpoints the recovery points and writes the resume points, if any has been flushed since the last call.
+    pub(crate) fn write_resume_points(&self, replicas: &Replicas) {
+        let points = std::mem::take(&mut *self.flusher.resume_points.lock());
+        if points.is_empty() {
+            return;
+        }
+        match self.checkpoint(replicas, Checkpoint::RecoveryPoint) {
+            Ok(()) => points.into_iter().for_each(|(partition, point)| partition.write_resume_point(point)),
+            Err(error) => tracing::error!(%error, "a checkpoint can't be written"),
+        }
+    }
+
+    /// Writes the points of the logs that are closed and checkpointed, for a crash soon after the next start.
+    pub(super) fn write_final_resume_points(&self, replicas: &Replicas) {
+        if !self.flushes_in_background.load(Ordering::Relaxed) {
+            return;
+        }
+        for partition in replicas.topics().partitions() {
+            let point = partition.begin_resume_point(&partition.log());
+            point.into_iter().for_each(|point| partition.write_resume_point(point));
+        }
+    }
+}
