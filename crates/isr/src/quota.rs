@@ -25,7 +25,9 @@ impl Default for ReplicationQuota {
 impl ReplicationQuota {
     /// Sets the limit. A new limit does not count earlier traffic.
     pub fn set_rate(&self, bytes_per_second: i64) {
-        if self.bytes_per_second.swap(bytes_per_second, Relaxed) != bytes_per_second {
+        // Every fetch calls this, and a write would make the reactors contend for the cache line.
+        if self.bytes_per_second.load(Relaxed) != bytes_per_second {
+            self.bytes_per_second.store(bytes_per_second, Relaxed);
             self.exceeded_until.store(0, Relaxed);
         }
     }

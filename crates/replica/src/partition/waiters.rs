@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicUsize, Ordering, fence};
 
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
-use tokio::sync::Notify;
 
 use super::signal::Signal;
 
@@ -32,8 +31,8 @@ pub enum Waiter {
 pub struct WokenList {
     /// In the order of their wake-ups.
     pub keys: Mutex<Vec<(u64, i32)>>,
-    /// Notified after a key is added.
-    pub notify: Notify,
+    /// Raised after a key is added.
+    pub signal: Signal,
 }
 
 /// The waiters of one partition.
@@ -107,7 +106,7 @@ impl WaitList {
             }
             Waiter::Parked(list, key) => {
                 list.keys.lock().push(*key);
-                list.notify.notify_one();
+                list.signal.raise();
                 false
             }
         });

@@ -110,8 +110,7 @@ fn serve(call: &Call<'_>, state: &Arc<FetchState>, replies: &mut Replies<'_>) ->
     if fetch.has_invalid_isolation() {
         return replies.try_ready(|out| reply::reject_isolation(call, out));
     }
-    // A fetch that waits reads again after it has joined its partitions.
-    if !fetch.expects_to_wait() {
+    if !read::must_wait(&fetch) {
         let mut read = read::read(&fetch, read::ReadSource::Memory);
         if read.is_complete(&fetch) {
             replies.try_ready(|out| reply::respond(&fetch, &mut read, state, out))?;

@@ -89,13 +89,6 @@ impl Fetch {
         !(0..=1).contains(&self.isolation) && self.partitions.lock().slots().iter().any(|slot| !slot.is_unknown())
     }
 
-    /// Whether it wants records, and none of its partitions has any.
-    pub(super) fn expects_to_wait(&self) -> bool {
-        let isolation = self.isolation();
-        let is_at_end = |slot: &Slot| slot.partition.as_ref().is_ok_and(|it| slot.offset == it.readable_to(isolation));
-        self.min_bytes > 0 && !self.max_wait.is_zero() && self.partitions.lock().slots().iter().all(is_at_end)
-    }
-
     /// The requested isolation level.
     pub(super) fn isolation(&self) -> Isolation {
         match self.isolation {

@@ -117,6 +117,27 @@ impl Read {
     }
 }
 
+/// Whether a [`read`] is certain to find nothing that completes the fetch. It costs a few loads for each partition.
+pub(super) fn must_wait(fetch: &Fetch) -> bool {
+    if fetch.min_bytes <= 0 || fetch.max_wait.is_zero() || !fetch.closer_brokers.is_empty() {
+        return false;
+    }
+    let isolation = fetch.isolation();
+    let has_nothing = |slot: &Slot| {
+        let Ok(partition) = &slot.partition else { return false };
+        let epochs = slot.epochs();
+        slot.offset == partition.readable_to(isolation)
+            && partition.reaches(slot.offset)
+            && !partition.is_retired()
+            && partition.check_leader(epochs.current).is_ok()
+            && slot.follower_error.is_none()
+            && !(0..partition.log_start_offset().0).contains(&slot.sent_log_start)
+            && epochs.last_fetched.is_none_or(|epoch| partition.diverging_epoch(epoch, slot.offset) == Ok(None))
+    };
+    let mut partitions = fetch.partitions.lock();
+    !partitions.is_empty() && partitions.slots().iter().all(has_nothing)
+}
+
 /// Reads all partitions within the limits of the request.
 pub(super) fn read(fetch: &Fetch, source: ReadSource) -> Read {
     let mut partitions = fetch.partitions.lock();

@@ -264,7 +264,7 @@ impl FetchPartitions {
                 slots.iter_mut().for_each(|slot| slot.partition = Err(error));
             }
         }
-        self.woken().is_none()
+        self.parked.is_unused()
     }
 
     fn update_positions(&mut self, new_positions: &[usize]) {

@@ -134,6 +134,34 @@ fn after_a_followers_first_fetch_no_small_batch_is_read_back() {
 }
 
 #[test]
+fn a_fetch_waits_without_a_read_only_if_the_read_would_not_complete_it() {
+    let changes: [fn(&mut FetchRequest<'_>, &Arc<Partition>); 12] = [
+        |_, _| {},
+        |it, _| it.min_bytes = 0,
+        |it, _| it.max_wait_ms = 0,
+        |it, _| it.session_epoch = 7,
+        |it, _| it.replica_state.replica_epoch -= 1,
+        |it, _| it.topics[0].partitions[0].fetch_offset = 9,
+        |it, _| it.topics[0].partitions[0].current_leader_epoch -= 1,
+        |it, _| it.topics[0].partitions[0].last_fetched_epoch = EPOCH - 1,
+        |_, partition| _ = append(partition, &[3]),
+        |_, partition| partition.retire(),
+        |_, partition| partition.resign(partition.leader_epoch()),
+        |_, partition| partition.change_log_start(|log| log.set_log_start_offset(Offset(1))).unwrap(),
+    ];
+    for (number, change) in changes.iter().enumerate() {
+        let (state, partitions) = leader(1, &[1, 2], &[]);
+        append(&partitions[0], &[1, 2]);
+        let session_id = send(&state, &FetchRequest { session_epoch: 0, ..request(2, &[2]) }).session_id;
+        let mut request = FetchRequest { session_id, session_epoch: 1, ..request(2, &[2]) };
+        change(&mut request, &partitions[0]);
+        let fetch = opened(&state, &request);
+        assert_eq!(read::must_wait(&fetch), number == 0, "change {number}");
+        assert_eq!(read::read(&fetch, read::ReadSource::Memory).is_complete(&fetch), number > 0, "change {number}");
+    }
+}
+
+#[test]
 fn a_stale_unknown_or_diverging_follower_commits_nothing() {
     let (state, partitions) = leader(1, &[1, 2], &[]);
     append(&partitions[0], &[1, 2]);
@@ -246,4 +274,17 @@ async fn idle_partitions_leave_the_rounds_of_a_session_until_they_change() {
     let response = respond(&state, &next(&[]));
     let listed = response.responses[0].partitions.iter().map(|it| (it.partition_index, ErrorCode(it.error_code)));
     assert_eq!(listed.collect::<Vec<_>>(), [(0, ErrorCode::NONE), (7, ErrorCode::FENCED_LEADER_EPOCH)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_parked_partition_wakes_the_newest_of_two_waiting_requests() {
+    let (state, partitions) = leader(20, &[1, 2], &[]);
+    let session_id = send(&state, &FetchRequest { session_epoch: 0, ..request(2, &[0; 20]) }).session_id;
+    let next = |session_epoch| opened(&state, &FetchRequest { session_id, session_epoch, ..request(2, &[]) });
+    (1..=8).for_each(|epoch| drop(respond(&state, &next(epoch))));
+    let mut waiting = [9, 10].map(|epoch| Box::pin(wait::respond_later(next(epoch), Arc::clone(&state))));
+    let mut poll = || waiting.each_mut().map(|it| it.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready());
+    assert_eq!(poll(), [false, false]);
+    append(&partitions[0], &[1]);
+    assert_eq!(poll(), [false, true]);
 }

@@ -1,14 +1,16 @@
 //! A delayed Fetch. It waits for a disk read of records that are not in memory, or until it has `min_bytes` or times
 //! out.
 
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use milena_net::{Outgoing, Reply};
 use milena_replica::partition::Interest;
 use tokio::time::Instant;
 
 use super::context::{Fetch, SessionUse};
-use super::read::{ReadSource, read};
+use super::read::{ReadSource, must_wait, read};
 use super::{FetchState, remote, reply};
 use crate::purgatory::Waiting;
 use milena_api::RequestError;
@@ -16,9 +18,18 @@ use milena_api::RequestError;
 /// Responds when enough data has arrived, or after `max_wait` at the latest.
 pub(super) async fn respond_later(mut fetch: Fetch, state: Arc<FetchState>) -> Result<Reply, RequestError> {
     let deadline = Instant::now() + fetch.max_wait;
-    let (mut waiting, woken) = (join(&fetch), fetch.partitions.lock().woken());
+    let mut waiting = join(&fetch);
     let mut is_late = false;
+    // Checked after the join, so that no change is missed.
+    let mut waits_first = must_wait(&fetch);
     loop {
+        if std::mem::replace(&mut waits_first, true) {
+            tokio::select! {
+                biased;
+                () = poll_fn(|cx| poll_unparked(&fetch, cx)) => waiting = join(&fetch),
+                is_in_time = waiting.changed_before(deadline) => is_late = !is_in_time,
+            }
+        }
         let mut read = read(&fetch, ReadSource::Memory);
         let wants_disk = read.wants_disk;
         if !wants_disk && (is_late || read.is_complete(&fetch)) {
@@ -35,7 +46,8 @@ pub(super) async fn respond_later(mut fetch: Fetch, state: Arc<FetchState>) -> R
                 break;
             }
             let shared = Arc::clone(&state);
-            let requested = state.readers.call(move || (respond_from_disk(&fetch, &shared, is_late), fetch));
+            // Boxed, because every fetch that waits would otherwise move its state.
+            let requested = Box::pin(state.readers.call(move || (respond_from_disk(&fetch, &shared, is_late), fetch)));
             let results;
             (results, fetch) = requested.await.ok_or(RequestError::Abandoned)?;
             if let Some(response) = results? {
@@ -47,27 +59,15 @@ pub(super) async fn respond_later(mut fetch: Fetch, state: Arc<FetchState>) -> R
                 break;
             }
         }
-        let Some(woken) = &woken else {
-            is_late = !waiting.changed_before(deadline).await;
-            continue;
-        };
-        tokio::select! {
-            biased;
-            () = woken.notify.notified() => {}
-            is_in_time = waiting.changed_before(deadline) => is_late = !is_in_time,
-        }
-        if unpark_woken(&fetch) {
-            waiting = join(&fetch);
-        }
     }
     Box::pin(remote::respond_later(fetch, state, waiting, deadline)).await
 }
 
-/// Returns whether there are more slots now. They belong to the session's newest request alone.
-fn unpark_woken(fetch: &Fetch) -> bool {
+/// Ready when there are more slots. They belong to the session's newest request alone.
+fn poll_unparked(fetch: &Fetch, cx: &Context<'_>) -> Poll<()> {
+    let SessionUse::Incremental { request, .. } = fetch.session else { return Poll::Pending };
     let mut partitions = fetch.partitions.lock();
-    matches!(fetch.session, SessionUse::Incremental { request, .. } if request == partitions.newest_request())
-        && partitions.unpark_woken()
+    if request == partitions.newest_request() { partitions.poll_unparked(cx) } else { Poll::Pending }
 }
 
 /// Registers with the partitions that are not parked.

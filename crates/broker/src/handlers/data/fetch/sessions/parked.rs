@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use milena_protocol::reused;
@@ -27,6 +28,11 @@ pub(super) struct ParkedSlots {
 impl ParkedSlots {
     pub(super) fn len(&self) -> usize {
         self.slots.len()
+    }
+
+    /// Whether no partition was ever parked.
+    pub(super) fn is_unused(&self) -> bool {
+        self.woken.is_none()
     }
 
     pub(super) fn take(&mut self, key: SlotKey) -> Option<Slot> {
@@ -79,14 +85,21 @@ impl FetchPartitions {
         self.drop_forgotten();
     }
 
-    /// Reports when a parked partition has changed; `None` if none was ever parked.
-    pub(crate) fn woken(&self) -> Option<Arc<WokenList>> {
-        self.parked.woken.clone()
+    /// Ready when a parked partition has changed and is back in the slots. Only the task that polled last is woken.
+    pub(crate) fn poll_unparked(&mut self, cx: &Context<'_>) -> Poll<()> {
+        while self.parked.woken.as_ref().is_some_and(|woken| woken.signal.poll(cx).is_ready()) {
+            if self.unpark_woken() {
+                return Poll::Ready(());
+            }
+        }
+        Poll::Pending
     }
 
     /// Returns the parked partitions that have changed to the slots. Returns whether there were any.
     pub(crate) fn unpark_woken(&mut self) -> bool {
-        let Some(woken) = self.woken() else { return false };
+        let Some(woken) = self.parked.woken.as_ref().filter(|woken| !woken.keys.lock().is_empty()) else {
+            return false;
+        };
         let before = self.slots.len();
         // The list must be unlocked when a waiter leaves its partition.
         let keys = reused!(SlotKey).with(woken.keys.lock().drain(..));
