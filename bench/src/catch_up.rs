@@ -27,8 +27,10 @@ pub(crate) fn catch_up(target: &Target, name: &str) -> Result<Value> {
     let extended = original.iter().map(|replicas| Some(vec![replicas[0], next_broker(&brokers, replicas[0])?]));
     let extended: Vec<_> = extended.collect::<Option<_>>().context("the cluster needs a second broker")?;
     let bytes = stored_bytes(&mut admin, &metadata, target, &topic)?;
-    // The writeback of an earlier fill must not fall into the window.
-    rustix::fs::sync();
+    // The writeback of an earlier fill must not fall into the window. A test must not wait for the whole disk.
+    if !cfg!(test) {
+        rustix::fs::sync();
+    }
 
     let meter = Meter::start(&target.pid)?;
     reassign(&mut admin, name, &extended)?;
@@ -42,7 +44,7 @@ pub(crate) fn catch_up(target: &Target, name: &str) -> Result<Value> {
         ensure!(left == bytes, "the removed replicas still exist: {name} has {left} bytes instead of {bytes}");
         Ok(())
     })?;
-    Ok(report::catch_up(target, bytes, &measured))
+    Ok(report::usage(target, bytes, &measured))
 }
 
 /// The broker that follows `leader` in a ring of the sorted `brokers`.

@@ -21,6 +21,9 @@ pub(crate) struct Cli {
     /// Log in with SCRAM-SHA-512.
     #[arg(long, global = true, value_name = "USER=PASSWORD", value_parser = setting)]
     pub scram: Option<(String, String)>,
+    /// Touch and free this much memory first, so that the server does not pay for the hypervisor's page faults.
+    #[arg(long, global = true, value_name = "MIB")]
+    pub touch_mib: Option<u64>,
 }
 
 /// The commands.
@@ -173,11 +176,25 @@ pub(crate) enum Command {
         /// Folder whose files are dropped, at any depth.
         dir: PathBuf,
     },
+    /// Measure the server's CPU time under another program's load.
+    Watch {
+        #[command(flatten)]
+        target: Target,
+        /// Length of the window, in s.
+        #[arg(long, default_value_t = 4.0)]
+        duration: f64,
+        /// Comma-separated process ids of the load, for `client_cpu_s`.
+        #[arg(long, value_delimiter = ',')]
+        client_pid: Vec<u32>,
+    },
     /// Run the baseline server, which does the minimum needed to store a log and respond correctly.
     Floor {
         /// Address to listen at.
         #[arg(long, default_value = "127.0.0.1:9092")]
         listen: SocketAddr,
+        /// Comma-separated addresses of all nodes, in the same order on each. A load starts at the first.
+        #[arg(long, value_delimiter = ',')]
+        cluster: Vec<SocketAddr>,
         /// Directory for the log. The files of an earlier run are deleted.
         #[arg(long)]
         dir: PathBuf,

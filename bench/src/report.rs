@@ -20,6 +20,7 @@ pub(crate) struct Measured {
 /// Measures the servers' processes and the load tool over one window.
 pub(crate) struct Meter<'a> {
     pids: &'a [u32],
+    clients: Vec<u32>,
     server: Sample,
     client: Sample,
 }
@@ -27,12 +28,17 @@ pub(crate) struct Meter<'a> {
 impl<'a> Meter<'a> {
     /// Begins the window.
     pub(crate) fn start(pids: &'a [u32]) -> Result<Self> {
-        Ok(Self { pids, server: Sample::take_all(pids)?, client: Sample::take(std::process::id())? })
+        Self::with_clients(pids, vec![std::process::id()])
+    }
+
+    /// Begins a window in which other processes generate the load.
+    pub(crate) fn with_clients(pids: &'a [u32], clients: Vec<u32>) -> Result<Self> {
+        Ok(Self { pids, server: Sample::take_all(pids)?, client: Sample::take_all(&clients)?, clients })
     }
 
     /// Ends the window.
     pub(crate) fn stop(self) -> Result<Measured> {
-        let client = Sample::take(std::process::id())?.since(&self.client);
+        let client = Sample::take_all(&self.clients)?.since(&self.client);
         let server = Sample::take_all(self.pids)?.since(&self.server);
         let memory = self.pids.iter().map(|&pid| procstat::memory(pid)).collect::<Result<Vec<_>>>()?;
         let memory = memory.into_iter().max_by(|a, b| a.peak.total_cmp(&b.peak));
@@ -121,8 +127,8 @@ pub(crate) fn compact(target: &Target, (dirty, left): (u64, u64), offsets: u64, 
     Value::Object(out)
 }
 
-/// The report of `catch-up`, which copied so many bytes.
-pub(crate) fn catch_up(target: &Target, bytes: u64, measured: &Measured) -> Value {
+/// The report of a command that counts only bytes.
+pub(crate) fn usage(target: &Target, bytes: u64, measured: &Measured) -> Value {
     Value::Object(common(target, measured, &Work { bytes, ..Work::default() }))
 }
 
@@ -177,7 +183,8 @@ fn put_server(out: &mut Map<String, Value>, server: &Usage, client: &Usage, work
     put(out, "cpu_s_per_gb", per(work.bytes as f64, 1e9));
     let switches = if work.requests > 0 { round(server.switches as f64 / work.requests as f64) } else { Value::Null };
     put(out, "switches_per_request", switches);
-    let threads: Map<_, _> = server.by_name.iter().take(6).map(|(name, cpu)| (name.clone(), round(*cpu))).collect();
+    let threads: Map<_, _> =
+        server.by_name.iter().filter(|(_, cpu)| *cpu > 0.0).map(|(name, cpu)| (name.clone(), round(*cpu))).collect();
     put(out, "server_cpu_s_by_thread", Value::Object(threads));
     // Kernel threads that write pages back are in here, and every other program of the machine.
     put(out, "other_cpu_s", round((client.machine_busy_s - client.cpu_s - server.cpu_s).max(0.0)));

@@ -200,6 +200,13 @@ pub(crate) fn groups(target: &Target, window: &Window, args: &GroupArgs) -> Resu
     Ok(report::groups(target, &run.world.stats, &measured))
 }
 
+/// `kbench watch`.
+pub(crate) fn watch(target: &Target, seconds: f64, clients: Vec<u32>) -> Result<Value> {
+    let meter = Meter::with_clients(&target.pid, clients)?;
+    std::thread::sleep(Duration::try_from_secs_f64(seconds)?);
+    Ok(report::usage(target, 0, &meter.stop()?))
+}
+
 /// A run under construction, then under way.
 struct Run<'a> {
     target: &'a Target,
@@ -398,43 +405,13 @@ fn verify_offsets(admin: &mut Admin, versions: Versions, topic: &Topic, load: &L
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
-
     use super::*;
-    use crate::cli::{Cli, Command};
+    use crate::floor::tests::Floor;
 
     /// Runs command lines, with semicolons between them, against a floor; gives the last one's report.
     fn against_floor(line: &str) -> Value {
-        use std::sync::atomic::{AtomicU32, Ordering};
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let dir = std::env::temp_dir().join(format!("kbench-test-{}-{number}", std::process::id()));
-        let addr = crate::floor::tests::start(&dir);
-        let mut report = Value::Null;
-        for line in line.split(';') {
-            report = run_line(line.trim(), addr);
-        }
-        std::fs::remove_dir_all(dir).unwrap();
-        report
-    }
-
-    fn run_line(line: &str, addr: SocketAddr) -> Value {
-        let pid = std::process::id();
-        let line = format!("kbench {line} --addr {addr} --pid {pid} --duration 0.3 --warmup 0.1");
-        match Cli::parse_from(line.split_whitespace()).command {
-            Command::Produce { target, window, topic, load } => produce(&target, &window, &topic, &load, None),
-            Command::Mix { target, window, topic, load, fetch, others } => {
-                produce(&target, &window, &topic, &load, Some((&others, &fetch)))
-            }
-            Command::Fetch { target, window, fetch: args, topic, consumers } => {
-                fetch(&target, &window, &args, &topic, consumers)
-            }
-            Command::Call { target, window, api, topic, partitions, connections, depth } => {
-                call(&target, &window, api, (&topic, partitions), connections, depth)
-            }
-            _ => panic!("not a run"),
-        }
-        .unwrap()
+        let floor = Floor::start(1);
+        line.split(';').fold(Value::Null, |_, line| floor.run(&format!("{line} --duration 0.3 --warmup 0.1")))
     }
 
     #[test]

@@ -1,14 +1,16 @@
 //! The floor's side of a connection: a pooled receive buffer, and a queue of bytes and file ranges.
 
 use std::collections::VecDeque;
+use std::fs::File;
 use std::io::{ErrorKind, Read};
 use std::net::TcpStream;
 use std::ops::Range;
+use std::rc::Rc;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use rustix::net::{SendFlags, send};
 
-use super::log::{Log, PartitionId};
+use super::log::{Log, PartitionId, Position};
 
 /// Bytes of a receive buffer; a larger request makes its buffer grow.
 const BUFFER_BYTES: usize = 256 << 10;
@@ -33,6 +35,14 @@ pub(super) struct WaitingFetch {
     pub deadline: u64,
 }
 
+/// Whether the coordinator has added the partitions of a connection's next transactional Produce.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verification {
+    Needed,
+    Requested,
+    Done,
+}
+
 /// A connection.
 pub(super) struct Conn {
     /// The socket.
@@ -51,17 +61,22 @@ pub(super) struct Conn {
     pub armed: u64,
     /// The fetch that waits.
     pub fetch: Option<WaitingFetch>,
-    /// Partitions that list this connection among their followers.
+    /// Partitions that list this connection among their consumers.
     pub follows: Vec<PartitionId>,
     /// Whether this wake-up has work for the connection.
     pub touched: bool,
+    /// Whether the other end is a node of the cluster.
+    pub is_peer: bool,
+    pub verification: Verification,
+    /// Responses that wait for followers: the start in `out`, and the position that must be replicated.
+    pub delayed: VecDeque<(usize, Position)>,
 }
 
 enum Piece {
     /// The next bytes of `out`.
     Bytes(usize),
     /// A range of a partition's file.
-    File { partition: PartitionId, position: u64, len: usize },
+    File { file: Rc<File>, position: u64, len: usize },
 }
 
 impl Conn {
@@ -82,6 +97,9 @@ impl Conn {
             fetch: None,
             follows: Vec::new(),
             touched: false,
+            is_peer: false,
+            verification: Verification::Needed,
+            delayed: VecDeque::new(),
         })
     }
 
@@ -103,12 +121,18 @@ impl Conn {
 
     /// The next whole request in the buffer, without its length prefix.
     pub(super) fn next_frame(&mut self) -> Option<Range<usize>> {
-        let len = self.frame_len()?;
+        let len = self.frame_len().filter(|_| self.verification != Verification::Requested)?;
         let from = self.start + 4;
         (self.end >= from + len).then(|| {
             self.start = from + len;
             from..from + len
         })
+    }
+
+    /// Leaves the request at `start` in the buffer until it is verified.
+    pub(super) fn await_verification(&mut self, start: usize) {
+        self.start = start - 4;
+        self.verification = Verification::Requested;
     }
 
     fn frame_len(&self) -> Option<usize> {
@@ -147,26 +171,43 @@ impl Conn {
     }
 
     /// Queues a range of a partition's file.
-    pub(super) fn queue_file(&mut self, partition: PartitionId, position: u64, len: usize) {
-        self.queue.push_back(Piece::File { partition, position, len });
+    pub(super) fn queue_file(&mut self, file: Rc<File>, position: u64, len: usize) {
+        self.queue.push_back(Piece::File { file, position, len });
     }
 
-    /// Gives the socket what it takes; `true` when nothing is left.
-    pub(super) fn flush(&mut self, log: &mut Log) -> Result<bool> {
-        while let Some(piece) = self.queue.front_mut() {
+    /// Releases the responses that are replicated, and returns the partition that delays the next.
+    pub(super) fn release(&mut self, log: &mut Log) -> Option<PartitionId> {
+        while log.is_replicated(self.delayed.front()?.1) {
+            self.delayed.pop_front();
+        }
+        // With pipelining, some response may always be delayed, and `out` is never cleared.
+        if self.out_sent >= BUFFER_BYTES {
+            let sent = std::mem::take(&mut self.out_sent);
+            self.out.drain(..sent);
+            self.delayed.iter_mut().for_each(|(start, _)| *start -= sent);
+        }
+        self.delayed.front().map(|(_, (id, _))| *id)
+    }
+
+    /// Sends up to the first delayed response; `false` when the socket is full.
+    pub(super) fn flush(&mut self) -> Result<bool> {
+        let limit = self.delayed.front().map_or(usize::MAX, |(start, _)| *start);
+        loop {
+            let mut flags = SendFlags::NOSIGNAL;
+            // A header alone must not wake a follower.
+            flags.set(SendFlags::MORE, self.is_peer && self.queue.len() > 1);
+            let Some(piece) = self.queue.front_mut() else { break };
             let (sent, left) = match piece {
+                Piece::Bytes(_) if self.out_sent == limit => return Ok(true),
                 Piece::Bytes(len) => {
-                    let bytes = &self.out[self.out_sent..self.out_sent + *len];
-                    let flags = SendFlags::NOSIGNAL;
+                    let bytes = &self.out[self.out_sent..limit.min(self.out_sent + *len)];
                     let sent = send(&self.stream, bytes, flags).or_else(when_full)?;
                     self.out_sent += sent;
                     *len -= sent;
                     (sent, *len)
                 }
-                Piece::File { partition, position, len } => {
-                    let Some(source) = log.partition(*partition) else { bail!("a topic was deleted during a fetch") };
-                    let sent =
-                        rustix::fs::sendfile(&self.stream, &source.file, Some(position), *len).or_else(when_full)?;
+                Piece::File { file, position, len } => {
+                    let sent = rustix::fs::sendfile(&self.stream, &*file, Some(position), *len).or_else(when_full)?;
                     *len -= sent;
                     (sent, *len)
                 }

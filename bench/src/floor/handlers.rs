@@ -4,31 +4,21 @@ use std::ops::Range;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::conn::{Conn, WaitingFetch};
-use super::log::{Log, PartitionId, Pending};
+use super::cluster::{self, Cluster};
+use super::conn::{Conn, Verification, WaitingFetch};
+use super::log::{Log, PartitionId, Pending, SENDFILE_BYTES};
+use super::transactions::{self, Transactions};
+use super::{admin, replication};
 use crate::batch;
 use crate::messages::{TOPIC_ID_VERSION, api};
 use crate::wire::{Put, Reader};
-
-/// File ranges shorter than this are copied into the reply, longer ones go by sendfile; in bytes.
-const SENDFILE_BYTES: usize = 32 << 10;
-/// API, oldest version, newest version.
-const VERSIONS: [(i16, i16, i16); 7] = [
-    (api::PRODUCE, 9, 13),
-    (api::FETCH, 12, 13),
-    (api::METADATA, 12, 12),
-    (api::API_VERSIONS, 0, 3),
-    (api::CREATE_TOPICS, 7, 7),
-    (api::DELETE_TOPICS, 6, 6),
-    (api::INIT_PRODUCER_ID, 4, 4),
-];
 
 /// A request's header, and the reader of its body.
 pub(super) struct Request<'a> {
     key: i16,
     version: i16,
     correlation: i32,
-    body: Reader<'a>,
+    pub body: Reader<'a>,
 }
 
 impl<'a> Request<'a> {
@@ -89,7 +79,7 @@ fn begin(out: &mut Vec<u8>, correlation: i32) -> usize {
 }
 
 /// Sets the length prefix of the reply begun at `at`, of which `elsewhere` bytes are in files.
-fn seal(out: &mut [u8], at: usize, elsewhere: usize) {
+pub(super) fn seal(out: &mut [u8], at: usize, elsewhere: usize) {
     let len = (out.len() - at - 4 + elsewhere) as i32;
     out[at..at + 4].copy_from_slice(&len.to_be_bytes());
 }
@@ -100,8 +90,10 @@ pub(super) struct Broker {
     pub log: Log,
     /// What this wake-up has taken in.
     pub intake: Intake,
-    /// The port that Metadata names.
-    pub port: u16,
+    pub cluster: Cluster,
+    pub transactions: Transactions,
+    /// Connections whose delayed responses may be ready.
+    pub released: Vec<usize>,
     /// The server's clock at this wake-up, in ns.
     pub now: u64,
 }
@@ -124,9 +116,14 @@ impl Broker {
     /// Responds to the request that fills `buffer` from `start` on.
     fn respond(&mut self, buffer: &[u8], start: usize, conn: &mut Conn, number: usize) -> Result<()> {
         let mut request = Request::open(&buffer[start..])?;
-        let out = &mut conn.out;
         match request.key {
-            api::PRODUCE => return produce(request, buffer.len(), number, out, &mut self.log, &mut self.intake),
+            api::PRODUCE => return self.produce(request, start..buffer.len(), conn, number),
+            replication::FETCH => return self.on_replica_fetch(request.body, conn, number),
+            replication::RECORDS => return self.on_records(request.body, &mut conn.out),
+            cluster::MESSAGE => return self.cluster.receive(request.body, number),
+            api::CREATE_TOPICS | api::DELETE_TOPICS | api::ALTER_PARTITION_REASSIGNMENTS => {
+                self.cluster.forward(&buffer[start - 4..], request.correlation)?;
+            }
             api::FETCH => {
                 request.body.i32()?; // replica
                 let wait_ns = request.body.i32()?.max(0) as u64 * 1_000_000;
@@ -136,12 +133,17 @@ impl Broker {
             }
             _ => {}
         }
+        let out = &mut conn.out;
         let at = begin(out, request.correlation);
         match request.key {
-            api::API_VERSIONS => api_versions(out, request.version),
-            api::METADATA => metadata(request, out, &self.log, self.port)?,
-            api::CREATE_TOPICS => create_topics(request, out, &mut self.log)?,
-            api::DELETE_TOPICS => delete_topics(request, out, &mut self.log)?,
+            api::API_VERSIONS => admin::api_versions(out, request.version),
+            api::METADATA => admin::metadata(request, out, &self.log, &self.cluster)?,
+            api::CREATE_TOPICS => admin::create_topics(request, out, &mut self.log)?,
+            api::DELETE_TOPICS => admin::delete_topics(request, out, &mut self.log)?,
+            api::ALTER_PARTITION_REASSIGNMENTS => admin::reassign(request, out, &mut self.log, &mut self.cluster)?,
+            api::DESCRIBE_LOG_DIRS => admin::describe_log_dirs(request, out, &self.log)?,
+            api::FIND_COORDINATOR => admin::find_coordinator(request, out, &self.cluster)?,
+            api::END_TXN => conn.delayed.push_back((at, self.end_transaction(request.body, out)?)),
             api::INIT_PRODUCER_ID => self.intake.init_producer_id(out),
             key => bail!("the floor does not support API {key}"),
         }
@@ -150,7 +152,7 @@ impl Broker {
     }
 
     /// Completes the waiting fetch of a connection if there is data for it or its time is up; else
-    /// makes the connection a follower of its partitions.
+    /// makes the connection a consumer of its partitions.
     pub(super) fn fetch(&mut self, conn: &mut Conn, number: usize) -> Result<()> {
         let Some(waiting) = conn.fetch.take() else { return Ok(()) };
         let log = &mut self.log;
@@ -163,66 +165,73 @@ impl Broker {
                 && let Some(partition) = log.partition(part.id)
             {
                 conn.follows.push(part.id);
-                partition.followers.push(number);
+                partition.consumers.push(number);
             }
         }
         conn.fetch = Some(waiting);
         Ok(())
     }
-}
 
-/// Gives each batch its offset, notes where it stands in the buffer, and responds; the request ends
-/// at `end` of that buffer.
-fn produce(
-    mut request: Request<'_>,
-    end: usize,
-    number: usize,
-    out: &mut Vec<u8>,
-    log: &mut Log,
-    intake: &mut Intake,
-) -> Result<()> {
-    request.body.compact_bytes()?; // transactional id
-    let acks = request.body.i16()?;
-    request.body.i32()?; // timeout
-    let at = begin(out, request.correlation);
-    out.no_tags();
-    let topics = request.body.compact_len()?.unwrap_or(0);
-    out.compact_len(topics);
-    for _ in 0..topics {
-        let topic = request.topic(log)?;
-        put_topic(out, request.version, topic, log)?;
-        let partitions = request.body.compact_len()?.unwrap_or(0);
-        out.compact_len(partitions);
-        for _ in 0..partitions {
-            let partition = request.body.i32()?;
-            let len = request.body.compact_len()?.unwrap_or(0);
-            let start = end - request.body.remaining();
-            let head = batch::header(request.body.take(len)?).context("a batch without a header")?;
+    /// Assigns offsets, queues the batches for writing, and responds. The request is at `frame` in the buffer.
+    fn produce(&mut self, mut request: Request<'_>, frame: Range<usize>, conn: &mut Conn, number: usize) -> Result<()> {
+        let transaction = Some(request.body.compact_bytes()?).filter(|id| !id.is_empty()).map(transactions::key);
+        if let Some(key) = transaction
+            && std::mem::replace(&mut conn.verification, Verification::Needed) == Verification::Needed
+        {
+            conn.await_verification(frame.start);
+            self.verify(key, number);
+            return Ok(());
+        }
+        let Self { log, intake, transactions, .. } = self;
+        let out = &mut conn.out;
+        let acks = request.body.i16()?;
+        request.body.i32()?; // timeout
+        let at = begin(out, request.correlation);
+        out.no_tags();
+        let topics = request.body.compact_len()?.unwrap_or(0);
+        out.compact_len(topics);
+        for _ in 0..topics {
+            let topic = request.topic(log)?;
+            put_topic(out, request.version, topic, log)?;
+            let partitions = request.body.compact_len()?.unwrap_or(0);
+            out.compact_len(partitions);
+            for _ in 0..partitions {
+                let partition = request.body.i32()?;
+                let len = request.body.compact_len()?.unwrap_or(0);
+                let start = frame.end - request.body.remaining();
+                let head = batch::header(request.body.take(len)?).context("a batch without a header")?;
+                request.body.skip_tags()?;
+                let id = (topic, partition as usize);
+                let target = log.partition(id).context("unknown partition")?;
+                let base_offset = target.take_offsets(i64::from(head.last_offset_delta) + 1, len);
+                if acks == -1 && !target.followers.is_empty() {
+                    conn.delayed.push_back((at, (id, target.accepted)));
+                }
+                if let Some(key) = transaction {
+                    transactions.add_partition(key, id);
+                }
+                intake.add(id, Pending { conn: number, range: start..start + len, base_offset });
+                out.i32(partition);
+                out.i16(0);
+                out.i64(base_offset);
+                out.i64(-1); // append time
+                out.i64(0); // log start
+                out.compact_len(0); // record errors
+                out.compact_null(); // message
+                out.no_tags();
+            }
             request.body.skip_tags()?;
-            let id = (topic, partition as usize);
-            let target = log.partition(id).context("unknown partition")?;
-            let base_offset = target.take_offsets(i64::from(head.last_offset_delta) + 1);
-            intake.add(id, Pending { conn: number, range: start..start + len, base_offset });
-            out.i32(partition);
-            out.i16(0);
-            out.i64(base_offset);
-            out.i64(-1); // append time
-            out.i64(0); // log start
-            out.compact_len(0); // record errors
-            out.compact_null(); // message
             out.no_tags();
         }
-        request.body.skip_tags()?;
+        out.i32(0); // throttle, ms
         out.no_tags();
+        if acks == 0 {
+            out.truncate(at);
+        } else {
+            seal(out, at, 0);
+        }
+        Ok(())
     }
-    out.i32(0); // throttle, ms
-    out.no_tags();
-    if acks == 0 {
-        out.truncate(at);
-    } else {
-        seal(out, at, 0);
-    }
-    Ok(())
 }
 
 /// Puts the reply to a fetch onto the connection.
@@ -255,7 +264,7 @@ fn reply_to_fetch(request: &Request<'_>, plan: &[Part], conn: &mut Conn, log: &m
             } else {
                 conn.queue_bytes(from);
                 from = conn.out.len();
-                conn.queue_file(part.id, part.position, part.len);
+                conn.queue_file(partition.file.clone(), part.position, part.len);
                 in_files += part.len;
             }
             conn.out.no_tags();
@@ -321,119 +330,5 @@ fn for_each_position(
         }
         request.body.skip_tags()?;
     }
-    Ok(())
-}
-
-fn api_versions(out: &mut Vec<u8>, version: i16) {
-    out.i16(0);
-    if version >= 3 {
-        out.compact_len(VERSIONS.len());
-    } else {
-        out.i32(VERSIONS.len() as i32);
-    }
-    for (key, oldest, newest) in VERSIONS {
-        out.i16(key);
-        out.i16(oldest);
-        out.i16(newest);
-        if version >= 3 {
-            out.no_tags();
-        }
-    }
-    if version >= 1 {
-        out.i32(0); // throttle, ms
-    }
-    if version >= 3 {
-        out.no_tags();
-    }
-}
-
-fn metadata(mut request: Request<'_>, out: &mut Vec<u8>, log: &Log, port: u16) -> Result<()> {
-    out.no_tags();
-    out.i32(0); // throttle, ms
-    out.compact_len(1);
-    out.i32(1); // node
-    out.compact_str("127.0.0.1");
-    out.i32(i32::from(port));
-    out.compact_null(); // rack
-    out.no_tags();
-    out.compact_str("floor"); // cluster id
-    out.i32(1); // controller
-    let topics = request.body.compact_len()?.unwrap_or(0);
-    out.compact_len(topics);
-    for _ in 0..topics {
-        request.body.uuid()?;
-        let name = request.body.compact_str()?;
-        request.body.skip_tags()?;
-        metadata_topic(name, out, log);
-    }
-    out.no_tags();
-    Ok(())
-}
-
-fn metadata_topic(name: &str, out: &mut Vec<u8>, log: &Log) {
-    const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
-    let topic = log.named(name);
-    let partitions = topic.and_then(|topic| log.describe(topic)).map_or(0, |(_, partitions)| partitions);
-    out.i16(if topic.is_some() { 0 } else { UNKNOWN_TOPIC_OR_PARTITION });
-    out.compact_str(name);
-    out.raw(&topic.map(Log::id).unwrap_or_default());
-    out.i8(0); // internal
-    out.compact_len(partitions);
-    for partition in 0..partitions {
-        out.i16(0);
-        out.i32(partition as i32);
-        out.i32(1); // leader
-        out.i32(0); // leader epoch
-        for nodes in [&[1][..], &[1], &[]] {
-            // replicas, in-sync replicas, offline replicas
-            out.compact_len(nodes.len());
-            nodes.iter().for_each(|&node| out.i32(node));
-        }
-        out.no_tags();
-    }
-    out.i32(i32::MIN); // authorized operations
-    out.no_tags();
-}
-
-fn create_topics(mut request: Request<'_>, out: &mut Vec<u8>, log: &mut Log) -> Result<()> {
-    let count = request.body.compact_len()?;
-    if count != Some(1) {
-        bail!("the floor creates one topic per request");
-    }
-    let name = request.body.compact_str()?;
-    let partitions = request.body.i32()?.max(1) as usize;
-    let topic = log.create_topic(name, partitions)?;
-    out.no_tags();
-    out.i32(0); // throttle, ms
-    out.compact_len(1);
-    out.compact_str(name);
-    out.raw(&Log::id(topic));
-    out.i16(0);
-    out.compact_null(); // message
-    out.i32(partitions as i32);
-    out.i16(1);
-    out.compact_len(0); // configs
-    out.no_tags();
-    out.no_tags();
-    Ok(())
-}
-
-fn delete_topics(mut request: Request<'_>, out: &mut Vec<u8>, log: &mut Log) -> Result<()> {
-    out.no_tags();
-    out.i32(0); // throttle, ms
-    let topics = request.body.compact_len()?.unwrap_or(0);
-    out.compact_len(topics);
-    for _ in 0..topics {
-        let name = request.body.compact_str()?;
-        let id = request.body.uuid()?;
-        request.body.skip_tags()?;
-        log.delete_topic(name)?;
-        out.compact_str(name);
-        out.raw(&id);
-        out.i16(0);
-        out.compact_null(); // message
-        out.no_tags();
-    }
-    out.no_tags();
     Ok(())
 }
