@@ -18,6 +18,8 @@ UNITS = {
 }
 # A profile's line leaves out what takes fewer per cent of the time.
 LEAST_SHARE = 5
+# A ratio counts only if JIT compilers took less than this share of the CPU time in the median round.
+MAX_JIT_SHARE = 0.1
 
 
 def plain(server: str) -> str:
@@ -34,6 +36,12 @@ def compiling(report: dict) -> float:
     """The part of a server's CPU time that a JVM's compilers took."""
     seconds = sum(took for thread, took in report.get("server_cpu_s_by_thread", {}).items() if "Compiler" in thread)
     return seconds and seconds / report["server_cpu_s"]
+
+
+def cold_mark(rounds: list[dict[str, dict]], server: str) -> str:
+    """The note behind a ratio to a JVM that was not warm."""
+    jit = [compiling(reports[server]) for reports in rounds if server in reports]
+    return " **does not count: cold JVM**" if jit and statistics.median(jit) >= MAX_JIT_SHARE else ""
 
 
 def median(values: list[float]) -> str:
@@ -115,7 +123,7 @@ def print_goal(cell: dict, rounds: list[dict[str, dict]]) -> None:
         UNITS[per],
         len(reached),
         *(median(figures(rounds, f"{server}.{per}")) for server in ("kafka", "milena")),
-        spread(reached),
+        spread(reached) + cold_mark(rounds, "kafka"),
         f"**{reach} missed**" if misses(cell, rounds) else reach,
         *(median(figures(rounds, f"{server}.latency_us.p99")) for server in ("floor", "kafka", "milena")),
     ]
@@ -193,7 +201,7 @@ def print_row(cell: str, server: str, rounds: list[dict[str, dict]], base: str, 
         cell,
         server,
         f"{spread(figures(own, per))} {UNITS[per]}",
-        "-" if server == base else spread(ratios(good, per, server, base)),
+        "-" if server == base else spread(ratios(good, per, server, base)) + cold_mark(good, base),
         digits(statistics.median(figures(own, rate))),
         *(spread(figures(own, f"latency_us.{q}")) for q in ("p50", "p99", "p99_9", "p99_99")),
         digits(statistics.median(p99) / statistics.median(still)) if p99 and still else "-",

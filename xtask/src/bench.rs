@@ -2,23 +2,27 @@
 //! in its own directory and pinned to one CPU. The load generator and the comparison are in `bench/`. `--clients`
 //! compares clients instead, and `--cluster` compares clusters.
 
+mod chart;
 mod clients;
 mod cluster;
+mod crash;
+mod floor;
 mod secure;
 mod tiered;
 
-use std::net::{SocketAddr, TcpStream};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 use milena_testkit::server::{Kind, Options, Server};
-use milena_testkit::wait::wait_for;
-use milena_testkit::{cache, oracle, ports};
+use milena_testkit::{cache, oracle};
 use serde_json::Value;
 
 use crate::cargo::{cargo, target_dir};
 use crate::optimize;
+use crate::rounds::median;
+use floor::Floor;
 
 /// The JVM flags of Kafka's own start script, except for the heap size.
 const JVM: &[&str] = &[
@@ -31,7 +35,7 @@ const JVM: &[&str] = &[
 ];
 
 /// A JVM is warm when its compilers take at most this share of its CPU time.
-const WARM_JIT_SHARE: f64 = 0.05;
+const WARM_JIT_SHARE: f64 = 0.1;
 
 /// Options of `cargo xtask bench`.
 #[derive(clap::Args)]
@@ -48,9 +52,15 @@ pub(crate) struct Args {
     /// Measures tiered storage: beside Apache Kafka on a directory, and on an S3 server
     #[arg(long, conflicts_with_all = ["clients", "cluster", "secure", "servers", "out", "compare"])]
     tiered: bool,
+    /// Measures one node's start after a crash, and the cost of the background flushes that shorten it
+    #[arg(long, conflicts_with_all = ["clients", "cluster", "secure", "tiered", "compare"])]
+    crash: bool,
+    /// Measures nothing, and prints an SVG chart of the latest runs of each cell in these files of `--out`
+    #[arg(long, num_args = 1.., value_name = "RUNS", exclusive = true)]
+    chart: Vec<PathBuf>,
     #[command(flatten)]
     cluster_args: cluster::ClusterArgs,
-    /// Comma-separated cells of bench/cells.toml, `--clients`, `--cluster`, `--secure` or `--tiered`; all by default
+    /// Comma-separated cells of bench/cells.toml, `--clients`, `--cluster` or another mode; all by default
     #[arg(long)]
     cells: Option<String>,
     /// The binary of Milena, instead of building it
@@ -78,6 +88,7 @@ pub(crate) struct Args {
     /// File to which each run's JSON is appended
     #[arg(long, default_value = "target/bench-runs.jsonl")]
     #[arg(default_value_if("cluster", "true", "target/bench-cluster-runs.jsonl"))]
+    #[arg(default_value_if("crash", "true", "target/bench-crash-runs.jsonl"))]
     out: PathBuf,
     /// CPU of the servers
     #[arg(long, default_value_t = 0)]
@@ -102,7 +113,7 @@ const BUSY: &[(&str, &str)] = &[
 
 enum Running {
     Server(Box<Server>),
-    Floor { child: Child, addr: SocketAddr, dir: PathBuf },
+    Floor(Floor, PathBuf),
 }
 
 impl Running {
@@ -112,22 +123,19 @@ impl Running {
             Self::Server(server) => {
                 format!("{name}={},{},{}", server.addr(), server.pid().unwrap_or(0), server.data_dir().display())
             }
-            Self::Floor { child, addr, dir } => format!("{name}={addr},{},{}", child.id(), dir.display()),
-        }
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        if let Self::Floor { child, .. } = self {
-            let _ = child.kill();
-            let _ = child.wait();
+            Self::Floor(floor, dir) => format!("{name}={},{},{}", floor.addr, floor.pids()[0], dir.display()),
         }
     }
 }
 
 /// Builds, starts the servers, measures and prints the table.
 pub(crate) fn run(args: &Args) -> Result<()> {
+    if !args.chart.is_empty() {
+        return chart::run(&args.chart);
+    }
+    if args.crash {
+        return crash::run(args);
+    }
     if args.clients {
         return clients::run(args);
     }
@@ -147,7 +155,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     for name in args.servers.split(',') {
         let dir = root.join(name);
         let server = match name.trim_end_matches('+') {
-            "floor" => floor(&kbench, &dir, args.server_cpu)?,
+            "floor" => Running::Floor(Floor::start(&kbench, &dir, 1)?, dir),
             _ => Running::Server(Box::new(server_options(args, name, &dir)?.start()?)),
         };
         running.push((name, server));
@@ -197,10 +205,10 @@ fn run_comparison(compare: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// The Milena binary from `--binary`, or else the `dist` build.
+/// The Milena binary from `--binary`, or else the `release` build, which `cargo install` gives users.
 fn milena(args: &Args) -> Result<Kind> {
     let binary = args.binary.as_deref().map(std::path::absolute).transpose()?;
-    Ok(Kind::Milena(binary.map_or_else(|| build("dist", "milena"), Ok)?))
+    Ok(Kind::Milena(binary.map_or_else(|| build("release", "milena"), Ok)?))
 }
 
 /// The kbench binary from `--kbench`, or else the release build.
@@ -228,9 +236,19 @@ pub(crate) fn figures(load: Child) -> Result<Value> {
 
 /// The share of the brokers' CPU time that JIT compilers took.
 fn jit_share(run: &Value) -> f64 {
+    thread_share(run, "Compiler")
+}
+
+/// Whether a server was warm in the median of these runs.
+fn is_warm<'a>(runs: impl IntoIterator<Item = &'a Value>) -> bool {
+    median(runs.into_iter().map(jit_share)) <= WARM_JIT_SHARE
+}
+
+/// The share of the brokers' CPU time in the threads whose names contain `part`.
+fn thread_share(run: &Value, part: &str) -> f64 {
     let threads = run["server_cpu_s_by_thread"].as_object().into_iter().flatten();
-    let compilers = threads.filter(|(name, _)| name.contains("Compiler")).filter_map(|(_, seconds)| seconds.as_f64());
-    compilers.fold(0.0, |sum, seconds| sum + seconds) / field(run, "/server_cpu_s")
+    let named = threads.filter(|(name, _)| name.contains(part)).filter_map(|(_, seconds)| seconds.as_f64());
+    named.fold(0.0, |sum, seconds| sum + seconds) / field(run, "/server_cpu_s")
 }
 
 /// A number in kbench's result.
@@ -251,17 +269,23 @@ fn build_with(profile: &str, arguments: &[&str]) -> Result<PathBuf> {
     Ok(target_dir().join(profile))
 }
 
-fn floor(kbench: &Path, dir: &Path, cpu: usize) -> Result<Running> {
-    std::fs::create_dir_all(dir)?;
-    let addr = SocketAddr::from(([127, 0, 0, 1], ports::free()));
-    let child = Command::new("taskset")
-        .args(["-c", &cpu.to_string()])
-        .arg(kbench)
-        .args(["floor", "--listen", &addr.to_string(), "--dir"])
-        .arg(dir)
-        .spawn()
-        .context("taskset cannot be run")?;
-    let running = Running::Floor { child, addr, dir: dir.to_owned() };
-    wait_for("the baseline server", || Ok(TcpStream::connect(addr)?))?;
-    Ok(running)
+/// Opens the file of `--out` for appending.
+fn open_out(args: &Args) -> Result<File> {
+    File::options().create(true).append(true).open(&args.out).with_context(|| args.out.display().to_string())
+}
+
+/// A temporary directory in `--dir`.
+fn temp_dir(args: &Args) -> Result<tempfile::TempDir> {
+    let root = args.dir.clone().unwrap_or_else(std::env::temp_dir);
+    std::fs::create_dir_all(&root)?;
+    Ok(tempfile::Builder::new().prefix("milena-bench-").tempdir_in(std::path::absolute(root)?)?)
+}
+
+/// The names in `--cells`, which must be among `known`.
+fn named_cells<'a>(args: &'a Args, known: &[&str]) -> Result<Vec<&'a str>> {
+    let names: Vec<_> = args.cells.iter().flat_map(|names| names.split(',')).collect();
+    if let Some(unknown) = names.iter().find(|name| !known.contains(name)) {
+        bail!("no cell named {unknown}; the cells are {}", known.join(", "));
+    }
+    Ok(names)
 }

@@ -55,7 +55,7 @@ const RESOURCES: &[Resource] = &[
 
 /// Builds, measures everything and prints the table.
 pub(crate) fn run() -> Result<()> {
-    let (kbench, milena) = (build("release", "kbench")?, build("dist", "milena")?);
+    let (kbench, milena) = (build("release", "kbench")?, build("release", "milena")?);
     println!("| what | few | MiB | many | MiB | bytes each |\n|---|--:|--:|--:|--:|--:|");
     for resource in RESOURCES {
         let [few, many] = resource.counts;

@@ -38,6 +38,6 @@ pub(crate) fn summary(figures: impl Iterator<Item = f64> + Clone) -> String {
 
 /// Formats at least three significant digits.
 pub(crate) fn digits(value: f64) -> String {
-    let decimals = (2.0 - value.log10().floor()).clamp(0.0, 6.0) as usize;
+    let decimals = (2.0 - value.abs().log10().floor()).clamp(0.0, 6.0) as usize;
     format!("{value:.decimals$}")
 }

@@ -36,7 +36,7 @@ pub(crate) struct Args {
 
 /// Builds, measures everything and prints the table.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    let (kbench, milena) = (build("release", "kbench")?, build("dist", "milena")?);
+    let (kbench, milena) = (build("release", "kbench")?, build("release", "milena")?);
     println!(
         "| load | µs/request, one reactor | {0} reactors | {0} servers | reactors / one | reactors / servers |",
         args.reactors

@@ -84,7 +84,8 @@ pub(super) fn run(args: &Args) -> Result<()> {
 }
 
 fn programs(repository: &Path) -> Result<Vec<Program>> {
-    let example = build_with("dist", &["--package", "milena-client", "--example", "measure"])?.join("examples/measure");
+    let example =
+        build_with("release", &["--package", "milena-client", "--example", "measure"])?.join("examples/measure");
     let sources = repository.join("bench/clients");
     let library = cache::dir().join("measure-librdkafka");
     system::need("cc", "gcc")?;

@@ -1,29 +1,32 @@
-//! `cargo xtask bench --cluster`: three combined Milena nodes against three combined Apache Kafka nodes. Nothing is
-//! pinned. For the cells of CPU time and latency, both clusters start once and take turns.
+//! `cargo xtask bench --cluster`: three nodes each of Milena, Apache Kafka and the baseline server. Nothing is pinned.
+//! Except for restarts and failovers, the clusters start once and take turns.
 
 mod cells;
+mod java;
 mod operations;
 mod recovery;
+mod side;
 mod table;
+mod warm_up;
 mod writers;
 
 use std::fs::File;
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
-use milena_testkit::cluster::{Cluster, Quorum};
-use milena_testkit::oracle;
-use milena_testkit::server::{Kind, Options};
 use serde_json::{Value, json};
 
-use super::{Args, JVM, WARM_JIT_SHARE, jit_share, kbench, milena};
+use super::floor::Floor;
+use super::{Args, kbench, milena, named_cells, open_out, temp_dir};
 use crate::rounds::{digits, take_turns};
 use cells::{CELLS, Cell, Load};
 use operations::OPERATIONS;
 use recovery::COMPARISONS;
+use side::{Side, start};
+use warm_up::Retries;
 
 /// The topic that a cell copies.
 const FILLED_TOPIC: &str = "kbench-filled";
@@ -32,11 +35,14 @@ const PACED_TIMEOUT_S: f64 = 60.0;
 const LONG_TIMEOUT_S: f64 = 400.0;
 /// A cell is given up when this many of its rounds have failed.
 const MAX_FAILED_ROUNDS: usize = 2;
-/// A cell's rate is at most this share of the rate that Apache Kafka reached at full speed in its warm-up.
-const SUSTAINED_SHARE: f64 = 0.6;
+/// The load before a paced window, in seconds.
+const LEAD_S: f64 = 0.5;
+/// The least window beside idle partitions: the interval of the high watermark checkpoint, in seconds.
+const IDLE_WINDOW_S: f64 = 5.0;
+const MIB: f64 = (1 << 20) as f64;
 /// A run starts when at most this many CPUs are busy, or after the timeout.
 const QUIET_CPUS: f64 = 0.3;
-const QUIET_TIMEOUT: Duration = Duration::from_secs(2);
+const QUIET_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The options that only `--cluster` has.
 #[derive(clap::Args)]
@@ -47,51 +53,39 @@ pub(super) struct ClusterArgs {
     /// With `--cluster`: scale factor for the cells' rates
     #[arg(long, default_value_t = 1.0, requires = "cluster")]
     rate_scale: f64,
-    /// With `--cluster`: seconds after which a cell starts no further warm-up run for Apache Kafka. A warm-up of three
-    /// times this length precedes all cells
-    #[arg(long, default_value_t = 20, requires = "cluster")]
+    /// With `--cluster`: the longest warm-up of Apache Kafka, in seconds. Each cell may add a tenth of it
+    #[arg(long, default_value_t = 600, requires = "cluster")]
     warm_limit: u64,
     /// With `--cluster`: directory for `CELL.data`, a `perf` recording of Milena's brokers in the uncounted round
-    #[arg(long, requires = "cluster", conflicts_with = "no_warm")]
+    #[arg(long, requires = "cluster")]
     perf: Option<PathBuf>,
-}
-
-/// One of the compared clusters.
-struct Side<'a> {
-    name: &'a str,
-    cluster: Cluster,
 }
 
 struct Bench<'a> {
     args: &'a Args,
     kbench: PathBuf,
-    sides: Vec<Side<'a>>,
+    sides: Vec<Box<dyn Side>>,
     out: File,
+    /// Identifies this invocation's runs in `out`.
+    session: u64,
 }
 
 /// Builds, starts the clusters, and prints each cell's rows as soon as it is measured. A failed cell stops no other.
 pub(super) fn run(args: &Args) -> Result<()> {
-    let names: Vec<_> = args.cells.iter().flat_map(|names| names.split(',')).collect();
     let known = [
         &OPERATIONS.map(|operation| operation.name)[..],
         &CELLS.map(|cell| cell.name),
         &COMPARISONS.map(|(name, _)| name),
     ]
     .concat();
-    if let Some(unknown) = names.iter().find(|name| !known.contains(name)) {
-        bail!("no cell named {unknown}; the cells are {}", known.join(", "));
-    }
+    let names = named_cells(args, &known)?;
+    ensure!(args.rounds > 0, "--rounds must be at least 1");
     let is_selected = |name| names.is_empty() || names.contains(&name);
-    // The baseline server does not replicate.
     let servers: Vec<_> = args.servers.split(',').filter(|name| *name != "floor").collect();
     ensure!(!servers.is_empty(), "--servers must name milena, kafka or both");
-    let out = File::options().create(true).append(true).open(&args.out);
-    let out = out.with_context(|| args.out.display().to_string())?;
-    let kbench = kbench(args)?;
-    let root = args.dir.clone().unwrap_or_else(std::env::temp_dir);
-    std::fs::create_dir_all(&root)?;
-    let temp = tempfile::Builder::new().prefix("milena-bench-").tempdir_in(std::path::absolute(root)?)?;
-    let mut bench = Bench { args, kbench, sides: Vec::new(), out };
+    let temp = temp_dir(args)?;
+    let session = UNIX_EPOCH.elapsed()?.as_secs();
+    let mut bench = Bench { args, kbench: kbench(args)?, sides: Vec::new(), out: open_out(args)?, session };
     let mut failed = Vec::new();
     let mut note = |name, result: Result<()>| {
         if let Err(error) = result {
@@ -106,39 +100,81 @@ pub(super) fn run(args: &Args) -> Result<()> {
     if !operations.is_empty() {
         note("operations", operations::run(&bench, &servers, &operations, temp.path()));
     }
-    if CELLS.iter().any(|cell| is_selected(cell.name)) {
-        bench.sides = servers.iter().map(|name| start(args, name, &temp.path().join(name))).collect::<Result<_>>()?;
-        bench.warm_up(&CELLS[0], 3 * args.cluster_args.warm_limit);
-        println!("\n{}", table::head(&servers));
-        CELLS.iter().filter(|cell| is_selected(cell.name)).for_each(|cell| note(cell.name, bench.cell(cell)));
+    let cells: Vec<_> = CELLS.iter().filter(|cell| is_selected(cell.name)).collect();
+    if !cells.is_empty() {
+        for name in args.servers.split(',') {
+            let dir = temp.path().join(name);
+            bench.sides.push(match name {
+                "floor" => Box::new(Floor::start(&bench.kbench, &dir, 3)?),
+                _ => Box::new(start(args, name, &dir)?),
+            });
+        }
+        note("warm-up", warm_up::run(&bench, &cells));
+        println!("\n{}", table::HEAD);
+        for cell in &cells {
+            let started = Instant::now();
+            note(cell.name, bench.cell(cell, is_selected(cells::CREATE.name)));
+            eprintln!("  {} took {:.0?}", cell.name, started.elapsed());
+        }
     }
     ensure!(failed.is_empty(), "these cells have failures: {}", failed.join(", "));
     Ok(())
 }
 
-fn start<'a>(args: &Args, name: &'a str, dir: &Path) -> Result<Side<'a>> {
-    let kind = match name {
-        "kafka" => Kind::Kafka(oracle::ensure_jars()?),
-        "milena" => milena(args)?,
-        other => bail!("no cluster named {other}: milena and kafka exist"),
-    };
-    // Delete a topic's files right after its run, and not during a later run.
-    let node = Options::new(kind).production(1024, JVM).set("log.segment.delete.delay.ms", "100");
-    let nodes = (1..=3).map(|id| node.clone().dir(&dir.join(id.to_string()))).collect();
-    Ok(Side { name, cluster: Cluster::with_quorum(Quorum::Static, Vec::new(), nodes)? })
-}
-
 impl Bench<'_> {
-    /// Measures a cell and prints the rounds that succeeded. Round 0 does not count.
-    fn cell(&self, cell: &Cell) -> Result<()> {
-        let (mut rounds, mut failures) = (Vec::new(), 0);
-        self.sides.iter().try_for_each(|side| self.prepare(cell, side))?;
-        let full_rate = self.warm_up(cell, self.args.cluster_args.warm_limit).unwrap_or(f64::INFINITY);
-        let rate =
-            cell.rate().map(|rate| (rate.min(full_rate * SUSTAINED_SHARE) * self.args.cluster_args.rate_scale).ceil());
-        for number in u32::from(self.args.no_warm)..=self.args.rounds {
-            match take_turns(number, &self.sides, |side| self.measure(cell, rate, side, number)) {
-                Ok(round) => rounds.extend((number > 0).then_some(round)),
+    fn sides(&self) -> impl Iterator<Item = &dyn Side> {
+        self.sides.iter().map(Box::as_ref)
+    }
+
+    /// Prepares and measures a cell. `has_create` is whether `create-10k` provides the idle partitions.
+    fn cell(&self, cell: &Cell, has_create: bool) -> Result<()> {
+        match cell.load {
+            Load::Paced { is_beside_idle, .. } => {
+                if is_beside_idle && !has_create {
+                    self.sides().try_for_each(|side| self.measure(&cells::CREATE, None, side, None).map(drop))?;
+                }
+                self.rounds(cell, warm_up::sustained_rate(self, cell)?)
+            }
+            Load::Java { .. } => java::measure(self, cell),
+            Load::Copy => {
+                let window = format!("--warmup 0 --duration 300 --max-mib {}", self.copied_mib());
+                let fill = format!("produce --keep --topic {FILLED_TOPIC} --spread 3 {window}");
+                self.sides().try_for_each(|side| self.kbench(side, &fill, LONG_TIMEOUT_S, None).map(drop))?;
+                let result = self.rounds(cell, None);
+                result.and(self.sides().try_for_each(|side| side.delete_topic(FILLED_TOPIC)))
+            }
+            // The partitions remain, so there is one round.
+            Load::Create => {
+                let create = |side| {
+                    rustix::fs::sync();
+                    self.record(cell, 1, self.measure(cell, None, side, None)?)
+                };
+                table::print(cell, &[self.sides().map(create).collect::<Result<_>>()?]);
+                Ok(())
+            }
+        }
+    }
+
+    fn copied_mib(&self) -> f64 {
+        (cells::COPIED_BYTES * self.args.fill_scale / MIB).ceil()
+    }
+
+    /// Lets the clusters take turns, and prints the rounds that succeeded.
+    fn rounds(&self, cell: &Cell, rate: Option<f64>) -> Result<()> {
+        for side in self.sides() {
+            if let Some(file) = self.perf_file(cell, side)? {
+                self.record(cell, 0, self.measure(cell, rate, side, Some(file))?)?;
+            }
+        }
+        let mut rounds = Vec::new();
+        let mut failures = 0;
+        let mut retries = Retries::new(self.args);
+        for number in 1..=self.args.rounds {
+            let round = take_turns(number, &self.sides, |side| {
+                self.record(cell, number, retries.until_warm(|| self.measure(cell, rate, side.as_ref(), None))?)
+            });
+            match round {
+                Ok(round) => rounds.push(round),
                 Err(error) => {
                     eprintln!("  round {number} {}: {error:#}", cell.name);
                     failures += 1;
@@ -148,103 +184,75 @@ impl Bench<'_> {
                 break;
             }
         }
-        if !rounds.is_empty() {
-            cell.figures.iter().for_each(|figure| println!("{}", table::row(cell, figure, &rounds)));
-        }
-        if matches!(cell.load, Load::Copy { .. }) {
-            let body = json!({"topicNames": [FILLED_TOPIC], "timeoutMs": 15000});
-            self.sides.iter().try_for_each(|side| side.cluster.call("DeleteTopics", 5, &body).map(drop))?;
-        }
+        table::print(cell, &rounds);
         ensure!(failures == 0, "{failures} rounds failed");
         Ok(())
     }
 
-    /// Creates the topic that a cell needs.
-    fn prepare(&self, cell: &Cell, side: &Side<'_>) -> Result<()> {
-        let (scale, started) = (self.args.fill_scale, Instant::now());
-        let create = |arguments| self.kbench(side, &format!("produce --keep {arguments}"), LONG_TIMEOUT_S, None);
-        match cell.load {
-            Load::Copy { gigabytes } => {
-                let mib = (gigabytes * scale * 1e9 / f64::from(1 << 20)).ceil();
-                create(format!("--topic {FILLED_TOPIC} --spread 3 --warmup 0 --duration 300 --max-mib {mib}"))?;
-            }
-            Load::Paced { idle, .. } if idle > 0.0 => {
-                let partitions = (idle * scale).ceil();
-                create(format!(
-                    "--replicas 3 --partitions {partitions} --active 1 --connections 1 --rate 100 --duration 0"
-                ))?;
-            }
-            Load::Paced { .. } => return Ok(()),
-        }
-        eprintln!("  prepared {} on {} in {:.0?}", cell.name, side.name, started.elapsed());
-        Ok(())
+    /// The file for a profile of this side, if `--perf` asks for one.
+    fn perf_file(&self, cell: &Cell, side: &dyn Side) -> Result<Option<PathBuf>> {
+        let dir = self.args.cluster_args.perf.as_ref().filter(|_| side.name() == "milena");
+        dir.map(std::fs::create_dir_all).transpose()?;
+        Ok(dir.map(|dir| dir.join(cell.name).with_extension("data")))
     }
 
-    /// Runs a paced cell on Apache Kafka at full speed, because a JVM compiles a method only after thousands of calls.
-    /// Returns the highest rate reached.
-    fn warm_up(&self, cell: &Cell, limit_s: u64) -> Option<f64> {
-        let side =
-            self.sides.iter().find(|side| side.name == "kafka" && cell.rate().is_some() && !self.args.no_warm)?;
-        let arguments = format!("{} --warmup 0 --duration 10 --max-mib 768", replicated(cell));
-        let (until, mut rates) = (Instant::now() + Duration::from_secs(limit_s), Vec::new());
-        while Instant::now() < until {
-            let run = self.kbench(side, &arguments, PACED_TIMEOUT_S, None);
-            let Ok(run) = run.inspect_err(|error| eprintln!("  warm-up {}: {error:#}", cell.name)) else { break };
-            let (rate, share) = (&run["records_per_s"], jit_share(&run));
-            eprintln!("  warm-up {}: {rate} records/s, JIT {:.0} %", cell.name, share * 100.0);
-            rates.extend(rate.as_f64());
-            if share <= WARM_JIT_SHARE {
-                break;
+    /// Runs a cell once under kbench's load.
+    fn measure(&self, cell: &Cell, rate: Option<f64>, side: &dyn Side, perf: Option<PathBuf>) -> Result<Value> {
+        let mut timeout_s = LONG_TIMEOUT_S;
+        let arguments = match cell.load {
+            Load::Paced { record_bytes, is_beside_idle, .. } => {
+                let rate = rate.context("a paced cell has a rate")?;
+                let duration = self.args.cluster_args.duration.max(if is_beside_idle { IDLE_WINDOW_S } else { 0.0 });
+                timeout_s = PACED_TIMEOUT_S + duration;
+                // Three replicas, and a margin for headers and other writers.
+                let mib = (4.0 * rate * record_bytes * (LEAD_S + duration) / MIB).ceil() + 32.0;
+                format!("--rate {rate} --warmup {LEAD_S} --duration {duration} --touch-mib {mib}")
             }
-        }
-        rates.into_iter().reduce(f64::max)
-    }
-
-    fn measure(&self, cell: &Cell, rate: Option<f64>, side: &Side<'_>, number: u32) -> Result<Value> {
-        let ClusterArgs { duration, perf, .. } = &self.args.cluster_args;
-        let (arguments, timeout_s) = match rate {
-            Some(rate) => {
-                let arguments = format!("{} --rate {rate} --warmup 1 --duration {duration}", replicated(cell));
-                (arguments, PACED_TIMEOUT_S + duration)
-            }
-            None => (format!("{} --topic {FILLED_TOPIC}", cell.command), LONG_TIMEOUT_S),
+            Load::Copy => format!("--topic {FILLED_TOPIC} --touch-mib {}", self.copied_mib()),
+            Load::Create => format!("--partitions {}", (10_000.0 * self.args.fill_scale).ceil()),
+            Load::Java { .. } => unreachable!("the Java tools generate this load"),
         };
-        let perf = perf.as_ref().filter(|_| number == 0 && side.name == "milena");
-        perf.map(std::fs::create_dir_all).transpose()?;
         wait_for_quiet()?;
-        let mut run = self.kbench(side, &arguments, timeout_s, perf.map(|dir| dir.join(cell.name)).as_deref())?;
-        (run["cell"], run["round"], run["rate"]) = (json!(cell.name), json!(number), json!(rate));
+        let mut run = self.kbench(side, &format!("{} {arguments}", cell.arguments()), timeout_s, perf)?;
+        ensure!(rate.is_none() || run["bytes"] != 0, "{} completed no request in the window", side.name());
+        run["rate"] = json!(rate);
+        Ok(run)
+    }
+
+    /// Appends a run to `--out`. Round 0 does not count.
+    fn record(&self, cell: &Cell, number: u32, mut run: Value) -> Result<Value> {
+        run["cell"] = json!(cell.name);
+        run["session"] = json!(self.session);
+        run["round"] = json!(number);
+        run["nodes"] = json!(3);
+        if cell.figures[0].is_cpu {
+            run["per"] = json!("cpu_without_jit");
+            run["cpu_without_jit"] = json!(table::value(&run, &cell.figures[0]));
+        }
         writeln!(&self.out, "{run}")?;
-        ensure!(run["bytes"] != 0, "{} completed no request in the window", side.name);
         let figures: Vec<_> = cell.figures.iter().map(|figure| digits(table::value(&run, figure))).collect();
-        eprintln!("  round {number} {} {}: {}", cell.name, side.name, figures.join(", "));
+        let server = run["server"].as_str().unwrap_or_default();
+        eprintln!("  round {number} {} {server}: {}", cell.name, figures.join(", "));
         Ok(run)
     }
 
     /// Runs kbench against a cluster and returns its report. The error includes the tails of the brokers' logs.
-    fn kbench(&self, side: &Side<'_>, arguments: &str, timeout_s: f64, perf: Option<&Path>) -> Result<Value> {
-        let pids = side.cluster.running_brokers().filter_map(|broker| broker.pid());
-        let pids = pids.map(|pid| pid.to_string()).collect::<Vec<_>>().join(",");
+    fn kbench(&self, side: &dyn Side, arguments: &str, timeout_s: f64, perf: Option<PathBuf>) -> Result<Value> {
+        let pids = side.pids().iter().map(u32::to_string).collect::<Vec<_>>().join(",");
         let mut command = Command::new("timeout");
         command.arg("--verbose").arg(timeout_s.to_string());
         if let Some(file) = perf {
-            command.args(["perf", "record", "--quiet", "-g", "-F", "1999", "-p", &pids, "-o"]);
-            command.arg(file.with_extension("data")).arg("--");
+            command.args(["perf", "record", "--quiet", "--no-buildid", "-g", "-F", "1999", "-p", &pids, "-o"]);
+            command.arg(file).arg("--");
         }
-        command.arg(&self.kbench).args(arguments.split(' ')).args(["--server", side.name, "--pid", &pids]);
-        command.args(["--addr", &side.cluster.node(1).addr().to_string()]).env("RUST_BACKTRACE", "0");
+        command.arg(&self.kbench).args(arguments.split(' ')).args(["--server", side.name(), "--pid", &pids]);
+        command.args(["--addr", &side.addr().to_string()]).env("RUST_BACKTRACE", "0");
         let output = command.output().context("timeout cannot be run")?;
         serde_json::from_slice(&output.stdout).or_else(|_| {
-            let logs: Vec<_> = side.cluster.running_brokers().map(|broker| broker.log_tail(5)).collect();
             let error = String::from_utf8_lossy(&output.stderr);
-            bail!("kbench failed on {}: {}\n{}", side.name, error.trim(), logs.join("\n"))
+            bail!("kbench failed on {}: {}\n{}", side.name(), error.trim(), side.log_tails())
         })
     }
-}
-
-/// The arguments of a paced cell, without its rate and window. Acks are `all` by default.
-fn replicated(cell: &Cell) -> String {
-    format!("{} --replicas 3 --config min.insync.replicas=2", cell.command)
 }
 
 /// Waits until the deletions and compilations that follow the previous run are over.
@@ -255,7 +263,7 @@ fn wait_for_quiet() -> Result<()> {
         // The fourth and fifth fields are idle time and I/O wait. A tick is 10 ms.
         anyhow::Ok(ticks.iter().take(3).chain(ticks.iter().skip(5)).sum::<f64>() / 100.0)
     };
-    let (interval, until) = (Duration::from_millis(250), Instant::now() + QUIET_TIMEOUT);
+    let (interval, until) = (Duration::from_millis(100), Instant::now() + QUIET_TIMEOUT);
     while Instant::now() < until {
         let before = busy_s()?;
         std::thread::sleep(interval);

@@ -1,16 +1,15 @@
-//! The cells that measure the wall time of an operation. They restart nodes or leave thousands of partitions behind, so
-//! each round starts new clusters, one at a time.
+//! The cells that measure the wall time of a restart or a failover. Each round starts new clusters, one at a time.
 
 use std::io::Write;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use milena_testkit::cluster::Cluster;
 use serde_json::json;
 
 use super::writers::{self, TOPIC};
-use super::{Bench, LONG_TIMEOUT_S, Side, start, table, wait_for_quiet};
+use super::{Bench, Side, start, table, wait_for_quiet};
 use crate::rounds::{digits, median, summary};
 
 /// How long the load runs on a healthy cluster before an operation.
@@ -19,21 +18,20 @@ const LEAD_TIME: Duration = Duration::from_secs(2);
 pub(super) struct Operation {
     pub(super) name: &'static str,
     /// Returns seconds.
-    measure: fn(&Bench<'_>, &mut Side<'_>) -> Result<f64>,
+    measure: fn(&mut Cluster) -> Result<f64>,
     /// The target: the highest ratio to Apache Kafka that Milena aims for.
     reach: f64,
 }
 
 /// The operations, in the order in which they run on a cluster.
-pub(super) const OPERATIONS: [Operation; 4] = [
-    Operation { name: "rolling-restart", measure: |_, side| under_load(side, rolling_restart), reach: 0.2 },
+pub(super) const OPERATIONS: [Operation; 3] = [
+    Operation { name: "rolling-restart", measure: |side| under_load(side, rolling_restart), reach: 0.05 },
     Operation {
         name: "failover-kill",
-        measure: |_, side| under_load(side, |cluster, controller| failover(cluster, controller % 3 + 1)),
-        reach: 0.1,
+        measure: |side| under_load(side, |cluster, controller| failover(cluster, controller % 3 + 1)),
+        reach: 0.02,
     },
-    Operation { name: "failover-kill-controller", measure: |_, side| under_load(side, failover), reach: 0.1 },
-    Operation { name: "create-10k", measure: create, reach: 0.33 },
+    Operation { name: "failover-kill-controller", measure: |side| under_load(side, failover), reach: 0.02 },
 ];
 
 /// Measures the operations and prints their table. Every other round has the opposite order of servers.
@@ -46,11 +44,10 @@ pub(super) fn run(bench: &Bench<'_>, servers: &[&str], operations: &[&Operation]
             // not slow this cluster down.
             rustix::fs::sync();
             let mut side = start(bench.args, name, &root.join(format!("{name}-{number}")))?;
-            writers::create_topic(&side.cluster)?;
+            writers::create_topic(&side)?;
             operations.iter().map(|operation| measure(bench, &mut side, operation, number)).collect::<Result<Vec<_>>>()
         })?);
     }
-    ensure!(!rounds.is_empty(), "--rounds must be at least 1");
     let last = servers.len() - 1;
     println!("| cell | rounds | {}, s | {} / {} | reach |", servers.join(", s | "), servers[0], servers[last]);
     println!("|---|{}", "--:|".repeat(servers.len() + 3));
@@ -64,21 +61,22 @@ pub(super) fn run(bench: &Bench<'_>, servers: &[&str], operations: &[&Operation]
 }
 
 /// Brings back a killed node and the preferred leaders, and then runs the operation.
-fn measure(bench: &Bench<'_>, side: &mut Side<'_>, operation: &Operation, number: u32) -> Result<f64> {
-    side.cluster.nodes_mut().filter(|node| !node.is_running()).try_for_each(|node| node.start())?;
-    side.cluster.wait_for_preferred_leaders(TOPIC)?;
-    writers::write_to_all(&side.cluster)?;
+fn measure(bench: &Bench<'_>, side: &mut Cluster, operation: &Operation, number: u32) -> Result<f64> {
+    side.nodes_mut().filter(|node| !node.is_running()).try_for_each(|node| node.start())?;
+    side.wait_for_preferred_leaders(TOPIC)?;
+    writers::write_to_all(side)?;
     wait_for_quiet()?;
-    let (cell, server) = (operation.name, side.name);
-    let seconds = (operation.measure)(bench, side).with_context(|| format!("{cell} on {server}"))?;
+    let cell = operation.name;
+    let server = side.name();
+    let seconds = (operation.measure)(side).with_context(|| format!("{cell} on {server}"))?;
     writeln!(&bench.out, "{}", json!({"cell": cell, "server": server, "round": number, "seconds": seconds}))?;
     eprintln!("  round {number} {cell} {server}: {} s", digits(seconds));
     Ok(seconds)
 }
 
 /// Times `operation`, which gets the id of the active controller.
-fn under_load(side: &mut Side<'_>, operation: fn(&mut Cluster, i32) -> Result<()>) -> Result<f64> {
-    writers::under_load(&mut side.cluster, |cluster| {
+fn under_load(side: &mut Cluster, operation: fn(&mut Cluster, i32) -> Result<()>) -> Result<f64> {
+    writers::under_load(side, |cluster| {
         std::thread::sleep(LEAD_TIME);
         let controller = cluster.wait_for_voters()?.leader;
         let started = Instant::now();
@@ -100,9 +98,4 @@ fn rolling_restart(cluster: &mut Cluster, controller: i32) -> Result<()> {
         cluster.wait_for_partitions(TOPIC, "a full ISR", |_, state| state.is_in_sync())?;
     }
     Ok(())
-}
-
-fn create(bench: &Bench<'_>, side: &mut Side<'_>) -> Result<f64> {
-    let arguments = format!("create --replicas 3 --partitions {}", (10_000.0 * bench.args.fill_scale).ceil());
-    bench.kbench(side, &arguments, LONG_TIMEOUT_S, None)?["served_s"].as_f64().context("kbench reports served_s")
 }

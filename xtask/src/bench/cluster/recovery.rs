@@ -15,18 +15,15 @@ use milena_testkit::wait::poll;
 use serde_json::{Value, json};
 
 use super::cells::CELLS;
-use super::{Bench, FILLED_TOPIC, LONG_TIMEOUT_S, milena, start};
+use super::{Bench, FILLED_TOPIC, LONG_TIMEOUT_S, MIB, milena, start};
 use crate::rounds::{summary, take_turns};
 
 type Comparison = fn(&Bench<'_>, &Path) -> Result<()>;
 
 pub(super) const COMPARISONS: [(&str, Comparison); 2] = [("scrubber", scrubber), ("elect-10k", elections)];
 
-const MIB: f64 = (1 << 20) as f64;
-
 /// Prints a figure with and without the cost, which `measure` gets as its flag after the round's number.
 fn compare(bench: &Bench<'_>, label: &str, mut measure: impl FnMut(u32, bool) -> Result<f64>) -> Result<()> {
-    ensure!(bench.args.rounds > 0, "--rounds must be at least 1");
     let rounds =
         (1..=bench.args.rounds).map(|number| take_turns(number, &[true, false], |flag| measure(number, *flag)));
     let rounds = rounds.collect::<Result<Vec<_>>>()?;
@@ -40,17 +37,17 @@ fn scrubber(bench: &Bench<'_>, dir: &Path) -> Result<()> {
     let side = &start(bench.args, "milena", dir)?;
     let cell = CELLS.iter().find(|cell| cell.name == "rf3-latency").context("no latency cell")?;
     let rate = cell.rate().map(|rate| rate * bench.args.cluster_args.rate_scale);
-    switch_scrubber(&side.cluster, false)?;
+    switch_scrubber(side, false)?;
     let mib = (512.0 * bench.args.fill_scale).ceil();
     let fill = format!("produce --keep --topic {FILLED_TOPIC} --replicas 3 --warmup 0 --duration 300 --max-mib {mib}");
     bench.kbench(side, &fill, LONG_TIMEOUT_S, None)?;
     system::run(Command::new(&bench.kbench).arg("evict").arg(dir))?;
     compare(bench, "p99 in µs, default scrubber / none", |number, is_on| {
-        switch_scrubber(&side.cluster, is_on)?;
-        let before = mib_read(&side.cluster, &[0.0; 3])?;
+        switch_scrubber(side, is_on)?;
+        let before = mib_read(side, &[0.0; 3])?;
         let started = Instant::now();
-        let run = bench.measure(cell, rate, side, number)?;
-        let read = mib_read(&side.cluster, &before)?.iter().sum::<f64>() / 3.0 / started.elapsed().as_secs_f64();
+        let run = bench.record(cell, number, bench.measure(cell, rate, side, None)?)?;
+        let read = mib_read(side, &before)?.iter().sum::<f64>() / 3.0 / started.elapsed().as_secs_f64();
         eprintln!("    a broker read {read:.1} MiB/s from its disk");
         ensure!(!is_on || read > 1.0, "the scrubbers were idle; raise --fill-scale");
         run["latency_us"]["p99"].as_f64().context("kbench reports a p99")

@@ -1,0 +1,164 @@
+//! The cells under Apache Kafka's own load tools. Their JVMs need a warm-up too, so a cluster's rounds are consecutive
+//! windows of one run.
+
+use std::io::{BufRead, BufReader};
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::sync::mpsc::{self, Receiver};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use milena_testkit::oracle;
+use milena_testkit::server::process::Process;
+use serde_json::{Value, json};
+
+use super::cells::{Cell, Load, REPLICATED};
+use super::{Bench, PACED_TIMEOUT_S, Retries, Side, table};
+use crate::bench::field;
+
+/// The longest wait for a tool's next report.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// A producer first makes up for its slow start. It is steady after this many consecutive reports near its rate.
+const STEADY_REPORTS: usize = 4;
+const MAX_UNSTEADY_REPORTS: usize = 40;
+
+pub(super) fn measure(bench: &Bench<'_>, cell: &Cell) -> Result<()> {
+    let mut rounds = vec![Vec::new(); bench.args.rounds as usize];
+    for side in bench.sides().filter(|side| side.name() != "floor") {
+        let clients = Clients::start(bench, cell, side, cell.name)?;
+        clients.wait_until_steady()?;
+        let mut retries = Retries::new(bench.args);
+        for (number, round) in (1..).zip(&mut rounds) {
+            round.push(bench.record(cell, number, retries.until_warm(|| clients.window(bench, side, None))?)?);
+        }
+        if let Some(file) = bench.perf_file(cell, side)? {
+            bench.record(cell, 0, clients.window(bench, side, Some(file))?)?;
+        }
+        clients.stop(side)?;
+    }
+    table::print(cell, &rounds);
+    Ok(())
+}
+
+/// The running tools of a cell.
+pub(super) struct Clients {
+    topic: &'static str,
+    rate: f64,
+    producer: Tool,
+    consumer: Option<Tool>,
+}
+
+impl Clients {
+    pub(super) fn start(bench: &Bench<'_>, cell: &Cell, side: &dyn Side, topic: &'static str) -> Result<Self> {
+        let Load::Java { rate, has_consumer } = cell.load else { unreachable!("{} is not a Java cell", cell.name) };
+        let rate = (rate * bench.args.cluster_args.rate_scale).ceil();
+        let create = format!("produce --keep --topic {topic} {REPLICATED} --rate 1 --warmup 0 --duration 0");
+        bench.kbench(side, &create, PACED_TIMEOUT_S, None)?;
+        let common = format!(
+            "--bootstrap-server {} --topic {topic} --num-records 1000000000 --reporting-interval 500",
+            side.addr()
+        );
+        let consume = format!("ConsumerPerformance {common} --show-detailed-stats --hide-header --timeout 120000");
+        let consumer = has_consumer.then(|| Tool::start(&format!("{consume} --from-latest"))).transpose()?;
+        let producer = Tool::start(&format!("ProducerPerformance {common} --throughput {rate} {}", cell.command))?;
+        Ok(Self { topic, rate, producer, consumer })
+    }
+
+    pub(super) fn stop(self, side: &dyn Side) -> Result<()> {
+        drop(self.producer);
+        drop(self.consumer);
+        side.delete_topic(self.topic)
+    }
+
+    fn wait_until_steady(&self) -> Result<()> {
+        self.consumer.as_ref().map(Tool::next_line).transpose()?;
+        self.producer.take_lines();
+        let mut steady = 0;
+        for _ in 0..MAX_UNSTEADY_REPORTS {
+            let (rate, _) = parse_reports(&[self.producer.next_line()?])?;
+            steady = if (rate / self.rate - 1.0).abs() < 0.1 { steady + 1 } else { 0 };
+            if steady == STEADY_REPORTS {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Measures the brokers' CPU time, and adds the rate and the latency that the producer reports meanwhile.
+    fn window(&self, bench: &Bench<'_>, side: &dyn Side, perf: Option<PathBuf>) -> Result<Value> {
+        let duration = bench.args.cluster_args.duration;
+        let mut arguments = format!("watch --duration {duration}");
+        for tool in self.consumer.iter().chain([&self.producer]) {
+            tool.take_lines();
+            arguments += &format!(" --client-pid {}", tool.process.id());
+        }
+        let mut run = bench.kbench(side, &arguments, PACED_TIMEOUT_S + duration, perf)?;
+        let (rate, latency_ms) = parse_reports(&self.producer.take_lines())?;
+        ensure!(self.consumer.iter().all(|tool| !tool.take_lines().is_empty()), "the consumer reported no records");
+        run["rate"] = json!(self.rate);
+        run["records_per_s"] = json!(rate);
+        run["us_per_record"] = json!(field(&run, "/server_cores") * 1e6 / rate);
+        run["mean_latency_ms"] = json!(latency_ms);
+        Ok(run)
+    }
+}
+
+struct Tool {
+    process: Process,
+    lines: Receiver<String>,
+}
+
+impl Tool {
+    /// Starts a class of Kafka's tools. Its arguments follow its name.
+    fn start(line: &str) -> Result<Self> {
+        let mut command = oracle::java(&oracle::ensure_jars()?, 512);
+        command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=error");
+        command.args(format!("org.apache.kafka.tools.{line}").split(' '));
+        let mut process = Process::spawn(command.stdout(Stdio::piped()))?;
+        let output = BufReader::new(process.child().stdout.take().context("the output is piped")?);
+        let (sender, lines) = mpsc::channel();
+        std::thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
+        Ok(Self { process, lines })
+    }
+
+    fn next_line(&self) -> Result<String> {
+        self.lines.recv_timeout(TIMEOUT).context("a Java tool printed no report")
+    }
+
+    fn take_lines(&self) -> Vec<String> {
+        self.lines.try_iter().collect()
+    }
+}
+
+/// The records per second and the mean latency in ms over the producer's reports.
+fn parse_reports(lines: &[String]) -> Result<(f64, f64)> {
+    let mut records = 0.0;
+    let mut seconds = 0.0;
+    let mut latency_ms = 0.0;
+    for line in lines {
+        let number = |at| line.split(", ").nth(at)?.split(' ').next()?.parse::<f64>().ok();
+        let number = |at| number(at).with_context(|| format!("the producer printed: {line}"));
+        let count = number(0)?;
+        records += count;
+        seconds += count / number(1)?;
+        latency_ms += count * number(2)?;
+    }
+    ensure!(records > 0.0, "the producer reported no records; raise --duration");
+    Ok((records / seconds, latency_ms / records))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_are_weighted_by_their_records() {
+        let lines = [
+            "100 records sent, 200.0 records/sec (0.20 MB/sec), 5.0 ms avg latency, 9.0 ms max latency.",
+            "300 records sent, 600.0 records/sec (0.59 MB/sec), 1.0 ms avg latency, 2.0 ms max latency.",
+        ];
+        assert_eq!(parse_reports(&lines.map(str::to_owned)).unwrap(), (400.0, 2.0));
+        assert!(parse_reports(&[]).is_err());
+        assert!(parse_reports(&["usage: producer-performance".to_owned()]).is_err());
+    }
+}

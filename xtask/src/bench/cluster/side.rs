@@ -1,0 +1,78 @@
+//! One of the compared clusters.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use anyhow::{Result, bail, ensure};
+use milena_testkit::client::RawClient;
+use milena_testkit::cluster::{Cluster, Quorum};
+use milena_testkit::oracle;
+use milena_testkit::server::{Kind, Options};
+use serde_json::json;
+
+use crate::bench::floor::Floor;
+use crate::bench::{Args, JVM, milena};
+
+pub(super) trait Side {
+    /// The name in `--servers`.
+    fn name(&self) -> &'static str;
+    fn addr(&self) -> SocketAddr;
+    fn pids(&self) -> Vec<u32>;
+
+    /// The last lines that the brokers logged.
+    fn log_tails(&self) -> String {
+        String::new()
+    }
+
+    fn delete_topic(&self, name: &str) -> Result<()> {
+        let body = json!({"topics": [{"name": name}], "timeoutMs": 15000});
+        let response = RawClient::connect(self.addr())?.call("DeleteTopics", 6, &body)?;
+        ensure!(response["responses"][0]["errorCode"] == 0, "deleting {name}: {response}");
+        Ok(())
+    }
+}
+
+impl Side for Cluster {
+    fn name(&self) -> &'static str {
+        self.node(1).kind().name()
+    }
+
+    fn addr(&self) -> SocketAddr {
+        self.node(1).addr()
+    }
+
+    fn pids(&self) -> Vec<u32> {
+        self.running_brokers().filter_map(|broker| broker.pid()).collect()
+    }
+
+    fn log_tails(&self) -> String {
+        self.running_brokers().map(|broker| broker.log_tail(5)).collect::<Vec<_>>().join("\n")
+    }
+}
+
+impl Side for Floor {
+    fn name(&self) -> &'static str {
+        "floor"
+    }
+
+    fn addr(&self) -> SocketAddr {
+        self.addr
+    }
+
+    fn pids(&self) -> Vec<u32> {
+        Floor::pids(self)
+    }
+}
+
+/// Starts three combined nodes of Milena or of Apache Kafka.
+pub(super) fn start(args: &Args, name: &str, dir: &Path) -> Result<Cluster> {
+    let kind = match name {
+        "kafka" => Kind::Kafka(oracle::ensure_jars()?),
+        "milena" => milena(args)?,
+        other => bail!("no cluster named {other}: floor, milena and kafka exist"),
+    };
+    // Delete a topic's files right after its run, and not during a later run.
+    let node = Options::new(kind).production(1024, JVM).set("log.segment.delete.delay.ms", "100");
+    let nodes = (1..=3).map(|id| node.clone().dir(&dir.join(id.to_string()))).collect();
+    Cluster::with_quorum(Quorum::Static, Vec::new(), nodes)
+}

@@ -1,0 +1,82 @@
+//! Warms up Apache Kafka's JVMs, which compile a method only after thousands of calls.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use serde_json::Value;
+
+use super::cells::{CELLS, Cell, Load};
+use super::java::Clients;
+use super::{Bench, PACED_TIMEOUT_S, Side};
+use crate::bench::{Args, field, is_warm, jit_share};
+
+/// A cell's rate is at most this share of the rate that Apache Kafka reaches at full speed.
+const SUSTAINED_SHARE: f64 = 0.6;
+
+fn kafka<'a>(bench: &'a Bench<'_>) -> Option<&'a dyn Side> {
+    bench.sides().find(|side| side.name() == "kafka" && !bench.args.no_warm)
+}
+
+/// Runs the paced cells in turn at full speed, each until it is warm. A new kind of request invalidates compiled code,
+/// so all kinds occur from the start, also those of the Java clients.
+pub(super) fn run(bench: &Bench<'_>, cells: &[&Cell]) -> Result<()> {
+    let Some(side) = kafka(bench) else { return Ok(()) };
+    let started = Instant::now();
+    let java = cells.iter().find(|cell| matches!(cell.load, Load::Java { .. }));
+    let clients = java.map(|cell| Clients::start(bench, cell, side, "kbench-warm-up")).transpose()?;
+    let is_paced = |cell: &&Cell| matches!(cell.load, Load::Paced { is_beside_idle: false, .. });
+    let mut cold: VecDeque<_> = cells.iter().copied().filter(is_paced).collect();
+    if cold.is_empty() {
+        cold.push_back(&CELLS[0]);
+    }
+    while started.elapsed().as_secs() < bench.args.cluster_args.warm_limit
+        && let Some(cell) = cold.pop_front()
+    {
+        // Smaller batches make more calls.
+        let arguments = format!("{} --batch-bytes 4096 --warmup 0 --duration 6 --max-mib 768", cell.arguments());
+        match bench.kbench(side, &arguments, PACED_TIMEOUT_S, None) {
+            Ok(run) => {
+                eprintln!(
+                    "  warm-up {}: JIT {:.0} % after {:.0?}",
+                    cell.name,
+                    jit_share(&run) * 100.0,
+                    started.elapsed()
+                );
+                cold.extend((!is_warm([&run])).then_some(cell));
+            }
+            // A cold JVM may stall for long enough to fail a run.
+            Err(error) => eprintln!("  warm-up {}: {error:#}", cell.name),
+        }
+    }
+    clients.map_or(Ok(()), |clients| clients.stop(side))
+}
+
+/// The records per second that a paced cell offers to every cluster.
+pub(super) fn sustained_rate(bench: &Bench<'_>, cell: &Cell) -> Result<Option<f64>> {
+    let arguments = format!("{} --warmup 1 --duration 2 --max-mib 768", cell.arguments());
+    let run = kafka(bench).map(|side| bench.kbench(side, &arguments, PACED_TIMEOUT_S, None)).transpose()?;
+    let limit = run.map_or(f64::INFINITY, |run| field(&run, "/records_per_s") * SUSTAINED_SHARE);
+    Ok(cell.rate().map(|rate| (rate.min(limit) * bench.args.cluster_args.rate_scale).ceil()))
+}
+
+/// The time that a cell may still spend on runs in which a JVM was not warm.
+pub(super) struct Retries(Duration);
+
+impl Retries {
+    pub(super) fn new(args: &Args) -> Self {
+        Self(if args.no_warm { Duration::ZERO } else { Duration::from_secs(args.cluster_args.warm_limit) / 10 })
+    }
+
+    pub(super) fn until_warm(&mut self, mut measure: impl FnMut() -> Result<Value>) -> Result<Value> {
+        loop {
+            let started = Instant::now();
+            let run = measure()?;
+            if self.0.is_zero() || is_warm([&run]) {
+                return Ok(run);
+            }
+            eprintln!("  repeating a run with JIT {:.0} %", jit_share(&run) * 100.0);
+            self.0 = self.0.saturating_sub(started.elapsed());
+        }
+    }
+}
