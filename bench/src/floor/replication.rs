@@ -13,10 +13,11 @@ use crate::wire::{Put, Reader};
 /// The API keys of a replica fetch and of its response.
 pub(super) const FETCH: i16 = -2;
 pub(super) const RECORDS: i16 = -3;
-/// The defaults of `replica.fetch.wait.max.ms`, `replica.fetch.max.bytes` and `replica.fetch.response.max.bytes`.
+/// The defaults of `replica.fetch.wait.max.ms` and `replica.fetch.response.max.bytes`.
 const MAX_WAIT_NS: u64 = 500_000_000;
-const MAX_PARTITION_BYTES: usize = 1 << 20;
 const MAX_RESPONSE_BYTES: usize = 10 << 20;
+/// Just below `replica.fetch.max.bytes`, as whole batches are. Aligned writes would get larger folios of the page cache.
+const MAX_PARTITION_BYTES: usize = 1_000_000;
 
 impl Broker {
     /// On a leader: records a follower's progress, and lets its fetch wait.

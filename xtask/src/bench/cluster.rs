@@ -208,7 +208,7 @@ impl Bench<'_> {
                 let mib = (4.0 * rate * record_bytes * (LEAD_S + duration) / MIB).ceil() + 32.0;
                 format!("--rate {rate} --warmup {LEAD_S} --duration {duration} --touch-mib {mib}")
             }
-            Load::Copy => format!("--topic {FILLED_TOPIC} --touch-mib {}", self.copied_mib()),
+            Load::Copy => format!("--topic {FILLED_TOPIC} --touch-mib {}", (1.5 * self.copied_mib()).ceil()),
             Load::Create => format!("--partitions {}", (10_000.0 * self.args.fill_scale).ceil()),
             Load::Java { .. } => unreachable!("the Java tools generate this load"),
         };
