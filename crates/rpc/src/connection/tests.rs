@@ -2,7 +2,9 @@
 
 use milena_protocol::framing::{decode_request_header, encode_response};
 use milena_protocol::messages::api_versions_response::ApiVersion;
-use milena_protocol::messages::{ApiVersionsResponse, ListGroupsRequest, ListGroupsResponse};
+use milena_protocol::messages::{
+    ApiVersionsResponse, ListGroupsRequest, ListGroupsResponse, SaslAuthenticateResponse, SaslHandshakeResponse,
+};
 use milena_protocol::{ApiKey, ErrorCode, Message};
 use milena_security::{ClientSecurity, Properties, Protocol, SecurityError};
 use parking_lot::Mutex;
@@ -164,6 +166,34 @@ async fn a_peer_rejects_the_response_to_another_request() {
     };
     let error = tokio::join!(biased; peer.call_frame("node", 1, vec![0; 8]), wrongly).0.unwrap_err();
     assert!(error.to_string().contains(driver::BAD_CORRELATION_ID), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_renews_its_sasl_session_before_a_call() {
+    let (ours, mut node) = duplex(1 << 16);
+    let jaas = "org.apache.kafka.common.security.plain.PlainLoginModule required username=a password=b;";
+    let properties = Properties::from_iter([("sasl.mechanism", "PLAIN"), ("sasl.jaas.config", jaas)]);
+    let security = move || ClientSecurity::new(Protocol { tls: false, sasl: true }, &properties);
+    let connector = crate::SecuredConnector { inner: Box::new(Pipe(Mutex::new(Some(ours)))), security };
+    let mut peer = crate::Peer::new(Arc::new(connector), "test".into(), TIMEOUT);
+    let serve = async {
+        let supported = |key: ApiKey| ApiVersion { api_key: key.0, min_version: 0, max_version: 2 };
+        let api_keys = [ApiKey::LIST_GROUPS, ApiKey::SASL_AUTHENTICATE].map(supported).into();
+        respond(&mut node, &ApiVersionsResponse { api_keys, ..Default::default() }).await;
+        for error_code in 1..=2 {
+            respond(&mut node, &SaslHandshakeResponse::default()).await;
+            respond(&mut node, &SaslAuthenticateResponse { session_lifetime_ms: 1000, ..Default::default() }).await;
+            respond(&mut node, &ListGroupsResponse { error_code, ..Default::default() }).await;
+        }
+    };
+    let call = async {
+        for error_code in 1..=2 {
+            let response = peer.call("node", 1, &ListGroupsRequest::default(), 2).await.unwrap();
+            assert_eq!(response.decode().unwrap().error_code, error_code);
+            tokio::time::sleep(2 * TIMEOUT).await;
+        }
+    };
+    tokio::join!(serve, call);
 }
 
 /// Has a login, and must not be asked for a stream.
