@@ -85,6 +85,9 @@ pub(crate) struct Args {
     /// Where the data directories go
     #[arg(long)]
     dir: Option<PathBuf>,
+    /// With `--cluster` or `--crash`: leave the data in `--dir`. Deleting thousands of partitions can take minutes
+    #[arg(long, requires = "dir")]
+    keep_data: bool,
     /// File to which each run's JSON is appended
     #[arg(long, default_value = "target/bench-runs.jsonl")]
     #[arg(default_value_if("cluster", "true", "target/bench-cluster-runs.jsonl"))]
@@ -278,7 +281,10 @@ fn open_out(args: &Args) -> Result<File> {
 fn temp_dir(args: &Args) -> Result<tempfile::TempDir> {
     let root = args.dir.clone().unwrap_or_else(std::env::temp_dir);
     std::fs::create_dir_all(&root)?;
-    Ok(tempfile::Builder::new().prefix("milena-bench-").tempdir_in(std::path::absolute(root)?)?)
+    Ok(tempfile::Builder::new()
+        .prefix("milena-bench-")
+        .disable_cleanup(args.keep_data)
+        .tempdir_in(std::path::absolute(root)?)?)
 }
 
 /// The names in `--cells`, which must be among `known`.
