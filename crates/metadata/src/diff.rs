@@ -1,13 +1,14 @@
 //! Compares two images, for when the records between them are not available or were not applied one by one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::delta::{Delta, TopicsDelta};
 use crate::image::Image;
 use crate::topics::Topics;
 
 impl Delta {
-    /// The changes that lead from `old` to `new`. It takes time in proportion to the size of the images.
+    /// The changes that lead from `old` to `new`. It visits everything but the partitions of the topics that they share.
     pub fn between(old: &Image, new: &Image) -> Self {
         let images = [old, new];
         Self {
@@ -49,6 +50,9 @@ fn topics(old: &Topics, new: &Topics) -> TopicsDelta {
         TopicsDelta { deleted: deleted.map(|topic| (topic.id, topic.clone())).collect(), ..Default::default() };
     for topic in new.iter() {
         let before = old.get_by_id(topic.id);
+        if before.is_some_and(|before| Arc::ptr_eq(before, topic)) {
+            continue;
+        }
         if before.is_none() {
             delta.created.insert(topic.id);
         }

@@ -1,13 +1,14 @@
 //! An index of the partitions by broker and by state, so that the controller visits only those that an event concerns.
 
+mod blocks;
+mod chunks;
+
 use milena_protocol::Uuid;
 use milena_types::BrokerId;
-use rpds::RedBlackTreeMapSync;
 
 use crate::partition::Partition;
-
-/// A chunk with this many members is split. A change to a shared index copies one chunk.
-const MAX_CHUNK_LEN: usize = 128;
+use blocks::BrokerIndex;
+use chunks::ChunkedSets;
 
 /// A topic id and a partition index.
 pub type PartitionId = (Uuid, i32);
@@ -29,7 +30,8 @@ pub enum PartitionSet {
 }
 
 impl PartitionSet {
-    fn contains(self, partition: &Partition) -> bool {
+    /// Whether the partition is a member.
+    pub fn contains(self, partition: &Partition) -> bool {
         match self {
             Self::OnBroker(id) => brokers(partition).any(|broker| broker == id),
             Self::Leaderless => partition.leader.is_none(),
@@ -54,63 +56,40 @@ fn brokers(partition: &Partition) -> impl Iterator<Item = BrokerId> {
 }
 
 /// The members of every [`PartitionSet`]. Clones share their data.
-#[derive(Clone, Debug, Default, Eq)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct PartitionIndex {
-    /// Sorted, non-empty chunks by set and lower bound. A tree node per member would be several times its size.
-    chunks: RedBlackTreeMapSync<(PartitionSet, PartitionId), Vec<PartitionId>>,
+    by_broker: BrokerIndex,
+    by_state: ChunkedSets,
 }
 
 impl PartitionIndex {
     /// The members of a set at or after `from`, ascending.
     pub(crate) fn members(&self, set: PartitionSet, from: PartitionId) -> impl Iterator<Item = PartitionId> {
-        let chunks = self.chunks.range(self.chunk_key(set, from)..).take_while(move |(key, _)| key.0 == set);
-        chunks.flat_map(|(_, chunk)| chunk).copied().skip_while(move |id| *id < from)
+        let (on_broker, in_state) = match set {
+            PartitionSet::OnBroker(broker) => (Some(self.by_broker.members(broker, from)), None),
+            _ => (None, Some(self.by_state.members(set, from))),
+        };
+        on_broker.into_iter().flatten().chain(in_state.into_iter().flatten())
     }
 
     /// Records that a partition was created, changed or deleted.
     pub(crate) fn update(&mut self, id: PartitionId, old: Option<&Partition>, new: Option<&Partition>) {
-        PartitionSet::difference(old, new).for_each(|set| self.remove(set, id));
-        PartitionSet::difference(new, old).for_each(|set| self.insert(set, id));
-    }
-
-    /// The key of the chunk that `id` belongs in. A set's first chunk may not exist.
-    fn chunk_key(&self, set: PartitionSet, id: PartitionId) -> (PartitionSet, PartitionId) {
-        let floor = self.chunks.range(..=(set, id)).next_back().map(|(key, _)| *key);
-        floor.filter(|key| key.0 == set).unwrap_or((set, FIRST_ID))
-    }
-
-    fn insert(&mut self, set: PartitionSet, id: PartitionId) {
-        let key = self.chunk_key(set, id);
-        let Some(chunk) = self.chunks.get_mut(&key) else { return self.chunks.insert_mut(key, vec![id]) };
-        if let Err(at) = chunk.binary_search(&id) {
-            chunk.insert(at, id);
-        }
-        if chunk.len() == MAX_CHUNK_LEN {
-            let upper = chunk.split_off(MAX_CHUNK_LEN / 2);
-            chunk.shrink_to_fit();
-            self.chunks.insert_mut((set, upper[0]), upper);
-        }
-    }
-
-    fn remove(&mut self, set: PartitionSet, id: PartitionId) {
-        let key = self.chunk_key(set, id);
-        let Some(chunk) = self.chunks.get_mut(&key) else { return };
-        if let Ok(at) = chunk.binary_search(&id) {
-            chunk.remove(at);
-        }
-        if chunk.is_empty() {
-            self.chunks.remove_mut(&key);
-        }
-    }
-
-    fn entries(&self) -> impl Iterator<Item = (PartitionSet, PartitionId)> {
-        self.chunks.iter().flat_map(|(key, chunk)| chunk.iter().map(|id| (key.0, *id)))
+        PartitionSet::difference(old, new).for_each(|set| match set {
+            PartitionSet::OnBroker(broker) => self.by_broker.remove(broker, id),
+            _ => self.by_state.remove(set, id),
+        });
+        PartitionSet::difference(new, old).for_each(|set| match set {
+            PartitionSet::OnBroker(broker) => self.by_broker.insert(broker, id),
+            _ => self.by_state.insert(set, id),
+        });
     }
 }
 
 impl PartialEq for PartitionIndex {
-    /// Ignores the chunks' bounds, which depend on the order of the changes.
+    /// Ignores the bounds of chunks and blocks, which depend on the order of the changes.
     fn eq(&self, other: &Self) -> bool {
-        self.entries().eq(other.entries())
+        self.by_broker.entries().eq(other.by_broker.entries()) && self.by_state.entries().eq(other.by_state.entries())
     }
 }
+
+impl Eq for PartitionIndex {}

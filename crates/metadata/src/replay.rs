@@ -226,7 +226,7 @@ impl ImageBuilder {
     }
 
     fn create_topic(&mut self, r: &TopicRecord<'_>) {
-        let topic = Topic { name: Arc::from(&*r.name), id: r.topic_id, partitions: Default::default() };
+        let topic = Topic::new(&r.name, r.topic_id);
         self.image.topics.remove(r.topic_id);
         self.topics.insert(r.topic_id, WorkingTopic { topic, pending: BTreeMap::new() });
         self.delta.topics.created.insert(r.topic_id);
@@ -269,8 +269,15 @@ impl ImageBuilder {
     fn change_partition(&mut self, r: &PartitionChangeRecord<'_>) -> Result<(), ReplayError> {
         let unknown = ReplayError::UnknownPartition { topic_id: r.topic_id, partition: r.partition_id };
         let index = usize::try_from(r.partition_id).map_err(|_| unknown.clone())?;
-        let partition = self.topic(r.topic_id)?.topic.partitions.get_mut(index).ok_or(unknown)?;
-        Arc::make_mut(partition).merge(r)?;
+        // A working copy would be visited again at the end, when a large change has pushed it out of the CPU's caches.
+        if !self.topics.contains_key(&r.topic_id)
+            && let Some(merged) = self.image.topics.change_partition((r.topic_id, r.partition_id), |it| it.merge(r))
+        {
+            merged?;
+        } else {
+            let partition = self.topic(r.topic_id)?.topic.partitions.get_mut(index).ok_or(unknown)?;
+            Arc::make_mut(partition).merge(r)?;
+        }
         self.partition_changed(r.topic_id, r.partition_id);
         Ok(())
     }
