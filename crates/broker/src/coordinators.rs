@@ -10,6 +10,7 @@
 //! | `load` | replaying a partition into an engine |
 //! | `alarm` | waking the timer thread |
 //! | `groups` | the group coordinator's settings and metadata |
+//! | `topic_changes` | the recent changes of topics that groups must notice |
 //! | `transactions` | the transaction coordinator's settings and effects |
 //! | `markers` | writing transaction markers, here and on other brokers |
 //! | `verify` | whether a transaction may write to partitions |
@@ -28,22 +29,22 @@ mod shard;
 mod share_states;
 #[cfg(test)]
 pub(crate) mod testing;
+mod topic_changes;
 mod transactions;
 mod verify;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use milena_coordinator::DeletedTopic;
 use milena_coordinator::group::Groups;
 use milena_coordinator::share::ShareStates;
 use milena_coordinator::transaction::{Request, Transactions};
 use milena_log::ProducerAppendError;
-use milena_metadata::{Image, Topic};
+use milena_metadata::{Delta, Image, Topic};
 use milena_protocol::ErrorCode;
 use milena_replica::replicas::{Replicas, Topics};
 use milena_runtime::{Env, Shutdown, Task};
-use milena_types::Offset;
 
 pub(crate) use coordinator::{Coordinator, CoordinatorEngine};
 pub(crate) use groups::GroupProtocol;
@@ -58,6 +59,7 @@ use crate::peers::produce::PendingProduce;
 use crate::peers::sender::BrokerQueues;
 use crate::producer_ids::ProducerIds;
 use alarm::Alarm;
+use topic_changes::TopicChanges;
 use transactions::PendingAborts;
 use verify::RemoteVerification;
 
@@ -77,7 +79,7 @@ trait HostedCoordinator: Send + Sync {
     fn follow(&self, topics: &Topics, image: &Image);
 
     /// Notifies the engines of the topics that the newly visible image deletes, and starts the loads that waited for it.
-    fn published(&self, deleted: &[String]);
+    fn published(&self, deleted: &[DeletedTopic]);
 
     /// Fires the timers that are due and returns the next deadline, in ticks.
     fn fire(&self) -> Option<i64>;
@@ -91,14 +93,12 @@ pub(crate) struct Shared {
     metadata: Arc<MetadataCache>,
     env: Env,
     alarm: Alarm,
-    /// The metadata offset of the last image that changed a topic. A controller quorum appends records even when it is
-    /// idle, and groups need not examine their subscriptions after those.
-    topics_offset: AtomicI64,
+    topic_changes: Arc<TopicChanges>,
 }
 
 impl Shared {
     fn new(metadata: Arc<MetadataCache>, env: Env) -> Arc<Self> {
-        Arc::new(Self { metadata, env, alarm: Alarm::default(), topics_offset: AtomicI64::new(i64::MAX) })
+        Arc::new(Self { metadata, env, alarm: Alarm::default(), topic_changes: Arc::default() })
     }
 
     /// The monotonic clock that timers use, in ms.
@@ -215,12 +215,16 @@ impl Coordinators {
     /// Loads and unloads engines to match the hosted partitions. The thread that applies metadata calls this for every
     /// image that changes a topic, before it is visible.
     pub(crate) fn follow(&self, topics: &Topics, image: &Image) {
-        self.shared.topics_offset.store(last_offset(image), Ordering::Release);
         self.all().into_iter().for_each(|coordinator| coordinator.follow(topics, image));
     }
 
-    /// Call after each image has become visible, with the names of the topics that it deletes.
-    pub(crate) fn published(&self, deleted: &[String]) {
+    /// Call before each image becomes visible.
+    pub(crate) fn record_changes(&self, image: &Image, delta: &Delta) {
+        self.shared.topic_changes.record(&self.shared.metadata.image(), image, delta);
+    }
+
+    /// Call after each image has become visible, with the topics that it deletes.
+    pub(crate) fn published(&self, deleted: &[DeletedTopic]) {
         self.all().into_iter().for_each(|coordinator| coordinator.published(deleted));
     }
 
@@ -308,11 +312,6 @@ impl Coordinators {
     pub(crate) fn stop(&self) {
         self.all().into_iter().for_each(HostedCoordinator::stop);
     }
-}
-
-/// The offset of an image's last record, or -1.
-fn last_offset(image: &Image) -> i64 {
-    Offset::to_wire(image.provenance().last_contained_offset)
 }
 
 /// The error code for a rejected transaction marker or coordinator batch.

@@ -4,12 +4,14 @@
 mod changes;
 mod task;
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use milena_config::broker::DynamicConfig;
 use milena_config::{BrokerConfig, Overrides};
+use milena_coordinator::DeletedTopic;
 use milena_metadata::{ConfigResource, ConfigResourceType, Delta, Image, LeaderRecoveryState, Loaded, Topic, Update};
 use milena_net::Connections;
 use milena_protocol::ErrorCode;
@@ -59,12 +61,13 @@ impl Publisher {
     fn apply(&self, Update { loaded: Loaded { image, delta }, kraft_version }: Update) {
         changes::log(&self.metadata.image(), &image, &delta);
         self.publish(&image, &delta);
+        self.coordinators.record_changes(&image, &delta);
+        self.storage.request_review_of(&image, &delta);
         self.metadata.publish(image, kraft_version);
-        if !delta.topics.changed.is_empty() || !delta.topics.deleted.is_empty() || !delta.brokers.is_empty() {
-            self.storage.request_review();
-        }
         // The new image is visible, so no more offsets are committed for these topics.
-        let deleted: Vec<_> = delta.topics.deleted.values().map(|topic| topic.name.to_string()).collect();
+        let deleted = delta.topics.deleted.values();
+        let deleted: Vec<_> =
+            deleted.map(|topic| DeletedTopic { name: topic.name.to_string(), id: topic.id }).collect();
         self.coordinators.published(&deleted);
     }
 
@@ -90,7 +93,11 @@ impl Publisher {
 
     fn update_fetchers(&self, image: &Image, delta: &Delta) {
         let configures_broker = delta.configs.iter().any(|resource| resource.kind == ConfigResourceType::BROKER);
-        if configures_broker || !delta.brokers.is_empty() || !delta.features.is_empty() {
+        let before = self.metadata.image();
+        let changes_listeners = |id: &BrokerId| {
+            before.cluster().broker(*id).map(|it| &it.listeners) != image.cluster().broker(*id).map(|it| &it.listeners)
+        };
+        if configures_broker || delta.brokers.iter().any(changes_listeners) || !delta.features.is_empty() {
             return self.fetchers.update_all(image);
         }
         let deleted = delta
@@ -192,8 +199,8 @@ impl Publisher {
             Some(hosted) => Arc::clone(&hosted.identity),
             None => Arc::new(TopicIdentity { name: topic.name.to_string(), id: topic.id }),
         };
-        let (node_id, settings) =
-            (self.metadata.node.id, PartitionSettings::of_topic(&self.metadata.config(), image, &topic.name));
+        let node_id = self.metadata.node.id;
+        let settings = LazyCell::new(|| PartitionSettings::of_topic(&self.metadata.config(), image, &topic.name));
         let lock_timeout = if is_retry { RETRY_LOCK_TIMEOUT } else { LOCK_TIMEOUT };
         let (mut created, mut remote, mut removed) = (Vec::new(), Vec::new(), Vec::new());
         for (index, registration) in changed.iter().filter_map(|&index| Some((index, topic.partition(index)?))) {
@@ -216,6 +223,8 @@ impl Publisher {
                     }
                 }
                 (Some(Err(ErrorCode::KAFKA_STORAGE_ERROR)), _) => {}
+                // It is known to be remote. Adding it again would copy the states of all of the topic's partitions.
+                (Some(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)), None) => {}
                 (_, None) => remote.push((Arc::clone(&identity), index)),
                 (_, Some(directory)) => {
                     let (topic, settings) = (Arc::clone(&identity), Arc::clone(&settings));

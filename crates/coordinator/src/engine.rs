@@ -53,6 +53,15 @@ pub struct Replayed<'r> {
     pub value: Option<&'r [u8]>,
 }
 
+/// A topic that the metadata no longer has.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeletedTopic {
+    /// The topic name.
+    pub name: String,
+    /// The topic id.
+    pub id: Uuid,
+}
+
 /// A state machine backed by one partition.
 ///
 /// Only [`replay`](Self::replay) changes durable state: it receives the log's records during loading, and the engine's
@@ -91,6 +100,9 @@ pub trait Engine: Sized {
 
     /// Called when a write has committed or failed. The error is one that a coordinator's clients understand.
     fn settle(&mut self, after: Self::After, outcome: Result<(), ErrorCode>, cx: &mut Cx<'_, '_, Self>);
+
+    /// Checks the whole state, in builds with debug assertions.
+    fn assert_invariants(&self) {}
 }
 
 /// The operations available to an engine while it handles an event.

@@ -47,9 +47,7 @@ use milena_protocol::{DecodeError, ErrorCode, Uuid};
 use crate::engine::{Cx, Engine, Now, Replayed, Ticket};
 use crate::records::{decode, versioned};
 
-pub use api::{
-    ConsumerHeartbeat, DeletedTopics, GroupError, GroupSettings, Join, ListFilter, Migration, Reply, Request,
-};
+pub use api::{ConsumerHeartbeat, GroupError, GroupSettings, Join, ListFilter, Migration, Reply, Request};
 pub use classic::State;
 use classic::{ClassicGroup, Identity};
 use commit::Origin;
@@ -370,6 +368,13 @@ impl Engine for Groups {
             (After::Assigned(assigned), outcome) => self.assigned(assigned, outcome, cx),
             (After::Replaced(replaced), outcome) => self.replaced(replaced, outcome, cx),
             (After::Left(ticket, response), outcome) => cx.reply(ticket, Reply::Leave(response.or_failed(outcome))),
+        }
+    }
+
+    fn assert_invariants(&self) {
+        if cfg!(debug_assertions) {
+            self.groups.assert_invariants();
+            self.offsets.assert_invariants();
         }
     }
 }

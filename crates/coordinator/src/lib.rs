@@ -29,7 +29,7 @@ mod test_log;
 mod timers;
 pub mod transaction;
 
-pub use engine::{Cx, Engine, Input, Now, Replayed, Ticket};
+pub use engine::{Cx, DeletedTopic, Engine, Input, Now, Replayed, Ticket};
 pub use expression::whole_match;
 pub use load::Loader;
 pub use partition::partition_for;

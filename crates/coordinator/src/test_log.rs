@@ -159,6 +159,7 @@ impl<E: Engine + Default> Harness<E> {
                 break;
             }
         }
+        self.runtime.engine().assert_invariants();
         self.replies.extend(self.runtime.take_replies());
         self.effects.extend(self.runtime.take_effects());
     }

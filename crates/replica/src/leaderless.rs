@@ -58,6 +58,14 @@ impl LeaderlessLogs {
         has_news
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().logs.is_empty()
+    }
+
+    pub(crate) fn ids(&self) -> Vec<PartitionId> {
+        self.0.lock().logs.keys().copied().collect()
+    }
+
     /// Changes when a heartbeat should follow at once.
     pub fn version(&self) -> u64 {
         self.0.lock().version

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use milena_config::BrokerConfig;
-use milena_coordinator::{Engine, partition_for};
+use milena_coordinator::{DeletedTopic, Engine, partition_for};
 use milena_log::VerificationGuard;
 use milena_metadata::Image;
 use milena_protocol::ErrorCode;
@@ -56,7 +56,7 @@ pub(crate) trait CoordinatorEngine:
     fn summary(&self) -> String;
 
     /// The request that notifies the engine of deleted topics, if it needs one.
-    fn topics_deleted(names: &[String]) -> Option<Self::Request<'_>>;
+    fn topics_deleted(topics: &[DeletedTopic]) -> Option<Self::Request<'_>>;
 }
 
 /// The engines of one topic.
@@ -197,7 +197,7 @@ impl<E: CoordinatorEngine> HostedCoordinator for Coordinator<E> {
         }
     }
 
-    fn published(&self, deleted: &[String]) {
+    fn published(&self, deleted: &[DeletedTopic]) {
         if !deleted.is_empty() {
             self.shards.load().by_partition.iter().flatten().for_each(|shard| shard.topics_deleted(deleted));
         }

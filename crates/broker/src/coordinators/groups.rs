@@ -2,11 +2,11 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use milena_config::BrokerConfig;
 use milena_config::effect::IN_MEMORY_DESCRIPTIONS;
 use milena_config::group_key::GroupKey;
+use milena_coordinator::DeletedTopic;
 use milena_coordinator::group::{GroupSettings, Groups, Metadata, Migration, Request, TopicInfo};
 use milena_coordinator::share::ShareKey;
 use milena_metadata::{ConfigResource, Image, Partition, Topic};
@@ -15,7 +15,7 @@ use milena_records::Compression;
 use milena_types::BrokerId;
 
 use super::coordinator::{CommitTimeout, CoordinatorEngine, Perform};
-use super::{Coordinators, Persister, Shared, last_offset};
+use super::{Coordinators, Persister, Shared, TopicChanges};
 use crate::metadata_cache::Published;
 
 impl CoordinatorEngine for Groups {
@@ -27,8 +27,8 @@ impl CoordinatorEngine for Groups {
 
     fn settings(shared: &Shared) -> GroupSettings {
         let (config, image) = (Arc::clone(&shared.metadata.config()), Arc::clone(&shared.metadata.image()));
-        // The last change may be in an image that is not visible yet.
-        let version = shared.topics_offset.load(Ordering::Acquire).min(last_offset(&image));
+        let changes = Arc::clone(&shared.topic_changes);
+        let version = changes.version(&image);
         let limit = |limit: i32| usize::try_from(limit).unwrap_or(0);
         GroupSettings {
             min_session_timeout_ms: config.group_min_session_timeout_ms(),
@@ -43,7 +43,7 @@ impl CoordinatorEngine for Groups {
             streams_max_size: limit(config.group_streams_max_size()),
             share_retry_interval_ms: config.group_share_initialize_retry_interval_ms().into(),
             migration: migration(&config),
-            metadata: Arc::new(Cluster { image, config, version }),
+            metadata: Arc::new(Cluster { image, config, changes, version }),
         }
     }
 
@@ -70,8 +70,8 @@ impl CoordinatorEngine for Groups {
         format!("{commits} commits for {keys} keys of {groups} groups")
     }
 
-    fn topics_deleted(names: &[String]) -> Option<Request<'_>> {
-        Some(Request::TopicsDeleted(names))
+    fn topics_deleted(topics: &[DeletedTopic]) -> Option<Request<'_>> {
+        Some(Request::TopicsDeleted(topics))
     }
 }
 
@@ -130,6 +130,7 @@ fn migration(config: &BrokerConfig) -> Migration {
 struct Cluster {
     image: Arc<Published>,
     config: Arc<BrokerConfig>,
+    changes: Arc<TopicChanges>,
     version: i64,
 }
 
@@ -142,6 +143,14 @@ impl fmt::Debug for Cluster {
 impl Metadata for Cluster {
     fn version(&self) -> i64 {
         self.version
+    }
+
+    fn changed_since(&self, version: i64) -> Option<Vec<Arc<str>>> {
+        self.changes.since(version)
+    }
+
+    fn id(&self, name: &str) -> Option<Uuid> {
+        self.image.topics().get(name).map(|topic| topic.id)
     }
 
     fn topic(&self, name: &str) -> Option<TopicInfo> {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use milena_coordinator::{Input, Loader, Now, Runtime, Ticket};
+use milena_coordinator::{DeletedTopic, Input, Loader, Now, Runtime, Ticket};
 use milena_io::Rng;
 use milena_log::{LogError, TxnMarker, VerificationGuard};
 use milena_protocol::ErrorCode;
@@ -41,7 +41,7 @@ enum State<E: CoordinatorEngine> {
 
 struct Loading<E: CoordinatorEngine> {
     /// The topics deleted in the meantime.
-    deleted: Vec<String>,
+    deleted: Vec<DeletedTopic>,
     /// The replayed log and its end offset, while the high watermark is below that.
     replayed: Option<Box<(Loader<E>, Offset)>>,
     /// When to repeat a load that failed, in ticks.
@@ -298,11 +298,11 @@ impl<E: CoordinatorEngine> Shard<E> {
     }
 
     /// Notifies the engine of deleted topics.
-    pub(super) fn topics_deleted(&self, names: &[String]) {
+    pub(super) fn topics_deleted(&self, topics: &[DeletedTopic]) {
         if let State::Loading(loading) = &mut *self.state.lock() {
-            return loading.deleted.extend_from_slice(names);
+            return loading.deleted.extend_from_slice(topics);
         }
-        if let Some(request) = E::topics_deleted(names) {
+        if let Some(request) = E::topics_deleted(topics) {
             // The result is ignored: if this fails, offset expiry cleans up later.
             let _ = self.request(request);
         }

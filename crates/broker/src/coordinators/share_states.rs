@@ -1,6 +1,7 @@
 //! Connects the share coordinator to the broker.
 
 use milena_config::BrokerConfig;
+use milena_coordinator::DeletedTopic;
 use milena_coordinator::share::{ShareStates, StateRequest, StateSettings};
 use milena_protocol::ErrorCode;
 use milena_records::Compression;
@@ -46,8 +47,8 @@ impl CoordinatorEngine for ShareStates {
         format!("{} share partitions", self.count())
     }
 
-    fn topics_deleted(_: &[String]) -> Option<StateRequest<'_>> {
-        Some(StateRequest::TopicsDeleted)
+    fn topics_deleted(topics: &[DeletedTopic]) -> Option<StateRequest<'_>> {
+        Some(StateRequest::TopicsDeleted(topics))
     }
 }
 

@@ -128,6 +128,7 @@ impl TestCluster {
         if !delta.topics.changed.is_empty() || !delta.topics.deleted.is_empty() {
             self.coordinators.follow(&self.replicas.topics(), &image);
         }
+        self.coordinators.record_changes(&image, &delta);
         image
     }
 

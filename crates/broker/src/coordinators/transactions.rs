@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_config::BrokerConfig;
+use milena_coordinator::DeletedTopic;
 use milena_coordinator::transaction::{Effect, Request, TransactionSettings, Transactions};
 use milena_protocol::ErrorCode;
 use milena_records::Compression;
@@ -54,7 +55,7 @@ impl CoordinatorEngine for Transactions {
         format!("{} records of {} transactional ids", self.replayed(), self.len())
     }
 
-    fn topics_deleted(_: &[String]) -> Option<Request<'_>> {
+    fn topics_deleted(_: &[DeletedTopic]) -> Option<Request<'_>> {
         None
     }
 }

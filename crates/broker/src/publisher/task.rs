@@ -19,7 +19,7 @@ use super::Publisher;
 const MAX_QUEUED_COMMANDS: usize = 1024;
 /// Backoff before the partitions that could not be created are retried.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
-/// The least time between two reviews of the replicas' marks, each of which visits all partitions.
+/// The least time between two reviews of the replicas' marks, each of which may visit all partitions.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The partitions, by topic id and index, that this broker leads after an unclean election. It has nothing to recover,

@@ -439,3 +439,43 @@ fn a_log_that_stays_locked_takes_its_role_later_and_holds_up_no_other() {
     cluster.publisher.retry_missing();
     assert!(!partitions[0].is_leader());
 }
+
+#[test]
+fn a_new_leader_of_a_remote_partition_copies_nothing_and_needs_no_review() {
+    let cluster = Cluster::new();
+    let Publisher { replicas, storage, metadata, .. } = &cluster.publisher;
+    cluster.create(1, &[&[2, 3], &[1]]);
+    storage.review_marks(replicas, &metadata.image());
+    let before = Arc::clone(&replicas.topics());
+    cluster
+        .follow(&[PartitionChangeRecord { topic_id: id(1), partition_id: 0, leader: 3, ..Default::default() }.into()]);
+    assert!(Arc::ptr_eq(&before, &replicas.topics()));
+    assert!(!storage.has_unreviewed_marks());
+}
+
+#[test]
+fn a_review_visits_only_the_changed_and_the_leaderless_replicas() {
+    let cluster = Cluster::new();
+    let Publisher { replicas, storage, metadata, .. } = &cluster.publisher;
+    let leaderless_in = |image: &Image| {
+        assert!(storage.has_unreviewed_marks());
+        storage.review_marks(replicas, image);
+        Vec::from_iter(storage.leaderless().list().iter().map(|log| log.report.partition))
+    };
+    let depose = |partition_id| {
+        let isr = Some(vec![2].into());
+        [PartitionChangeRecord { topic_id: id(1), partition_id, leader: -1, isr, ..Default::default() }.into()]
+    };
+    cluster.create(1, &[&[1, 2], &[1, 2], &[1, 2]]);
+    assert!(leaderless_in(&metadata.image()).is_empty());
+    cluster.follow(&depose(0));
+    assert_eq!(leaderless_in(&metadata.image()), [0]);
+    cluster.follow(&depose(1));
+    // No delta has announced this change, so only a visit finds it.
+    let (unannounced, _) = metadata.image().apply(&depose(2)).unwrap();
+    assert_eq!(leaderless_in(&unannounced), [0, 1]);
+    storage.request_review();
+    assert_eq!(leaderless_in(&unannounced), [0, 1, 2]);
+    cluster.delete(1);
+    assert!(leaderless_in(&metadata.image()).is_empty());
+}

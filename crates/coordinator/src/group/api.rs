@@ -22,6 +22,7 @@ use super::{
     DescriptionUpdate, Metadata, PartitionChange, Partitions, ShareHeartbeat, StateChange, StreamsHeartbeat,
     StreamsReply,
 };
+use crate::engine::DeletedTopic;
 use crate::transaction::Producer;
 
 /// Maximum length of an error message, bytes.
@@ -138,9 +139,6 @@ pub struct ListFilter<'r> {
     pub types: &'r BTreeSet<String>,
 }
 
-/// Names of deleted topics.
-pub type DeletedTopics<'r> = &'r [String];
-
 /// A request to one partition's groups.
 #[derive(Debug)]
 pub enum Request<'r> {
@@ -214,7 +212,7 @@ pub enum Request<'r> {
     /// DeleteGroups of one group.
     Delete(&'r str),
     /// Removes the offsets of deleted topics.
-    TopicsDeleted(DeletedTopics<'r>),
+    TopicsDeleted(&'r [DeletedTopic]),
 }
 
 /// The reply to a [`Request`].

@@ -24,6 +24,7 @@ mod record;
 mod regex;
 mod step;
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -32,6 +33,7 @@ use milena_protocol::{ErrorCode, Uuid};
 
 use super::membership::{Epochs, MemberState, Protocol, check_commit_epoch};
 use super::{GroupCx, Metadata, Timer, metadata};
+use crate::expression::whole_match;
 use assign::{Assignee, Assignees, Assignments};
 pub use classic::Joined;
 pub use heartbeat::PendingHeartbeat;
@@ -44,7 +46,7 @@ type GroupWriter<'w> = super::record::GroupWriter<'w, ConsumerGroup>;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Resolved {
     topics: BTreeSet<String>,
-    /// The metadata version that it was resolved against.
+    /// The metadata version up to which `topics` is known to be valid.
     version: i64,
     /// When it was resolved, ms since 1970.
     timestamp: i64,
@@ -139,6 +141,19 @@ impl ConsumerGroup {
 
     fn hash_of<'m>(&'m self, members: impl Iterator<Item = &'m Member>, metadata: &dyn Metadata) -> i64 {
         metadata::hash_of(members.flat_map(|member| self.topics_of(member)), metadata)
+    }
+
+    /// Keeps the hash and the resolved expressions valid through the changes of other topics.
+    fn skip_unrelated_changes(&mut self, metadata: &dyn Metadata) {
+        if let Some(mut version) = self.compared_version {
+            metadata::skip_unrelated_changes(&mut version, metadata, |topic| self.is_subscribed_to(topic));
+            self.compared_version = Some(version);
+        }
+        for (expression, resolved) in &mut self.regexes {
+            let compiled = LazyCell::new(|| whole_match(expression));
+            let matches = |topic: &str| compiled.as_ref().is_ok_and(|matches| matches(topic));
+            metadata::skip_unrelated_changes(&mut resolved.version, metadata, matches);
+        }
     }
 
     /// Whether any member subscribes to a topic.

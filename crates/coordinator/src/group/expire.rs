@@ -1,18 +1,18 @@
 //! Removal of offsets that have expired or whose topic was deleted. A group without offsets and members is removed too.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use milena_protocol::messages::{GroupMetadataKey, OffsetCommitKey};
 
-use super::api::{DeletedTopics, Reply};
+use super::api::Reply;
 use super::classic::ClassicGroup;
 use super::consumer::ConsumerGroup;
 use super::map::{Group, GroupType};
 use super::record::GroupWriter;
 use super::share::ShareGroup;
 use super::streams::StreamsGroup;
-use super::{After, GroupCx, Groups, Metadata, Timer, events};
-use crate::engine::Ticket;
+use super::{After, GroupCx, Groups, Timer, events};
+use crate::engine::{DeletedTopic, Engine, Ticket};
 use crate::records::Records;
 
 impl Groups {
@@ -65,19 +65,16 @@ impl Groups {
         all && !self.offsets.has_open_transaction(id)
     }
 
-    fn remove_deleted_share_topics(&self, metadata: &dyn Metadata, records: &mut Records) {
-        for (id, group) in self.groups.iter() {
-            if let Group::Share(group) = group {
-                group.remove_deleted_topics(id, metadata, records);
-            }
-        }
-    }
-
     /// Writes the tombstones that [`topics_deleted`](Self::topics_deleted) missed because of a crash or a failed write.
     pub(super) fn remove_orphans(&self, cx: &mut GroupCx<'_, '_>) {
+        self.assert_invariants();
         let mut records = cx.records().splittable();
         let metadata = &*cx.settings().metadata;
-        self.remove_deleted_share_topics(metadata, &mut records);
+        for (id, group) in self.groups.iter() {
+            if let Group::Share(group) = group {
+                group.remove_deleted_topics(id, metadata, &mut records);
+            }
+        }
         for group in self.offsets.groups() {
             for (topic, partitions) in self.offsets.of_group(group).into_iter().flatten() {
                 for (partition, committed) in partitions {
@@ -93,13 +90,16 @@ impl Groups {
         }
     }
 
-    pub(super) fn topics_deleted(&self, ticket: Ticket, topics: DeletedTopics<'_>, cx: &mut GroupCx<'_, '_>) {
+    pub(super) fn topics_deleted(&self, ticket: Ticket, topics: &[DeletedTopic], cx: &mut GroupCx<'_, '_>) {
         let mut records = cx.records().splittable();
-        let deleted: BTreeSet<&str> = topics.iter().map(String::as_str).collect();
-        for (group, topic, partition) in self.offsets.keys_of_topics(&deleted) {
+        let keys: BTreeSet<_> = topics.iter().flat_map(|topic| self.offsets.keys_of_topic(&topic.name)).collect();
+        for (group, topic, partition) in keys {
             records.remove(&offset_key(group, topic, partition));
         }
-        self.remove_deleted_share_topics(&*cx.settings().metadata, &mut records);
+        let groups: BTreeMap<_, _> = topics.iter().flat_map(|topic| self.groups.share_groups_of(topic.id)).collect();
+        for (id, group) in groups {
+            group.remove_deleted_topics(id, &*cx.settings().metadata, &mut records);
+        }
         cx.write(records, After::Reply(ticket, Reply::Done));
     }
 }

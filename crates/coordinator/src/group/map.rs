@@ -1,15 +1,17 @@
 //! The groups of a partition by id. An id belongs to one type at a time: Kafka cannot load a log that breaks this rule.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use milena_protocol::ErrorCode;
+use milena_protocol::{DecodeError, ErrorCode, Uuid};
 
 use super::GroupError;
 use super::classic::ClassicGroup;
 use super::consumer::ConsumerGroup;
+use super::membership::Protocol;
 use super::share::ShareGroup;
 use super::streams::StreamsGroup;
+use crate::engine::Replayed;
 
 /// A group of any type.
 #[derive(Debug)]
@@ -98,36 +100,40 @@ impl Group {
 
 /// The groups by id. A lookup with a type parameter finds only groups of that type.
 #[derive(Debug, Default)]
-pub(super) struct GroupMap(BTreeMap<Arc<str>, Group>);
+pub(super) struct GroupMap {
+    by_id: BTreeMap<Arc<str>, Group>,
+    /// The share groups by the topics of their state.
+    by_topic: BTreeSet<(Uuid, Arc<str>)>,
+}
 
 impl GroupMap {
     pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, &Group)> {
-        self.0.iter()
+        self.by_id.iter()
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&Arc<str>, &mut Group)> {
-        self.0.iter_mut()
+        self.by_id.iter_mut()
     }
 
     pub(super) fn any(&self, id: &str) -> Option<&Group> {
-        self.0.get(id)
+        self.by_id.get(id)
     }
 
     pub(super) fn get<G: GroupType>(&self, id: &str) -> Option<&G> {
-        G::of(self.0.get(id)?)
+        G::of(self.by_id.get(id)?)
     }
 
     pub(super) fn get_mut<G: GroupType>(&mut self, id: &str) -> Option<&mut G> {
-        G::of_mut(self.0.get_mut(id)?)
+        G::of_mut(self.by_id.get_mut(id)?)
     }
 
     pub(super) fn get_key_value<G: GroupType>(&self, id: &str) -> Option<(&Arc<str>, &G)> {
-        self.0.get_key_value(id).and_then(|(id, group)| Some((id, G::of(group)?)))
+        self.by_id.get_key_value(id).and_then(|(id, group)| Some((id, G::of(group)?)))
     }
 
     /// Fails with GROUP_ID_NOT_FOUND, also if another type holds the id.
     pub(super) fn require<G: GroupType>(&self, id: &str) -> Result<&G, GroupError> {
-        let message = match self.0.get(id).map(G::of) {
+        let message = match self.by_id.get(id).map(G::of) {
             Some(Some(group)) => return Ok(group),
             Some(None) => format!("Group {id} is not a {} group.", G::NAME),
             None => format!("Group {id} not found."),
@@ -138,18 +144,60 @@ impl GroupMap {
     /// Returns the group, after creating it in place of any group of another type.
     pub(super) fn get_or_replace<G: GroupType + Default>(&mut self, id: &str) -> &mut G {
         if self.get::<G>(id).is_none() {
-            self.0.insert(id.into(), G::default().into_group());
+            self.insert(id.into(), G::default().into_group());
         }
         self.get_mut(id).expect("it was just inserted")
     }
 
     /// Returns the group that had the id before.
     pub(super) fn insert(&mut self, id: Arc<str>, group: Group) -> Option<Group> {
-        self.0.insert(id, group)
+        self.remove_from_index(&id);
+        self.by_topic.extend(index_entries((&id, &group)));
+        self.by_id.insert(id, group)
     }
 
     pub(super) fn remove<G: GroupType>(&mut self, id: &str) -> Option<Group> {
         self.get::<G>(id)?;
-        self.0.remove(id)
+        self.remove_from_index(id);
+        self.by_id.remove(id)
     }
+
+    /// Applies a record to a group, if that exists.
+    pub(super) fn replay<G: Protocol>(
+        &mut self,
+        id: &str,
+        member: &str,
+        record: &Replayed<'_>,
+    ) -> Result<(), DecodeError> {
+        let changes_topics = record.kind == ShareGroup::RECORDS.own;
+        if changes_topics {
+            self.remove_from_index(id);
+        }
+        let result = self.get_mut::<G>(id).map_or(Ok(()), |group| group.replay(member, record));
+        if changes_topics {
+            self.by_topic.extend(self.by_id.get_key_value(id).into_iter().flat_map(index_entries));
+        }
+        result
+    }
+
+    /// The share groups that may have state of a topic.
+    pub(super) fn share_groups_of(&self, topic: Uuid) -> impl Iterator<Item = (&Arc<str>, &ShareGroup)> {
+        let entries = self.by_topic.range((topic, Arc::default())..).take_while(move |(found, _)| *found == topic);
+        entries.map(|(_, id)| self.get_key_value(id).expect("a removed group leaves the index"))
+    }
+
+    fn remove_from_index(&mut self, id: &str) {
+        for entry in self.by_id.get_key_value(id).into_iter().flat_map(index_entries) {
+            self.by_topic.remove(&entry);
+        }
+    }
+
+    pub(super) fn assert_invariants(&self) {
+        assert_eq!(self.by_topic, self.iter().flat_map(index_entries).collect(), "the index of share groups");
+    }
+}
+
+/// A group's entries in [`GroupMap::by_topic`].
+fn index_entries((id, group): (&Arc<str>, &Group)) -> impl Iterator<Item = (Uuid, Arc<str>)> {
+    ShareGroup::of(group).into_iter().flat_map(ShareGroup::state_topics).map(|topic| (topic, Arc::clone(id)))
 }

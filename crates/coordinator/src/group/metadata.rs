@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
+use std::sync::Arc;
 
 use milena_config::group_key::GroupKey;
 use milena_protocol::Uuid;
@@ -9,11 +10,21 @@ use twox_hash::XxHash3_64;
 
 /// The cluster's metadata as groups see it.
 pub trait Metadata: Debug + Send + Sync {
-    /// A position in the metadata log. It grows whenever a topic changes.
+    /// A position in the metadata log. It grows whenever a topic is created or deleted, or its [`TopicInfo`] changes.
     fn version(&self) -> i64;
+
+    /// The names of the topics that have changed since a version, and possibly others. `None` if they are not known.
+    fn changed_since(&self, _version: i64) -> Option<Vec<Arc<str>>> {
+        None
+    }
 
     /// Looks up a topic by name.
     fn topic(&self, name: &str) -> Option<TopicInfo>;
+
+    /// The id of a topic.
+    fn id(&self, name: &str) -> Option<Uuid> {
+        self.topic(name).map(|topic| topic.id)
+    }
 
     /// The name of a topic.
     fn name(&self, id: Uuid) -> Option<String>;
@@ -78,6 +89,14 @@ impl TopicInfo {
             }
         }
         XxHash3_64::oneshot(&hashed).cast_signed()
+    }
+}
+
+/// Raises the `version` that something was derived from to the current one, unless a topic that it `uses` has changed.
+pub(super) fn skip_unrelated_changes(version: &mut i64, metadata: &dyn Metadata, uses: impl Fn(&str) -> bool) {
+    let is_unrelated = |names: Vec<Arc<str>>| !names.iter().any(|name| uses(name));
+    if *version < metadata.version() && metadata.changed_since(*version).is_some_and(is_unrelated) {
+        *version = metadata.version();
     }
 }
 

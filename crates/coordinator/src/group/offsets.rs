@@ -1,6 +1,7 @@
 //! Committed offsets, and the pending offsets of open transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use milena_protocol::Uuid;
 use milena_protocol::messages::OffsetCommitValue;
@@ -54,37 +55,62 @@ impl CommittedOffset {
 }
 
 /// The offsets of one group, by topic and partition.
-pub(super) type GroupOffsets = BTreeMap<Box<str>, BTreeMap<i32, CommittedOffset>>;
+pub(super) type GroupOffsets = BTreeMap<Arc<str>, BTreeMap<i32, CommittedOffset>>;
+
+/// A group that has offsets of a topic.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Holder {
+    topic: Arc<str>,
+    group: Arc<str>,
+    /// The producer id, if the offsets are pending.
+    producer: Option<i64>,
+}
 
 #[derive(Debug, Default)]
-struct ByGroup(BTreeMap<Box<str>, GroupOffsets>);
+struct ByGroup(BTreeMap<Arc<str>, GroupOffsets>);
 
 impl ByGroup {
     fn get(&self, group: &str, topic: &str, partition: i32) -> Option<&CommittedOffset> {
         self.0.get(group)?.get(topic)?.get(&partition)
     }
 
-    fn put(&mut self, group: &str, topic: &str, partition: i32, committed: CommittedOffset) -> Option<CommittedOffset> {
-        let topics = entry(&mut self.0, group);
-        entry(topics, topic).insert(partition, committed)
+    /// The index entry of a group's offsets of a topic, if it has any.
+    fn holder(&self, group: &str, topic: &str, producer: Option<i64>) -> Option<Holder> {
+        let (group, topics) = self.0.get_key_value(group)?;
+        let (topic, _) = topics.get_key_value(topic)?;
+        Some(Holder { topic: Arc::clone(topic), group: Arc::clone(group), producer })
     }
 
-    fn remove(&mut self, group: &str, topic: &str, partition: i32) -> Option<CommittedOffset> {
-        let topics = self.0.get_mut(group)?;
-        let partitions = topics.get_mut(topic)?;
+    fn holders(&self, producer: Option<i64>) -> impl Iterator<Item = Holder> {
+        self.0.iter().flat_map(move |(group, topics)| {
+            topics.keys().map(move |topic| Holder { topic: Arc::clone(topic), group: Arc::clone(group), producer })
+        })
+    }
+
+    /// Returns whether the partition had no offset.
+    fn put(&mut self, group: &str, topic: &str, partition: i32, committed: CommittedOffset) -> bool {
+        let topics = entry(&mut self.0, group);
+        entry(topics, topic).insert(partition, committed).is_none()
+    }
+
+    /// Returns whether the partition had an offset. The topic's last one takes `holder` out of `index`.
+    fn remove(&mut self, holder: &Holder, partition: i32, index: &mut BTreeSet<Holder>) -> bool {
+        let Some(topics) = self.0.get_mut(&holder.group) else { return false };
+        let Some(partitions) = topics.get_mut(&holder.topic) else { return false };
         let removed = partitions.remove(&partition);
         if partitions.is_empty() {
-            topics.remove(topic);
+            topics.remove(&holder.topic);
+            index.remove(holder);
         }
         if topics.is_empty() {
-            self.0.remove(group);
+            self.0.remove(&holder.group);
         }
-        removed
+        removed.is_some()
     }
 }
 
 /// Returns the entry for `name`, allocating the key only if it is new.
-fn entry<'m, V: Default>(map: &'m mut BTreeMap<Box<str>, V>, name: &str) -> &'m mut V {
+fn entry<'m, V: Default>(map: &'m mut BTreeMap<Arc<str>, V>, name: &str) -> &'m mut V {
     if !map.contains_key(name) {
         map.insert(name.into(), V::default());
     }
@@ -99,7 +125,9 @@ pub(super) struct Offsets {
     /// Pending transactional offsets, by producer id.
     pending: BTreeMap<i64, ByGroup>,
     /// For each group, the producers whose open transactions have pending offsets in it.
-    open: BTreeMap<Box<str>, BTreeSet<i64>>,
+    open: BTreeMap<Arc<str>, BTreeSet<i64>>,
+    /// An index of `committed` and `pending`, whose strings it shares.
+    by_topic: BTreeSet<Holder>,
 }
 
 impl Offsets {
@@ -117,7 +145,10 @@ impl Offsets {
     }
 
     pub(super) fn put(&mut self, group: &str, topic: &str, partition: i32, committed: CommittedOffset) {
-        self.len += usize::from(self.committed.put(group, topic, partition, committed).is_none());
+        if self.committed.put(group, topic, partition, committed) {
+            self.len += 1;
+            self.by_topic.extend(self.committed.holder(group, topic, None));
+        }
     }
 
     pub(super) fn put_pending(
@@ -128,17 +159,22 @@ impl Offsets {
         partition: i32,
         committed: CommittedOffset,
     ) {
-        self.pending.entry(producer).or_default().put(group, topic, partition, committed);
+        let pending = self.pending.entry(producer).or_default();
+        if pending.put(group, topic, partition, committed) {
+            self.by_topic.extend(pending.holder(group, topic, Some(producer)));
+        }
         entry(&mut self.open, group).insert(producer);
     }
 
     /// Applies a tombstone, which also removes pending transactional offsets.
     pub(super) fn remove(&mut self, group: &str, topic: &str, partition: i32) {
-        self.len -= usize::from(self.committed.remove(group, topic, partition).is_some());
+        let mut holder = Holder { topic: topic.into(), group: group.into(), producer: None };
+        self.len -= usize::from(self.committed.remove(&holder, partition, &mut self.by_topic));
         let Some(producers) = self.open.get_mut(group) else { return };
         producers.retain(|producer| {
             let Some(pending) = self.pending.get_mut(producer) else { return false };
-            pending.remove(group, topic, partition);
+            holder.producer = Some(*producer);
+            pending.remove(&holder, partition, &mut self.by_topic);
             pending.0.contains_key(group)
         });
         if producers.is_empty() {
@@ -148,6 +184,9 @@ impl Offsets {
 
     pub(super) fn end_transaction(&mut self, producer: i64, committed: bool) {
         let Some(pending) = self.pending.remove(&producer) else { return };
+        for holder in pending.holders(Some(producer)) {
+            self.by_topic.remove(&holder);
+        }
         for group in pending.0.keys() {
             if let Some(producers) = self.open.get_mut(group) {
                 producers.remove(&producer);
@@ -194,21 +233,19 @@ impl Offsets {
             .collect()
     }
 
-    /// Group, topic and partition of all committed and pending offsets of `topics`. Each group costs a lookup for each of
-    /// its own topics or for each of `topics`, whichever are fewer.
-    pub(super) fn keys_of_topics(&self, topics: &BTreeSet<&str>) -> BTreeSet<(&str, &str, i32)> {
-        let mut keys = BTreeSet::new();
-        for (group, own) in self.pending.values().chain([&self.committed]).flat_map(|groups| &groups.0) {
-            let found: Vec<_> = if own.len() < topics.len() {
-                own.iter().filter(|(topic, _)| topics.contains(&***topic)).collect()
-            } else {
-                topics.iter().filter_map(|topic| own.get_key_value(*topic)).collect()
-            };
-            for (topic, partitions) in found {
-                keys.extend(partitions.keys().map(|partition| (&**group, &**topic, *partition)));
-            }
-        }
-        keys
+    /// Group, topic and partition of all committed and pending offsets of a topic.
+    pub(super) fn keys_of_topic(&self, topic: &str) -> impl Iterator<Item = (&str, &str, i32)> {
+        let first = Holder { topic: topic.into(), group: Arc::default(), producer: None };
+        let holders = self.by_topic.range(first..).take_while(move |holder| *holder.topic == *topic);
+        holders.flat_map(|Holder { topic, group, producer }| {
+            let offsets = producer.map_or(&self.committed, |producer| &self.pending[&producer]);
+            offsets.0[group][topic].keys().map(|partition| (&**group, &**topic, *partition))
+        })
+    }
+
+    pub(super) fn assert_invariants(&self) {
+        let pending = self.pending.iter().flat_map(|(producer, offsets)| offsets.holders(Some(*producer)));
+        assert_eq!(self.by_topic, self.committed.holders(None).chain(pending).collect(), "the index of offsets");
     }
 
     /// The groups that have committed or pending offsets.
@@ -220,6 +257,40 @@ impl Offsets {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_offsets_of_a_topic_are_found_without_a_scan() {
+        let committed = CommittedOffset::from_record(&OffsetCommitValue::default(), Offset(7));
+        let mut offsets = Offsets::default();
+        offsets.put("g", "t", 0, committed.clone());
+        // These bypass the index, so only a scan finds them.
+        offsets.committed.put("h", "t", 0, committed.clone());
+        offsets.pending.entry(1).or_default().put("i", "t", 0, committed);
+        assert_eq!(Vec::from_iter(offsets.keys_of_topic("t")), [("g", "t", 0)]);
+    }
+
+    #[test]
+    fn the_index_finds_the_offsets_that_a_scan_finds() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let mut offsets = Offsets::default();
+        for step in 0..2000 {
+            let committed = CommittedOffset::from_record(&OffsetCommitValue::default(), Offset(step));
+            let group = ["", "g", "h"][rng.usize(..3)];
+            let topic = ["s", "t", "tt"][rng.usize(..3)];
+            match rng.u8(..6) {
+                0 => offsets.put(group, topic, rng.i32(0..2), committed),
+                1 | 2 => offsets.put_pending(rng.i64(0..3), group, topic, rng.i32(0..2), committed),
+                3 => offsets.end_transaction(rng.i64(0..3), rng.bool()),
+                _ => offsets.remove(group, topic, rng.i32(0..2)),
+            }
+            offsets.assert_invariants();
+            let keys =
+                |group| offsets.keys_of_group(group).into_iter().map(move |(topic, index)| (group, topic, index));
+            let scanned: BTreeSet<_> =
+                offsets.groups().into_iter().flat_map(keys).filter(|key| key.1 == topic).collect();
+            assert_eq!(scanned, offsets.keys_of_topic(topic).collect());
+        }
+    }
 
     #[test]
     fn a_transaction_is_open_in_a_group_as_long_as_it_has_offsets_there() {

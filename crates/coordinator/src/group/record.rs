@@ -102,7 +102,7 @@ impl Groups {
             if record.kind == types.group {
                 self.groups.remove::<G>(&group_id);
             }
-            return self.groups.get_mut::<G>(&group_id).map_or(Ok(()), |group| group.replay(&member_id, record));
+            return self.groups.replay::<G>(&group_id, &member_id, record);
         }
         // Compaction can leave any record as a group's first, also after offsets that looked like a simple group's.
         let group = self.groups.get_or_replace::<G>(&group_id);
@@ -112,7 +112,7 @@ impl Groups {
             let epochs = group.epochs_mut();
             (epochs.target, epochs.target_timestamp) = (value.assignment_epoch, value.assignment_timestamp);
         }
-        group.replay(&member_id, record)
+        self.groups.replay::<G>(&group_id, &member_id, record)
     }
 }
 

@@ -3,6 +3,7 @@
 mod classic;
 mod consumers;
 mod embedded;
+mod growth;
 mod migration;
 mod names;
 mod offsets;
@@ -14,6 +15,7 @@ mod streams;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use milena_config::group_key::GroupKey;
 use milena_protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -27,22 +29,26 @@ use milena_protocol::{ErrorCode, Uuid};
 
 use super::fetch::FetchedOffset;
 use super::{GroupSettings, Groups, Join, Metadata, Migration, Reply, Request, TopicInfo};
-use crate::engine::Ticket;
+use crate::engine::{DeletedTopic, Ticket};
 use crate::test_log::{Harness, TestLog};
 
 pub(crate) type Group = Harness<Groups>;
 
 /// Topics by name, each with the byte that fills its id and its partition count.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Default)]
 struct Cluster {
     version: i64,
     topics: BTreeMap<String, (u8, usize)>,
+    /// The only topic that differs from the previous version, if that is known.
+    changed: Option<&'static str>,
+    /// Counts the calls of `topic`, `has` and `names`.
+    lookups: AtomicUsize,
 }
 
 impl Cluster {
     fn of(version: i64, topics: &[(&str, u8, usize)]) -> Arc<Self> {
         let topics = topics.iter().map(|(name, id, partitions)| ((*name).to_owned(), (*id, *partitions))).collect();
-        Arc::new(Self { version, topics })
+        Arc::new(Self { version, topics, ..Self::default() })
     }
 }
 
@@ -51,7 +57,16 @@ impl Metadata for Cluster {
         self.version
     }
 
+    fn changed_since(&self, version: i64) -> Option<Vec<Arc<str>>> {
+        self.changed.filter(|_| version + 1 == self.version).map(|name| vec![name.into()])
+    }
+
+    fn id(&self, name: &str) -> Option<Uuid> {
+        self.topics.get(name).map(|(id, _)| Uuid::from_bytes([*id; 16]))
+    }
+
     fn topic(&self, name: &str) -> Option<TopicInfo> {
+        self.lookups.fetch_add(1, Ordering::Relaxed);
         let (id, partitions) = self.topics.get(name)?;
         Some(TopicInfo { id: Uuid::from_bytes([*id; 16]), racks: vec![Vec::new(); *partitions] })
     }
@@ -62,10 +77,12 @@ impl Metadata for Cluster {
 
     /// The topic of [`commit_request`] always exists.
     fn has(&self, id: Uuid) -> bool {
+        self.lookups.fetch_add(1, Ordering::Relaxed);
         id == Uuid::ONE || self.name(id).is_some()
     }
 
     fn names(&self) -> Vec<String> {
+        self.lookups.fetch_add(1, Ordering::Relaxed);
         self.topics.keys().cloned().collect()
     }
 
@@ -109,6 +126,10 @@ pub(crate) fn settings() -> GroupSettings {
         migration: Migration { upgrades: true, downgrades: true },
         metadata: Arc::new(Cluster::default()),
     }
+}
+
+fn deleted(name: &str, id: u8) -> DeletedTopic {
+    DeletedTopic { name: name.into(), id: Uuid::from_bytes([id; 16]) }
 }
 
 fn harness() -> Group {

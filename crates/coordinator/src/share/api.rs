@@ -26,10 +26,10 @@ macro_rules! convert_state_batches {
 /// Identifies a share partition. It displays as its coordinator key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShareKey {
+    /// The topic id. It comes first, so that the keys of a topic are a range.
+    pub topic: Uuid,
     /// The group id.
     pub group: Arc<str>,
-    /// The topic id.
-    pub topic: Uuid,
     /// The partition index.
     pub partition: i32,
 }

@@ -4,6 +4,7 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use milena_protocol::messages::{
     ShareSnapshotKey, ShareSnapshotValue, ShareUpdateKey, ShareUpdateValue, share_update_value,
@@ -14,7 +15,7 @@ use milena_types::Offset;
 use super::batches::merge;
 use super::{ShareError, ShareKey, ShareState, StateBatch, StateOperation, StateResult};
 use crate::convert_state_batches;
-use crate::engine::{Cx, Engine, Replayed, Ticket};
+use crate::engine::{Cx, DeletedTopic, Engine, Replayed, Ticket};
 use crate::records::{Records, decode, versioned};
 
 const SNAPSHOT: i16 = 0;
@@ -40,7 +41,7 @@ pub enum StateRequest<'r> {
     /// An operation on one share partition.
     Apply(&'r ShareKey, &'r StateOperation),
     /// Topics have been deleted.
-    TopicsDeleted,
+    TopicsDeleted(&'r [DeletedTopic]),
 }
 
 /// A periodic task.
@@ -230,9 +231,15 @@ impl ShareStates {
         }
     }
 
-    fn remove_deleted_topics(&self, cx: &mut Cx<'_, '_, Self>) {
+    fn keys_of_topic(&self, topic: Uuid) -> impl Iterator<Item = &ShareKey> {
+        let first = ShareKey { topic, group: Arc::default(), partition: i32::MIN };
+        self.all.range(first..).map(|(key, _)| key).take_while(move |key| key.topic == topic)
+    }
+
+    /// Writes tombstones for those of `keys` whose partitions do not exist.
+    fn remove_deleted<'k>(keys: impl Iterator<Item = &'k ShareKey>, cx: &mut Cx<'_, '_, Self>) {
         let mut records = cx.records().splittable();
-        let deleted = self.all.keys().filter(|key| !(cx.settings().exists)(key.topic, key.partition));
+        let deleted = keys.filter(|key| !(cx.settings().exists)(key.topic, key.partition));
         deleted.for_each(|key| records.remove(&snapshot_key(key)));
         cx.write(records, AfterCommit::Nothing);
     }
@@ -294,14 +301,17 @@ impl Engine for ShareStates {
 
     fn loaded(&mut self, cx: &mut Cx<'_, '_, Self>) {
         self.all.values_mut().for_each(|stored| stored.has_reader = true);
-        self.remove_deleted_topics(cx);
+        Self::remove_deleted(self.all.keys(), cx);
         Self::schedule(cx);
     }
 
     fn handle(&mut self, ticket: Ticket, request: StateRequest<'_>, cx: &mut Cx<'_, '_, Self>) {
-        let StateRequest::Apply(key, operation) = request else {
-            self.remove_deleted_topics(cx);
-            return cx.reply(ticket, Ok(ShareState::default()));
+        let (key, operation) = match request {
+            StateRequest::Apply(key, operation) => (key, operation),
+            StateRequest::TopicsDeleted(topics) => {
+                Self::remove_deleted(topics.iter().flat_map(|topic| self.keys_of_topic(topic.id)), cx);
+                return cx.reply(ticket, Ok(ShareState::default()));
+            }
         };
         let mut records = cx.records();
         let result = self.apply(key, operation, &mut records, cx);
@@ -320,7 +330,7 @@ impl Engine for ShareStates {
             StateTimer::Prune => {
                 self.replaced.retain(|_, replaced_ms| cx.now().ticks_ms - *replaced_ms < FENCE_MS);
                 // An earlier write of the tombstones may have failed.
-                self.remove_deleted_topics(cx);
+                Self::remove_deleted(self.all.keys(), cx);
                 let oldest = self.all.values().map(|stored| stored.snapshot_offset).min();
                 // The empty write waits until the snapshots that replace the older records are committed.
                 cx.write(cx.records(), AfterCommit::Prune(oldest.unwrap_or(self.end_offset)));

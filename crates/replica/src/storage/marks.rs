@@ -2,7 +2,7 @@
 //! checkpoint or an append can hide the loss. Only the thread that applies metadata calls this module.
 
 use milena_log::{Recovery, read_file, replace_file};
-use milena_metadata::{Partition as Registration, PartitionId, PartitionSet, Topic};
+use milena_metadata::{Delta, Partition as Registration, PartitionId, PartitionSet, Topic};
 use milena_protocol::extended::broker_heartbeat_request::{EpochStart, LogReport};
 
 use super::checkpoints::Lines;
@@ -15,21 +15,33 @@ use crate::leaderless::LeaderlessLog;
 /// Limit on the epochs and on the covered replicas in a report.
 const MAX_LIST_LEN: usize = 16;
 
+/// A partition with its topic and index.
+type Replicated<'i> = (&'i Topic, i32, &'i Registration);
+
 /// The evidence, and its copy on disk.
 #[derive(Default)]
 pub(super) struct EvidenceState {
     current: Evidence,
     saved: Option<Evidence>,
     needs_review: bool,
+    /// The replicas that have changed since the last review; `None` if any may have.
+    changed: Option<BTreeSet<PartitionId>>,
     /// The directories' cache ids in the previous run.
     previous_cache_ids: BTreeMap<Uuid, String>,
 }
 
 impl Storage {
     /// This broker's partitions that have other replicas.
-    fn replicated<'i>(&self, image: &'i Image) -> impl Iterator<Item = (&'i Topic, i32, &'i Registration)> {
+    fn replicated<'i>(&self, image: &'i Image) -> impl Iterator<Item = Replicated<'i>> {
         let hosted = image.topics().partitions_in(PartitionSet::OnBroker(self.node_id));
         hosted.filter(|(.., registration)| registration.replicas.len() > 1)
+    }
+
+    /// Looks up one of the [`replicated`](Self::replicated) partitions.
+    fn find_replicated<'i>(&self, image: &'i Image, (topic, index): PartitionId) -> Option<Replicated<'i>> {
+        let topic = image.topics().get_by_id(topic)?;
+        let registration = topic.partition(index).filter(|it| it.replicas.len() > 1)?;
+        PartitionSet::OnBroker(self.node_id).contains(registration).then_some((topic, index, registration))
     }
 
     /// Runs `open`, which opens the logs of `image` and adds them to `replicas`, and marks them.
@@ -109,9 +121,36 @@ impl Storage {
         marks.incomplete = marks.incomplete.max(is_short.then_some(found.high_watermark));
     }
 
-    /// Call when partitions, brokers or log directories have changed.
+    /// Has all replicas reviewed. Call when replicas or log directories have changed without a change of the metadata.
     pub fn request_review(&self) {
-        self.evidence.lock().needs_review = true;
+        let mut state = self.evidence.lock();
+        state.needs_review = true;
+        state.changed = None;
+    }
+
+    /// Has the replicas reviewed that the changes in `image` concern.
+    pub fn request_review_of(&self, image: &Image, delta: &Delta) {
+        if !delta.brokers.is_empty() {
+            return self.request_review();
+        }
+        if delta.topics.changed.is_empty() && delta.topics.deleted.is_empty() {
+            return;
+        }
+        let EvidenceState { current, needs_review, changed, .. } = &mut *self.evidence.lock();
+        let Some(changed) = changed else { return *needs_review = true };
+        let ids = delta.topics.changed.iter().flat_map(|(id, indexes)| indexes.iter().map(|index| (*id, *index)));
+        changed.extend(ids.filter(|id| self.find_replicated(image, *id).is_some()));
+        // A marked or leaderless replica may have been removed.
+        *needs_review |= !changed.is_empty() || !current.replicas.is_empty() || !self.leaderless.is_empty();
+    }
+
+    /// The replicas whose marks or reports can differ from those of the last review.
+    fn take_unreviewed<'i>(&self, state: &mut EvidenceState, image: &'i Image) -> Vec<Replicated<'i>> {
+        state.needs_review = false;
+        let Some(mut ids) = state.changed.replace(BTreeSet::new()) else { return self.replicated(image).collect() };
+        ids.extend(state.current.replicas.keys());
+        ids.extend(self.leaderless.ids());
+        ids.into_iter().filter_map(|id| self.find_replicated(image, id)).collect()
     }
 
     /// Whether [`review_marks`](Self::review_marks) should follow soon.
@@ -122,10 +161,10 @@ impl Storage {
     /// Updates the marks and the [leaderless logs](Self::leaderless). The partitions have their roles in `image`.
     pub fn review_marks(&self, replicas: &Replicas, image: &Image) {
         let mut state = self.evidence.lock();
-        state.needs_review = false;
+        let unreviewed = self.take_unreviewed(&mut state, image);
         let mut before = std::mem::take(&mut state.current.replicas);
         let mut leaderless = BTreeMap::new();
-        for (topic, index, registration) in self.replicated(image) {
+        for (topic, index, registration) in unreviewed {
             let id = (topic.id, index);
             let mut marks = before.remove(&id).unwrap_or_default();
             // A replica that has returned since this one led has found no leader to fetch from.

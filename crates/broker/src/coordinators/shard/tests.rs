@@ -2,6 +2,7 @@ mod transactions;
 
 use std::time::Duration;
 
+use milena_coordinator::DeletedTopic;
 use milena_coordinator::group::{Groups, Join, Reply, Request};
 use milena_io::{Fault, FaultKind, SimClock, SimDisk, StepKind};
 use milena_protocol::Uuid;
@@ -164,7 +165,7 @@ fn a_topic_that_is_deleted_during_the_load_loses_its_offsets() {
     let mut world = World::new(&[]);
     world.commit(Uuid::ZERO, 5);
     world.unload();
-    world.shard.topics_deleted(&["t".to_owned()]);
+    world.shard.topics_deleted(&[DeletedTopic { name: "t".into(), id: id(1) }]);
     load(&world.shard);
     assert_eq!((world.offset(), world.shard.partition.high_watermark()), (Ok(None), Offset(2)));
 }

@@ -40,7 +40,7 @@ impl Subscription {
     /// The partitions that the consumer reports as owned, limited to existing topics.
     pub(super) fn owned(&self, metadata: &dyn Metadata) -> Vec<OwnedPartitions<'static>> {
         let owned = |(name, partitions): &(String, Vec<i32>)| {
-            let topic_id = metadata.topic(name)?.id;
+            let topic_id = metadata.id(name)?;
             Some(OwnedPartitions { topic_id, partitions: partitions.clone().into() })
         };
         self.owned.iter().filter_map(owned).collect()

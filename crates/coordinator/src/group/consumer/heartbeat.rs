@@ -114,6 +114,9 @@ impl Groups {
         let member_id = member_id(&request.member_id, cx);
         let metadata = Arc::clone(&cx.settings().metadata);
         let now_ms = cx.now().wall_ms;
+        if let Some(group) = self.groups.get_mut::<ConsumerGroup>(&id) {
+            group.skip_unrelated_changes(&*metadata);
+        }
         let group = self.groups.get::<ConsumerGroup>(&id).unwrap_or(&new);
         let writing = GroupWriter::new(&id, records);
         let mut step = Step::new(group, &*metadata, writing);

@@ -42,7 +42,7 @@ pub(super) fn is_due(
     let has_expired = |last: &Resolved| {
         metadata.regex_refresh_interval_ms().is_some_and(|ms| now_ms.saturating_sub(last.timestamp) > ms)
     };
-    let is_old = || last.is_none_or(|last| last.version < metadata.version() || has_expired(last));
+    let is_old = || last.is_none_or(has_expired) || group.regexes.values().any(|it| it.version < metadata.version());
     !expressions.is_empty() && (expressions.len() != group.regexes.len() || is_old())
 }
 

@@ -153,8 +153,7 @@ impl<'s> Step<'s> {
         let (epoch, partitions) = self.target(member, now_ms);
         let owner_is_member = |owner: &Arc<str>| *owner == member.id || self.gone.as_ref() == Some(owner);
         let is_free = |topic, partition| self.group.owners.get(&(topic, partition)).is_none_or(owner_is_member);
-        let topics = self.group.topics_of(member).filter_map(|name| self.metadata.topic(name));
-        let topics: BTreeSet<Uuid> = topics.map(|topic| topic.id).collect();
+        let topics: BTreeSet<Uuid> = self.group.topics_of(member).filter_map(|name| self.metadata.id(name)).collect();
         let to =
             Target { epoch, partitions: &partitions, topics: &topics, subscription_changed, is_free: &is_free, owned };
         let after = member.reconciled(&to);

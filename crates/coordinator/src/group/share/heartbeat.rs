@@ -15,7 +15,7 @@ use crate::group::events::{self, Timeout};
 use crate::group::membership::{
     JOIN, LEAVE, Partitions, Protocol, cancel_timers, check_ids, check_size, fenced_epoch, owned_str, unknown_member,
 };
-use crate::group::metadata::hash_of;
+use crate::group::metadata::{hash_of, skip_unrelated_changes};
 use crate::group::record::listed;
 use crate::group::{After, GroupCx, GroupError, Groups, Reply, TopicInfo};
 
@@ -88,9 +88,12 @@ impl Groups {
         let request = heartbeat.request;
         let (id, member_id) = (Arc::<str>::from(&*request.group_id), Arc::<str>::from(&*request.member_id));
         let (new_group, new_member) = (ShareGroup::default(), Member::default());
+        let metadata = Arc::clone(&cx.settings().metadata);
+        if let Some(ShareGroup { settled_version: Some(version), members, .. }) = self.groups.get_mut(&id) {
+            skip_unrelated_changes(version, &*metadata, |topic| members.values().any(|it| it.names.contains(topic)));
+        }
         let creates = request.member_epoch == JOIN && self.groups.any(&id).is_none();
         let group = if creates { &new_group } else { self.groups.require::<ShareGroup>(&id)? };
-        let metadata = Arc::clone(&cx.settings().metadata);
         let before = group.check_member(request, cx.settings().share_max_size)?.unwrap_or(&new_member);
         let mut response = ShareGroupHeartbeatResponse {
             member_id: Some(owned_str(&member_id)),

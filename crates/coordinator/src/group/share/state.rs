@@ -183,6 +183,11 @@ impl ShareGroup {
         if self.is_empty() { Ok(self) } else { Err(ErrorCode::NON_EMPTY_GROUP.into()) }
     }
 
+    /// The topics that may have state in the share coordinator.
+    pub(in crate::group) fn state_topics(&self) -> BTreeSet<Uuid> {
+        self.partitions.topics()
+    }
+
     /// Adds a record without the deleted topics, if the group has any.
     pub(in crate::group) fn remove_deleted_topics(&self, id: &str, metadata: &dyn Metadata, records: &mut Records) {
         if !self.partitions.topics().into_iter().all(|topic| metadata.has(topic)) {

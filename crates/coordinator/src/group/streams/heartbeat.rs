@@ -58,6 +58,9 @@ impl Groups {
         let (metadata, mut writer) = (&*metadata, GroupWriter::new(id, &mut records));
         let (known_id, before) = group.admit(heartbeat, cx.settings().streams_max_size, &mut writer)?;
         let topology = group.agree_on_topology(heartbeat)?;
+        if let Some(layout) = group.layout.as_mut().and_then(Arc::get_mut) {
+            layout.skip_unrelated_changes(&topology, metadata);
+        }
         let layout = match &group.layout {
             Some(layout) if layout.version == metadata.version() => Arc::clone(layout),
             _ => Arc::clone(group.layout.insert(Arc::new(Layout::new(&topology, metadata)?))),

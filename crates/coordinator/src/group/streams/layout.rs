@@ -11,12 +11,12 @@ use super::MAX_TASKS;
 use super::member::Task;
 use super::response::{StatusCode, summary};
 use super::topology::{Topology, inputs, invalid_topology};
-use crate::group::metadata::hash_of;
+use crate::group::metadata::{hash_of, skip_unrelated_changes};
 use crate::group::{GroupError, Metadata};
 
 #[derive(Debug, Default)]
 pub(super) struct Layout {
-    /// The version of the metadata that it was derived from.
+    /// The metadata version up to which it is known to be valid.
     pub(super) version: i64,
     pub(super) metadata_hash: i64,
     /// The partition counts of the topology's existing topics.
@@ -57,6 +57,13 @@ impl Layout {
             Err(Failure::Invalid(problem)) => return Err(invalid_topology(problem)),
         }
         Ok(layout)
+    }
+
+    /// Keeps the layout valid through the changes of other topics.
+    pub(super) fn skip_unrelated_changes(&mut self, topology: &Topology, metadata: &dyn Metadata) {
+        skip_unrelated_changes(&mut self.version, metadata, |topic| {
+            topology.readers.contains_key(topic) || topology.internal_topics().any(|it| it.name == topic)
+        });
     }
 
     /// All tasks, each with the number of its standbys.

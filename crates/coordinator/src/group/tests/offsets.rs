@@ -165,7 +165,7 @@ fn the_offsets_of_a_deleted_topic_are_removed() {
     let mut harness = harness();
     commit(&mut harness, simple(5), 8);
     commit(&mut harness, commit_request("", -1, "u", &[(0, 6, "")]), 8);
-    assert_eq!(harness.call(Request::TopicsDeleted(&["t".to_owned(), "v".to_owned()])), Reply::Done);
+    assert_eq!(harness.call(Request::TopicsDeleted(&[deleted("t", 1), deleted("v", 2)])), Reply::Done);
     let left = |harness: &mut Group| fetch_all(harness, false).into_iter().map(|(topic, _)| topic).collect::<Vec<_>>();
     assert_eq!(left(&mut harness), ["u"]);
     assert_eq!(left(&mut harness.restart()), ["u"]);

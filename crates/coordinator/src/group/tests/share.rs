@@ -63,7 +63,7 @@ fn partitions_are_assigned_once_initialized_and_added_ones_start_at_zero() {
     assert_eq!((assigned(harness), perform(harness, ErrorCode::NONE)), (vec![0], vec![(Some(4), 1, 0)]));
     assert_eq!(assigned(harness), [0, 1]);
     harness.settings.metadata = Cluster::of(3, &[]);
-    harness.call(Request::TopicsDeleted(&["t".to_owned()]));
+    harness.call(Request::TopicsDeleted(&[deleted("t", 1)]));
     assert_eq!(harness.call(Request::SharePartitions("g")), Reply::SharePartitions(Partitions::new()));
     assert!(assigned(harness).is_empty());
 }

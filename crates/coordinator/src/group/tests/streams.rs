@@ -22,7 +22,7 @@ type Outcome = Result<StreamsGroupHeartbeatResponse<'static>, ErrorCode>;
 
 /// A stream thread. The first letter of its id is its process.
 #[derive(Debug, Default)]
-struct Thread {
+pub(super) struct Thread {
     id: String,
     epoch: i32,
     active: Vec<i32>,
@@ -30,7 +30,7 @@ struct Thread {
 }
 
 impl Thread {
-    fn new(id: &str) -> Self {
+    pub(super) fn new(id: &str) -> Self {
         Self { id: id.to_owned(), ..Self::default() }
     }
 
@@ -58,7 +58,7 @@ impl Thread {
         }
     }
 
-    fn heartbeat(&mut self, harness: &mut Group) {
+    pub(super) fn heartbeat(&mut self, harness: &mut Group) {
         match send(harness, &self.request()) {
             Ok(response) => {
                 self.epoch = response.member_epoch;

@@ -94,8 +94,24 @@ fn the_fence_of_a_deleted_state_expires() {
 fn the_state_of_a_deleted_topic_is_removed_at_once_or_at_the_next_load() {
     let mut harness = coordinator();
     harness.settings.exists = Box::new(|_, partition| partition == 0);
-    harness.call(StateRequest::TopicsDeleted).unwrap();
+    harness.call(StateRequest::TopicsDeleted(&[DeletedTopic { name: "t".into(), id: Uuid::ZERO }])).unwrap();
     assert_eq!(harness.runtime.engine().count(), 1);
     harness.settings.exists = Box::new(|_, _| false);
     assert_eq!(harness.restart().runtime.engine().count(), 0);
+}
+
+#[test]
+fn a_deletion_visits_only_the_states_of_its_topic() {
+    let mut harness = coordinator();
+    for topic in [Uuid::ONE, Uuid::from_bytes([2; 16])] {
+        for group in ["", "g", "h"] {
+            let key = ShareKey { topic, group: group.into(), partition: 0 };
+            let operation = StateOperation::Initialize { state_epoch: 0, start_offset: 0 };
+            harness.call(StateRequest::Apply(&key, &operation)).unwrap();
+        }
+    }
+    // Every state that is visited is removed.
+    harness.settings.exists = Box::new(|_, _| false);
+    harness.call(StateRequest::TopicsDeleted(&[DeletedTopic { name: "t".into(), id: Uuid::ONE }])).unwrap();
+    assert_eq!(harness.runtime.engine().count(), 5);
 }
