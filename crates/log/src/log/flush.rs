@@ -87,8 +87,8 @@ impl Flush {
     /// on disk I/O.
     ///
     /// # Errors
-    /// [`LogError::Io`]; a failed fsync cannot be retried, so the log then rejects every change. It does not when only *spare* has failed or
-    /// a file could not be opened for lack of descriptors: the next flush retries.
+    /// [`LogError::Io`]; a failed fsync cannot be retried, so the log then rejects every change. It does not when only *spare* has failed,
+    /// a file could not be opened for lack of descriptors, or the epochs found no space: the next flush retries.
     pub fn sync(&self) -> Result<()> {
         self.sync_with(|file| file.sync_data())
     }
@@ -105,7 +105,7 @@ impl Flush {
     fn sync_with(&self, sync_data: fn(&dyn File) -> std::io::Result<()>) -> Result<()> {
         self.free_spare()?;
         let result = self.sync_all(sync_data);
-        if result.as_ref().is_err_and(|error| !error.is_out_of_files()) {
+        if result.as_ref().is_err_and(|error| !is_retriable(error)) {
             self.shared.poisoned.store(true, Ordering::Release);
         }
         result
@@ -155,6 +155,12 @@ impl Flush {
         }
         Ok(())
     }
+}
+
+/// Whether another flush can make up for a failed one. Each writes the epoch checkpoint anew.
+fn is_retriable(error: &LogError) -> bool {
+    let is_in_epochs = matches!(error, LogError::Io { path, .. } if path.file_stem() == Some(EPOCHS.as_ref()));
+    error.is_out_of_files() || (error.is_disk_full() && is_in_epochs)
 }
 
 impl Log {

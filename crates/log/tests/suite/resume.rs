@@ -277,3 +277,15 @@ fn a_failed_fsync_of_an_index_poisons_the_log() {
     log.begin_resume_point(1).unwrap().unwrap().sync_indexes().unwrap_err();
     assert!(log.is_poisoned());
 }
+
+#[test]
+fn a_flush_whose_epochs_find_no_space_can_be_repeated() {
+    for on in [StepKind::Create, StepKind::Write, StepKind::Sync, StepKind::Rename] {
+        let (disk, mut log) = written(5, 30);
+        disk.fail(Fault { kind: FaultKind::NoSpace, on, path_contains: "leader-epoch".to_owned(), times: 1 });
+        assert!(log.flush().unwrap_err().is_disk_full());
+        assert_eq!(log.recovery_point(), Offset(5));
+        write_point(&mut log);
+        assert_eq!(recover(&disk, 29).1, 0);
+    }
+}

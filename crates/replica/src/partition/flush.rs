@@ -220,7 +220,7 @@ impl Partition {
         let log = self.log.lock();
         let waited_for = self.flushes.must_flush_to.load(Ordering::Relaxed) > log.flushed_to();
         if !waited_for && !log.is_poisoned() {
-            tracing::error!(partition = %self, %error, "failed to start a flush; the next append retries it");
+            tracing::error!(partition = %self, %error, "a flush failed; the next one retries it");
             return;
         }
         log.poison();
