@@ -10,7 +10,7 @@ use milena_types::Offset;
 use crate::aborted::AbortedTxn;
 use crate::error::{IoContext, Result};
 use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
-use crate::names::{LOG, PartitionFiles, SNAPSHOT, segment_name, segment_offset};
+use crate::names::{LOG, PartitionFiles, RESUME_POINT, SNAPSHOT, segment_name, segment_offset};
 use crate::producers::{ProducerBatch, Producers, snapshot};
 use crate::scan::{Header, Window, check_batch, end_transaction};
 use crate::text::{read_file, replace_file};
@@ -56,6 +56,11 @@ pub trait RebuildReport {
 pub fn rebuild_indexes(disk: &Arc<dyn Disk>, dir: &Path, interval: u64, report: &mut dyn RebuildReport) -> Result<()> {
     let files = PartitionFiles { disk: Arc::clone(disk), dir: dir.to_owned() };
     let names: Vec<String> = disk.list(dir).context("listing", dir)?.into_iter().map(|entry| entry.name).collect();
+    if names.iter().any(|name| name == RESUME_POINT) {
+        // Recovery would return to the indexes that it describes.
+        let path = dir.join(RESUME_POINT);
+        disk.remove_file(&path).and_then(|()| disk.sync_dir(dir)).context("removing", &path)?;
+    }
     let mut bases: Vec<Offset> = names.iter().filter_map(|name| segment_offset(name, LOG)).collect();
     bases.sort_unstable();
     // Tracks the open transactions at the start of each segment. Unknown after unreadable data.

@@ -278,6 +278,16 @@ fn wrong_transaction_index_entries_are_found_and_rebuilt() {
 }
 
 #[test]
+fn a_resume_point_does_not_undo_the_rebuild_of_a_transaction_index() {
+    let disk = with_transactions();
+    disk.remove_file(&dir().join(TXN_INDEX)).unwrap();
+    open(&disk, &small(), true, 32).0.begin_resume_point(1).unwrap().unwrap().write().unwrap();
+    rebuilt(&disk);
+    open(&disk, &small(), false, 32).0.close().unwrap();
+    assert_eq!(file(&disk, TXN_INDEX), file(&with_transactions(), TXN_INDEX));
+}
+
+#[test]
 fn an_abort_that_its_index_lacks_is_found_and_entered_again() {
     let (missing, emptied) = (with_transactions(), with_transactions());
     missing.remove_file(&dir().join(TXN_INDEX)).unwrap();
