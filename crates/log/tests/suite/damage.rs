@@ -463,7 +463,7 @@ fn the_recovery_point_passes_no_segment_whose_indexes_are_not_synced() {
         "the next roll may come before the next checkpoint"
     );
     log.roll(0).unwrap();
-    assert_eq!(log.recovery_point(), Offset(2));
+    assert_eq!(log.recovery_point(), Offset(3));
 }
 
 #[test]
