@@ -73,14 +73,14 @@ def dig(report: dict, path: str) -> float | None:
 
 def table(args: argparse.Namespace) -> None:
     """The command `table`: one row a cell and server."""
-    print("| cell | server | cost | ratio | per s | p50 µs | p99 µs | p99.9 µs | p99.99 µs | p99 / quiet | RSS MiB | other CPUs |")
-    print("|---|---|--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|")
+    print("| cell | server | cost | ratio | per s | p50 µs | p99 µs | p99.9 µs | p99.99 µs | p99 / quiet | RSS MiB | other CPUs | stolen CPUs | JIT share |")
+    print("|---|---|--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|")
     kept = {cell: quietest(rounds, args.keep, args.quiet) for cell, rounds in load_rounds(args.runs).items()}
     for cell, rounds in kept.items():
         for server in {name: None for reports in rounds for name in reports}:
             own = [reports for reports in rounds if server in reports]
             quiet = kept.get(own[0][server].get("quiet"), [])
-            still = [reports[plain(server)] for reports in quiet if plain(server) in reports]
+            still = [reports.get(plain(server)) or reports.get(server, {}) for reports in quiet]
             print_row(cell, server, own, args.base, figures(still, "latency_us.p99"))
 
 
@@ -190,7 +190,7 @@ def print_row(cell: str, server: str, rounds: list[dict[str, dict]], base: str, 
     """One row: medians and ranges over the rounds. `still` is the p99 of the same load without company."""
     good = [reports for reports in rounds if "error" not in reports[server]]
     if not good:
-        print(f"| {cell} | {server} | {rounds[0][server]['error'][:80]} | | | | | | | | | |")
+        print(f"| {cell} | {server} | {rounds[0][server]['error'][:80]} | | | | | | | | | | | |")
         return
     own = [reports[server] for reports in good]
     per = own[0]["per"]
@@ -207,5 +207,7 @@ def print_row(cell: str, server: str, rounds: list[dict[str, dict]], base: str, 
         digits(statistics.median(p99) / statistics.median(still)) if p99 and still else "-",
         digits(max(figures(own, "rss_mib"), default=0)),
         digits(statistics.median(map(noise, own))),
+        spread([report.get("stolen_cpu_s", 0.0) / report.get("window_s", 1.0) for report in own]),
+        median([compiling(report) for report in own]),
     ]
     print("| " + " | ".join(cells) + " |")
