@@ -48,6 +48,9 @@ pub use open::{OpenReport, Opened};
 pub use placement::{AssignedReplica, DirectoryAssignment, EVERY_DIRECTORY};
 pub(crate) use truncation::TruncationRequest;
 
+/// After this time, a pass deletes its remaining files at full speed, because checkpoints and flushes wait behind it.
+const MAX_BACKGROUND_DELETION_MS: i64 = 2_000;
+
 /// Above this many new or unflushed partitions the whole file system is synced instead, because their fsyncs would take
 /// seconds.
 const MAX_SEPARATE_FSYNCS: usize = 100;
@@ -289,8 +292,10 @@ impl Storage {
             let (Deleted::Partition(path, _) | Deleted::Directory(path) | Deleted::File(path)) = &deletion.what;
             let Some(directory) = self.directory_of(path).filter(|directory| !directory.is_offline()) else { continue };
             let _call = directory.calls.begin();
+            let is_late = self.env.now_ms() - now_ms > MAX_BACKGROUND_DELETION_MS;
             let removed = match &deletion.what {
                 Deleted::Partition(path, _) | Deleted::Directory(path) => directory.files.remove_partition(path),
+                Deleted::File(path) if is_late => self.disk.remove_file(path),
                 Deleted::File(path) => self.disk.remove_file_in_background(path),
             };
             // Only now is it impossible to reopen the files.

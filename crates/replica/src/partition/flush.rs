@@ -4,11 +4,15 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
+use std::time::Duration;
 
 use milena_log::{Log, LogError};
 use milena_types::{AtomicOffset, Offset};
 
 use super::Partition;
+
+/// A flush that has waited longer in the roll queue runs at full speed, so that the queue keeps up with the appends.
+const MAX_QUEUE_TIME: Duration = Duration::from_secs(5);
 
 /// No flush is pending.
 const IDLE: u8 = 0;
@@ -25,6 +29,8 @@ pub(super) struct Flushes {
     state: AtomicU8,
     /// Whether a flush after a segment roll is queued.
     roll_queued: AtomicBool,
+    /// The last such flush has waited longer than [`MAX_QUEUE_TIME`].
+    overdue: AtomicBool,
     /// The next flush includes the active segment.
     with_active_segment: AtomicBool,
     /// The next flush also includes it, and captures a resume point.
@@ -138,7 +144,8 @@ impl Partition {
     }
 
     /// Leaves the roll queue. Returns true if the caller must flush, false if another flush will do it.
-    pub(crate) fn take_roll_flush(&self) -> bool {
+    pub(crate) fn take_roll_flush(&self, waited: Duration) -> bool {
+        self.flushes.overdue.store(waited > MAX_QUEUE_TIME, Ordering::Relaxed);
         self.flushes.roll_queued.swap(false, Ordering::AcqRel) && self.flushes.request()
     }
 
@@ -200,9 +207,7 @@ impl Partition {
         let begun = begin(&mut self.log.lock())?;
         if let Some(flush) = &begun {
             let _call = self.directory().calls.begin();
-            let config = Arc::clone(&self.settings().log);
-            let is_urgent = config.flush_messages < i64::MAX || config.flush_ms < i64::MAX;
-            self.flusher.timed(|| if is_urgent { flush.sync() } else { flush.sync_in_background() })?;
+            self.flusher.timed(|| if self.is_flush_urgent() { flush.sync() } else { flush.sync_in_background() })?;
         }
         let mut log = self.log.lock();
         if begun.is_some_and(|flush| !log.flushed(flush)) {
@@ -213,6 +218,12 @@ impl Partition {
             self.flushes.last_ms.store(self.flusher.now_ms(), Ordering::Relaxed);
         }
         Ok(true)
+    }
+
+    /// Whether a flush must not slow down for requests.
+    fn is_flush_urgent(&self) -> bool {
+        let config = &self.settings().log;
+        config.flush_messages < i64::MAX || config.flush_ms < i64::MAX || self.flushes.overdue.load(Ordering::Relaxed)
     }
 
     /// A failed fsync cannot be retried, so pending records are never acknowledged and further appends are rejected.

@@ -80,8 +80,9 @@ impl Flusher {
     /// [queued](Self::queue) normally in the meantime.
     pub(crate) fn queue_roll(self: &Arc<Self>, partition: Arc<Partition>) {
         let flusher = Arc::clone(self);
+        let queued_at = self.env.monotonic();
         self.run_in_background(partition.directory().id, move || {
-            if partition.take_roll_flush() {
+            if partition.take_roll_flush(flusher.env.monotonic() - queued_at) {
                 // Shutdown waits for these flushes, so spread them over all threads.
                 let stopping = flusher.roll_threads.lock().is_none();
                 if stopping { flusher.queue(partition) } else { flush(&partition) }

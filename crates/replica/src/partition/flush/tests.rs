@@ -92,6 +92,19 @@ fn outcome(partition: &Partition, end: i64) -> Result<(), ErrorCode> {
 }
 
 #[test]
+fn a_flush_is_urgent_if_a_setting_demands_it_or_the_roll_queue_lags() {
+    let world = World::new(0);
+    assert!(world.partition(0, &[("flush.messages", "5")]).is_flush_urgent());
+    assert!(world.partition(1, &[("flush.ms", "5")]).is_flush_urgent());
+    let partition = world.partition(2, &[]);
+    let is_urgent_after = |seconds| {
+        partition.take_roll_flush(Duration::from_secs(seconds));
+        partition.is_flush_urgent()
+    };
+    assert_eq!([0, 6, 1].map(is_urgent_after), [false, true, false]);
+}
+
+#[test]
 fn appends_during_an_fsync_share_one_more() {
     let world = World::new(0);
     world.flusher.set_threads(4);
