@@ -19,10 +19,12 @@ pub fn net_config(config: &BrokerConfig) -> NetConfig {
     let receive_memory = u64::try_from(config.queued_max_request_bytes()).ok();
     let given = |value: Option<i32>| usize::try_from(value?).ok();
     let defaults = NetConfig::default();
+    // A write to a hung disk stops its reactor, which must not have all clients of the other disks.
+    let shares_reactor = config.explicit_num_network_threads().is_none() && config.log_dirs().len() == 1;
     NetConfig {
         listeners: config.broker_listeners().map(listener_config).collect(),
         reactors: given(config.explicit_num_network_threads()),
-        spread_load: config.explicit_num_network_threads().is_none().then_some(SPREAD_LOAD),
+        spread_load: shares_reactor.then_some(SPREAD_LOAD),
         max_frame_bytes: limit(config.socket_request_max_bytes()),
         max_idle: config.connections_max_idle(),
         connections: connection_limits(config),
@@ -99,6 +101,16 @@ mod tests {
         assert_eq!(buffers(&[]), (None, None));
         let set = [("socket.receive.buffer.bytes", "102400"), ("socket.send.buffer.bytes", "-1")];
         assert_eq!(buffers(&set), (Some(102_400), None));
+    }
+
+    #[test]
+    fn connections_share_a_reactor_only_with_one_disk_and_the_default_threads() {
+        let loads = ["log.dirs=/a", "log.dirs=/a,/b", "num.network.threads=3"].map(|setting| {
+            let mut settings = Settings::new();
+            settings.override_flag(setting).unwrap();
+            net_config(&BrokerConfig::load(&settings).unwrap()).spread_load
+        });
+        assert_eq!(loads, [Some(SPREAD_LOAD), None, None]);
     }
 
     #[test]
