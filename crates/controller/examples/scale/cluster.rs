@@ -10,8 +10,10 @@ use milena_metadata::{Image, bootstrap_features, features};
 use milena_protocol::messages::broker_registration_request::Feature;
 use milena_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use milena_protocol::messages::create_topics_request::CreatableTopic;
+use milena_protocol::messages::delete_topics_request::DeleteTopicState;
 use milena_protocol::messages::{
-    BrokerHeartbeatRequest, BrokerRegistrationRequest, CreatePartitionsRequest, CreateTopicsRequest, FeatureLevelRecord,
+    BrokerHeartbeatRequest, BrokerRegistrationRequest, CreatePartitionsRequest, CreateTopicsRequest,
+    DeleteTopicsRequest, FeatureLevelRecord,
 };
 use milena_protocol::{Message, MetadataRecord, Uuid, Writer};
 use milena_types::BrokerId;
@@ -48,7 +50,7 @@ impl Cluster {
         cluster
     }
 
-    fn create_topic(&mut self, name: &str, width: i32) {
+    pub(crate) fn create_topic(&mut self, name: &str, width: i32) {
         let mut count = width.min(PARTITIONS_PER_REQUEST);
         let topic =
             CreatableTopic { name: name.into(), num_partitions: count, replication_factor: 3, ..Default::default() };
@@ -58,6 +60,11 @@ impl Cluster {
             let topics = vec![CreatePartitionsTopic { name: name.into(), count, assignments: None }];
             self.send(&CreatePartitionsRequest { topics, timeout_ms: 1, validate_only: false });
         }
+    }
+
+    pub(crate) fn delete_topic(&mut self, name: &str) {
+        let topics = vec![DeleteTopicState { name: Some(name.into()), topic_id: Uuid::ZERO }];
+        self.send(&DeleteTopicsRequest { topics, timeout_ms: 1, ..Default::default() });
     }
 
     /// Registers a process of a broker, as after an unclean shutdown.

@@ -33,6 +33,13 @@ const STEPS: [(&str, Step); 5] = [
     ("controlled shutdown", |cluster| cluster.heartbeat(FIRST_BROKER + 1, |request| request.want_shut_down = true)),
 ];
 
+/// The steps that change no broker.
+const LATER_STEPS: [(&str, Step); 3] = [
+    ("create 20 topics", |cluster| (0..20).for_each(|n| cluster.create_topic(&format!("new-{n}"), 100))),
+    ("delete 20 topics", |cluster| (0..20).for_each(|n| cluster.delete_topic(&format!("new-{n}")))),
+    ("replay a snapshot", replay_snapshot),
+];
+
 struct Cost {
     records: i64,
     cpu: Duration,
@@ -60,7 +67,7 @@ fn main() {
         let mut cluster = Cluster::new(brokers, topics, width);
         let heap = region.change().bytes_allocated - region.change().bytes_deallocated;
         println!("{brokers} brokers, {topics} topics of {width} partitions: {:.1} MB of heap", heap as f64 / 1e6);
-        for (name, step) in STEPS.into_iter().chain([("replay a snapshot", replay_snapshot as Step)]) {
+        for (name, step) in STEPS.into_iter().chain(LATER_STEPS) {
             let Cost { records, cpu, allocated_bytes } = measure(&mut cluster, step);
             println!("  {name:<21}{records:>7} records {cpu:>9.1?} CPU {:>8} kB allocated", allocated_bytes / 1000);
         }
@@ -73,6 +80,7 @@ fn the_cost_of_a_step_does_not_grow_with_the_partitions_of_other_brokers() {
     use milena_protocol::messages::{PartitionRecord, TopicRecord};
     use milena_protocol::{MetadataRecord, Uuid};
 
+    let _alone = ALONE.lock();
     // Adds partitions on a further broker: in topics of their own, and to the topic that the steps change.
     let costs = |others: i32| {
         let mut cluster = Cluster::new(4, 1, 8);
@@ -101,4 +109,17 @@ fn the_cost_of_a_step_does_not_grow_with_the_partitions_of_other_brokers() {
         let growth = large.allocated_bytes.saturating_sub(small.allocated_bytes);
         assert!(growth < 20_000, "{name} allocates {growth} bytes more");
     }
+}
+
+/// The allocator's counters are shared by all threads.
+#[cfg(test)]
+static ALONE: std::sync::Mutex<()> = std::sync::Mutex::new(());
+
+#[test]
+fn deleting_a_topic_does_not_copy_a_list_of_each_broker() {
+    let _alone = ALONE.lock();
+    let mut cluster = Cluster::new(48, 120, 48);
+    let cost = measure(&mut cluster, |cluster| cluster.delete_topic("topic-0"));
+    // A chunk of each broker's partitions, copied for both images, would double the bytes.
+    assert!(cost.allocated_bytes < 120_000, "{} bytes", cost.allocated_bytes);
 }
