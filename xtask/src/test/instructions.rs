@@ -1,7 +1,11 @@
 //! Counts the instructions per request with callgrind, and checks that records are not copied. Nothing is timed, and
 //! kernel work is excluded.
+//!
+//! The limits apply to the thread that serves the requests. The other threads run timers, whose share grows with the time
+//! that the turns take. Handing work to one of them costs system calls, which [`super::syscalls`] limits.
 
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -45,7 +49,7 @@ fn store_limit(turn: &str) -> u64 {
     other_stores + LONG as u64 / 32
 }
 
-/// The server's counts for one turn.
+/// The counts for one turn.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Counted {
     instructions: u64,
@@ -70,7 +74,8 @@ fn check(profile: &str) -> Result<Outcome> {
     for start in turns::FIXTURES {
         let dir = tempfile::Builder::new().prefix("milena-callgrind-").tempdir()?;
         let file = format!("--callgrind-out-file={}", dir.path().join("out").display());
-        let fixture = start(options.clone().under(&["valgrind", "--tool=callgrind", "--cache-sim=yes", &file]))?;
+        let callgrind = ["valgrind", "--tool=callgrind", "--cache-sim=yes", "--separate-threads=yes", &file];
+        let fixture = start(options.clone().under(&callgrind))?;
         outcome.add(check_turns(profile, &fixture, dir.path())?);
     }
     Ok(outcome)
@@ -79,13 +84,14 @@ fn check(profile: &str) -> Result<Outcome> {
 /// Counts the turns of a server whose callgrind writes its dumps to `dir`.
 fn check_turns(profile: &str, fixture: &Fixture, dir: &Path) -> Result<Outcome> {
     let mut outcome = Outcome::default();
-    let mut dumps = (1..).map(|number| dir.join(format!("out.{number}")));
     for turn in &fixture.turns {
         let (name, limit) = (turn.name, limit(turn.name));
-        // Background threads can only add instructions, so the lower of two counts is the more exact one.
-        let mut measure = || count(fixture.measured(), turn, &dumps.next().expect("the range is endless"));
-        let Counted { instructions, stores } = measure()?.min(measure()?);
-        println!("          {profile}: {name}: {instructions} instructions, {stores} stores");
+        // Timers can only add instructions, so the lower of two counts is the more exact one.
+        let measure = || count(fixture.measured(), turn, dir);
+        let (Counted { instructions, stores }, others) = measure()?.min(measure()?);
+        println!(
+            "          {profile}: {name}: {instructions} instructions, {stores} stores; other threads: {others} instructions"
+        );
         if instructions > limit {
             outcome.failures.push(format!("{name}: {instructions} instructions per turn, the limit is {limit}"));
         } else if name.contains("100 kB") && stores > store_limit(name) {
@@ -97,15 +103,31 @@ fn check_turns(profile: &str, fixture: &Fixture, dir: &Path) -> Result<Outcome> 
     Ok(outcome)
 }
 
-fn count(server: &Server, turn: &Turn, dumped: &Path) -> Result<Counted> {
+/// The counts of the busiest thread, and the instructions of all others.
+fn count(server: &Server, turn: &Turn, dir: &Path) -> Result<(Counted, u64)> {
     let mut stream = turn.warmed_up()?;
+    let earlier = dumps(dir)?;
     control(server, "--zero")?;
     turn.repeat(&mut stream, TURNS)?;
     control(server, "--dump")?;
-    let text = std::fs::read_to_string(dumped).context("callgrind wrote no dump")?;
+    let mut threads = dumps(dir)?.difference(&earlier).map(|dump| read(dump)).collect::<Result<Vec<_>>>()?;
+    threads.sort_unstable();
+    let busiest = threads.pop().context("callgrind wrote no dump")?;
+    Ok((busiest, threads.iter().map(|thread| thread.instructions).sum()))
+}
+
+/// The files of all dumps so far. A dump has one for each thread.
+fn dumps(dir: &Path) -> Result<BTreeSet<PathBuf>> {
+    std::fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect()
+}
+
+fn read(dump: &Path) -> Result<Counted> {
+    let text = std::fs::read_to_string(dump)?;
     let line = |start: &str| text.lines().find_map(|line| line.strip_prefix(start)).map(str::split_whitespace);
     let events = line("events:").context("no events")?;
     let totals = line("totals:").context("no totals")?.map(|total| total.parse::<u64>().unwrap_or(0));
+    // Callgrind omits trailing zeros.
+    let totals = totals.chain(std::iter::repeat(0));
     let of =
         |name| events.clone().zip(totals.clone()).find(|(event, _)| *event == name).map(|(_, total)| total / TURNS);
     Ok(Counted { instructions: of("Ir").context("no Ir")?, stores: of("Dw").context("no Dw")? })
