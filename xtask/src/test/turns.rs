@@ -117,7 +117,10 @@ fn batch(records: i64, value: usize) -> Vec<u8> {
 
 /// One reactor, and no background activity.
 fn quiet(options: Options) -> Options {
-    options.set("num.network.threads", "1").set("log.initial.task.delay.ms", "3600000")
+    options
+        .set("num.network.threads", "1")
+        .set("log.initial.task.delay.ms", "3600000")
+        .set("milena.log.flush.lag.ms", "0")
 }
 
 /// Starts a single node with the topics that its turns use.
