@@ -22,19 +22,19 @@ const TURNS: u64 = 600;
 /// The instruction limit per turn. It is above the measured count, to allow for other compiler versions.
 fn limit(turn: &str) -> u64 {
     match turn {
-        "ApiVersions" => 4_500,
-        "a small Produce request" => 10_800,
-        "64 small Produce requests at once" => 330_000,
-        "a Produce request for 10 partitions" => 47_000,
-        "a Produce request with 100 records" => 32_000,
+        "ApiVersions" => 4_300,
+        "a small Produce request" => 9_400,
+        "64 small Produce requests at once" => 275_000,
+        "a Produce request for 10 partitions" => 43_000,
+        "a Produce request with 100 records" => 30_000,
         // Mostly the checksum.
-        "a Produce request with 100 kB" => 51_000,
-        "a fetch of small records" => 10_500,
-        "a fetch of 100 kB" => 10_900,
-        "a small replicated Produce request, on the leader" => 43_000,
-        "a replicated Produce request with 100 kB, on the leader" => 83_000,
-        "a replica fetch of small records, on the follower" => 20_000,
-        "a replica fetch of 100 kB, on the follower" => 60_000,
+        "a Produce request with 100 kB" => 49_000,
+        "a fetch of small records" => 10_200,
+        "a fetch of 100 kB" => 10_800,
+        "a small replicated Produce request, on the leader" => 29_000,
+        "a replicated Produce request with 100 kB, on the leader" => 69_000,
+        "a replica fetch of small records, on the follower" => 11_500,
+        "a replica fetch of 100 kB, on the follower" => 52_000,
         _ => 0,
     }
 }
@@ -42,8 +42,8 @@ fn limit(turn: &str) -> u64 {
 /// The store limit of a turn with 100 kB. The widest store has 32 bytes, so a copy of the records would exceed it.
 fn store_limit(turn: &str) -> u64 {
     let other_stores = match turn {
-        "a replicated Produce request with 100 kB, on the leader" => 7_000,
-        "a replica fetch of 100 kB, on the follower" => 3_000,
+        "a replicated Produce request with 100 kB, on the leader" => 4_000,
+        "a replica fetch of 100 kB, on the follower" => 1_000,
         _ => 0,
     };
     other_stores + LONG as u64 / 32

@@ -28,8 +28,8 @@ fn limit(turn: &str) -> u64 {
         "a Produce request with 100 kB" => 6,
         // Large records are sent from the file, between the writes of the bytes before and after them.
         "a fetch of 100 kB" => 5,
-        // Wait, receive and respond for the Produce request and for the follower's fetch; one write and one read.
-        "a small replicated Produce request, on the leader" => 3 + 3 + 2,
+        // Wait, receive and respond for the Produce request and for the follower's fetch, and one write.
+        "a small replicated Produce request, on the leader" => 3 + 3 + 1,
         // The Produce request with 100 kB, and the fetch of 100 kB.
         "a replicated Produce request with 100 kB, on the leader" => 6 + 5,
         // Received in up to three pieces, as the leader sends it. The low-water mark is set and reset. One write, one send.
