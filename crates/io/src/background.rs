@@ -8,6 +8,8 @@
 
 use std::cell::Cell;
 use std::io;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::{File, FileExt};
@@ -15,12 +17,18 @@ use crate::{File, FileExt};
 /// The bounds of the time between two yields.
 const MIN_SLICE: Duration = Duration::from_micros(100);
 const MAX_SLICE: Duration = Duration::from_millis(1);
-/// Other threads may run this many times as long as a background thread, which leaves it a fifth of a saturated CPU.
+/// Other threads may run this many times as long as the background threads, which leaves those a fifth of a saturated CPU.
 const MAX_WAIT_RATIO: u32 = 4;
 /// The bytes that take about half of the shortest slice to copy or checksum.
 pub const STEP_BYTES: usize = 128 << 10;
 /// The bytes between two readings of the clock in [`yield_after`].
 const CHECK_BYTES: usize = 8 << 10;
+
+/// The number of CPUs that the process may use.
+pub(crate) static CPUS: LazyLock<u32> =
+    LazyLock::new(|| std::thread::available_parallelism().map_or(1, |cpus| cpus.get() as u32));
+/// The number of threads that have yielded and wait for a CPU.
+static YIELDING: AtomicU32 = AtomicU32::new(0);
 
 thread_local! {
     static SLICE_END: Cell<Instant> = Cell::new(Instant::now());
@@ -31,9 +39,11 @@ thread_local! {
 pub fn yield_if_due() {
     let now = Instant::now();
     if now >= SLICE_END.get() {
+        YIELDING.fetch_add(1, Ordering::Relaxed);
         std::thread::yield_now();
+        let threads = YIELDING.fetch_sub(1, Ordering::Relaxed).div_ceil(*CPUS);
         let waited = now.elapsed();
-        SLICE_END.set(now + waited + slice_after(waited));
+        SLICE_END.set(now + waited + slice_after(waited, threads));
     }
 }
 
@@ -45,8 +55,9 @@ pub fn yield_after(bytes: usize) {
 }
 
 /// Linux charges a yield as a whole time slice, so short slices alone would starve the thread at full load.
-fn slice_after(waited: Duration) -> Duration {
-    (waited / MAX_WAIT_RATIO).clamp(MIN_SLICE, MAX_SLICE)
+/// The `threads` of one CPU divide the longer slice, or they would prolong each other's.
+fn slice_after(waited: Duration, threads: u32) -> Duration {
+    MIN_SLICE.max(MAX_SLICE.min(waited / MAX_WAIT_RATIO) / threads)
 }
 
 /// As [`FileExt::read_exact_at`], in steps.
@@ -64,8 +75,15 @@ mod tests {
 
     #[test]
     fn a_slice_grows_with_the_wait_before_it() {
-        let slices = [0, 400, 2_000, 1_000_000].map(|waited| slice_after(Duration::from_micros(waited)).as_micros());
+        let slices = [0, 400, 2_000, 1_000_000].map(|waited| slice_after(Duration::from_micros(waited), 1).as_micros());
         assert_eq!(slices, [100, 100, 500, 1_000]);
+    }
+
+    #[test]
+    fn threads_that_wait_only_for_each_other_keep_the_shortest_slice() {
+        for threads in 1..20 {
+            assert_eq!(slice_after(MIN_SLICE * (threads - 1), threads), MIN_SLICE);
+        }
     }
 
     #[test]

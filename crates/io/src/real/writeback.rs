@@ -4,7 +4,6 @@
 
 use std::fs::File;
 use std::io;
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -24,7 +23,6 @@ const MIN_LOAD: f64 = 0.25;
 
 /// Writes from the position in `cursor` on. Concurrent callers share the work through it.
 pub(super) fn write_back(file: &File, cursor: &AtomicU64) -> io::Result<()> {
-    static CPUS: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
     let len = file.metadata()?.len();
     let advance = |position| Some(position + STEP_BYTES).filter(|end| *end < len);
     let started = Instant::now();
@@ -38,7 +36,7 @@ pub(super) fn write_back(file: &File, cursor: &AtomicU64) -> io::Result<()> {
             synced => synced?,
         }
         steps += 1;
-        let busy = process_cpu_time().saturating_sub(cpu_before) / *CPUS as u32;
+        let busy = process_cpu_time().saturating_sub(cpu_before) / *background::CPUS;
         if !should_continue(steps, started.elapsed(), busy) {
             break;
         }
