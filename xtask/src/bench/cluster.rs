@@ -106,7 +106,7 @@ pub(super) fn run(args: &Args) -> Result<()> {
             let dir = temp.path().join(name);
             bench.sides.push(match name {
                 "floor" => Box::new(Floor::start(&bench.kbench, &dir, 3)?),
-                _ => Box::new(start(args, name, &dir)?),
+                _ => Box::new(start(args, name, &dir, &[warm_up::COMPILERS])?),
             });
         }
         note("warm-up", warm_up::run(&bench, &cells));

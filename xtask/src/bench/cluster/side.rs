@@ -65,14 +65,15 @@ impl Side for Floor {
 }
 
 /// Starts three combined nodes of Milena or of Apache Kafka.
-pub(super) fn start(args: &Args, name: &str, dir: &Path) -> Result<Cluster> {
+pub(super) fn start(args: &Args, name: &str, dir: &Path, jvm_flags: &[&str]) -> Result<Cluster> {
     let kind = match name {
         "kafka" => Kind::Kafka(oracle::ensure_jars()?),
         "milena" => milena(args)?,
         other => bail!("no cluster named {other}: floor, milena and kafka exist"),
     };
     // Delete a topic's files right after its run, and not during a later run.
-    let node = Options::new(kind).production(1024, JVM).set("log.segment.delete.delay.ms", "100");
+    let node =
+        Options::new(kind).production(1024, &[JVM, jvm_flags].concat()).set("log.segment.delete.delay.ms", "100");
     let nodes = (1..=3).map(|id| node.clone().dir(&dir.join(id.to_string()))).collect();
     Cluster::with_quorum(Quorum::Static, Vec::new(), nodes)
 }

@@ -8,11 +8,14 @@ use serde_json::Value;
 
 use super::cells::{CELLS, Cell, Load};
 use super::java::Clients;
-use super::{Bench, PACED_TIMEOUT_S, Side};
+use super::{Bench, MAX_FAILED_ROUNDS, PACED_TIMEOUT_S, Side};
 use crate::bench::{Args, field, is_warm, jit_share};
 
 /// A cell's rate is at most this share of the rate that Apache Kafka reaches at full speed.
 const SUSTAINED_SHARE: f64 = 0.6;
+
+/// The compiler threads that a JVM has on eight CPUs. With fewer, the load leaves them too little time.
+pub(super) const COMPILERS: &str = "-XX:CICompilerCount=4";
 
 fn kafka<'a>(bench: &'a Bench<'_>) -> Option<&'a dyn Side> {
     bench.sides().find(|side| side.name() == "kafka" && !bench.args.no_warm)
@@ -30,6 +33,7 @@ pub(super) fn run(bench: &Bench<'_>, cells: &[&Cell]) -> Result<()> {
     if cold.is_empty() {
         cold.push_back(&CELLS[0]);
     }
+    let mut failures = 0;
     while started.elapsed().as_secs() < bench.args.cluster_args.warm_limit
         && let Some(cell) = cold.pop_front()
     {
@@ -46,7 +50,11 @@ pub(super) fn run(bench: &Bench<'_>, cells: &[&Cell]) -> Result<()> {
                 cold.extend((!is_warm([&run])).then_some(cell));
             }
             // A cold JVM may stall for long enough to fail a run.
-            Err(error) => eprintln!("  warm-up {}: {error:#}", cell.name),
+            Err(error) => {
+                eprintln!("  warm-up {}: {error:#}", cell.name);
+                failures += 1;
+                cold.extend((failures <= MAX_FAILED_ROUNDS).then_some(cell));
+            }
         }
     }
     clients.map_or(Ok(()), |clients| clients.stop(side))
@@ -55,9 +63,20 @@ pub(super) fn run(bench: &Bench<'_>, cells: &[&Cell]) -> Result<()> {
 /// The records per second that a paced cell offers to every cluster.
 pub(super) fn sustained_rate(bench: &Bench<'_>, cell: &Cell) -> Result<Option<f64>> {
     let arguments = format!("{} --warmup 1 --duration 2 --max-mib 768", cell.arguments());
-    let run = kafka(bench).map(|side| bench.kbench(side, &arguments, PACED_TIMEOUT_S, None)).transpose()?;
-    let limit = run.map_or(f64::INFINITY, |run| field(&run, "/records_per_s") * SUSTAINED_SHARE);
-    Ok(cell.rate().map(|rate| (rate.min(limit) * bench.args.cluster_args.rate_scale).ceil()))
+    let Some(mut rate) = cell.rate() else { return Ok(None) };
+    if let Some(side) = kafka(bench) {
+        let mut limit: f64 = 1.0;
+        // One stall must not lower the rate.
+        for _ in 0..2 {
+            let run = bench.kbench(side, &arguments, PACED_TIMEOUT_S, None)?;
+            limit = limit.max(field(&run, "/records_per_s") * SUSTAINED_SHARE);
+            if limit >= rate {
+                break;
+            }
+        }
+        rate = rate.min(limit);
+    }
+    Ok(Some((rate * bench.args.cluster_args.rate_scale).ceil()))
 }
 
 /// The time that a cell may still spend on runs in which a JVM was not warm.
