@@ -18,7 +18,7 @@ use serde_json::json;
 use stats_alloc::Region;
 
 use crate::common::{self, TempDir};
-use crate::{ALL_ITERATIONS, MAX_BYTES, MEMORY, NO_CHECKPOINTS, TIME, alone, batch, produce, receive};
+use crate::{ALL_ITERATIONS, MEMORY, NO_CHECKPOINTS, TIME, alone, batch, produce, receive};
 
 /// Partitions of the topic. Most of them stay idle.
 const PARTITIONS: i32 = 100;
@@ -73,7 +73,7 @@ fn median_cost(mut turn: impl FnMut()) -> (usize, usize) {
 }
 
 #[test]
-fn a_replicated_produce_request_allocates_a_few_times_whatever_its_records() {
+fn a_replicated_produce_request_allocates_nothing() {
     let (_alone, dir, controller_port) = (alone(), TempDir::with_prefix("milena-node-").unwrap(), ports::free());
     let [leader, follower] = [1, 2].map(|id| start(dir.path(), id, controller_port));
     let address = leader.addresses().next().unwrap().1;
@@ -87,19 +87,18 @@ fn a_replicated_produce_request_allocates_a_few_times_whatever_its_records() {
 
     let (mut stream, mut reply) = (TcpStream::connect(address).unwrap(), vec![0; 4096]);
     stream.set_nodelay(true).unwrap();
-    for (what, limit, request) in [
-        ("a small replicated request", 15, produce(1, &batch(1, 100, Codec::None))),
-        ("a replicated request for 10 partitions", 20, produce(10, &batch(1, 100, Codec::None))),
-        ("a replicated request with 1,000 records", 15, produce(1, &batch(1000, 100, Codec::Lz4))),
-        ("a replicated request of 100 kB", 15, produce(1, &batch(1, 100_000, Codec::None))),
+    for (what, request) in [
+        ("a small replicated request", produce(1, &batch(1, 100, Codec::None))),
+        ("a replicated request for 10 partitions", produce(10, &batch(1, 100, Codec::None))),
+        ("a replicated request with 1,000 records", produce(1, &batch(1000, 100, Codec::Lz4))),
+        ("a replicated request of 100 kB", produce(1, &batch(1, 100_000, Codec::None))),
     ] {
         let mut len = 0;
         let (allocations, bytes) = median_cost(|| {
             stream.write_all(&request).unwrap();
             len = receive(&mut stream, 1, &mut reply).len();
         });
-        assert!(allocations <= limit, "{what}: {allocations} allocations, not {limit}");
-        assert!(bytes <= MAX_BYTES * limit, "{what}: {bytes} bytes");
+        assert_eq!(allocations, 0, "{what}: {bytes} bytes");
         wire::succeeded(&request, &reply[..len]).unwrap();
     }
     follower.stop_blocking().unwrap();
