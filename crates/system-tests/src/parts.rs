@@ -12,6 +12,7 @@ use milena_testkit::server::Options;
 use crate::Level;
 use crate::storage::{
     binary, compacted, corrupt_files, corrupt_metadata, dump, failed_disk, handover, kafka_reads, killed, many, order,
+    resumed,
 };
 use crate::tools::{self, aliases};
 
@@ -49,7 +50,7 @@ impl Part {
 const CONCURRENT_PARTS: usize = 2;
 
 /// All parts, the longest first.
-pub const PARTS: [Part; 15] = [
+pub const PARTS: [Part; 16] = [
     Part::new("handover", Level::Full, |options, libs| handover::run(binary(options)?, libs)),
     Part::new("aliases-kafka", Level::Full, aliases::compare_on_kafka),
     Part::new("damaged", Level::Full, corrupt_files::compare),
@@ -61,6 +62,7 @@ pub const PARTS: [Part; 15] = [
     Part::new("group-tools", Level::Quick, aliases::compare_group_tools),
     Part::new("many", Level::Full, |options, _| many::starts(options)),
     Part::new("kafka-reads", Level::Quick, kafka_reads),
+    Part::new("resumed", Level::Full, resumed::run),
     Part::new("killed", Level::Quick, |options, _| killed::run(options)),
     Part::new("broken", Level::Quick, |options, _| corrupt_metadata::starts(options)),
     Part::new("failing", Level::Quick, |options, _| failed_disk::run(options)).with_strace(),

@@ -12,6 +12,7 @@ pub(crate) mod handover;
 pub(crate) mod killed;
 pub(crate) mod many;
 pub(crate) mod order;
+pub(crate) mod resumed;
 
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
