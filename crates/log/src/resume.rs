@@ -126,7 +126,9 @@ impl ResumePoint {
         let offsets = Index::decode(files, base, &mut state)?;
         let times = Index::decode(files, base, &mut state)?;
         let aborted = Index::<AbortedTxn>::decode(files, base, &mut state)?;
-        if !aborted.is_valid(files, base, next_offset).ok()? {
+        // The file had lost entries when the point was taken, and has been rebuilt since.
+        let is_rebuilt = aborted.next_in_file(files).is_some_and(|next| next.is_valid(base - 1, next_offset));
+        if is_rebuilt || !aborted.is_valid(files, base, next_offset).ok()? {
             return None;
         }
         let prefix = Prefix { last_batch, newest, indexes: Indexes { offsets, times }, aborted };

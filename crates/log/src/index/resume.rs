@@ -3,7 +3,7 @@
 use milena_records::crc32c;
 use milena_types::Offset;
 
-use super::{Index, IndexEntry, WINDOW};
+use super::{Index, IndexEntry, MAX_ENTRY_BYTES, WINDOW};
 use crate::error::{IoContext, Result};
 use crate::names::PartitionFiles;
 use crate::resume::{Reader, Writer};
@@ -31,6 +31,12 @@ impl<E: IndexEntry> Index<E> {
         let mut index = Self { written: u32::try_from(written).ok()?.into(), pending, ..Self::new(base_offset) };
         index.last = index.len().checked_sub(1).map(|last| index.entry(files, last)).transpose().ok()?;
         (index.tail_checksum(files).ok()? == checksum).then_some(index)
+    }
+
+    /// The entry that the file has after all of this index.
+    pub(crate) fn next_in_file(&self, files: &PartitionFiles) -> Option<E> {
+        let bytes = &mut [0; MAX_ENTRY_BYTES][..E::SIZE];
+        self.read(files, bytes, self.len()).ok().map(|()| E::decode(self.base_offset, bytes))
     }
 
     /// A checksum of the last entries in the file.

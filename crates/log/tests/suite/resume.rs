@@ -216,6 +216,16 @@ fn a_log_that_is_short_or_zeroed_below_the_point_ends_with_its_intact_batches() 
 }
 
 #[test]
+fn a_transaction_index_that_kafka_has_rebuilt_leads_to_a_full_scan() {
+    let (disk, mut log) = written(10, 20);
+    log.close().unwrap();
+    disk.rename(&path(".txnindex"), &path(".lost")).unwrap();
+    write_point(&mut open(&disk, &config(), true, 20).0);
+    disk.rename(&path(".lost"), &path(".txnindex")).unwrap();
+    assert_intact(&disk, recover(&disk, 20).0, 20);
+}
+
+#[test]
 fn a_point_of_another_history_leads_to_a_full_scan() {
     for last in [placed(19, 3, stored(19..20)), placed(19, 2, batch(1, 17, 0))] {
         let (disk, mut log) = written(19, 19);
