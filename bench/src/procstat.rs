@@ -12,6 +12,8 @@ pub(crate) struct Sample {
     taken_s: f64,
     /// By thread id: name, run time in ns, context switches.
     threads: BTreeMap<u32, Thread>,
+    /// By process: CPU time in s. It includes ended threads, but is rounded to ticks.
+    processes: Vec<f64>,
     /// Time that all CPUs spent on anything but idling, in clock ticks of 10 ms.
     machine_busy: u64,
     /// Time that the hypervisor kept the CPUs, in clock ticks of 10 ms.
@@ -73,9 +75,16 @@ impl Sample {
                 threads.insert(id, thread);
             }
         }
+        let processes = pids.iter().map(|pid| process_cpu_s(*pid)).collect::<Result<_>>()?;
         let (machine_busy, machine_stolen) = machine_ticks()?;
         let now = clock_gettime(ClockId::Monotonic);
-        Ok(Self { taken_s: now.tv_sec as f64 + now.tv_nsec as f64 / 1e9, threads, machine_busy, machine_stolen })
+        Ok(Self {
+            taken_s: now.tv_sec as f64 + now.tv_nsec as f64 / 1e9,
+            threads,
+            processes,
+            machine_busy,
+            machine_stolen,
+        })
     }
 
     /// CPU time of the threads alive now since each began, in s.
@@ -84,7 +93,7 @@ impl Sample {
     }
 
     /// What the process used from `earlier` to this look. A thread that began in between counts
-    /// whole; the last bit of one that ended in between is lost.
+    /// whole; those that ended in between count together, as `ended`.
     pub(crate) fn since(&self, earlier: &Sample) -> Usage {
         let (mut cpu_ns, mut switches) = (0, 0);
         let mut by_name: BTreeMap<&str, f64> = BTreeMap::new();
@@ -95,6 +104,13 @@ impl Sample {
             cpu_ns += run;
             switches += thread.switches.saturating_sub(switches_before);
             *by_name.entry(family(&thread.name)).or_default() += run as f64 / 1e9;
+        }
+        let total_s = self.processes.iter().sum::<f64>() - earlier.processes.iter().sum::<f64>();
+        let ended_s = total_s - cpu_ns as f64 / 1e9;
+        // A smaller difference may be the rounding of user and system time.
+        if ended_s > 2.0 * TICK_S * self.processes.len() as f64 {
+            cpu_ns += (ended_s * 1e9) as u64;
+            by_name.insert("ended", ended_s);
         }
         let mut by_name: Vec<_> = by_name.into_iter().map(|(name, cpu)| (name.to_owned(), cpu)).collect();
         by_name.sort_by(|a, b| b.1.total_cmp(&a.1));
@@ -168,15 +184,27 @@ pub(crate) fn memory(pid: u32) -> Result<Memory> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn own_cpu_time_is_measured() {
-        let before = Sample::take(std::process::id()).unwrap();
+    fn spin(cpu_ms: i64) {
         let thread_ms = || {
             let time = clock_gettime(ClockId::ThreadCPUTime);
             time.tv_sec * 1000 + time.tv_nsec / 1_000_000
         };
-        let until = thread_ms() + 60;
+        let until = thread_ms() + cpu_ms;
         while thread_ms() < until {}
+    }
+
+    #[test]
+    fn a_thread_that_has_ended_is_counted() {
+        let before = Sample::take(std::process::id()).unwrap();
+        std::thread::spawn(|| spin(200)).join().unwrap();
+        let used = Sample::take(std::process::id()).unwrap().since(&before);
+        assert!(used.cpu_s > 0.15, "{} s", used.cpu_s);
+    }
+
+    #[test]
+    fn own_cpu_time_is_measured() {
+        let before = Sample::take(std::process::id()).unwrap();
+        spin(60);
         let used = Sample::take(std::process::id()).unwrap().since(&before);
         assert!(used.cpu_s > 0.01, "{} s", used.cpu_s);
         assert!(process_cpu_s(std::process::id()).unwrap() >= 0.01);

@@ -32,6 +32,8 @@ const JVM: &[&str] = &[
     "-XX:InitiatingHeapOccupancyPercent=35",
     "-XX:+ExplicitGCInvokesConcurrent",
     "-Xms1g",
+    // Not in the script: a compiler thread that ends would no longer count as one.
+    "-XX:-UseDynamicNumberOfCompilerThreads",
 ];
 
 /// A JVM is warm when its compilers take at most this share of its CPU time.
