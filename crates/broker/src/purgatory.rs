@@ -96,7 +96,8 @@ impl Drop for Waiting {
             partition.waiters().leave(self.interest, id);
         }
         state.signal.reset();
-        let bytes = size_of::<(WaitState, Signal, Sleep)>() + state.registrations.capacity() * size_of::<Registration>();
+        let bytes =
+            size_of::<(WaitState, Signal, Sleep)>() + state.registrations.capacity() * size_of::<Registration>();
         spare::keep(state, bytes);
     }
 }
