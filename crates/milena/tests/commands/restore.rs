@@ -329,6 +329,8 @@ fn a_backup_keeps_the_offsets_of_a_stopped_coordinator_and_fits_a_smaller_cluste
     assert_has(&output, &["factor falls from 3 to 2", "min.insync.replicas falls from 3 to 2", "may be older"]);
     assert_eq!(groups.map(|name| group(new.node(1), name).0), [1; 3]);
     write(new.node(1), "t", "e");
+    // The follower may not know yet that this record is committed. Below the min ISR, it would then list no end offset.
+    run(new.node(1), "config set topic t min.insync.replicas=1");
     let leader = new.partitions("t").unwrap()[0].leader;
     new.node_mut(leader).stop().unwrap();
     assert_eq!(read(new.node(3 - leader), "t --from beginning -c 3"), "abc");
