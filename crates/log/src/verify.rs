@@ -20,10 +20,12 @@ use crate::directory::{Checkpoint, LogDirectory};
 use crate::epochs::EpochCache;
 use crate::error::{IoContext, LogError, Result};
 use crate::names::{
-    CLEANED, DELETED, EPOCHS, LOG, PartitionDirName, PartitionFiles, SNAPSHOT, SWAP, offset_before, segment_offset,
+    CLEANED, DELETED, EPOCHS, LOG, PartitionDirName, PartitionFiles, RESUME_POINT, SNAPSHOT, SWAP, offset_before,
+    segment_offset,
 };
 use crate::partition_metadata::read_topic_id;
 use crate::producers::snapshot;
+use crate::resume::ResumePoint;
 use crate::text::{read_file, read_text};
 
 /// The state of the broker that owns the directory.
@@ -113,7 +115,17 @@ pub fn verify_partition(
     let mut bases: Vec<Offset> = names.iter().filter_map(|name| segment_offset(name, LOG)).collect();
     bases.sort_unstable();
     let in_transaction = HashSet::new();
-    let mut partition = Partition { files: &files, condition, report, names: &names, epochs: None, in_transaction };
+    let resume_offset = ResumePoint::read(&files).map(|point| point.boundary.next_offset);
+    let mut partition =
+        Partition { files: &files, condition, report, names: &names, epochs: None, resume_offset, in_transaction };
+    if resume_offset.is_none() && names.iter().any(|name| name == RESUME_POINT) {
+        partition.found(
+            &dir.join(RESUME_POINT),
+            None,
+            false,
+            "is damaged; a recovery scans the whole segment".to_owned(),
+        );
+    }
     partition.epochs = partition.read_epochs();
     partition.small_files(&bases, only);
     let mut verified = Verified { partitions: 1, ..Verified::default() };
@@ -149,6 +161,8 @@ struct Partition<'v> {
     names: &'v [String],
     /// `None` if the checkpoint is missing or unparsable.
     epochs: Option<EpochCache>,
+    /// The first offset after the resume point, if there is an intact one.
+    resume_offset: Option<Offset>,
     /// Producers with transactional records scanned but no marker yet.
     in_transaction: HashSet<i64>,
 }

@@ -107,6 +107,11 @@ impl Partition<'_> {
         is_last && self.condition == BrokerCondition::Crashed
     }
 
+    /// Whether a recovery that accepts the resume point skips the next batch.
+    fn is_below_resume_point(&self, walk: &SegmentScan) -> bool {
+        self.resume_offset.is_some_and(|offset| walk.next_offset < offset)
+    }
+
     fn index<E: IndexEntry>(
         &mut self,
         base: Offset,
@@ -196,7 +201,7 @@ impl Partition<'_> {
         let next = header.filter(|_| !torn);
         let description = match (self.condition, next) {
             (_, Some(bad)) => {
-                let start = self.startup_action(is_last);
+                let start = self.startup_action(walk, is_last);
                 format!("{reason}: the offsets {} to {}, {} bytes; {start}", bad.base_offset, bad.last_offset, bad.size)
             }
             (BrokerCondition::Running, None) if torn => format!("the end is being written ({reason})"),
@@ -207,7 +212,7 @@ impl Partition<'_> {
                 )
             }
             _ => {
-                let (offset, start) = (walk.next_offset, self.startup_action(is_last));
+                let (offset, start) = (walk.next_offset, self.startup_action(walk, is_last));
                 format!("{reason}; {following} from here on, offset {offset} and later, can't be read; {start}")
             }
         };
@@ -228,7 +233,8 @@ impl Partition<'_> {
         is_last: bool,
         description: &str,
     ) {
-        let description = format!("{description}: its records have wrong offsets; {}", self.startup_action(is_last));
+        let description =
+            format!("{description}: its records have wrong offsets; {}", self.startup_action(walk, is_last));
         self.problem(path, Some(batch.position), description);
         let last_offset = walk.next_offset.saturating_add(batch.last_offset.saturating_since(batch.base_offset));
         walk.skip_entries(batch.position, last_offset);
@@ -239,17 +245,19 @@ impl Partition<'_> {
     }
 
     /// Describes how startup handles corruption other than a torn end.
-    fn startup_action(&self, is_last: bool) -> &'static str {
-        if self.will_be_recovered(is_last) {
-            "the next startup truncates the log there and saves the removed data in files that end with .cut"
-        } else {
+    fn startup_action(&self, walk: &SegmentScan, is_last: bool) -> &'static str {
+        if !self.will_be_recovered(is_last) {
             "the broker copies it from another replica, but without one a startup does not repair it"
+        } else if self.is_below_resume_point(walk) {
+            "it is below the resume point, so the next startup may skip it; only another replica can restore it"
+        } else {
+            "the next startup truncates the log there and saves the removed data in files that end with .cut"
         }
     }
 
     fn batch(&mut self, path: &Path, walk: &mut SegmentScan, batch: &Header, is_last: bool) {
         self.epoch(path, walk, batch);
-        let will_be_recovered = self.will_be_recovered(is_last);
+        let will_be_recovered = self.will_be_recovered(is_last) && !self.is_below_resume_point(walk);
         if let Some(mut cursor) = walk.offsets.take() {
             self.offset_entries(&mut cursor, batch, walk.next_offset, will_be_recovered);
             walk.offsets = Some(cursor);

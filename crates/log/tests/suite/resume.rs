@@ -11,8 +11,8 @@ use milena_types::{LeaderEpoch, Offset};
 use crate::common::*;
 use crate::repair::{open_replica, repair};
 
-const POINT: &str = "resume-point-checkpoint";
-const BATCH: u64 = 78;
+pub(crate) const POINT: &str = "resume-point-checkpoint";
+pub(crate) const BATCH: u64 = 78;
 
 /// Every batch gets an index entry.
 fn config() -> LogConfig {
@@ -53,7 +53,7 @@ fn write_point(log: &mut Log) {
 }
 
 /// A log with a resume point at the offset `point`. Its recovery point is one less.
-fn written(point: i64, end: i64) -> (SimDisk, Log) {
+pub(crate) fn written(point: i64, end: i64) -> (SimDisk, Log) {
     let disk = disk(1);
     let (mut log, _) = open(&disk, &config(), true, 0);
     extend(&mut log, point);

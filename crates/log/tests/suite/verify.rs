@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::common::*;
+use crate::resume;
 use milena_io::{Disk, SimDisk};
 use milena_log::{
     BrokerCondition, Finding, LogConfig, RebuildReport, RebuiltIndex, TxnMarker, UnreadableSegment, VerifyReport,
@@ -362,4 +363,22 @@ fn an_index_that_compaction_has_not_renamed_yet_is_no_problem() {
     let disk = closed();
     disk.rename(&dir().join(format!("{FIRST}.timeindex")), &dir().join(format!("{FIRST}.timeindex.swap"))).unwrap();
     assert_eq!(checked(&disk, BrokerCondition::Crashed).problems, [""; 0]);
+}
+
+#[test]
+fn no_truncation_is_announced_below_a_valid_resume_point() {
+    let with_flipped_bytes = |places: &[(&str, u64)]| {
+        let (disk, _) = resume::written(20, 30);
+        for &(name, position) in places {
+            with_byte(&disk, name, position as usize);
+        }
+        checked(&disk, BrokerCondition::Crashed)
+    };
+    let batch = |offset: u64| ("00000000000000000000.log", offset * resume::BATCH + 70);
+    let truncates = |reports: &Reports| reports.problems[0].contains("the next startup truncates");
+    assert!(!truncates(&with_flipped_bytes(&[batch(10)])));
+    assert!(truncates(&with_flipped_bytes(&[batch(25)])));
+    let reports = with_flipped_bytes(&[batch(10), (resume::POINT, 40)]);
+    assert!(truncates(&reports));
+    assert!(reports.notes.iter().any(|note| note.starts_with(resume::POINT)), "{:?}", reports.notes);
 }
