@@ -20,6 +20,8 @@ mod directory;
 mod epochs;
 /// Log errors.
 mod error;
+/// The fields of a resume point.
+mod fields;
 /// Offset index, time index and transaction index of a segment.
 mod index;
 /// Saves the data that recovery truncates.

@@ -20,7 +20,7 @@ use verification::Verifications;
 pub use verification::{VerificationGuard, VerificationStart};
 
 use crate::aborted::AbortedTxn;
-use crate::resume::{Reader, Writer};
+use crate::fields::{Reader, Writer};
 use crate::scan::Header;
 
 /// Maximum capacity of [`Producers::ahead`] kept between appends.

@@ -3,16 +3,13 @@
 //! Kafka and older releases ignore the file and may change the log under it, and it is overwritten without an fsync. So
 //! it proves nothing. The recovery point says what is durable, and the files must match the point before it is used.
 
-mod fields;
-
 use milena_io::{FileExt, OpenMode};
 use milena_records::crc32c;
 use milena_types::{LeaderEpoch, Offset};
 
-pub(crate) use fields::{Reader, Writer};
-
 use crate::aborted::AbortedTxn;
 use crate::error::{IoContext, Result};
+use crate::fields::{Reader, Writer};
 use crate::index::{Index, TimeEntry};
 use crate::names::{PartitionFiles, RESUME_POINT};
 use crate::producers::Producers;

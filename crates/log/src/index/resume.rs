@@ -5,8 +5,8 @@ use milena_types::Offset;
 
 use super::{Index, IndexEntry, MAX_ENTRY_BYTES, WINDOW};
 use crate::error::{IoContext, Result};
+use crate::fields::{Reader, Writer};
 use crate::names::PartitionFiles;
-use crate::resume::{Reader, Writer};
 
 impl<E: IndexEntry> Index<E> {
     /// Fsyncs the entries that are in the file.

@@ -8,10 +8,11 @@ use milena_types::Offset;
 use super::Log;
 use super::flush::Shared;
 use crate::error::Result;
+use crate::fields::Writer;
 use crate::index::{OffsetEntry, TimeEntry};
 use crate::names::{PartitionFiles, RESUME_POINT};
 use crate::producers::Producers;
-use crate::resume::{Boundary, ResumePoint, Writer};
+use crate::resume::{Boundary, ResumePoint};
 use crate::segment::{Segment, remove_if_exists};
 
 /// A point with more producers than this must save [`SAVED_BYTES_PER_PRODUCER`] of scanning for each further one.

@@ -5,7 +5,7 @@ use milena_types::Offset;
 
 use super::verification::Verification;
 use super::{Content, ProducerAppendError, ProducerBatch, ProducerState};
-use crate::resume::{Reader, Writer};
+use crate::fields::{Reader, Writer};
 
 /// Batches retained per producer: the maximum it may have in flight.
 const MAX_RETAINED_BATCHES: usize = 5;

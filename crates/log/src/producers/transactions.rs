@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_types::Offset;
 
-use crate::resume::{Reader, Writer};
+use crate::fields::{Reader, Writer};
 
 /// The transactions of one partition whose outcome is not known, or not known to be replicated.
 #[derive(Debug, Default)]

@@ -130,8 +130,8 @@ fn a_start_and_a_truncation_read_no_more_of_ten_times_the_data() {
 #[test]
 fn a_point_outlasts_further_crashes_and_a_clean_start() {
     let (disk, _) = written(600, 600);
-    for now_ms in [1, 2] {
-        disk.set_now_ms(now_ms);
+    for time_ms in [1, 2] {
+        disk.set_now_ms(time_ms);
         assert_eq!(recover(&disk, 599).1, 0);
     }
     recover(&disk, 599).0.close().unwrap();
