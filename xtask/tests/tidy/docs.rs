@@ -39,8 +39,10 @@ fn npm_lock_files_have_no_resolved_url() {
 fn used_dependencies() -> BTreeSet<String> {
     let mut used = BTreeSet::new();
     for manifest in members().into_values().chain([table("fuzz/Cargo.toml")]) {
-        for section in ["dependencies", "build-dependencies", "dev-dependencies"] {
-            let Some(section) = manifest.get(section).and_then(|s| s.as_table()) else { continue };
+        let targets = manifest.get("target").and_then(|s| s.as_table()).into_iter().flat_map(|s| s.values());
+        let sections = ["dependencies", "build-dependencies", "dev-dependencies"].map(|name| manifest.get(name));
+        for section in sections.into_iter().chain(targets.map(|target| target.get("dependencies"))) {
+            let Some(section) = section.and_then(|s| s.as_table()) else { continue };
             used.extend(section.keys().filter(|name| !name.starts_with("milena-")).cloned());
         }
     }
