@@ -17,7 +17,7 @@ fn frames_and_file_ranges_arrive_whole_through_a_full_socket() {
     let (content, mut file) = (pattern(200_000), tempfile::tempfile().unwrap());
     file.write_all(&content).unwrap();
     let running = start(NetConfig { send_buffer_bytes: Some(64 << 10), ..config() }, TestService::with_file(file));
-    for version in ["TLSv1.2", "TLSv1.3"] {
+    for (version, last) in [("TLSv1.2", b"l1"), ("TLSv1.3", b"l2")] {
         let mut client = connect(&running, version);
         for len in [0, 1, 16_380, 16_381, 262_140, 262_141, 3 << 20] {
             client.write_all(&framed(&pattern(len))).unwrap();
@@ -25,11 +25,15 @@ fn frames_and_file_ranges_arrive_whole_through_a_full_socket() {
             assert_eq!(client.conn.refresh_traffic_keys().is_ok(), version == "TLSv1.3");
         }
         client.write_all(&[framed(b"f"), framed(b"F")].concat().repeat(25)).unwrap();
+        client.write_all(&framed(last)).unwrap();
         client.conn.send_close_notify();
         client.flush().unwrap();
         for _ in 0..50 {
             assert!(receive(&mut client) == [b"<", &content[10..100_010], b">", &content[..5]].concat());
         }
+        // The last response waits until the socket is empty, because a full one takes no close_notify.
+        running.service.open(last[1]);
+        assert_eq!(receive(&mut client), last);
         assert_eq!(client.read(&mut [0]).unwrap(), 0, "the server sends close_notify");
     }
 }
