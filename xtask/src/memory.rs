@@ -55,12 +55,13 @@ const RESOURCES: &[Resource] = &[
 
 /// Builds, measures everything and prints the table.
 pub(crate) fn run() -> Result<()> {
-    let (kbench, milena) = (build("release", "kbench")?, build("release", "milena")?);
+    let kbench = build("release", "kbench")?;
+    let milena = build("release", "milena")?;
     println!("| what | few | MiB | many | MiB | bytes each |\n|---|--:|--:|--:|--:|--:|");
     for resource in RESOURCES {
         let [few, many] = resource.counts;
-        let (with_few, with_many) =
-            (resident(resource, few, &kbench, &milena)?, resident(resource, many, &kbench, &milena)?);
+        let with_few = resident(resource, few, &kbench, &milena)?;
+        let with_many = resident(resource, many, &kbench, &milena)?;
         let each = (with_many - with_few) * 1_048_576.0 / (many - few) as f64;
         println!("| {} | {few} | {with_few:.1} | {many} | {with_many:.1} | {each:.0} |", resource.name);
     }

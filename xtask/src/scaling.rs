@@ -36,7 +36,8 @@ pub(crate) struct Args {
 
 /// Builds, measures everything and prints the table.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    let (kbench, milena) = (build("release", "kbench")?, build("release", "milena")?);
+    let kbench = build("release", "kbench")?;
+    let milena = build("release", "milena")?;
     println!(
         "| load | µs/request, one reactor | {0} reactors | {0} servers | reactors / one | reactors / servers |",
         args.reactors
@@ -46,7 +47,9 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         let cost = |servers, reactors| cost(servers, reactors, arguments, &kbench, &milena);
         let mut rounds = Vec::new();
         for _ in 0..args.rounds.get() {
-            let (one, together, apart) = (cost(1, 1)?, cost(1, args.reactors)?, cost(args.reactors, 1)?);
+            let one = cost(1, 1)?;
+            let together = cost(1, args.reactors)?;
+            let apart = cost(args.reactors, 1)?;
             rounds.push([one, together, apart, together / one, together / apart]);
         }
         let column = |at: usize| rounds.iter().map(move |round| round[at]);

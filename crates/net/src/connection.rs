@@ -248,7 +248,8 @@ impl<S: Service> Connection<S> {
             let mut frames = Frames::new(self.client.received.bytes_mut(), max_frame_bytes, &gate);
             let mut replies = Replies::new(&mut self.queue, &gate, &self.reactor.shared.memory, limits);
             self.client.session.service.serve(session, &mut frames, &mut replies);
-            let (taken, bytes) = (frames.taken(), frames.taken_bytes());
+            let taken = frames.taken();
+            let bytes = frames.taken_bytes();
             if !replies.is_complete(taken) || taken == 0 {
                 if replies.is_complete(taken) && !self.queue.may_serve(limits) {
                     // The service has muted the connection.
@@ -335,7 +336,8 @@ impl<S: Service> Connection<S> {
 
     #[cold]
     fn allowance_at_limit(&mut self, cx: &Context<'_>) -> Allowance {
-        let (max_frame_bytes, id) = (self.max_frame_bytes, self.client.session.peer.id);
+        let max_frame_bytes = self.max_frame_bytes;
+        let id = self.client.session.peer.id;
         let shared = &self.reactor.shared;
         let allowance =
             if self.client.received.fits(max_frame_bytes) && !matches!(self.reservation, Reservation::Reading(_)) {

@@ -263,7 +263,8 @@ fn wait_for_quiet() -> Result<()> {
         // The fourth and fifth fields are idle time and I/O wait. A tick is 10 ms.
         anyhow::Ok(ticks.iter().take(3).chain(ticks.iter().skip(5)).sum::<f64>() / 100.0)
     };
-    let (interval, until) = (Duration::from_millis(100), Instant::now() + QUIET_TIMEOUT);
+    let interval = Duration::from_millis(100);
+    let until = Instant::now() + QUIET_TIMEOUT;
     while Instant::now() < until {
         let before = busy_s()?;
         std::thread::sleep(interval);

@@ -60,7 +60,9 @@ impl SegmentScan {
 /// Why the offsets of an otherwise valid batch are wrong, if they are. The CRC does not cover the base offset. `following`
 /// is the next batch's base offset and `next` the next segment's.
 fn misplaced(walk: &SegmentScan, batch: &Header, following: Option<Offset>, next: Option<Offset>) -> Option<String> {
-    let (base, last, min) = (batch.base_offset, batch.last_offset, walk.next_offset);
+    let base = batch.base_offset;
+    let last = batch.last_offset;
+    let min = walk.next_offset;
     if base < min {
         return Some(format!("base offset {base} is below the minimum of {min}"));
     }
@@ -212,7 +214,8 @@ impl Partition<'_> {
                 )
             }
             _ => {
-                let (offset, start) = (walk.next_offset, self.startup_action(walk, is_last));
+                let offset = walk.next_offset;
+                let start = self.startup_action(walk, is_last);
                 format!("{reason}; {following} from here on, offset {offset} and later, can't be read; {start}")
             }
         };
@@ -330,7 +333,8 @@ impl Partition<'_> {
         // The last segment's index is complete only after a clean shutdown.
         let is_complete = !is_last || self.condition == BrokerCondition::Stopped;
         if aborts_records && is_complete && entry.is_none_or(|entry| entry.last_offset > batch.last_offset) {
-            let (producer, offset) = (batch.producer_id, batch.last_offset);
+            let producer = batch.producer_id;
+            let offset = batch.last_offset;
             let description =
                 format!("lacks the abort of producer {producer} at offset {offset}: its records count as committed");
             self.problem(&self.files.segment_file(walk.base, TXN_INDEX), None, description);
