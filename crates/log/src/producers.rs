@@ -10,6 +10,7 @@ mod verification;
 use std::collections::BTreeMap;
 use std::hint::black_box;
 
+use milena_records::layout::REGISTRY_PRODUCER_ID;
 use milena_records::{Batch, EndTransaction};
 use milena_types::Offset;
 
@@ -260,7 +261,8 @@ impl Producers {
 
     /// Removes producers that have been idle for `expiration_ms` and have no open transaction.
     pub(crate) fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
-        self.all.retain(|_, producer| !producer.is_expired(now_ms, expiration_ms));
+        // The registry's sequence excludes concurrent writers, which must not depend on their clocks.
+        self.all.retain(|id, producer| *id == REGISTRY_PRODUCER_ID || !producer.is_expired(now_ms, expiration_ms));
         self.verifications.expire(now_ms, expiration_ms);
     }
 

@@ -6,6 +6,8 @@ use crate::api_error::ApiError;
 
 /// Maximum topic name length, in UTF-16 units. It leaves space for the partition number in a directory name.
 pub const MAX_NAME_LENGTH: usize = 249;
+/// The topic of the schema registry, Milena's or Confluent's. It is not internal, because clients may write it.
+pub const SCHEMAS_TOPIC: &str = "_schemas";
 
 /// Checks the name of a topic.
 ///

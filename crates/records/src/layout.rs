@@ -9,6 +9,8 @@ pub const LOG_OVERHEAD: usize = 12;
 pub const MAGIC: i8 = 2;
 /// Producer id of a batch from a producer that is not idempotent.
 pub const NO_PRODUCER_ID: i64 = -1;
+/// Producer id of Milena's schema registry, far above those that a controller allocates.
+pub const REGISTRY_PRODUCER_ID: i64 = 1 << 62;
 /// Producer epoch of a batch without a producer id.
 pub const NO_PRODUCER_EPOCH: i16 = -1;
 

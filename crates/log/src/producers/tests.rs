@@ -104,6 +104,14 @@ fn a_producer_expires_by_its_last_batch_unless_its_transaction_is_open() {
 }
 
 #[test]
+fn the_producer_of_the_schema_registry_never_expires() {
+    let mut producers = Producers::default();
+    producers.apply(&ProducerBatch { producer_id: REGISTRY_PRODUCER_ID, ..sent(0, 0, 1, 0) });
+    producers.expire(i64::MAX, 1);
+    assert_eq!(producers.states().count(), 1);
+}
+
+#[test]
 fn a_snapshot_holds_the_last_batch_of_each_producer() {
     let mut producers = Producers::default();
     (0..3).for_each(|at| _ = producers.apply(&sent(2, at * 2, 2, i64::from(at) * 2)));
