@@ -12,7 +12,7 @@ use milena_io::objects::{Body, ObjectStore};
 use milena_protocol::Uuid;
 use milena_types::BrokerId;
 
-pub use self::manifest::{AclBackup, Backup, GroupKind, GroupOffsets, TopicBackup};
+pub use self::manifest::{AclBackup, Backup, GroupKind, GroupOffsets, RegistryBackup, SchemaRecord, TopicBackup};
 use crate::document;
 
 /// The backups that a cluster keeps, in case the newest is damaged.
@@ -80,12 +80,39 @@ impl Backups {
 
     /// Writes the backup that follows `listed`, and then deletes the oldest.
     pub async fn write(&self, backup: &Backup, writer: BrokerId, listed: &[BackupId]) -> io::Result<()> {
-        let id = BackupId { number: listed.last().map_or(1, |last| last.number.saturating_add(1)), writer };
+        let id = BackupId { number: next_number(listed), writer };
         self.objects.put(&self.key(backup.incarnation, id), Body::Bytes(document::encode(backup)?)).await?;
         for old in listed.iter().rev().skip(KEPT - 1) {
             self.objects.delete(&self.key(backup.incarnation, *old)).await?;
         }
         Ok(())
+    }
+
+    /// Stores the records of `_schemas` for the backup that follows `listed`, and deletes the copies that only deleted
+    /// backups name. Returns the object's name.
+    pub async fn write_schemas(
+        &self,
+        cluster: Uuid,
+        records: &[SchemaRecord],
+        writer: BrokerId,
+        listed: &[BackupId],
+    ) -> io::Result<String> {
+        let directory = self.schemas_key(cluster, "");
+        let mut keys: Vec<_> = self.objects.list(&directory).map_ok(|object| object.key).try_collect().await?;
+        keys.sort_unstable();
+        let name = format!("{:020}-{writer}.json", next_number(listed));
+        self.objects.put(&self.schemas_key(cluster, &name), Body::Bytes(document::encode(&records)?)).await?;
+        for old in keys.iter().rev().skip(KEPT) {
+            self.objects.delete(old).await?;
+        }
+        Ok(name)
+    }
+
+    /// The records of `_schemas` in a backup, in the order of the log.
+    pub async fn read_schemas(&self, backup: &Backup) -> io::Result<Vec<SchemaRecord>> {
+        let Some(registry) = &backup.registry else { return Ok(Vec::new()) };
+        let key = self.schemas_key(backup.incarnation, &registry.object);
+        document::read(&*self.objects, &key).await?.ok_or_else(|| io::Error::other(format!("{key} is missing")))
     }
 
     /// Whether [`mark_restored`](Self::mark_restored) was called with these arguments.
@@ -120,9 +147,17 @@ impl Backups {
         Some((cluster.parse().ok()?, BackupId { number: number.parse().ok()?, writer: BrokerId(writer.parse().ok()?) }))
     }
 
+    fn schemas_key(&self, cluster: Uuid, name: &str) -> String {
+        format!("{}{cluster}/schemas/{name}", self.directory)
+    }
+
     fn marker(&self, cluster: Uuid, source: Uuid, part: &str) -> String {
         format!("{}{cluster}/restored/{source}-{part}.json", self.directory)
     }
+}
+
+fn next_number(listed: &[BackupId]) -> u64 {
+    listed.last().map_or(1, |last| last.number.saturating_add(1))
 }
 
 #[cfg(test)]

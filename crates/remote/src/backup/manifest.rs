@@ -40,7 +40,21 @@ pub struct Backup {
     pub quotas: Vec<(QuotaEntity, QuotaValues)>,
     /// The names of the SCRAM users.
     pub users: BTreeSet<String>,
+    /// The copy of `_schemas`, if that topic exists.
+    pub registry: Option<RegistryBackup>,
 }
+
+/// Names the object with the records of `_schemas`. Backups share it until the topic changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegistryBackup {
+    /// The last part of the object's key.
+    pub object: String,
+    /// Identifies the end of the log that was copied.
+    pub log_end: String,
+}
+
+/// The key, the value and the timestamp of a record of `_schemas`.
+pub type SchemaRecord = (String, Option<String>, i64);
 
 /// A topic in a [`Backup`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,6 +129,7 @@ impl Backup {
             acls: acls.collect(),
             quotas: image.client_quotas().iter().map(|(entity, it)| (entity.clone(), QuotaValues::clone(it))).collect(),
             users: image.scram().iter().map(|(_, user, _)| user.to_owned()).collect(),
+            registry: previous.registry,
             ..Self::default()
         }
     }

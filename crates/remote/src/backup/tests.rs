@@ -28,6 +28,24 @@ async fn a_cluster_keeps_five_backups_and_leaves_those_of_others_alone() {
 }
 
 #[tokio::test]
+async fn a_copy_of_the_schemas_stays_while_a_backup_names_it() {
+    let backups = Backups::new(Arc::new(MemoryStore::default()), "");
+    let mut written = Vec::new();
+    for time_ms in 0..12 {
+        let listed = backups.list(OLD).await.unwrap();
+        let object = backups.write_schemas(OLD, &[("k".into(), None, time_ms)], BrokerId(1), &listed).await.unwrap();
+        let registry = Some(RegistryBackup { object, log_end: String::new() });
+        let backup = Backup { incarnation: OLD, time_ms, registry, ..Backup::default() };
+        backups.write(&backup, BrokerId(1), &listed).await.unwrap();
+        written.push(backup);
+    }
+    for backup in written.iter().rev().take(KEPT) {
+        assert_eq!(backups.read_schemas(backup).await.unwrap()[0].2, backup.time_ms);
+    }
+    assert!(backups.read_schemas(&written[0]).await.is_err());
+}
+
+#[tokio::test]
 async fn a_damaged_backup_is_skipped_and_one_of_a_later_version_is_an_error() {
     let store = MemoryStore::default();
     let backups = Backups::new(Arc::new(store.clone()), "");
