@@ -1,0 +1,1 @@
+//! A schema registry with Confluent's HTTP API, whose state is the `_schemas` topic.
