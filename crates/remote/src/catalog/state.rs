@@ -23,10 +23,10 @@ pub struct Position {
     pub is_ready: bool,
 }
 
-/// A high watermark of a partition of the metadata topic.
-#[derive(Debug, Clone, Copy)]
+/// A high watermark of a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EndOffset {
-    /// The id of the metadata topic.
+    /// The id of the topic.
     pub topic_id: Uuid,
     /// The epoch of the leader that reported it.
     pub leader_epoch: LeaderEpoch,
