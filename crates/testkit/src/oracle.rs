@@ -65,6 +65,14 @@ pub fn ensure_connect_jars() -> Result<PathBuf> {
     ensure(libs().with_file_name("connect"), "connect", "connect-file-4.3.0.jar")
 }
 
+/// Fetches Apache Avro's Java library, and returns the directory of its jars.
+///
+/// # Errors
+/// As [`ensure_jars`].
+pub fn ensure_avro_jars() -> Result<PathBuf> {
+    ensure(crate::cache::dir().join("avro"), "avro", "avro-1.12.1.jar")
+}
+
 /// Copies the dependencies of a project in `compat/` to `libs` with Maven, unless the jar `one` is already there.
 fn ensure(libs: PathBuf, project: &str, one: &str) -> Result<PathBuf> {
     // Concurrent steps would download into the same temporary directory.
