@@ -53,8 +53,8 @@ pub struct RegistryBackup {
     pub log_end: String,
 }
 
-/// The key, the value and the timestamp of a record of `_schemas`.
-pub type SchemaRecord = (String, Option<String>, i64);
+/// The key, the value, the timestamp and the offset of a record of `_schemas`.
+pub type SchemaRecord = (String, Option<String>, i64, i64);
 
 /// A topic in a [`Backup`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

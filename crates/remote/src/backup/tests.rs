@@ -33,7 +33,7 @@ async fn a_copy_of_the_schemas_stays_while_a_backup_names_it() {
     let mut written = Vec::new();
     for time_ms in 0..12 {
         let listed = backups.list(OLD).await.unwrap();
-        let object = backups.write_schemas(OLD, &[("k".into(), None, time_ms)], BrokerId(1), &listed).await.unwrap();
+        let object = backups.write_schemas(OLD, &[("k".into(), None, time_ms, 0)], BrokerId(1), &listed).await.unwrap();
         let registry = Some(RegistryBackup { object, log_end: String::new() });
         let backup = Backup { incarnation: OLD, time_ms, registry, ..Backup::default() };
         backups.write(&backup, BrokerId(1), &listed).await.unwrap();
