@@ -119,9 +119,11 @@ pub fn broker() -> &'static Catalog {
     &CATALOG
 }
 
-/// Topic keys.
+/// Topic keys. Those of schema validation are internal, so that a topic without them is described as in Kafka.
 pub fn topic() -> &'static Catalog {
-    static CATALOG: LazyLock<Catalog> = LazyLock::new(|| Catalog::new("topic", &[include_str!("../data/topic.tsv")]));
+    static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {
+        Catalog::new("topic", &[include_str!("../data/topic.tsv"), include_str!("../data/topic_schemas.tsv")])
+    });
     &CATALOG
 }
 

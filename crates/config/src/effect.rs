@@ -133,11 +133,11 @@ fn is_read_at_opening(name: &str, listener: &Listener) -> bool {
         && secures(name, &listener.name, listener.protocol)
 }
 
-/// Whether a TLS key applies to the console or the metrics.
+/// Whether a TLS key applies to the console, the metrics or the schema registry.
 fn secures_https(config: &BrokerConfig, name: &str) -> bool {
     let is_https = |key| config.str(key).is_some_and(|address| address.starts_with("https://"));
     name.trim_start_matches("listener.name.https.").starts_with("ssl.")
-        && (is_https("milena.console.listener") || is_https("milena.metrics.listener"))
+        && ["milena.console.listener", "milena.metrics.listener", "milena.registry.listener"].into_iter().any(is_https)
 }
 
 /// Whether `name` is a connection limit of a listener that the node opens. Kafka, too, requires the prefix in lower case.

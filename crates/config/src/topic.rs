@@ -46,6 +46,17 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
+/// `confluent.key.subject.name.strategy` or `confluent.value.subject.name.strategy`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SubjectStrategy {
+    /// `TOPIC-key` or `TOPIC-value`.
+    Topic,
+    /// The full name of the record type.
+    Record,
+    /// `TOPIC-` and the full name of the record type.
+    TopicRecord,
+}
+
 /// `leader.replication.throttled.replicas` or `follower.replication.throttled.replicas`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ThrottledReplicas {
@@ -109,6 +120,16 @@ impl FromValue for TimestampType {
     }
 }
 
+impl FromValue for SubjectStrategy {
+    fn from_value(value: Option<&Value>) -> Self {
+        match value {
+            Some(Value::String(class)) if class.ends_with(".RecordNameStrategy") => Self::Record,
+            Some(Value::String(class)) if class.ends_with(".TopicRecordNameStrategy") => Self::TopicRecord,
+            _ => Self::Topic,
+        }
+    }
+}
+
 macro_rules! topic_config {
     ($($field:ident: $kind:ty = $name:literal;)*) => {
         /// Effective configuration of one topic. Times are in ms, sizes in bytes, -1 is no limit.
@@ -141,6 +162,10 @@ topic_config! {
     compression_gzip_level: i32 = "compression.gzip.level";
     compression_lz4_level: i32 = "compression.lz4.level";
     compression_zstd_level: i32 = "compression.zstd.level";
+    confluent_key_schema_validation: bool = "confluent.key.schema.validation";
+    confluent_key_subject_name_strategy: SubjectStrategy = "confluent.key.subject.name.strategy";
+    confluent_value_schema_validation: bool = "confluent.value.schema.validation";
+    confluent_value_subject_name_strategy: SubjectStrategy = "confluent.value.subject.name.strategy";
     delete_retention_ms: i64 = "delete.retention.ms";
     errors_deadletterqueue_group_enable: bool = "errors.deadletterqueue.group.enable";
     file_delete_delay_ms: i64 = "file.delete.delay.ms";
@@ -157,6 +182,8 @@ topic_config! {
     message_timestamp_after_max_ms: i64 = "message.timestamp.after.max.ms";
     message_timestamp_before_max_ms: i64 = "message.timestamp.before.max.ms";
     message_timestamp_type: TimestampType = "message.timestamp.type";
+    milena_key_payload_validation: bool = "milena.key.payload.validation";
+    milena_value_payload_validation: bool = "milena.value.payload.validation";
     min_cleanable_dirty_ratio: f64 = "min.cleanable.dirty.ratio";
     min_compaction_lag_ms: i64 = "min.compaction.lag.ms";
     min_insync_replicas: i32 = "min.insync.replicas";

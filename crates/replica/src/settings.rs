@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use milena_config::topic::{CompressionType, ThrottledReplicas};
+use milena_config::topic::{CompressionType, SubjectStrategy, ThrottledReplicas};
 use milena_config::{BrokerConfig, Overrides, TopicConfig};
 use milena_log::{LogConfig, TieringConfig};
 use milena_metadata::{Image, is_internal};
@@ -68,6 +68,28 @@ pub struct RecordRules {
     pub max_record_bytes: i32,
     /// Only the header is validated for batches that are stored unchanged (`milena.produce.validation`).
     pub trust_headers: bool,
+    /// Schema validation of the key, the value, both or neither.
+    pub schemas: Box<[SchemaRule]>,
+}
+
+/// The schemas that a topic accepts for its keys or for its values.
+#[derive(Debug, Clone)]
+pub struct SchemaRule {
+    /// Whether it applies to keys.
+    pub is_key: bool,
+    /// The subject that the schema must be registered under.
+    pub subject: SubjectName,
+    /// Whether the payload must match the schema.
+    pub checks_payload: bool,
+}
+
+/// The name of a subject in the schema registry.
+#[derive(Debug, Clone)]
+pub enum SubjectName {
+    /// The same for all records.
+    Fixed(String),
+    /// This prefix, followed by the schema's record name.
+    Prefixed(String),
 }
 
 impl RecordRules {
@@ -87,7 +109,7 @@ impl PartitionSettings {
         Arc::new(Self {
             log: Arc::new(log_config(broker, &config, topic)),
             file_delete_delay_ms: config.file_delete_delay_ms,
-            records: record_rules(broker, &config),
+            records: record_rules(broker, &config, topic),
             compaction: CompactionRules {
                 min_dirty_ratio: config.min_cleanable_dirty_ratio,
                 min_lag_ms: config.min_compaction_lag_ms,
@@ -101,7 +123,7 @@ impl PartitionSettings {
     }
 }
 
-fn record_rules(broker: &BrokerConfig, config: &TopicConfig) -> RecordRules {
+fn record_rules(broker: &BrokerConfig, config: &TopicConfig, topic: &str) -> RecordRules {
     let (codec, level) = match config.compression_type {
         CompressionType::Producer => (None, 0),
         CompressionType::Uncompressed => (Some(Compression::None), 0),
@@ -110,6 +132,7 @@ fn record_rules(broker: &BrokerConfig, config: &TopicConfig) -> RecordRules {
         CompressionType::Lz4 => (Some(Compression::Lz4), config.compression_lz4_level),
         CompressionType::Zstd => (Some(Compression::Zstd), config.compression_zstd_level),
     };
+    let schemas = schema_rules(config, topic);
     RecordRules {
         keyed: config.cleanup_policy.compact,
         timestamp_type: match config.message_timestamp_type {
@@ -122,8 +145,37 @@ fn record_rules(broker: &BrokerConfig, config: &TopicConfig) -> RecordRules {
         level,
         max_batch_bytes: usize::try_from(config.max_message_bytes).unwrap_or(0),
         max_record_bytes: config.max_decompressed_message_bytes,
-        trust_headers: broker.milena_produce_validation() == Some("headers"),
+        trust_headers: broker.milena_produce_validation() == Some("headers") && schemas.is_empty(),
+        schemas,
     }
+}
+
+fn schema_rules(config: &TopicConfig, topic: &str) -> Box<[SchemaRule]> {
+    // The brokers write these topics with Produce requests, and without schemas.
+    if ["_schemas", "__remote_log_metadata"].contains(&topic) {
+        return Box::default();
+    }
+    let rule = |is_key: bool, checks_id: bool, checks_payload: bool, strategy: SubjectStrategy| {
+        let subject = || match strategy {
+            SubjectStrategy::Topic => SubjectName::Fixed(format!("{topic}-{}", if is_key { "key" } else { "value" })),
+            SubjectStrategy::Record => SubjectName::Prefixed(String::new()),
+            SubjectStrategy::TopicRecord => SubjectName::Prefixed(format!("{topic}-")),
+        };
+        (checks_id || checks_payload).then(|| SchemaRule { is_key, subject: subject(), checks_payload })
+    };
+    let key = rule(
+        true,
+        config.confluent_key_schema_validation,
+        config.milena_key_payload_validation,
+        config.confluent_key_subject_name_strategy,
+    );
+    let value = rule(
+        false,
+        config.confluent_value_schema_validation,
+        config.milena_value_payload_validation,
+        config.confluent_value_subject_name_strategy,
+    );
+    key.into_iter().chain(value).collect()
 }
 
 fn tiering_config(config: &TopicConfig) -> TieringConfig {

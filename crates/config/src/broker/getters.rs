@@ -216,6 +216,8 @@ lookups! {
     milena_console_listener: Option<&str> = "milena.console.listener";
     milena_metrics_listener: Option<&str> = "milena.metrics.listener";
     milena_produce_validation: Option<&str> = "milena.produce.validation";
+    milena_registry_confluent_group_id: Option<&str> = "milena.registry.confluent.group.id";
+    milena_registry_listener: Option<&str> = "milena.registry.listener";
     milena_remote_storage_url: Option<&str> = "milena.remote.storage.url";
     remote_log_metadata_manager_class_name: Option<&str> = "remote.log.metadata.manager.class.name";
     remote_log_metadata_manager_impl_prefix: Option<&str> = "remote.log.metadata.manager.impl.prefix";

@@ -125,7 +125,7 @@ fn every_getter_has_the_type_and_unit_of_its_key() {
             "LONG" => &["i64", "Duration", "Option<Duration>"],
             "DOUBLE" => &["f64"],
             "LIST" => &["&[String]", "String", "CleanupPolicy", "ThrottledReplicas"],
-            _ => &["Option<&str>", "String", "CompressionType", "TimestampType"],
+            _ => &["Option<&str>", "String", "CompressionType", "SubjectStrategy", "TimestampType"],
         };
         assert!(suitable.contains(&&*rust_type), "{identifier} has the type {}", key.kind.name());
         let may_be_null = key.default_text().is_none() && !key.required;

@@ -18,6 +18,7 @@ fn rules() -> RecordRules {
         max_batch_bytes: 1 << 20,
         max_record_bytes: i32::MAX,
         trust_headers: false,
+        schemas: Box::default(),
     }
 }
 
