@@ -22,7 +22,28 @@ pub struct Record<'a> {
     pub headers: Headers<'a>,
 }
 
-impl Record<'_> {
+impl<'a> Record<'a> {
+    /// Reads the `length` bytes that follow a record's length field.
+    #[inline(always)]
+    pub(crate) fn parse(bytes: &'a [u8], length: i32) -> Result<Self, RecordFault> {
+        let mut fields = Fields::new(bytes);
+        let attributes = fields.byte()?.cast_signed();
+        let timestamp_delta = fields.varlong()?;
+        let offset_delta = fields.varint()?;
+        let key = fields.nullable()?;
+        let value = fields.nullable()?;
+        let count = fields.varint()?;
+        let count = usize::try_from(count).map_err(|_| RecordFault::NegativeHeaderCount(count))?;
+        let headers = Headers { count, bytes: fields.rest };
+        for _ in 0..count {
+            fields.header()?;
+        }
+        if !fields.rest.is_empty() {
+            return Err(RecordFault::LengthMismatch { length });
+        }
+        Ok(Record { offset_delta, timestamp_delta, attributes, key, value, headers })
+    }
+
     /// The record's offset in its log. Wraps on overflow, which a malformed delta can cause.
     pub fn offset(&self, batch: &Batch<'_>) -> i64 {
         batch.base_offset().wrapping_add(i64::from(self.offset_delta))
@@ -193,22 +214,7 @@ impl<'a> Records<'a> {
         }
         let available = self.fields.rest.len();
         let bytes = self.fields.take(size).map_err(|_| RecordFault::LengthBeyondBytes { length, available })?;
-        let mut fields = Fields::new(bytes);
-        let attributes = fields.byte()?.cast_signed();
-        let timestamp_delta = fields.varlong()?;
-        let offset_delta = fields.varint()?;
-        let key = fields.nullable()?;
-        let value = fields.nullable()?;
-        let count = fields.varint()?;
-        let count = usize::try_from(count).map_err(|_| RecordFault::NegativeHeaderCount(count))?;
-        let headers = Headers { count, bytes: fields.rest };
-        for _ in 0..count {
-            fields.header()?;
-        }
-        if !fields.rest.is_empty() {
-            return Err(RecordFault::LengthMismatch { length });
-        }
-        Ok(Record { offset_delta, timestamp_delta, attributes, key, value, headers })
+        Record::parse(bytes, length)
     }
 }
 

@@ -2,11 +2,13 @@
 //! it. A compressed body is scanned piece by piece while it is in the CPU cache, and is never buffered whole. The
 //! broker decides which findings are errors for a topic.
 
+mod contents;
 mod fast_path;
 
 use crate::compression::{Mode, Pieces};
 use crate::record_error::{RecordError, RecordFault};
 use crate::{Batch, CompressionError, Decompressor, varint};
+pub use contents::walk_contents;
 
 /// The findings of one walk over a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,17 +56,7 @@ pub struct RecordShape {
 /// decompressor's body or record size limit. A body that Kafka's Java decoders cannot read is an error too, even if
 /// [`Batch::records`] can read it.
 pub fn walk(batch: &Batch<'_>, decompressor: &mut Decompressor) -> Result<WalkSummary, RecordError> {
-    let (min_timestamp, max_timestamp) = if batch.count() > 0 { (i64::MAX, i64::MIN) } else { (-1, -1) };
-    let summary = WalkSummary {
-        offsets_sequential: true,
-        min_timestamp,
-        max_timestamp,
-        keyed: true,
-        lengths_fit: true,
-        records_size: 0,
-    };
-    let (records_size, summing) =
-        visit_all(batch, decompressor, SummaryBuilder { base_timestamp: batch.base_timestamp(), summary })?;
+    let (records_size, summing) = visit_all(batch, decompressor, SummaryBuilder::new(batch))?;
     Ok(WalkSummary { records_size, ..summing.summary })
 }
 
@@ -96,6 +88,22 @@ impl<F: FnMut(&RecordShape)> Visit for F {
 struct SummaryBuilder {
     base_timestamp: i64,
     summary: WalkSummary,
+}
+
+impl SummaryBuilder {
+    #[inline]
+    fn new(batch: &Batch<'_>) -> Self {
+        let (min_timestamp, max_timestamp) = if batch.count() > 0 { (i64::MAX, i64::MIN) } else { (-1, -1) };
+        let summary = WalkSummary {
+            offsets_sequential: true,
+            min_timestamp,
+            max_timestamp,
+            keyed: true,
+            lengths_fit: true,
+            records_size: 0,
+        };
+        Self { base_timestamp: batch.base_timestamp(), summary }
+    }
 }
 
 impl Visit for SummaryBuilder {

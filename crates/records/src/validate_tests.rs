@@ -290,3 +290,21 @@ fn the_fast_path_leaves_records_of_a_mebibyte_to_the_general_path() {
         );
     }
 }
+
+#[test]
+fn the_contents_of_records_that_span_pieces_are_visited_whole() {
+    let values = [3, 70_000, 0, 300_000, 9].map(|size| Vec::from_iter((0..size).map(|at| (at % 251) as u8)));
+    for codec in [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
+        let mut builder = BatchBuilder::new().compression(codec, codec.default_level());
+        for value in &values {
+            builder.push(T0, None, Some(value), &[]);
+        }
+        let bytes = builder.build().unwrap();
+        let batch = Batch::parse(&bytes).unwrap();
+        let mut decompressor = Decompressor::new(1 << 20);
+        let mut seen = Vec::new();
+        let walked = walk_contents(&batch, &mut decompressor, &mut |_, it| seen.push(it.value.unwrap().to_vec()));
+        assert_eq!(walked, walk(&batch, &mut decompressor));
+        assert!(seen == values, "{codec:?}");
+    }
+}

@@ -107,6 +107,8 @@ proptest! {
 /// Checks that the walk and the record iterator agree on a mutated batch.
 fn read_hostile(batch: &Batch<'_>, decompressor: &mut Decompressor, limit: usize) {
     let walked = validate::walk(batch, decompressor);
+    let with_contents = validate::walk_contents(batch, decompressor, &mut |_, _| {});
+    assert_eq!(with_contents.ok(), walked.ok().filter(|summary| summary.lengths_fit));
     let read = batch.records(decompressor).and_then(|records| {
         let mut bytes = 0;
         for record in records {
