@@ -152,6 +152,14 @@ impl Caller {
         self.0.as_ref().is_none_or(|client| client.may(operation, resource, name))
     }
 
+    /// Whether a DENY entry matches, as opposed to no entry.
+    pub fn is_denied(&self, operation: Operation, resource: ResourceType, name: &str) -> bool {
+        let Some(client) = &self.0 else { return false };
+        let acls = client.authorizer.acls.load();
+        let decision = acls.as_ref().map(|acls| acls.decide(&client.identity, operation, resource, name));
+        matches!(decision, Some(Decision::Denied(_)))
+    }
+
     /// Whether an operation on the cluster is allowed.
     pub fn may_on_cluster(&self, operation: Operation) -> bool {
         self.may(operation, ResourceType::Cluster, CLUSTER_NAME)

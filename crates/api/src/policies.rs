@@ -1,9 +1,10 @@
 //! The ACLs and quotas that all listeners of a node enforce.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use milena_acl::Authorizer;
+use milena_acl::{Authorizer, Caller};
 use milena_config::BrokerConfig;
 use milena_metadata::Image;
 use milena_metrics::{Collector, Exposition};
@@ -11,7 +12,7 @@ use milena_net::Peer;
 
 use crate::metrics::RequestMetrics;
 use crate::quotas::Quotas;
-use crate::session::{Principal, Session};
+use crate::session::{self, Principal, Session};
 
 /// A node's authorizer and quotas.
 pub struct Policies {
@@ -61,6 +62,11 @@ impl Policies {
     /// The session of a client.
     pub fn session(&self, peer: Peer, principal: Option<Principal>) -> Session {
         Session::new(peer, principal, self.authorizer.clone())
+    }
+
+    /// The rights of a client that has no Kafka connection.
+    pub fn caller(&self, principal: &Principal, host: IpAddr) -> Caller {
+        session::caller(self.authorizer.as_ref(), Some(principal), host)
     }
 
     #[inline]

@@ -1,6 +1,7 @@
 //! Per-connection state.
 
 use std::borrow::Cow;
+use std::net::IpAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
@@ -42,10 +43,7 @@ impl Default for Session {
 impl Session {
     /// A session whose requests `authorizer` decides. Without one, as in Kafka, a principal may do everything.
     pub fn new(peer: Peer, principal: Option<Principal>, authorizer: Option<Arc<Authorizer>>) -> Self {
-        let caller = authorizer.as_ref().map_or(Caller::UNRESTRICTED, |authorizer| {
-            let principal = principal.as_ref().map(|it| format!("{}:{}", it.kind, it.name)).unwrap_or_default();
-            authorizer.caller(Identity { principal, host: peer.remote.ip().to_canonical() })
-        });
+        let caller = caller(authorizer.as_ref(), principal.as_ref(), peer.remote.ip());
         let (throttle, is_replica, software) = Default::default();
         Self { peer, principal, caller, throttle, is_replica, software, authorizer }
     }
@@ -61,6 +59,13 @@ impl Session {
         let session = Self::new(self.peer.clone(), Some(principal), self.authorizer.clone());
         Arc::new(Self { software: self.software.clone(), ..session })
     }
+}
+
+pub(crate) fn caller(authorizer: Option<&Arc<Authorizer>>, principal: Option<&Principal>, host: IpAddr) -> Caller {
+    authorizer.map_or(Caller::UNRESTRICTED, |authorizer| {
+        let principal = principal.map(|it| format!("{}:{}", it.kind, it.name)).unwrap_or_default();
+        authorizer.caller(Identity { principal, host: host.to_canonical() })
+    })
 }
 
 /// An authenticated identity, such as `User:alice`.

@@ -31,6 +31,8 @@ pub struct ServerTls {
     pub config: Arc<ServerConfig>,
     /// The listener's certificate. Of several, the first that suits a server.
     pub certificate: Certificate,
+    /// Whether clients are asked for a certificate.
+    pub is_mutual: bool,
     /// `None` if SASL decides the principal.
     rules: Option<MappingRules>,
 }
@@ -71,7 +73,8 @@ impl ServerTls {
         config.send_tls13_tickets = 1;
         let rules = MappingRules::parse(properties.get(RULES).unwrap_or("DEFAULT"));
         let rules = Some(rules.map_err(|error| properties.error(RULES, error))?).filter(|_| !has_sasl);
-        Ok(Self { config: Arc::new(config), certificate: identity.certificate.clone(), rules })
+        let is_mutual = client_auth(properties, has_sasl).is_some();
+        Ok(Self { config: Arc::new(config), certificate: identity.certificate.clone(), is_mutual, rules })
     }
 
     /// The user name of a client with this verified chain. `None` without a certificate, or if SASL follows.

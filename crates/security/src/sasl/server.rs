@@ -1,5 +1,7 @@
 //! The server's side of SASL. No step blocks or hashes a password, so all run on a reactor.
 
+mod http;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -58,6 +60,7 @@ pub struct SaslServer {
     passwords: BTreeMap<String, Vec<u8>>,
     credentials: Arc<ScramLookup>,
     token_keys: KeyCache,
+    verified: http::VerifiedPasswords,
     validator: Option<Validator>,
     unsecured: Option<UnsecuredValidator>,
     has_warned: AtomicBool,
@@ -131,6 +134,7 @@ impl SaslServer {
             passwords: BTreeMap::new(),
             credentials,
             token_keys: KeyCache::default(),
+            verified: http::VerifiedPasswords::default(),
             validator: None,
             unsecured: None,
             has_warned: AtomicBool::new(false),
@@ -254,12 +258,7 @@ impl SaslServer {
         exchange.rejection.clone().map_or(Ok(()), Err)?;
         let invalid = || SaslError::Credentials(Mechanism::OAuthBearer);
         let (acts_as, token) = oauth::parse_message(message).ok_or_else(invalid)?;
-        let validated = match &self.validator {
-            Some(validator) if validator.jwks.count().is_none() => return Err(SaslError::NoKeys),
-            Some(validator) => validator.validate(token),
-            None => self.unsecured.as_ref().ok_or_else(invalid)?.validate(token),
-        };
-        match validated {
+        match self.validate_token(token) {
             Ok((user, _)) if !acts_as.is_empty() && unescape(acts_as).as_ref() != Some(&user) => {
                 Err(SaslError::AuthorizationId)
             }
@@ -267,11 +266,25 @@ impl SaslServer {
                 let lifetime = Some(exchange.lifetime.map_or(remaining, |limit| limit.min(remaining)));
                 Ok(Step::Done { token: Vec::new(), user, lifetime })
             }
-            Err(part) => {
+            Err(SaslError::Token(part)) => {
                 exchange.rejection = Some(SaslError::Token(part));
                 let status = if part == "scope" { "insufficient_scope" } else { "invalid_token" };
                 Ok(Step::Continue(format!(r#"{{"status":"{status}"}}"#).into()))
             }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The user of an OAuth token, and the time until it expires.
+    ///
+    /// # Errors
+    /// When the token is invalid, the keys are missing, or OAUTHBEARER is not enabled.
+    pub fn validate_token(&self, token: &str) -> Result<(String, Duration), SaslError> {
+        match (&self.validator, &self.unsecured) {
+            (Some(validator), _) if validator.jwks.count().is_none() => Err(SaslError::NoKeys),
+            (Some(validator), _) => validator.validate(token).map_err(SaslError::Token),
+            (None, Some(unsecured)) => unsecured.validate(token).map_err(SaslError::Token),
+            (None, None) => Err(SaslError::Credentials(Mechanism::OAuthBearer)),
         }
     }
 

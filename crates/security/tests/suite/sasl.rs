@@ -172,3 +172,41 @@ fn a_node_without_a_login_does_not_connect_anonymously() {
         assert_eq!(node.client(Target::Controller).unwrap_err().key, expected);
     }
 }
+
+#[test]
+fn a_sent_password_is_hashed_once_and_only_valid_while_its_credential_is() {
+    let node = node("SASL_PLAINTEXT", None, &properties(&settings()));
+    let server = Arc::clone(node.listener("L").unwrap().unwrap().sasl().unwrap());
+    for (password, other) in [("old", "new"), ("new", "old")] {
+        let scram = ScramMechanism::Sha512;
+        let keys = scram.server_keys(&scram.salted_password(password, b"salt", 4096.try_into().unwrap()));
+        node.set_credentials(Box::new(move |mechanism, name| {
+            let (stored_key, server_key) = keys.clone();
+            let credential = ScramCredential { salt: b"salt".into(), stored_key, server_key, iterations: 4096 };
+            (mechanism == scram && matches!(name, ScramName::User("bob"))).then_some(ScramAccount::User(credential))
+        }));
+        assert_eq!(server.verify_password("bob", other), None);
+        assert_eq!(server.recognize_password("bob", password), None);
+        assert_eq!(server.verify_password("bob", password).as_deref(), Some("bob"));
+        assert_eq!(server.verify_password("bob", other), None);
+        assert_eq!(server.recognize_password("bob", password).as_deref(), Some("bob"));
+    }
+    node.set_credentials(Box::new(|_, _| None));
+    assert_eq!(server.verify_password("bob", "new"), None);
+}
+
+#[test]
+fn a_sent_password_is_valid_only_for_the_enabled_mechanisms() {
+    for (enabled, name, password, user) in [
+        ("PLAIN", USER, "pw", Some(USER)),
+        ("PLAIN", USER, "", None),
+        ("PLAIN", "bob", "pw", None),
+        ("PLAIN", "id", "cHch", None),
+        ("SCRAM-SHA-256", "id", "cHch", Some("bob")),
+        ("SCRAM-SHA-256", "id", "pw", None),
+        ("SCRAM-SHA-256", "eve", "pw", None),
+    ] {
+        let server = server(&format!("sasl.enabled.mechanisms={enabled}"));
+        assert_eq!(server.verify_password(name, password).as_deref(), user, "{enabled} {name}:{password}");
+    }
+}
