@@ -27,7 +27,7 @@ use milena_client::admin::TopicPartition;
 use milena_client::{Client, Error, Topic};
 use milena_config::providers::is_provider_setting;
 use milena_config::secrets::redact_argument;
-use milena_schema::Registry;
+use milena_schema::RegistryClient;
 use serde_json::json;
 
 use crate::connect::{Connection, Properties};
@@ -134,7 +134,7 @@ fn check_known(
 ) -> Result<()> {
     let mut client = Client::builder();
     let is_checked = |key: &str| {
-        !is_provider_setting(key) && !Registry::reads(key) && properties.iter().any(|(given, _)| given == key)
+        !is_provider_setting(key) && !RegistryClient::reads(key) && properties.iter().any(|(given, _)| given == key)
     };
     for (key, value) in connection.properties().filter(|(key, _)| is_checked(key)) {
         if !client.property(key, value)? && !set(key, value)? {

@@ -10,7 +10,7 @@ use milena_client::{Admin, Client, ClientBuilder, Error, Target};
 use milena_config::secrets::hide_stray_lines;
 use milena_config::{properties, providers};
 use milena_operations::units::config_value;
-use milena_schema::Registry;
+use milena_schema::RegistryClient;
 
 use crate::failure::usage;
 use crate::output::{Format, Output, print_error, warn};
@@ -133,7 +133,7 @@ impl Connection {
                 client.producer().property(key, value),
                 client.consumer().property(key, value),
                 client.share_consumer().property(key, value),
-                Ok(Registry::reads(key)),
+                Ok(RegistryClient::reads(key)),
             ];
             if outcomes.iter().all(|known| matches!(known, Ok(false))) && !providers::is_provider_setting(key) {
                 warn(&format!("{key} in {origin} has no effect"));
@@ -202,7 +202,7 @@ impl Arguments {
             let mut read = without_units(properties_in(&path)?).with_context(context)?;
             if uses_default && last(&overrides, REGISTRY_KEY).is_some_and(|url| Some(url) != last(&read, REGISTRY_KEY))
             {
-                read.retain(|(key, _)| !Registry::reads(key));
+                read.retain(|(key, _)| !RegistryClient::reads(key));
             }
             builder = builder.properties(pairs(&read)).with_context(context)?;
             origins.extend(read.iter().map(|(key, _)| (key.clone(), origin.clone())));

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use milena_schema::{Codec, Registry, SchemaError, Selector};
+use milena_schema::{Codec, RegistryClient, SchemaError, Selector};
 use serde_json::Value;
 
 use crate::connect::Connection;
@@ -35,7 +35,7 @@ pub(crate) struct Arguments {
 /// Decodes keys or values.
 pub(crate) enum Decoder {
     /// With the schema that each record names, and otherwise with the selected one.
-    Registry(Registry, Option<Codec>),
+    Registry(RegistryClient, Option<Codec>),
     /// With a schema file.
     File(Codec),
 }
@@ -107,8 +107,8 @@ impl Choice<'_> {
     }
 }
 
-fn registry(connection: &Connection) -> Result<Registry> {
+fn registry(connection: &Connection) -> Result<RegistryClient> {
     let missing =
         || usage!("no schema registry is set; pass --schema-registry, or set schema.registry.url in the profile");
-    Registry::from_properties(connection.properties())?.ok_or_else(missing)
+    RegistryClient::from_properties(connection.properties())?.ok_or_else(missing)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_client::ClientBuilder;
-use milena_schema::{Codec, Registry};
+use milena_schema::{Codec, RegistryClient};
 
 /// The settings of a console.
 pub struct Options {
@@ -18,7 +18,7 @@ pub struct Options {
     /// The names that the `Host` header may have, besides `localhost` and IP addresses.
     pub hosts: Vec<String>,
     /// Decodes keys and values in the Confluent wire format.
-    pub registry: Option<Registry>,
+    pub registry: Option<RegistryClient>,
     /// Schemas of values by topic, which take precedence over the registry.
     pub schemas: BTreeMap<String, Codec>,
     /// The node that serves the console, if it is a broker of the cluster.

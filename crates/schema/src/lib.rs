@@ -1,5 +1,5 @@
 //! Converts Avro, Protobuf and JSON Schema records to and from JSON. The schemas come from a Confluent-compatible
-//! [`Registry`], or from [local files](Codec::from_file). Calls that need a schema block while it is loaded.
+//! [`RegistryClient`], or from [local files](Codec::from_file). Calls that need a schema block while it is loaded.
 
 mod avro;
 mod codec;
@@ -9,7 +9,7 @@ mod registry;
 mod source;
 
 pub use codec::Codec;
-pub use registry::{Decoded, Registry, Selector};
+pub use registry::{Decoded, RegistryClient, Selector};
 
 /// Maximum nesting of a record. In a debug build, an Avro level takes 33 KiB of a thread's 2 MiB stack.
 const MAX_DEPTH: usize = 48;

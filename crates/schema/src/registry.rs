@@ -24,7 +24,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 const ESCAPED_IN_SUBJECT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
 /// A schema registry.
-pub struct Registry {
+pub struct RegistryClient {
     http: Http,
     cache: Mutex<Cache>,
 }
@@ -49,7 +49,7 @@ pub struct Decoded {
     pub id: u32,
 }
 
-impl Registry {
+impl RegistryClient {
     /// Whether [`from_properties`](Self::from_properties) reads the setting.
     pub fn reads(key: &str) -> bool {
         http::reads(key)

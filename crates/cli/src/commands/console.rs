@@ -8,7 +8,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use milena_console::{Console, Options};
 use milena_http::Server;
-use milena_schema::{Codec, Registry};
+use milena_schema::{Codec, RegistryClient};
 
 use crate::connect::{self, Connection, Properties};
 use crate::failure::usage;
@@ -75,7 +75,7 @@ fn options(arguments: &Arguments, connection: &Connection) -> Result<Options> {
     options.read_only = arguments.read_only;
     options.hosts.clone_from(&arguments.allowed_host);
     options.hosts.extend(arguments.listen.rsplit_once(':').map(|(host, _)| host.to_owned()));
-    options.registry = Registry::from_properties(connection.properties())?;
+    options.registry = RegistryClient::from_properties(connection.properties())?;
     for text in &arguments.value_schema {
         let (topic, file) = text.split_once('=').ok_or_else(|| usage!("--value-schema {text}: expected TOPIC=FILE"))?;
         let (file, message) = file.rsplit_once('#').map_or((file, None), |(file, message)| (file, Some(message)));

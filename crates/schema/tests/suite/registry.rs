@@ -4,7 +4,7 @@ use std::sync::{Arc, mpsc};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use milena_schema::{Registry, SchemaError, Selector};
+use milena_schema::{RegistryClient, SchemaError, Selector};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
@@ -16,11 +16,11 @@ const LOGIN: (&str, &str) = ("basic.auth.user.info", USER_INFO);
 /// The Avro string "a".
 const RECORD: &[u8] = b"\0\0\0\0\x04\x02a";
 
-fn connect(url: &str, settings: &[(&str, &str)]) -> Registry {
-    Registry::from_properties([&[("schema.registry.url", url)], settings].concat()).unwrap().unwrap()
+fn connect(url: &str, settings: &[(&str, &str)]) -> RegistryClient {
+    RegistryClient::from_properties([&[("schema.registry.url", url)], settings].concat()).unwrap().unwrap()
 }
 
-fn registry() -> Registry {
+fn registry() -> RegistryClient {
     connect(&format!("http://{}/", start(identity)), &[LOGIN])
 }
 

@@ -16,7 +16,7 @@ use milena_console::{Console, Latency, LocalNode, Options, Segment, Traffic};
 use milena_http::Handler;
 use milena_metadata::Endpoint;
 use milena_node::{Monitor, Totals};
-use milena_schema::Registry;
+use milena_schema::RegistryClient;
 
 const CLIENT_CONFIG: &str = "milena.console.client.config";
 const CLIENT_AUTH: &str = "ssl.client.auth";
@@ -73,7 +73,7 @@ impl PendingConsole {
         options.hosts = config.milena_console_allowed_hosts().to_vec();
         let own = config.advertised_listeners().iter().map(|listener| milena_broker::endpoint(listener).host);
         options.hosts.extend(own.chain([host.to_owned()]).filter(|host| !host.is_empty()));
-        options.registry = Registry::from_properties(pairs())?;
+        options.registry = RegistryClient::from_properties(pairs())?;
         options.node = config.is_broker().then(|| Arc::new(Local(monitor.clone())) as Arc<dyn LocalNode>);
         Ok(Self { options, endpoint, slot: Arc::default() })
     }
