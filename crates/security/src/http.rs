@@ -87,14 +87,25 @@ impl Client {
 
     /// As [`get`](Self::get), but a POST request if there is a `body`.
     pub(crate) fn call(&self, url: &str, headers: &[(&str, &str)], body: Option<&str>) -> Result<Response, HttpError> {
+        self.request(if body.is_some() { "POST" } else { "GET" }, url, headers, body)
+    }
+
+    /// As [`get`](Self::get), with any method.
+    pub fn request(
+        &self,
+        method: &str,
+        url: &str,
+        headers: &[(&str, &str)],
+        body: Option<&str>,
+    ) -> Result<Response, HttpError> {
         let mut url: Uri = url.parse().map_err(|error| HttpError::permanent(format!("invalid URL: {error}")))?;
         let has_credentials =
             body.is_some() || headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("authorization"));
         for _ in 0..MAX_REDIRECTS {
             let proxy = if self.options.uses_proxy { jvm_proxy(&url)? } else { None };
             let response =
-                self.send(&url, proxy.as_deref(), headers, body).map_err(|it| HttpError::failed(&it, proxy))?;
-            let keeps_method = matches!((response.status.as_u16(), body), (307 | 308, _) | (301..=303, None));
+                self.send(method, &url, proxy.as_deref(), headers, body).map_err(|it| HttpError::failed(&it, proxy))?;
+            let keeps_method = matches!((response.status.as_u16(), method), (307 | 308, _) | (301..=303, "GET"));
             // TLS is never dropped, and credentials go to no other server.
             let is_safe =
                 |next: &Uri| next.scheme() == url.scheme() && (!has_credentials || next.authority() == url.authority());
@@ -108,13 +119,14 @@ impl Client {
 
     fn send(
         &self,
+        method: &str,
         url: &Uri,
         proxy: Option<&str>,
         headers: &[(&str, &str)],
         body: Option<&str>,
     ) -> Result<Response, ureq::Error> {
-        let mut request =
-            headers.iter().fold(Request::get(url), |request, (name, value)| request.header(*name, *value));
+        let request = Request::builder().method(method).uri(url);
+        let mut request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         let mut streams = StreamConnector { tls: self.tls.clone(), origin: None };
         let mut tunnel = None;
         match proxy {
@@ -139,7 +151,7 @@ impl Client {
         let connector = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default()).chain(streams);
         let agent = Agent::with_parts(config.build(), connector, DefaultResolver::default());
         let mut response = match body {
-            Some(body) => agent.run(request.method("POST").body(body)?)?,
+            Some(body) => agent.run(request.body(body)?)?,
             None => agent.run(request.body(())?)?,
         };
         Ok(Response {

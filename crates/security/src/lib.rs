@@ -22,5 +22,6 @@ pub use client::ClientSecurity;
 pub use dns::canonical_names;
 pub use listener::{CertificateProblem, ListenerSpec, SecuredListener, Severity, Target};
 pub use node::NodeSecurity;
+pub use pattern::{PatternError, translate_pattern};
 pub use properties::{Properties, Protocol, SecurityError};
 pub use tls::{PrincipalError, ServerTls, explain, for_host};

@@ -1,5 +1,5 @@
 //! Java's regular expressions and replacements, for an operator's rules. The engine backtracks, so a client's pattern
-//! must never get here.
+//! must never become a [`Pattern`].
 
 mod classes;
 mod translate;
@@ -15,7 +15,8 @@ const MAX_BACKTRACKS: usize = 100_000;
 
 /// Why a pattern cannot be compiled or applied. The caller must not go on to another rule, which could name another user.
 #[derive(Debug, Clone, thiserror::Error)]
-pub(crate) enum PatternError {
+#[allow(missing_docs)] // The messages describe the variants.
+pub enum PatternError {
     #[error("expected {0}")]
     Expected(&'static str),
     #[error("{0} is not supported; write the pattern without it")]
@@ -26,6 +27,14 @@ pub(crate) enum PatternError {
     Replacement,
     #[error("group {0} is in a repetition that can be empty; make it match at least one character, as in (a+)*")]
     AmbiguousGroup(usize),
+}
+
+/// A Java pattern in the syntax of fancy-regex. Unless `has_line_breaks`, it is valid only for texts without them.
+///
+/// # Errors
+/// The pattern is invalid, or has no translation.
+pub fn translate_pattern(java: &str, has_line_breaks: bool) -> Result<String, PatternError> {
+    Ok(translate(java, has_line_breaks)?.text)
 }
 
 pub(crate) struct Pattern {
