@@ -47,13 +47,7 @@ pub(crate) fn check_host(request: &Request, allowed: &[String]) -> Result<()> {
 
 /// Rejects a form that does not come from one of the console's own pages.
 pub(crate) fn check_form(request: &Request, expected: &Token, token: &str) -> Result<()> {
-    // Browsers send Sec-Fetch-Site only to HTTPS and loopback addresses.
-    let is_same_origin = match (header_text(request, "sec-fetch-site"), header_text(request, "origin")) {
-        (Some(site), _) => site == "same-origin",
-        (None, Some(origin)) => origin.split_once("://").map(|(_, host)| host) == header_text(request, "host"),
-        (None, None) => true,
-    };
-    if is_same_origin && expected.matches(token) {
+    if milena_http::is_same_origin(request) && expected.matches(token) {
         return Ok(());
     }
     Err(PageError::forbidden("The form has expired or comes from another site. Reload the page and try again."))

@@ -1,4 +1,4 @@
-//! The `Host` header, and its check against DNS rebinding.
+//! The `Host` header, and the checks against DNS rebinding and forged requests.
 
 use std::net::IpAddr;
 
@@ -16,6 +16,17 @@ pub fn is_allowed_host(request: &Request, allowed: &[String]) -> bool {
     let (name, _) = host(request);
     let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
     is_address || allowed.iter().map(String::as_str).chain(["localhost"]).any(|it| it.eq_ignore_ascii_case(name))
+}
+
+/// False if a browser has sent the request for a page of another origin.
+pub fn is_same_origin(request: &Request) -> bool {
+    let text = |name: &str| request.headers().get(name).map(|value| value.to_str().unwrap_or_default());
+    // Browsers send Sec-Fetch-Site only to HTTPS and loopback addresses.
+    match (text("sec-fetch-site"), text("origin")) {
+        (Some(site), _) => site == "same-origin",
+        (None, Some(origin)) => origin.split_once("://").map(|(_, host)| host) == text("host"),
+        (None, None) => true,
+    }
 }
 
 #[cfg(test)]

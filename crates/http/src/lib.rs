@@ -1,5 +1,5 @@
-//! The HTTP/1.1 server of the metrics endpoint and the web console. It limits connections, headers, bodies and time, and
-//! leaves routing to its handler.
+//! The HTTP/1.1 server of the metrics endpoint, the web console and the schema registry. It limits connections, headers,
+//! bodies and time, and leaves routing to its handler.
 
 mod body;
 mod host;
@@ -12,12 +12,13 @@ use std::sync::Arc;
 
 pub use body::Body;
 use bytes::Bytes;
-pub use host::{host, is_allowed_host};
+pub use host::{host, is_allowed_host, is_same_origin};
 use hyper::header::HeaderValue;
 pub use hyper::{HeaderMap, Method, StatusCode, header};
+use rustls::pki_types::CertificateDer;
 pub use server::{Options, Server, TlsSource};
 
-/// A request with its whole body. Its extensions hold a [`Peer`].
+/// A request with its whole body. Its extensions hold a [`Peer`], and an `Arc` of its [`Connection`].
 pub type Request = hyper::Request<Bytes>;
 /// A response.
 pub type Response = hyper::Response<Body>;
@@ -33,6 +34,13 @@ pub struct Peer {
     pub address: SocketAddr,
     /// Whether the connection uses TLS.
     pub is_tls: bool,
+}
+
+/// The state that the requests of one connection share.
+#[derive(Debug, Default)]
+pub struct Connection {
+    /// The client's verified certificate chain, if it has sent one.
+    pub certificates: Vec<CertificateDer<'static>>,
 }
 
 /// A response whose content type browsers must not guess.

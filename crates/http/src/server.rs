@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
-use std::rc::Weak;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -17,17 +17,21 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::socket::Socket;
-use crate::{Handler, Peer, Request, Response, StatusCode, text};
+use crate::{Connection, Handler, Peer, Request, Response, StatusCode, text};
 
 /// Limits the request line with the headers, and the buffered part of a streamed response.
 const MAX_BUFFER_BYTES: usize = 64 << 10;
+/// A larger request body counts against [`Options::max_large_bodies`].
+const MAX_SMALL_BODY_BYTES: u64 = 16 << 10;
+/// Closed connections are removed once in this many accepts, because that scans all open ones.
+const SWEEP_INTERVAL: usize = 32;
 /// The pause after a failed `accept`, and while all connections are busy.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// A new connection is not idle for this long, because its first message may be on the way.
@@ -45,10 +49,14 @@ pub struct Options {
     pub max_connections: usize,
     /// A larger request body gets status 413.
     pub max_body_bytes: usize,
+    /// The requests in progress that may have a body above 16 KiB. Others wait.
+    pub max_large_bodies: usize,
     /// The timeout of a TLS handshake, of the next request's headers, of its body, and of a blocked write.
     pub io_timeout: Duration,
     /// A slower handler is dropped, with status 504. A streamed body has no time limit.
     pub handler_timeout: Duration,
+    /// The response to a request that exceeds a limit or has a malformed body.
+    pub error_response: fn(StatusCode) -> Response,
 }
 
 impl Default for Options {
@@ -57,8 +65,10 @@ impl Default for Options {
             tls: None,
             max_connections: 128,
             max_body_bytes: 4 << 20,
+            max_large_bodies: 128,
             io_timeout: Duration::from_secs(30),
             handler_timeout: Duration::from_secs(90),
+            error_response: |status| text(status, format!("{status}\n")),
         }
     }
 }
@@ -110,9 +120,17 @@ impl Drop for Server {
 }
 
 /// The task of an open connection, and its [`Activity`](crate::socket::Activity).
-type Connection = (tokio::task::JoinHandle<()>, Weak<Cell<Instant>>);
+type OpenConnection = (tokio::task::JoinHandle<()>, Weak<Cell<Instant>>);
+
+/// The state that all connections share.
+struct Shared {
+    options: Options,
+    handler: Handler,
+    large_bodies: Semaphore,
+}
 
 async fn accept(listener: TcpListener, options: Options, handler: Handler) {
+    let shared = Rc::new(Shared { large_bodies: Semaphore::new(options.max_large_bodies), options, handler });
     let mut open = Vec::new();
     loop {
         let accepted = listener.accept().await.and_then(|it| it.0.set_nodelay(true).map(|()| it));
@@ -120,11 +138,12 @@ async fn accept(listener: TcpListener, options: Options, handler: Handler) {
             sleep(ACCEPT_BACKOFF).await;
             continue;
         };
-        free_a_slot(&mut open, options.max_connections).await;
-        let socket = Socket::new(stream, options.io_timeout);
-        let (activity, options, handler) = (socket.activity(), options.clone(), Arc::clone(&handler));
+        free_a_slot(&mut open, shared.options.max_connections).await;
+        let socket = Socket::new(stream, shared.options.io_timeout);
+        let activity = socket.activity();
+        let shared = Rc::clone(&shared);
         let task = spawn_local(async move {
-            if let Err(error) = serve(socket, address, &options, &handler).await {
+            if let Err(error) = serve(socket, address, &shared).await {
                 tracing::debug!("closed the HTTP connection from {address}: {error}");
             }
         });
@@ -133,11 +152,13 @@ async fn accept(listener: TcpListener, options: Options, handler: Handler) {
 }
 
 /// At the limit, closes the oldest idle connection, so that a client that leaks connections cannot fail the probes.
-async fn free_a_slot(open: &mut Vec<Connection>, max_connections: usize) {
+async fn free_a_slot(open: &mut Vec<OpenConnection>, max_connections: usize) {
     loop {
         // Lets the previous connection read its request, and a closed one end.
         tokio::task::yield_now().await;
-        open.retain(|(task, _)| !task.is_finished());
+        if open.len() >= max_connections || open.len().is_multiple_of(SWEEP_INTERVAL) {
+            open.retain(|(task, _)| !task.is_finished());
+        }
         if open.len() < max_connections {
             return;
         }
@@ -157,17 +178,25 @@ trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 
-async fn serve(socket: Socket, address: SocketAddr, options: &Options, handler: &Handler) -> io::Result<()> {
+async fn serve(socket: Socket, address: SocketAddr, shared: &Shared) -> io::Result<()> {
+    let options = &shared.options;
+    let mut connection = Connection::default();
     let activity = &socket.activity();
     let stream: Box<dyn Stream> = match &options.tls {
-        Some(config) => Box::new(timeout(options.io_timeout, handshake(socket, config)).await??),
+        Some(config) => {
+            let stream = timeout(options.io_timeout, handshake(socket, config)).await??;
+            connection.certificates = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+            Box::new(stream)
+        }
         None => Box::new(socket),
     };
     let peer = Peer { address, is_tls: options.tls.is_some() };
-    let service = service_fn(|request| async move {
+    let connection = &Arc::new(connection);
+    let service = service_fn(|mut request: hyper::Request<Incoming>| async move {
         let in_progress = activity.upgrade();
-        let response = respond(request, peer, options, handler).await;
-        let response = response.unwrap_or_else(|status| text(status, format!("{status}\n")));
+        request.extensions_mut().insert(peer);
+        request.extensions_mut().insert(Arc::clone(connection));
+        let response = respond(request, shared).await.unwrap_or_else(options.error_response);
         // The closure lives as long as the body.
         let hold = move |never: Infallible| {
             let _held = &in_progress;
@@ -192,25 +221,28 @@ async fn handshake(socket: Socket, config: &TlsSource) -> io::Result<TlsStream<S
     Ok(stream)
 }
 
-async fn respond(
-    request: hyper::Request<Incoming>,
-    peer: Peer,
-    options: &Options,
-    handler: &Handler,
-) -> Result<Response, StatusCode> {
-    let (mut head, body) = request.into_parts();
-    head.extensions.insert(peer);
-    let body = timeout(options.io_timeout, read_body(body, options.max_body_bytes)).await;
-    let request = Request::from_parts(head, body.map_err(|_| StatusCode::REQUEST_TIMEOUT)??);
-    timeout(options.handler_timeout, handler(request)).await.map_err(|_| StatusCode::GATEWAY_TIMEOUT)
+async fn respond(request: hyper::Request<Incoming>, shared: &Shared) -> Result<Response, StatusCode> {
+    let Shared { options, handler, .. } = shared;
+    let (head, body) = request.into_parts();
+    let read = timeout(options.io_timeout, read_body(body, shared)).await;
+    let (body, _permit) = read.map_err(|_| StatusCode::REQUEST_TIMEOUT)??;
+    let response = handler(Request::from_parts(head, body));
+    timeout(options.handler_timeout, response).await.map_err(|_| StatusCode::GATEWAY_TIMEOUT)
 }
 
 /// Copies the chunks, because each of many small ones could keep a whole read buffer alive.
-async fn read_body(mut body: Incoming, max_bytes: usize) -> Result<Bytes, StatusCode> {
+async fn read_body(mut body: Incoming, shared: &Shared) -> Result<(Bytes, Option<SemaphorePermit<'_>>), StatusCode> {
     let mut bytes = Vec::new();
-    while body.size_hint().lower().saturating_add(bytes.len() as u64) <= max_bytes as u64 {
-        let Some(frame) = body.frame().await else { return Ok(bytes.into()) };
+    let mut permit = None;
+    loop {
+        let size = body.size_hint().lower().saturating_add(bytes.len() as u64);
+        if size > shared.options.max_body_bytes as u64 {
+            return Err(StatusCode::PAYLOAD_TOO_LARGE);
+        }
+        if size > MAX_SMALL_BODY_BYTES && permit.is_none() {
+            permit = shared.large_bodies.acquire().await.ok();
+        }
+        let Some(frame) = body.frame().await else { return Ok((bytes.into(), permit)) };
         bytes.extend_from_slice(&frame.map_err(|_| StatusCode::BAD_REQUEST)?.into_data().unwrap_or_default());
     }
-    Err(StatusCode::PAYLOAD_TOO_LARGE)
 }

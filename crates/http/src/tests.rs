@@ -64,6 +64,25 @@ fn bodies_and_headers_are_limited() {
 }
 
 #[test]
+fn a_client_that_sends_all_of_a_rejected_body_gets_the_response() {
+    let server = start(Options::default());
+    let mut stream = send(&server, "/", "content-length: 16000000\r\n\r\n");
+    stream.write_all(&vec![0; 16_000_000]).unwrap();
+    assert!(receive(stream).starts_with("HTTP/1.1 413"));
+}
+
+#[test]
+fn only_large_bodies_wait_for_the_budget() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let [large, small] = [20_000, 16_000].map(|size| {
+        send_to(listener.local_addr().unwrap(), "/", &format!("content-length: {size}\r\n\r\n{}", "x".repeat(size)))
+    });
+    let _server = start_on(listener, Options { max_large_bodies: 0, io_timeout: SHORT, ..Options::default() });
+    assert!(receive(small).starts_with("HTTP/1.1 200"));
+    assert!(receive(large).starts_with("HTTP/1.1 408"));
+}
+
+#[test]
 fn a_stalled_or_failed_request_frees_its_connection() {
     let options = Options { max_connections: 1, io_timeout: SHORT, handler_timeout: SHORT, ..Options::default() };
     let server = start(options.clone());
