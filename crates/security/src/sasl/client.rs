@@ -89,6 +89,12 @@ impl Login {
         Ok(Self { mechanism, secret })
     }
 
+    /// The user name and the password of a PLAIN or SCRAM login.
+    pub fn user_and_password(&self) -> Option<(&str, &str)> {
+        let Secret::Password(account) = &self.secret else { return None };
+        Some((&account.user, &account.password))
+    }
+
     /// Whether an identity provider has yet to grant a token, so that [`begin`](Self::begin) may take long.
     pub fn needs_first_token(&self) -> bool {
         matches!(&self.secret, Secret::Token(source) if source.needs_first_token())
