@@ -1,6 +1,7 @@
 //! Parses input records from text lines ([`lines`]) or JSON ([`json`]). Records borrow from the line, so they need no
 //! allocation unless a field must be rewritten.
 
+pub(crate) mod encoder;
 pub mod json;
 pub mod lines;
 pub mod text;
@@ -8,11 +9,12 @@ pub mod text;
 use std::borrow::Cow;
 
 use milena_client::{Delivery, Error, Header, Producer, Record, Transaction};
-use milena_schema::Codec;
 use smallvec::SmallVec;
 
 /// A header: its key, and its value unless that is null.
 pub type InputHeader<'l> = (Cow<'l, str>, Option<Cow<'l, [u8]>>);
+/// The headers of a record, in their order.
+pub type InputHeaders<'l> = SmallVec<[InputHeader<'l>; 4]>;
 
 /// A parsed input record.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -22,7 +24,7 @@ pub struct InputRecord<'l> {
     /// The value, unless it is null.
     pub value: Option<Cow<'l, [u8]>>,
     /// The headers, in their order.
-    pub headers: SmallVec<[InputHeader<'l>; 4]>,
+    pub headers: InputHeaders<'l>,
     /// The target partition, if given.
     pub partition: Option<i32>,
     /// The timestamp in ms since the epoch, if given.
@@ -59,39 +61,6 @@ impl InputRecord<'_> {
         let headers = self.headers.iter().map(|(key, value)| key.len() + length(value));
         length(&self.key) + length(&self.value) + headers.sum::<usize>()
     }
-}
-
-/// The schemas that keys and values are encoded with.
-#[derive(Default)]
-pub struct Encoders {
-    /// The schema of keys.
-    pub key: Option<Codec>,
-    /// The schema of values.
-    pub value: Option<Codec>,
-}
-
-impl Encoders {
-    /// Encodes the key and the value, where they have a schema. Nulls stay null.
-    pub fn apply<'l>(&self, mut record: InputRecord<'l>) -> Result<InputRecord<'l>, String> {
-        for (name, codec, field) in [("key", &self.key, &mut record.key), ("value", &self.value, &mut record.value)] {
-            if let (Some(codec), Some(text)) = (codec, field) {
-                *text = encode(name, codec, text)?.into();
-            }
-        }
-        Ok(record)
-    }
-}
-
-/// Encodes JSON text. `name` is for errors.
-pub fn encode(name: &str, codec: &Codec, json: &[u8]) -> Result<Vec<u8>, String> {
-    let json = json.strip_prefix(text::BOM).unwrap_or(json);
-    let value = serde_json::from_slice(json).map_err(|error| match error.line() {
-        ..=1 => format!("the {name} is not JSON: {}", json::describe(&error)),
-        _ => format!("the {name} is not JSON: {error}"),
-    })?;
-    codec
-        .encode_parsed(&value, Some(json.trim_ascii()))
-        .map_err(|error| format!("the {name} does not match its schema: {error}"))
 }
 
 /// The destination of records.

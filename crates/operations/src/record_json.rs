@@ -17,9 +17,22 @@ pub struct JsonRecord<'a> {
     pub value: Option<&'a [u8]>,
 }
 
+/// The `key_schema` or `value_schema` of a part that a schema was to decode, but that is printed unchanged.
+pub const UNDECODED: &str = "none";
+
+/// How a key or value is written.
+pub enum JsonPart {
+    /// As its bytes, since no schema applies.
+    Plain,
+    /// As its bytes, marked so that a copy does not encode them.
+    Undecoded,
+    /// As JSON text, with a description of its schema.
+    Decoded(String, Value),
+}
+
 impl JsonRecord<'_> {
-    /// The object. `decoded` has the key and the value where a schema applies.
-    pub fn to_json(&self, decoded: [Option<Value>; 2]) -> Value {
+    /// Appends the object and a line feed. `parts` are the key and the value.
+    pub fn write_line(&self, parts: &[JsonPart; 2], out: &mut Vec<u8>) {
         let mut object = json!({
             "topic": self.topic,
             "partition": self.partition,
@@ -32,14 +45,34 @@ impl JsonRecord<'_> {
             object
         });
         object["headers"] = headers.collect();
-        for ((name, bytes), decoded) in [("key", self.key), ("value", self.value)].into_iter().zip(decoded) {
-            match decoded {
-                Some(json) => object[name] = json,
-                None => put(&mut object, name, bytes),
+        for (name, part) in ["key_schema", "value_schema"].into_iter().zip(parts) {
+            match part {
+                JsonPart::Plain => {}
+                JsonPart::Undecoded => object[name] = UNDECODED.into(),
+                JsonPart::Decoded(_, schema) => object[name] = schema.clone(),
             }
         }
-        object
+        write_members(b'{', &object, out);
+        for ((name, bytes), part) in [("key", self.key), ("value", self.value)].into_iter().zip(parts) {
+            if let JsonPart::Decoded(json, _) = part {
+                // A `Value` would round its numbers.
+                [",\"", name, "\":", json].iter().for_each(|text| out.extend_from_slice(text.as_bytes()));
+            } else {
+                let mut member = json!({});
+                put(&mut member, name, bytes);
+                write_members(b',', &member, out);
+            }
+        }
+        out.extend_from_slice(b"}\n");
     }
+}
+
+/// Appends `separator` and the members of an object, without its braces.
+fn write_members(separator: u8, object: &Value, out: &mut Vec<u8>) {
+    let start = out.len();
+    serde_json::to_writer(&mut *out, object).expect("a value is valid JSON");
+    out[start] = separator;
+    out.pop();
 }
 
 /// Stores valid UTF-8 as a string under `name`, and other bytes as base64 under `{name}_base64`.

@@ -1,62 +1,111 @@
-//! A compiled schema, and the Confluent wire format: a zero byte, the schema id in 4 big-endian bytes, for Protobuf the
-//! path of the message type, and the payload.
+//! A compiled schema of any format, which converts records to and from JSON.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use prost_reflect::MessageDescriptor;
 use serde_json::Value;
 
 use crate::avro::Avro;
-use crate::json::Validator;
+use crate::json::graph::Graph;
+use crate::json_value::{Comments, Json, parse_documents};
+use crate::origin::lost_number;
+use crate::protobuf::Protobuf;
 use crate::source::Source;
-use crate::{Format, MAX_RECORD_BYTES, Result, SchemaError, protobuf};
+use crate::{Format, Frame, MAX_RECORD_BYTES, Origin, Result, SchemaError, SchemaId};
 
 /// Converts the records of one schema. Cheap to clone.
 #[derive(Clone)]
 pub struct Codec {
     schema: Schema,
-    /// The id in the registry. Without one, records are written without a header.
-    id: Option<u32>,
+    fingerprint: u64,
+    /// The id in the registry. Without an id or a GUID, only the payload is written.
+    pub(crate) id: Option<SchemaId>,
+    pub(crate) guid: Option<SchemaId>,
 }
 
 #[derive(Clone)]
 enum Schema {
     Avro(Arc<Avro>),
-    Protobuf(MessageDescriptor),
+    Protobuf(Protobuf),
     /// Decoding does not validate, so it works with a schema that cannot be compiled.
-    Json(Result<Arc<Validator>>),
+    Json(Result<Arc<Graph>>),
 }
 
-/// Splits a record in the wire format into its schema id and the rest. Ids start at 1.
-pub(crate) fn split_header(record: &[u8]) -> Option<(u32, &[u8])> {
-    let (id, rest) = record.strip_prefix(&[0])?.split_first_chunk()?;
-    (i32::from_be_bytes(*id) > 0).then_some((u32::from_be_bytes(*id), rest))
+/// How Avro's dates, times and UUIDs are shown. Both forms can be encoded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogicalTypes {
+    /// As their underlying type, such as a number.
+    Underlying,
+    /// As text, such as `2026-12-01T10:00:00Z`.
+    Readable,
+}
+
+/// A decoded key or value.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Decoded {
+    /// Compact JSON, whose numbers have all their digits.
+    pub json: String,
+    /// Its schema.
+    pub origin: Origin,
+}
+
+/// An encoded key or value, before its schema is named.
+pub struct Encoded<'c> {
+    codec: &'c Codec,
+    payload: Vec<u8>,
+}
+
+impl Encoded<'_> {
+    /// The payload, after the schema's id if that is known.
+    pub fn with_prefix(self) -> Vec<u8> {
+        match self.codec.id {
+            Some(id) => [self.codec.prefix(id), self.payload].concat(),
+            None => self.payload,
+        }
+    }
+
+    /// The value of [`Part::header`](crate::Part::header) unless the schema is from a file, and the payload.
+    pub fn with_header(self) -> (Option<Vec<u8>>, Vec<u8>) {
+        // An older registry has no GUIDs, and deserializers accept an id in the header too.
+        (self.codec.guid.or(self.codec.id).map(|id| self.codec.prefix(id)), self.payload)
+    }
 }
 
 impl Codec {
+    /// Compiles a stored schema. `references` are names and texts, each after its own references.
+    ///
+    /// # Errors
+    /// The schema is invalid.
+    pub fn new(format: Format, text: &str, references: Vec<(String, String)>) -> Result<Self> {
+        Self::compile(Source { format, text: text.to_owned(), references, path: None })
+    }
+
     /// Compiles an `.avsc`, `.proto` or `.json` file. `message` names a Protobuf message type; the default is the first.
     ///
     /// # Errors
     /// A file is missing or invalid, or has no such message type.
     pub fn from_file(path: &Path, message: Option<&str>) -> Result<Self> {
-        Self::compile(Source::from_file(path)?, None)?.select(message)
+        Self::compile(Source::from_file(path)?)?.select(message)
     }
 
-    pub(crate) fn compile(source: Source, id: Option<u32>) -> Result<Self> {
+    pub(crate) fn compile(source: Source) -> Result<Self> {
+        let fingerprint = source.fingerprint();
         let schema = match source.format {
             Format::Avro => Schema::Avro(Arc::new(Avro::compile(&source)?)),
-            Format::Protobuf => Schema::Protobuf(protobuf::compile(source)?),
-            Format::Json => Schema::Json(Validator::compile(source).map(Arc::new)),
+            Format::Protobuf => Schema::Protobuf(Protobuf::compile(&source)?),
+            Format::Json => Schema::Json(Graph::compile(&source).map(Arc::new)),
         };
-        Ok(Self { schema, id })
+        Ok(Self { schema, fingerprint, id: None, guid: None })
     }
 
-    /// Selects the message type, and checks that the schema can encode.
-    pub(crate) fn select(mut self, message: Option<&str>) -> Result<Self> {
+    /// Selects a Protobuf message type.
+    ///
+    /// # Errors
+    /// The schema has no such type, or cannot encode.
+    pub fn select(mut self, message: Option<&str>) -> Result<Self> {
         match (&mut self.schema, message) {
             (Schema::Json(Err(error)), _) => return Err(error.clone()),
-            (Schema::Protobuf(selected), Some(name)) => *selected = protobuf::find(&selected.parent_file(), name)?,
+            (Schema::Protobuf(selected), Some(name)) => *selected = selected.find(name)?,
             (_, Some(_)) => return Err(SchemaError::Config("only a Protobuf schema has message types".to_owned())),
             (_, None) => {}
         }
@@ -72,64 +121,180 @@ impl Codec {
         }
     }
 
-    /// Encodes a value, in the wire format if the schema is from a registry.
+    /// The id, or else the GUID. `None` for a file.
+    pub fn id(&self) -> Option<SchemaId> {
+        self.id.or(self.guid)
+    }
+
+    /// Whether a record was decoded with a schema of the same text.
+    pub fn is_schema_of(&self, origin: &Origin) -> bool {
+        self.fingerprint == origin.fingerprint && self.format() == origin.format
+    }
+
+    fn prefix(&self, id: SchemaId) -> Vec<u8> {
+        let mut prefix = id.to_bytes();
+        if let Schema::Protobuf(message) = &self.schema {
+            message.write_path(&mut prefix);
+        }
+        prefix
+    }
+
+    /// Encodes a value, after the id if the schema is from a registry.
     ///
     /// # Errors
     /// The value does not match the schema.
     pub fn encode(&self, value: &Value) -> Result<Vec<u8>> {
-        self.encode_parsed(value, None)
+        self.encode_text(&value.to_string()).map(Encoded::with_prefix)
     }
 
-    /// As [`encode`](Self::encode). A JSON Schema record keeps the `text` that the value was parsed from, and so all
-    /// digits of its numbers.
-    pub fn encode_parsed(&self, value: &Value, text: Option<&[u8]>) -> Result<Vec<u8>> {
-        let mut record = Vec::new();
-        if let Some(id) = self.id {
-            record.push(0);
-            record.extend(id.to_be_bytes());
-            if let Schema::Protobuf(message) = &self.schema {
-                protobuf::write_path(message, &mut record);
-            }
-        }
+    /// Encodes JSON text. A JSON Schema record is that text.
+    ///
+    /// # Errors
+    /// The text is not JSON, or does not match the schema.
+    pub fn encode_text(&self, json: &str) -> Result<Encoded<'_>> {
+        let value = parse(json)?;
+        let mut payload = Vec::new();
         match &self.schema {
-            Schema::Avro(avro) => avro.encode(value, &mut record)?,
-            Schema::Protobuf(message) => protobuf::encode(message, value, &mut record)?,
-            Schema::Json(validator) => {
-                validator.as_ref().map_err(Clone::clone)?.validate(value)?;
-                record.extend(text.map_or_else(|| value.to_string().into_bytes(), <[u8]>::to_vec));
+            Schema::Avro(avro) => avro.encode(&value, self.id().is_some(), &mut payload)?,
+            Schema::Protobuf(message) => message.encode(&value.to_serde(), &mut payload)?,
+            Schema::Json(graph) => {
+                graph.as_ref().map_err(Clone::clone)?.validate(&value, json.len())?;
+                payload.extend_from_slice(json.as_bytes());
             }
         }
-        Ok(record)
+        Ok(Encoded { codec: self, payload })
     }
 
-    /// Decodes a record with or without the header of the wire format.
+    /// Encodes the JSON of a decoded record.
+    ///
+    /// # Errors
+    /// It does not match the schema, or the copy would have another type, lose a field or round a number.
+    pub fn encode_copy(&self, json: &str, origin: &Origin) -> Result<Encoded<'_>> {
+        if origin.has_unknown_fields {
+            return Err(SchemaError::Lossy("the original has fields that its schema lacks".to_owned()));
+        }
+        if let (Some(old), Some(new)) = (origin.type_name.as_deref(), self.schema.type_name())
+            && origin.format == self.format()
+            && old != new
+        {
+            return Err(SchemaError::Lossy(format!("its type would change from {old} to {new}")));
+        }
+        let encoded = self.encode_text(json)?;
+        if !self.is_schema_of(origin) {
+            let copy = self.decode_payload(&self.schema, &encoded.payload, self.id(), LogicalTypes::Underlying)?;
+            if let Some(number) = lost_number(parse(json)?, parse(&copy.json)?) {
+                return Err(SchemaError::Lossy(format!("the number {number:.100} would be rounded")));
+            }
+        }
+        Ok(encoded)
+    }
+
+    /// Decodes a record with or without a schema id, and rounds its numbers to 64 bits.
+    ///
+    /// # Errors
+    /// As [`decode_text`](Self::decode_text).
+    pub fn decode(&self, record: &[u8]) -> Result<Value> {
+        Ok(parse(&self.decode_text(record, None, LogicalTypes::Underlying)?.json)?.to_serde())
+    }
+
+    /// Decodes a record with or without a schema id. `header` is as for [`Frame::parse`].
     ///
     /// # Errors
     /// The record does not match the schema, or is too large or too deeply nested.
-    pub fn decode(&self, record: &[u8]) -> Result<Value> {
-        match split_header(record) {
-            None => self.decode_payload(record, false),
-            Some((id, rest)) if self.id == Some(id) => self.decode_payload(rest, true),
-            // An Avro record without a header can start with a zero byte too.
-            Some((id, rest)) => self.decode_payload(record, false).or_else(|_| match self.id {
-                Some(own) => Err(SchemaError::Record(format!("written with schema {id}, not with {own}"))),
-                None => self.decode_payload(rest, true),
-            }),
+    pub fn decode_text(&self, record: &[u8], header: Option<&[u8]>, logical_types: LogicalTypes) -> Result<Decoded> {
+        let bare = || self.decode_payload(&self.schema, record, None, logical_types);
+        let Some(frame) = Frame::parse(record, header)? else { return bare() };
+        let is_own = [self.id, self.guid].contains(&Some(frame.id));
+        // An Avro record without an id can start with a zero byte too.
+        if !is_own
+            && header.is_none()
+            && let Ok(decoded) = bare()
+        {
+            return Ok(decoded);
         }
+        if let Some(own) = self.id().filter(|_| !is_own) {
+            return Err(SchemaError::Record(format!("written with schema {}, not with {own}", frame.id)));
+        }
+        let (schema, payload) = self.open(frame).map_err(|error| self.undecodable(&error))?;
+        self.decode_payload(&schema, payload, Some(frame.id), logical_types)
     }
 
-    fn decode_payload(&self, mut bytes: &[u8], has_header: bool) -> Result<Value> {
+    /// The schema with the Protobuf message type that the frame names, and the payload.
+    fn open<'r>(&self, mut frame: Frame<'r>) -> Result<(Schema, &'r [u8])> {
+        let Schema::Protobuf(message) = &self.schema else { return Ok((self.schema.clone(), frame.body)) };
+        let indexes = frame.header_rest.as_mut().unwrap_or(&mut frame.body);
+        Ok((Schema::Protobuf(message.read_path(indexes)?), frame.body))
+    }
+
+    fn decode_payload(&self, schema: &Schema, bytes: &[u8], id: Option<SchemaId>, logical_types: LogicalTypes) -> Result<Decoded> {
         if bytes.len() > MAX_RECORD_BYTES {
             return Err(SchemaError::Record(format!("records over {} MiB are not decoded", MAX_RECORD_BYTES >> 20)));
         }
-        let value = match &self.schema {
-            Schema::Avro(avro) => avro.decode(bytes),
-            Schema::Protobuf(message) if has_header => {
-                protobuf::read_path(&message.parent_file(), &mut bytes).and_then(|it| protobuf::decode(it, bytes))
-            }
-            Schema::Protobuf(message) => protobuf::decode(message.clone(), bytes),
-            Schema::Json(_) => serde_json::from_slice(bytes).map_err(SchemaError::record),
+        let decoded = match schema {
+            Schema::Avro(avro) => avro.decode(bytes, id.is_some(), logical_types).map(|json| (json, false)),
+            Schema::Protobuf(message) => message.decode(bytes).map(|(value, has_unknown)| (value.to_string(), has_unknown)),
+            Schema::Json(_) => text(bytes).and_then(parse).map(|value| (value.to_string(), false)),
         };
-        value.map_err(|error| SchemaError::Record(format!("cannot decode as {}: {error}", self.format().name())))
+        let (json, has_unknown_fields) = decoded.map_err(|error| self.undecodable(&error))?;
+        let origin = Origin {
+            format: self.format(),
+            id: self.id().map(|own| id.unwrap_or(own)),
+            type_name: schema.type_name().map(str::to_owned),
+            fingerprint: self.fingerprint,
+            is_null: json == "null",
+            has_unknown_fields,
+        };
+        Ok(Decoded { json, origin })
     }
+
+    fn undecodable(&self, cause: &SchemaError) -> SchemaError {
+        SchemaError::Record(format!("cannot decode as {}: {cause}", self.format().name()))
+    }
+
+    /// Checks the payload of a record that names this schema.
+    ///
+    /// # Errors
+    /// It does not match the schema, or exceeds a limit.
+    pub fn check(&self, frame: Frame<'_>) -> Result<()> {
+        match self.open(frame)? {
+            (Schema::Avro(avro), payload) => avro.check(payload),
+            (Schema::Protobuf(message), payload) => message.check(payload),
+            (Schema::Json(graph), payload) => {
+                // This parser limits the number of values, and so the memory.
+                let documents = parse_documents(text(payload)?, &[], Comments::Rejected).map_err(of_record)?;
+                graph?.validate(&documents[0], payload.len())
+            }
+        }
+    }
+
+    /// The subject of a record under `RecordNameStrategy`: the full name of its type, or a JSON Schema's title.
+    ///
+    /// # Errors
+    /// The record names a Protobuf message type that the schema lacks.
+    pub fn record_name(&self, frame: Frame<'_>) -> Result<Option<String>> {
+        Ok(self.open(frame)?.0.type_name().map(str::to_owned))
+    }
+}
+
+impl Schema {
+    fn type_name(&self) -> Option<&str> {
+        match self {
+            Self::Avro(avro) => avro.name(),
+            Self::Protobuf(message) => Some(message.full_name()),
+            Self::Json(graph) => graph.as_ref().ok()?.title.as_deref(),
+        }
+    }
+}
+
+fn text(payload: &[u8]) -> Result<&str> {
+    str::from_utf8(payload).map_err(SchemaError::record)
+}
+
+fn parse(json: &str) -> Result<Json> {
+    Json::parse(json).map_err(of_record)
+}
+
+/// The JSON parser reports its errors as those of a schema.
+fn of_record(error: SchemaError) -> SchemaError {
+    if let SchemaError::Schema(cause) = error { SchemaError::Record(cause) } else { error }
 }

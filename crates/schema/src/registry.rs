@@ -1,26 +1,27 @@
 //! Reads schemas from a Confluent-compatible registry, and caches them.
 
+mod cache;
 mod http;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::collections::BTreeSet;
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
+use self::cache::{Cache, Entry};
 use self::http::Http;
-use crate::codec::split_header;
+pub use self::http::RequestError;
+use crate::limits::MAX_REFERENCES;
 use crate::source::Source;
-use crate::{Codec, Format, Result, SchemaError};
+use crate::wire::parse_uuid;
+use crate::{Codec, Decoded, Format, Frame, LogicalTypes, Result, SchemaError, SchemaId};
 
-const MAX_CACHED: usize = 1000;
 /// Maximum size of the text of the cached schemas, and of one schema with its references.
 const MAX_SOURCE_BYTES: usize = 8 << 20;
-/// Maximum direct and indirect references of a schema.
-const MAX_REFERENCES: usize = 200;
-/// How long a failure is remembered, so that a topic full of bad records does not cause a request for each.
-const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// Maximum length of a chain of references. Other registries allow more than Milena's.
+const MAX_CHAIN: usize = 200;
 const ESCAPED_IN_SUBJECT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
 /// A schema registry.
@@ -38,15 +39,14 @@ pub enum Selector<'s> {
     Subject(&'s str, Option<u32>),
 }
 
-/// A record that was in the Confluent wire format.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Decoded {
-    /// The record as JSON.
-    pub value: Value,
-    /// The schema's language.
-    pub format: Format,
-    /// The schema's id.
-    pub id: u32,
+/// A subject as a part of a URL.
+pub fn escape_subject(subject: &str) -> String {
+    utf8_percent_encode(subject, ESCAPED_IN_SUBJECT).to_string()
+}
+
+/// The prefix `:.context:` of a subject, or the empty string.
+fn context_of(subject: &str) -> &str {
+    subject.strip_prefix(":.").and_then(|rest| rest.find(':')).map_or("", |end| &subject[..end + 3])
 }
 
 impl RegistryClient {
@@ -63,14 +63,29 @@ impl RegistryClient {
         Ok(Http::new(&Vec::from_iter(properties))?.map(|http| Self { http, cache: Mutex::default() }))
     }
 
-    /// Decodes a record with the schema that its header names. `None` if it is not in the wire format.
+    /// Sends a request, and returns the JSON of its response. A request of any method is retried, so it must be
+    /// idempotent. `path` includes the query.
+    ///
+    /// # Errors
+    /// The registry is unavailable, or responds with an error.
+    pub fn request(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Value, RequestError> {
+        self.http.request(method, path, body.map(Value::to_string).as_deref())
+    }
+
+    /// Decodes a record with the schema that it names, if any. `header` is as for [`Frame::parse`], and `subject` as for
+    /// [`by_id`](Self::by_id).
     ///
     /// # Errors
     /// The schema cannot be loaded, or the record does not match it.
-    pub fn decode(&self, record: &[u8]) -> Result<Option<Decoded>> {
-        let Some((id, _)) = split_header(record) else { return Ok(None) };
-        let codec = self.by_id(id)?;
-        Ok(Some(Decoded { value: codec.decode(record)?, format: codec.format(), id }))
+    pub fn decode(&self, record: &[u8], header: Option<&[u8]>, subject: &str, logical_types: LogicalTypes) -> Result<Option<Decoded>> {
+        let Some(frame) = Frame::parse(record, header)? else { return Ok(None) };
+        let codec = self.by_id(frame.id, subject).map_err(|error| match error {
+            SchemaError::NotFound(cause) if header.is_some() => {
+                SchemaError::NotFound(format!("its header names an unknown schema: {cause}"))
+            }
+            other => other,
+        })?;
+        codec.decode_text(record, header, logical_types).map(Some)
     }
 
     /// Loads a schema. `message` names a Protobuf message type; the default is the first.
@@ -78,71 +93,134 @@ impl RegistryClient {
     /// # Errors
     /// The schema cannot be loaded, or has no such message type.
     pub fn codec(&self, selector: Selector<'_>, message: Option<&str>) -> Result<Codec> {
-        if let Selector::Id(id) = selector {
-            return self.by_id(id)?.select(message);
-        }
-        let schema = self.get(selector)?;
+        let (subject, version) = match selector {
+            Selector::Id(id) => return self.by_id(SchemaId::Id(id), "")?.select(message),
+            Selector::Subject(subject, version) => (subject, version),
+        };
+        let schema = self.load_version(subject, version)?;
         let id = number(&schema["id"]).ok_or_else(|| missing("id"))?;
-        Codec::compile(self.source(&schema)?, Some(id))?.select(message)
+        compile(self.source(&schema, subject)?, &schema, SchemaId::Id(id))?.select(message)
     }
 
-    fn by_id(&self, id: u32) -> Result<Codec> {
-        if let Some(cached) = self.cache.lock().get(id, Instant::now()) {
+    /// Loads a schema, or takes it from the cache. The registry uses `subject`, unless that is empty, to find the context
+    /// of an id.
+    ///
+    /// # Errors
+    /// The schema cannot be loaded.
+    pub fn by_id(&self, id: SchemaId, subject: &str) -> Result<Codec> {
+        let key = (id, subject.to_owned());
+        if let Some(cached) = self.cache.lock().get(&key, Instant::now()) {
             return cached;
         }
-        let source = self.get(Selector::Id(id)).and_then(|schema| self.source(&schema));
-        let bytes = source.as_ref().map_or(0, Source::bytes);
-        let codec = source.and_then(|source| Codec::compile(source, Some(id)));
-        self.cache.lock().insert(id, Entry { codec: codec.clone(), bytes, loaded: Instant::now() });
+        let loaded = self.load_id(id, subject);
+        let bytes = loaded.as_ref().map_or(0, |(source, _)| source.bytes());
+        let codec = loaded.and_then(|(source, schema)| compile(source, &schema, id));
+        self.cache.lock().insert(key, Entry { codec: codec.clone(), bytes, loaded: Instant::now() });
         codec
     }
 
-    fn get(&self, selector: Selector<'_>) -> Result<Value> {
-        self.http.get(&match selector {
-            Selector::Id(id) => format!("/schemas/ids/{id}"),
-            Selector::Subject(subject, version) => {
-                // Old records still need a reference that was soft-deleted.
-                let version = version.map_or("latest".to_owned(), |version| format!("{version}?deleted=true"));
-                format!("/subjects/{}/versions/{version}", utf8_percent_encode(subject, ESCAPED_IN_SUBJECT))
-            }
-        })
-    }
-
-    fn source(&self, schema: &Value) -> Result<Source> {
-        let format = match schema["schemaType"].as_str() {
-            None | Some("AVRO") => Format::Avro,
-            Some("PROTOBUF") => Format::Protobuf,
-            Some("JSON") => Format::Json,
-            Some(other) => return Err(SchemaError::Schema(format!("the type {other:.50} is not supported"))),
+    /// False if the registry lists the subjects of the schema, and this one is not among them.
+    ///
+    /// # Errors
+    /// The registry is unavailable.
+    pub fn may_be_version_of(&self, id: SchemaId, subject: &str) -> Result<bool> {
+        let number = match id {
+            SchemaId::Id(number) => Some(number),
+            SchemaId::Guid(_) => self.locate(id)?.map(|(_, number)| number),
         };
-        let mut source = Source { format, text: text(schema, "schema")?, references: Vec::new(), path: None };
-        self.add_references(schema, &mut source, &mut BTreeSet::new(), 0)?;
-        Ok(source)
+        let Some(number) = number else { return Ok(true) };
+        let subjects = self.optional(&format!("/schemas/ids/{number}/subjects?subject={}", escape_subject(subject)))?;
+        let is_subject = |name: &str| name[context_of(name).len()..] == *subject;
+        Ok(subjects.as_array().is_none_or(|names| names.iter().filter_map(Value::as_str).any(is_subject)))
     }
 
-    /// `pending` is the size of the references that were loaded, but are not in `source` yet.
-    fn add_references(
-        &self,
-        of: &Value,
-        source: &mut Source,
-        seen: &mut BTreeSet<String>,
-        pending: usize,
-    ) -> Result<()> {
+    /// Reads a route that not every registry has. Null if it is missing or forbidden.
+    fn optional(&self, path: &str) -> Result<Value> {
+        match self.request("GET", path, None).map_err(SchemaError::from) {
+            Err(SchemaError::NotFound(_) | SchemaError::Rejected(_)) => Ok(Value::Null),
+            outcome => outcome,
+        }
+    }
+
+    /// A context that has the schema of a GUID, as a subject's prefix, and its id there.
+    fn locate(&self, guid: SchemaId) -> Result<Option<(String, u32)>> {
+        let ids = self.optional(&format!("/schemas/guids/{guid}/ids"))?;
+        let prefix = ids[0]["context"].as_str().filter(|name| *name != ".").map(|name| format!(":{name}:"));
+        Ok(number(&ids[0]["id"]).map(|id| (prefix.unwrap_or_default(), id)))
+    }
+
+    fn load_id(&self, id: SchemaId, subject: &str) -> Result<(Source, Value)> {
+        let path = match id {
+            SchemaId::Id(_) if subject.is_empty() => format!("/schemas/ids/{id}"),
+            SchemaId::Id(_) => format!("/schemas/ids/{id}?subject={}", escape_subject(subject)),
+            SchemaId::Guid(_) => format!("/schemas/guids/{id}"),
+        };
+        let schema = self.request("GET", &path, None)?;
+        let needs_context = matches!(id, SchemaId::Guid(_)) && schema["references"].get(0).is_some();
+        let located = if needs_context { self.locate(id)? } else { None };
+        Ok((self.source(&schema, located.as_ref().map_or(subject, |(context, _)| context))?, schema))
+    }
+
+    fn load_version(&self, subject: &str, version: Option<u32>) -> Result<Value> {
+        // Old records still need a reference that was soft-deleted.
+        let version = version.map_or("latest".to_owned(), |version| format!("{version}?deleted=true"));
+        Ok(self.request("GET", &format!("/subjects/{}/versions/{version}", escape_subject(subject)), None)?)
+    }
+
+    fn source(&self, schema: &Value, subject: &str) -> Result<Source> {
+        let name = schema["schemaType"].as_str().unwrap_or("AVRO");
+        let unsupported = || SchemaError::Schema(format!("the type {name:.50} is not supported"));
+        let format = Format::from_schema_type(name).ok_or_else(unsupported)?;
+        let text = text(schema, "schema")?;
+        let mut references = References { client: self, loaded: Vec::new(), seen: BTreeSet::new(), bytes: text.len() };
+        references.add(schema, subject, 1)?;
+        Ok(Source { format, text, references: references.loaded, path: None })
+    }
+}
+
+/// Loads the direct and indirect references of a schema.
+struct References<'c> {
+    client: &'c RegistryClient,
+    loaded: Vec<(String, String)>,
+    seen: BTreeSet<String>,
+    bytes: usize,
+}
+
+impl References<'_> {
+    /// `requested` is the subject with which `of` was loaded.
+    fn add(&mut self, of: &Value, requested: &str, depth: usize) -> Result<()> {
+        let context = context_of(of["subject"].as_str().filter(|it| it.starts_with(":.")).unwrap_or(requested));
         for reference in of["references"].as_array().into_iter().flatten() {
             let name = text(reference, "name")?;
-            if !seen.insert(name.clone()) {
+            if !self.seen.insert(name.clone()) {
                 continue;
             }
-            let schema = self.get(Selector::Subject(&text(reference, "subject")?, number(&reference["version"])))?;
+            // A subject without a context is in that of the schema which refers to it.
+            let mut subject = text(reference, "subject")?;
+            if context_of(&subject).is_empty() {
+                subject.insert_str(0, context);
+            }
+            let schema = self.client.load_version(&subject, number(&reference["version"]))?;
             let text = text(&schema, "schema")?;
-            if seen.len() > MAX_REFERENCES || source.bytes() + pending + text.len() > MAX_SOURCE_BYTES {
+            self.bytes += name.len() + text.len();
+            if self.seen.len() > MAX_REFERENCES || depth > MAX_CHAIN || self.bytes > MAX_SOURCE_BYTES {
                 return Err(SchemaError::schema("its references are too many or too large"));
             }
-            self.add_references(&schema, source, seen, pending + text.len())?;
-            source.references.push((name, text));
+            self.add(&schema, &subject, depth + 1)?;
+            self.loaded.push((name, text));
         }
         Ok(())
     }
+}
+
+fn compile(source: Source, response: &Value, id: SchemaId) -> Result<Codec> {
+    let mut codec = Codec::compile(source)?;
+    codec.guid = response["guid"].as_str().and_then(parse_uuid).map(SchemaId::Guid);
+    match id {
+        SchemaId::Id(_) => codec.id = Some(id),
+        SchemaId::Guid(_) => codec.guid = Some(id),
+    }
+    Ok(codec)
 }
 
 fn missing(field: &str) -> SchemaError {
@@ -155,52 +233,4 @@ fn text(object: &Value, field: &str) -> Result<String> {
 
 fn number(value: &Value) -> Option<u32> {
     value.as_u64()?.try_into().ok()
-}
-
-#[derive(Default)]
-struct Cache(BTreeMap<u32, Entry>);
-
-struct Entry {
-    codec: Result<Codec>,
-    bytes: usize,
-    loaded: Instant,
-}
-
-impl Cache {
-    fn get(&self, id: u32, now: Instant) -> Option<Result<Codec>> {
-        let is_current = |entry: &&Entry| entry.codec.is_ok() || now < entry.loaded + RETRY_DELAY;
-        // An outage would make every other id wait for its own timeout.
-        let outage =
-            || self.0.values().filter(is_current).find(|it| matches!(it.codec, Err(SchemaError::Unavailable(_))));
-        self.0.get(&id).filter(is_current).or_else(outage).map(|entry| entry.codec.clone())
-    }
-
-    /// Evicts failures first, and then the oldest schemas.
-    fn insert(&mut self, id: u32, entry: Entry) {
-        while (self.0.len() >= MAX_CACHED
-            || self.0.values().fold(entry.bytes, |sum, it| sum + it.bytes) > MAX_SOURCE_BYTES)
-            && let Some((&evicted, _)) = self.0.iter().min_by_key(|(_, it)| (it.codec.is_ok(), it.loaded))
-        {
-            self.0.remove(&evicted);
-        }
-        self.0.insert(id, entry);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_cache_is_bounded_and_failures_expire() {
-        let (mut cache, loaded) = (Cache::default(), Instant::now());
-        let failure = |error, bytes| Entry { codec: Err(error), bytes, loaded };
-        (0..1100).for_each(|id| cache.insert(id, failure(missing("id"), 1)));
-        assert_eq!(cache.0.len(), MAX_CACHED);
-        assert!(cache.get(1099, loaded).is_some() && cache.get(1099, loaded + RETRY_DELAY).is_none());
-        assert!(cache.get(7, loaded).is_none());
-        cache.insert(0, failure(SchemaError::Unavailable(String::new()), MAX_SOURCE_BYTES - 990));
-        assert_eq!(cache.0.len(), 991);
-        assert!(cache.get(7, loaded).is_some() && cache.get(7, loaded + RETRY_DELAY).is_none());
-    }
 }

@@ -27,6 +27,11 @@ impl Source {
         Ok(Self { format, text: read(path)?, references: Vec::new(), path: Some(absolute) })
     }
 
+    pub(crate) fn fingerprint(&self) -> u64 {
+        let texts = self.references.iter().map(|(_, text)| text).chain([&self.text]);
+        texts.fold(0, |seed, text| twox_hash::XxHash3_64::oneshot_with_seed(seed, text.as_bytes()))
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         self.text.len() + self.references.iter().map(|(name, text)| name.len() + text.len()).sum::<usize>()
     }

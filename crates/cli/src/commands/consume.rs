@@ -97,6 +97,9 @@ pub struct Arguments {
     property: Vec<String>,
     #[command(flatten)]
     schemas: schemas::Arguments,
+    /// Shows Avro's dates, times and UUIDs as text, which `produce` accepts too
+    #[arg(long, help_heading = schemas::HEADING)]
+    readable: bool,
 }
 
 /// The start position.
@@ -178,7 +181,7 @@ impl Arguments {
             Format::Table if !self.json => Printer::new(&self.format)?,
             _ => Printer::json(),
         };
-        Ok(Sink::new(printer, self.schemas.decoders(connection)?, self.count))
+        Ok(Sink::new(printer, self.schemas.decoders(connection, self.readable)?, self.count))
     }
 
     /// The start position, and the consumer configs that the flags set.

@@ -76,6 +76,9 @@ pub struct Arguments {
     property: Vec<String>,
     #[command(flatten)]
     schemas: schemas::Arguments,
+    /// Names the registry's schema in a record header, and not before the payload
+    #[arg(long, help_heading = schemas::HEADING)]
+    schema_id_header: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
@@ -103,9 +106,15 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let headers = super::assignments(&arguments.header)?;
     let properties = super::producer_properties(&arguments.property, &arguments.compression, &arguments.acks)?;
     let connection = arguments.at.connection(properties.clone())?;
-    let encoders = arguments.schemas.encoders(&connection, &arguments.topic)?;
-    let keyed = InputRecord { key: arguments.key.as_ref().map(|key| key.as_bytes().into()), ..InputRecord::default() };
-    let key = encoders.apply(keyed).map_err(|reason| usage!("--key: {reason}"))?.key;
+    let encoders = arguments.schemas.encoders(&connection, &arguments.topic, arguments.schema_id_header)?;
+    // Only a JSON line can name a schema of its own.
+    let is_json = arguments.format == Format::Json;
+    let needed = [encoders.key.as_ref().filter(|_| !is_json || arguments.key.is_some()), encoders.value.as_ref().filter(|_| !is_json)];
+    for encoder in needed.into_iter().flatten() {
+        encoder.codec.clone().with_context(|| encoder.flag.clone())?;
+    }
+    let keyed = InputRecord { key: arguments.key.clone().map(|key| key.into_bytes().into()), ..InputRecord::default() };
+    let keyed = encoders.apply(keyed).map_err(|reason| usage!("--key: {reason:#}"))?;
     run_client(&connection, async |client| {
         let producer = client.producer().max_block(arguments.at.timeout()?).properties(connection.properties())?;
         let mut known = client.producer();
@@ -119,7 +128,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
             false => Sink::Producer(producer.clone()),
         };
         let defaults =
-            Defaults { key: key.as_deref(), encoders: &encoders, headers: &headers, partition: arguments.partition };
+            Defaults { keyed: &keyed, encoders: &encoders, headers: &headers, partition: arguments.partition };
         let job = Job::new(&topic, defaults, &producer, max_request_size(connection.properties()), sink)?;
         let outcome = arguments.read(&job).await;
         let result = job.close(arguments.at.output(), outcome).await;

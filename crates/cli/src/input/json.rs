@@ -4,21 +4,26 @@
 //! A string becomes its bytes, `null` becomes null, and any other JSON value is kept verbatim. Binary data is base64 in
 //! `key_base64` and `value_base64`. Headers are an object, or a list of `{"key": …, "value": …}` if a key repeats; a
 //! non-string header value is written as compact JSON. The output of `milena consume -J` is valid input: topic and
-//! offset are ignored.
+//! offset are ignored, and `key_schema` and `value_schema` say how the original was encoded.
 
 use std::borrow::Cow;
 use std::fmt;
+use std::sync::Once;
 
+use anyhow::{Context, Error, Result, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use milena_schema::Codec;
+use milena_operations::record_json::UNDECODED;
+use milena_schema::{Origin, Part};
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use serde_json::value::RawValue;
 use smallvec::SmallVec;
 
-use super::{Encoders, InputHeader, InputRecord, encode};
+use super::encoder::{Encoder, Encoders};
+use super::{InputHeader, InputHeaders, InputRecord};
+use crate::output::warn;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -31,6 +36,8 @@ struct Line<'l> {
     value: Option<&'l RawValue>,
     #[serde(borrow)]
     value_base64: Option<Cow<'l, str>>,
+    key_schema: Option<Value>,
+    value_schema: Option<Value>,
     headers: Option<Value>,
     partition: Option<i32>,
     timestamp: Option<i64>,
@@ -75,40 +82,69 @@ pub fn describe(error: &serde_json::Error) -> String {
 ///
 /// # Errors
 /// A message that describes the invalid input.
-pub fn read<'l>(line: &'l [u8], encoders: &Encoders) -> Result<InputRecord<'l>, String> {
+pub(crate) fn read<'l>(line: &'l [u8], encoders: &Encoders) -> Result<InputRecord<'l>> {
     // Serde would accept an array as positional fields.
     if !line.trim_ascii_start().starts_with(b"{") {
-        return Err(
-            r#"not a JSON object such as {"value": "text"}; `jq -c '.[]'` splits an array into lines"#.to_owned()
-        );
+        bail!(r#"not a JSON object such as {{"value": "text"}}; `jq -c '.[]'` splits an array into lines"#);
     }
-    let line: Line<'_> = serde_json::from_slice(line).map_err(|error| match error.is_eof() {
-        true => format!("{}; each object must be on one line, as `jq -c` writes it", describe(&error)),
-        false => describe(&error),
-    })?;
+    let line: Line<'_> = match serde_json::from_slice(line) {
+        Ok(line) => line,
+        Err(error) if error.is_eof() => {
+            bail!("{}; each object must be on one line, as `jq -c` writes it", describe(&error))
+        }
+        Err(error) => bail!(describe(&error)),
+    };
     // -1 is what `milena consume -J` prints for a record without a timestamp.
     if let Some(timestamp) = line.timestamp.filter(|timestamp| *timestamp < -1) {
-        return Err(format!("timestamp: {timestamp} is negative; it counts milliseconds since 1970"));
+        bail!("timestamp: {timestamp} is negative; it counts milliseconds since 1970");
     }
+    let mut headers = line.headers.map_or(Ok(SmallVec::new()), headers).map_err(Error::msg)?;
+    let key = PartFields { part: Part::Key, json: line.key, base64: line.key_base64, schema: line.key_schema };
+    let value = PartFields { part: Part::Value, json: line.value, base64: line.value_base64, schema: line.value_schema };
     Ok(InputRecord {
-        key: bytes("key", line.key, line.key_base64.as_deref(), encoders.key.as_ref())?,
-        value: bytes("value", line.value, line.value_base64.as_deref(), encoders.value.as_ref())?,
-        headers: line.headers.map_or(Ok(SmallVec::new()), headers)?,
+        key: key.read(encoders.key.as_ref(), &mut headers)?,
+        value: value.read(encoders.value.as_ref(), &mut headers)?,
+        headers,
         partition: line.partition,
         timestamp: line.timestamp,
     })
 }
 
-/// Decodes a field from its JSON or base64 form.
-fn bytes<'l>(
-    name: &str,
+/// The fields of a line that describe its key or its value.
+struct PartFields<'l> {
+    part: Part,
     json: Option<&'l RawValue>,
-    base64: Option<&str>,
-    codec: Option<&Codec>,
-) -> Result<Option<Cow<'l, [u8]>>, String> {
-    if let (Some(json), None, Some(codec)) = (json, base64, codec) {
-        return Ok(Some(encode(name, codec, json.get().as_bytes())?.into()));
+    base64: Option<Cow<'l, str>>,
+    schema: Option<Value>,
+}
+
+impl<'l> PartFields<'l> {
+    fn read(self, encoder: Option<&Encoder>, headers: &mut InputHeaders<'_>) -> Result<Option<Cow<'l, [u8]>>> {
+        let name = self.part.name();
+        let unencoded = |json| bytes(name, json, self.base64.as_deref()).map_err(Error::msg);
+        if self.base64.is_some() || self.schema.as_ref().is_some_and(|schema| schema == UNDECODED) {
+            return unencoded(self.json);
+        }
+        let invalid = || format!("{name}_schema: not as `milena consume -J` prints it");
+        let origin = self.schema.as_ref().map(|schema| Origin::from_json(schema).with_context(invalid)).transpose()?;
+        let null = origin.as_ref().filter(|origin| origin.is_null).map(|_| RawValue::NULL);
+        let Some(json) = self.json.or(null) else { return Ok(None) };
+        if let Some(encoder) = encoder {
+            return Ok(Some(encoder.encode(json.get().as_bytes(), origin.as_ref(), headers)?.into()));
+        }
+        if origin.is_some() {
+            static WARNING: Once = Once::new();
+            WARNING.call_once(|| {
+                warn(&format!("decoded {name}s are written as plain text; --{name}-schema encodes them again"));
+            });
+            headers.retain(|(key, _)| key != self.part.header());
+        }
+        unencoded(Some(json))
     }
+}
+
+/// Decodes a field from its JSON or base64 form.
+fn bytes<'l>(name: &str, json: Option<&'l RawValue>, base64: Option<&str>) -> Result<Option<Cow<'l, [u8]>>, String> {
     match (json.map(RawValue::get), base64) {
         (Some(_), Some(_)) => Err(format!("{name} and {name}_base64 cannot both be set")),
         (None, Some(text)) => decoded(text).map(Some).map_err(|reason| format!("{name}_base64: {reason}")),
@@ -129,7 +165,7 @@ fn decoded(text: &str) -> Result<Cow<'static, [u8]>, String> {
     STANDARD.decode(text).map(Cow::Owned).map_err(|reason| reason.to_string())
 }
 
-fn headers<'l>(value: Value) -> Result<SmallVec<[InputHeader<'l>; 4]>, String> {
+fn headers<'l>(value: Value) -> Result<InputHeaders<'l>, String> {
     match value {
         Value::Null => Ok(SmallVec::new()),
         Value::Object(fields) => Ok(fields.into_iter().map(|(key, value)| (key.into(), field(value))).collect()),
@@ -165,7 +201,7 @@ mod tests {
     use super::*;
 
     fn read(line: &[u8]) -> Result<InputRecord<'_>, String> {
-        super::read(line, &Encoders::default())
+        super::read(line, &Encoders::default()).map_err(|error| error.to_string())
     }
 
     fn owned(text: &str) -> Option<Cow<'_, [u8]>> {

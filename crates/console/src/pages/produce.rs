@@ -6,14 +6,13 @@ use std::time::Duration;
 use askama::Template;
 use milena_client::{Record, Topic};
 use milena_http::Response;
-use milena_schema::Selector;
+use milena_schema::{Encoded, Part, Selector};
 
 use super::partition::named_partition;
 use crate::context::{Context, redirect};
 use crate::error::{PageError, Result};
 use crate::records::fetch::blocking;
 use crate::records::payload::parse_hex;
-use crate::records::query::RecordPart;
 
 #[derive(Template)]
 #[template(path = "produce.html")]
@@ -31,7 +30,7 @@ pub(crate) async fn form(cx: &Context) -> Result<Response> {
 
 pub(crate) async fn send(cx: &Context) -> Result<Response> {
     let topic = cx.topic().await?;
-    let (key, value) = (encode(cx, &topic, RecordPart::Key).await?, encode(cx, &topic, RecordPart::Value).await?);
+    let (key, value) = (encode(cx, &topic, Part::Key).await?, encode(cx, &topic, Part::Value).await?);
     let headers = cx.params.assignments("headers")?;
     let headers: Vec<_> = headers.into_iter().map(|(name, value)| (name, Some(value.as_bytes()))).collect();
     let mut record = Record::to(&topic.name).headers(&headers);
@@ -57,34 +56,33 @@ pub(crate) async fn send(cx: &Context) -> Result<Response> {
     )
 }
 
-async fn encode(cx: &Context, topic: &Topic, part: RecordPart) -> Result<Option<Vec<u8>>> {
+async fn encode(cx: &Context, topic: &Topic, part: Part) -> Result<Option<Vec<u8>>> {
     let name = part.name();
     // A form sends each line break as CRLF.
     let text = cx.params.text(name).replace("\r\n", "\n");
     let json = || {
         let invalid = |error| PageError::invalid(format!("The {name} is not valid JSON: {error}"));
-        serde_json::from_str::<serde_json::Value>(&text).map_err(invalid)
+        serde_json::from_str::<serde::de::IgnoredAny>(&text).map_err(invalid)
     };
     Ok(Some(match cx.params.text(&format!("{name}_format")) {
         "null" => return Ok(None),
-        _ if text.is_empty() && part == RecordPart::Key => return Ok(None),
+        _ if text.is_empty() && part == Part::Key => return Ok(None),
         "" => text.into_bytes(),
         "json" => json().map(|_| text.as_bytes().to_vec())?,
         "hex" => {
             parse_hex(&text).ok_or_else(|| PageError::invalid(format!("The {name} is not pairs of hex digits.")))?
         }
         "schema" => {
-            let (options, topic, value) = (Arc::clone(&cx.options), Arc::clone(&topic.name), json()?);
+            json()?;
+let options = Arc::clone(&cx.options);
+let topic = Arc::clone(&topic.name);
             let encode = move || {
-                let encoded = match (options.schemas.get(&*topic), &options.registry) {
-                    (Some(codec), _) if part == RecordPart::Value => codec.encode_parsed(&value, Some(text.as_bytes())),
-                    (_, Some(registry)) => {
-                        let codec = registry.codec(Selector::Subject(&format!("{topic}-{name}"), None), None);
-                        codec.and_then(|codec| codec.encode_parsed(&value, Some(text.as_bytes())))
-                    }
+                let codec = match (options.schemas.get(&*topic), &options.registry) {
+                    (Some(codec), _) if part == Part::Value => Ok(codec.clone()),
+                    (_, Some(registry)) => registry.codec(Selector::Subject(&part.subject(&topic), None), None),
                     _ => return Err(PageError::invalid(format!("No schema is configured for the {name}."))),
                 };
-                encoded.map_err(PageError::invalid)
+                codec.and_then(|codec| codec.encode_text(&text).map(Encoded::with_prefix)).map_err(PageError::invalid)
             };
             blocking(encode).await?
         }

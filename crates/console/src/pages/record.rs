@@ -7,6 +7,7 @@ use milena_client::Topic;
 use milena_client::admin::OffsetSpec;
 use milena_http::Response;
 use milena_records::{Batch, EndTransaction, layout};
+use milena_schema::Part;
 
 use super::partition::online_partition;
 use crate::context::{Context, download, redirect};
@@ -14,7 +15,7 @@ use crate::error::{PageError, Result, single};
 use crate::figures::Figure;
 use crate::records::fetch::{Fetched, MAX_FETCH_BYTES, StoredRecord, Visibility, blocking, fetch};
 use crate::records::payload::{Detail, Format, Payload, hex};
-use crate::records::query::{RecordPart, RecordQuery};
+use crate::records::query::{RecordQuery, bytes_of};
 use crate::records::scan::Scan;
 
 const MAX_HEADERS: usize = 100;
@@ -64,8 +65,8 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
     let at = online_partition(cx, &topic)?;
     let offset = cx.params.required_number("offset")?;
     let fetched = fetch(cx.client(), &at, offset, MAX_FETCH_BYTES).await?;
-    if let Some(part) = [RecordPart::Key, RecordPart::Value].into_iter().find(|it| cx.params.is("raw", it.name())) {
-        let read = move || first(fetched, offset, |it| (it.offset, part.of(&it.record).unwrap_or_default().to_vec()));
+    if let Some(part) = [Part::Key, Part::Value].into_iter().find(|it| cx.params.is("raw", it.name())) {
+        let read = move || first(fetched, offset, |it| (it.offset, bytes_of(&it.record, part).unwrap_or_default().to_vec()));
         let (offset, bytes) = blocking(read).await?;
         return download(&format!("{at}-{offset}.{}", part.name()), "application/octet-stream", bytes.into());
     }
@@ -100,8 +101,8 @@ fn first<T>(fetched: Fetched, offset: i64, read: impl Fn(&StoredRecord<'_>) -> T
 
 fn details(query: &RecordQuery, stored: &StoredRecord<'_>) -> RecordDetails {
     let record = &stored.record;
-    let payload = |part: RecordPart| match stored.visibility {
-        Visibility::Control => Payload::new(part.of(record), Format::Hex, Detail::Full),
+    let payload = |part: Part| match stored.visibility {
+        Visibility::Control => Payload::new(bytes_of(record, part), Format::Hex, Detail::Full),
         _ => query.payload(record, part, Detail::Full),
     };
     let headers = record.headers.iter().take(MAX_HEADERS).map(|it| {
@@ -111,7 +112,7 @@ fn details(query: &RecordQuery, stored: &StoredRecord<'_>) -> RecordDetails {
         offset: stored.offset,
         timestamp: stored.timestamp,
         visibility: stored.visibility,
-        parts: [RecordPart::Value, RecordPart::Key].map(|part| (part.name(), payload(part))),
+        parts: [Part::Value, Part::Key].map(|part| (part.name(), payload(part))),
         headers: headers.collect(),
         header_count: record.headers.len(),
         fields: stored.batch.as_ref().map(header_fields).unwrap_or_default(),

@@ -8,12 +8,13 @@ use milena_client::TopicPartition;
 use milena_http::{Body, StatusCode};
 use milena_operations::record_json::JsonRecord;
 use milena_records::Record;
-use serde_json::{Value, json};
+use milena_schema::{LogicalTypes, Part};
+use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::Sender;
 
 use super::fetch::{MAX_FETCH_BYTES, StoredRecord, Visibility, blocking, fetch};
-use super::query::{RecordPart, RecordQuery};
+use super::query::RecordQuery;
 use super::scan::Spans;
 use crate::error::{PageError, Result};
 use crate::session::Session;
@@ -48,11 +49,11 @@ async fn write(session: &Session, query: &Arc<RecordQuery>, spans: Spans, sender
             let fetched = fetch(session.cluster.admin.client(), &partition, unread.start, MAX_FETCH_BYTES).await?;
             let (query, partition, range) = (Arc::clone(query), partition.clone(), unread.clone());
             let encode = move || {
-                let mut lines = String::new();
+                let mut lines = Vec::new();
                 let next = fetched.visit(range, &mut |stored| {
                     let is_data = matches!(stored.visibility, Visibility::Visible | Visibility::Unstable);
                     if is_data && query.matches(&stored.record)? {
-                        lines.extend([&line(&query, &partition, stored)?.to_string(), "\n"]);
+                        write_line(&query, &partition, stored, &mut lines)?;
                     }
                     Ok(if lines.len() < CHUNK_BYTES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
                 })?;
@@ -68,10 +69,11 @@ async fn write(session: &Session, query: &Arc<RecordQuery>, spans: Spans, sender
     Ok(())
 }
 
-fn line(query: &RecordQuery, at: &TopicPartition, stored: &StoredRecord<'_>) -> Result<Value> {
+fn write_line(query: &RecordQuery, at: &TopicPartition, stored: &StoredRecord<'_>, out: &mut Vec<u8>) -> Result<()> {
     let StoredRecord { offset, timestamp, ref record, .. } = *stored;
     let Record { headers, key, value, .. } = *record;
-    let decoded = [query.json(record, RecordPart::Key)?, query.json(record, RecordPart::Value)?];
-    Ok(JsonRecord { topic: &at.topic, partition: at.partition, offset, timestamp, headers, key, value }
-        .to_json(decoded))
+    let json = |part| query.json(record, part, LogicalTypes::Underlying);
+    let line = JsonRecord { topic: &at.topic, partition: at.partition, offset, timestamp, headers, key, value };
+    line.write_line(&[json(Part::Key)?, json(Part::Value)?], out);
+    Ok(())
 }

@@ -44,6 +44,8 @@ pub(crate) struct Payload {
     pub(crate) label: String,
     /// The stored size; `None` for null.
     pub(crate) size: Option<usize>,
+    /// The page of its schema in the registry.
+    pub(crate) schema_link: Option<String>,
     /// Why its schema did not decode it.
     pub(crate) problem: Option<String>,
 }
@@ -64,7 +66,7 @@ impl Payload {
             _ => ("hex", hex(shown)),
         };
         let (is_json, is_cut) = (label == "JSON", shown.len() < bytes.len());
-        Self { text, is_json, detail, is_cut, label: label.to_owned(), size: stored.map(<[u8]>::len), problem: None }
+        Self { text, is_json, detail, is_cut, label: label.to_owned(), size: stored.map(<[u8]>::len), schema_link: None, problem: None }
     }
 
     /// Splits JSON into CSS classes and texts. Parsing it would round large numbers and drop repeated keys.

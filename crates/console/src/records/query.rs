@@ -3,29 +3,18 @@
 use std::sync::Arc;
 
 use milena_http::StatusCode;
+use milena_operations::record_json::JsonPart;
 use milena_records::Record;
-use milena_schema::SchemaError;
-use serde_json::Value;
+use milena_schema::{Decoded, LogicalTypes, Part, SchemaError, SchemaId, escape_subject};
 
 use super::payload::{Detail, Format, Payload, hex};
 use crate::error::{PageError, Result};
 use crate::options::Options;
 use crate::params::Params;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RecordPart {
-    Key,
-    Value,
-}
-
-impl RecordPart {
-    pub(crate) fn name(self) -> &'static str {
-        if self == Self::Key { "key" } else { "value" }
-    }
-
-    pub(crate) fn of<'r>(self, record: &Record<'r>) -> Option<&'r [u8]> {
-        if self == Self::Key { record.key } else { record.value }
-    }
+/// The bytes of a record's key or value.
+pub(crate) fn bytes_of<'r>(record: &Record<'r>, part: Part) -> Option<&'r [u8]> {
+    if part == Part::Key { record.key } else { record.value }
 }
 
 /// The methods that take a record may block on the schema registry.
@@ -52,36 +41,43 @@ impl RecordQuery {
         Ok(Arc::new(Self { options: Arc::clone(options), topic, format, key, value, header }))
     }
 
-    /// The decoded part and the name of its schema, or `None` if no schema applies.
-    fn decode(&self, record: &Record<'_>, part: RecordPart) -> Result<Option<(Value, String)>, SchemaError> {
-        let Some(bytes) = part.of(record).filter(|_| self.format == Format::Auto) else { return Ok(None) };
-        if let Some(codec) = self.options.schemas.get(&self.topic).filter(|_| part == RecordPart::Value) {
-            return Ok(Some((codec.decode(bytes)?, "schema file".to_owned())));
+    /// `None` if no schema applies.
+    fn decode(&self, record: &Record<'_>, part: Part, logical_types: LogicalTypes) -> Result<Option<Decoded>, SchemaError> {
+        let Some(bytes) = bytes_of(record, part).filter(|_| self.format == Format::Auto) else { return Ok(None) };
+        let header = part.find_header(record.headers.iter().map(|header| (header.key, header.value)));
+        if let Some(codec) = self.options.schemas.get(&self.topic).filter(|_| part == Part::Value) {
+            return codec.decode_text(bytes, header, logical_types).map(Some);
         }
         let Some(registry) = &self.options.registry else { return Ok(None) };
-        Ok(registry.decode(bytes)?.map(|it| (it.value, format!("{} schema {}", it.format.name(), it.id))))
+        registry.decode(bytes, header, &part.subject(&self.topic), logical_types)
     }
 
     /// The decoded part, if it has a schema and fits it. Fails without the registry, as results would be incomplete.
-    pub(crate) fn json(&self, record: &Record<'_>, part: RecordPart) -> Result<Option<Value>> {
-        match self.decode(record, part) {
+    pub(crate) fn json(&self, record: &Record<'_>, part: Part, logical_types: LogicalTypes) -> Result<JsonPart> {
+        match self.decode(record, part, logical_types) {
             Err(error @ (SchemaError::Unavailable(_) | SchemaError::Rejected(_))) => {
                 let message = format!("Records cannot be decoded: {error}. The format Text needs no registry.");
                 Err(PageError::new(StatusCode::FAILED_DEPENDENCY, message))
             }
-            decoded => Ok(decoded.ok().flatten().map(|(value, _)| value)),
+            Err(_) => Ok(JsonPart::Undecoded),
+            Ok(decoded) => Ok(decoded.map_or(JsonPart::Plain, |it| JsonPart::Decoded(it.json, it.origin.to_json()))),
         }
     }
 
-    pub(crate) fn payload(&self, record: &Record<'_>, part: RecordPart, detail: Detail) -> Payload {
-        match self.decode(record, part) {
-            Ok(Some((value, label))) => {
-                let mut payload = Payload::new(Some(value.to_string().as_bytes()), Format::Auto, detail);
-                (payload.label, payload.size) = (label, part.of(record).map(<[u8]>::len));
+    pub(crate) fn payload(&self, record: &Record<'_>, part: Part, detail: Detail) -> Payload {
+        match self.decode(record, part, LogicalTypes::Readable) {
+            Ok(Some(Decoded { json, origin })) => {
+                let mut payload = Payload::new(Some(json.as_bytes()), Format::Auto, detail);
+                payload.size = bytes_of(record, part).map(<[u8]>::len);
+                payload.label = origin.id.map_or("schema file".to_owned(), |id| format!("{} schema {id}", origin.format.name()));
+                payload.schema_link = origin.id.map(|id| match id {
+                    SchemaId::Id(_) => format!("/schema?id={id}&subject={}", escape_subject(&part.subject(&self.topic))),
+                    SchemaId::Guid(_) => format!("/schema?guid={id}"),
+                });
                 payload
             }
             undecoded => {
-                let mut payload = Payload::new(part.of(record), self.format, detail);
+                let mut payload = Payload::new(bytes_of(record, part), self.format, detail);
                 payload.problem = undecoded.err().map(|error| error.to_string());
                 payload
             }
@@ -91,22 +87,25 @@ impl RecordQuery {
     pub(crate) fn matches(&self, record: &Record<'_>) -> Result<bool> {
         let mut headers = record.headers.iter().map(|it| [it.key, b"=", it.value.unwrap_or_default()].concat());
         Ok((self.header.is_empty() || headers.any(|header| contains(&header, &self.header)))
-            && self.part_matches(record, RecordPart::Key, &self.key)?
-            && self.part_matches(record, RecordPart::Value, &self.value)?)
+            && self.part_matches(record, Part::Key, &self.key)?
+            && self.part_matches(record, Part::Value, &self.value)?)
     }
 
-    fn part_matches(&self, record: &Record<'_>, part: RecordPart, wanted: &str) -> Result<bool> {
+    fn part_matches(&self, record: &Record<'_>, part: Part, wanted: &str) -> Result<bool> {
         if wanted.is_empty() {
             return Ok(true);
         }
-        let Some(bytes) = part.of(record) else { return Ok(false) };
+        let Some(bytes) = bytes_of(record, part) else { return Ok(false) };
         // The page shows JSON with blanks that the record may not have.
         let compact = wanted.contains("\": ").then(|| wanted.replace("\": ", "\":").replace(", \"", ",\""));
         let is_in = |bytes: &[u8]| contains(bytes, wanted) || compact.as_ref().is_some_and(|it| contains(bytes, it));
-        Ok(match self.json(record, part)? {
-            Some(value) => is_in(value.to_string().as_bytes()),
-            None => is_in(bytes) || (self.format == Format::Hex && hex(bytes).contains(wanted)),
-        })
+        let JsonPart::Decoded(json, _) = self.json(record, part, LogicalTypes::Readable)? else {
+            return Ok(is_in(bytes) || (self.format == Format::Hex && hex(bytes).contains(wanted)));
+        };
+        // A date is also found by its number.
+        let underlying = || self.decode(record, part, LogicalTypes::Underlying).ok().flatten();
+        let has_digits = wanted.contains(|c: char| c.is_ascii_digit());
+        Ok(is_in(json.as_bytes()) || (has_digits && underlying().is_some_and(|it| is_in(it.json.as_bytes()))))
     }
 }
 

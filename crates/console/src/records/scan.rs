@@ -10,11 +10,12 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 use milena_client::{Client, TopicPartition};
+use milena_schema::Part;
 use tokio::sync::Semaphore;
 
 use super::fetch::{MAX_FETCH_BYTES, StoredRecord, Visibility, blocking, fetch};
 use super::payload::{Detail, Payload};
-use super::query::{RecordPart, RecordQuery};
+use super::query::RecordQuery;
 use crate::error::Result;
 
 /// How long a request goes on after it has read from every partition.
@@ -186,7 +187,7 @@ impl Window {
                 self.hits.pop_front();
             }
             let [key, value] =
-                [RecordPart::Key, RecordPart::Value].map(|it| query.payload(record, it, Detail::Preview));
+                [Part::Key, Part::Value].map(|it| query.payload(record, it, Detail::Preview));
             self.hits.push_back(Hit { partition, offset, timestamp, key, value, visibility });
         }
         Ok(())

@@ -82,3 +82,87 @@ fn the_default_profile_lends_neither_its_credentials_nor_an_applications_identit
     milena("profile set p sasl.oauthbearer.assertion.private.key.passphrase=t0ken", 0);
     assert!(!milena("profile describe p", 0).0.contains("t0ken"));
 }
+
+/// The flags of a registry with these schemas, whose ids start at 1. All are versions of `t-key` and `t-value`. A GUID
+/// repeats the id in each byte.
+fn registry_of(schemas: &'static [(&str, &str)]) -> String {
+    let respond = move |target: &str| -> Result<Value, u16> {
+        let id: usize = match Vec::from_iter(target.split(['/', '?']))[1..] {
+            ["schemas", "ids", _, "subjects", ..] => return Ok(json!(["t-key", "t-value"])),
+            ["schemas", "ids", id, ..] => id.parse().unwrap(),
+            ["schemas", "guids", guid] => guid[..2].parse().unwrap(),
+            ["subjects", "t-key" | "t-value" | "other-value", ..] => schemas.len(),
+            _ => return Err(404),
+        };
+        let (kind, schema) = schemas.get(id - 1).ok_or(404u16)?;
+        let guid = [4, 2, 2, 2, 6].map(|bytes| format!("{id:02}").repeat(bytes)).join("-");
+        Ok(json!({ "id": id, "guid": guid, "schemaType": kind, "schema": schema }))
+    };
+    let address = mock::start_with(|stream| stream, respond);
+    format!("--schema-registry http://{address} -X basic.auth.user.info={}", mock::USER_INFO)
+}
+
+const EVENTS: (&str, &str) = ("PROTOBUF", "syntax = 'proto3'; message On { int32 n = 1; } message Off { int32 n = 1; }");
+
+fn stored(server: &Server, topic: &str) -> String {
+    run(server, &format!("consume {topic} --from 0 -e -f %{{h:hex}}/%{{k:hex}}/%S/%{{s:hex}};"))
+}
+
+#[test]
+fn a_copy_as_json_has_the_bytes_of_the_original() {
+    let server = server();
+    let registry = registry_of(&[EVENTS, ("AVRO", r#"["null", "long"]"#), ("JSON", "{}"), ("AVRO", r#""bytes""#)]);
+    run(&server, "topic create t new -p 1");
+    let values = [
+        "\0\0\0\0\x01\x02\x02\x08\x07",
+        "\0\0\0\0\x02\0",
+        "\0\0\0\0\x03[1.50,1e400,12345678901234567890123]",
+        "\0\0\0\0\x04no length",
+        "plain",
+    ];
+    let in_header = json!({ "value": "\x08\x07", "headers": { "__value_schema_id": "\x01".repeat(17) + "\x02\x02" } });
+    let lines = values.iter().map(|value| json!({ "value": value })).chain([in_header, json!({ "value": null })]);
+    produce(&server, "t --format json", &Vec::from_iter(lines.map(|line| line.to_string())).join("\n"));
+    let original = stored(&server, "t");
+    let json = run(&server, &format!("consume t --from 0 -e -J {registry}"));
+    assert_eq!(json.matches(r#""value":{"n":7}"#).count(), 2, "{json}");
+    for (topic, copies) in [("new", 1), ("t", 2)] {
+        produce(&server, &format!("{topic} --format json {registry}"), &json);
+        assert_eq!(stored(&server, topic), original.repeat(copies));
+    }
+}
+
+#[test]
+fn a_copy_with_another_schema_keeps_its_type_and_digits_or_fails() {
+    let server = server();
+    let source = registry_of(&[EVENTS, ("JSON", "{}"), ("AVRO", r#""float""#)]);
+    let reordered = registry_of(&[("PROTOBUF", "syntax = 'proto3'; message Off { int32 n = 1; } message On {}")]);
+    let renamed = registry_of(&[("PROTOBUF", "syntax = 'proto3'; message On { int32 n = 1; }")]);
+    topic(&server, "t", 1, "\0\0\0\0\x01\x02\x02\x08\x07\n\0\0\0\0\x01\0\x10\x07\n\0\0\0\0\x0216777217\n\0\0\0\0\x021.50\n");
+    run(&server, "topic create other -p 1");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (offset, target, cause) in [
+        (0, &reordered, ""),
+        (0, &renamed, "from Off to On"),
+        (1, &reordered, "fields that its schema lacks"),
+        (2, &source, "16777217 would be rounded"),
+        (3, &source, ""),
+    ] {
+        std::fs::write(&file, run(&server, &format!("consume t --from {offset} -c 1 -J {source}"))).unwrap();
+        let mut copy = command(&server, &format!("produce other --format json {target}"));
+        let errors = outputs(copy.stdin(file.reopen().unwrap()), (!cause.is_empty()).into()).1;
+        assert!(errors.contains(cause), "{errors}");
+    }
+    assert_eq!(stored(&server, "other"), "//8/0000000001000807;//9/00000000030000c03f;");
+}
+
+#[test]
+fn keys_and_values_can_name_their_schema_in_headers() {
+    let server = server();
+    let registry = registry_of(&[("AVRO", r#"{"type": "int", "logicalType": "date"}"#)]);
+    let flags = format!("{registry} --key-schema registry --value-schema registry");
+    run(&server, "topic create t -p 1");
+    produce(&server, &format!("t {flags} --schema-id-header --key 1"), "\"1970-01-03\"\n");
+    assert_eq!(stored(&server, "t"), format!("__value_schema_id={0},__key_schema_id={0}/02/1/04;", "01".repeat(17)));
+    assert_eq!(run(&server, &format!("consume t --from 0 -e {flags} --readable -f %k%s")), r#""1970-01-02""1970-01-03""#);
+}

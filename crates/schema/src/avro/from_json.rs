@@ -1,19 +1,36 @@
-//! Converts JSON to an Avro value. Unknown fields, and integers and decimals that do not fit, are errors.
+//! Writes JSON in Avro's binary encoding. Unknown fields, and integers and decimals that do not fit, are errors.
 
-use apache_avro::schema::{DecimalSchema, NamesRef, RecordSchema, UnionSchema};
-use apache_avro::types::Value as Datum;
-use apache_avro::{Decimal, Schema};
-use bigdecimal::BigDecimal;
-use serde_json::{Map, Value};
+use indexmap::IndexMap;
 
-use super::{DEFAULT, MAX_DIGITS, definition, is_tagged, type_name};
-use crate::{MAX_DECODED_BYTES, MAX_DEPTH, Result, SchemaError};
+use super::logical::Logical;
+use super::model::{Field, Kind, TypeId};
+use super::{Avro, read_long, write_bytes, write_long};
+use crate::json_value::{Json, Object};
+use crate::limits::MAX_NESTING;
+use crate::{MAX_DECODED_BYTES, Result, SchemaError};
 
 /// Bounds the work for one record, which nested unions and defaults can make exponential.
-const MAX_STEPS: usize = MAX_DECODED_BYTES / size_of::<Datum>();
+const MAX_STEPS: usize = 2_000_000;
+/// Maximum symbols or branches that an error lists.
+const MAX_LISTED: usize = 30;
 
-struct Converter<'s> {
-    names: &'s NamesRef<'s>,
+impl Avro {
+    /// `is_framed` is whether the record has a schema id.
+    pub(crate) fn encode(&self, value: &Json, is_framed: bool, record: &mut Vec<u8>) -> Result<()> {
+        let mut writer = Writer { avro: self, out: Vec::new(), path: Vec::new(), steps: 0, in_default: false };
+        writer.value(value, self.schema.root)?;
+        let mut payload = &writer.out[..];
+        if is_framed && self.is_bytes() {
+            read_long(&mut payload);
+        }
+        record.extend_from_slice(payload);
+        Ok(())
+    }
+}
+
+struct Writer<'a> {
+    avro: &'a Avro,
+    out: Vec<u8>,
     /// The field names, keys and indexes that lead to the current value.
     path: Vec<String>,
     steps: usize,
@@ -21,131 +38,153 @@ struct Converter<'s> {
     in_default: bool,
 }
 
-pub(super) fn convert(value: &Value, schema: &Schema, names: &NamesRef<'_>) -> Result<Datum> {
-    Converter { names, path: Vec::new(), steps: 0, in_default: false }.value(value, schema)
-}
-
-impl Converter<'_> {
+impl Writer<'_> {
     fn error(&self, cause: &str) -> SchemaError {
         SchemaError::Record(format!("at '/{}': {cause}", self.path.join("/")))
     }
 
-    fn child(&mut self, name: &str, value: &Value, schema: &Schema) -> Result<Datum> {
-        self.path.push(name.to_owned());
-        let datum = self.value(value, schema);
+    fn child(&mut self, name: String, value: &Json, id: TypeId) -> Result<()> {
+        self.path.push(name);
+        let outcome = self.value(value, id);
         self.path.pop();
-        datum
+        outcome
     }
 
-    fn value(&mut self, value: &Value, schema: &Schema) -> Result<Datum> {
+    fn value(&mut self, value: &Json, id: TypeId) -> Result<()> {
         self.steps += 1;
-        if self.steps > MAX_STEPS || self.path.len() > MAX_DEPTH {
+        if self.steps > MAX_STEPS || self.path.len() > MAX_NESTING || self.out.len() > MAX_DECODED_BYTES {
+            // No union tries another branch after this.
+            self.steps = MAX_STEPS + 1;
             return Err(SchemaError::record("the value is too large or too deeply nested"));
         }
-        match (definition(schema, self.names), value) {
-            (Schema::Union(union), _) => self.union(value, union),
-            (Schema::Record(record), Value::Object(fields)) => self.record(fields, record),
-            (Schema::Array(array), Value::Array(items)) => {
-                let items = items.iter().enumerate().map(|(at, item)| self.child(&at.to_string(), item, &array.items));
-                items.collect::<Result<_>>().map(Datum::Array)
+        match (&self.avro.schema[id].kind, value) {
+            (Kind::Union(branches), _) => self.union(value, id, branches),
+            (Kind::Record(fields), Json::Object(given)) => self.record(given, id, fields),
+            (Kind::Array(item_type), Json::Array(items)) => {
+                write_long(items.len() as i64, &mut self.out);
+                for (index, item) in items.iter().enumerate() {
+                    self.child(index.to_string(), item, *item_type)?;
+                }
+                // An empty block is the last.
+                self.out.extend(items.first().map(|_| 0));
+                Ok(())
             }
-            (Schema::Map(map), Value::Object(entries)) => {
-                let entries = entries.iter().map(|(key, it)| Ok((key.clone(), self.child(key, it, &map.types)?)));
-                entries.collect::<Result<_>>().map(Datum::Map)
+            (Kind::Map(value_type), Json::Object(entries)) => {
+                write_long(entries.len() as i64, &mut self.out);
+                for (key, value) in entries {
+                    write_bytes(key.as_bytes(), &mut self.out);
+                    self.child(key.clone(), value, *value_type)?;
+                }
+                self.out.extend(entries.first().map(|_| 0));
+                Ok(())
             }
-            (schema, _) => {
-                self.scalar(value, schema).ok_or_else(|| self.error(&format!("expected {}", expected(schema))))
-            }
+            _ => self.scalar(value, id).ok_or_else(|| self.expected(id)),
         }
     }
 
-    fn record(&mut self, given: &Map<String, Value>, record: &RecordSchema) -> Result<Datum> {
-        let is_field = |name: &String| record.lookup.get(name).is_some_and(|&at| record.fields[at].name == *name);
-        if let Some(name) = given.keys().find(|name| !is_field(name)) {
-            return Err(self.error(&format!("{} has no field {name}", record.name.name())));
+    fn record(&mut self, given: &Object, id: TypeId, fields: &IndexMap<String, Field>) -> Result<()> {
+        let avro = self.avro;
+        if let Some(name) = given.keys().find(|name| !fields.contains_key(*name)) {
+            return Err(self.error(&format!("{} has no field {name}", avro.tag(id))));
         }
-        let (mut fields, in_default) = (Vec::new(), self.in_default);
-        for field in &record.fields {
-            let default = field.custom_attributes.get(DEFAULT).or(field.is_nullable().then_some(&Value::Null));
-            let Some(value) = given.get(&field.name).or(default) else {
-                return Err(self.error(&format!("the field {} is missing", field.name)));
+        let in_default = self.in_default;
+        for (name, field) in fields {
+            let value = match (given.get(name).or(field.default.as_ref()), &avro.schema[field.type_id].kind) {
+                (Some(value), _) => value,
+                (None, Kind::Union(branches)) if branches.iter().any(|&branch| avro.is_null(branch)) => &Json::Null,
+                (None, _) => return Err(self.error(&format!("the field {name} is missing"))),
             };
-            self.in_default |= !given.contains_key(&field.name);
-            let datum = self.child(&field.name, value, &field.schema);
+            self.in_default |= !given.contains_key(name);
+            let outcome = self.child(name.clone(), value, field.type_id);
             self.in_default = in_default;
-            fields.push((field.name.clone(), datum?));
+            outcome?;
         }
-        Ok(Datum::Record(fields))
+        Ok(())
     }
 
     /// Takes the branch that the value names, as in `{"string": "a"}`, or the first that fits.
-    fn union(&mut self, value: &Value, union: &UnionSchema) -> Result<Datum> {
-        let branches = (0..).zip(union.variants());
-        let wrapper = value.as_object().filter(|object| object.len() == 1);
-        let named = branches.clone().find_map(|branch| Some((branch, wrapper?.get(&type_name(branch.1))?)));
-        let plain = branches.filter(|(_, schema)| matches!(schema, Schema::Null) == value.is_null());
+    fn union(&mut self, value: &Json, id: TypeId, branches: &[TypeId]) -> Result<()> {
+        let avro = self.avro;
+        let wrapper = value.as_object().filter(|object| object.len() == 1).and_then(Object::first);
+        let named = wrapper.and_then(|(tag, inner)| {
+            let is_named = |&branch: &TypeId| avro.tag(branch) == tag || avro.schema[branch].full_name() == tag;
+            Some((branches.iter().position(is_named)?, inner))
+        });
+        // A bare string stays a string, even if it could be read as a date.
+        let is_text = value.as_str().is_some() && branches.iter().any(|&branch| avro.tag(branch) == "string");
+        let may_fit = |branch: TypeId| match avro.logical_types[branch.0] {
+            Some(Logical::Temporal(..) | Logical::Uuid) if is_text => false,
+            _ => avro.is_null(branch) == matches!(value, Json::Null),
+        };
+        let plain = (0..branches.len()).filter(|&index| may_fit(branches[index])).map(|index| (index, value));
         // The form that decoding gives comes first, so that a record survives a round trip.
-        let (first, last) = if is_tagged(union) { (named, None) } else { (None, named) };
+        let is_tagged = avro.is_tagged(branches);
+        let start = self.out.len();
         let mut cause = None;
-        for ((index, schema), value) in first.into_iter().chain(plain.map(|branch| (branch, value))).chain(last) {
-            match self.value(value, schema) {
-                Ok(datum) => return Ok(Datum::Union(index, Box::new(datum))),
-                Err(error) => cause = cause.or(Some(error)),
+        for (index, value) in named.filter(|_| is_tagged).into_iter().chain(plain).chain(named.filter(|_| !is_tagged)) {
+            self.out.truncate(start);
+            write_long(index as i64, &mut self.out);
+            match self.value(value, branches[index]) {
+                Err(error) if self.steps <= MAX_STEPS => cause = cause.or(Some(error)),
+                outcome => return outcome,
             }
         }
-        Err(cause.filter(|_| named.is_some() || !is_tagged(union)).unwrap_or_else(|| {
-            let types: Vec<_> = union.variants().iter().map(type_name).collect();
-            self.error(&format!("expected {}", types.join(" or ")))
-        }))
+        Err(cause.filter(|_| named.is_some() || !is_tagged).unwrap_or_else(|| self.expected(id)))
     }
 
-    fn scalar(&self, value: &Value, schema: &Schema) -> Option<Datum> {
-        let bytes = || value.as_str()?.chars().map(|c| u8::try_from(c).ok()).collect::<Option<Vec<u8>>>();
-        let float = || match value.as_str() {
-            Some(text @ ("NaN" | "Infinity" | "-Infinity")) => text.parse().ok(),
-            _ => value.as_f64(),
-        };
-        Some(match schema {
-            Schema::Null if value.is_null() => Datum::Null,
-            Schema::Boolean => Datum::Boolean(value.as_bool()?),
-            Schema::Int => Datum::Int(value.as_i64()?.try_into().ok()?),
-            Schema::Long => Datum::Long(value.as_i64()?),
-            Schema::Float => Datum::Float(float().filter(|&it| (it as f32).is_finite() || value.is_string())? as f32),
-            Schema::Double => Datum::Double(float()?),
-            Schema::String => Datum::String(value.as_str()?.to_owned()),
-            Schema::Bytes => Datum::Bytes(bytes()?),
-            Schema::Fixed(fixed) => Datum::Fixed(fixed.size, bytes().filter(|bytes| bytes.len() == fixed.size)?),
-            Schema::Enum(schema) => {
-                let (index, symbol) = (0..).zip(&schema.symbols).find(|(_, symbol)| value == *symbol)?;
-                Datum::Enum(index, symbol.clone())
+    fn scalar(&mut self, value: &Json, id: TypeId) -> Option<()> {
+        let logical = self.avro.logical_types[id.0].filter(|_| !self.in_default);
+        let integer = || value.as_i64().or_else(|| logical?.parse_integer(value.as_str()?));
+        let special = value.as_str().filter(|text| ["NaN", "Infinity", "-Infinity"].contains(text));
+        let float = value.as_number().or(special);
+        let out = &mut self.out;
+        match (&self.avro.schema[id].kind, value) {
+            (Kind::Null, Json::Null) => {}
+            (Kind::Boolean, Json::Bool(value)) => out.push((*value).into()),
+            (Kind::Int, _) => write_long(i32::try_from(integer()?).ok()?.into(), out),
+            (Kind::Long, _) => write_long(integer()?, out),
+            (Kind::Float, _) => {
+                out.extend(float?.parse::<f32>().ok().filter(|it| it.is_finite() || special.is_some())?.to_le_bytes());
             }
-            Schema::Decimal(schema) => {
-                let unscaled = if self.in_default { bytes() } else { unscaled(value, schema) };
-                Datum::Decimal(Decimal::new(unscaled?).ok()?)
+            (Kind::Double, _) => {
+                out.extend(float?.parse::<f64>().ok().filter(|it| it.is_finite() || special.is_some())?.to_le_bytes());
             }
+            (Kind::String, Json::String(text)) => write_bytes(text.as_bytes(), out),
+            (Kind::Bytes, _) => write_bytes(&bytes(value, logical, None)?, out),
+            (&Kind::Fixed(size), _) => out.extend(bytes(value, logical, Some(size)).filter(|it| it.len() == size)?),
+            (Kind::Enum { symbols, .. }, Json::String(symbol)) => write_long(symbols.get_index_of(symbol)? as i64, out),
             _ => return None,
-        })
+        }
+        Some(())
+    }
+
+    fn expected(&self, id: TypeId) -> SchemaError {
+        let list = |names: &mut dyn Iterator<Item = &str>, separator| {
+            let mut listed: Vec<_> = names.take(MAX_LISTED).collect();
+            listed.extend(names.next().map(|_| "…"));
+            listed.join(separator)
+        };
+        let expected = match (&self.avro.schema[id].kind, self.avro.logical_types[id.0]) {
+            (_, Some(Logical::Decimal { precision, scale })) => {
+                format!("a decimal string with precision {precision} and scale {scale}")
+            }
+            (kind, Some(temporal @ Logical::Temporal(..))) => {
+                format!("{}, or a string such as {}", kind.name(), temporal.format_integer(1).unwrap_or_default())
+            }
+            (Kind::Enum { symbols, .. }, _) => format!("one of {}", list(&mut symbols.iter().map(|it| &**it), ", ")),
+            (Kind::Union(branches), _) => list(&mut branches.iter().map(|&branch| self.avro.tag(branch)), " or "),
+            (Kind::Fixed(size), _) => format!("{size} bytes"),
+            _ => self.avro.tag(id).to_owned(),
+        };
+        self.error(&format!("expected {expected}"))
     }
 }
 
-/// The bytes of a decimal, unless digits would be lost.
-fn unscaled(value: &Value, schema: &DecimalSchema) -> Option<Vec<u8>> {
-    let text = value.as_str().map(str::to_owned).or_else(|| Some(value.as_number()?.to_string()))?;
-    let number: BigDecimal = Some(text).filter(|text| text.len().max(schema.scale) <= MAX_DIGITS)?.parse().ok()?;
-    let may_be_rounded = value.is_f64() && number.digits() > f64::DIGITS.into();
-    if may_be_rounded || number.fractional_digit_count().unsigned_abs() > MAX_DIGITS as u64 {
-        return None;
+/// The text of a logical type, or else a string with a character for each byte.
+fn bytes(value: &Json, logical: Option<Logical>, size: Option<usize>) -> Option<Vec<u8>> {
+    let parsed = logical.and_then(|logical| logical.parse_bytes(value.as_str().or(value.as_number())?, size));
+    if parsed.is_some() || matches!(logical, Some(Logical::Decimal { .. })) {
+        return parsed;
     }
-    let scaled = number.with_scale(schema.scale as i64);
-    let fits = scaled == number && scaled.digits() <= schema.precision.get() as u64;
-    fits.then(|| scaled.into_bigint_and_exponent().0.to_signed_bytes_be())
-}
-
-fn expected(schema: &Schema) -> String {
-    match schema {
-        Schema::Enum(schema) => format!("one of {}", schema.symbols.join(", ")),
-        Schema::Fixed(fixed) => format!("{} bytes", fixed.size),
-        Schema::Decimal(it) => format!("a decimal string with precision {} and scale {}", it.precision, it.scale),
-        other => type_name(other),
-    }
+    value.as_str()?.chars().map(|c| u8::try_from(c).ok()).collect()
 }

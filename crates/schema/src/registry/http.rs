@@ -5,11 +5,10 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use milena_security::ClientSecurity;
-use milena_security::http::{Backoff, Client, HttpError, Options, Uri};
+use milena_security::http::{Backoff, Client, HttpError, Options, Response, Uri};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
-use super::MAX_SOURCE_BYTES;
 use crate::{Result, SchemaError};
 
 /// Required for the TLS settings, and optional for the credentials.
@@ -19,13 +18,35 @@ const USER_INFO: &str = "basic.auth.user.info";
 const TOKEN: &str = "bearer.auth.token";
 /// Accepted, although the other settings imply them.
 const SOURCES: [&str; 2] = ["basic.auth.credentials.source", "bearer.auth.credentials.source"];
-/// Short, because a command or a page of the console waits.
+/// A page of a list can hold many large schemas.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
+/// After a status such as 429, Confluent's clients retry three times within up to 7 s.
+const BUSY_BACKOFF: Backoff = Backoff { initial: Duration::from_millis(250), total: Duration::from_secs(7), min_retries: 3 };
+/// While no server responds. Short, because a command or a page of the console waits.
 const BACKOFF: Backoff = Backoff { initial: Duration::from_millis(100), total: Duration::from_secs(1), min_retries: 0 };
 
 pub(super) fn reads(key: &str) -> bool {
     let name = key.trim_start_matches(PREFIX);
     let is_tls = name != key && name.starts_with("ssl.") && ClientSecurity::reads(name);
     key == URL || is_tls || [USER_INFO, TOKEN].contains(&name) || SOURCES.contains(&name)
+}
+
+/// Why a request has failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{cause}")]
+pub struct RequestError {
+    /// The `error_code` of a rejection, or else its status. 0 if the registry is unavailable.
+    pub code: u32,
+    /// The registry's whole message, without credentials.
+    pub message: String,
+    /// The error with the URL, on one line.
+    pub cause: SchemaError,
+}
+
+impl From<RequestError> for SchemaError {
+    fn from(error: RequestError) -> Self {
+        error.cause
+    }
 }
 
 pub(super) struct Http {
@@ -39,6 +60,15 @@ struct Server {
     authorization: Option<String>,
 }
 
+/// The error is a rejection, which the other servers would repeat.
+type Verdict = Result<Value, RequestError>;
+
+enum Failure {
+    /// A server has responded with a status that asks for a retry.
+    Busy(HttpError),
+    Unreachable(HttpError),
+}
+
 fn basic(user_info: &str) -> String {
     format!("Basic {}", STANDARD.encode(user_info))
 }
@@ -50,6 +80,27 @@ impl Server {
         let from_url = user_info.map(|it| basic(&percent_decode_str(it).decode_utf8_lossy()));
         let url = format!("{scheme}://{}", rest.trim_end_matches('/'));
         url.parse::<Uri>().is_ok().then(|| Self { url, authorization: from_url.or(authorization) })
+    }
+
+    fn verdict(&self, url: &str, response: &Response) -> Result<Verdict, HttpError> {
+        let status = response.status;
+        let body = match serde_json::from_slice::<Value>(&response.body) {
+            Ok(body) if status.is_success() => return Ok(Ok(body)),
+            _ if status == 204 => return Ok(Ok(Value::Null)),
+            body => body.unwrap_or_default(),
+        };
+        let secret = self.authorization.as_deref().and_then(|value| value.rsplit(' ').next());
+        let detail = response.reason(secret.as_slice());
+        let reason = format!("{status}: {}", detail.as_deref().unwrap_or("not a response of a schema registry"));
+        let cause = match status.as_u16() {
+            401 => SchemaError::Rejected(format!("{url}: {status}; check {USER_INFO} or {TOKEN}")),
+            404 => SchemaError::NotFound(format!("{url}: {reason}")),
+            400..=407 | 409..=428 => SchemaError::Rejected(format!("{url}: {reason}")),
+            code => return Err(HttpError { is_retriable: code >= 400, reason }),
+        };
+        let message = body["message"].as_str().unwrap_or(&reason);
+        let message = secret.map_or_else(|| message.to_owned(), |secret| message.replace(secret, "***"));
+        Ok(Err(RequestError { code: super::number(&body["error_code"]).unwrap_or(status.as_u16().into()), message, cause }))
     }
 }
 
@@ -69,50 +120,46 @@ impl Http {
         let client = Client::new(
             &strictest.url,
             &settings,
-            Options { max_body_bytes: MAX_SOURCE_BYTES, uses_jvm_key_store: true, ..Options::default() },
+            Options { max_body_bytes: MAX_RESPONSE_BYTES, uses_jvm_key_store: true, ..Options::default() },
         );
         Ok(Some(Self { client: client.map_err(|it| SchemaError::Config(format!("{PREFIX}{it}")))?, servers }))
     }
 
-    /// Tries the servers in order, until one accepts or rejects the request.
-    pub(super) fn get(&self, path: &str) -> Result<Value> {
-        let outcome = BACKOFF.retry(|| {
-            let mut failures = Vec::new();
-            let mut is_retriable = false;
-            for server in &self.servers {
-                match self.request(server, path) {
-                    Ok(verdict) => return Ok(verdict),
-                    Err(error) => {
-                        is_retriable |= error.is_retriable;
-                        failures.push(format!("{}: {error}", server.url));
-                    }
-                }
-            }
-            Err(HttpError { is_retriable, reason: failures.join("; ") })
+    pub(super) fn request(&self, method: &str, path: &str, body: Option<&str>) -> Result<Value, RequestError> {
+        let outcome = BUSY_BACKOFF.retry(|| {
+            let reached = BACKOFF.retry(|| match self.try_servers(method, path, body) {
+                Err(Failure::Unreachable(error)) => Err(error),
+                Err(Failure::Busy(error)) => Ok(Err(error)),
+                Ok(verdict) => Ok(Ok(verdict)),
+            });
+            reached.map_err(|error| HttpError { is_retriable: false, ..error })?
         });
-        outcome.map_err(|error| SchemaError::Unavailable(error.reason))?
+        outcome.map_err(|error| {
+            let cause = SchemaError::Unavailable(error.reason);
+            RequestError { code: 0, message: cause.to_string(), cause }
+        })?
     }
 
-    /// The inner error is a rejection, which the other servers would repeat.
-    fn request(&self, server: &Server, path: &str) -> Result<Result<Value>, HttpError> {
-        let url = format!("{}{path}", server.url);
-        let mut headers = vec![("Accept", "application/vnd.schemaregistry.v1+json, application/json")];
-        headers.extend(server.authorization.as_deref().map(|value| ("Authorization", value)));
-        let response = self.client.get(&url, &headers)?;
-        let status = response.status;
-        if status == 200
-            && let Ok(body @ Value::Object(_)) = serde_json::from_slice(&response.body)
-        {
-            return Ok(Ok(body));
+    /// Tries the servers in order, until one accepts or rejects the request.
+    fn try_servers(&self, method: &str, path: &str, body: Option<&str>) -> Result<Verdict, Failure> {
+        let mut reasons = Vec::new();
+        let mut is_retriable = false;
+        let mut is_busy = false;
+        for server in &self.servers {
+            let url = format!("{}{path}", server.url);
+            let mut headers = vec![("Accept", "application/vnd.schemaregistry.v1+json, application/json")];
+            headers.extend(body.map(|_| ("Content-Type", "application/vnd.schemaregistry.v1+json")));
+            headers.extend(server.authorization.as_deref().map(|value| ("Authorization", value)));
+            let response = self.client.request(method, &url, &headers, body);
+            match response.and_then(|it| server.verdict(&url, &it).inspect_err(|error| is_busy |= error.is_retriable)) {
+                Ok(verdict) => return Ok(verdict),
+                Err(error) => {
+                    is_retriable |= error.is_retriable;
+                    reasons.push(format!("{}: {error}", server.url));
+                }
+            }
         }
-        let secret = server.authorization.as_deref().and_then(|value| value.rsplit(' ').next());
-        let detail = response.reason(secret.as_slice());
-        let reason = format!("{status}: {}", detail.as_deref().unwrap_or("not a response of a schema registry"));
-        Ok(Err(match status.as_u16() {
-            401 => SchemaError::Rejected(format!("{url}: {status}; check {USER_INFO} or {TOKEN}")),
-            404 => SchemaError::NotFound(format!("{url}: {reason}")),
-            400..=407 | 409..=428 => SchemaError::Rejected(format!("{url}: {reason}")),
-            code => return Err(HttpError { is_retriable: code >= 400, reason }),
-        }))
+        let error = HttpError { is_retriable, reason: reasons.join("; ") };
+        Err(if is_busy { Failure::Busy(error) } else { Failure::Unreachable(error) })
     }
 }

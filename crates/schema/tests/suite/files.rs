@@ -6,14 +6,14 @@ use serde_json::json;
 use crate::mock::{data, samples};
 use crate::registry::record;
 
-fn compile(name: &str, text: impl AsRef<[u8]>) -> Result<Codec, SchemaError> {
+pub(crate) fn compile(name: &str, text: impl AsRef<[u8]>) -> Result<Codec, SchemaError> {
     let dir = tempfile::Builder::new().prefix("a #1 ").tempdir().unwrap();
     std::fs::write(dir.path().join(name), text).unwrap();
     Codec::from_file(&dir.path().join(name), None)
 }
 
 #[track_caller]
-fn assert_fails<T>(outcome: Result<T, SchemaError>, cause: &str) {
+pub(crate) fn assert_fails<T>(outcome: Result<T, SchemaError>, cause: &str) {
     let error = outcome.err().expect("an error").to_string();
     assert!(error.contains(cause), "{error}");
 }
@@ -79,7 +79,7 @@ fn huge_lengths_are_errors() {
     // 200 million bytes or items.
     let length = b"\x80\x88\xde\xbe\x01";
     for schema in [r#""bytes""#, r#"{"type": "array", "items": "null"}"#, r#"{"type": "map", "values": "null"}"#] {
-        assert_fails(compile("a.avsc", schema).unwrap().decode(length), "allocate");
+        assert_fails(compile("a.avsc", schema).unwrap().decode(&[&length[..], length].concat()), "the size of the record");
     }
     let schema = format!("syntax = 'proto3'; message M {{ repeated M {} = 1; }}", "a".repeat(10_000));
     assert_fails(compile("a.proto", schema).unwrap().decode(&[10, 0].repeat(10_000)), "larger than 32 MiB");
@@ -89,9 +89,9 @@ fn huge_lengths_are_errors() {
 fn deep_nesting_is_an_error() {
     let list = r#"{"type": "record", "name": "L", "fields": [{"name": "next", "type": ["L", "null"], "default": {}}]}"#;
     let avro = compile("a.avsc", list).unwrap();
-    assert_fails(avro.decode(&[0; 100_000]), "recursion");
+    assert_fails(avro.decode(&[0; 100_000]), "nested deeper");
     assert_fails(avro.encode(&json!({})), "deeply nested");
-    assert_fails(compile("a.json", "{}").unwrap().decode(&[b'['; 100_000]), "recursion");
+    assert_fails(compile("a.json", "{}").unwrap().decode(&[b'['; 100_000]), "nested deeper");
 
     let schema = "syntax = 'proto3'; import 'google/protobuf/any.proto'; message M { google.protobuf.Any any = 2; }";
     let protobuf = compile("a.proto", schema).unwrap();
@@ -108,7 +108,7 @@ fn deep_nesting_is_an_error() {
 fn a_deeply_nested_schema_is_an_error() {
     let arrays = |depth| format!("{}\"int\"{}", r#"{"type":"array","items":"#.repeat(depth), "}".repeat(depth));
     assert!(compile("a.avsc", arrays(120)).is_ok());
-    assert_fails(compile("a.avsc", arrays(10_000)), "recursion");
+    assert_fails(compile("a.avsc", arrays(10_000)), "nested deeper");
     assert_fails(compile("a.proto", "message M {".repeat(10_000)), "recursion");
     let (open, close) = ("{ s: '\\'}' /* } */ # }\n m ".repeat(10_000), "}".repeat(10_000));
     let option = format!(

@@ -20,21 +20,29 @@ pub(crate) fn samples() -> Vec<Value> {
 
 /// Serves until the process ends. `accept` can wrap each connection in TLS.
 pub(crate) fn start<S: Read + Write>(accept: impl Fn(TcpStream) -> S + Send + 'static) -> SocketAddr {
+    start_with(accept, |target| schema(target.split('?').next().unwrap()).ok_or(404))
+}
+
+/// `respond` maps a path with its query to a body, or to the status of an error.
+pub(crate) fn start_with<S: Read + Write>(
+    accept: impl Fn(TcpStream) -> S + Send + 'static,
+    mut respond: impl FnMut(&str) -> Result<Value, u16> + Send + 'static,
+) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
-    std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(serve(accept(stream)))));
+    std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(serve(accept(stream), &mut respond))));
     address
 }
 
-fn serve(mut stream: impl Read + Write) -> io::Result<()> {
+fn serve(mut stream: impl Read + Write, respond: &mut dyn FnMut(&str) -> Result<Value, u16>) -> io::Result<()> {
     let head: Vec<_> =
         BufReader::new(&mut stream).lines().map_while(Result::ok).take_while(|it| !it.is_empty()).collect();
     let is_authorized =
         head.iter().any(|line| line.ends_with(": Basic YWxpY2U6czMvY3JldA==") || line.ends_with(": Bearer t0ken"));
-    let (status, body) = match head.first().and_then(|line| schema(line.split([' ', '?']).nth(1)?)) {
+    let (status, body) = match head.first().and_then(|line| line.split(' ').nth(1)).ok_or(400).and_then(respond) {
         _ if !is_authorized => (401, json!({ "message": "Unauthorized" })),
-        Some(schema) => (200, schema),
-        None => (404, json!({ "error_code": 40403, "message": "Schema not found" })),
+        Ok(schema) => (200, schema),
+        Err(status) => (status, json!({ "error_code": 40403, "message": "Schema not found" })),
     };
     let response = format!("HTTP/1.1 {status} -\r\nContent-Length: {}\r\n\r\n{body}", body.to_string().len());
     stream.write_all(response.as_bytes())

@@ -4,13 +4,13 @@ use std::sync::{Arc, mpsc};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use milena_schema::{RegistryClient, SchemaError, Selector};
+use milena_schema::{LogicalTypes, RegistryClient, SchemaError, Selector};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
 
-use crate::mock::{USER_INFO, samples, start};
+use crate::mock::{USER_INFO, samples, start, start_with};
 
 const LOGIN: (&str, &str) = ("basic.auth.user.info", USER_INFO);
 /// The Avro string "a".
@@ -24,6 +24,15 @@ fn registry() -> RegistryClient {
     connect(&format!("http://{}/", start(identity)), &[LOGIN])
 }
 
+fn decode(registry: &RegistryClient, record: &[u8]) -> Result<Option<Value>, SchemaError> {
+    let decoded = registry.decode(record, None, "t-value", LogicalTypes::Underlying)?;
+    Ok(decoded.map(|decoded| decoded.json.parse().unwrap()))
+}
+
+fn scripted(respond: impl FnMut(&str) -> Result<Value, u16> + Send + 'static) -> RegistryClient {
+    connect(&format!("http://{}", start_with(identity, respond)), &[LOGIN])
+}
+
 pub(crate) fn record(sample: &Value) -> Vec<u8> {
     STANDARD.decode(sample["record"].as_str().unwrap()).unwrap()
 }
@@ -34,7 +43,7 @@ fn records_match_those_of_confluents_serializers_in_both_directions() {
     assert_eq!(samples().len(), 6);
     for sample in samples() {
         let record = record(&sample);
-        assert_eq!(registry.decode(&record).unwrap().unwrap().value, sample["value"]);
+        assert_eq!(decode(&registry, &record).unwrap().unwrap(), sample["value"]);
         let subject = format!("{}-value", sample["topic"].as_str().unwrap());
         let codec = registry.codec(Selector::Subject(&subject, None), sample["message"].as_str()).unwrap();
         assert_eq!(codec.encode(&sample["value"]).unwrap(), record, "{sample}");
@@ -69,7 +78,7 @@ fn a_corrupt_record_is_decoded_or_rejected() {
     for mut record in samples().iter().map(record).cycle().take(3000) {
         let at = random.usize(5..record.len());
         record.splice(at..=at, vec![random.u8(..); random.usize(..6)]);
-        assert!(matches!(registry.decode(&record), Ok(Some(_)) | Err(SchemaError::Record(_))), "{record:?}");
+        assert!(matches!(decode(&registry, &record), Ok(Some(_)) | Err(SchemaError::Record(_))), "{record:?}");
     }
 }
 
@@ -79,11 +88,11 @@ fn a_schema_is_requested_once_and_other_records_cause_no_request() {
     let address = start(move |stream| sender.send(()).map(|()| stream).unwrap());
     let registry = connect(&format!("http://{address}"), &[LOGIN]);
     for plain in [&b"plain text"[..], b"", b"\0\0\x01", &7u64.to_be_bytes()] {
-        assert_eq!(registry.decode(plain), Ok(None));
-        assert_eq!(registry.decode(RECORD).unwrap().unwrap().value, "a");
+        assert_eq!(decode(&registry, plain), Ok(None));
+        assert_eq!(decode(&registry, RECORD).unwrap().unwrap(), "a");
     }
     assert_eq!(requests.try_iter().count(), 1);
-    assert!(matches!(registry.decode(b"\0\0\0\0\x63"), Err(SchemaError::NotFound(_))));
+    assert!(matches!(decode(&registry, b"\0\0\0\0\x63"), Err(SchemaError::NotFound(_))));
 }
 
 #[test]
@@ -96,10 +105,10 @@ fn references_cannot_be_local_files_or_endless() {
 #[test]
 fn urls_are_tried_in_order_and_errors_omit_the_credentials() {
     let (broken, address) = (start(|_| Cursor::new(Vec::new())), start(identity));
-    assert!(connect(&format!("http://{broken}, http://alice:s3%2Fcret@{address}"), &[]).decode(RECORD).is_ok());
-    assert!(connect(&format!("http://{address}"), &[("bearer.auth.token", "t0ken")]).decode(RECORD).is_ok());
+    assert!(decode(&connect(&format!("http://{broken}, http://alice:s3%2Fcret@{address}"), &[]), RECORD).is_ok());
+    assert!(decode(&connect(&format!("http://{address}"), &[("bearer.auth.token", "t0ken")]), RECORD).is_ok());
     for (address, cause) in [(address, "401 Unauthorized; check basic.auth.user.info"), (broken, "unavailable")] {
-        let error = connect(&format!("http://alice:wrong@{address}"), &[]).decode(RECORD).unwrap_err().to_string();
+        let error = decode(&connect(&format!("http://alice:wrong@{address}"), &[]), RECORD).unwrap_err().to_string();
         assert!(error.contains(cause) && !error.contains("wrong"), "{error}");
     }
 }
@@ -122,8 +131,47 @@ fn tls_verifies_the_registry_and_presents_the_key_store() {
         ("schema.registry.ssl.keystore.certificate.chain", &certificate),
         ("schema.registry.ssl.keystore.key", &key),
     ];
-    let decode = |settings| connect(&format!("https://{address}"), settings).decode(RECORD);
-    assert_eq!(decode(&settings[..]).unwrap().unwrap().value, "a");
+    let decode = |settings| decode(&connect(&format!("https://{address}"), settings), RECORD);
+    assert_eq!(decode(&settings[..]).unwrap().unwrap(), "a");
     assert!(decode(&settings[1..]).unwrap_err().to_string().contains("certificate"));
     assert!(matches!(decode(&settings[..2]), Err(SchemaError::Unavailable(_))));
+}
+
+#[test]
+fn the_statuses_of_a_busy_registry_are_retried_and_rejections_are_not() {
+    for (statuses, is_decoded) in [([408, 429, 500], true), ([502, 503, 504], true), ([429, 429, 403], false)] {
+        let mut statuses = statuses.into_iter();
+        let registry = scripted(move |_| statuses.next().map_or(Ok(json!({ "schema": "\"string\"" })), Err));
+        assert_eq!(decode(&registry, RECORD).is_ok(), is_decoded);
+    }
+}
+
+#[test]
+fn ids_guids_and_their_references_are_looked_up_in_their_context() {
+    let registry = scripted(|target| {
+        let references = json!([{ "name": "E", "subject": "e", "version": 1 }]);
+        let referrer = |subject: Option<&str>| json!({ "subject": subject, "schema": "\"E\"", "references": references });
+        Ok(match target {
+            "/schemas/ids/1?subject=home-value" => json!({ "schema": "\"int\"" }),
+            "/schemas/ids/1?subject=linked-value" => referrer(Some(":.c:linked-value")),
+            "/schemas/ids/1?subject=%3A.c%3As" | "/schemas/guids/01010101-0101-0101-0101-010101010101" => referrer(None),
+            "/schemas/guids/01010101-0101-0101-0101-010101010101/ids" => json!([{ "context": ".c", "id": 1 }]),
+            "/subjects/%3A.c%3Ae/versions/1?deleted=true" => {
+                json!({ "schema": r#"{"type": "enum", "name": "E", "symbols": ["A"]}"# })
+            }
+            _ => return Err(404),
+        })
+    });
+    for (subject, header, expected) in [
+        ("home-value", &b"\0\0\0\0\x01"[..], "0"),
+        ("linked-value", b"\0\0\0\0\x01", "\"A\""),
+        (":.c:s", b"\0\0\0\0\x01", "\"A\""),
+        ("home-value", &[1; 17], "\"A\""),
+        ("home-value", &[1; 16], "the schema id header holds neither"),
+        ("home-value", b"\0\0\0\0\x02", "its header names an unknown schema"),
+    ] {
+        let decoded = registry.decode(&[0], Some(header), subject, LogicalTypes::Underlying);
+        let shown = decoded.map_or_else(|error| error.to_string(), |decoded| decoded.unwrap().json);
+        assert!(shown.starts_with(expected), "{subject}: {shown}");
+    }
 }

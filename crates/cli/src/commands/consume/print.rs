@@ -6,9 +6,8 @@ use anyhow::Result;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use milena_client::{ConsumerRecord, ConsumerRecords};
-use milena_operations::record_json::JsonRecord;
+use milena_operations::record_json::{JsonPart, JsonRecord};
 use milena_operations::time;
-use serde_json::Value;
 
 use crate::failure::usage;
 use crate::input::unescape;
@@ -101,14 +100,15 @@ impl Printer {
         &self,
         records: &ConsumerRecords,
         record: ConsumerRecord<'_>,
-        decoded: [Option<Value>; 2],
+        decoded: &[JsonPart; 2],
         out: &mut Vec<u8>,
     ) {
         let Self::Format(pieces) = self else { return print_json(records, &record, decoded, out) };
         let [key, value] =
-            decoded.map(|json| json.map(|json| serde_json::to_vec(&json).expect("a value is valid JSON")));
+            decoded.each_ref().map(|part| if let JsonPart::Decoded(json, _) = part { Some(json.as_bytes()) } else { None });
         let mut shown = record;
-        (shown.key, shown.value) = (key.as_deref().or(record.key), value.as_deref().or(record.value));
+        shown.key = key.or(record.key);
+shown.value = value.or(record.value);
         for piece in pieces {
             let is_raw = matches!(piece, Piece::KeyHex | Piece::ValueHex);
             piece.print(records, if is_raw { &record } else { &shown }, out);
@@ -181,12 +181,11 @@ fn print_headers(record: &ConsumerRecord<'_>, print_value: fn(&mut Vec<u8>, &[u8
     }
 }
 
-fn print_json(records: &ConsumerRecords, record: &ConsumerRecord<'_>, decoded: [Option<Value>; 2], out: &mut Vec<u8>) {
+fn print_json(records: &ConsumerRecords, record: &ConsumerRecord<'_>, decoded: &[JsonPart; 2], out: &mut Vec<u8>) {
     let ConsumerRecord { offset, timestamp, key, value, headers, .. } = *record;
     let record =
         JsonRecord { topic: records.topic(), partition: records.partition(), offset, timestamp, headers, key, value };
-    serde_json::to_writer(&mut *out, &record.to_json(decoded)).expect("a value is valid JSON");
-    out.push(b'\n');
+    record.write_line(decoded, out);
 }
 
 #[cfg(test)]

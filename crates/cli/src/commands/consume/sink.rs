@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Error, Result, bail};
 use milena_client::{ConsumerRecord, ConsumerRecords};
+use milena_operations::record_json::JsonPart;
 use milena_schema::SchemaError;
-use serde_json::Value;
 
 use super::print::Printer;
 use crate::output::{counted, escape, print_error, warn};
@@ -68,7 +68,7 @@ impl Sink {
                 break;
             }
             match self.decode(records, &record) {
-                Ok(decoded) => self.printer.print(records, record, decoded, &mut self.buffer),
+                Ok(decoded) => self.printer.print(records, record, &decoded, &mut self.buffer),
                 Err(error) => {
                     (self.remaining, self.failure) = (0, Some(error));
                     break;
@@ -98,13 +98,15 @@ impl Sink {
     }
 
     /// Fails only if the registry does. A bad record must not block the records after it.
-    fn decode(&mut self, records: &ConsumerRecords, record: &ConsumerRecord<'_>) -> Result<[Option<Value>; 2]> {
-        let mut decoded = [None, None];
+    fn decode(&mut self, records: &ConsumerRecords, record: &ConsumerRecord<'_>) -> Result<[JsonPart; 2]> {
+        let mut decoded = [JsonPart::Plain, JsonPart::Plain];
         for (index, (part, bytes)) in [("key", record.key), ("value", record.value)].into_iter().enumerate() {
             let (Some(decoder), Some(bytes)) = (&self.decoders[index], bytes) else { continue };
             let location = || format!("the {part} at offset {} of {}", record.offset, records.topic_partition());
-            match decoder.decode(bytes) {
-                Ok(value) => decoded[index] = value,
+            decoded[index] = JsonPart::Undecoded;
+            match decoder.decode(records.topic(), bytes, record.headers) {
+                Ok(Some(value)) => decoded[index] = JsonPart::Decoded(value.json, value.origin.to_json()),
+                Ok(None) => {}
                 Err(error @ (SchemaError::Unavailable(_) | SchemaError::Rejected(_))) => {
                     return Err(Error::new(error).context(location()));
                 }

@@ -20,7 +20,8 @@ use crate::deliveries::{Deliveries, Outcome};
 use crate::failure::usage;
 use crate::input::lines::{Layout, LineError};
 use crate::input::text::{self, Block, LineReader, Mode};
-use crate::input::{self, Encoders, InputRecord, Sink};
+use crate::input::encoder::Encoders;
+use crate::input::{self, InputRecord, Sink};
 use crate::output::{Output, counted, print_error, warn};
 use crate::signal::Signal;
 
@@ -40,7 +41,7 @@ pub(crate) enum LineFormat {
 
 impl LineFormat {
     /// `None` for a blank line, unless that is a valid record.
-    fn read<'l>(&self, line: &'l [u8], encoders: &Encoders) -> Result<Option<InputRecord<'l>>, String> {
+    fn read<'l>(&self, line: &'l [u8], encoders: &Encoders) -> Result<Option<InputRecord<'l>>> {
         // Concatenated files have a byte order mark at the start of a later line.
         let unmarked = line.strip_prefix(text::BOM).unwrap_or(line);
         match self.record(if matches!(self, Self::Json) { unmarked } else { line }, encoders) {
@@ -49,7 +50,7 @@ impl LineFormat {
         }
     }
 
-    fn record<'l>(&self, line: &'l [u8], encoders: &Encoders) -> Result<InputRecord<'l>, String> {
+    fn record<'l>(&self, line: &'l [u8], encoders: &Encoders) -> Result<InputRecord<'l>> {
         match self {
             Self::Json => input::json::read(line, encoders),
             Self::Lines(layout, _) => layout
@@ -67,7 +68,8 @@ impl LineFormat {
                     LineError::NullHeaderKey => "a header has no name".to_owned(),
                     LineError::NotText => "a header is not UTF-8".to_owned(),
                 })
-                .and_then(|record| encoders.apply(record)),
+                .map_err(anyhow::Error::msg)
+.and_then(|record| encoders.apply(record)),
         }
     }
 }
@@ -94,8 +96,8 @@ struct PartitionTotals {
 /// Defaults applied to every record.
 #[derive(Clone, Copy)]
 pub(crate) struct Defaults<'j> {
-    /// The key of records that have none.
-    pub key: Option<&'j [u8]>,
+    /// The default key, and the header that names its schema.
+    pub keyed: &'j InputRecord<'static>,
     /// The schemas of the input's keys and values.
     pub encoders: &'j Encoders,
     /// Headers inserted before the record's own.
@@ -171,13 +173,12 @@ impl<'j> Job<'j> {
                     value => value.map_err(Into::into),
                 };
                 let mut value = value.with_context(|| context(path))?;
-                if let Some(codec) = &self.defaults.encoders.value {
+                let mut headers = input::InputHeaders::new();
+                if let Some(encoder) = &self.defaults.encoders.value {
                     let json = text::decode(&value).with_context(|| context(path))?;
-                    value = input::encode("value", codec, &json)
-                        .map_err(anyhow::Error::msg)
-                        .with_context(|| text::name(path))?;
+                    value = encoder.encode(&json, None, &mut headers).with_context(|| text::name(path))?;
                 }
-                let parsed = InputRecord { value: Some(Cow::Borrowed(&value)), ..InputRecord::default() };
+                let parsed = InputRecord { value: Some(Cow::Borrowed(&value)), headers, ..InputRecord::default() };
                 self.send(parsed).await.with_context(|| text::name(path))?;
             }
             Ok(())
@@ -272,7 +273,7 @@ impl<'j> Job<'j> {
     /// Parses a line, and validates the record's partition and size.
     fn parse_line<'l>(&self, line_format: &LineFormat, number: u64, line: &'l [u8]) -> Result<Option<InputRecord<'l>>> {
         let checked = || {
-            let Some(parsed) = line_format.read(line, self.defaults.encoders).map_err(anyhow::Error::msg)? else {
+            let Some(parsed) = line_format.read(line, self.defaults.encoders)? else {
                 return Ok(None);
             };
             self.check(parsed.partition).context("the record's own partition (`jq -c 'del(.partition)'` drops it)")?;
@@ -283,7 +284,8 @@ impl<'j> Job<'j> {
 
     async fn send<'d>(&'d self, mut parsed: InputRecord<'d>) -> Result<()> {
         if parsed.key.is_none() {
-            parsed.key = self.defaults.key.map(Cow::Borrowed);
+            parsed.key = self.defaults.keyed.key.as_deref().map(Cow::Borrowed);
+parsed.headers.extend(self.defaults.keyed.headers.iter().map(|(name, value)| (Cow::Borrowed(&**name), value.as_deref().map(Cow::Borrowed))));
         }
         parsed.partition = parsed.partition.or(self.defaults.partition);
         let header = |(name, value): &'d (String, String)| (name.as_str().into(), Some(value.as_bytes().into()));

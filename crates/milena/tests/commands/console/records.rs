@@ -138,6 +138,8 @@ fn schemas_decode_filter_and_encode_records() {
         site.get(&format!("/messages?{topic}"))
             .assert(200, "not decoded 00 00 00 00 63 00")
             .assert(200, "\"customer\"");
+        let page = site.get(&format!("/record?{topic}&partition=0&offset=0")).body;
+        assert!(page.contains("/schema?id=") && (name == "json" || page.contains("2026-12-01T10:00:00Z")), "{page}");
     }
     site.submit("/topics", "topic=local");
     site.submit("/produce", r#"topic=local&value_format=schema&value={"name":"Al"}"#);

@@ -1,0 +1,83 @@
+//! The patterns of a schema, with their meaning in Java, where Confluent's serializers check them.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use fancy_regex::{Expr, Regex, RegexBuilder};
+use milena_security::{PatternError, translate_pattern};
+use parking_lot::Mutex;
+
+use crate::{Result, SchemaError};
+
+const MAX_PATTERN_BYTES: usize = 16 << 10;
+/// Ordinary patterns compile within the first of these sizes. The last is the limit.
+const COMPILED_BYTES: [usize; 3] = [32 << 10, 1 << 20, 10 << 20];
+/// Maximum sum of those sizes for one schema.
+const MAX_CACHED_BYTES: usize = 32 << 20;
+const LINE_BREAKS: [char; 5] = ['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'];
+
+/// Compiles patterns when they are first used.
+#[derive(Default)]
+pub(super) struct Patterns(Mutex<Cache>);
+
+#[derive(Default)]
+struct Cache {
+    /// For texts without line breaks, where `$` needs no look-ahead, and for the others.
+    compiled: [HashMap<String, Result<Arc<Regex>>>; 2],
+    bytes: usize,
+}
+
+impl Patterns {
+    /// Whether the pattern matches a part of the text. Fails if it cannot be compiled, or backtracks too much.
+    pub(super) fn is_match(&self, pattern: &str, text: &str) -> Result<bool> {
+        let regex = self.0.lock().get(pattern, text.contains(LINE_BREAKS))?;
+        regex.is_match(text).map_err(|error| SchemaError::Record(format!("the pattern {pattern:.100}: {error}")))
+    }
+}
+
+impl Cache {
+    fn get(&mut self, pattern: &str, has_line_breaks: bool) -> Result<Arc<Regex>> {
+        let variant = usize::from(has_line_breaks);
+        if let Some(regex) = self.compiled[variant].get(pattern) {
+            return regex.clone();
+        }
+        if self.bytes > MAX_CACHED_BYTES {
+            *self = Self::default();
+        }
+        let regex = translate(pattern, has_line_breaks).map_err(|error| invalid(pattern, &error)).and_then(|text| {
+            let mut build = |bytes| {
+                self.bytes += bytes;
+                RegexBuilder::new(&text).delegate_size_limit(bytes).build().map_err(|error| invalid(pattern, &error))
+            };
+            let [small, medium, large] = COMPILED_BYTES;
+            build(small).or_else(|_| build(medium)).or_else(|_| build(large)).map(Arc::new)
+        });
+        self.compiled[variant].insert(pattern.to_owned(), regex.clone());
+        regex
+    }
+}
+
+/// Accepts what is valid in Java, even if it cannot be compiled here.
+pub(super) fn check_syntax(pattern: &str) -> Result<()> {
+    match translate(pattern, false) {
+        Ok(_) | Err(PatternError::Unsupported(_)) => Ok(()),
+        Err(error) => Err(invalid(pattern, &error)),
+    }
+}
+
+fn translate(pattern: &str, has_line_breaks: bool) -> Result<String, PatternError> {
+    if pattern.len() > MAX_PATTERN_BYTES {
+        return Err(PatternError::Expected("at most 16 KiB"));
+    }
+    match translate_pattern(pattern, has_line_breaks) {
+        // The engine knows JavaScript's `\p{Letter}` and `\u{e9}`.
+        Err(_) if [r"\p{", r"\P{", r"\u{"].iter().any(|it| pattern.contains(it)) && Expr::parse_tree(pattern).is_ok() => {
+            Ok(pattern.to_owned())
+        }
+        translated => translated,
+    }
+}
+
+fn invalid(pattern: &str, cause: &dyn std::error::Error) -> SchemaError {
+    SchemaError::Schema(format!("the pattern {pattern:.100}: {cause}"))
+}
