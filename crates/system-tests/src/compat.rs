@@ -5,6 +5,7 @@ mod apps;
 mod connect;
 mod members;
 mod program;
+mod registry;
 pub(crate) mod streams;
 mod verifiable;
 
@@ -61,8 +62,8 @@ pub struct Missing {
 }
 
 const NAMES: [&str; 5] = ["java", "python", "go", "node", "kcat"];
-/// The clients and applications of a quick test run: Kafka's own client, librdkafka, and an independent one.
-const QUICK: [&str; 3] = ["java", "python", "aiokafka"];
+/// The clients and applications of a quick test run: Kafka's own client, librdkafka, an independent one, and serializers.
+const QUICK: [&str; 4] = ["java", "python", "aiokafka", "registry-python"];
 /// Clients that support the `consumer` group protocol.
 const CONSUMER_PROTOCOL: [&str; 3] = ["java", "python", "go"];
 /// The session timeout of a member that is killed, ms.
@@ -311,6 +312,11 @@ fn python(dir: PathBuf) -> Result<(Vec<String>, PathBuf)> {
 
 /// Returns a Python interpreter that has the package installed.
 pub(crate) fn python_with(package: &str) -> Result<String> {
+    python_importing(&package.replace('-', "_"), package)
+}
+
+/// Installs the package unless `import {modules}` succeeds.
+fn python_importing(modules: &str, package: &str) -> Result<String> {
     // Concurrent steps share the virtual environment.
     static PIP: Mutex<()> = Mutex::new(());
     let _pip = PIP.lock().unwrap_or_else(PoisonError::into_inner);
@@ -320,7 +326,7 @@ pub(crate) fn python_with(package: &str) -> Result<String> {
     if !python.exists() {
         system::run(Command::new("python3").args(["-m", "venv"]).arg(&venv))?;
     }
-    let import = format!("import {}", package.replace('-', "_"));
+    let import = format!("import {modules}");
     if !Command::new(&python).args(["-c", &import]).output()?.status.success() {
         system::run(Command::new(&python).args(["-m", "pip", "install", "-q", package]))?;
     }

@@ -19,11 +19,13 @@ pub(super) struct App {
     run: fn(&str, &mut Server) -> Result<()>,
 }
 
-pub(super) const APPS: [App; 4] = [
+pub(super) const APPS: [App; 6] = [
     App { name: "streams", install: class_path, run: super::streams::count },
     App { name: "connect", install: connect_class_path, run: super::connect::copy_files },
     App { name: "verifiable", install: class_path, run: super::verifiable::copy },
     App { name: "aiokafka", install: super::members::python, run: super::members::change_membership },
+    App { name: "registry-python", install: super::registry::install_python, run: super::registry::python },
+    App { name: "registry-node", install: super::registry::install_node, run: super::registry::node },
 ];
 
 /// Lets coordinators expire members and transactions sooner than by default.
