@@ -1,14 +1,22 @@
 //! Converts Avro, Protobuf and JSON Schema records to and from JSON. The schemas come from a Confluent-compatible
 //! [`RegistryClient`], or from [local files](Codec::from_file). Calls that need a schema block while it is loaded.
+//!
+//! [`ParsedSchema`] prints and compares schemas for a registry.
 
 mod avro;
 mod codec;
+mod comparison;
 mod json;
+mod json_value;
+pub mod limits;
+mod parsed;
 mod protobuf;
 mod registry;
 mod source;
 
 pub use codec::Codec;
+pub use json_value::indent_json;
+pub use parsed::ParsedSchema;
 pub use registry::{Decoded, RegistryClient, Selector};
 
 /// Maximum nesting of a record. In a debug build, an Avro level takes 33 KiB of a thread's 2 MiB stack.
@@ -19,7 +27,7 @@ const MAX_RECORD_BYTES: usize = 4 << 20;
 const MAX_DECODED_BYTES: usize = 32 << 20;
 
 /// A schema language.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Format {
     /// Apache Avro.
     Avro,
@@ -38,6 +46,65 @@ impl Format {
             Self::Json => "JSON Schema",
         }
     }
+
+    /// The `schemaType` of a registry's API.
+    pub const fn schema_type(self) -> &'static str {
+        match self {
+            Self::Avro => "AVRO",
+            Self::Protobuf => "PROTOBUF",
+            Self::Json => "JSON",
+        }
+    }
+
+    /// The format with this [`schema_type`](Self::schema_type).
+    pub fn from_schema_type(name: &str) -> Option<Self> {
+        [Self::Avro, Self::Protobuf, Self::Json].into_iter().find(|format| format.schema_type() == name)
+    }
+}
+
+/// Which of two versions must read the other's data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Direction {
+    /// The new schema reads the data of the old one.
+    Backward,
+    /// The old schema reads the data of the new one.
+    Forward,
+}
+
+impl Direction {
+    /// Turns the new and the old side into the reader's and the writer's, and back.
+    fn order<T>(self, first: T, second: T) -> (T, T) {
+        if self == Self::Backward { (first, second) } else { (second, first) }
+    }
+
+    fn reverse(self) -> Self {
+        if self == Self::Backward { Self::Forward } else { Self::Backward }
+    }
+
+    fn reader(self) -> &'static str {
+        if self == Self::Backward { "new" } else { "old" }
+    }
+
+    fn writer(self) -> &'static str {
+        self.reverse().reader()
+    }
+}
+
+/// A subject's `compatibilityPolicy`, which applies to JSON Schema.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Policy {
+    /// An open object cannot gain a property, and a closed one cannot lose one.
+    #[default]
+    Strict,
+    /// Optional properties may be added and removed.
+    Lenient,
+}
+
+/// Whether a schema must follow the rules for new schemas, or only be usable.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Checks {
+    Strict,
+    Lenient,
 }
 
 /// Why a record cannot be converted. The messages contain no credentials.
@@ -71,6 +138,22 @@ impl SchemaError {
     fn record(cause: impl ToString) -> Self {
         Self::Record(cause.to_string())
     }
+
+    /// Names the part of a schema that is invalid.
+    fn within(self, part: std::fmt::Arguments<'_>) -> Self {
+        if let Self::Schema(cause) = self { Self::Schema(abbreviate(format!("{part}: {cause}"))) } else { self }
+    }
+}
+
+/// Cuts the middle out of a long message. Names and values can be as long as their schema.
+fn abbreviate(text: String) -> String {
+    const KEPT_BYTES: usize = 200;
+    if text.len() <= 2 * KEPT_BYTES {
+        return text;
+    }
+    let start = &text[..text.floor_char_boundary(KEPT_BYTES)];
+    let end = &text[text.ceil_char_boundary(text.len() - KEPT_BYTES)..];
+    format!("{start}…{end}")
 }
 
 type Result<T, E = SchemaError> = std::result::Result<T, E>;
