@@ -133,6 +133,7 @@ const STEPS: &[Step] = &[
     Step::new("console", console::run).after(BUILD),
     Step::new("transcripts", servers::transcripts).after(BUILD),
     Step::new("objects", servers::object_stores).after(BUILD),
+    Step::new("avro", servers::avro).after(BUILD),
     Step::new("hostile", servers::hostile).after(BINARY),
     Step::new("kerberos", kerberos::run).after(BINARY),
     Step::new("monitoring", monitoring::run).after(BINARY),

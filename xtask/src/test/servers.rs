@@ -165,6 +165,13 @@ pub(super) fn tiered(settings: &Settings) -> Result<Outcome> {
     Ok(Outcome::passed(parts::check(&settings.milena()?, &kafka_libs()?, &parts)?))
 }
 
+/// The schema registry's Avro texts and verdicts against Apache Avro's Java library.
+pub(super) fn avro(_: &Settings) -> Result<Outcome> {
+    or_skip(system::need("javac", "openjdk-17-jdk-headless").and_then(|()| system::need("mvn", "maven")))?;
+    or_skip(oracle::ensure_avro_jars())?;
+    count_tests(&mut cargo_test(&["--test", "suite", "--", "--ignored"]), &["apache_avro_has_the_same"])
+}
+
 /// The tests of the object store's client that need a server.
 pub(super) fn object_stores(settings: &Settings) -> Result<Outcome> {
     or_skip(install_object_servers(settings.level))?;

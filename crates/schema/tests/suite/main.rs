@@ -5,3 +5,4 @@ mod files;
 mod json_records;
 mod mock;
 mod registry;
+mod schemas;
