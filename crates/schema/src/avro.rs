@@ -7,7 +7,7 @@ mod from_json;
 mod logical;
 pub(crate) mod model;
 mod parse;
-mod print;
+pub(crate) mod print;
 mod to_json;
 
 use self::logical::Logical;

@@ -9,15 +9,19 @@ mod comparison;
 mod json;
 mod json_value;
 pub mod limits;
+mod origin;
 mod parsed;
 mod protobuf;
 mod registry;
 mod source;
+mod wire;
 
-pub use codec::Codec;
+pub use codec::{Codec, Decoded, Encoded, LogicalTypes};
 pub use json_value::indent_json;
+pub use origin::Origin;
 pub use parsed::ParsedSchema;
-pub use registry::{Decoded, RegistryClient, Selector};
+pub use registry::{RegistryClient, RequestError, Selector, escape_subject};
+pub use wire::{Frame, Part, SchemaId};
 
 /// Maximum nesting of a record. In a debug build, an Avro level takes 33 KiB of a thread's 2 MiB stack.
 const MAX_DEPTH: usize = 48;
@@ -128,6 +132,9 @@ pub enum SchemaError {
     /// The record does not match the schema, or exceeds a limit.
     #[error("{0}")]
     Record(String),
+    /// The copy of a record would differ from the original.
+    #[error("{0}")]
+    Lossy(String),
 }
 
 impl SchemaError {

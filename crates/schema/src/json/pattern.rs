@@ -14,6 +14,11 @@ const MAX_PATTERN_BYTES: usize = 16 << 10;
 const COMPILED_BYTES: [usize; 3] = [32 << 10, 1 << 20, 10 << 20];
 /// Maximum sum of those sizes for one schema.
 const MAX_CACHED_BYTES: usize = 32 << 20;
+/// Maximum product of that size and the length of a text. A match cannot be interrupted.
+const MAX_WORK: u64 = 1 << 37;
+/// Constructs that can scan the text again from each position, which does not count as backtracking.
+const RESCANNING: [&str; 7] = ["(?=", "(?!", "(?<=", "(?<!", "(?>", "++", "*+"];
+const MAX_RESCANNED_BYTES: u64 = 64 << 10;
 const LINE_BREAKS: [char; 5] = ['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'];
 
 /// Compiles patterns when they are first used.
@@ -23,20 +28,29 @@ pub(super) struct Patterns(Mutex<Cache>);
 #[derive(Default)]
 struct Cache {
     /// For texts without line breaks, where `$` needs no look-ahead, and for the others.
-    compiled: [HashMap<String, Result<Arc<Regex>>>; 2],
+    compiled: [HashMap<String, Result<Arc<Compiled>>>; 2],
     bytes: usize,
+}
+
+struct Compiled {
+    regex: Regex,
+    max_text_bytes: u64,
 }
 
 impl Patterns {
     /// Whether the pattern matches a part of the text. Fails if it cannot be compiled, or backtracks too much.
     pub(super) fn is_match(&self, pattern: &str, text: &str) -> Result<bool> {
-        let regex = self.0.lock().get(pattern, text.contains(LINE_BREAKS))?;
-        regex.is_match(text).map_err(|error| SchemaError::Record(format!("the pattern {pattern:.100}: {error}")))
+        let compiled = self.0.lock().get(pattern, text.contains(LINE_BREAKS))?;
+        if text.len() as u64 > compiled.max_text_bytes {
+            let limit = compiled.max_text_bytes;
+            return Err(SchemaError::Record(format!("the pattern {pattern:.100} is too complex for more than {limit} bytes")));
+        }
+        compiled.regex.is_match(text).map_err(|error| SchemaError::Record(format!("the pattern {pattern:.100}: {error}")))
     }
 }
 
 impl Cache {
-    fn get(&mut self, pattern: &str, has_line_breaks: bool) -> Result<Arc<Regex>> {
+    fn get(&mut self, pattern: &str, has_line_breaks: bool) -> Result<Arc<Compiled>> {
         let variant = usize::from(has_line_breaks);
         if let Some(regex) = self.compiled[variant].get(pattern) {
             return regex.clone();
@@ -45,9 +59,12 @@ impl Cache {
             *self = Self::default();
         }
         let regex = translate(pattern, has_line_breaks).map_err(|error| invalid(pattern, &error)).and_then(|text| {
-            let mut build = |bytes| {
+            let rescans = RESCANNING.iter().any(|construct| pattern.contains(construct));
+let mut build = |bytes: usize| {
                 self.bytes += bytes;
-                RegexBuilder::new(&text).delegate_size_limit(bytes).build().map_err(|error| invalid(pattern, &error))
+                let max_text_bytes = (MAX_WORK / bytes as u64).min(if rescans { MAX_RESCANNED_BYTES } else { u64::MAX });
+let regex = RegexBuilder::new(&text).delegate_size_limit(bytes).build();
+regex.map(|regex| Compiled { regex, max_text_bytes }).map_err(|error| invalid(pattern, &error))
             };
             let [small, medium, large] = COMPILED_BYTES;
             build(small).or_else(|_| build(medium)).or_else(|_| build(large)).map(Arc::new)

@@ -46,6 +46,7 @@ fn endless_and_exponential_checks_are_errors_even_under_not() {
     }
     let backtracking = codec(json!({ "not": { "pattern": r"^(a|aa)+\1b$" } }));
     assert_fails(backtracking.encode(&format!("{}b!", "a".repeat(80)).into()), "backtracking");
+    assert_fails(codec(json!({ "pattern": "(?=.*b)" })).encode(&"a".repeat(1 << 20).into()), "too complex");
     let deep = format!("{}{}", "[".repeat(200), "]".repeat(200));
     assert!(codec(json!({ "items": again })).encode_text(&deep).is_ok());
 }
