@@ -156,7 +156,7 @@ impl Codec {
         let mut payload = Vec::new();
         match &self.schema {
             Schema::Avro(avro) => avro.encode(&value, self.id().is_some(), &mut payload)?,
-            Schema::Protobuf(message) => message.encode(&value.to_serde(), &mut payload)?,
+            Schema::Protobuf(message) => message.encode(&value, &mut payload)?,
             Schema::Json(graph) => {
                 graph.as_ref().map_err(Clone::clone)?.validate(&value, json.len())?;
                 payload.extend_from_slice(json.as_bytes());
@@ -232,7 +232,7 @@ impl Codec {
         }
         let decoded = match schema {
             Schema::Avro(avro) => avro.decode(bytes, id.is_some(), logical_types).map(|json| (json, false)),
-            Schema::Protobuf(message) => message.decode(bytes).map(|(value, has_unknown)| (value.to_string(), has_unknown)),
+            Schema::Protobuf(message) => message.decode(bytes),
             Schema::Json(_) => text(bytes).and_then(parse).map(|value| (value.to_string(), false)),
         };
         let (json, has_unknown_fields) = decoded.map_err(|error| self.undecodable(&error))?;

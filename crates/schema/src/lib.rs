@@ -23,8 +23,6 @@ pub use parsed::ParsedSchema;
 pub use registry::{RegistryClient, RequestError, Selector, escape_subject};
 pub use wire::{Frame, Part, SchemaId};
 
-/// Maximum nesting of a record. In a debug build, an Avro level takes 33 KiB of a thread's 2 MiB stack.
-const MAX_DEPTH: usize = 48;
 /// Maximum size of a record that is decoded. Its values take many times as much memory.
 const MAX_RECORD_BYTES: usize = 4 << 20;
 /// Maximum size of a decoded record. Nulls, defaults and field names take no bytes in the record.

@@ -48,7 +48,7 @@ impl ParsedSchema {
                 Self { text: schema.print(Form::Stored)?, model: Model::Avro(schema) }
             }
             Format::Protobuf => {
-                let schema = ProtoSchema::parse(text, references)?;
+                let schema = ProtoSchema::parse(text, references, checks)?;
                 Self { text: schema.text(), model: Model::Protobuf(Box::new(schema)) }
             }
             Format::Json => {
@@ -93,11 +93,8 @@ impl ParsedSchema {
     }
 
     /// A Protobuf schema as a `FileDescriptorProto` in base64. For other formats, the stored text.
-    ///
-    /// # Errors
-    /// The schema cannot be written as a descriptor.
-    pub fn serialized(&self) -> Result<String> {
-        if let Model::Protobuf(schema) = &self.model { schema.serialized() } else { Ok(self.text()) }
+    pub fn serialized(&self) -> String {
+        if let Model::Protobuf(schema) = &self.model { schema.serialized() } else { self.text() }
     }
 
     /// The names that `RecordNameStrategy` can use: an Avro type's full name, a JSON Schema's title, or the full names

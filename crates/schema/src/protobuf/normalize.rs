@@ -79,7 +79,10 @@ impl Normalizer<'_> {
             self.options(Target::Oneof, &mut oneof.options);
             self.fields(&mut oneof.fields);
         }
-        message.oneofs.sort_by_key(|oneof| oneof.fields.first().map(|field| field.number));
+        // The order decides between two fields with one number.
+        if message.all_fields().all(|(field, _)| self.model[id].field_named(&field.name).is_some()) {
+            message.oneofs.sort_by_key(|oneof| oneof.fields.first().map(|field| field.number));
+        }
         self.types(&mut message.types, &self.model[id].nested);
         self.depth -= 1;
         self.scope = outer;

@@ -6,6 +6,9 @@ mod generate;
 mod java;
 mod json;
 mod limits;
+mod protobuf;
+mod protobuf_compatibility;
+mod protobuf_records;
 
 use milena_schema::{Direction, Format, ParsedSchema, Policy, SchemaError, indent_json};
 

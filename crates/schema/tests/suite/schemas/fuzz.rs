@@ -41,7 +41,7 @@ fn checked(format: Format, text: &str) -> Option<ParsedSchema> {
     let reparse = |printed: String| ParsedSchema::parse_stored(format, &printed, &[]).expect(text);
     assert_eq!(reparse(schema.text()).text(), schema.text(), "{text}");
     assert_eq!(reparse(schema.normalized()).normalized(), schema.normalized(), "{text}");
-    schema.serialized().into_iter().chain(schema.resolved()).for_each(|printed| drop(reparse(printed)));
+    schema.resolved().into_iter().chain([schema.serialized()]).for_each(|printed| drop(reparse(printed)));
     let messages = reparse(schema.normalized()).incompatibilities(&schema, Direction::Backward, Policy::Strict);
     // An Avro field whose alias names another field is ambiguous even in its own schema.
     assert!(messages.iter().all(|message| message.contains("through its aliases")), "{text}: {messages:?}");
