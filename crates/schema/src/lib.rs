@@ -6,6 +6,7 @@
 mod avro;
 mod codec;
 mod comparison;
+mod diff;
 mod json;
 mod json_value;
 pub mod limits;
@@ -14,13 +15,18 @@ mod parsed;
 mod protobuf;
 mod registry;
 mod source;
+mod subjects;
+mod version;
 mod wire;
 
 pub use codec::{Codec, Decoded, Encoded, LogicalTypes};
+pub use diff::{DiffLine, diff};
 pub use json_value::indent_json;
 pub use origin::Origin;
 pub use parsed::ParsedSchema;
 pub use registry::{RegistryClient, RequestError, Selector, escape_subject};
+pub use subjects::{Setting, SubjectFilter, found};
+pub use version::{Definition, SchemaReference, SubjectVersion, context_prefix};
 pub use wire::{Frame, Part, SchemaId};
 
 /// Maximum size of a record that is decoded. Its values take many times as much memory.

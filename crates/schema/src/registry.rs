@@ -15,6 +15,7 @@ use self::http::Http;
 pub use self::http::RequestError;
 use crate::limits::MAX_REFERENCES;
 use crate::source::Source;
+use crate::version::{SubjectVersion, context_prefix, text};
 use crate::wire::parse_uuid;
 use crate::{Codec, Decoded, Format, Frame, LogicalTypes, Result, SchemaError, SchemaId};
 
@@ -44,11 +45,6 @@ pub fn escape_subject(subject: &str) -> String {
     utf8_percent_encode(subject, ESCAPED_IN_SUBJECT).to_string()
 }
 
-/// The prefix `:.context:` of a subject, or the empty string.
-fn context_of(subject: &str) -> &str {
-    subject.strip_prefix(":.").and_then(|rest| rest.find(':')).map_or("", |end| &subject[..end + 3])
-}
-
 impl RegistryClient {
     /// Whether [`from_properties`](Self::from_properties) reads the setting.
     pub fn reads(key: &str) -> bool {
@@ -61,6 +57,25 @@ impl RegistryClient {
     /// A setting is invalid.
     pub fn from_properties<'p>(properties: impl IntoIterator<Item = (&'p str, &'p str)>) -> Result<Option<Self>> {
         Ok(Http::new(&Vec::from_iter(properties))?.map(|http| Self { http, cache: Mutex::default() }))
+    }
+
+    /// Whether the registry takes the cluster's users: `basic.auth.credentials.source` is `SASL_INHERIT`.
+    pub fn inherits_login(&self) -> bool {
+        self.http.inherits_login
+    }
+
+    /// A client of the same registry with these credentials in place of the configured ones, and with its own cache.
+    #[must_use]
+    pub fn with_login(&self, user: &str, password: &str) -> Self {
+        Self { http: self.http.with_login(user, password), cache: Mutex::default() }
+    }
+
+    /// The names and texts of a version's direct and indirect references.
+    ///
+    /// # Errors
+    /// One of them cannot be loaded.
+    pub fn reference_texts(&self, version: &SubjectVersion) -> Result<Vec<(String, String)>> {
+        Ok(self.source(&version.to_json(), &version.subject)?.references)
     }
 
     /// Sends a request, and returns the JSON of its response. A request of any method is retried, so it must be
@@ -130,7 +145,7 @@ impl RegistryClient {
         };
         let Some(number) = number else { return Ok(true) };
         let subjects = self.optional(&format!("/schemas/ids/{number}/subjects?subject={}", escape_subject(subject)))?;
-        let is_subject = |name: &str| name[context_of(name).len()..] == *subject;
+        let is_subject = |name: &str| name[context_prefix(name).len()..] == *subject;
         Ok(subjects.as_array().is_none_or(|names| names.iter().filter_map(Value::as_str).any(is_subject)))
     }
 
@@ -189,7 +204,7 @@ struct References<'c> {
 impl References<'_> {
     /// `requested` is the subject with which `of` was loaded.
     fn add(&mut self, of: &Value, requested: &str, depth: usize) -> Result<()> {
-        let context = context_of(of["subject"].as_str().filter(|it| it.starts_with(":.")).unwrap_or(requested));
+        let context = context_prefix(of["subject"].as_str().filter(|it| it.starts_with(":.")).unwrap_or(requested));
         for reference in of["references"].as_array().into_iter().flatten() {
             let name = text(reference, "name")?;
             if !self.seen.insert(name.clone()) {
@@ -197,7 +212,7 @@ impl References<'_> {
             }
             // A subject without a context is in that of the schema which refers to it.
             let mut subject = text(reference, "subject")?;
-            if context_of(&subject).is_empty() {
+            if context_prefix(&subject).is_empty() {
                 subject.insert_str(0, context);
             }
             let schema = self.client.load_version(&subject, number(&reference["version"]))?;
@@ -225,10 +240,6 @@ fn compile(source: Source, response: &Value, id: SchemaId) -> Result<Codec> {
 
 fn missing(field: &str) -> SchemaError {
     SchemaError::Schema(format!("the registry's response has no `{field}`"))
-}
-
-fn text(object: &Value, field: &str) -> Result<String> {
-    object[field].as_str().map(str::to_owned).ok_or_else(|| missing(field))
 }
 
 fn number(value: &Value) -> Option<u32> {

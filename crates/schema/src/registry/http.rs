@@ -1,10 +1,11 @@
 //! Requests to a registry, configured with the names that Confluent's clients use.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use milena_security::ClientSecurity;
+use milena_security::{ClientSecurity, Protocol};
 use milena_security::http::{Backoff, Client, HttpError, Options, Response, Uri};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
@@ -16,8 +17,9 @@ const PREFIX: &str = "schema.registry.";
 const URL: &str = "schema.registry.url";
 const USER_INFO: &str = "basic.auth.user.info";
 const TOKEN: &str = "bearer.auth.token";
-/// Accepted, although the other settings imply them.
-const SOURCES: [&str; 2] = ["basic.auth.credentials.source", "bearer.auth.credentials.source"];
+const BASIC_SOURCE: &str = "basic.auth.credentials.source";
+/// The other settings imply their values, except for `SASL_INHERIT`.
+const SOURCES: [&str; 2] = [BASIC_SOURCE, "bearer.auth.credentials.source"];
 /// A page of a list can hold many large schemas.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 /// After a status such as 429, Confluent's clients retry three times within up to 7 s.
@@ -50,7 +52,8 @@ impl From<RequestError> for SchemaError {
 }
 
 pub(super) struct Http {
-    client: Client,
+    client: Arc<Client>,
+    pub(super) inherits_login: bool,
     servers: Vec<Server>,
 }
 
@@ -71,6 +74,13 @@ enum Failure {
 
 fn basic(user_info: &str) -> String {
     format!("Basic {}", STANDARD.encode(user_info))
+}
+
+/// The header for a Kafka client's PLAIN or SCRAM login. Other mechanisms have no password.
+fn sasl_authorization(properties: &[(&str, &str)]) -> Option<String> {
+    let security = ClientSecurity::new(Protocol { tls: false, sasl: true }, &properties.iter().copied().collect());
+    let login = security.ok()?.login?;
+    login.user_and_password().map(|(user, password)| basic(&format!("{user}:{password}")))
 }
 
 impl Server {
@@ -112,6 +122,10 @@ impl Http {
         };
         let Some(urls) = get(URL) else { return Ok(None) };
         let authorization = get(USER_INFO).map(basic).or_else(|| Some(format!("Bearer {}", get(TOKEN)?)));
+        let inherits_login = get(BASIC_SOURCE).is_some_and(|source| source.eq_ignore_ascii_case("SASL_INHERIT"));
+        // Without this setting, a login would come from the process's JAAS file, which on a node has the node's own.
+        let has_login = inherits_login && get("sasl.jaas.config").is_some();
+        let authorization = authorization.or_else(|| has_login.then(|| sasl_authorization(properties))?);
         let servers: Option<Vec<_>> = urls.split(',').map(|url| Server::parse(url, authorization.clone())).collect();
         let servers =
             servers.ok_or_else(|| SchemaError::Config(format!("{URL}: expected http:// or https:// URLs")))?;
@@ -122,7 +136,14 @@ impl Http {
             &settings,
             Options { max_body_bytes: MAX_RESPONSE_BYTES, uses_jvm_key_store: true, ..Options::default() },
         );
-        Ok(Some(Self { client: client.map_err(|it| SchemaError::Config(format!("{PREFIX}{it}")))?, servers }))
+        let client = client.map_err(|error| SchemaError::Config(format!("{PREFIX}{error}")))?;
+        Ok(Some(Self { client: Arc::new(client), inherits_login, servers }))
+    }
+
+    pub(super) fn with_login(&self, user: &str, password: &str) -> Self {
+        let authorization = Some(basic(&format!("{user}:{password}")));
+        let servers = self.servers.iter().map(|it| Server { url: it.url.clone(), authorization: authorization.clone() });
+        Self { client: Arc::clone(&self.client), inherits_login: self.inherits_login, servers: servers.collect() }
     }
 
     pub(super) fn request(&self, method: &str, path: &str, body: Option<&str>) -> Result<Value, RequestError> {
