@@ -159,7 +159,7 @@ impl<'a> Reader<'a> {
     fn blocks(&mut self, items: TypeId, is_map: bool, depth: usize) -> Result<()> {
         let mut separator = "";
         self.write(if is_map { "{" } else { "[" });
-        while let count @ (..0 | 1..) = self.long()? {
+        while let count @ (..=-1 | 1..) = self.long()? {
             if count < 0 {
                 // The size of the block in bytes.
                 self.long()?;

@@ -73,7 +73,7 @@ struct Linker<'f> {
 
 impl<'f> Linker<'f> {
     fn full_name(&self, scope: Scope, name: &str) -> String {
-        [&self.model[scope.symbol].full_name, if scope.symbol == GLOBAL { "" } else { "." }, name].concat()
+        [self.model[scope.symbol].full_name.as_str(), if scope.symbol == GLOBAL { "" } else { "." }, name].concat()
     }
 
     fn error(&self, scope: Scope, name: &str, cause: &str) -> SchemaError {
