@@ -32,7 +32,7 @@ use crate::controller_channel::{ControllerChannel, ControllerTransport};
 use crate::coordinators::Coordinators;
 use crate::forwarder::Forwarder;
 use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedReplicas};
-use crate::handlers::{self, Checkpoints, Readers, Services};
+use crate::handlers::{self, Checkpoints, Readers, Schemas, Services};
 use crate::handover::Handover;
 use crate::isr_changes::IsrChanges;
 use crate::lifecycle::{LifecycleDriver, LifecycleHandle, Registration, explain};
@@ -43,6 +43,7 @@ use crate::monitor::{BrokerMonitor, BrokerState};
 use crate::producer_ids::ProducerIds;
 use crate::publisher::{Publisher, PublisherHandle, PublisherQueue, RecoveredLeaders};
 use crate::remote::Tiering;
+use crate::schema_lookup::SchemaLookup;
 use crate::share::{ShareContext, ShareSessions};
 use crate::telemetry::Telemetry;
 
@@ -65,6 +66,8 @@ pub struct BrokerSetup {
     pub transport: Arc<dyn ControllerTransport>,
     /// The node's ACLs and quotas.
     pub policies: Arc<Policies>,
+    /// The schema registry. Without it, topics with schema validation take no records.
+    pub schemas: Option<Arc<dyn SchemaLookup>>,
     /// The committed metadata so far.
     pub image: Image,
     /// The level of `kraft.version` that goes with `image`.
@@ -129,6 +132,7 @@ struct Components {
     channel: Arc<ControllerChannel>,
     lifecycle: LifecycleHandle,
     coordinators: Arc<Coordinators>,
+    schemas: Schemas,
     readers: ThreadPool,
     workers: ThreadPool,
     fetchers: Arc<Fetchers>,
@@ -218,6 +222,7 @@ impl Broker {
                 producer_ids.clone(),
                 create,
             ),
+            schemas: Schemas(setup.schemas),
             readers: env.pool("reader", 1),
             workers: env.pool("worker", bound.reactors()),
             fetchers: Arc::new(fetchers),
@@ -372,6 +377,7 @@ impl Components {
             guarded_replicas: GuardedReplicas::new(Arc::clone(replicas)),
             guarded_coordinators: GuardedCoordinators::new(Arc::clone(&self.coordinators), guarded_metadata.clone()),
             guarded_metadata,
+            schemas: self.schemas.clone(),
             readers: Readers(self.readers.clone()),
             remote: self.tiering.as_ref().map(|tiering| Arc::clone(&tiering.manager)),
             telemetry: Telemetry::new(&self.env, Arc::clone(&self.metadata)),

@@ -104,6 +104,7 @@ impl Node {
                 transport: Arc::new(ActiveController::new(&env, &config, member.quorum.leader(), local)),
                 storage: Arc::clone(&storage),
                 policies: member.quorum.policies(),
+                schemas: None,
                 image: loaded.image,
                 kraft_version,
                 updates,

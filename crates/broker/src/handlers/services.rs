@@ -17,6 +17,7 @@ use crate::isr_changes::IsrChanges;
 use crate::log_progress::LogProgress;
 use crate::metadata_cache::MetadataCache;
 use crate::publisher::PublisherHandle;
+use crate::schema_lookup::SchemaLookup;
 use crate::share::ShareSessions;
 use crate::telemetry::Telemetry;
 
@@ -37,6 +38,12 @@ impl FromServices<Services> for RemoteReader {
         Self(services.remote.as_ref().map(|manager| Arc::clone(manager.reader())))
     }
 }
+
+/// Validates schemas. It needs the rules of a `Partition`, which only a guard gives out.
+#[derive(Clone)]
+pub(crate) struct Schemas(pub Option<Arc<dyn SchemaLookup>>);
+
+impl Guarded for Schemas {}
 
 /// Writes the checkpoint files.
 #[derive(Clone)]
@@ -74,6 +81,7 @@ services! {
     guarded_metadata: GuardedMetadata,
     guarded_coordinators: Arc<GuardedCoordinators>,
     readers: Readers,
+    schemas: Schemas,
     remote: Option<Arc<RemoteLogManager>>,
     // Threads for computations that would stall a reactor's other connections.
     workers: ThreadPool,

@@ -15,6 +15,7 @@ mod repeats;
 #[cfg(test)]
 mod replication_tests;
 mod reply;
+mod schemas;
 mod success;
 mod trace;
 mod verify;
@@ -31,9 +32,10 @@ use milena_runtime::ThreadPool;
 
 use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedReplicas, GuardedTopics};
 use crate::handlers::data::leader_hints::LeaderLookup;
-use crate::handlers::services::guarded_state;
+use crate::handlers::services::{Schemas, guarded_state};
 use plan::Plan;
 use records::ValidationBudget;
+use schemas::RegistryView;
 
 /// Appends record batches to partitions.
 pub(in crate::handlers) const API: Api<Arc<ProduceState>> =
@@ -44,17 +46,22 @@ pub(in crate::handlers) struct ProduceState {
     replicas: GuardedReplicas,
     metadata: GuardedMetadata,
     coordinators: Arc<GuardedCoordinators>,
+    schemas: Schemas,
     workers: ThreadPool,
     clock: Arc<dyn Clock>,
 }
 
-type Components = (GuardedReplicas, GuardedMetadata, Arc<GuardedCoordinators>, ThreadPool, GuardedEnv);
+type Components = (GuardedReplicas, GuardedMetadata, Arc<GuardedCoordinators>, Schemas, ThreadPool, GuardedEnv);
 
 guarded_state!(ProduceState, Components);
 
 impl ProduceState {
-    fn new((replicas, metadata, coordinators, workers, env): Components) -> Arc<Self> {
-        Arc::new(Self { replicas, metadata, coordinators, workers, clock: env.clock() })
+    fn new((replicas, metadata, coordinators, schemas, workers, env): Components) -> Arc<Self> {
+        Arc::new(Self { replicas, metadata, coordinators, schemas, workers, clock: env.clock() })
+    }
+
+    fn registry(&self) -> RegistryView<'_> {
+        RegistryView { lookup: self.schemas.0.as_ref(), ..RegistryView::default() }
     }
 
     fn leaders<'s>(&'s self, session: &'s Session) -> LeaderLookup<'s> {
@@ -99,7 +106,7 @@ fn serve(
         }
         check::transactional(frames, &mut plan);
     }
-    if !append::append(frames, &mut plan, ValidationBudget::Short, now_ms) {
+    if !append::append(frames, &mut plan, ValidationBudget::Short, now_ms, &mut state.registry()) {
         wait::for_worker(frames, plan, session, state, replies);
         return checked;
     }

@@ -10,7 +10,8 @@ use milena_replica::partition::{AppendError, CommitTicket, Partition};
 use milena_replica::settings::PartitionSettings;
 
 use super::plan::{Plan, ProducePart};
-use super::records::{self, Accepted, ValidationBudget, Validator};
+use super::records::{self, Accepted, Rejection, ValidationBudget, Validator};
+use super::schemas::RegistryView;
 use super::trace::AppendTrace;
 
 /// A batch that is about to be appended.
@@ -29,9 +30,9 @@ impl Due<'_> {
     }
 }
 
-/// Appends the pending batches and records their offsets. Returns false if that exceeds `budget`, in which
-/// case the last batches of some partitions are still pending.
-pub(super) fn append(frames: &mut [&mut [u8]], plan: &mut Plan, budget: ValidationBudget, now_ms: i64) -> bool {
+/// Appends the pending batches and records their offsets. Returns false if that exceeds `budget` or has to wait for
+/// the `registry`, in which case the last batches of some partitions are still pending.
+pub(super) fn append(frames: &mut [&mut [u8]], plan: &mut Plan, budget: ValidationBudget, now_ms: i64, registry: &mut RegistryView<'_>) -> bool {
     let parts = &mut plan.parts;
     // Whether a batch is rejected must not depend on which requests arrived together.
     let Some(first) = parts.iter().find(|part| part.is_pending()).map(|part| part.frame) else { return true };
@@ -46,7 +47,7 @@ pub(super) fn append(frames: &mut [&mut [u8]], plan: &mut Plan, budget: Validati
             let key = parts[first.part].partition_key();
             let len = 1 + others.iter().take_while(|batch| parts[batch.part].partition_key() == key).count();
             let (group, after) = rest.split_at_mut(len);
-            append_group(group, parts, now_ms, validator);
+            append_group(group, parts, now_ms, validator, registry);
             if group.iter().any(|batch| parts[batch.part].is_pending()) {
                 break;
             }
@@ -83,9 +84,9 @@ fn due_batches<'f>(
 }
 
 /// Appends the batches of one partition.
-fn append_group(group: &mut [Due<'_>], parts: &mut [ProducePart], now_ms: i64, validator: &mut Validator) {
+fn append_group(group: &mut [Due<'_>], parts: &mut [ProducePart], now_ms: i64, validator: &mut Validator, registry: &mut RegistryView<'_>) {
     let Some(partition) = parts[group[0].part].partition.clone() else { return };
-    let good = check_records(group, &partition.settings(), parts, now_ms, validator);
+    let good = check_records(group, &partition.settings(), parts, now_ms, validator, registry);
     if good.is_empty() {
         return;
     }
@@ -162,12 +163,13 @@ fn check_records<'g, 'f>(
     parts: &mut [ProducePart],
     now_ms: i64,
     validator: &mut Validator,
+    registry: &mut RegistryView<'_>,
 ) -> &'g mut [Due<'f>] {
     let mut good = 0;
     for at in 0..group.len() {
         let part = &mut parts[group[at].part];
         let bytes = &mut *group[at].received;
-        let accepted = records::accept(bytes, &settings.records, now_ms, validator);
+        let accepted = records::accept(bytes, &settings.records, now_ms, validator, registry);
         match accepted {
             // Reject it here, because the log would also fail the other requests' batches in the same append.
             Ok(accepted) if accepted.rebuilt.as_deref().unwrap_or(bytes).len() as u64 > settings.log.segment_bytes => {
@@ -178,7 +180,7 @@ fn check_records<'g, 'f>(
                 group.swap(good, at);
                 good += 1;
             }
-            Err(rejection) if validator.is_budget_exhausted(&rejection) => break,
+            Err(rejection) if rejection == Rejection::DEFERRED || validator.is_budget_exhausted(&rejection) => break,
             Err(rejection) => part.reject(rejection),
         }
     }
@@ -207,7 +209,7 @@ mod tests {
         builder.push(0, None, Some(b"value"), &[]);
         let (mut frame, mut plan, arrival) = (builder.build().unwrap(), Plan::default(), 7);
         plan.parts.push(ProducePart::new(0, 0..frame.len(), 0, Ok(partition)));
-        append(&mut [&mut frame], &mut plan, ValidationBudget::Long, arrival);
+        append(&mut [&mut frame], &mut plan, ValidationBudget::Long, arrival, &mut RegistryView::default());
         let stored = milena_records::Batch::parse(&frame).unwrap();
         assert!(stored.max_timestamp() > arrival && stored.verify_crc().is_ok());
         assert_eq!(plan.parts[0].append_time, stored.max_timestamp());
@@ -230,7 +232,7 @@ mod tests {
             (ValidationBudget::Long, false, [0, 1, -1]),
             (ValidationBudget::Long, true, [0, 1, 2]),
         ] {
-            assert_eq!(append(&mut frames.each_mut().map(Vec::as_mut_slice), &mut plan, budget, 0), is_done);
+            assert_eq!(append(&mut frames.each_mut().map(Vec::as_mut_slice), &mut plan, budget, 0, &mut RegistryView::default()), is_done);
             let outcomes: Vec<_> = plan.parts.iter().map(|part| (part.error, part.base_offset)).collect();
             assert_eq!(outcomes, offsets.map(|offset| (ErrorCode::NONE, offset)));
         }
@@ -250,7 +252,7 @@ mod tests {
             plan.parts.push(ProducePart::new(plan.parts.len(), 0..frame.len(), index, Ok(partition)));
             frame
         });
-        assert!(append(&mut frames.each_mut().map(Vec::as_mut_slice), &mut plan, ValidationBudget::Short, 0));
+        assert!(append(&mut frames.each_mut().map(Vec::as_mut_slice), &mut plan, ValidationBudget::Short, 0, &mut RegistryView::default()));
         assert_eq!(plan.parts.iter().map(|part| part.base_offset).collect::<Vec<_>>(), [0, -1, 0, -1, 1, 1]);
     }
 
@@ -264,7 +266,7 @@ mod tests {
         let mut plan = Plan::default();
         plan.parts.push(ProducePart::new(0, 0..frame.len(), 0, Ok(partition.clone())));
         partition.retire();
-        append(&mut [&mut frame], &mut plan, ValidationBudget::Short, 0);
+        append(&mut [&mut frame], &mut plan, ValidationBudget::Short, 0, &mut RegistryView::default());
         assert_eq!(plan.parts[0].error, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     }
 }

@@ -62,7 +62,10 @@ impl Plan {
         let ids =
             self.requests.iter().map(|request| request.transactional_id.as_ref().map_or(0, |id| id.get().name().len()));
         let topics = self.topics.iter().map(|topic| size_of_val(topic) + topic.name.as_str().len());
-        let parts = self.parts.iter().map(|part| size_of_val(part) + size_of_val(&part.rejected[..]));
+        let parts = self.parts.iter().map(|part| {
+            let rejected = part.rejected.iter().map(|record| size_of_val(record) + record.reason.len());
+            size_of_val(part) + rejected.sum::<usize>()
+        });
         ids.chain(topics).chain(parts).sum()
     }
 

@@ -1,6 +1,7 @@
 //! Validates the records of a produced batch and decides how it is stored: unchanged, with a patched header, or
 //! recompressed with another codec. The partition lock is not held. Headers and checksums are validated in `check`.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 
 use milena_protocol::ErrorCode;
@@ -11,6 +12,8 @@ use milena_records::{
 };
 
 use milena_replica::settings::{MAX_DECOMPRESSED_BYTES, RecordRules};
+
+use super::schemas::{self, RegistryView};
 
 /// Maximum number of record errors listed, across all requests that are processed together.
 const MAX_REJECTED_RECORDS: usize = 10_000;
@@ -128,23 +131,26 @@ impl Accepted {
 pub(super) struct Rejection {
     /// Error code for the response.
     pub error: ErrorCode,
-    /// Error message, or `None` where Kafka gives none.
+    /// Error message, or `None` where Kafka gives none. That of the first record then takes its place.
     pub message: Option<&'static str>,
     /// The records that caused the error, if individual records did.
     pub records: Vec<RejectedRecord>,
 }
 
 /// A record that caused its batch to be rejected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RejectedRecord {
     /// Zero-based index in the batch.
     pub index: i32,
     /// Error message for this record.
-    pub reason: &'static str,
+    pub reason: Cow<'static, str>,
 }
 
 impl Rejection {
-    fn of_batch(error: ErrorCode) -> Self {
+    /// The batch stays pending, and a worker validates it again. No client gets this error.
+    pub(super) const DEFERRED: Self = Self::of_batch(ErrorCode::OPERATION_NOT_ATTEMPTED);
+
+    const fn of_batch(error: ErrorCode) -> Self {
         Self { error, message: None, records: Vec::new() }
     }
 }
@@ -178,6 +184,7 @@ pub(super) fn accept(
     rules: &RecordRules,
     now: i64,
     validator: &mut Validator,
+    registry: &mut RegistryView<'_>,
 ) -> Result<Accepted, Rejection> {
     let Ok(batch) = Batch::parse(bytes) else { return Err(Rejection::of_batch(ErrorCode::INVALID_RECORD)) };
     let source = batch.compression().ok_or(Rejection::of_batch(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE))?;
@@ -185,7 +192,7 @@ pub(super) fn accept(
     let newest = if source == target && trusted(&batch, rules, now) {
         batch.max_timestamp()
     } else {
-        check(&batch, source == target, rules, now, validator)?
+        check(&batch, source == target, rules, now, validator, registry)?
     };
     let append_time = (rules.timestamp_type == TimestampType::LogAppendTime).then_some(now);
     let rebuilt = if source == target {
@@ -214,12 +221,17 @@ fn check(
     rules: &RecordRules,
     now: i64,
     validator: &mut Validator,
+    registry: &mut RegistryView<'_>,
 ) -> Result<i64, Rejection> {
     let limit = validator.limit(rules);
     let decompressor = &mut validator.decompressor;
     decompressor.set_limit(limit);
     decompressor.set_max_record_size(rules.max_record_bytes);
-    let summary = walk(batch, decompressor)?;
+    let summary = if rules.schemas.is_empty() {
+        walk(batch, decompressor)?
+    } else {
+        schemas::walk(batch, &rules.schemas, registry, validator.budget, decompressor, &mut validator.listed_left)?
+    };
     let is_compressed = batch.compression() != Some(Compression::None);
     if as_it_is && is_compressed && !summary.offsets_sequential {
         return Err(Rejection::of_batch(ErrorCode::INVALID_RECORD));
@@ -299,7 +311,7 @@ fn reject_invalid_records(
             any = true;
             bad_stamps |= reason != NULL_KEY;
             if records.len() < validator.listed_left {
-                records.push(RejectedRecord { index: record.index, reason });
+                records.push(RejectedRecord { index: record.index, reason: reason.into() });
             }
         }
     })?;

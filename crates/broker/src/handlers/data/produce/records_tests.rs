@@ -61,7 +61,7 @@ fn with_attributes(bytes: Vec<u8>, bits: u8) -> Vec<u8> {
 }
 
 fn accept_now(bytes: &mut [u8], rules: &RecordRules) -> Result<Accepted, Rejection> {
-    accept(bytes, rules, NOW, &mut Validator::new())
+    accept(bytes, rules, NOW, &mut Validator::new(), &mut RegistryView::default())
 }
 
 /// The stored bytes of a batch that must be accepted.
@@ -293,7 +293,7 @@ fn pipelined_batches_share_one_decompression_budget() {
     let mut of = |received: usize, count: usize| {
         validator.begin(ValidationBudget::Long, received, 0);
         let errors =
-            (0..count).map(|_| accept(&mut bytes.clone(), &rules(), NOW, &mut validator).err().map(|why| why.error));
+            (0..count).map(|_| accept(&mut bytes.clone(), &rules(), NOW, &mut validator, &mut RegistryView::default()).err().map(|why| why.error));
         errors.collect::<Vec<_>>()
     };
     assert_eq!(
@@ -312,8 +312,8 @@ fn the_first_batch_is_limited_only_by_the_topic_config() {
     let rules = RecordRules { max_batch_bytes: MAX_DECOMPRESSED_BYTES + 1000, ..rules() };
     let mut validator = Validator::new();
     validator.begin(ValidationBudget::Long, bytes.len(), 0);
-    assert!(accept(&mut bytes.clone(), &rules, NOW, &mut validator).is_ok());
-    assert!(accept(&mut good(Compression::Zstd), &rules, NOW, &mut validator).is_err());
+    assert!(accept(&mut bytes.clone(), &rules, NOW, &mut validator, &mut RegistryView::default()).is_ok());
+    assert!(accept(&mut good(Compression::Zstd), &rules, NOW, &mut validator, &mut RegistryView::default()).is_err());
 }
 
 #[test]
@@ -328,14 +328,14 @@ fn the_record_errors_of_pipelined_batches_are_bounded() {
     let mut validator = Validator::new();
     let mut bytes = batch_of(Compression::None, &vec![(None, NOW); MAX_REJECTED_RECORDS - 3000]);
     let mut listed = || {
-        let rejection = accept(&mut bytes, &keyed(), NOW, &mut validator).unwrap_err();
+        let rejection = accept(&mut bytes, &keyed(), NOW, &mut validator, &mut RegistryView::default()).unwrap_err();
         assert_eq!((rejection.error, rejection.message), (ErrorCode::INVALID_RECORD, Some(RECORDS_REJECTED)));
         rejection.records.len()
     };
     assert_eq!([listed(), listed(), listed()], [MAX_REJECTED_RECORDS - 3000, 3000, 0]);
     validator.begin(ValidationBudget::Long, bytes.len(), 0);
     assert_eq!(
-        accept(&mut bytes, &keyed(), NOW, &mut validator).unwrap_err().records.len(),
+        accept(&mut bytes, &keyed(), NOW, &mut validator, &mut RegistryView::default()).unwrap_err().records.len(),
         MAX_REJECTED_RECORDS - 3000
     );
 }
@@ -382,7 +382,7 @@ fn a_damaged_batch_is_rejected_or_stays_readable() {
             _ => to(Compression::ALL[random.usize(..5)]),
         };
         let before = bytes.clone();
-        match accept(&mut bytes, &rules, NOW, &mut validator) {
+        match accept(&mut bytes, &rules, NOW, &mut validator, &mut RegistryView::default()) {
             Err(_) => assert_eq!(bytes, before),
             Ok(accepted) => {
                 taken += 1;

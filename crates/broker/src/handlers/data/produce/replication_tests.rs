@@ -40,7 +40,7 @@ fn produce(replicas: &Replicas, acks: i16) -> Plan {
     ProduceRequest { acks, topic_data, ..Default::default() }.encode_request(&mut frame, 1, None, VERSION).unwrap();
     let frame = &mut frame.into_bytes()[4..];
     check::request(frame, &Caller::UNRESTRICTED, &GuardedTopics::all(&replicas.topics()), &mut plan).unwrap();
-    assert!(append::append(&mut [frame], &mut plan, ValidationBudget::Short, 0));
+    assert!(append::append(&mut [frame], &mut plan, ValidationBudget::Short, 0, &mut RegistryView::default()));
     plan
 }
 

@@ -122,7 +122,7 @@ fn topic_responses<'p>(topics: &'p [Topic], parts: &'p [ProducePart], version: i
 fn partition_response(part: &ProducePart) -> PartitionProduceResponse<'_> {
     let record_errors = part.rejected.iter().map(|record| BatchIndexAndErrorMessage {
         batch_index: record.index,
-        batch_index_error_message: Some(Cow::Borrowed(record.reason)),
+        batch_index_error_message: Some(Cow::Borrowed(&*record.reason)),
     });
     PartitionProduceResponse {
         index: part.index,
@@ -131,7 +131,7 @@ fn partition_response(part: &ProducePart) -> PartitionProduceResponse<'_> {
         log_append_time_ms: part.append_time,
         log_start_offset: part.log_start_offset,
         record_errors: record_errors.collect(),
-        error_message: part.message.map(Cow::Borrowed),
+        error_message: part.message.or(part.rejected.first().map(|record| &*record.reason)).map(Cow::Borrowed),
         ..Default::default()
     }
 }

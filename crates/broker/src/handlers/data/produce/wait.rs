@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::plan::{Plan, Request};
 use super::records::ValidationBudget;
+use super::schemas::{CatchUp, MAX_VALIDATION_TIME, RegistryView};
 use super::verify::{self, PendingVerification};
 use super::{ProduceState, append, check, reply};
 use crate::handlers::data::leader_hints::LeaderLookup;
@@ -35,7 +36,7 @@ pub(super) fn for_worker(
     state: &Arc<ProduceState>,
     replies: &mut Replies<'_>,
 ) {
-    Job::new(frames, plan, session, state, replies).queue();
+    tokio::task::spawn_local(Job::new(frames, plan, session, state, replies).append_on_worker());
 }
 
 /// Waits for the transaction coordinator, then verifies the remaining requests and appends.
@@ -55,6 +56,7 @@ struct Job {
     frames: Vec<Vec<u8>>,
     plan: OwnedMutexGuard<Plan>,
     state: Arc<ProduceState>,
+    catch_up: CatchUp,
     _claim: Claim,
 }
 
@@ -77,7 +79,7 @@ impl Job {
             replies.later(Rc::clone(&responder).respond_after_job(request, Arc::clone(&plan)), Pipelining::Hold);
         }
         let plan = plan.try_lock_owned().expect("no response is polled before the handler has returned");
-        Self { frames, plan, state: Arc::clone(state), _claim }
+        Self { frames, plan, state: Arc::clone(state), catch_up: CatchUp::NotNeeded, _claim }
     }
 
     /// Whether the connection has closed, as all do at shutdown. Shutdown should not wait for appends that no client
@@ -97,23 +99,39 @@ impl Job {
         }
         let mut frames = slices(&mut self.frames);
         check::transactional(&frames, &mut self.plan);
-        if !append::append(&mut frames, &mut self.plan, ValidationBudget::Short, self.state.clock.now_ms()) {
-            self.queue();
-        }
-    }
-
-    fn queue(self) {
-        self.state.workers.clone().run(move || self.append_next());
-    }
-
-    /// Appends one request, then requeues so that other jobs can run.
-    fn append_next(mut self) {
         let now_ms = self.state.clock.now_ms();
-        if !self.is_abandoned()
-            && !append::append(&mut slices(&mut self.frames), &mut self.plan, ValidationBudget::Long, now_ms)
-        {
-            self.queue();
+        if !append::append(&mut frames, &mut self.plan, ValidationBudget::Short, now_ms, &mut self.state.registry()) {
+            self.append_on_worker().await;
         }
+    }
+
+    /// Queues the requests one by one, so that other jobs can run. No worker waits for the registry.
+    async fn append_on_worker(mut self) {
+        let state = Arc::clone(&self.state);
+        while let Some(Some(unfinished)) = state.workers.call(move || self.append_next()).await {
+            self = unfinished;
+            if self.catch_up == CatchUp::Needed {
+                self.catch_up = match &state.schemas.0 {
+                    Some(lookup) if lookup.catch_up().await => CatchUp::Done,
+                    _ => CatchUp::Failed,
+                };
+            }
+        }
+    }
+
+    /// Appends one request. Returns the job if batches are still pending.
+    fn append_next(mut self) -> Option<Self> {
+        if self.is_abandoned() {
+            return None;
+        }
+        let now_ms = self.state.clock.now_ms();
+        let deadline = self.state.clock.monotonic() + MAX_VALIDATION_TIME;
+        let is_late = || self.state.clock.monotonic() > deadline;
+        let mut registry = RegistryView { catch_up: self.catch_up, is_late: Some(&is_late), ..self.state.registry() };
+        let is_done =
+            append::append(&mut slices(&mut self.frames), &mut self.plan, ValidationBudget::Long, now_ms, &mut registry);
+        self.catch_up = registry.catch_up;
+        (!is_done).then_some(self)
     }
 }
 
