@@ -15,6 +15,7 @@ pub mod oracle;
 pub mod ports;
 pub mod proxy;
 pub mod ready;
+pub mod registry;
 pub mod requests;
 pub mod scrape;
 pub mod server;
