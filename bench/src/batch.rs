@@ -85,6 +85,8 @@ impl Codec {
 pub(crate) enum Payload {
     /// Incompressible bytes.
     Random,
+    /// The prefix of schema id 1, and incompressible bytes.
+    Framed,
     /// Zero bytes.
     Zeros,
     /// Text like an event in JSON: it compresses about four to one.
@@ -176,9 +178,12 @@ fn put_record(out: &mut Vec<u8>, spec: &BatchSpec, offset_delta: i64, random: &m
 
 fn put_value(out: &mut Vec<u8>, spec: &BatchSpec, random: &mut Random) {
     let end = out.len() + spec.record_bytes;
+    if spec.payload == Payload::Framed {
+        out.raw(&[0, 0, 0, 0, 1]);
+    }
     match spec.payload {
         Payload::Zeros => {}
-        Payload::Random => {
+        Payload::Random | Payload::Framed => {
             while out.len() < end {
                 out.raw(&random.next().to_le_bytes());
             }

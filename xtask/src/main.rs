@@ -13,6 +13,7 @@ mod scaling;
 mod scrape;
 mod target;
 mod test;
+mod validation;
 
 use std::process::ExitCode;
 
@@ -91,6 +92,8 @@ enum Command {
         #[command(flatten)]
         server: Target,
     },
+    /// Measures the CPU time that checking schema ids adds to Produce
+    Validation(validation::Args),
 }
 
 fn main() -> ExitCode {
@@ -122,5 +125,6 @@ fn run() -> Result<()> {
         Command::Scrape(args) => scrape::run(&args),
         Command::Test(args) => test::run(&args),
         Command::Tiered { args, server } => parts::run(&tiered::PARTS, &args.only, &server.options()?),
+        Command::Validation(args) => validation::run(&args),
     }
 }
