@@ -1,37 +1,45 @@
-//! Writes the cluster's backup to the object store: at an interval, and soon after a change of the metadata in it.
+//! Writes the cluster's backup to the object store: at an interval, and soon after a change of its metadata or schemas.
 //!
 //! Every broker runs this, because any other may be a Kafka broker. The one that wrote the newest backup goes on, and
 //! another takes over when that broker is fenced or stops writing. Two writers are harmless: their keys differ.
 
 mod offsets;
+mod schemas;
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_metadata::{Image, Topic};
+use milena_metadata::{Image, SCHEMAS_TOPIC, Topic};
 use milena_protocol::Uuid;
-use milena_remote::backup::{Backup, BackupId, Backups};
+use milena_remote::backup::{Backup, BackupId, Backups, RegistryBackup};
+use milena_remote::catalog::EndOffset;
 use milena_remote::layout::{Layout, SegmentStore};
 use milena_remote::ownership::{Ownership, incarnation};
 use milena_runtime::{Env, Task};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::metadata_cache::MetadataCache;
+use crate::schemas_topic::SchemasTopic;
 
 /// The interval between checks for changed metadata.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Limit on reading `_schemas`. A cluster whose backups are late looks stopped to a restore.
+const SCHEMAS_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) struct BackupWriter {
     env: Env,
     metadata: Arc<MetadataCache>,
     store: SegmentStore,
     ownership: Ownership,
+    schemas: SchemasTopic,
     interval: Duration,
     /// The newest backup, and when this broker first saw it.
     newest: Option<(BackupId, Instant)>,
     /// The consecutive backups with stale offsets.
     stale_count: u32,
+    /// The consecutive backups with an earlier copy of the schemas.
+    stale_schemas_count: u32,
 }
 
 impl BackupWriter {
@@ -39,6 +47,7 @@ impl BackupWriter {
         env: &Env,
         metadata: &Arc<MetadataCache>,
         store: &SegmentStore,
+        schemas: SchemasTopic,
         interval: Duration,
     ) -> io::Result<Task> {
         let writer = Self {
@@ -46,9 +55,11 @@ impl BackupWriter {
             metadata: Arc::clone(metadata),
             store: store.clone(),
             ownership: Ownership::new(Arc::clone(store.objects()), store.prefix()),
+            schemas,
             interval,
             newest: None,
             stale_count: 0,
+            stale_schemas_count: 0,
         };
         env.spawn_networked("backup", |shutdown| async move {
             shutdown.unless_requested(writer.run()).await;
@@ -62,7 +73,8 @@ impl BackupWriter {
             let image = Image::clone(&self.metadata.image());
             let Some(cluster) = incarnation(&image) else { continue };
             let started = Instant::now();
-            let result = self.back_up(cluster, &image).await;
+            let schemas_end = self.schemas_end().await;
+            let result = self.back_up(cluster, &image, schemas_end).await;
             match (&result, std::mem::replace(&mut is_failing, result.is_err())) {
                 (Ok(()), true) => tracing::info!("backups of the cluster succeed again"),
                 (Err(error), false) => tracing::warn!(%error, "cannot back up the cluster; this will be retried"),
@@ -71,13 +83,13 @@ impl BackupWriter {
             // Constant changes keep a large cluster's writer busy for a fifth of the time.
             let pause = (started.elapsed() * 4).max(CHECK_INTERVAL).min(self.interval);
             sleep(pause).await;
-            while started.elapsed() < self.interval && !has_changed(&image, &self.metadata.image()) {
+            while started.elapsed() < self.interval && !has_changed(&image, &self.metadata.image()) && self.schemas_end().await == schemas_end {
                 sleep(CHECK_INTERVAL).await;
             }
         }
     }
 
-    async fn back_up(&mut self, cluster: Uuid, image: &Image) -> io::Result<()> {
+    async fn back_up(&mut self, cluster: Uuid, image: &Image, schemas_end: Option<EndOffset>) -> io::Result<()> {
         let time_ms = self.env.now_ms();
         let backups = Backups::new(Arc::clone(self.store.objects()), self.store.prefix());
         let listed = backups.list(cluster).await?;
@@ -106,7 +118,40 @@ impl BackupWriter {
         } else {
             self.stale_count = 0;
         }
+        if !backup.topics.contains_key(SCHEMAS_TOPIC) {
+            backup.registry = None;
+        } else if let Err(error) = self.copy_schemas(schemas_end, &mut backup, &backups, &listed).await {
+            self.stale_schemas_count += 1;
+            if self.stale_schemas_count == 3 {
+                tracing::warn!(%error, "backups may lack the latest records of {SCHEMAS_TOPIC}");
+            }
+        } else {
+            self.stale_schemas_count = 0;
+        }
         backups.write(&backup, self.metadata.node.id, &listed).await
+    }
+
+    /// `None` if `_schemas` is absent or unavailable.
+    async fn schemas_end(&self) -> Option<EndOffset> {
+        let topic = self.metadata.image().topics().get(SCHEMAS_TOPIC).cloned()?;
+        timeout(CHECK_INTERVAL * 2, self.schemas.leader_end(&topic)).await.ok()?.ok()
+    }
+
+    async fn copy_schemas(
+        &self,
+        end: Option<EndOffset>,
+        backup: &mut Backup,
+        backups: &Backups,
+        listed: &[BackupId],
+    ) -> io::Result<()> {
+        let end = end.ok_or_else(|| io::Error::other("its leader is unavailable"))?;
+        let log_end = format!("{}:{}:{}", end.topic_id, end.leader_epoch, end.offset);
+        if backup.registry.as_ref().is_none_or(|copy| copy.log_end != log_end) {
+            let records = timeout(SCHEMAS_TIMEOUT, schemas::read(&self.schemas, end)).await?.map_err(io::Error::other)?;
+            let object = backups.write_schemas(backup.incarnation, &records, self.metadata.node.id, listed).await?;
+            backup.registry = Some(RegistryBackup { object, log_end });
+        }
+        Ok(())
     }
 
     fn is_writer(&mut self, image: &Image, newest: BackupId) -> bool {

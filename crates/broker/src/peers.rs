@@ -2,4 +2,5 @@
 
 pub(crate) mod end_offsets;
 pub(crate) mod produce;
+pub(crate) mod quorum;
 pub(crate) mod sender;

@@ -3,7 +3,6 @@
 mod client;
 mod consumer;
 mod creation;
-mod quorum;
 mod snapshots;
 
 use std::io;
@@ -21,10 +20,11 @@ use tokio::sync::{SetOnce, watch};
 use crate::backup::BackupWriter;
 use crate::controller_channel::ControllerChannel;
 use crate::metadata_cache::MetadataCache;
+use crate::peers::quorum::QuorumClient;
 use crate::producer_ids::ProducerIds;
+use crate::schemas_topic::SchemasTopic;
 use client::TopicClient;
 use consumer::Consumer;
-use quorum::QuorumClient;
 use snapshots::Snapshots;
 
 /// The tiered storage of a broker that has a store.
@@ -68,7 +68,7 @@ impl Tiering {
     }
 
     /// Starts the tasks. It waits for neither the store nor the metadata topic.
-    pub(crate) fn start(&mut self) -> io::Result<()> {
+    pub(crate) fn start(&mut self, schemas: SchemasTopic) -> io::Result<()> {
         self.images.send_replace(Image::clone(&self.client.metadata.image()));
         self.tasks.push(self.manager.reader().start()?);
         self.tasks.push(self.start_catalog()?);
@@ -78,6 +78,7 @@ impl Tiering {
                 &self.client.env,
                 &self.client.metadata,
                 self.manager.store(),
+                schemas,
                 interval,
             )?);
         }

@@ -44,6 +44,7 @@ use crate::producer_ids::ProducerIds;
 use crate::publisher::{Publisher, PublisherHandle, PublisherQueue, RecoveredLeaders};
 use crate::remote::Tiering;
 use crate::schema_lookup::SchemaLookup;
+use crate::schemas_topic::SchemasTopic;
 use crate::share::{ShareContext, ShareSessions};
 use crate::telemetry::Telemetry;
 
@@ -259,6 +260,11 @@ impl Broker {
         self.server.local_addrs().iter().map(|(name, address)| (&**name, *address))
     }
 
+    /// A new handle on the topic of the schema registry.
+    pub fn schemas_topic(&self) -> SchemasTopic {
+        self.components.schemas_topic()
+    }
+
     /// What opening the logs found.
     pub fn opened(&self) -> OpenReport {
         self.opened
@@ -390,11 +396,23 @@ impl Components {
         let dispatch = dispatch.on_disconnect(move |peer| services.share_sessions.disconnected(peer.id));
         self.env.metrics().register(Arc::clone(&self.coordinators));
         bound.report_load();
-        self.tiering.iter_mut().try_for_each(Tiering::start)?;
+        let schemas = self.schemas_topic();
+        self.tiering.as_mut().map_or(Ok(()), |tiering| tiering.start(schemas))?;
         let server = dispatch.listen(bound)?;
         self.tiering.iter().for_each(Tiering::on_listening);
         self.monitor.set_state(BrokerState::Running);
         Ok((server, opened))
+    }
+
+    fn schemas_topic(&self) -> SchemasTopic {
+        SchemasTopic {
+            env: self.env.clone(),
+            metadata: Arc::clone(&self.metadata),
+            replicas: Arc::clone(&self.replicas),
+            coordinators: Arc::clone(&self.coordinators),
+            channel: Arc::clone(&self.channel),
+            idle_links: Default::default(),
+        }
     }
 
     fn share_sessions(&self) -> Arc<ShareSessions> {

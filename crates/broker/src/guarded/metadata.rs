@@ -1,13 +1,14 @@
 //! The cluster's metadata. Handlers get a `Topic` only here, so code that takes one needs no further proof.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use arc_swap::Guard;
 use milena_acl::{Authorized, Caller, Operation, ResourceType, kind};
 use milena_api::Guarded;
 use milena_config::BrokerConfig;
 use milena_coordinator::partition_for;
-use milena_metadata::{Cluster, ConfigMap, ConfigResource, DelegationToken, Features, Image, Topic};
+use milena_metadata::{Cluster, ConfigMap, ConfigResource, DelegationToken, Features, Image, SCHEMAS_TOPIC, Topic};
 use milena_protocol::{EncodeError, ErrorCode, Uuid};
 use milena_types::BrokerId;
 
@@ -35,6 +36,21 @@ impl GuardedMetadata {
 
     pub(crate) fn image<'c>(&self, caller: &'c Caller) -> GuardedImage<'c> {
         GuardedImage { image: self.0.image(), caller }
+    }
+
+    /// The id of `_schemas` if it belongs to the registry on this node. A client without the right to `operation` is left
+    /// to the controller's check.
+    pub(crate) fn protected_topic(&self, caller: &Caller, operation: Operation) -> Option<Uuid> {
+        if !self.0.serves_registry.load(Ordering::Relaxed) {
+            return None;
+        }
+        let image = self.0.image();
+        let topic = image.topics().get(SCHEMAS_TOPIC).filter(|topic| topic.partitions.len() == 1)?;
+        // The registry creates it with this config, which a broker sees before it has read the first record.
+        let is_own = image.configs().topic(SCHEMAS_TOPIC).is_some_and(|it| it.contains_key("flush.messages"));
+        let is_allowed = caller.may(operation, ResourceType::Topic, SCHEMAS_TOPIC)
+            || (operation == Operation::Delete && caller.may_on_cluster(operation));
+        (is_allowed && (is_own || self.0.is_registry_used.load(Ordering::Relaxed))).then_some(topic.id)
     }
 
     /// Waits until a topic that the controller has created is visible. The zero id matches any. This returns nothing

@@ -14,5 +14,6 @@ pub(super) mod describe_user_scram_credentials;
 pub(super) mod forwarded;
 pub(super) mod list_config_resources;
 pub(super) mod metadata;
+pub(super) mod protected_topic;
 pub(super) mod security;
 pub(super) mod telemetry;

@@ -25,8 +25,6 @@ macro_rules! forwarded {
 }
 
 forwarded! {
-    DELETE_TOPICS, 1..=6, Write, DeleteTopicsResponse;
-    CREATE_PARTITIONS, 0..=3, Write, CreatePartitionsResponse;
     ELECT_LEADERS, 0..=2, Write, ElectLeadersResponse;
     ALTER_PARTITION_REASSIGNMENTS, 0..=1, Write, AlterPartitionReassignmentsResponse;
     LIST_PARTITION_REASSIGNMENTS, 0..=0, Read, ListPartitionReassignmentsResponse;

@@ -7,11 +7,12 @@ use std::collections::{HashMap, HashSet};
 use milena_acl::Caller;
 use milena_config::alter::{self, Edit, Operation, Resource};
 use milena_config::{AlterError, BrokerConfig, Overrides, dynamic, effect, logger};
-use milena_metadata::{ApiError, ConfigResource, ConfigResourceType};
+use milena_metadata::{ApiError, ConfigResource, ConfigResourceType, SCHEMAS_TOPIC};
 use milena_protocol::ErrorCode;
 use milena_types::BrokerId;
 
 use crate::guarded::{GuardedEnv, GuardedImage, GuardedMetadata};
+use crate::handlers::admin::protected_topic;
 use crate::log_levels;
 
 /// The controller's limit on a value, in bytes.
@@ -54,7 +55,27 @@ pub(super) fn check_all(
         check_operations(alteration, "Unknown operations type")?;
         check_dynamic(alteration, edits, &stored(alteration, &metadata.image(caller))?, &metadata.config(), env)
     };
-    check_each(alterations, |alteration| check(alteration, caller, metadata.node().id, validate_only, check_broker))
+    let is_protected = || metadata.protected_topic(caller, milena_acl::Operation::AlterConfigs).is_some();
+    check_each(alterations, |alteration| {
+        if may_expire_schemas(alteration) && is_protected() {
+            return Err(ApiError::new(ErrorCode::POLICY_VIOLATION, protected_topic::MESSAGE));
+        }
+        check(alteration, caller, metadata.node().id, validate_only, check_broker)
+    })
+}
+
+/// Whether an alteration may give `_schemas` another cleanup policy than `compact`.
+fn may_expire_schemas(alteration: &Alteration<'_>) -> bool {
+    let is_harmless = |edit: &RawEdit<'_>| {
+        matches!(
+            (edit.operation, edit.value.map(str::trim)),
+            (Ok(Operation::Set | Operation::Append), Some("compact")) | (Ok(Operation::Subtract), Some("delete"))
+        )
+    };
+    let policy = alteration.edits.iter().find(|edit| edit.name == "cleanup.policy");
+    alteration.kind == ConfigResourceType::TOPIC.0
+        && alteration.name == SCHEMAS_TOPIC
+        && policy.map_or(alteration.replaces, |edit| !is_harmless(edit))
 }
 
 /// As [`check_all`] on a controller listener. It takes the configs of any broker, also of one that is down.

@@ -13,7 +13,7 @@ use milena_types::Offset;
 use crate::controller_channel::{ControllerChannel, check};
 use crate::metadata_cache::MetadataCache;
 
-pub(super) struct QuorumClient {
+pub(crate) struct QuorumClient {
     pub channel: Arc<ControllerChannel>,
     pub metadata: Arc<MetadataCache>,
 }

@@ -1,0 +1,35 @@
+//! Reads `_schemas` for a backup. The topic is compacted, so it has no remote segments.
+
+use std::collections::BTreeMap;
+
+use milena_records::{Decompressor, batches};
+use milena_remote::backup::SchemaRecord;
+use milena_remote::catalog::EndOffset;
+use milena_rpc::RpcError;
+use milena_types::Offset;
+
+use crate::schemas_topic::SchemasTopic;
+
+/// The last record of each key, in the order of the log. Those that are not text mean nothing to a registry.
+pub(super) async fn read(topic: &SchemasTopic, end: EndOffset) -> Result<Vec<SchemaRecord>, RpcError> {
+    let mut latest = BTreeMap::new();
+    let mut decompressor = Decompressor::new(SchemasTopic::MAX_BATCH_BYTES);
+    let mut offset = topic.start(end).await?;
+    while offset < end.offset {
+        for batch in batches(&topic.read(end, offset, None).await?).flatten() {
+            offset = Offset(batch.next_offset());
+            let records = batch.records(&mut decompressor).ok().filter(|_| !batch.is_control());
+            for record in records.into_iter().flatten().map_while(Result::ok) {
+                if let Some(Ok(key)) = record.key.map(str::from_utf8)
+                    && let Ok(value) = record.value.map(str::from_utf8).transpose()
+                {
+                    let entry = (record.offset(&batch), value.map(str::to_owned), record.timestamp(&batch));
+                    latest.insert(key.to_owned(), entry);
+                }
+            }
+        }
+    }
+    let mut records = Vec::from_iter(latest);
+    records.sort_unstable_by_key(|(_, (offset, ..))| *offset);
+    Ok(records.into_iter().map(|(key, (offset, value, timestamp))| (key, value, timestamp, offset)).collect())
+}
