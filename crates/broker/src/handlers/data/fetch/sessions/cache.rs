@@ -104,7 +104,8 @@ impl FetchSessions {
                 break (id, sessions);
             }
         };
-        let (partitions, owner) = (Arc::clone(partitions), Arc::clone(owner));
+        let partitions = Arc::clone(partitions);
+        let owner = Arc::clone(owner);
         sessions.insert(
             id,
             FetchSession { uses_topic_ids, partitions, owner, is_followers, epoch: 1, size, started: now, used: now },
