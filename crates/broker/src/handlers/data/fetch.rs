@@ -12,6 +12,7 @@ mod read;
 mod remote;
 mod reply;
 mod sessions;
+mod success;
 #[cfg(test)]
 mod tests;
 mod wait;

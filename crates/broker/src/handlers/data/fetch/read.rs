@@ -36,7 +36,8 @@ pub(super) struct PartitionRead {
 }
 
 impl PartitionRead {
-    fn failed(error: ErrorCode, unknown: bool) -> Self {
+    /// A result without offsets or records.
+    pub(super) fn new(error: ErrorCode, unknown: bool) -> Self {
         Self {
             error,
             high_watermark: -1,
@@ -62,7 +63,7 @@ impl PartitionRead {
 
     /// Replaces the result with an error.
     pub(super) fn fail(&mut self, error: ErrorCode) {
-        *self = Self::failed(error, false);
+        *self = Self::new(error, false);
     }
 
     /// Whether the client has to truncate its log or to fetch from another broker.
@@ -198,15 +199,15 @@ fn read_slots(slots: &[Slot], fetch: &Fetch, source: ReadSource) -> Read {
 fn read_slot(slot: &Slot, fetch: &Fetch, left: i64, at_least_one: bool) -> PartitionRead {
     let partition = match &slot.partition {
         // The partition was deleted, or its log directory failed, while the fetch waited.
-        Ok(partition) if partition.is_retired() => return PartitionRead::failed(partition.retired_error(), false),
+        Ok(partition) if partition.is_retired() => return PartitionRead::new(partition.retired_error(), false),
         Ok(partition) => partition,
         Err(error @ (ErrorCode::INCONSISTENT_TOPIC_ID | ErrorCode::NOT_LEADER_OR_FOLLOWER)) => {
-            return PartitionRead::failed(*error, false);
+            return PartitionRead::new(*error, false);
         }
-        Err(error) => return PartitionRead::failed(*error, true),
+        Err(error) => return PartitionRead::new(*error, true),
     };
     read_partition(partition, slot, fetch, left, at_least_one)
-        .unwrap_or_else(|error| PartitionRead::failed(error, false))
+        .unwrap_or_else(|error| PartitionRead::new(error, false))
 }
 
 fn read_partition(

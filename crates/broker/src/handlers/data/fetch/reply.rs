@@ -19,11 +19,12 @@ use milena_protocol::messages::fetch_response::{
     PartitionData,
 };
 use milena_protocol::reuse::Reused;
-use milena_protocol::{ErrorCode, Records, reused};
+use milena_protocol::{ErrorCode, Gap, Records, Writer, reused};
 
 use super::context::{FIRST_TOPIC_ID_VERSION, Fetch, SessionUse};
 use super::read::{PartitionRead, Read};
 use super::sessions::{FetchSessions, Slot};
+use super::success::{self, Content};
 use super::{FetchState, follower};
 use crate::handlers::data::leader_hints::{LeaderHints, LeaderLookup};
 use milena_api::{Call, RequestError, write_response};
@@ -54,7 +55,7 @@ pub(super) fn respond(
             SessionUse::Rejected(error) => response.error_code = error.0,
             SessionUse::None | SessionUse::Begin => {}
         }
-        return put(fetch, out, &response, []);
+        return write_response(&fetch.header(), out, &response).map(drop);
     }
     if let SessionUse::Rejected(error) = fetch.session {
         return fail_all(fetch, 0, error, out);
@@ -71,31 +72,15 @@ pub(super) fn respond(
     };
     let session_id = session_id(fetch, partitions.len(), &state.sessions);
     let listed = select_slots(partitions.slots(), &read.partitions, incremental);
-    let slots: &[Slot] = partitions.slots();
-    let mut response = FetchResponse {
-        session_id,
-        responses: topics(fetch, slots, &listed, &read.partitions, &copied),
-        ..Default::default()
+    let content = Content { fetch, session_id, slots: partitions.slots(), reads: &read.partitions, listed: &listed };
+    let gaps = if success::applies(&content) {
+        put_success(&content, &copied, out)?
+    } else {
+        put_message(&content, &copied, state, out)?
     };
-    if fetch.version >= FIRST_LEADER_VERSION && read.partitions.iter().any(|read| is_misdirected(read.error)) {
-        let caller = &fetch.client.caller;
-        let leaders = LeaderLookup {
-            replicas: &state.replicas,
-            metadata: &state.metadata,
-            caller: fetch.follower.and_then(|_| caller.as_broker().ok()).unwrap_or(caller),
-            operation: Operation::Read,
-            listener: &fetch.client.peer.listener,
-        };
-        add_leaders(&mut response, LeaderHints::new(leaders));
-        if fetch.follower.is_some() {
-            // A broker has the addresses in its metadata.
-            response.node_endpoints.clear();
-        }
-    }
     let large = listed.iter().filter(|&&at| copied.ranges[at].is_none()).map(|&at| &read.partitions[at]);
     let large = large.filter_map(|read| read.slice.as_ref().zip(read.partition.as_ref()));
-    put(fetch, out, &response, large)?;
-    response.recycle();
+    fill_gaps(out, &gaps, large);
     for read in &*read.partitions {
         if let Some(partition) = &read.partition {
             partition.count_fetched(read.len(), fetch.follower.is_some());
@@ -111,6 +96,46 @@ pub(super) fn respond(
         partitions.park(follower::is_idle);
     }
     Ok(())
+}
+
+/// Encodes a response that [`success::applies`] to. Returns the gaps for its large slices.
+fn put_success(content: &Content<'_>, copied: &Copied, out: &mut Outgoing) -> Result<Reused<Gap>, RequestError> {
+    let mut gaps = reused!(Gap);
+    let mut writer = Writer { buf: std::mem::take(&mut out.bytes), gaps: std::mem::take(&mut *gaps) };
+    let encoded = success::encode(content, |at| copied.records(content.reads, at), &mut writer);
+    out.bytes = writer.buf;
+    *gaps = writer.gaps;
+    encoded?;
+    Ok(gaps)
+}
+
+/// Builds any response as a message, and encodes that. Returns the gaps for its large slices.
+fn put_message(
+    &Content { fetch, session_id, slots, reads, listed }: &Content<'_>,
+    copied: &Copied,
+    state: &FetchState,
+    out: &mut Outgoing,
+) -> Result<Reused<Gap>, RequestError> {
+    let responses = topics(fetch, slots, listed, reads, copied);
+    let mut response = FetchResponse { session_id, responses, ..Default::default() };
+    if fetch.version >= FIRST_LEADER_VERSION && reads.iter().any(|read| is_misdirected(read.error)) {
+        let caller = &fetch.client.caller;
+        let leaders = LeaderLookup {
+            replicas: &state.replicas,
+            metadata: &state.metadata,
+            caller: fetch.follower.and_then(|_| caller.as_broker().ok()).unwrap_or(caller),
+            operation: Operation::Read,
+            listener: &fetch.client.peer.listener,
+        };
+        add_leaders(&mut response, LeaderHints::new(leaders));
+        if fetch.follower.is_some() {
+            // A broker has the addresses in its metadata.
+            response.node_endpoints.clear();
+        }
+    }
+    let gaps = write_response(&fetch.header(), out, &response);
+    response.recycle();
+    gaps
 }
 
 /// Charges the response to the fetch quota, or mutes the connection and returns the throttle time.
@@ -164,7 +189,8 @@ pub(super) fn reject_isolation(call: &Call<'_>, out: &mut Outgoing) -> Result<()
 
 /// Responds with only a top-level error.
 fn fail_all(fetch: &Fetch, session_id: i32, error: ErrorCode, out: &mut Outgoing) -> Result<(), RequestError> {
-    put(fetch, out, &FetchResponse { error_code: error.0, session_id, ..Default::default() }, [])
+    let response = FetchResponse { error_code: error.0, session_id, ..Default::default() };
+    write_response(&fetch.header(), out, &response).map(drop)
 }
 
 fn session_id(fetch: &Fetch, size: usize, sessions: &FetchSessions) -> i32 {
@@ -218,6 +244,15 @@ impl Copied {
             copied.ranges.push(range);
         }
         copied
+    }
+
+    /// The copy of a read's records, or a gap for them.
+    #[inline]
+    fn records(&self, reads: &[PartitionRead], at: usize) -> Records<'_> {
+        match &self.ranges[at] {
+            Some(range) => Records::Bytes(&self.buffer[range.clone()]),
+            None => Records::Gap(reads[at].len()),
+        }
     }
 
     fn copy(&mut self, read: &mut PartitionRead, tail_budget: Option<&TailBudget>) -> Option<Range<usize>> {
@@ -275,12 +310,8 @@ fn topics<'r>(
                 partitions: PartitionData::list(),
             });
         }
-        let records = match &copied.ranges[at] {
-            Some(range) => Records::Bytes(&copied.buffer[range.clone()]),
-            None => Records::Gap(reads[at].len()),
-        };
         let topic = topics.last_mut().expect("a topic was pushed for the first slot");
-        topic.partitions.push(partition(fetch, slot, &reads[at], records));
+        topic.partitions.push(partition(fetch, slot, &reads[at], copied.records(reads, at)));
     }
     topics
 }
@@ -308,29 +339,22 @@ fn aborted(found: &AbortedTxn) -> AbortedTransaction {
     AbortedTransaction { producer_id: found.producer_id, first_offset: found.first_offset.0 }
 }
 
-/// Encodes the response and inserts file ranges into its gaps.
-fn put<'r>(
-    fetch: &Fetch,
-    out: &mut Outgoing,
-    response: &FetchResponse<'_>,
-    large: impl IntoIterator<Item = (&'r Slice, &'r Arc<Partition>)>,
-) -> Result<(), RequestError> {
-    let header = fetch.header();
-    let gaps = write_response(&header, out, response)?;
+/// Inserts file ranges into the gaps of an encoded response.
+fn fill_gaps<'r>(out: &mut Outgoing, gaps: &[Gap], large: impl Iterator<Item = (&'r Slice, &'r Arc<Partition>)>) {
     for (gap, (slice, partition)) in gaps.iter().zip(large) {
         let file = Arc::clone(&slice.file);
         let owner: Arc<dyn FileOwner> = Arc::<Partition>::clone(partition);
         let (position, cold, owner) = (slice.position, slice.cold, Some(owner));
         out.file_at(gap.at, FileRange { file, position, len: gap.len as u64, cold, owner });
     }
-    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
-    use milena_protocol::{Message, Reader, Uuid};
+    use milena_protocol::{ApiKey, Message, Reader, Uuid};
+    use milena_types::Offset;
     use parking_lot::Mutex;
 
     use super::super::read;
@@ -344,6 +368,45 @@ mod tests {
         let topic = Arc::new(TopicIdentity { name: "t".into(), id: Uuid::ZERO });
         let slot = || Slot::new(topic, index, Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
         partitions.lock().topic(TopicKey::Name("t".into())).entry(index, slot);
+    }
+
+    #[test]
+    fn a_directly_encoded_response_has_the_bytes_of_the_generated_message() {
+        let state = super::super::tests::state(Default::default(), &[]);
+        // The first topic returns after the second, whose array length takes two bytes.
+        let slots = Vec::from_iter((0..200).map(|index| {
+            let id = milena_replica::testing::image::id(if index % 199 == 0 { 1 } else { 2 });
+            Slot::new(Arc::new(TopicIdentity { name: id.to_string(), id }), index, Err(ErrorCode::NONE))
+        }));
+        let aborted = |producer_id| AbortedTxn {
+            producer_id,
+            first_offset: Offset(4),
+            last_offset: Offset(5),
+            last_stable_offset: Offset(6),
+        };
+        let reads = Vec::from_iter((0..200).map(|at| PartitionRead {
+            high_watermark: 3000 + at,
+            last_stable_offset: 2000,
+            log_start: 1000,
+            aborted: (0..at % 3).map(aborted).collect(),
+            ..PartitionRead::new(ErrorCode::NONE, false)
+        }));
+        let ranges = reused!(Option<Range<usize>>).with((0..200).map(|at| Some(0..at)));
+        let copied = Copied { buffer: (0..200).collect(), len: 200, ranges };
+        let newest = milena_protocol::apis().find(|api| api.key == ApiKey::FETCH).unwrap().stable_max();
+        for version in FIRST_TOPIC_ID_VERSION..=newest {
+            for (isolation, listed) in [(0, 0..0), (0, 7..9), (0, 0..200), (1, 0..200)] {
+                let fetch = Fetch { version, correlation_id: 7, isolation, ..Fetch::default() };
+                let listed = Vec::from_iter(listed);
+                let content = Content { fetch: &fetch, session_id: 9, slots: &slots, reads: &reads, listed: &listed };
+                assert!(success::applies(&content));
+                let mut direct = Outgoing::new();
+                put_success(&content, &copied, &mut direct).unwrap();
+                let mut generated = Outgoing::new();
+                put_message(&content, &copied, &state, &mut generated).unwrap();
+                assert_eq!(direct.bytes, generated.bytes, "v{version}");
+            }
+        }
     }
 
     #[test]
