@@ -22,12 +22,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use milena_api::{Api, Call, Handler, ListenerKind, OwnedRequest, RequestError, later};
 use milena_io::Clock;
 use milena_isr::ReplicationQuota;
 use milena_log::TailBudget;
 use milena_metrics::{Collector, Exposition};
-use milena_net::{Outgoing, Replies, Reply};
+use milena_net::{Outgoing, Pipelining, Replies, Reply};
 use milena_protocol::ApiKey;
 use milena_runtime::ThreadPool;
 
@@ -119,7 +120,9 @@ fn serve(call: &Call<'_>, state: &Arc<FetchState>, replies: &mut Replies<'_>) ->
             return Ok(());
         }
     }
-    later(wait::respond_later(fetch, Arc::clone(state)), replies);
+    // The async block of `later` would double the size of this future, which is moved several times.
+    let reply = wait::respond_later(fetch, Arc::clone(state)).unwrap_or_else(|error| Reply::close(error.to_string()));
+    replies.later(reply, Pipelining::Hold);
     Ok(())
 }
 

@@ -177,7 +177,10 @@ fn read_slots(slots: &[Slot], fetch: &Fetch, source: ReadSource) -> Read {
             read.wants_disk = true;
             break;
         }
-        let part = read_slot(slot, fetch, left, read.bytes == 0);
+        // It is filled in place, because moving it costs more than reading an idle partition.
+        read.partitions.push(PartitionRead::new(ErrorCode::NONE, false));
+        let part = read.partitions.last_mut().expect("one was just added");
+        read_slot(part, slot, fetch, left, read.bytes == 0);
         read.nothing_to_wait_for &= part.unknown;
         if part.error != ErrorCode::NONE {
             read.ends_wait |= !part.unknown;
@@ -191,32 +194,30 @@ fn read_slots(slots: &[Slot], fetch: &Fetch, source: ReadSource) -> Read {
         if !part.unknown {
             left = (left - len).max(0);
         }
-        read.partitions.push(part);
     }
     read
 }
 
-fn read_slot(slot: &Slot, fetch: &Fetch, left: i64, at_least_one: bool) -> PartitionRead {
-    let partition = match &slot.partition {
+fn read_slot(read: &mut PartitionRead, slot: &Slot, fetch: &Fetch, left: i64, at_least_one: bool) {
+    match &slot.partition {
         // The partition was deleted, or its log directory failed, while the fetch waited.
-        Ok(partition) if partition.is_retired() => return PartitionRead::new(partition.retired_error(), false),
-        Ok(partition) => partition,
-        Err(error @ (ErrorCode::INCONSISTENT_TOPIC_ID | ErrorCode::NOT_LEADER_OR_FOLLOWER)) => {
-            return PartitionRead::new(*error, false);
+        Ok(partition) if partition.is_retired() => read.fail(partition.retired_error()),
+        Ok(partition) => {
+            read_partition(read, partition, slot, fetch, left, at_least_one).unwrap_or_else(|error| read.fail(error));
         }
-        Err(error) => return PartitionRead::new(*error, true),
-    };
-    read_partition(partition, slot, fetch, left, at_least_one)
-        .unwrap_or_else(|error| PartitionRead::new(error, false))
+        Err(error @ (ErrorCode::INCONSISTENT_TOPIC_ID | ErrorCode::NOT_LEADER_OR_FOLLOWER)) => read.fail(*error),
+        Err(error) => *read = PartitionRead::new(*error, true),
+    }
 }
 
 fn read_partition(
+    read: &mut PartitionRead,
     partition: &Arc<Partition>,
     slot: &Slot,
     fetch: &Fetch,
     left: i64,
     at_least_one: bool,
-) -> Result<PartitionRead, ErrorCode> {
+) -> Result<(), ErrorCode> {
     let epochs = slot.epochs();
     match epochs.current {
         current if !fetch.allows_follower => partition.check_leader(current)?,
@@ -226,19 +227,10 @@ fn read_partition(
         None => {}
     }
     slot.follower_error.map_or(Ok(()), Err)?;
-    let last_stable_offset = partition.last_stable_offset();
-    let mut read = PartitionRead {
-        error: ErrorCode::NONE,
-        high_watermark: partition.high_watermark().0,
-        last_stable_offset: last_stable_offset.0,
-        log_start: partition.log_start_offset().0,
-        diverging: None,
-        preferred_replica: None,
-        slice: None,
-        partition: None,
-        aborted: Vec::new(),
-        unknown: false,
-    };
+    // Loaded first, so that it is never above the high watermark.
+    read.last_stable_offset = partition.last_stable_offset().0;
+    read.high_watermark = partition.high_watermark().0;
+    read.log_start = partition.log_start_offset().0;
     if !fetch.closer_brokers.is_empty() {
         read.preferred_replica = partition.preferred_read_replica(&fetch.closer_brokers, slot.offset);
     }
@@ -246,20 +238,20 @@ fn read_partition(
         read.diverging = partition.diverging_epoch(last_fetched, slot.offset)?;
     }
     if read.is_redirected() {
-        return Ok(read);
+        return Ok(());
     }
     if !partition.reaches(slot.offset) {
         return read_remote(read, partition, slot, fetch, left, at_least_one);
     }
     let isolation = fetch.isolation();
     if slot.offset >= partition.readable_to(isolation) || slot.is_throttled {
-        return Ok(read);
+        return Ok(());
     }
     // Kafka rejects a negative limit only when it starts to read.
     let limit = i64::from(slot.max_bytes).min(left);
     let limit = usize::try_from(limit).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
     if limit == 0 && !at_least_one {
-        return Ok(read);
+        return Ok(());
     }
     match partition.read(slot.offset, limit, at_least_one, isolation) {
         Ok(found) => read.set_records(partition, found),
@@ -267,25 +259,27 @@ fn read_partition(
         Err(LogError::OffsetOutOfRange { .. }) => return read_remote(read, partition, slot, fetch, left, at_least_one),
         Err(error) => return Err(code_of(partition, fetch, &error)),
     }
-    Ok(read)
+    Ok(())
 }
 
 /// Reads an offset outside the local log.
 #[cold]
 fn read_remote(
-    mut read: PartitionRead,
+    read: &mut PartitionRead,
     partition: &Arc<Partition>,
     slot: &Slot,
     fetch: &Fetch,
     left: i64,
     at_least_one: bool,
-) -> Result<PartitionRead, ErrorCode> {
+) -> Result<(), ErrorCode> {
     if !partition.is_remote(slot.offset) || matches!(fetch.remote, RemoteUse::Disabled) {
         return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
     }
     let Some(mut reads) = fetch.remote.reads() else {
         // Only a follower gets this error. Any other fetch is prepared and read again.
-        return Ok(PartitionRead { error: ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE, last_stable_offset: -1, ..read });
+        read.error = ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE;
+        read.last_stable_offset = -1;
+        return Ok(());
     };
     let (Ok(max_bytes), Ok(left)) = (usize::try_from(slot.max_bytes), usize::try_from(left)) else {
         return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
@@ -296,7 +290,7 @@ fn read_remote(
             reads.read(partition, slot.offset, max_bytes, left, at_least_one, fetch.isolation())?,
         );
     }
-    Ok(read)
+    Ok(())
 }
 
 fn code_of(partition: &Partition, fetch: &Fetch, error: &LogError) -> ErrorCode {
