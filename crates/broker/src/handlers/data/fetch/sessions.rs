@@ -201,7 +201,7 @@ impl FetchPartitions {
                 self.topics.remove(&key);
             }
         }
-        self.drop_forgotten();
+        self.drop_forgotten(0);
     }
 
     /// The slots that are not parked, in serving order.
@@ -273,23 +273,19 @@ impl FetchPartitions {
         }
     }
 
-    fn drop_forgotten(&mut self) {
+    fn drop_forgotten(&mut self, min_capacity: usize) {
         if std::mem::take(&mut self.forgotten) == 0 {
             return;
         }
         let mut kept = 0;
-        let new_positions: Vec<usize> = self
-            .slots
-            .iter()
-            .map(|slot| {
-                kept += usize::from(!slot.forgotten);
-                kept.saturating_sub(1)
-            })
-            .collect();
+        let new_positions = reused!(usize).with(self.slots.iter().map(|slot| {
+            kept += usize::from(!slot.forgotten);
+            kept.saturating_sub(1)
+        }));
         self.update_positions(&new_positions);
         self.slots.retain(|slot| !slot.forgotten);
-        self.slots.shrink_to(2 * kept);
-        self.positions.shrink_to(2 * kept);
+        self.slots.shrink_to(min_capacity.max(2 * kept));
+        self.positions.shrink_to(min_capacity.max(2 * kept));
     }
 }
 

@@ -11,10 +11,10 @@ use milena_replica::partition::{Interest, Waiter, WokenList};
 
 use super::{FetchPartitions, Slot, SlotKey};
 
-/// Fewer idle partitions than this are cheaper to check than to park.
-const MIN_IDLE: usize = 16;
-/// A partition that is idle for this many rounds joins the parked ones even alone.
-const LONG_IDLE_ROUNDS: u8 = 32;
+/// A session with fewer partitions parks none.
+const MIN_PARTITIONS: usize = 16;
+/// Parking keeps the memory for this many slots, so that a partition that comes and goes causes no reallocation.
+const KEPT_CAPACITY: usize = 28;
 
 #[derive(Default)]
 pub(super) struct ParkedSlots {
@@ -55,20 +55,16 @@ fn leave(slot: &Slot, waiter: u64) {
 impl FetchPartitions {
     /// Parks the slots that are idle.
     pub(crate) fn park(&mut self, is_idle: impl Fn(&Slot) -> bool) {
-        if self.len() < MIN_IDLE {
-            return;
-        }
-        let mut idle = self.slots.iter().filter(|slot| is_idle(slot)).zip(1..);
-        if !idle.any(|(slot, count)| count >= MIN_IDLE || slot.idle_rounds >= LONG_IDLE_ROUNDS) {
+        if self.len() < MIN_PARTITIONS || !self.slots.iter().any(&is_idle) {
             return;
         }
         let Self { slots, positions, forgotten, parked, .. } = self;
         let woken = parked.woken.get_or_insert_default();
         // In the order of the slots, so that the order of the waiters does not depend on a hash seed.
-        let mut idle: Vec<_> =
-            positions.iter().map(|(&key, &at)| (at, key)).filter(|&(at, _)| is_idle(&slots[at])).collect();
+        let idle = positions.iter().map(|(&key, &at)| (at, key)).filter(|&(at, _)| is_idle(&slots[at]));
+        let mut idle = reused!((usize, SlotKey)).with(idle);
         idle.sort_unstable();
-        for (at, key) in idle {
+        for &(at, key) in idle.iter() {
             let slot = &mut slots[at];
             let Ok(partition) = &slot.partition else { continue };
             let waiter = partition.waiters().join(Interest::Append, Waiter::Parked(Arc::clone(woken), key));
@@ -82,7 +78,7 @@ impl FetchPartitions {
                 leave(slot, waiter);
             }
         }
-        self.drop_forgotten();
+        self.drop_forgotten(KEPT_CAPACITY);
     }
 
     /// Ready when a parked partition has changed and is back in the slots. Only the task that polled last is woken.
@@ -106,7 +102,8 @@ impl FetchPartitions {
         for &key in keys.iter() {
             if let Some(slot) = self.parked.take(key) {
                 self.positions.insert(key, self.slots.len());
-                self.slots.push(slot);
+                // The follower may have left the ISR, so its next request must be recorded.
+                self.slots.push(Slot { idle_rounds: 0, ..slot });
             }
         }
         self.slots.len() > before
@@ -139,10 +136,14 @@ mod tests {
             let slot = || Slot::new(Arc::clone(&partition.topic), index, Ok(Arc::clone(&partition)));
             partitions.topic(TopicKey::Name("t".into())).entry(index, slot).idle_rounds = u8::from(index >= 3);
         }
-        for (idle_rounds, unparked) in [(0, 3), (LONG_IDLE_ROUNDS - 1, 3), (LONG_IDLE_ROUNDS, 1)] {
+        for (idle_rounds, unparked) in [(0, 3), (1, 1)] {
             partitions.slots()[1..3].iter_mut().for_each(|slot| slot.idle_rounds = idle_rounds);
             partitions.park(|slot| slot.idle_rounds > 0);
             assert_eq!(partitions.slots().len(), unparked);
         }
+        partition.retire();
+        assert!(partitions.unpark_woken());
+        partitions.park(|slot| slot.idle_rounds > 0);
+        assert_eq!(partitions.slots().len(), 20, "a woken partition is no longer idle");
     }
 }
