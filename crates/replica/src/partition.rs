@@ -458,7 +458,10 @@ impl Partition {
 
     /// Notifies the listeners that the commit status may have changed outside of an append.
     fn notify_commit_listeners(&self) {
-        let listeners = self.listeners.lock().clone();
+        let listeners = match &*self.listeners.lock() {
+            listeners if listeners.is_empty() => return,
+            listeners => listeners.clone(),
+        };
         for one in listeners.iter().filter(|one| !one.committed()) {
             self.listeners.lock().retain(|other| !Arc::ptr_eq(one, other));
         }

@@ -43,6 +43,7 @@ struct ReadParams {
 
 impl ReadParams {
     /// Locates the records in a log or a log view.
+    #[inline(always)]
     fn find_in<L>(
         &self,
         log: &L,

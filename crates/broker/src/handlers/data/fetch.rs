@@ -128,9 +128,10 @@ fn serve(call: &Call<'_>, state: &Arc<FetchState>, replies: &mut Replies<'_>) ->
 
 /// Decodes a request, and records a follower's progress.
 fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, RequestError> {
-    let fetch = context::open(call, state)?;
+    let config = state.metadata.config();
+    let fetch = context::open(call, state, &config)?;
     call.session.is_replica.store(fetch.follower.is_some(), Ordering::Relaxed);
-    follower::record_progress(&fetch, state);
+    follower::record_progress(&fetch, state, &config);
     Ok(fetch)
 }
 

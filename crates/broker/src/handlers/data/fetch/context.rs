@@ -16,6 +16,7 @@ use super::sessions::{FINAL_EPOCH, FetchPartitions, FetchSessions, INITIAL_EPOCH
 use crate::guarded::{GuardedMetadata, GuardedTopics};
 use milena_api::request_log::LoggedRequest;
 use milena_api::{Call, Header, RequestError, Session};
+use milena_config::BrokerConfig;
 use milena_config::effect::RACK_AWARE_SELECTOR;
 use milena_replica::millis::millis;
 use milena_replica::partition::{Isolation, TopicIdentity};
@@ -163,7 +164,7 @@ type RequestedTopic<'r> = (&'r FetchTopic<'r>, Result<&'r Arc<HostedTopic>, Erro
 ///
 /// # Errors
 /// If the request is malformed.
-pub(super) fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, RequestError> {
+pub(super) fn open(call: &Call<'_>, state: &FetchState, config: &BrokerConfig) -> Result<Fetch, RequestError> {
     let mut request: FetchRequest<'_> = call.request()?;
     let version = call.header.version;
     let replica =
@@ -179,7 +180,7 @@ pub(super) fn open(call: &Call<'_>, state: &FetchState) -> Result<Fetch, Request
         state.replicas.for_follower(broker.as_ref())
     };
     let (partitions, session) = open_session(&mut request, call, &topics, &state.sessions);
-    let max_bytes = request.max_bytes.min(state.metadata.config().fetch_max_bytes()).min(MAX_BYTES);
+    let max_bytes = request.max_bytes.min(config.fetch_max_bytes()).min(MAX_BYTES);
     let mut fetch = Fetch {
         version,
         correlation_id: call.header.correlation_id,

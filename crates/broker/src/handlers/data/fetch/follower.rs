@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use milena_acl::{Authorized, kind};
+use milena_config::BrokerConfig;
 use milena_isr::FollowerFetch;
 use milena_protocol::ErrorCode;
 use milena_replica::partition::Partition;
@@ -34,10 +35,10 @@ impl Follower {
 }
 
 /// Records the offsets of a request from a follower, which may advance high watermarks and expand ISRs.
-pub(super) fn record_progress(fetch: &Fetch, state: &FetchState) {
+pub(super) fn record_progress(fetch: &Fetch, state: &FetchState, config: &BrokerConfig) {
     let Some(Follower { id, broker_epoch }) = fetch.follower else { return };
-    let (image, config, now) =
-        (state.metadata.image(&fetch.client.caller), state.metadata.config(), state.clock.monotonic());
+    let image = state.metadata.image(&fetch.client.caller);
+    let now = state.clock.monotonic();
     let registered = image.cluster().broker(id);
     let max_lag = config.replica_lag_time_max();
     // A request from before the follower's restart says nothing about its log now.
