@@ -1,14 +1,14 @@
 //! The changes to a fetcher's partitions that it has not applied yet. It applies them between two requests.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::sync::Arc;
 
 use milena_types::LeaderEpoch;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 
 use super::session::PartitionId;
-use crate::partition::Partition;
+use crate::partition::{Partition, Signal};
 
 /// A partition to follow.
 pub(super) struct Assignment {
@@ -23,7 +23,7 @@ type Changes = BTreeMap<PartitionId, Option<Assignment>>;
 #[derive(Default)]
 pub(super) struct Inbox {
     changes: Mutex<Changes>,
-    changed: Notify,
+    changed: Signal,
 }
 
 impl Inbox {
@@ -34,7 +34,7 @@ impl Inbox {
 
     pub(super) fn notify(&self) {
         if self.has_assignment() {
-            self.changed.notify_one();
+            self.changed.raise();
         }
     }
 
@@ -45,7 +45,7 @@ impl Inbox {
     /// Returns when there is a new partition or leader epoch to follow. A removal is not urgent.
     pub(super) async fn assigned(&self) {
         while !self.has_assignment() {
-            self.changed.notified().await;
+            poll_fn(|cx| self.changed.poll(cx)).await;
         }
     }
 

@@ -107,19 +107,24 @@ impl FetchSession {
             }
         }
         self.changed.clear();
-        let forgotten: Vec<_> = std::mem::take(&mut self.forgotten).into_iter().collect();
-        let forgotten = forgotten.chunk_by(|one, other| one.0 == other.0).map(|ids| ForgottenTopic {
-            topic_id: ids[0].0,
-            partitions: ids.iter().map(|id| id.1).collect(),
-            ..ForgottenTopic::default()
-        });
         FetchRequest {
             session_id: self.id,
             session_epoch: self.epoch,
             topics,
-            forgotten_topics_data: forgotten.collect(),
+            forgotten_topics_data: if self.forgotten.is_empty() { Vec::new() } else { self.take_forgotten() },
             ..FetchRequest::default()
         }
+    }
+
+    #[cold]
+    fn take_forgotten(&mut self) -> Vec<ForgottenTopic<'static>> {
+        let forgotten = Vec::from_iter(std::mem::take(&mut self.forgotten));
+        let topics = forgotten.chunk_by(|one, other| one.0 == other.0).map(|ids| ForgottenTopic {
+            topic_id: ids[0].0,
+            partitions: ids.iter().map(|id| id.1).collect(),
+            ..ForgottenTopic::default()
+        });
+        topics.collect()
     }
 }
 
