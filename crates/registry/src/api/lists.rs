@@ -1,0 +1,97 @@
+//! Lists of subjects, schemas, contexts and associations.
+
+use std::borrow::Cow;
+
+use super::Call;
+use super::access::REGISTRY;
+use crate::error::Result;
+use crate::json::{self, Object, Writer, quote};
+use crate::rights::Action;
+use crate::state::Entry;
+use crate::subject::{DEFAULT_CONTEXT, WILDCARD, context_of, qualify, split_subject};
+
+/// The most entries in a response of `/schemas`.
+const MAX_SCHEMAS: usize = 1000;
+
+impl<'a> Call<'a> {
+    /// The array of the items that `offset` and `limit` select.
+    pub(super) fn page(&self, items: &mut dyn Iterator<Item = String>) -> Result<String> {
+        let items = items.skip(self.request.count("offset")?.unwrap_or(0));
+        Ok(json::array(&mut items.take(self.request.count("limit")?.unwrap_or(usize::MAX))))
+    }
+
+    /// Selects the live versions, or all with `deleted`.
+    pub(super) fn visible(&self) -> fn(&Entry<'a>) -> bool {
+        if self.request.flag("deleted") { |_| true } else { Entry::is_live }
+    }
+
+    /// The `subjects` that match `subjectPrefix` and allow `action`.
+    fn matching(&self, subjects: &mut dyn Iterator<Item = &'a str>, action: Action) -> Vec<&'a str> {
+        let default = if self.request.context.is_some() { "" } else { WILDCARD };
+        let prefix = self.request.parameter("subjectPrefix").unwrap_or(Cow::Borrowed(default));
+        let qualified = qualify(self.request.context(), &prefix);
+        let matches = |subject: &str| match prefix.strip_prefix(WILDCARD) {
+            Some(start) => split_subject(subject).1.starts_with(start),
+            None => subject.starts_with(&qualified) && context_of(subject) == context_of(&qualified),
+        };
+        subjects.filter(|subject| matches(subject) && self.allows(action, subject)).collect()
+    }
+
+    pub(super) fn list_subjects(&self) -> Result<String> {
+        let mut subjects = self.matching(&mut self.state.subjects_from(""), Action::List);
+        if self.request.flag("deletedOnly") {
+            subjects.retain(|subject| self.state.latest(subject).is_none());
+        } else if !self.request.flag("deleted") {
+            subjects.retain(|subject| self.state.latest(subject).is_some());
+        }
+        // Not in Confluent's API. Without it, an export cannot find aliases.
+        if self.request.flag("configured") {
+            subjects.extend(self.matching(&mut self.state.configured_subjects(), Action::List));
+            subjects.sort_unstable();
+            subjects.dedup();
+        }
+        self.page(&mut subjects.into_iter().map(quote))
+    }
+
+    pub(super) fn list_schemas(&self) -> Result<String> {
+        let is_visible = self.visible();
+        let is_latest_only = self.request.flag("latestOnly");
+        let mut entries = Vec::new();
+        for subject in self.matching(&mut self.state.subjects_from(""), Action::Read) {
+            let mut versions = self.state.versions(subject).filter(is_visible);
+            if is_latest_only {
+                entries.extend(versions.next_back());
+            } else {
+                entries.extend(versions);
+            }
+        }
+        let limit = self.request.count("limit")?.unwrap_or(MAX_SCHEMAS).min(MAX_SCHEMAS);
+        let page = entries.into_iter().skip(self.request.count("offset")?.unwrap_or(0)).take(limit);
+        Ok(json::array(&mut page.map(|entry| self.render(entry)).collect::<Result<Vec<_>>>()?.into_iter()))
+    }
+
+    pub(super) fn list_contexts(&self) -> Result<String> {
+        let sees_all = self.allows(Action::ReadConfig, REGISTRY);
+        let sees = |context| {
+            sees_all
+                || self.state.subjects_from(&qualify(context, "")).any(|subject| self.allows(Action::List, subject))
+        };
+        let others = self.state.contexts().filter(|&context| context != DEFAULT_CONTEXT && sees(context));
+        self.page(&mut std::iter::once(DEFAULT_CONTEXT).chain(others).map(quote))
+    }
+
+    /// Needs no right: every serializer starts with it, and fails at a 403.
+    pub(super) fn list_associations(&self, namespace: &str, resource: &str) -> Result<String> {
+        let matches = |association: &&Object| {
+            let has = |name: &str, value: &str| association.get(name).is_some_and(|field| field == value);
+            let passes = |name| {
+                self.request.parameter(name).is_none() || self.request.parameters(name).any(|value| has(name, &value))
+            };
+            has("resourceName", resource)
+                && (namespace == "-" || has("resourceNamespace", namespace))
+                && passes("resourceType")
+                && passes("associationType")
+        };
+        self.page(&mut self.state.associations().filter(matches).map(|fields| Writer::new().fields(fields).finish()))
+    }
+}

@@ -1,0 +1,158 @@
+//! Reads the schema in a request, and finds the version that holds it.
+
+use milena_schema::limits::{MAX_REFERENCES, MAX_SCHEMA_BYTES};
+use milena_schema::{Format, ParsedSchema};
+
+use super::Call;
+use crate::error::{ApiError, Code, Result};
+use crate::json::Fields;
+use crate::metadata::Metadata;
+use crate::request::Selector;
+use crate::schema::{Content, Guid, Schema};
+use crate::state::Entry;
+use crate::subject::{context_of, qualify};
+
+/// The schema of a request, with fixed reference versions.
+#[derive(Clone)]
+pub(super) struct Candidate<'s> {
+    pub(super) subject: &'s str,
+    pub(super) content: Content,
+    /// The metadata that a new version would get.
+    pub(super) new_metadata: Option<Metadata>,
+}
+
+impl Candidate<'_> {
+    /// The schema of a new version, still without an id.
+    pub(super) fn schema(&self) -> Schema {
+        Schema::new(
+            context_of(self.subject),
+            0,
+            Content { metadata: self.new_metadata.clone(), ..self.content.clone() },
+        )
+    }
+
+    /// The schemas that count as already registered: with the request's own metadata, or with the inherited one.
+    fn variants(&self) -> Vec<Schema> {
+        let mut variants = vec![Schema::new(context_of(self.subject), 0, self.content.clone())];
+        variants.extend((self.new_metadata != self.content.metadata).then(|| self.schema()));
+        variants
+    }
+}
+
+/// Selects the versions that a search may return.
+pub(super) type Filter<'f, 'a> = &'f dyn Fn(&Entry<'a>) -> bool;
+
+impl<'a> Call<'a> {
+    pub(super) fn look_up(&self, subject: &str) -> Result<String> {
+        let mut body = self.request.body()?;
+        self.check_subject(subject)?;
+        let given = self.candidate(subject, &mut body, true)?;
+        let is_visible = self.visible();
+        let found = match self.find_exact(&given, &is_visible) {
+            Some(entry) if entry.is_live() && !self.normalizes(subject) => Some(entry),
+            exact => match self.reprint(&given) {
+                Ok(printed) => self.find(&printed, &is_visible).or(exact),
+                Err(error) => Some(exact.ok_or(error)?),
+            },
+        };
+        self.render(found.ok_or_else(ApiError::no_schema)?)
+    }
+
+    /// Takes the schema from `body`. `with_deleted` allows references to soft-deleted versions.
+    pub(super) fn candidate<'s>(
+        &self,
+        subject: &'s str,
+        body: &mut Fields,
+        with_deleted: bool,
+    ) -> Result<Candidate<'s>> {
+        let mut content = Content::take(body)?;
+        if content.text.trim().is_empty() {
+            return Err(ApiError::invalid_schema("it is empty"));
+        }
+        if content.references.len() > MAX_REFERENCES {
+            return Err(ApiError::invalid_schema(&format!("it has more than {MAX_REFERENCES} references")));
+        }
+        for reference in &mut content.references {
+            let target = qualify(context_of(subject), &reference.subject);
+            let number = reference.version;
+            let selector = if number == -1 { Selector::Latest } else { Selector::Number(number) };
+            let found = self.select(&target, selector, with_deleted);
+            self.authorize_version(&target, found)?;
+            let invalid = |cause: &str| {
+                let name = &reference.name;
+                ApiError::invalid_schema(&format!(
+                    "the reference '{name}' to version {number} of subject '{target}' {cause}"
+                ))
+            };
+            let entry = found.ok_or_else(|| invalid("does not exist or is deleted"))?;
+            if entry.schema().format() != content.format {
+                return Err(invalid(&format!("has the type {}", entry.schema().format().schema_type())));
+            }
+            reference.version = entry.version.number;
+        }
+        let configured = |name| Metadata::parse(Fields(self.state.setting(subject, name)?.as_object()?.clone())).ok();
+        let own = content.metadata.clone().or_else(|| self.state.latest(subject)?.schema().metadata());
+        let layers = [configured("defaultMetadata"), own, configured("overrideMetadata")];
+        let new_metadata = layers.into_iter().flatten().reduce(Metadata::merge).filter(|merged| !merged.is_empty());
+        Ok(Candidate { subject, content, new_metadata })
+    }
+
+    pub(super) fn normalizes(&self, subject: &str) -> bool {
+        self.request.flag("normalize") || self.state.setting(subject, "normalize").is_some_and(|value| *value == true)
+    }
+
+    /// `given` with the text that would be stored.
+    pub(super) fn reprint<'s>(&self, given: &Candidate<'s>) -> Result<Candidate<'s>> {
+        let parsed = self.parse(&given.schema()).map_err(|error| match given.content.text.len() {
+            0..=MAX_SCHEMA_BYTES => error,
+            bytes => Code::TooLarge
+                .error(format!("The schema is too large: it has {bytes} bytes, and the limit is {MAX_SCHEMA_BYTES}.")),
+        })?;
+        let mut printed = given.clone();
+        printed.content.text = if self.normalizes(given.subject) { parsed.normalized() } else { parsed.text() };
+        Ok(printed)
+    }
+
+    /// Parses with the checks for new schemas.
+    pub(super) fn validate(&self, schema: &Schema) -> Result<ParsedSchema> {
+        Ok(ParsedSchema::parse(schema.format(), schema.text(), &self.state.references_of(schema)?)?)
+    }
+
+    /// The newest version with exactly this text, preferably a live one. Parses nothing.
+    pub(super) fn find_exact(&self, candidate: &Candidate<'_>, filter: Filter<'_, 'a>) -> Option<Entry<'a>> {
+        candidate.variants().iter().find_map(|wanted| {
+            let schemas = self.state.schemas_with_guid(context_of(candidate.subject), wanted.guid());
+            let equal = schemas.filter(|schema| schema.has_content_of(wanted));
+            let versions = equal.flat_map(|schema| self.state.usages_in(candidate.subject, schema.id));
+            versions.filter(filter).max_by_key(|entry| (entry.is_live(), entry.version.number))
+        })
+    }
+
+    /// Also finds text that another registry printed differently, and the twin with references of an Avro schema that
+    /// is written out in full.
+    pub(super) fn find(&self, printed: &Candidate<'_>, filter: Filter<'_, 'a>) -> Option<Entry<'a>> {
+        if let Some(entry) = self.find_exact(printed, filter) {
+            return Some(entry);
+        }
+        let Content { format, references, .. } = &printed.content;
+        let variants = printed.variants();
+        let is_comparable = |schema: &Schema| {
+            schema.format() == *format
+                && (schema.references() == references || (*format == Format::Avro && references.is_empty()))
+                && variants.iter().any(|variant| variant.metadata_json() == schema.metadata_json())
+        };
+        let versions = self.state.versions(printed.subject).rev();
+        let mut versions = versions.filter(|entry| filter(entry) && is_comparable(entry.schema())).peekable();
+        versions.peek()?;
+
+        let print = |schema: &Schema| self.parse(schema).ok()?.resolved().ok();
+        let hash = |text: &str| Guid::of(text, &[], None).prefix();
+        let wanted = print(&variants[0])?;
+        let wanted_hash = hash(&wanted);
+        versions.find(|entry| {
+            let schema = entry.schema();
+            *schema.printed_hash.get_or_init(|| hash(&print(schema).unwrap_or_default())) == wanted_hash
+                && print(schema).as_ref() == Some(&wanted)
+        })
+    }
+}

@@ -1,0 +1,42 @@
+//! The failures of the store.
+
+use milena_protocol::ErrorCode;
+
+/// Why the store cannot serve a request.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum StoreError {
+    /// The state did not catch up in time.
+    #[error("The registry cannot read _schemas: {0}")]
+    Unavailable(String),
+    /// The records may still be written.
+    #[error("The write to _schemas has timed out, and may still take effect: {0}")]
+    WriteTimeout(String),
+    /// This group of Confluent's registry has members.
+    #[error("This registry is read-only while Confluent's runs on _schemas: the group {0} has members")]
+    ConfluentRunning(String),
+    /// The records exceed the topic's limit.
+    #[error("The schema is larger than max.message.bytes of _schemas")]
+    TooLarge,
+    /// Records in different partitions have no order.
+    #[error("_schemas has several partitions; the registry needs a topic with one")]
+    SeveralPartitions,
+    /// The cluster has returned an error that a retry does not end.
+    #[error("The cluster rejects the write to _schemas: {}", .0.name())]
+    Rejected(ErrorCode),
+    /// The store has stopped, or a job has panicked.
+    #[error("The request was aborted: the node is stopping, or its log has the cause")]
+    Aborted,
+}
+
+impl StoreError {
+    /// The `error_code` of the HTTP response.
+    pub fn code(&self) -> u32 {
+        match self {
+            Self::ConfluentRunning(_) => 42205,
+            Self::TooLarge => 42209,
+            Self::SeveralPartitions | Self::Rejected(_) | Self::Aborted => 50001,
+            Self::WriteTimeout(_) => 50002,
+            Self::Unavailable(_) => 50004,
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! The result of replaying a prefix of the log.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use milena_protocol::Uuid;
+use milena_records::{Batch, Decompressor, RecordError, Records, batches};
+use milena_types::{BrokerId, LeaderEpoch, Offset};
+use parking_lot::RwLock;
+
+use super::batch::{MAX_RECORDS_BYTES, Marker, Sequence};
+use crate::state::State;
+
+/// Limit on the wait for other nodes' claims.
+const MAX_CLAIM: Duration = Duration::from_secs(5);
+const MAX_CLAIMS: usize = 64;
+/// Further skipped records are only counted.
+const MAX_LOGGED_SKIPS: u64 = 20;
+
+/// The place of the next read.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Position {
+    pub topic_id: Uuid,
+    pub offset: Offset,
+    pub last_epoch: Option<LeaderEpoch>,
+}
+
+#[derive(Default)]
+pub(super) struct Replay {
+    pub state: State,
+    /// Whether it has once reached the end of the log.
+    pub is_loaded: bool,
+    pub position: Position,
+    /// Grows with every batch that makes an earlier decision stale.
+    pub revision: u64,
+    /// That of the next write. `None` if the log has no write of Milena's.
+    pub sequence: Option<Sequence>,
+    /// The nonce of this node's last write, and the revision that it was applied to.
+    pub own_write: Option<(u64, u64)>,
+    pub skipped_records: u64,
+    /// The nodes that wait for their turn, with the monotonic time at which it ends.
+    claims: Vec<(BrokerId, Duration)>,
+}
+
+impl Replay {
+    /// Applies whole batches on the node `own_id`. Returns false if compaction has overtaken a loaded state, which may
+    /// then have missed a tombstone.
+    pub(super) fn extend(replay: &RwLock<Self>, bytes: &[u8], own_id: BrokerId, now: Duration) -> bool {
+        let mut decompressor = Decompressor::new(MAX_RECORDS_BYTES);
+        for batch in batches(bytes).flatten() {
+            let records = batch.records(&mut decompressor);
+            let mut replay = replay.write();
+            if replay.is_loaded && replay.position.offset + i64::from(batch.count()) < Offset(batch.next_offset()) {
+                return false;
+            }
+            if !batch.is_control()
+                && let Err(error) = records.and_then(|records| replay.apply(&batch, records, own_id, now))
+            {
+                replay.revision += 1;
+                replay.skip(batch.base_offset(), &error);
+            }
+            replay.sequence = Sequence::after(&batch).or(replay.sequence);
+            replay.position.offset = Offset(batch.next_offset());
+            replay.position.last_epoch = LeaderEpoch::from_wire(batch.partition_leader_epoch());
+        }
+        true
+    }
+
+    /// The node whose turn it is to write, if one has claimed it.
+    pub(super) fn claimant(&self, now: Duration) -> Option<BrokerId> {
+        self.claims.iter().find(|(_, end)| now < *end).map(|(node, _)| *node)
+    }
+
+    fn apply(
+        &mut self,
+        batch: &Batch<'_>,
+        records: Records<'_>,
+        own_id: BrokerId,
+        now: Duration,
+    ) -> Result<(), RecordError> {
+        let revision = self.revision;
+        for record in records {
+            let record = record?;
+            let key = record.key.unwrap_or_default();
+            match Marker::parse(key, record.value) {
+                _ if Offset(record.offset(batch)) < self.position.offset => {}
+                Some(Marker::Claim { node, duration }) => {
+                    self.add_claim(node, duration, now);
+                    continue;
+                }
+                Some(Marker::Write { node, nonce }) => {
+                    self.claims.retain(|(claimant, _)| *claimant != node);
+                    if node == own_id {
+                        self.own_write = Some((nonce, revision));
+                    }
+                }
+                None => {
+                    if let Err(error) =
+                        self.state.apply(record.offset(batch), key, record.value, record.timestamp(batch))
+                    {
+                        self.skip(record.offset(batch), &error);
+                    }
+                }
+            }
+            self.revision = revision + 1;
+        }
+        Ok(())
+    }
+
+    fn add_claim(&mut self, node: BrokerId, duration: Duration, now: Duration) {
+        self.claims.retain(|(claimant, end)| now < *end && *claimant != node);
+        if self.is_loaded && self.claims.len() < MAX_CLAIMS {
+            let start = self.claims.last().map_or(now, |(_, end)| *end);
+            self.claims.push((node, start.saturating_add(duration).min(now + MAX_CLAIM)));
+        }
+    }
+
+    fn skip(&mut self, offset: i64, error: &dyn Display) {
+        self.skipped_records += 1;
+        if self.skipped_records <= MAX_LOGGED_SKIPS {
+            tracing::warn!(offset, %error, "the schema registry skips a record of _schemas");
+        }
+    }
+}
