@@ -45,6 +45,7 @@ pub(super) fn package(_: &Settings) -> Result<Outcome> {
     // A new target directory, because Cargo takes a package of the same version that it has unpacked before as current.
     let temp = tempfile::Builder::new().prefix("milena-package-").tempdir()?;
     let mut command = cargo_at(LOWEST_PRIORITY, &["package", "--quiet", "--workspace", "--locked", "--allow-dirty"]);
+    command.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_DEV_DEBUG", "false");
     single(command.arg("--target-dir").arg(temp.path()))
 }
 
