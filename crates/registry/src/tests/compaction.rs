@@ -29,13 +29,13 @@ pub(super) fn replay(log: &[Record], removes: &mut dyn FnMut() -> bool) -> State
 }
 
 /// A request and its kind.
-fn random_request(rng: &mut Rng) -> (&'static str, String) {
-    let subject = rng.choice(SUBJECTS).unwrap();
+fn random_request(rng: &mut Rng, subjects: &[&str]) -> (&'static str, String) {
+    let subject = *rng.choice(subjects).unwrap();
     let scope = rng.choice([subject, subject, "", ":.c:"]).unwrap();
     let version = rng.choice(["1", "2", "3", "latest", "latest"]).unwrap();
     let mut body = json!({"schema": json!({"type": "int", "variant": rng.u8(..5)}).to_string()});
     match rng.u8(..10) {
-        0 => body["references"] = json!([{"name": "r", "subject": rng.choice(SUBJECTS), "version": -1}]),
+        0 => body["references"] = json!([{"name": "r", "subject": rng.choice(subjects), "version": -1}]),
         1 => body["metadata"] = json!({"properties": {"p": rng.bool()}}),
         _ => {}
     }
@@ -77,9 +77,11 @@ fn any_compaction_replays_to_the_same_state_and_an_id_never_names_two_schemas() 
         println!("MILENA_SEED={seed}");
         let mut rng = Rng::with_seed(seed);
         let mut registry = Registry::default();
+        // Fewer subjects have longer histories.
+        let subjects = &SUBJECTS[..rng.choice([1, 2, 4]).unwrap()];
         let mut named = BTreeMap::new();
         for _ in 0..STEPS {
-            let (kind, request) = random_request(&mut rng);
+            let (kind, request) = random_request(&mut rng, subjects);
             let length = registry.log.len();
             registry.send(&request);
             sent.insert(kind);
