@@ -139,7 +139,7 @@ pub struct Request {
     pub(crate) route: Route,
     /// From the prefix `/contexts/C`.
     pub(crate) context: Option<String>,
-    query: String,
+    query: Vec<(String, String)>,
     body: Vec<u8>,
 }
 
@@ -164,7 +164,8 @@ impl Request {
         if matches!(method, "POST" | "PUT") && !content_type.is_none_or(is_body_type) {
             return Err(Code::UnsupportedMediaType.error(format!("Send the body with Content-Type: {CONTENT_TYPE}")));
         }
-        Ok(Self { route, context, query: query.to_owned(), body: body.to_vec() })
+        let query = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
+        Ok(Self { route, context, query, body: body.to_vec() })
     }
 
     pub(crate) fn context(&self) -> &str {
@@ -175,11 +176,11 @@ impl Request {
         Fields::parse(&self.body)
     }
 
-    pub(crate) fn parameters(&self, name: &'static str) -> impl Iterator<Item = Cow<'_, str>> {
-        form_urlencoded::parse(self.query.as_bytes()).filter(move |(key, _)| key == name).map(|(_, value)| value)
+    pub(crate) fn parameters(&self, name: &'static str) -> impl Iterator<Item = &str> {
+        self.query.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    pub(crate) fn parameter(&self, name: &'static str) -> Option<Cow<'_, str>> {
+    pub(crate) fn parameter(&self, name: &'static str) -> Option<&str> {
         self.parameters(name).next().filter(|value| !value.is_empty())
     }
 

@@ -181,11 +181,13 @@ impl State {
 
     /// The versions of `subject` that have `id`.
     pub(crate) fn usages_in<'a>(&'a self, subject: &str, id: i32) -> impl Iterator<Item = Entry<'a>> + use<'a> {
-        let usages = self.subjects.get_key_value(subject).map(|(subject, _)| {
+        self.subjects.get_key_value(subject).into_iter().flat_map(move |(subject, versions)| {
             let usages = self.contexts[context_of(subject)].usages_from(id, Arc::clone(subject));
-            usages.take_while(move |usage| usage.subject == *subject)
-        });
-        usages.into_iter().flatten().map(|usage| self.entry(usage))
+            let usages = usages.take_while(move |usage| usage.subject == *subject);
+            usages.filter_map(move |usage| {
+                Some(Entry { subject, version: &versions[position(versions, usage.version).ok()?] })
+            })
+        })
     }
 
     /// By id. An import can give one content several ids.

@@ -12,20 +12,26 @@ use crate::subject::{DEFAULT_CONTEXT, context_of, qualify};
 impl<'a> Call<'a> {
     /// A readable version with `id`. The parameter `subject` is a hint, not a filter.
     pub(super) fn find_id(&self, id: i32) -> Result<Entry<'a>> {
-        let hint = qualify(self.request.context(), &self.request.parameter("subject").unwrap_or_default());
+        let Some(hint) = self.request.parameter("subject") else {
+            return self.find_in_context(self.request.context(), id);
+        };
+        let hint = qualify(self.request.context(), hint);
         let hint = self.state.follow_alias(&hint);
         if let Some(entry) = self.pick(&mut self.state.usages_in(&hint, id)) {
             return Ok(entry);
         }
         // Rights must not choose the context, or two callers would get different schemas for one record.
         let mut context = context_of(&hint);
-        if context == DEFAULT_CONTEXT && !hint.is_empty() {
-            let has_id = |context: &&str| self.state.usages_in(&qualify(context, &hint), id).next().is_some();
-            context = self.state.contexts().find(has_id).unwrap_or(context);
+        let namesakes = |context| self.state.usages_in(&qualify(context, &hint), id);
+        if context == DEFAULT_CONTEXT {
+            context = self.state.contexts().find(|&other| namesakes(other).next().is_some()).unwrap_or(context);
         }
-        self.pick(&mut self.state.usages_in(&qualify(context, &hint), id))
-            .or_else(|| self.pick(&mut self.state.usages(context, id)))
-            .ok_or_else(|| unavailable(&id.to_string(), self.state.schema_by_id(context, id).is_some()))
+        self.pick(&mut namesakes(context)).map_or_else(|| self.find_in_context(context, id), Ok)
+    }
+
+    fn find_in_context(&self, context: &str, id: i32) -> Result<Entry<'a>> {
+        let found = self.pick(&mut self.state.usages(context, id));
+        found.ok_or_else(|| unavailable(&id.to_string(), self.state.schema_by_id(context, id).is_some()))
     }
 
     /// The first readable version, preferably a live one.

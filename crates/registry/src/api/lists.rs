@@ -1,7 +1,5 @@
 //! Lists of subjects, schemas, contexts and associations.
 
-use std::borrow::Cow;
-
 use super::Call;
 use super::access::REGISTRY;
 use crate::error::Result;
@@ -28,8 +26,8 @@ impl<'a> Call<'a> {
     /// The `subjects` that match `subjectPrefix` and allow `action`.
     fn matching(&self, subjects: &mut dyn Iterator<Item = &'a str>, action: Action) -> Vec<&'a str> {
         let default = if self.request.context.is_some() { "" } else { WILDCARD };
-        let prefix = self.request.parameter("subjectPrefix").unwrap_or(Cow::Borrowed(default));
-        let qualified = qualify(self.request.context(), &prefix);
+        let prefix = self.request.parameter("subjectPrefix").unwrap_or(default);
+        let qualified = qualify(self.request.context(), prefix);
         let matches = |subject: &str| match prefix.strip_prefix(WILDCARD) {
             Some(start) => split_subject(subject).1.starts_with(start),
             None => subject.starts_with(&qualified) && context_of(subject) == context_of(&qualified),
@@ -85,7 +83,7 @@ impl<'a> Call<'a> {
         let matches = |association: &&Object| {
             let has = |name: &str, value: &str| association.get(name).is_some_and(|field| field == value);
             let passes = |name| {
-                self.request.parameter(name).is_none() || self.request.parameters(name).any(|value| has(name, &value))
+                self.request.parameter(name).is_none() || self.request.parameters(name).any(|value| has(name, value))
             };
             has("resourceName", resource)
                 && (namespace == "-" || has("resourceNamespace", namespace))

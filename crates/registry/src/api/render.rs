@@ -18,7 +18,7 @@ impl Call<'_> {
 
     /// The text in the requested `format`.
     pub(super) fn text<'s>(&self, schema: &'s Schema) -> Result<Cow<'s, str>> {
-        Ok(match (schema.format(), self.request.parameter("format").as_deref()) {
+        Ok(match (schema.format(), self.request.parameter("format")) {
             (Format::Protobuf, Some("serialized")) => self.parse(schema)?.serialized().into(),
             (Format::Avro, Some("resolved")) => self.parse(schema)?.resolved()?.into(),
             _ => schema.text().into(),

@@ -62,7 +62,7 @@ impl<'a> Call<'a> {
         let wanted: Vec<_> = self.request.parameters("key").zip(self.request.parameters("value")).collect();
         let found = self.state.versions(subject).filter(self.visible()).rfind(|entry| {
             let Some(metadata) = entry.schema().metadata() else { return false };
-            wanted.iter().all(|(key, value)| metadata.properties.get(&**key).is_some_and(|own| own == value))
+            wanted.iter().all(|(key, value)| metadata.properties.get(*key).is_some_and(|own| own == value))
         });
         self.render(found.ok_or_else(ApiError::no_schema)?)
     }
