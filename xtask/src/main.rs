@@ -8,6 +8,7 @@ mod dist;
 mod memory;
 mod optimize;
 mod oracle;
+mod registry;
 mod rounds;
 mod scaling;
 mod scrape;
@@ -70,6 +71,8 @@ enum Command {
     Oracle(oracle::Args),
     /// Runs new cases against a server and prints them in the format of the recorded cases
     Record(differential::RecordArgs),
+    /// Measures the schema registry's time to load, its memory and the CPU time of a lookup
+    Registry(registry::Args),
     /// Sends Apache Kafka and a server the same requests in every version and compares the responses
     Requests(differential::RequestArgs),
     /// Measures Milena's CPU time per request with one reactor and with several
@@ -119,6 +122,7 @@ fn run() -> Result<()> {
         Command::Optimize => optimize::run(),
         Command::Oracle(args) => oracle::run(&args),
         Command::Record(args) => differential::record(&args),
+        Command::Registry(args) => registry::run(&args),
         Command::Requests(args) => differential::requests(&args),
         Command::Scaling(args) => scaling::run(&args),
         Command::Security { args, binary } => security::run(&args, binary.path()?),
