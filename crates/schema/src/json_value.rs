@@ -91,6 +91,17 @@ impl Json {
         }
     }
 
+    /// The keys and indexes that lead to `part`, each after a slash. `None` if it is not within this value.
+    pub(crate) fn path_to(&self, part: &Self) -> Option<String> {
+        let through = |key: &dyn Display, value: &Self| Some(format!("/{key}{}", value.path_to(part)?));
+        match self {
+            _ if std::ptr::eq(self, part) => Some(String::new()),
+            Self::Array(items) => items.iter().enumerate().find_map(|(at, item)| through(&at, item)),
+            Self::Object(object) => object.iter().find_map(|(key, value)| through(key, value)),
+            _ => None,
+        }
+    }
+
     /// Visits this value and all values in it.
     pub(crate) fn visit_mut(&mut self, visit: &mut dyn FnMut(&mut Self)) {
         visit(self);

@@ -131,7 +131,11 @@ impl<'d> Compiler<'d> {
             graph.dynamic_anchors.push(anchors.map(|(name, json)| (name.to_owned(), self.id(json, resource))).collect());
         }
         while let Some(&next) = self.subschemas.get(graph.nodes.len()) {
-            let node = self.node(next)?;
+            let node = self.node(next).map_err(|error| match root.json.path_to(next.json).as_deref() {
+                Some("") => error,
+                Some(path) => error.within(format_args!("#{path}")),
+                None => error.within(format_args!("in a reference")),
+            })?;
             graph.has_unevaluated |= node.subschemas.iter().any(|(keyword, _)| keyword.starts_with("unevaluated"));
             graph.nodes.push(node);
         }
