@@ -92,9 +92,10 @@ impl Check<'_, '_> {
             }
             (_, Term::Combined("allOf", promises)) => self.parts(&[read], promises),
             (Term::Combined(keyword, choices), Term::Combined(other, branches)) => {
-                let is_combined = |choice: &&usize| !matches!(reader.get(**choice), Term::Plain(Some(_), _));
+                // The writer's whole list may have become one branch.
+                let can_hold_all = |choice: &&usize| matches!(reader.get(**choice), Term::Combined("anyOf" | "oneOf", inner) if inner.len() >= branches.len());
                 self.comparison.spend(choices.len());
-                if choices.iter().filter(is_combined).any(|choice| self.holds(*choice, written)) {
+                if choices.iter().filter(can_hold_all).any(|choice| self.holds(*choice, written)) {
                     return;
                 }
                 if (*keyword, *other) == ("oneOf", "anyOf") {
@@ -121,6 +122,10 @@ impl Check<'_, '_> {
         if let Some(choice) = closest {
             let path = fmt::from_fn(|out| keyword.map_or(Ok(()), |keyword| write!(out, "/{keyword}/{at}")));
             self.comparison.require(&path, self.pair(choice, branches[at]));
+            // The differences between two versions of a branch are the better explanation.
+            if type_name(reader.get(choice)) == type_name(writer.get(branches[at])) {
+                return;
+            }
         }
         self.comparison.fail(format_args!(
             "branch {at} of the {} schema (type {}) has no counterpart in the {} schema",
@@ -138,6 +143,9 @@ impl Check<'_, '_> {
         let fits = &mut |demand, promise| self.holds(demand, promise);
         let Some((at, closest)) = unmatched((reader, &demands), (writer, promises), fits) else { return };
         self.comparison.require(&"", self.pair(demands[at], closest.unwrap_or(writer.or_anything(None))));
+        if closest.is_some() {
+            return;
+        }
         self.comparison.fail(format_args!(
             "the {} schema has a condition (allOf, or keywords beside branches) that the {} schema lacks",
             direction.reader(),
@@ -159,9 +167,11 @@ fn unmatched(
     (right_terms, right): (&Terms<'_>, &[usize]),
     fits: &mut dyn FnMut(usize, usize) -> bool,
 ) -> Option<(usize, Option<usize>)> {
-    let fingerprints = |terms: &Terms<'_>, all: &[usize]| all.iter().map(|it| terms.fingerprint(*it)).collect::<Vec<_>>();
+    let fingerprints =
+        |terms: &Terms<'_>, all: &[usize]| all.iter().map(|it| terms.fingerprint(*it)).collect::<Vec<_>>();
     let fits = &mut |left_at: usize, right_at: usize| fits(left[left_at], right[right_at]);
-    let Unmatched { left: at, free } = match_all(&fingerprints(left_terms, left), &fingerprints(right_terms, right), fits).err()?;
+    let Unmatched { left: at, free } =
+        match_all(&fingerprints(left_terms, left), &fingerprints(right_terms, right), fits).err()?;
     let distance = |other: &usize| {
         let has_other_type = type_name(left_terms.get(left[at])) != type_name(right_terms.get(*other));
         (has_other_type, left_terms.fingerprint(left[at]) != right_terms.fingerprint(*other))

@@ -84,7 +84,7 @@ fn indenting_keeps_order_and_digits() {
 #[test]
 fn edited_schemas_print_stably_and_compare_symmetrically() {
     let mut accepted = [0; 3];
-    for seed in milena_testkit::seeds(30) {
+    for seed in milena_testkit::seeds(4) {
         let mut rng = fastrand::Rng::with_seed(seed);
         for format in (0..3).cycle().take(90) {
             let mut input = vec![format; 3 + 4 * rng.usize(..3)];

@@ -9,7 +9,13 @@ use crate::json::number::Decimal;
 use crate::json_value::Json;
 
 impl Check<'_, '_> {
-    pub(super) fn keywords(&mut self, read_type: Option<&str>, read: &Node, written_type: Option<&str>, written: &Node) {
+    pub(super) fn keywords(
+        &mut self,
+        read_type: Option<&str>,
+        read: &Node,
+        written_type: Option<&str>,
+        written: &Node,
+    ) {
         let family = if written_type == Some("integer") { Some("number") } else { written_type };
         if let Some(name) = read_type.filter(|_| read_type != written_type && read_type != family) {
             return self.comparison.differ(self.direction, "the type", &name, &written_type.unwrap_or("any"));
@@ -78,7 +84,9 @@ impl Check<'_, '_> {
         if !read.keywords.contains_key("enum") {
             return;
         }
-        let Some(values) = written.keywords.get("enum").and_then(Json::as_array) else { return self.added("enum or const") };
+        let Some(values) = written.keywords.get("enum").and_then(Json::as_array) else {
+            return self.added("enum or const");
+        };
         for value in values {
             let text = canonical(value);
             if !self.comparison.spend(text.len()) {
@@ -96,7 +104,8 @@ impl Check<'_, '_> {
         let length = length(read).max(length(written));
         self.comparison.spend(length);
         for at in 0..length {
-            let item = |node: &Node| node.list("prefixItems").and_then(|ids| ids.get(at).copied()).or(node.one("items"));
+            let item =
+                |node: &Node| node.list("prefixItems").and_then(|ids| ids.get(at).copied()).or(node.one("items"));
             self.require(format_args!("/items/{at}"), item(read), item(written));
         }
         if read.one("contains").is_some() && written.one("contains").is_none() {
@@ -111,7 +120,8 @@ impl Check<'_, '_> {
                 (None, _) => {}
                 (Some(_), None) => self.added(keyword),
                 (Some(NodeId(own)), Some(NodeId(other))) => {
-                    self.comparison.require(&format_args!("/{keyword}"), Pair::new(other, own, self.direction.reverse()));
+                    self.comparison
+                        .require(&format_args!("/{keyword}"), Pair::new(other, own, self.direction.reverse()));
                     if keyword == "if" {
                         self.subschemas(&["if", "then", "else"], read, written);
                     }

@@ -11,7 +11,11 @@ pub(super) struct Unmatched {
 }
 
 /// Finds a partner on the right for every branch on the left. The slices hold the branches' fingerprints.
-pub(super) fn match_all(left: &[u64], right: &[u64], fits: &mut dyn FnMut(usize, usize) -> bool) -> Result<(), Unmatched> {
+pub(super) fn match_all(
+    left: &[u64],
+    right: &[u64],
+    fits: &mut dyn FnMut(usize, usize) -> bool,
+) -> Result<(), Unmatched> {
     let mut matching = Matching { partners: Vec::new(), free: (0..right.len()).collect(), fits };
     let mut alike: HashMap<u64, Vec<usize>> = HashMap::new();
     for (index, fingerprint) in right.iter().enumerate().rev() {
@@ -81,7 +85,8 @@ mod tests {
                 let members = (0..3).filter(|left| subset & (1 << left) != 0);
                 members.fold(0, |all, left| all | neighbours(left)).count_ones() >= subset.count_ones()
             };
-            let outcome = super::match_all(&[1, 2, 3], &[0, 2, 1, 1], &mut |left, right| neighbours(left) & (1 << right) != 0);
+            let outcome =
+                super::match_all(&[1, 2, 3], &[0, 2, 1, 1], &mut |left, right| neighbours(left) & (1 << right) != 0);
             assert_eq!(outcome.is_ok(), (0..8).all(has_enough), "{edges:012b}");
         }
     }

@@ -39,7 +39,9 @@ impl Check<'_, '_> {
             let has_default = entry(read, "properties", name).is_some_and(|id| self.reader.has_default(id));
             if self.comparison.spend_on(name) && !required.contains(name) && !has_default {
                 let reader = self.direction.reader();
-                self.comparison.fail(format_args!("the property {name} is required only in the {reader} schema, and has no default"));
+                self.comparison.fail(format_args!(
+                    "the property {name} is required only in the {reader} schema, and has no default"
+                ));
             }
         }
         for (pattern, id) in entries(read, "patternProperties") {
@@ -116,7 +118,8 @@ impl Check<'_, '_> {
             let required = self.names(written.keywords.get("dependentRequired").and_then(|lists| lists.get(name)));
             for other in strings(Some(list)) {
                 if self.comparison.spend_on(other) && !required.contains(other) {
-                    self.comparison.fail(format_args!("the dependencies of {name} include {other} only in the {reader} schema"));
+                    self.comparison
+                        .fail(format_args!("the dependencies of {name} include {other} only in the {reader} schema"));
                 }
             }
         }

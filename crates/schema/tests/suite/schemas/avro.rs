@@ -8,7 +8,7 @@ use super::{assert_rejected, assert_verdicts, backward, parse, quoted, rows, val
 /// A schema and its stored text.
 pub(super) const TEXTS: &str = r"
     { 'type' : 'string' } | 'string'
-    /* a */ ['null', {'type':'int','doc':'dropped'}] // b | ['null','int']
+    /* a */ ['null', {'type':'int','doc':'dropped'}] | ['null','int']
     {'avro.java.string':'String','type':'string'} | {'type':'string','avro.java.string':'String'}
     {'fields':[],'aliases':['p.B','q.A'],'z':1,'a':2,'doc':'d','name':'p.R','type':'error'} | {'type':'error','name':'R','namespace':'p','doc':'d','fields':[],'z':1,'a':2,'aliases':['B','q.A']}
     {'x':1,'default':'A','symbols':['A'],ENUM} | {ENUM,'symbols':['A'],'default':'A','x':1}
@@ -124,6 +124,14 @@ fn an_invalid_schema_is_rejected_with_the_cause() {
 fn a_stored_schema_may_have_bad_names_and_defaults() {
     let text = quoted(&expand("{RECORD:'R','namespace':'db-1','fields':[{A:'string','default':null}]}"));
     assert_eq!(ParsedSchema::parse_stored(Avro, &text, &[]).unwrap().text(), text);
+}
+
+#[test]
+fn some_harmless_forms_are_accepted_beyond_java() {
+    assert_eq!(schema("// a\n'int' // b").text(), quoted("'int'"));
+    schema("<{A:{RECORD:'p.S','fields':[{A:['null','R']}]}}>");
+    let huge = "{'type':'int','x':123456789012345678901}";
+    assert_eq!(schema(huge).text(), quoted(huge));
 }
 
 #[test]

@@ -3,8 +3,9 @@
 use fastrand::Rng;
 use milena_schema::Format;
 
-const VALUES: &str = r"null true 1 -0 1.50 1e10 -1E-5 0.001 12345678.9 4294967296 123456789012345678901 'A' 'NaN' [] [1]
+const VALUES: &str = r"null true 1 -0 1.50 1e10 -1E-5 0.001 12345678.9 4294967296 9223372036854775807 'A' 'NaN' [] [1]
     {} {'z':[{'y':1,'x':2.0}],'a':1} '\u001f\u007f\/\b\n\\\u00e9😀'";
+const BRANCH_VALUES: &str = "null null 1 1.50 4294967296 'A' 'NaN' [] [1]";
 
 pub(crate) fn pair(format: Format, seed: u64) -> [String; 2] {
     [None, Some(Rng::with_seed(!seed))].map(|noise| {
@@ -77,6 +78,8 @@ impl Generator {
             "string" | "bytes" | "enum" | "fixed" => "'A' 'ab'",
             "array" => "[]",
             "map" => "{}",
+            // Java throws if it tries an object as the default of a record that it has not finished parsing.
+            "union" | "name" => BRANCH_VALUES,
             _ => VALUES,
         };
         let text = match kind {
@@ -88,8 +91,12 @@ impl Generator {
                 let index = self.below(self.names.len());
                 let may_be_short = self.below(2) == 0;
                 let (own, name) = &self.names[index];
-                let is_short = own.is_empty() || (may_be_short && *own == namespace);
-                if is_short { format!("'{name}'") } else { format!("'{own}.{name}'") }
+                match *own {
+                    // From within a namespace, Java 1.12 does not find an enclosing record that has none.
+                    "" if !namespace.is_empty() => "'boolean'".to_owned(),
+                    own if own.is_empty() || (may_be_short && own == namespace) => format!("'{name}'"),
+                    own => format!("'{own}.{name}'"),
+                }
             }
             _ if self.below(2) == 0 => format!("'{kind}'"),
             _ => {
@@ -125,7 +132,7 @@ impl Generator {
         let aliases = self.maybe(3, "aliases", aliases).replace('#', &index.to_string());
         let attributes = self.avro_attributes() + &self.maybe(6, "order", "'ascending' 'DESCENDING' 'ignore'");
         let (field_type, defaults) = self.avro(namespace, depth, None);
-        let default = self.maybe(if defaults == VALUES { 20 } else { 2 }, "default", defaults);
+        let default = self.maybe(if [VALUES, BRANCH_VALUES].contains(&defaults) { 20 } else { 2 }, "default", defaults);
         format!("{{{attributes}{aliases}{default}'type':{field_type},'name':'{name}{index}'}}")
     }
 
@@ -169,7 +176,8 @@ impl Generator {
         let member = |it: &mut Self, index: usize| {
             let number = 10 * it.below(3) + index + 1;
             let kind = it.pick("int32 sint64 string bytes double E M0 .p.M0 google.protobuf.Empty");
-            let field = format!("f{index} = {number}{}", it.pick("; ; [deprecated=true]; [json_name='j',(a).b={c:1}];"));
+            let field =
+                format!("f{index} = {number}{}", it.pick("; ; [deprecated=true]; [json_name='j',(a).b={c:1}];"));
             match it.below(7) {
                 0 => format!("oneof o{index} {{ {kind} {field} }}"),
                 1 => format!("map<string, {kind}> {field}"),

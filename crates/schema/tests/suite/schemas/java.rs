@@ -45,7 +45,8 @@ fn apache_avro_has_the_same_texts_and_verdicts() {
     let mut differences = Vec::new();
     for (pair, expected) in pairs.iter().zip(java.lines()) {
         let actual = outcome(pair);
-        differences.extend((actual != expected).then(|| format!("{}\nJava:   {expected}\nMilena: {actual}", pair.join("\n"))));
+        differences
+            .extend((actual != expected).then(|| format!("{}\nJava:   {expected}\nMilena: {actual}", pair.join("\n"))));
     }
     differences.sort_by_key(String::len);
     let count = differences.len();

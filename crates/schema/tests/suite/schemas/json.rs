@@ -156,10 +156,10 @@ fn branches_pair_one_to_one() {
         STR | {'oneOf':[STR]} | ok | ok
         STR | {'allOf':[STR]} | ok | ok
         {'oneOf':[INT,STR]} | {'oneOf':[{'type':'null'},{'oneOf':[INT,STR]}]} | ok | branch 0
-        {'allOf':[STR,{'maxLength':3},{'minLength':1}]} | {'allOf':[{'maxLength':4},STR]} | ok | allOf
+        {'allOf':[STR,{'maxLength':3},{'minLength':1}]} | {'allOf':[{'maxLength':4},STR]} | ok | maxLength is 4 in the new schema and 3 in the old
         {'allOf':[STR,{'maxLength':3}]} | STR | ok | allOf
         {'anyOf':[{'maximum':1},{'maximum':3}]} | {'anyOf':[{'maximum':4},{'maximum':2}]} | ok | maximum
-        {'anyOf':[{'maximum':1},{'maximum':3}]} | {'anyOf':[{'maximum':4},STR]} | branch 1 | branch 0
+        {'anyOf':[{'maximum':1},{'maximum':3}]} | {'anyOf':[{'maximum':4},STR]} | branch 1 | #/anyOf/0: maximum
         {'oneOf':[STR,{<'a':INT>}]} | {'oneOf':[STR,{<'a':NUM>}]} | ok | #/oneOf/1/properties/a: the type
         {<'a':INT>,'anyOf':[{'required':['a']},{'required':['b']}]} | {<'a':NUM>} | ok | #/properties/a: the type";
     assert_verdicts(table, Policy::Strict, schema);
@@ -182,8 +182,8 @@ fn comparisons_see_through_references() {
     ) {
         let text = format!("{{'$id':'{id}','items':{{'$ref':'{target}'}}}}");
         let middle = "{'definitions':{'id':{'$ref':'#/definitions/next'},'next':{'$ref':'leaf'}}}";
-        let [old, new] =
-            ["{'maximum':2}", "{'maximum':1}"].map(|leaf| parse(Json, &text, &[("leaf", leaf), (name, middle)]).unwrap());
+        let [old, new] = ["{'maximum':2}", "{'maximum':1}"]
+            .map(|leaf| parse(Json, &text, &[("leaf", leaf), (name, middle)]).unwrap());
         assert_eq!(backward(&old, &new), ["#/items: maximum is 1 in the new schema and 2 in the old"]);
     }
 }

@@ -47,7 +47,8 @@ fn a_long_chain_of_diamonds_is_compared() {
     // Each version defines the chain in a field that the other lacks, so it is compared from its head.
     let links = list((0..2000).rev(), "{RECORD:'R@','fields':[{A:'R@+'},{B:['null','R@+']}]}");
     let types = format!("['null',{{RECORD:'R2000','fields':[{{A:LEAF}}]}},{links}]");
-    let [old, new] = ["x", "y"].map(|name| expand(&format!("<{{'name':'{name}','type':{types},'default':null}},{{A:'R0'}}>")));
+    let [old, new] =
+        ["x", "y"].map(|name| expand(&format!("<{{'name':'{name}','type':{types},'default':null}},{{A:'R0'}}>")));
     assert_compared(Avro, &old, &new);
 }
 
@@ -59,9 +60,11 @@ fn wide_schemas_are_compared_in_any_order() {
         (Avro, "<…>", "{'name':'f@','type':LEAF}"),
         (Json, "{'properties':{…}}", "'p@':LEAF"),
         (Json, "{'items':LEAF,'enum':[…]}", "@"),
+        (Json, "{'anyOf':[…]}", "{'allOf':[{'const':@},{'items':LEAF}]}"),
         (Json, "{'oneOf':[…]}", "{'properties':{'kind':{'const':@},'a':LEAF}}"),
     ] {
-        let [old, new] = [list(0..3000, item), list((0..3000).rev(), item)].map(|items| expand(&outer.replace('…', &items)));
+        let [old, new] =
+            [list(0..3000, item), list((0..3000).rev(), item)].map(|items| expand(&outer.replace('…', &items)));
         assert_compared(format, &old, &new);
     }
 }
@@ -103,12 +106,18 @@ fn a_schema_past_a_limit_is_rejected() {
         (Json, "{'multipleOf':1e-999999999}".to_owned(), "digits"),
         (Json, format!("{{'maximum':{}}}", "9".repeat(100_000)), "digits"),
         (Avro, format!("'{long}'"), "is not defined"),
-        (Avro, expand(&format!("{{RECORD:'{long}.R','fields':[],'aliases':[{}]}}", list(0..100, "'a@'"))), "full names"),
+        (
+            Avro,
+            expand(&format!("{{RECORD:'{long}.R','fields':[],'aliases':[{}]}}", list(0..100, "'a@'"))),
+            "full names",
+        ),
         (Avro, expand(&format!("[{forward},{{RECORD:'R1000','fields':[]}}]")), "nested deeper"),
     ] {
         assert_rejected(format, &text, cause);
     }
-    for (references, cause) in [(vec![("a", "{}"); MAX_REFERENCES + 1], "1000 references"), (vec![("a", &*long); 50], "4 MiB")] {
+    for (references, cause) in
+        [(vec![("a", "{}"); MAX_REFERENCES + 1], "1000 references"), (vec![("a", &*long); 50], "4 MiB")]
+    {
         assert!(parse(Json, "{}", &references).err().unwrap().to_string().contains(cause));
     }
 }
