@@ -6,7 +6,7 @@ mod fields;
 use std::collections::{HashMap, HashSet};
 
 use self::features::Features;
-use super::ast::{self, Label, is_identifier, text_option};
+use super::ast::{self, Label, Syntax, is_identifier, text_option};
 use super::imports::Files;
 use super::model::{Definition, EnumType, GLOBAL, Kind, MessageId, MessageType, Model, ROOT_FILE, Symbol, SymbolId};
 use super::scalar::Scalar;
@@ -27,11 +27,12 @@ pub(super) fn link(files: &Files, checks: Checks) -> Result<Model> {
     for (index, (path, file)) in files.loaded.iter().enumerate() {
         linker.declare_file(index, path, file)?;
     }
-    let extends = std::mem::take(&mut linker.extends);
     for (scope, id, message) in std::mem::take(&mut linker.messages) {
         linker.define_message(scope, id, message)?;
     }
-    for (scope, extend) in extends {
+    // A client loads the imports first, so their extensions keep their numbers.
+    let (own, imported): (Vec<_>, _) = linker.extends.drain(..).partition(|(scope, _)| scope.file == ROOT_FILE);
+    for (scope, extend) in imported.into_iter().chain(own) {
         linker.define_extend(scope, extend)?;
     }
     let scope = Scope { symbol: linker.model.package, ..Scope::global(ROOT_FILE, "", files.root()) };
@@ -160,7 +161,7 @@ impl<'f> Linker<'f> {
     /// As in Java, values belong to their enum and not to the scope around it.
     fn declare_enum(&mut self, scope: Scope, enumeration: &ast::Enum) -> Result<()> {
         let symbol = self.declare(scope, &enumeration.name, Definition::Type(Kind::Enum(self.model.enums.len())))?;
-        let mut linked = EnumType { symbol, ..EnumType::default() };
+        let mut linked = EnumType { symbol, is_proto2: scope.features.syntax == Syntax::Proto2, ..EnumType::default() };
         for value in &enumeration.values {
             let is_unique = !linked.numbers.contains_key(&value.name);
             self.check_name(Scope { symbol, ..scope }, &value.name, is_unique)?;
@@ -191,7 +192,11 @@ impl<'f> Linker<'f> {
     fn resolve(&mut self, scope: Scope, user: &str, name: &str) -> Result<Kind> {
         let Some(kind) = self.model.resolve(scope.symbol, name) else {
             let hint = self.files.missing.as_ref().map(|path| format!(", and the import {path} is not found"));
-            return Err(self.error(scope, user, &format!("the type {name} is not defined{}", hint.unwrap_or_default())));
+            return Err(self.error(
+                scope,
+                user,
+                &format!("the type {name} is not defined{}", hint.unwrap_or_default()),
+            ));
         };
         let symbol = match kind {
             Kind::Scalar(_) => return Ok(kind),

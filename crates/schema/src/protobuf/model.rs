@@ -140,9 +140,14 @@ pub(super) struct EnumType {
     pub(super) numbers: IndexMap<String, i32>,
     /// For each number, the index of its first name.
     pub(super) indexes: HashMap<i32, usize>,
+    pub(super) is_proto2: bool,
 }
 
 impl EnumType {
+    pub(super) fn starts_at_zero(&self) -> bool {
+        self.indexes.get(&0) == Some(&0)
+    }
+
     pub(super) fn name_of(&self, number: i32) -> Option<&str> {
         Some(self.numbers.get_index(*self.indexes.get(&number)?)?.0)
     }

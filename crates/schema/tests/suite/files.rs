@@ -79,10 +79,13 @@ fn huge_lengths_are_errors() {
     // 200 million bytes or items.
     let length = b"\x80\x88\xde\xbe\x01";
     for schema in [r#""bytes""#, r#"{"type": "array", "items": "null"}"#, r#"{"type": "map", "values": "null"}"#] {
-        assert_fails(compile("a.avsc", schema).unwrap().decode(&[&length[..], length].concat()), "the size of the record");
+        assert_fails(
+            compile("a.avsc", schema).unwrap().decode(&[&length[..], length].concat()),
+            "the size of the record",
+        );
     }
-    let schema = format!("syntax = 'proto3'; message M {{ repeated M {} = 1; }}", "a".repeat(10_000));
-    assert_fails(compile("a.proto", schema).unwrap().decode(&[10, 0].repeat(10_000)), "larger than 32 MiB");
+    let schema = format!("syntax = 'proto3'; message M {{ repeated M {} = 1; }}", "a".repeat(1000));
+    assert_fails(compile("a.proto", schema).unwrap().decode(&[10, 0].repeat(100_000)), "larger than 32 MiB");
 }
 
 #[test]

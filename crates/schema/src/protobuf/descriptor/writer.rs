@@ -109,7 +109,8 @@ struct Writer<'m> {
 
 impl Writer<'_> {
     fn options(&self, number: u32, target: Target, options: &Options, out: &mut Vec<u8>) {
-        let known = options.iter().filter_map(|(name, value)| options::encode(self.model, self.scope, target, name, value));
+        let known =
+            options.iter().filter_map(|(name, value)| options::encode(self.model, self.scope, target, name, value));
         let bytes: Vec<u8> = known.flatten().collect();
         if !bytes.is_empty() {
             write_bytes(number, &bytes, out);
@@ -198,7 +199,9 @@ impl Writer<'_> {
         }
         let mut remaining = linked.fields.values().peekable();
         for (field, _) in message.all_fields() {
-            let Some(found) = remaining.next_if(|it| it.number == field.number && it.name == field.name) else { continue };
+            let Some(found) = remaining.next_if(|it| it.number == field.number && it.name == field.name) else {
+                continue;
+            };
             let mut bytes = self.field(field, found);
             let mut oneof = found.oneof.and_then(|index| oneofs.get_index_of(&index));
             if self.is_proto3_optional(found) {
@@ -218,9 +221,18 @@ impl Writer<'_> {
         self.is_proto3 && matches!(field.label, Some(Label::Optional | Label::Required))
     }
 
+    /// Clients reject a proto3 field of an enum whose default is not 0.
+    fn usable_kind(&self, field: &Field) -> Kind {
+        let Kind::Enum(index) = field.kind else { return field.kind };
+        let enumeration = &self.model.enums[index];
+        let is_unusable = self.is_proto3 && enumeration.is_proto2 && !enumeration.starts_at_zero();
+        if is_unusable { Kind::Scalar(Scalar::Int32) } else { field.kind }
+    }
+
     fn bare_field(&self, name: &str, field: &Field) -> Vec<u8> {
         let label = field.label.filter(|_| !self.is_proto3_optional(field)).unwrap_or(Label::Optional);
-        let type_number = match field.kind {
+        let kind = self.usable_kind(field);
+        let type_number = match kind {
             Kind::Scalar(scalar) => scalar as i32,
             Kind::Enum(_) => TYPE_ENUM,
             Kind::Message(_) if field.wire_type == WireType::StartGroup => TYPE_GROUP,
@@ -230,8 +242,8 @@ impl Writer<'_> {
         write_integer(field::NUMBER, field.number.into(), &mut out);
         write_integer(field::LABEL, label as i64, &mut out);
         write_integer(field::TYPE, type_number.into(), &mut out);
-        if !matches!(field.kind, Kind::Scalar(_)) {
-            write_bytes(field::TYPE_NAME, self.model.qualified(field.kind).as_bytes(), &mut out);
+        if !matches!(kind, Kind::Scalar(_)) {
+            write_bytes(field::TYPE_NAME, self.model.qualified(kind).as_bytes(), &mut out);
         }
         out
     }
@@ -263,7 +275,11 @@ impl Writer<'_> {
                 let name = value.as_str().filter(|&name| enumeration.numbers.contains_key(name))?;
                 Some(self.enum_names.get(enumeration, name).to_owned())
             }
-            _ => options::numeric_default(kind, value),
+            // Python's library rejects a subnormal default.
+            _ => options::numeric_default(kind, value).filter(|text| match kind {
+                Kind::Scalar(Scalar::Float) => !text.parse().is_ok_and(f32::is_subnormal),
+                _ => !text.parse().is_ok_and(f64::is_subnormal),
+            }),
         }
     }
 

@@ -114,7 +114,7 @@ impl Linker<'_> {
         let has_zero_default = match kind {
             Kind::Scalar(_) => true,
             // Libraries disagree on the default of an enum that does not start at 0.
-            Kind::Enum(index) => self.model.enums[index].indexes.get(&0) == Some(&0),
+            Kind::Enum(index) => self.model.enums[index].starts_at_zero(),
             Kind::Message(_) => false,
         };
         let is_explicit = features.has_presence || label.is_some() || oneof.is_some() || is_in_entry;

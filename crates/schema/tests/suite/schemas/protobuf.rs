@@ -27,7 +27,8 @@ fn one_line(text: &str) -> String {
 fn text_is_stored_and_normalized_in_one_layout() {
     let stored = include_str!("../../data/protobuf/stored.proto");
     let normalized = include_str!("../../data/protobuf/normalized.proto");
-    let written = ParsedSchema::parse(Format::Protobuf, include_str!("../../data/protobuf/written.proto"), &[]).unwrap();
+    let written =
+        ParsedSchema::parse(Format::Protobuf, include_str!("../../data/protobuf/written.proto"), &[]).unwrap();
     assert_eq!(written.text(), stored);
     assert_eq!(schema(stored).text(), stored);
     assert_eq!(schema(normalized).text(), normalized);
@@ -65,6 +66,9 @@ fn a_descriptor_corrects_the_errors_that_a_registry_accepts() {
         "message M { int32 a = 1; oneof o { string b = 1; } } | message M { int32 a = 1; }
         import 'x.proto'; option (y) = 1; message M { int32 a = 1 [default = 1, packed = true]; } | message M { int32 a = 1; }
         enum E { A = 1; } enum F { B = 1; A = 0; } | enum E { E_UNSPECIFIED = 0; A = 1; } enum F { F_A = 0; B = 1; }
+        syntax = 'proto2'; message M { optional float a = 1 [default = 1e-45]; } | syntax = 'proto2'; message M { optional float a = 1; }
+        import 'google/protobuf/descriptor.proto'; message M { google.protobuf.FileOptions.OptimizeMode a = 1; } | import 'google/protobuf/descriptor.proto'; message M { int32 a = 1; }
+        import 'confluent/meta.proto'; extend google.protobuf.FileOptions { bool a = 1088; } | import 'confluent/meta.proto'; import 'google/protobuf/descriptor.proto';
         enum E { A = 0; B = 0; } | enum E { option allow_alias = true; A = 0; B = 0; }
         message M { int32 a_b = 1; int32 aB = 2; } | message M { int32 a_b = 1 [json_name = 'a_b']; int32 aB = 2; }
         import 'google/type/color.proto'; message M { google.protobuf.BoolValue a = 1; } | import 'google/type/color.proto'; import 'google/protobuf/wrappers.proto'; message M { .google.protobuf.BoolValue a = 1; }",
@@ -123,8 +127,10 @@ fn the_built_in_imports_need_no_reference() {
 
 #[test]
 fn a_descriptor_uses_the_types_and_options_of_a_diamond_of_references() {
-    let base = "import 'google/protobuf/descriptor.proto'; extend google.protobuf.FileOptions { optional bool o = 5000; }";
-    let references = [("base", base), ("a", "import public 'base'; message A {}"), ("b", "import 'base'; message B {}")];
+    let base =
+        "import 'google/protobuf/descriptor.proto'; extend google.protobuf.FileOptions { optional bool o = 5000; }";
+    let references =
+        [("base", base), ("a", "import public 'base'; message A {}"), ("b", "import 'base'; message B {}")];
     let text = with_syntax("import 'a'; import 'b'; option (o) = true; message M { .A a = 1; .B b = 2; }");
     let descriptor = parse(Format::Protobuf, &text, &references).unwrap().serialized();
     assert_eq!(one_line(&parse(Format::Protobuf, &descriptor, &references).unwrap().text()), text);
