@@ -24,9 +24,14 @@ pub(crate) enum Json {
     Object(Object),
 }
 
-/// Indents JSON, keeping the order of keys and all digits. `None` if the text is not JSON.
+/// Indents JSON, keeping the order of keys and all digits. `None` if the text is not JSON, or is so long and deep
+/// that the result could take tens of megabytes.
 pub fn indent_json(text: &str) -> Option<String> {
-    Json::parse(text).ok().map(|json| format!("{json:#}"))
+    const MAX_BYTES_TIMES_NESTING: usize = 32 << 20;
+    Json::parse(text)
+        .ok()
+        .filter(|json| text.len() * json.nesting() <= MAX_BYTES_TIMES_NESTING)
+        .map(|json| format!("{json:#}"))
 }
 
 /// The order of Java's strings.

@@ -76,6 +76,7 @@ fn each_format_has_its_record_names() {
 fn indenting_keeps_order_and_digits() {
     let indented = indent_json(r#"{"b":[1.50,{}],"a":1e2}"#).unwrap();
     assert_eq!(indented, quoted("{\n  'b': [\n    1.50,\n    {}\n  ],\n  'a': 1e2\n}"));
+    assert!(indent_json(&["[".repeat(200), "0,".repeat(100_000), "0".to_owned(), "]".repeat(200)].concat()).is_none());
     for text in ["", "[1,]", "[,1]", "[1 2]", "{1:2}", "01", "1.", "-", "1e", "nul", "1 1", "\"\n\"", "/**/1", "é"] {
         assert_eq!(indent_json(text), None, "{text}");
     }
