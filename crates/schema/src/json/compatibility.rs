@@ -83,7 +83,14 @@ impl Check<'_, '_> {
             )),
             (Term::Plain(name, node), Term::Anything) => self.keywords(*name, node, None, &change.empty),
             (Term::Plain(name, node), Term::Plain(other_name, other)) => self.keywords(*name, node, *other_name, other),
-            (Term::Combined("allOf", demands), Term::Combined("allOf", promises)) => self.parts(demands, promises),
+            (Term::Combined("allOf", demands), Term::Combined("allOf", promises)) => {
+                // The reader may have kept only one branch, which is an `allOf` itself.
+                let can_meet_all = |promise: &&usize| matches!(writer.get(**promise), Term::Combined("allOf", inner) if inner.len() >= demands.len());
+                self.comparison.spend(promises.len());
+                if !promises.iter().filter(can_meet_all).any(|promise| self.holds(read, *promise)) {
+                    self.parts(demands, promises);
+                }
+            }
             (Term::Combined("allOf", demands), _) => self.parts(demands, &[written]),
             (Term::Combined(_, choices), Term::Combined("allOf", promises)) => {
                 if !choices.iter().any(|choice| self.holds(*choice, written)) {

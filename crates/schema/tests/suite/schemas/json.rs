@@ -157,6 +157,7 @@ fn branches_pair_one_to_one() {
         STR | {'allOf':[STR]} | ok | ok
         {'oneOf':[INT,STR]} | {'oneOf':[{'type':'null'},{'oneOf':[INT,STR]}]} | ok | branch 0
         {'allOf':[STR,{'maxLength':3},{'minLength':1}]} | {'allOf':[{'maxLength':4},STR]} | ok | maxLength is 4 in the new schema and 3 in the old
+        {'allOf':[{'allOf':[STR,{'maxLength':3}]},{'minLength':1}]} | {'allOf':[STR,{'maxLength':3}]} | ok | maxLength
         {'allOf':[STR,{'maxLength':3}]} | STR | ok | allOf
         {'anyOf':[{'maximum':1},{'maximum':3}]} | {'anyOf':[{'maximum':4},{'maximum':2}]} | ok | maximum
         {'anyOf':[{'maximum':1},{'maximum':3}]} | {'anyOf':[{'maximum':4},STR]} | branch 1 | #/anyOf/0: maximum
