@@ -76,10 +76,29 @@ def cases(url: str, conf: dict[str, Any]) -> list[Case]:
     shown = {**flight, "at": "2026-12-01T00:00:00Z"}
     document = {"pilot": "Al", "fuel": 10**18 + 1}
     return [
-        Case("avro", AvroSerializer(writer, avro, conf=conf), AvroDeserializer(reader), {**flight, "fuel": Decimal(fuel)}, {**shown, "fuel": fuel}),
+        Case(
+            "avro",
+            AvroSerializer(writer, avro, conf=conf),
+            AvroDeserializer(reader),
+            {**flight, "fuel": Decimal(fuel)},
+            {**shown, "fuel": fuel},
+        ),
         Case("bytes", AvroSerializer(writer, '"bytes"', conf=conf), AvroDeserializer(reader), b"\xff\x00", "\xff\x00"),
-        Case("json", JSONSerializer(json_schema, writer, conf=conf), JSONDeserializer(None, schema_registry_client=reader), document, document),
-        Case("protobuf", ProtobufSerializer(leg, writer, conf), ProtobufDeserializer(leg, {}, reader), leg(**flight), shown, ["--value-message=air.Flight.Leg"]),
+        Case(
+            "json",
+            JSONSerializer(json_schema, writer, conf=conf),
+            JSONDeserializer(None, schema_registry_client=reader),
+            document,
+            document,
+        ),
+        Case(
+            "protobuf",
+            ProtobufSerializer(leg, writer, conf),
+            ProtobufDeserializer(leg, {}, reader),
+            leg(**flight),
+            shown,
+            ["--value-message=air.Flight.Leg"],
+        ),
     ]
 
 
@@ -103,7 +122,9 @@ def read(consumer: Consumer, topic: str, case: Case) -> None:
 
 def main(phase: str, servers: str, url: str) -> None:
     producer = Producer({"bootstrap.servers": servers})
-    consumer = Consumer({"bootstrap.servers": servers, "group.id": "serializers", "enable.auto.commit": False, "fetch.wait.max.ms": 10})
+    consumer = Consumer(
+        {"bootstrap.servers": servers, "group.id": "serializers", "enable.auto.commit": False, "fetch.wait.max.ms": 10}
+    )
     places: dict[str, dict[str, Any]] = {"prefix": {}, "header": {"schema.id.serializer": header_schema_id_serializer}}
     for place, conf in places.items():
         for case in cases(url, conf):
