@@ -81,12 +81,15 @@ impl Graph {
         let Some(base) = source.path.as_ref().and_then(|path| Url::from_file_path(path).ok()) else {
             return Self::new(&parse(&source.references)?, &source.references, Checks::Lenient);
         };
+        // Only parsing removes `..` from the path.
+        let base = Url::parse(base.as_str()).map_err(SchemaError::schema)?;
         let mut files = Vec::new();
         loop {
             let documents = parse(&files)?;
             let mut compiler = Compiler::new(Checks::Strict);
             let outcome = compiler.run(&base, &documents, &files);
-            let url = compiler.resources.missing.take().filter(|url| url.scheme() == "file" && files.len() < MAX_REFERENCES);
+            let url =
+                compiler.resources.missing.take().filter(|url| url.scheme() == "file" && files.len() < MAX_REFERENCES);
             drop(compiler);
             let Some((path, url)) = url.and_then(|url| Some((url.to_file_path().ok()?, url))) else { return outcome };
             files.push((url.into(), source::read(&path)?));
@@ -128,7 +131,9 @@ impl<'d> Compiler<'d> {
         let mut graph = Graph { title, ..Graph::default() };
         for resource in 0..self.resources.all.len() {
             let anchors = self.resources.all[resource].dynamic_anchors.clone().into_iter();
-            graph.dynamic_anchors.push(anchors.map(|(name, json)| (name.to_owned(), self.id(json, resource))).collect());
+            graph
+                .dynamic_anchors
+                .push(anchors.map(|(name, json)| (name.to_owned(), self.id(json, resource))).collect());
         }
         while let Some(&next) = self.subschemas.get(graph.nodes.len()) {
             let node = self.node(next).map_err(|error| match root.json.path_to(next.json).as_deref() {
@@ -155,16 +160,22 @@ impl<'d> Compiler<'d> {
         let mut node = Node { is_false: *json == Json::Bool(false), has_default, resource, ..Node::default() };
         let draft = self.resources.all[resource].draft;
         let ignores_siblings = draft <= Draft::V7 && json.get("$ref").is_some();
-        for (key, value) in json.as_object().into_iter().flatten().filter(|(key, _)| !ignores_siblings || *key == "$ref") {
-            let known = KEYWORDS.iter().filter(|(since, ..)| *since <= draft).find_map(|&(_, applies_to, shape, names)| {
-                Some((*names.iter().find(|name| **name == key.as_str())?, applies_to, shape))
-            });
+        for (key, value) in
+            json.as_object().into_iter().flatten().filter(|(key, _)| !ignores_siblings || *key == "$ref")
+        {
+            let known =
+                KEYWORDS.iter().filter(|(since, ..)| *since <= draft).find_map(|&(_, applies_to, shape, names)| {
+                    Some((*names.iter().find(|name| **name == key.as_str())?, applies_to, shape))
+                });
             let Some((keyword, applies_to, shape)) = known else { continue };
             let Some((keyword, shape)) = modernize(keyword, shape, json, draft) else { continue };
             match shape.mismatch(value) {
                 None => self.add(&mut node, keyword, shape, value)?,
                 Some(expected) if self.is_strict && allows_type(json, applies_to) => {
-                    return Err(SchemaError::Schema(format!("{key} must be {expected}, not {:.100}", value.to_string())));
+                    return Err(SchemaError::Schema(format!(
+                        "{key} must be {expected}, not {:.100}",
+                        value.to_string()
+                    )));
                 }
                 Some(_) => {}
             }
@@ -200,7 +211,8 @@ impl<'d> Compiler<'d> {
                 if lists.len() < named.len() {
                     self.add(node, "dependentSchemas", Shape::NamedSchemas, value)?;
                 }
-                node.keywords.extend((!lists.is_empty()).then(|| ("dependentRequired".to_owned(), Json::Object(lists))));
+                node.keywords
+                    .extend((!lists.is_empty()).then(|| ("dependentRequired".to_owned(), Json::Object(lists))));
             }
             (Shape::Any, _) => self.restrict(node, std::slice::from_ref(value))?,
             (Shape::Array, Json::Array(values)) => self.restrict(node, values)?,
@@ -301,5 +313,6 @@ fn as_list(value: &Json) -> &[Json] {
 /// The empty name stands for any type.
 fn allows_type(schema: &Json, name: &str) -> bool {
     let is_named = |own: &str| own == name || (own == "integer" && name == "number");
-    name.is_empty() || schema.get("type").is_none_or(|types| as_list(types).iter().filter_map(Json::as_str).any(is_named))
+    name.is_empty()
+        || schema.get("type").is_none_or(|types| as_list(types).iter().filter_map(Json::as_str).any(is_named))
 }
