@@ -12,10 +12,13 @@ use milena_types::{BrokerEpoch, BrokerId};
 use super::FetchState;
 use super::context::Fetch;
 use super::read::PartitionRead;
-use super::sessions::Slot;
+use super::sessions::{FetchPartitions, Slot};
 
 /// A partition that had nothing to send in this many responses in a row may be parked.
 const IDLE_ROUNDS: u8 = 8;
+/// The same for a new session, in which all partitions would stay for seconds. Only a follower in the ISR has a second
+/// idle round.
+const NEW_SESSION_IDLE_ROUNDS: u8 = 2;
 /// Parked partitions are recorded as fetched this many times per `replica.lag.time.max.ms`.
 const REFRESHES_PER_MAX_LAG: u32 = 10;
 /// While a session has progress in some partitions, the others are recorded as fetched at this interval.
@@ -98,9 +101,16 @@ pub(super) fn note_response(slots: &mut [Slot], reads: &[PartitionRead], state: 
     }
 }
 
+/// Parks the idle partitions of a follower's session after a response.
+pub(super) fn park_idle(partitions: &mut FetchPartitions) {
+    let is_new = partitions.newest_request() < u64::from(IDLE_ROUNDS);
+    let rounds = if is_new { NEW_SESSION_IDLE_ROUNDS } else { IDLE_ROUNDS };
+    partitions.park(|slot| is_idle(slot, rounds));
+}
+
 /// Whether the follower knows all there is to know of a partition until its waiters are woken.
-pub(super) fn is_idle(slot: &Slot) -> bool {
-    slot.idle_rounds >= IDLE_ROUNDS
+fn is_idle(slot: &Slot, min_rounds: u8) -> bool {
+    slot.idle_rounds >= min_rounds
         && slot.partition.as_ref().is_ok_and(|partition| {
             (slot.offset, slot.sent_high_watermark) == (partition.log_end_offset(), slot.offset.0)
                 && slot.sent_log_start == partition.log_start_offset().0

@@ -93,7 +93,7 @@ pub(super) fn respond(
         partitions.rotate(|at| read.partitions[at].len() > 0);
     }
     if incremental && fetch.follower.is_some() {
-        partitions.park(follower::is_idle);
+        follower::park_idle(&mut partitions);
     }
     Ok(())
 }

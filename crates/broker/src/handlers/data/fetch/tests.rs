@@ -250,6 +250,19 @@ fn beside_a_busy_partition_an_unchanged_one_is_recorded_at_intervals_unless_it_i
     }
 }
 
+#[test]
+fn a_new_session_parks_idle_partitions_in_its_second_round_unless_they_are_out_of_sync() {
+    for (follower, unparked) in [(2, 0), (3, 20)] {
+        let (state, _) = leader(20, &[1, 2], &[]);
+        let session_id = send(&state, &FetchRequest { session_epoch: 0, ..request(follower, &[0; 20]) }).session_id;
+        for session_epoch in 1..=10 {
+            let fetch = opened(&state, &FetchRequest { session_id, session_epoch, ..request(follower, &[]) });
+            respond(&state, &fetch);
+            assert_eq!(fetch.partitions.lock().slots().len(), unparked);
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn idle_partitions_leave_the_rounds_of_a_session_until_they_change() {
     let (state, partitions) = leader(100, &[1, 2], &[]);
