@@ -10,6 +10,7 @@ mod monitor;
 mod node;
 mod quorum;
 mod quorum_member;
+mod registry;
 mod supported;
 mod transport;
 

@@ -16,6 +16,7 @@ use milena_log::LogDirectory;
 use milena_metadata::Update;
 use milena_net::BoundServer;
 use milena_quorum::{MetadataLog, MetadataLogOptions};
+use milena_registry::Store;
 use milena_replica::storage::{OpenReport, Storage};
 use milena_runtime::{Env, Fatal, block_on};
 use milena_types::BrokerId;
@@ -25,6 +26,7 @@ use crate::controller_apis::{ControllerListener, InProcess};
 use crate::error::NodeError;
 use crate::quorum::{FormerCluster, metadata_options};
 use crate::quorum_member::QuorumMember;
+use crate::registry::BrokerTopic;
 use crate::transport::ActiveController;
 use crate::{directories, supported};
 
@@ -32,6 +34,7 @@ use crate::{directories, supported};
 pub struct Node {
     broker: Option<Broker>,
     stopped_broker: Result<Option<StoppedBroker>, BrokerError>,
+    registry: Option<Arc<Store>>,
     member: QuorumMember,
     /// The lock of a controller-only node. A broker locks its directories itself.
     _metadata_dir: Option<LogDirectory>,
@@ -94,6 +97,8 @@ impl Node {
 
         let cluster_id = directories.cluster_id;
         let (member, mut updates) = QuorumMember::start(&env, &config, log, &cluster_id, listener).await?;
+        let confluent_group = config.milena_registry_confluent_group_id().unwrap_or_default();
+        let registry = Store::new(&env, node_id, &cluster_id, confluent_group);
         let start_broker = async {
             let Update { loaded, kraft_version } =
                 first_image(&env, &config, &member, &mut updates, &mut interrupt).await?;
@@ -118,11 +123,13 @@ impl Node {
         };
         match start_broker.await {
             Ok(broker) => {
+                registry.attach(Box::new(BrokerTopic(broker.schemas_topic())));
                 let clean = storage.clean_shutdown_epoch().is_some();
                 let report = StartReport { formatted, found: broker.opened(), clean };
                 Ok(Self {
                     broker: Some(broker),
                     stopped_broker: Ok(None),
+                    registry: Some(registry),
                     member,
                     _metadata_dir: None,
                     env,
@@ -149,6 +156,7 @@ impl Node {
         Ok(Self {
             broker: None,
             stopped_broker: Ok(None),
+            registry: None,
             member,
             _metadata_dir: Some(metadata_dir),
             env,
@@ -169,6 +177,11 @@ impl Node {
     pub fn addresses(&self) -> impl Iterator<Item = (&str, SocketAddr)> {
         let controller = self.member.addresses().filter(|_| self.broker.is_none());
         self.broker.iter().flat_map(Broker::addresses).chain(controller)
+    }
+
+    /// The schema registry, unless the node is only a controller.
+    pub fn registry(&self) -> Option<Arc<Store>> {
+        self.registry.clone()
     }
 
     /// `node.id`.
@@ -197,11 +210,18 @@ impl Node {
         if let Some(broker) = self.broker.take() {
             self.stopped_broker = broker.stop().await.map(Some);
         }
+        // Validation needs it for as long as the broker serves.
+        if let Some(registry) = self.registry.take() {
+            registry.stop().await;
+        }
     }
 
     /// Stops as if the process were killed: no other node is notified, and the next start runs recovery.
     pub async fn kill(self) {
         self.member.kill().await;
+        if let Some(registry) = self.registry {
+            registry.stop().await;
+        }
         if let Some(broker) = self.broker {
             broker.kill().await;
         }
