@@ -26,7 +26,7 @@ use crate::controller_apis::{ControllerListener, InProcess};
 use crate::error::NodeError;
 use crate::quorum::{FormerCluster, metadata_options};
 use crate::quorum_member::QuorumMember;
-use crate::registry::BrokerTopic;
+use crate::registry::{self, BrokerTopic, RegistryAccess, Validation};
 use crate::transport::ActiveController;
 use crate::{directories, supported};
 
@@ -109,7 +109,7 @@ impl Node {
                 transport: Arc::new(ActiveController::new(&env, &config, member.quorum.leader(), local)),
                 storage: Arc::clone(&storage),
                 policies: member.quorum.policies(),
-                schemas: None,
+                schemas: Some(Validation::new(&registry)),
                 image: loaded.image,
                 kraft_version,
                 updates,
@@ -182,6 +182,11 @@ impl Node {
     /// The schema registry, unless the node is only a controller.
     pub fn registry(&self) -> Option<Arc<Store>> {
         self.registry.clone()
+    }
+
+    /// Loads the schema registry, and returns its HTTP API. The caller must check `Host` and `Origin`.
+    pub fn registry_handler(&self, access: RegistryAccess) -> Option<milena_http::Handler> {
+        Some(registry::handler(self.registry()?, access, self.member.quorum.policies(), &self.env))
     }
 
     /// `node.id`.

@@ -1,5 +1,11 @@
 //! Connects the schema registry to the broker. Neither crate depends on the other.
 
+mod access;
+mod authenticator;
+mod handler;
+mod rights;
+mod validation;
+
 use futures_util::future::LocalBoxFuture;
 use milena_broker::SchemasTopic;
 use milena_protocol::ErrorCode;
@@ -7,6 +13,10 @@ use milena_registry::{LogEnd, Topic};
 use milena_remote::catalog::EndOffset;
 use milena_rpc::RpcError;
 use milena_types::{LeaderEpoch, Offset};
+
+pub use access::RegistryAccess;
+pub(crate) use handler::handler;
+pub(crate) use validation::Validation;
 
 pub(crate) struct BrokerTopic(pub SchemasTopic);
 

@@ -172,7 +172,13 @@ async fn check_names(admin: &Admin, resource: &Resource, changes: &[ConfigChange
             ConfigChange::Delete(name) => name,
             _ => continue,
         };
-        let is_known = entries.iter().any(|entry| entry.name == *name) || (is_broker && definition_of(name).is_some());
+        // Some keys are described only where they are set.
+        let is_defined = match resource.kind {
+            Kind::Broker => definition_of(name).is_some(),
+            Kind::Topic => milena_config::definition::topic().get(name).is_some(),
+            _ => false,
+        };
+        let is_known = is_defined || entries.iter().any(|entry| entry.name == *name);
         if !is_known {
             let advice = "`milena config describe TYPE NAME --all` shows the config names";
             return Err(NotFound(format!("{} has no configuration {name}; {advice}", resource.label())).into());

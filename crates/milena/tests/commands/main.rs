@@ -27,6 +27,7 @@ mod security;
 mod signals;
 mod telemetry;
 mod tiers;
+mod validation;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Output, Stdio};

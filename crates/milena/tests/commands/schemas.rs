@@ -102,7 +102,8 @@ fn registry_of(schemas: &'static [(&str, &str)]) -> String {
     format!("--schema-registry http://{address} -X basic.auth.user.info={}", mock::USER_INFO)
 }
 
-const EVENTS: (&str, &str) = ("PROTOBUF", "syntax = 'proto3'; message On { int32 n = 1; } message Off { int32 n = 1; }");
+const EVENTS: (&str, &str) =
+    ("PROTOBUF", "syntax = 'proto3'; message On { int32 n = 1; } message Off { int32 n = 1; }");
 
 fn stored(server: &Server, topic: &str) -> String {
     run(server, &format!("consume {topic} --from 0 -e -f %{{h:hex}}/%{{k:hex}}/%S/%{{s:hex}};"))
@@ -138,7 +139,12 @@ fn a_copy_with_another_schema_keeps_its_type_and_digits_or_fails() {
     let source = registry_of(&[EVENTS, ("JSON", "{}"), ("AVRO", r#""float""#)]);
     let reordered = registry_of(&[("PROTOBUF", "syntax = 'proto3'; message Off { int32 n = 1; } message On {}")]);
     let renamed = registry_of(&[("PROTOBUF", "syntax = 'proto3'; message On { int32 n = 1; }")]);
-    topic(&server, "t", 1, "\0\0\0\0\x01\x02\x02\x08\x07\n\0\0\0\0\x01\0\x10\x07\n\0\0\0\0\x0216777217\n\0\0\0\0\x021.50\n");
+    topic(
+        &server,
+        "t",
+        1,
+        "\0\0\0\0\x01\x02\x02\x08\x07\n\0\0\0\0\x01\0\x10\x07\n\0\0\0\0\x0216777217\n\0\0\0\0\x021.50\n",
+    );
     run(&server, "topic create other -p 1");
     let file = tempfile::NamedTempFile::new().unwrap();
     for (offset, target, cause) in [
@@ -164,5 +170,8 @@ fn keys_and_values_can_name_their_schema_in_headers() {
     run(&server, "topic create t -p 1");
     produce(&server, &format!("t {flags} --schema-id-header --key 1"), "\"1970-01-03\"\n");
     assert_eq!(stored(&server, "t"), format!("__value_schema_id={0},__key_schema_id={0}/02/1/04;", "01".repeat(17)));
-    assert_eq!(run(&server, &format!("consume t --from 0 -e {flags} --readable -f %k%s")), r#""1970-01-02""1970-01-03""#);
+    assert_eq!(
+        run(&server, &format!("consume t --from 0 -e {flags} --readable -f %k%s")),
+        r#""1970-01-02""1970-01-03""#
+    );
 }

@@ -30,7 +30,9 @@ pub(crate) fn start_with<S: Read + Write>(
 ) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
-    std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(serve(accept(stream), &mut respond))));
+    std::thread::spawn(move || {
+        listener.incoming().flatten().for_each(|stream| drop(serve(accept(stream), &mut respond)))
+    });
     address
 }
 

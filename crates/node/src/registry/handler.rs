@@ -1,0 +1,53 @@
+//! Serves the registry's API over HTTP, with the rights of the authenticated client.
+
+use std::sync::Arc;
+
+use milena_api::Policies;
+use milena_http::header::{self, HeaderValue};
+use milena_http::{Handler, Peer, StatusCode};
+use milena_registry::{ApiError, CONTENT_TYPE, Request, Response, Store, respond};
+use milena_runtime::Env;
+
+use super::RegistryAccess;
+use super::authenticator::Authenticator;
+use super::rights::AclRights;
+
+const CHALLENGE: &str = r#"Basic realm="schema registry", charset="UTF-8""#;
+
+struct Service {
+    store: Arc<Store>,
+    authenticator: Authenticator,
+    policies: Arc<Policies>,
+}
+
+pub(crate) fn handler(store: Arc<Store>, access: RegistryAccess, policies: Arc<Policies>, env: &Env) -> Handler {
+    store.serve();
+    let service = Arc::new(Service { store, authenticator: Authenticator::new(access, env), policies });
+    Arc::new(move |request| {
+        let service = Arc::clone(&service);
+        Box::pin(async move { encode(service.serve(&request).await.unwrap_or_else(Response::from)) })
+    })
+}
+
+impl Service {
+    async fn serve(&self, request: &milena_http::Request) -> Result<Response, ApiError> {
+        let peer = request.extensions().get::<Peer>().expect("the server adds the peer to every request").address;
+        let principal = self.authenticator.principal(request).await.inspect_err(|error| {
+            tracing::debug!(%peer, reason = error.message, "authentication at the schema registry failed");
+        })?;
+        let rights = Arc::new(AclRights(self.policies.caller(&principal, peer.ip())));
+        let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
+        let content_type = request.headers().get(header::CONTENT_TYPE).map(|it| String::from_utf8_lossy(it.as_bytes()));
+        let parsed = Request::parse(request.method().as_str(), target, content_type.as_deref(), request.body())?;
+        Ok(respond(&self.store, parsed, rights).await)
+    }
+}
+
+fn encode(Response { status, body }: Response) -> milena_http::Response {
+    let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let mut response = milena_http::response(status, CONTENT_TYPE, body);
+    if status == StatusCode::UNAUTHORIZED {
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(CHALLENGE));
+    }
+    response
+}
