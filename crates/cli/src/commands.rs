@@ -13,6 +13,7 @@ pub mod perf;
 pub mod produce;
 pub mod profile;
 pub mod quota;
+pub mod schema;
 pub mod top;
 pub mod topic;
 pub mod txn;

@@ -22,7 +22,8 @@ pub(crate) const SERVERS_VARIABLE: &str = "MILENA_BOOTSTRAP_SERVERS";
 const PROFILE_VARIABLE: &str = "MILENA_PROFILE";
 /// The config for the bootstrap servers.
 pub(crate) const SERVERS_KEY: &str = "bootstrap.servers";
-const REGISTRY_KEY: &str = "schema.registry.url";
+/// The config for the schema registry.
+pub(crate) const REGISTRY_KEY: &str = "schema.registry.url";
 /// Ignored in a profile, which may be a copy of an application's file. They would move its offsets or fence it.
 const APPLICATION_KEYS: [&str; 4] = ["group.id", "group.instance.id", "enable.auto.commit", "transactional.id"];
 const HEADING: &str = "Connection options";
@@ -48,7 +49,7 @@ pub struct Arguments {
     /// How long to wait for the cluster, in seconds
     #[arg(long, value_name = "SECONDS", global = true, default_value_t = DEFAULT_TIMEOUT.as_secs_f64(), help_heading = HEADING)]
     timeout: f64,
-    /// A Confluent-compatible schema registry (schema.registry.url)
+    /// A Confluent-compatible schema registry (schema.registry.url) [default: the one that the cluster serves]
     #[arg(long, value_name = "URL", global = true, help_heading = HEADING)]
     schema_registry: Option<String>,
     /// Logs connections, requests and retries to standard error
@@ -63,7 +64,7 @@ pub struct Arguments {
 pub type Properties = Vec<(String, String)>;
 
 /// The configuration for connecting to a cluster.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Connection {
     builder: ClientBuilder,
     /// All given configs, including producer and consumer configs.
@@ -107,6 +108,11 @@ impl Connection {
     #[must_use]
     pub fn without_connect_retries(self) -> Self {
         Self { retries_connect: false, ..self }
+    }
+
+    /// A copy that does not warn of unknown keys.
+    pub(crate) fn without_warnings(&self) -> Self {
+        Self { origins: BTreeMap::new(), ..self.clone() }
     }
 
     /// The last value of a setting, without surrounding blanks.
@@ -184,7 +190,16 @@ impl Arguments {
     ///
     /// # Errors
     /// A flag, the file or a config is invalid.
-    pub fn connection(&self, mut overrides: Properties) -> Result<Connection> {
+    pub fn connection(&self, overrides: Properties) -> Result<Connection> {
+        self.load(overrides, false)
+    }
+
+    /// As [`connection`](Self::connection), but a profile that names a schema registry needs no servers.
+    pub(crate) fn registry_connection(&self, overrides: Properties) -> Result<Connection> {
+        self.load(overrides, true)
+    }
+
+    fn load(&self, mut overrides: Properties, is_for_registry: bool) -> Result<Connection> {
         let builder = Client::builder().bootstrap_servers(DEFAULT_SERVER).client_id("milena");
         let mut builder = builder.default_api_timeout(self.timeout()?);
         overrides.extend(self.schema_registry.clone().map(|url| (REGISTRY_KEY.to_owned(), url)));
@@ -212,7 +227,8 @@ impl Arguments {
         // A flag may refer to a provider of a file.
         properties.extend(without_units(overrides)?);
         providers::resolve_all(&mut properties)?;
-        let servers = self.servers(profile.as_deref(), &properties)?;
+        let needs_servers = !is_for_registry || last(&properties, REGISTRY_KEY).is_none();
+        let servers = self.servers(profile.as_deref().filter(|_| needs_servers), &properties)?;
         if self.verbose {
             let servers = servers.as_deref().unwrap_or(DEFAULT_SERVER);
             verbose::enable(&format!("connecting to {servers}, profile: {}", profile.as_deref().unwrap_or("none")));
@@ -232,7 +248,7 @@ impl Arguments {
 
     /// As [`connection`](Self::connection), without logs and warnings.
     pub(crate) fn quiet_connection(self) -> Result<Connection> {
-        Ok(Connection { origins: BTreeMap::new(), ..Self { verbose: false, ..self }.connection(Properties::new())? })
+        Ok(Self { verbose: false, ..self }.connection(Properties::new())?.without_warnings())
     }
 
     fn names_cluster(&self, overrides: &Properties) -> bool {
@@ -293,7 +309,8 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-fn pairs(properties: &Properties) -> impl Iterator<Item = (&str, &str)> {
+/// The properties as the builders take them.
+pub fn pairs(properties: &Properties) -> impl Iterator<Item = (&str, &str)> {
     properties.iter().map(|(key, value)| (&**key, &**value))
 }
 

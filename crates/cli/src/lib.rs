@@ -18,6 +18,7 @@ mod patterns;
 pub mod perf;
 mod profiles;
 pub mod record_writer;
+pub mod registry;
 mod schemas;
 pub mod signal;
 mod tiers;

@@ -10,6 +10,7 @@ use milena_schema::{Codec, Decoded, LogicalTypes, Part, RegistryClient, SchemaEr
 use crate::connect::Connection;
 use crate::failure::usage;
 use crate::input::encoder::{Encoder, Encoders};
+use crate::registry;
 
 pub(crate) const HEADING: &str = "Schema options";
 const REGISTRY: &str = "registry";
@@ -47,14 +48,21 @@ pub(crate) struct Decoder {
 
 impl Decoder {
     /// `None` if the record names no schema.
-    pub(crate) fn decode(&self, topic: &str, bytes: &[u8], headers: Headers<'_>) -> Result<Option<Decoded>, SchemaError> {
+    pub(crate) fn decode(
+        &self,
+        topic: &str,
+        bytes: &[u8],
+        headers: Headers<'_>,
+    ) -> Result<Option<Decoded>, SchemaError> {
         let header = self.part.find_header(headers.iter().map(|header| (header.key, header.value)));
         let named = self.registry.as_ref().map_or(Ok(None), |registry| {
             let subject = self.subject.clone().unwrap_or_else(|| self.part.subject(topic));
             registry.decode(bytes, header, &subject, self.logical_types)
         });
         match (named, &self.selected) {
-            (Ok(None) | Err(SchemaError::NotFound(_)), Some(codec)) => codec.decode_text(bytes, header, self.logical_types).map(Some),
+            (Ok(None) | Err(SchemaError::NotFound(_)), Some(codec)) => {
+                codec.decode_text(bytes, header, self.logical_types).map(Some)
+            }
             (named, _) => named,
         }
     }
@@ -104,7 +112,9 @@ impl Choice<'_> {
     /// `None` for `registry` and for a file.
     fn selector(&self) -> Result<Option<Selector<'_>>> {
         Ok(Some(match self.schema.split_once(':') {
-            Some(("id", id)) => Selector::Id(id.parse().map_err(|_| usage!("{}: expected a number after id:", self.flag()))?),
+            Some(("id", id)) => {
+                Selector::Id(id.parse().map_err(|_| usage!("{}: expected a number after id:", self.flag()))?)
+            }
             Some(("subject", subject)) => match subject.rsplit_once(':').map(|(name, it)| (name, it.parse())) {
                 Some((name, Ok(version))) => Selector::Subject(name, Some(version)),
                 _ => Selector::Subject(subject.trim_end_matches(":latest"), None),
@@ -116,10 +126,10 @@ impl Choice<'_> {
     /// Loads a schema other than `registry`. `subject` finds the context of an id.
     fn codec(&self, connection: &Connection, subject: &str) -> Result<Codec> {
         let codec = match self.selector()? {
-            Some(Selector::Id(id)) => {
-                registry(connection)?.by_id(SchemaId::Id(id), subject).and_then(|codec| codec.select(self.message))
-            }
-            Some(selector) => registry(connection)?.codec(selector, self.message),
+            Some(Selector::Id(id)) => registry::client(connection)?
+                .by_id(SchemaId::Id(id), subject)
+                .and_then(|codec| codec.select(self.message)),
+            Some(selector) => registry::client(connection)?.codec(selector, self.message),
             None => Codec::from_file(Path::new(self.schema), self.message),
         };
         codec.context(self.flag())
@@ -129,7 +139,9 @@ impl Choice<'_> {
         let selector = self.selector()?;
         Ok(Decoder {
             part: self.part,
-            registry: (self.schema == REGISTRY || selector.is_some()).then(|| registry(connection)).transpose()?,
+            registry: (self.schema == REGISTRY || selector.is_some())
+                .then(|| registry::client(connection))
+                .transpose()?,
             subject: if let Some(Selector::Subject(name, _)) = selector { Some(name.to_owned()) } else { None },
             selected: (self.schema != REGISTRY).then(|| self.codec(connection, "")).transpose()?,
             logical_types,
@@ -138,7 +150,7 @@ impl Choice<'_> {
 
     fn encoder(&self, connection: &Connection, topic: &str, uses_header: bool) -> Result<Encoder> {
         let subject = self.part.subject(topic);
-        let registry = (self.schema == REGISTRY).then(|| registry(connection)).transpose()?;
+        let registry = (self.schema == REGISTRY).then(|| registry::client(connection)).transpose()?;
         let codec = match registry.as_ref().map(|it| it.codec(Selector::Subject(&subject, None), self.message)) {
             Some(missing @ Err(SchemaError::NotFound(_))) => missing,
             Some(latest) => Ok(latest.context(self.flag())?),
@@ -154,10 +166,4 @@ impl Choice<'_> {
             copied: RefCell::default(),
         })
     }
-}
-
-fn registry(connection: &Connection) -> Result<RegistryClient> {
-    let missing =
-        || usage!("no schema registry is set; pass --schema-registry, or set schema.registry.url in the profile");
-    RegistryClient::from_properties(connection.properties())?.ok_or_else(missing)
 }

@@ -33,7 +33,8 @@ function showError(form, message) {
 /** @param {SubmitEvent} event */
 async function submit(event) {
   const form = event.target;
-  if (!(form instanceof HTMLFormElement)) return;
+  // The response to a native form is that form, with its input.
+  if (!(form instanceof HTMLFormElement) || form.hasAttribute("data-native")) return;
   event.preventDefault();
   const body = fields(form, event.submitter);
   if (form.method === "get") return location.assign(`?${body}`);

@@ -22,10 +22,11 @@ use crate::status::Status;
 pub(crate) const PAGE_ROWS: usize = 50;
 
 /// The navigation: path, name and shortcut key.
-const SECTIONS: [(&str, &str, char); 9] = [
+const SECTIONS: [(&str, &str, char); 10] = [
     ("/", "Overview", 'o'),
     ("/topics", "Topics", 't'),
     ("/groups", "Groups", 'c'),
+    ("/schemas", "Schemas", 's'),
     ("/transactions", "Transactions", 'x'),
     ("/reassignments", "Reassignments", 'r'),
     ("/doctor", "Doctor", 'd'),
@@ -98,6 +99,12 @@ impl Context {
 
     pub(crate) fn can_write(&self) -> bool {
         !self.options.read_only
+    }
+
+    /// A visitor with a login must not make changes with credentials that all visitors share.
+    pub(crate) fn can_write_schemas(&self) -> bool {
+        self.can_write()
+            && self.session.registry.as_ref().is_some_and(|it| self.session.user.is_none() || it.inherits_login())
     }
 
     /// The topic that the request names.

@@ -17,8 +17,8 @@ pub struct Options {
     pub read_only: bool,
     /// The names that the `Host` header may have, besides `localhost` and IP addresses.
     pub hosts: Vec<String>,
-    /// Decodes keys and values in the Confluent wire format.
-    pub registry: Option<RegistryClient>,
+    /// The schema registry. With `SASL_INHERIT`, a visitor who logs in uses it with that login.
+    pub registry: Option<Arc<RegistryClient>>,
     /// Schemas of values by topic, which take precedence over the registry.
     pub schemas: BTreeMap<String, Codec>,
     /// The node that serves the console, if it is a broker of the cluster.

@@ -85,7 +85,7 @@ impl Params {
 fn is_verbatim(path: &str, name: &str) -> bool {
     match (path, name) {
         // The console fills these in with the names of existing resources, which other tools can create with blanks.
-        ("/acls/delete" | "/quotas/delete" | "/users/delete", _) | (_, "id") => true,
+        ("/acls/delete" | "/quotas/delete" | "/users/delete", _) | (_, "id" | "subject") => true,
         // The contents of a record.
         ("/produce" | "/messages" | "/export", "key" | "value" | "header" | "headers") => true,
         _ => name == "password",

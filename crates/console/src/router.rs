@@ -13,8 +13,8 @@ use crate::error::{PageError, Result};
 use crate::guard;
 use crate::options::Options;
 use crate::pages::{
-    acls, configs, groups, login, messages, overview, partition, produce, quotas, reassignments, record, reset, topics,
-    transactions, users,
+    acls, configs, groups, login, messages, overview, partition, produce, quotas, reassignments, record, reset,
+    schemas, topics, transactions, users,
 };
 use crate::params::Params;
 use crate::session::Sessions;
@@ -49,6 +49,10 @@ static ROUTES: &[Route] = routes! {
     "Groups":
         GET "/groups" => groups::list, GET "/group" => groups::show, POST "/groups/delete" => groups::delete,
         GET "/reset" => reset::preview, POST "/reset" => reset::apply;
+    "Schemas":
+        GET "/schemas" => schemas::list, GET "/schema" => schemas::show, GET "/schemas/compare" => schemas::compare,
+        GET "/schemas/register" => schemas::change::form, POST "/schemas/register" => schemas::change::submit,
+        POST "/schemas/delete" => schemas::change::delete;
     "Transactions": GET "/transactions" => transactions::list, POST "/transactions/abort" => transactions::abort;
     "Reassignments": GET "/reassignments" => reassignments::list;
     "Users": GET "/users" => users::list, POST "/users" => users::set, POST "/users/delete" => users::delete;

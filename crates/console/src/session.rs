@@ -6,6 +6,7 @@ use std::time::Duration;
 use milena_client::admin::ScramMechanism;
 use milena_client::{ClientBuilder, Error, Target};
 use milena_http::StatusCode;
+use milena_schema::RegistryClient;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -37,6 +38,7 @@ pub(crate) struct Session {
     /// `None` in the session that all visitors of a console without login share.
     pub(crate) user: Option<String>,
     pub(crate) cluster: Arc<Cluster>,
+    pub(crate) registry: Option<Arc<RegistryClient>>,
     pub(crate) history: Mutex<History>,
     created: Instant,
     /// When the cluster last accepted the password, or `None` once it has rejected it.
@@ -44,13 +46,14 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    fn new(client: ClientBuilder, user: Option<&str>) -> Result<Arc<Self>> {
+    fn new(client: ClientBuilder, user: Option<&str>, registry: Option<Arc<RegistryClient>>) -> Result<Arc<Self>> {
         let client = client.metadata_max_age(METADATA_MAX_AGE).build()?;
         Ok(Arc::new(Self {
             id: Token::random(),
             csrf: Token::random(),
             user: user.map(str::to_owned),
             cluster: Arc::new(Cluster::new(client.admin())),
+            registry,
             history: Mutex::default(),
             created: Instant::now(),
             verified: Mutex::new(Some(Instant::now())),
@@ -88,7 +91,7 @@ impl Sessions {
     pub(crate) fn shared(&self, options: &Options) -> Result<Arc<Session>> {
         let mut open = self.open.lock();
         if open.is_empty() {
-            open.push((Session::new(options.client.clone(), None)?, Instant::now()));
+            open.push((Session::new(options.client.clone(), None, options.registry.clone())?, Instant::now()));
         }
         Ok(Arc::clone(&open[0].0))
     }
@@ -108,11 +111,15 @@ impl Sessions {
             return Err(PageError::invalid("The user name or the password is too long."));
         }
         let _permit = self.logins.acquire().await;
+        let registry = match &options.registry {
+            Some(registry) if registry.inherits_login() => Some(Arc::new(registry.with_login(user, password))),
+            shared => shared.clone(),
+        };
         for mechanism in password_mechanisms(options) {
             let mut client = options.client.clone();
             client.property("sasl.mechanism", mechanism)?;
             client.property("sasl.jaas.config", &jaas_config(mechanism, user, password))?;
-            let session = Session::new(client, Some(user))?;
+            let session = Session::new(client, Some(user), registry.clone())?;
             match session.cluster.admin.client().connection(Target::Any).await.map_err(PageError::from) {
                 Ok(_) => {
                     tokio::task::spawn_local(verify(Arc::clone(&self.open), Arc::downgrade(&session)));
@@ -194,7 +201,7 @@ mod tests {
     use super::*;
 
     fn open(sessions: &Sessions, user: &str) -> Arc<Session> {
-        sessions.insert(Session::new(ClientBuilder::default().bootstrap_servers("unused"), Some(user)).unwrap())
+        sessions.insert(Session::new(ClientBuilder::default().bootstrap_servers("unused"), Some(user), None).unwrap())
     }
 
     #[tokio::test]

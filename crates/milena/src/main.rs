@@ -20,8 +20,8 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use milena_cli::commands::{
-    acl, cluster, completion, config, console, consume, doctor, group, offsets, perf, produce, profile, quota, top,
-    topic, txn, user,
+    acl, cluster, completion, config, console, consume, doctor, group, offsets, perf, produce, profile, quota, schema,
+    top, topic, txn, user,
 };
 use milena_cli::{command_line, failure, output};
 
@@ -52,6 +52,8 @@ enum Command {
     Produce(produce::Arguments),
     /// Lists, describes, resets and deletes groups.
     Group(group::Arguments),
+    /// Lists, shows, registers, checks, compares, deletes and moves schemas.
+    Schema(schema::Arguments),
     /// Shows throughput and lag live.
     Top(top::Arguments),
     /// Shows and changes configs.
@@ -114,6 +116,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Command::Consume(arguments) => consume::run(&arguments),
         Command::Produce(arguments) => produce::run(&arguments),
         Command::Group(arguments) => group::run(&arguments),
+        Command::Schema(arguments) => schema::run(&arguments),
         Command::Top(arguments) => top::run(&arguments),
         Command::Config(arguments) => config::run(&arguments),
         Command::Offsets(arguments) => offsets::run(&arguments),

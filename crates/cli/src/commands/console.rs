@@ -46,11 +46,12 @@ pub struct Arguments {
 /// An argument is invalid, the cluster is unreachable, or the address is in use.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let connection = arguments.connection.connection(Properties::new())?;
-    let options = options(arguments, &connection)?;
+    let mut options = options(arguments, &connection)?;
     let is_shared = options.login.is_empty();
     if is_shared {
         // Reports a wrong address or wrong credentials here instead of on every page.
         connect::run_client(&connection, async |_| anyhow::Ok(()))?;
+        options.registry = options.registry.or_else(|| crate::registry::client(&connection).ok().map(Arc::new));
     }
     let context = || format!("cannot listen on {}; choose another address with --listen", arguments.listen);
     let listener = TcpListener::bind(&arguments.listen).with_context(context)?;
@@ -75,7 +76,7 @@ fn options(arguments: &Arguments, connection: &Connection) -> Result<Options> {
     options.read_only = arguments.read_only;
     options.hosts.clone_from(&arguments.allowed_host);
     options.hosts.extend(arguments.listen.rsplit_once(':').map(|(host, _)| host.to_owned()));
-    options.registry = RegistryClient::from_properties(connection.properties())?;
+    options.registry = RegistryClient::from_properties(connection.properties())?.map(Arc::new);
     for text in &arguments.value_schema {
         let (topic, file) = text.split_once('=').ok_or_else(|| usage!("--value-schema {text}: expected TOPIC=FILE"))?;
         let (file, message) = file.rsplit_once('#').map_or((file, None), |(file, message)| (file, Some(message)));

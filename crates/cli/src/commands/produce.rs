@@ -109,7 +109,10 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let encoders = arguments.schemas.encoders(&connection, &arguments.topic, arguments.schema_id_header)?;
     // Only a JSON line can name a schema of its own.
     let is_json = arguments.format == Format::Json;
-    let needed = [encoders.key.as_ref().filter(|_| !is_json || arguments.key.is_some()), encoders.value.as_ref().filter(|_| !is_json)];
+    let needed = [
+        encoders.key.as_ref().filter(|_| !is_json || arguments.key.is_some()),
+        encoders.value.as_ref().filter(|_| !is_json),
+    ];
     for encoder in needed.into_iter().flatten() {
         encoder.codec.clone().with_context(|| encoder.flag.clone())?;
     }

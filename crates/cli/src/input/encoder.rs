@@ -49,7 +49,12 @@ pub(crate) struct Encoder {
 
 impl Encoder {
     /// Encodes JSON text, which `origin` says was decoded from a record. Replaces a header that names a schema.
-    pub(crate) fn encode(&self, json: &[u8], origin: Option<&Origin>, headers: &mut InputHeaders<'_>) -> Result<Vec<u8>> {
+    pub(crate) fn encode(
+        &self,
+        json: &[u8],
+        origin: Option<&Origin>,
+        headers: &mut InputHeaders<'_>,
+    ) -> Result<Vec<u8>> {
         let name = self.part.name();
         let json = json.strip_prefix(text::BOM).unwrap_or(json);
         let text = str::from_utf8(json.trim_ascii()).with_context(|| format!("the {name} is not JSON"))?;

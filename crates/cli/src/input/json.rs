@@ -100,7 +100,8 @@ pub(crate) fn read<'l>(line: &'l [u8], encoders: &Encoders) -> Result<InputRecor
     }
     let mut headers = line.headers.map_or(Ok(SmallVec::new()), headers).map_err(Error::msg)?;
     let key = PartFields { part: Part::Key, json: line.key, base64: line.key_base64, schema: line.key_schema };
-    let value = PartFields { part: Part::Value, json: line.value, base64: line.value_base64, schema: line.value_schema };
+    let value =
+        PartFields { part: Part::Value, json: line.value, base64: line.value_base64, schema: line.value_schema };
     Ok(InputRecord {
         key: key.read(encoders.key.as_ref(), &mut headers)?,
         value: value.read(encoders.value.as_ref(), &mut headers)?,

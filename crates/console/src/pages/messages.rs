@@ -48,7 +48,8 @@ struct Selection {
 }
 
 pub(crate) async fn list(cx: &Context) -> Result<Response> {
-    let (topic, query) = (cx.topic().await?, RecordQuery::new(&cx.options, &cx.params)?);
+    let topic = cx.topic().await?;
+    let query = RecordQuery::new(cx)?;
     let Selection { spans, newest_first, offline } = select(cx, &topic).await?;
     let tail = cx.params.has("live").then(|| cx.link("after", cursor(&spans, true)));
     let limit = if cx.params.has("after") { TAIL_ROWS } else { PAGE_ROWS };
@@ -60,7 +61,8 @@ pub(crate) async fn list(cx: &Context) -> Result<Response> {
 }
 
 pub(crate) async fn export(cx: &Context) -> Result<Response> {
-    let (topic, query) = (cx.topic().await?, RecordQuery::new(&cx.options, &cx.params)?);
+    let topic = cx.topic().await?;
+    let query = RecordQuery::new(cx)?;
     let Selection { spans, offline, .. } = select(cx, &topic).await?;
     if let Some(at) = offline.first() {
         return Err(PageError::invalid(format!("The export would be incomplete, because {at} is offline.")));

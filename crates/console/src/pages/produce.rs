@@ -24,7 +24,7 @@ struct ProducePage<'a> {
 
 pub(crate) async fn form(cx: &Context) -> Result<Response> {
     let topic = cx.topic().await?;
-    let has_schemas = cx.options.registry.is_some() || cx.options.schemas.contains_key(&*topic.name);
+    let has_schemas = cx.session.registry.is_some() || cx.options.schemas.contains_key(&*topic.name);
     cx.page(&topic.name, &ProducePage { cx, topic: &topic, has_schemas })
 }
 
@@ -74,10 +74,11 @@ async fn encode(cx: &Context, topic: &Topic, part: Part) -> Result<Option<Vec<u8
         }
         "schema" => {
             json()?;
-let options = Arc::clone(&cx.options);
-let topic = Arc::clone(&topic.name);
+            let options = Arc::clone(&cx.options);
+            let registry = cx.session.registry.clone();
+            let topic = Arc::clone(&topic.name);
             let encode = move || {
-                let codec = match (options.schemas.get(&*topic), &options.registry) {
+                let codec = match (options.schemas.get(&*topic), &registry) {
                     (Some(codec), _) if part == Part::Value => Ok(codec.clone()),
                     (_, Some(registry)) => registry.codec(Selector::Subject(&part.subject(&topic), None), None),
                     _ => return Err(PageError::invalid(format!("No schema is configured for the {name}."))),

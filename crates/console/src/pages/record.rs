@@ -61,12 +61,14 @@ impl HeaderField {
 }
 
 pub(crate) async fn show(cx: &Context) -> Result<Response> {
-    let (topic, query) = (cx.topic().await?, RecordQuery::new(&cx.options, &cx.params)?);
+    let topic = cx.topic().await?;
+    let query = RecordQuery::new(cx)?;
     let at = online_partition(cx, &topic)?;
     let offset = cx.params.required_number("offset")?;
     let fetched = fetch(cx.client(), &at, offset, MAX_FETCH_BYTES).await?;
     if let Some(part) = [Part::Key, Part::Value].into_iter().find(|it| cx.params.is("raw", it.name())) {
-        let read = move || first(fetched, offset, |it| (it.offset, bytes_of(&it.record, part).unwrap_or_default().to_vec()));
+        let read =
+            move || first(fetched, offset, |it| (it.offset, bytes_of(&it.record, part).unwrap_or_default().to_vec()));
         let (offset, bytes) = blocking(read).await?;
         return download(&format!("{at}-{offset}.{}", part.name()), "application/octet-stream", bytes.into());
     }
@@ -76,7 +78,8 @@ pub(crate) async fn show(cx: &Context) -> Result<Response> {
 
 /// Redirects to the last record below an offset. Compaction may have left a gap between the two.
 pub(crate) async fn previous(cx: &Context) -> Result<Response> {
-    let (topic, query) = (cx.topic().await?, RecordQuery::new(&cx.options, &cx.params)?);
+    let topic = cx.topic().await?;
+    let query = RecordQuery::new(cx)?;
     let at = online_partition(cx, &topic)?;
     let offset = cx.params.required_number("offset")?;
     let start = single(cx.admin().list_offsets(vec![(at.clone(), OffsetSpec::Earliest)]).await)?.offset.unwrap_or(0);

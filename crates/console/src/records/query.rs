@@ -5,12 +5,12 @@ use std::sync::Arc;
 use milena_http::StatusCode;
 use milena_operations::record_json::JsonPart;
 use milena_records::Record;
-use milena_schema::{Decoded, LogicalTypes, Part, SchemaError, SchemaId, escape_subject};
+use milena_schema::{Decoded, LogicalTypes, Part, RegistryClient, SchemaError, SchemaId, escape_subject};
 
 use super::payload::{Detail, Format, Payload, hex};
+use crate::context::Context;
 use crate::error::{PageError, Result};
 use crate::options::Options;
-use crate::params::Params;
 
 /// The bytes of a record's key or value.
 pub(crate) fn bytes_of<'r>(record: &Record<'r>, part: Part) -> Option<&'r [u8]> {
@@ -20,6 +20,7 @@ pub(crate) fn bytes_of<'r>(record: &Record<'r>, part: Part) -> Option<&'r [u8]> 
 /// The methods that take a record may block on the schema registry.
 pub(crate) struct RecordQuery {
     options: Arc<Options>,
+    registry: Option<Arc<RegistryClient>>,
     topic: String,
     pub(crate) format: Format,
     /// The texts to find, in lower case. An empty one matches every record.
@@ -29,7 +30,8 @@ pub(crate) struct RecordQuery {
 }
 
 impl RecordQuery {
-    pub(crate) fn new(options: &Arc<Options>, params: &Params) -> Result<Arc<Self>> {
+    pub(crate) fn new(cx: &Context) -> Result<Arc<Self>> {
+        let params = &cx.params;
         let format = match params.text("format") {
             "" => Format::Auto,
             "text" => Format::Text,
@@ -38,17 +40,30 @@ impl RecordQuery {
         };
         let [key, value, header] = ["key", "value", "header"].map(|name| params.text(name).to_lowercase());
         let topic = params.required("topic")?.to_owned();
-        Ok(Arc::new(Self { options: Arc::clone(options), topic, format, key, value, header }))
+        Ok(Arc::new(Self {
+            options: Arc::clone(&cx.options),
+            registry: cx.session.registry.clone(),
+            topic,
+            format,
+            key,
+            value,
+            header,
+        }))
     }
 
     /// `None` if no schema applies.
-    fn decode(&self, record: &Record<'_>, part: Part, logical_types: LogicalTypes) -> Result<Option<Decoded>, SchemaError> {
+    fn decode(
+        &self,
+        record: &Record<'_>,
+        part: Part,
+        logical_types: LogicalTypes,
+    ) -> Result<Option<Decoded>, SchemaError> {
         let Some(bytes) = bytes_of(record, part).filter(|_| self.format == Format::Auto) else { return Ok(None) };
         let header = part.find_header(record.headers.iter().map(|header| (header.key, header.value)));
         if let Some(codec) = self.options.schemas.get(&self.topic).filter(|_| part == Part::Value) {
             return codec.decode_text(bytes, header, logical_types).map(Some);
         }
-        let Some(registry) = &self.options.registry else { return Ok(None) };
+        let Some(registry) = &self.registry else { return Ok(None) };
         registry.decode(bytes, header, &part.subject(&self.topic), logical_types)
     }
 
@@ -69,9 +84,12 @@ impl RecordQuery {
             Ok(Some(Decoded { json, origin })) => {
                 let mut payload = Payload::new(Some(json.as_bytes()), Format::Auto, detail);
                 payload.size = bytes_of(record, part).map(<[u8]>::len);
-                payload.label = origin.id.map_or("schema file".to_owned(), |id| format!("{} schema {id}", origin.format.name()));
+                payload.label =
+                    origin.id.map_or("schema file".to_owned(), |id| format!("{} schema {id}", origin.format.name()));
                 payload.schema_link = origin.id.map(|id| match id {
-                    SchemaId::Id(_) => format!("/schema?id={id}&subject={}", escape_subject(&part.subject(&self.topic))),
+                    SchemaId::Id(_) => {
+                        format!("/schema?id={id}&subject={}", escape_subject(&part.subject(&self.topic)))
+                    }
                     SchemaId::Guid(_) => format!("/schema?guid={id}"),
                 });
                 payload

@@ -104,11 +104,12 @@ impl Printer {
         out: &mut Vec<u8>,
     ) {
         let Self::Format(pieces) = self else { return print_json(records, &record, decoded, out) };
-        let [key, value] =
-            decoded.each_ref().map(|part| if let JsonPart::Decoded(json, _) = part { Some(json.as_bytes()) } else { None });
+        let [key, value] = decoded
+            .each_ref()
+            .map(|part| if let JsonPart::Decoded(json, _) = part { Some(json.as_bytes()) } else { None });
         let mut shown = record;
         shown.key = key.or(record.key);
-shown.value = value.or(record.value);
+        shown.value = value.or(record.value);
         for piece in pieces {
             let is_raw = matches!(piece, Piece::KeyHex | Piece::ValueHex);
             piece.print(records, if is_raw { &record } else { &shown }, out);

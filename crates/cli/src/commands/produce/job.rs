@@ -18,9 +18,9 @@ use tokio::io::Stdin;
 use crate::commands::check_partition;
 use crate::deliveries::{Deliveries, Outcome};
 use crate::failure::usage;
+use crate::input::encoder::Encoders;
 use crate::input::lines::{Layout, LineError};
 use crate::input::text::{self, Block, LineReader, Mode};
-use crate::input::encoder::Encoders;
 use crate::input::{self, InputRecord, Sink};
 use crate::output::{Output, counted, print_error, warn};
 use crate::signal::Signal;
@@ -69,7 +69,7 @@ impl LineFormat {
                     LineError::NotText => "a header is not UTF-8".to_owned(),
                 })
                 .map_err(anyhow::Error::msg)
-.and_then(|record| encoders.apply(record)),
+                .and_then(|record| encoders.apply(record)),
         }
     }
 }
@@ -285,7 +285,13 @@ impl<'j> Job<'j> {
     async fn send<'d>(&'d self, mut parsed: InputRecord<'d>) -> Result<()> {
         if parsed.key.is_none() {
             parsed.key = self.defaults.keyed.key.as_deref().map(Cow::Borrowed);
-parsed.headers.extend(self.defaults.keyed.headers.iter().map(|(name, value)| (Cow::Borrowed(&**name), value.as_deref().map(Cow::Borrowed))));
+            parsed.headers.extend(
+                self.defaults
+                    .keyed
+                    .headers
+                    .iter()
+                    .map(|(name, value)| (Cow::Borrowed(&**name), value.as_deref().map(Cow::Borrowed))),
+            );
         }
         parsed.partition = parsed.partition.or(self.defaults.partition);
         let header = |(name, value): &'d (String, String)| (name.as_str().into(), Some(value.as_bytes().into()));

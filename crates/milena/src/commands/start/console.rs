@@ -73,7 +73,7 @@ impl PendingConsole {
         options.hosts = config.milena_console_allowed_hosts().to_vec();
         let own = config.advertised_listeners().iter().map(|listener| milena_broker::endpoint(listener).host);
         options.hosts.extend(own.chain([host.to_owned()]).filter(|host| !host.is_empty()));
-        options.registry = RegistryClient::from_properties(pairs())?;
+        options.registry = RegistryClient::from_properties(pairs())?.map(Arc::new);
         options.node = config.is_broker().then(|| Arc::new(Local(monitor.clone())) as Arc<dyn LocalNode>);
         Ok(Self { options, endpoint, slot: Arc::default() })
     }
