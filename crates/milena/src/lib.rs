@@ -3,5 +3,7 @@
 // Shared with the binary, and not a stable API.
 #[doc(hidden)]
 pub mod local_cluster;
+#[doc(hidden)]
+pub mod services;
 /// An in-process broker or cluster for tests.
 pub mod testing;

@@ -21,6 +21,8 @@ use milena_runtime::Env;
 use tokio::net::TcpSocket;
 use tokio::sync::SetOnce;
 
+use crate::services::set_registry;
+
 /// The file in a cluster's directory that holds its number of nodes.
 const COUNT_FILE: &str = "node-count";
 /// An empty file in the directory of a cluster that must not start without TLS and ACLs.
@@ -62,6 +64,12 @@ pub(crate) struct Member {
     pub(crate) node: Option<Node>,
     monitor: Monitor,
     settings: Settings,
+}
+
+impl Member {
+    pub(crate) fn set_registry(&mut self, listener: &str) -> Result<()> {
+        set_registry(&mut self.settings, &mut self.config, listener)
+    }
 }
 
 /// The nodes of a cluster.
@@ -168,6 +176,19 @@ impl LocalCluster {
         self.members.iter().map(|member| (&member.config, &member.monitor)).collect()
     }
 
+    /// Gives all nodes the address of the schema registry's listener.
+    ///
+    /// # Errors
+    /// As for [`set_registry`].
+    pub fn set_registry(&mut self, listener: &str) -> Result<()> {
+        self.members.iter_mut().try_for_each(|member| member.set_registry(listener))
+    }
+
+    /// The running nodes.
+    pub fn nodes(&self) -> impl Iterator<Item = &Node> {
+        self.members.iter().filter_map(|member| member.node.as_ref())
+    }
+
     /// Starts all stopped nodes together, because each waits for a majority. Returns false if `interrupt` came first.
     ///
     /// # Errors
@@ -199,8 +220,7 @@ impl LocalCluster {
     /// Waits for a fatal error of a running node, of which there must be one.
     pub async fn failed(&self) -> Error {
         let failed = async |node: &Node| Error::new(node.failed().await).context(format!("node {}", node.node_id()));
-        let nodes = self.members.iter().filter_map(|member| member.node.as_ref());
-        select_all(nodes.map(|node| Box::pin(failed(node)))).await.0
+        select_all(self.nodes().map(|node| Box::pin(failed(node)))).await.0
     }
 
     /// Shuts down cleanly. The brokers stop first, because a controlled shutdown needs the quorum.
@@ -274,13 +294,13 @@ impl Layout<'_> {
 
 /// A port that is bound, but does not listen. Linux lets a node listen on it, refuses connections while none does, and
 /// does not hand it out as a free port. Other systems cannot share a port this way, so it is only probed there.
-struct Port {
-    address: String,
+pub(crate) struct Port {
+    pub(crate) address: String,
     _socket: Option<TcpSocket>,
 }
 
 impl Port {
-    fn reserve(host: &str, port: u16) -> io::Result<Self> {
+    pub(crate) fn reserve(host: &str, port: u16) -> io::Result<Self> {
         let name = if host.is_empty() { "0.0.0.0" } else { host.trim_matches(['[', ']']) };
         let address = (name, port).to_socket_addrs()?.min_by_key(SocketAddr::is_ipv6);
         let address = address.ok_or(io::ErrorKind::AddrNotAvailable)?;

@@ -17,6 +17,7 @@
 //! ```
 
 mod cluster;
+mod registry;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -28,7 +29,9 @@ use milena_node::{Node, standalone_voter};
 use tempfile::TempDir;
 
 pub use self::cluster::Cluster;
+use self::registry::{NOT_ENABLED, Registry};
 use crate::local_cluster;
+use crate::services::REGISTRY;
 
 /// Overrides of the server defaults: few threads and partitions, no rebalance delay, and no periodic log tasks.
 const SETTINGS: [(&str, &str); 6] = [
@@ -77,7 +80,10 @@ impl Options {
     #[must_use]
     pub fn start(self) -> Broker {
         let dir = self.create_dir();
-        let mut broker = Broker { node: None, listen: "127.0.0.1:0".to_owned(), overrides: self.overrides, dir };
+        let mut broker =
+            Broker { node: None, registry: None, listen: "127.0.0.1:0".to_owned(), overrides: self.overrides, dir };
+        broker.registry = Registry::reserve(&broker.config());
+        broker.overrides.extend(broker.registry.as_ref().map(|it| (REGISTRY.to_owned(), it.url.clone())));
         if !self.features.is_empty() {
             broker.format(self.features);
         }
@@ -95,6 +101,7 @@ impl Options {
 /// A running broker. Dropping it stops the broker and removes its directory.
 pub struct Broker {
     node: Option<Node>,
+    registry: Option<Registry>,
     listen: String,
     overrides: Vec<(String, String)>,
     dir: TempDir,
@@ -126,6 +133,15 @@ impl Broker {
         self.listen.clone()
     }
 
+    /// The value for a client's `schema.registry.url`. A restart keeps it.
+    ///
+    /// # Panics
+    /// The broker was started without [`Options::schema_registry`].
+    #[must_use]
+    pub fn schema_registry_url(&self) -> String {
+        self.registry.as_ref().expect(NOT_ENABLED).url.clone()
+    }
+
     /// The directory in `log.dirs`.
     #[must_use]
     pub fn data_dir(&self) -> PathBuf {
@@ -137,6 +153,7 @@ impl Broker {
     /// # Panics
     /// The clean shutdown fails.
     pub fn stop(&mut self) {
+        self.registry.iter_mut().for_each(Registry::close);
         if let Some(node) = self.node.take() {
             node.stop_blocking().unwrap_or_else(|error| panic!("the broker does not shut down cleanly: {error}"));
         }
@@ -148,10 +165,12 @@ impl Broker {
     /// As [`Options::start`].
     pub fn start_again(&mut self) {
         self.stop();
-        let node = Node::start_blocking(self.config(), true)
+        let config = self.config();
+        let node = Node::start_blocking(config.clone(), true)
             .unwrap_or_else(|error| panic!("the broker does not start: {error}"));
         let addresses: Vec<SocketAddr> = node.addresses().map(|(_, address)| address).collect();
         self.listen = addresses[0].to_string();
+        self.registry.iter_mut().for_each(|registry| registry.open(&config, &node));
         self.node = Some(node);
     }
 
@@ -185,6 +204,7 @@ fn settings(overrides: &[(String, String)]) -> Settings {
 
 impl Drop for Broker {
     fn drop(&mut self) {
+        self.registry = None;
         if let Some(node) = self.node.take() {
             // The directory is about to be removed, so a failed shutdown does not matter.
             let _ = node.stop_blocking();

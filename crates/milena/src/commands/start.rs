@@ -14,14 +14,13 @@ mod secure;
 mod systemd;
 
 use std::fmt;
-use std::io;
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 use milena::local_cluster::{node_count, stored_cluster_id};
+use milena::services::{REGISTRY, bind, set_registry};
 use milena_broker::BrokerError;
 use milena_cli::failure::usage;
 use milena_cli::output::{escape, warn};
@@ -62,6 +61,9 @@ pub struct Arguments {
     /// Turns tiered storage on, with this store: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///PATH. A topic uses it with remote.storage.enable=true.
     #[arg(long, value_name = "URL", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     remote_storage: Option<String>,
+    /// Does not serve the schema registry, and leaves port 8081 to another one.
+    #[arg(long)]
+    no_registry: bool,
     /// The same as `--config`, in the form of kafka-server-start.
     #[arg(hide = true)]
     file: Option<PathBuf>,
@@ -71,6 +73,7 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let mut sources = arguments.settings.clone();
     sources.overrides.extend(arguments.remote_storage.iter().map(|url| format!("milena.remote.storage.url={url}")));
+    sources.overrides.extend(arguments.no_registry.then(|| format!("{REGISTRY}=")));
     if let Some(file) = &arguments.file
         && (sources.config.replace(file.clone()).is_some() || !file.exists())
     {
@@ -108,12 +111,13 @@ fn run_node(
     started: Instant,
 ) -> Result<Stopped> {
     let may_format = sources.config.is_none();
-    let (config, defaults) = configure(arguments, sources)?;
+    let (mut settings, mut config, defaults) = configure(arguments, sources)?;
     if arguments.secure {
         secure::check(&config)?;
     }
     let monitor = Monitor::new(&config);
     let mut http = HttpServers::start(&[(&config, &monitor)], &defaults)?;
+    set_registry(&mut settings, &mut config, http.registry_setting())?;
     let join = |list| {
         let controllers = Controllers::new(list, arguments.secure.then(|| PeerTls::of(&config)).transpose()?);
         let joined = member::prepare_to_join(&config, &controllers).with_context(|| format!("--join {list}"))?;
@@ -184,12 +188,16 @@ async fn serve(node: &mut Node, may_rejoin: bool, signal: impl Future<Output = S
 }
 
 /// Loads and checks the configuration of one node.
-fn configure(arguments: &Arguments, sources: settings::Arguments) -> Result<(BrokerConfig, DefaultListeners)> {
+fn configure(
+    arguments: &Arguments,
+    sources: settings::Arguments,
+) -> Result<(Settings, BrokerConfig, DefaultListeners)> {
     let mut settings = match arguments.node_id {
         Some(id) => member_settings(id, arguments.join.as_deref(), sources)?,
         None => sources.settings()?,
     };
-    let defaults = DefaultListeners::apply(arguments.secure || !settings.has_file(), &mut settings);
+    let secure_host = arguments.secure.then(|| secure::client_host(&settings));
+    let defaults = DefaultListeners::apply(secure_host.as_deref(), &mut settings);
     let config = settings::validate(&settings)?;
     check_supported(&config)?;
     settings.without_effect().into_iter().for_each(|warning| warn(&warning.message));
@@ -202,7 +210,7 @@ fn configure(arguments: &Arguments, sources: settings::Arguments) -> Result<(Bro
     if let Some(count) = node_count(Path::new(dir)) {
         bail!("{dir} holds a local cluster: use --nodes {count}, or another --data-dir");
     }
-    Ok((config, defaults))
+    Ok((settings, config, defaults))
 }
 
 /// The settings of `--node-id`. A node that returns to its former cluster is formatted for it, and joins it.
@@ -216,15 +224,6 @@ fn member_settings(id: i32, join: Option<&str>, sources: settings::Arguments) ->
         join.into_iter().flat_map(|list| list.split(',')).filter(|it| *it != rejoin.leader).chain([&*rejoin.leader]),
     );
     member::settings(id, Some(&controllers.join(",")), sources)
-}
-
-/// Opens a listener. An empty host means all interfaces.
-fn bind(host: &str, port: u16) -> io::Result<TcpListener> {
-    if host.is_empty() {
-        return TcpListener::bind(("::", port)).or_else(|_| TcpListener::bind(("0.0.0.0", port)));
-    }
-    let found = (host.trim_matches(['[', ']']), port).to_socket_addrs()?.min_by_key(SocketAddr::is_ipv6);
-    TcpListener::bind(found.ok_or(io::ErrorKind::AddrNotAvailable)?)
 }
 
 /// Parses `--listen` for the modes that derive other addresses from it.
@@ -276,7 +275,7 @@ fn report_start(node: &Node, http: &mut HttpServers, data_dirs: &str, started: I
     for (name, address) in node.addresses() {
         print_line(format_args!("milena: {name} listens on {address}"));
     }
-    http.announce(&node.addresses().collect::<Vec<_>>());
+    http.announce(&[node]);
     systemd::notify("READY=1");
     print_line(format_args!("milena: ready after {} ms, data in {data_dirs}", started.elapsed().as_millis()));
     // Tools and test containers wait for these Kafka log lines.

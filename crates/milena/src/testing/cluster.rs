@@ -7,6 +7,7 @@ use milena_node::Node;
 use milena_runtime::block_on;
 use tempfile::TempDir;
 
+use super::registry::{NOT_ENABLED, Registry};
 use super::{Options, settings};
 use crate::local_cluster::{Layout, LocalCluster};
 
@@ -25,6 +26,8 @@ use crate::local_cluster::{Layout, LocalCluster};
 /// ```
 pub struct Cluster {
     nodes: LocalCluster,
+    /// One for each node, or none.
+    registries: Vec<Registry>,
     _dir: TempDir,
 }
 
@@ -38,8 +41,12 @@ impl Options {
         let dir = self.create_dir();
         let layout = Layout { nodes, dir: dir.path(), host: "127.0.0.1", port: 0, is_secure: false };
         let nodes = LocalCluster::prepare(&layout, &settings(&self.overrides), &self.features);
-        let nodes = nodes.unwrap_or_else(|error| panic!("the cluster does not start: {error:#}"));
-        let mut cluster = Cluster { nodes, _dir: dir };
+        let mut nodes = nodes.unwrap_or_else(|error| panic!("the cluster does not start: {error:#}"));
+        let registries = Vec::from_iter(nodes.members.iter().filter_map(|member| Registry::reserve(&member.config)));
+        for (member, registry) in nodes.members.iter_mut().zip(&registries) {
+            member.set_registry(&registry.url).expect("only the port has changed");
+        }
+        let mut cluster = Cluster { nodes, registries, _dir: dir };
         cluster.restart_stopped();
         cluster
     }
@@ -73,6 +80,15 @@ impl Cluster {
         self.nodes.addresses()[self.index(id)].clone()
     }
 
+    /// The URL of one node's schema registry. A restart keeps it.
+    ///
+    /// # Panics
+    /// The cluster was started without [`Options::schema_registry`].
+    #[must_use]
+    pub fn schema_registry_url(&self, id: i32) -> String {
+        self.registries.get(self.index(id)).expect(NOT_ENABLED).url.clone()
+    }
+
     /// The log directory of a node.
     #[must_use]
     pub fn data_dir(&self, id: i32) -> PathBuf {
@@ -82,6 +98,7 @@ impl Cluster {
     /// Ends a node as `kill -9` does: its connections close, and its next start runs recovery.
     pub fn kill(&mut self, id: i32) {
         if let Some(node) = self.node(id).take() {
+            self.update_registries();
             block_on(|| node.kill());
         }
     }
@@ -95,6 +112,7 @@ impl Cluster {
         if !self.has_majority_with(0) {
             self.kill(id);
         } else if let Some(node) = self.node(id).take() {
+            self.update_registries();
             node.stop_blocking().unwrap_or_else(|error| panic!("node {id} does not shut down cleanly: {error}"));
         }
     }
@@ -108,6 +126,7 @@ impl Cluster {
         assert!(self.has_majority_with(1), "node {id} would have no quorum; use restart_stopped");
         let node = Node::start_blocking(self.nodes.members[self.index(id)].config.clone(), false);
         *self.node(id) = Some(node.unwrap_or_else(|error| panic!("node {id} does not start: {error}")));
+        self.update_registries();
     }
 
     /// Starts all stopped and killed nodes together, and waits until they serve clients.
@@ -117,6 +136,17 @@ impl Cluster {
     pub fn restart_stopped(&mut self) {
         let nodes = &mut self.nodes;
         block_on(|| nodes.start(pending())).unwrap_or_else(|error| panic!("the cluster does not start: {error:#}"));
+        self.update_registries();
+    }
+
+    /// Opens the listeners of the running nodes, and closes the others.
+    fn update_registries(&mut self) {
+        for (member, registry) in self.nodes.members.iter().zip(&mut self.registries) {
+            match &member.node {
+                Some(node) => registry.open(&member.config, node),
+                None => registry.close(),
+            }
+        }
     }
 
     fn has_majority_with(&self, starting: usize) -> bool {
@@ -137,6 +167,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
+        self.registries.clear();
         block_on(|| self.nodes.kill());
     }
 }

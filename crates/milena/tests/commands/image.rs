@@ -232,7 +232,9 @@ fn outside_the_image_a_variable_keeps_its_backslashes_and_line_breaks() {
     let image = Image::new();
     let data = image.path("a\\tb\nc");
     let mut command = image.command(env!("CARGO_BIN_EXE_milena"));
-    let running = Running::start(command.args(["start", "--listen", "localhost:0"]).env("KAFKA_LOG_DIRS", &data));
+    let running = Running::start(
+        command.args(["start", "--no-registry", "--listen", "localhost:0"]).env("KAFKA_LOG_DIRS", &data),
+    );
     assert!(running.is_ready(), "{:?}", running.lines);
     assert!(data.join("meta.properties").exists());
 }

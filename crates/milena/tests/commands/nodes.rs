@@ -23,6 +23,8 @@ impl Process {
         let output = || log.as_file().try_clone().unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_milena"));
         command.current_dir(dir).arg("start").args(arguments.split_whitespace()).stdout(output()).stderr(output());
+        // The default port may belong to a registry on the developer's machine.
+        command.args((!arguments.contains("registry")).then_some("--no-registry"));
         Self { child: process::Process::spawn(command.envs(variables.iter().copied())).unwrap(), log }
     }
 

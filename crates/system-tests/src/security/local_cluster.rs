@@ -27,7 +27,8 @@ pub(super) fn check(suite: &Suite) -> Result<()> {
     };
     let log = dir.path().join("log");
     let output = File::create(&log)?;
-    let mut start = milena("start --nodes 3 --secure --listen localhost:0 --override min.insync.replicas=3");
+    let mut start =
+        milena("start --nodes 3 --secure --no-registry --listen localhost:0 --override min.insync.replicas=3");
     let _cluster = Process::spawn(start.stdout(output.try_clone()?).stderr(output))?;
     poll("the cluster", || Ok(fs::read_to_string(&log)?), |log| log.contains("milena: ready"))?;
     system::run(&mut milena(&format!("topic create orders --command-config {ADMIN}")))?;

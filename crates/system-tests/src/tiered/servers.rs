@@ -33,7 +33,7 @@ pub(super) fn one_flag(options: &Options) -> Result<usize> {
     let output = File::create(&log)?;
     let mut start = milena(&format!("start --listen {addr} --remote-storage {}", stores::s3_url(s3.addr())));
     start.args(SHORT_INTERVALS.map(|(key, value)| format!("--override={key}={value}")));
-    start.args(["--override=milena.metrics.listener=", "--override=milena.console.listener="]);
+    start.args(["--override=milena.metrics.listener=", "--override=milena.console.listener=", "--no-registry"]);
     start.env("AWS_ACCESS_KEY_ID", S3_KEY).env("AWS_SECRET_ACCESS_KEY", S3_SECRET);
     let _node = Process::spawn(start.stdout(output.try_clone()?).stderr(output))?;
     poll("the node", || Ok(fs::read_to_string(&log)?), |log| log.contains("milena: ready"))?;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result};
-use milena_cli::connect::properties_in;
+use milena_cli::connect::{pairs, properties_in};
 use milena_cli::output::warn;
 use milena_client::Client;
 use milena_config::BrokerConfig;
@@ -33,6 +33,8 @@ const TRUST_KEYS: [&str; 5] = [
 /// A console whose node is not ready yet.
 pub(super) struct PendingConsole {
     options: Options,
+    /// The settings of its Kafka client.
+    properties: BTreeMap<String, String>,
     /// `None` if the client settings name the servers.
     endpoint: Option<Endpoint>,
     slot: Arc<OnceLock<Handler>>,
@@ -75,7 +77,26 @@ impl PendingConsole {
         options.hosts.extend(own.chain([host.to_owned()]).filter(|host| !host.is_empty()));
         options.registry = RegistryClient::from_properties(pairs())?.map(Arc::new);
         options.node = config.is_broker().then(|| Arc::new(Local(monitor.clone())) as Arc<dyn LocalNode>);
-        Ok(Self { options, endpoint, slot: Arc::default() })
+        Ok(Self { options, properties, endpoint, slot: Arc::default() })
+    }
+
+    /// Uses the node's registry at `url`, unless the client settings name a registry or a cluster.
+    pub(super) fn use_registry(&mut self, url: &str, config: &BrokerConfig) -> Result<()> {
+        if self.properties.contains_key("schema.registry.url") || self.endpoint.is_none() {
+            return Ok(());
+        }
+        let effective = config.effective();
+        let mut properties = self.properties.clone();
+        for key in TRUST_KEYS {
+            let own = effective.get(&format!("listener.name.https.{key}"));
+            let value = own.or(self.properties.get(key)).or(effective.get(key));
+            properties.extend(value.map(|value| (key.to_owned(), value.clone())));
+        }
+        let mut settings = milena_cli::registry::built_in(url, Vec::from_iter(properties));
+        // The URL has the address of this process's own socket, which the certificate need not name.
+        settings.push(("schema.registry.ssl.endpoint.identification.algorithm".to_owned(), String::new()));
+        self.options.registry = RegistryClient::from_properties(pairs(&settings))?.map(Arc::new);
+        Ok(())
     }
 
     /// Where [`mount`](Self::mount) puts the console.
@@ -93,7 +114,7 @@ impl PendingConsole {
     }
 
     pub(super) fn mount(self, bound: &[(&str, SocketAddr)]) {
-        let Self { mut options, endpoint, slot } = self;
+        let Self { mut options, endpoint, slot, .. } = self;
         if let Some(Endpoint { name, host, port, .. }) = endpoint {
             let port = bound.iter().find(|it| port == 0 && it.0 == name).map_or(port, |it| it.1.port());
             let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };

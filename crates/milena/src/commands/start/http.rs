@@ -1,35 +1,35 @@
-//! The HTTP listeners of the metrics and the console. They open before the node starts, so that probes get a response
-//! during log recovery.
+//! The HTTP listeners of the metrics, the console and the schema registry. They open before the node starts, so that probes
+//! get a response during log recovery.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use milena::local_cluster::set_defaults;
+use milena::services::{Address, CONSOLE, METRICS, REGISTRY, RegistryService, SERVICES};
 use milena_cli::output::warn;
 use milena_config::{BrokerConfig, Settings};
-use milena_http::{Handler, Options, Server, TlsSource};
-use milena_node::Monitor;
-use milena_security::{ListenerSpec, NodeSecurity, Protocol};
+use milena_http::{Handler, Options, Server};
+use milena_node::{Monitor, Node, https_source};
 
 use super::console::PendingConsole;
+use super::print_line;
 use super::routes::Routes;
-use super::{bind, print_line};
-
-const METRICS: &str = "milena.metrics.listener";
-const CONSOLE: &str = "milena.console.listener";
-const DEFAULT_ADDRESS: &str = "127.0.0.1:9080";
 
 /// The keys of the listeners that the user has not asked for. The node also starts if they cannot be opened.
 pub(super) struct DefaultListeners(Vec<&'static str>);
 
 impl DefaultListeners {
-    /// If `is_enabled`, gives the listeners that are not set the default address.
-    pub(super) fn apply(is_enabled: bool, settings: &mut Settings) -> Self {
-        let keys: Vec<_> =
-            [CONSOLE, METRICS].into_iter().filter(|key| is_enabled && settings.get(key).is_none()).collect();
-        set_defaults(settings, "start", keys.iter().map(|key| (*key, DEFAULT_ADDRESS.to_owned())));
-        Self(keys)
+    /// Gives the listeners that are not set their default addresses, unless the user has a configuration file. With
+    /// `--secure`, the registry has TLS and the `secure_host` of the node's certificate.
+    pub(super) fn apply(secure_host: Option<&str>, settings: &mut Settings) -> Self {
+        let is_enabled = secure_host.is_some() || !settings.has_file();
+        let unset = Vec::from_iter(SERVICES.into_iter().filter(|(key, _)| is_enabled && settings.get(key).is_none()));
+        let defaults = unset.iter().map(|&(key, address)| match (key, secure_host, address.rsplit_once(':')) {
+            (REGISTRY, Some(host), Some((_, port))) => (key, format!("https://{host}:{port}")),
+            _ => (key, address.to_owned()),
+        });
+        set_defaults(settings, "start", defaults);
+        Self(unset.into_iter().map(|(key, _)| key).collect())
     }
 
     /// Turns an error into a warning if it concerns only default listeners.
@@ -45,35 +45,6 @@ impl DefaultListeners {
     }
 }
 
-/// The value of a listener's setting.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Address<'a> {
-    is_tls: bool,
-    /// Empty for all interfaces.
-    host: &'a str,
-    port: u16,
-}
-
-impl<'a> Address<'a> {
-    fn of(key: &str, value: Option<&'a str>) -> Result<Option<Self>> {
-        let parse =
-            |text| Self::parse(text).with_context(|| format!("{key}={text}: expected HOST:PORT or https://HOST:PORT"));
-        value.filter(|text| !text.is_empty()).map(parse).transpose()
-    }
-
-    fn parse(text: &'a str) -> Option<Self> {
-        let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
-        let (host, port) = rest.trim_end_matches('/').rsplit_once(':')?;
-        let is_valid = ["http", "https"].contains(&scheme) && !host.contains([',', '/']);
-        is_valid.then_some(Self { is_tls: scheme == "https", host, port: port.parse().ok()? })
-    }
-
-    fn url(self, bound: SocketAddr) -> String {
-        let host = if bound.ip().is_unspecified() { "localhost" } else { self.host };
-        format!("{}://{host}:{}", if self.is_tls { "https" } else { "http" }, bound.port())
-    }
-}
-
 /// The open listeners. Dropping it closes them.
 #[derive(Default)]
 pub(super) struct HttpServers {
@@ -81,12 +52,15 @@ pub(super) struct HttpServers {
     /// With its URL.
     console: Option<(PendingConsole, String)>,
     metrics_url: Option<String>,
+    registry: Option<RegistryService>,
 }
 
 impl HttpServers {
     /// Opens the listeners in the first node's settings, for all `nodes`.
     pub(super) fn start(nodes: &[(&BrokerConfig, &Monitor)], defaults: &DefaultListeners) -> Result<Self> {
-        let ((config, monitor), mut http) = (nodes[0], Self::default());
+        let (config, monitor) = nodes[0];
+        let configs = &Vec::from_iter(nodes.iter().map(|(config, _)| *config));
+        let mut http = Self::default();
         let monitors = || nodes.iter().map(|(_, monitor)| Monitor::clone(monitor)).collect();
         let mut metrics = Address::of(METRICS, config.milena_metrics_listener())?;
         if let Some(address) = Address::of(CONSOLE, config.milena_console_listener())?
@@ -97,7 +71,7 @@ impl HttpServers {
             let keys: &[&str] = if is_shared { &[CONSOLE, METRICS] } else { &[CONSOLE] };
             let routes =
                 |hosts| Routes::handler(if is_shared { monitors() } else { Vec::new() }, Some(console.slot()), hosts);
-            if let Some(bound) = defaults.tolerate(keys, http.open(address, &routes, nodes))? {
+            if let Some(bound) = defaults.tolerate(keys, http.open(address, &routes, configs))? {
                 if !bound.ip().is_loopback() {
                     console.warn_of_exposure(address.is_tls);
                 }
@@ -107,9 +81,11 @@ impl HttpServers {
         }
         if let Some(address) = metrics {
             let bound = defaults
-                .tolerate(&[METRICS], http.open(address, &|hosts| Routes::handler(monitors(), None, hosts), nodes))?;
+                .tolerate(&[METRICS], http.open(address, &|hosts| Routes::handler(monitors(), None, hosts), configs))?;
             http.metrics_url = bound.map(|bound| address.url(bound));
         }
+        // Last, so that its default port yields to a configured one.
+        http.open_registry(configs, defaults)?;
         Ok(http)
     }
 
@@ -117,48 +93,52 @@ impl HttpServers {
         &mut self,
         address: Address<'_>,
         routes: &dyn Fn(Option<Vec<String>>) -> Handler,
-        nodes: &[(&BrokerConfig, &Monitor)],
+        nodes: &[&BrokerConfig],
     ) -> Result<SocketAddr> {
-        let Address { host, port, is_tls } = address;
-        let mut own = nodes.iter().flat_map(|(config, _)| config.listeners());
-        ensure!(port == 0 || own.all(|listener| listener.port != port), "a Kafka listener has the port {port}");
-        let options = Options { tls: is_tls.then(|| tls(nodes[0].0)).transpose()?, ..Options::default() };
-        let hosts = [nodes[0].0.milena_console_allowed_hosts(), &["localhost".into(), host.into()]].concat();
-        let server = bind(host, port).and_then(|listener| {
-            let hosts = listener.local_addr()?.ip().is_loopback().then_some(hosts);
-            Server::start(listener, options, routes(hosts))
-        });
-        let server = server.with_context(|| format!("cannot listen on {host}:{port}"))?;
+        let options =
+            Options { tls: address.is_tls.then(|| https_source(nodes[0])).transpose()?, ..Options::default() };
+        let server = address.serve(nodes, options, routes)?;
         let bound = server.address();
         self.servers.push(server);
         Ok(bound)
     }
 
-    /// Opens the console of a ready node, and prints the addresses. `bound` has the ports that the system has chosen.
-    pub(super) fn announce(&mut self, bound: &[(&str, SocketAddr)]) {
+    fn open_registry(&mut self, nodes: &[&BrokerConfig], defaults: &DefaultListeners) -> Result<()> {
+        let Some(address) = Address::of(REGISTRY, nodes[0].milena_registry_listener())? else { return Ok(()) };
+        if nodes[0].is_broker() {
+            self.registry = defaults.tolerate(&[REGISTRY], RegistryService::open(address, nodes))?;
+        } else if !defaults.0.contains(&REGISTRY) {
+            warn(&format!("{REGISTRY} has no effect on a node that is only a controller"));
+        }
+        let Some(registry) = &self.registry else { return Ok(()) };
+        registry.exposure().into_iter().for_each(warn);
+        if let Some((console, _)) = &mut self.console
+            && let Err(error) = console.use_registry(&registry.socket_url(), nodes[0])
+        {
+            warn(&format!("the console cannot use the schema registry: {error:#}"));
+        }
+        Ok(())
+    }
+
+    /// The address that the schema registry is bound to, or an empty text.
+    pub(super) fn registry_setting(&self) -> &str {
+        self.registry.as_ref().map_or("", |registry| &registry.setting)
+    }
+
+    /// Opens the console and the registry of ready nodes, and prints the addresses.
+    pub(super) fn announce(&mut self, nodes: &[&Node]) {
         if let Some((console, url)) = self.console.take() {
-            console.mount(bound);
+            console.mount(&Vec::from_iter(nodes[0].addresses()));
             print_line(format_args!("milena: console at {url}"));
         }
         if let Some(url) = &self.metrics_url {
             print_line(format_args!("milena: metrics at {url}/metrics"));
         }
-    }
-}
-
-/// TLS as for a Kafka listener named HTTPS. Each connection checks whether the stores have been replaced.
-fn tls(config: &BrokerConfig) -> Result<TlsSource> {
-    const NAME: &str = "HTTPS";
-    let spec =
-        ListenerSpec { name: NAME.into(), protocol: Protocol { tls: true, sasl: false }, accepts: true, target: None };
-    let security = NodeSecurity::new(vec![spec], &config.effective().iter().collect());
-    let listener = security.listener(NAME)?.expect("the listener is not PLAINTEXT");
-    Ok(Arc::new(move || {
-        for error in security.reload(None).into_iter().filter_map(|(_, outcome)| outcome.err()) {
-            tracing::warn!(listener = NAME, "keeping the previous TLS stores: {error}");
+        if let Some(registry) = &self.registry {
+            nodes.iter().for_each(|node| registry.mount(node));
+            print_line(format_args!("milena: schema registry at {}", registry.url));
         }
-        Arc::clone(&listener.tls().expect("the listener has TLS").config)
-    }))
+    }
 }
 
 #[cfg(test)]
@@ -173,11 +153,27 @@ mod tests {
         set_defaults(
             &mut settings,
             "test",
-            [CONSOLE, METRICS].map(|key| (key, taken.local_addr().unwrap().to_string())),
+            [CONSOLE, METRICS, REGISTRY].map(|key| (key, taken.local_addr().unwrap().to_string())),
         );
         let config = BrokerConfig::load(&settings).unwrap();
         let start = |keys| HttpServers::start(&[(&config, &Monitor::new(&config))], &DefaultListeners(keys));
-        assert!(start(vec![CONSOLE, METRICS]).is_ok_and(|http| http.console.is_none() && http.metrics_url.is_none()));
-        assert!(start(vec![CONSOLE]).is_err());
+        let http = start(vec![CONSOLE, METRICS, REGISTRY]).unwrap();
+        assert!(http.console.is_none() && http.metrics_url.is_none() && http.registry_setting().is_empty());
+        assert!(start(vec![CONSOLE, REGISTRY]).is_err());
+        assert!(start(vec![CONSOLE, METRICS]).is_err());
+    }
+
+    #[test]
+    fn the_registry_has_its_default_address_only_without_a_file() {
+        for (secure_host, has_file, expected) in
+            [(None, false, Some("127.0.0.1:8081")), (None, true, None), (Some("a"), true, Some("https://a:8081"))]
+        {
+            let mut settings = Settings::new();
+            if has_file {
+                settings.file("server.properties".as_ref(), "node.id=1").unwrap();
+            }
+            DefaultListeners::apply(secure_host, &mut settings);
+            assert_eq!(settings.get(REGISTRY).map(|it| &*it.value), expected);
+        }
     }
 }

@@ -26,7 +26,7 @@ pub(super) fn run(nodes: u16, is_secure: bool, mut sources: settings::Arguments,
     shared.warnings().into_iter().for_each(|it| warn(&it.message));
     // After a restart of all nodes, the first one back leads most partitions until this check.
     set_defaults(&mut shared, "--nodes", [("leader.imbalance.check.interval.seconds", "10".to_owned())]);
-    let defaults = DefaultListeners::apply(is_secure || !shared.has_file(), &mut shared);
+    let defaults = DefaultListeners::apply(is_secure.then_some(host), &mut shared);
     let mut signals = listen_for_signals()?;
     let layout = Layout { nodes, dir, host, port, is_secure };
     let mut cluster = match is_secure {
@@ -35,6 +35,7 @@ pub(super) fn run(nodes: u16, is_secure: bool, mut sources: settings::Arguments,
     };
     cluster.without_effect().into_iter().for_each(|it| warn(&it.message));
     let mut http = HttpServers::start(&cluster.monitors(), &defaults)?;
+    cluster.set_registry(http.registry_setting())?;
     let ready = signals.block_on(async |signal| cluster.start(async { report_signal(signal.await) }).await);
     if !matches!(ready, Ok(true)) {
         signals.block_on(async |_| cluster.kill().await);
@@ -46,7 +47,7 @@ pub(super) fn run(nodes: u16, is_secure: bool, mut sources: settings::Arguments,
     for (id, address) in (1..).zip(addresses) {
         print_line(format_args!("milena: node {id} listens on {address}"));
     }
-    http.announce(&[]);
+    http.announce(&Vec::from_iter(cluster.nodes()));
     systemd::notify("READY=1");
     print_line(format_args!("milena: ready after {} ms, data in {}", started.elapsed().as_millis(), dir.display()));
     print_line(format_args!("milena: bootstrap servers: {}", addresses.join(",")));

@@ -57,6 +57,14 @@ pub(super) fn admin_option(dir: &Path) -> String {
     format!("--command-config {}", dir.join(ADMIN_FILE).display())
 }
 
+/// The host that a node advertises to clients, which its certificate names.
+pub(super) fn client_host(settings: &Settings) -> String {
+    let lists = ["advertised.listeners", "listeners"].into_iter().filter_map(|key| settings.get(key));
+    let mut listeners = lists.flat_map(|list| list.value.split(','));
+    let host = listeners.find_map(|it| Some(it.trim().strip_prefix("CLIENT://")?.rsplit_once(':')?.0));
+    host.filter(|host| !host.is_empty()).unwrap_or("localhost").to_owned()
+}
+
 /// The shared settings of a local cluster, which need not exist yet.
 pub(super) fn cluster_settings(dir: &Path, mut sources: settings::Arguments) -> Result<Settings> {
     if sources.config.insert(dir.join(SERVER_FILE)).exists() {
