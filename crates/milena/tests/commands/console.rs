@@ -5,6 +5,7 @@ mod browser;
 mod outages;
 mod pages;
 mod records;
+mod schemas;
 mod site;
 mod tiers;
 mod webdriver;

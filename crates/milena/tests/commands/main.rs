@@ -25,6 +25,7 @@ mod restore;
 mod schemas;
 mod security;
 mod signals;
+mod subjects;
 mod telemetry;
 mod tiers;
 mod validation;

@@ -7,11 +7,12 @@ use super::*;
 #[ignore = "needs Chromium and chromedriver"]
 fn the_console_works_in_chromium() {
     let browser = Browser::start();
-    let (server, site) = Site::embedded(milena());
+    let (server, site) = Site::embedded(schemas::with_registry(milena()));
     watch_records_arrive(&browser, &server, &site);
     use_the_keyboard(&browser);
     reset_and_delete_a_group(&browser, &server, &site);
     cancel_and_continue_a_search(&browser, &server);
+    register_and_compare_schemas(&browser, &site);
     log_in_and_out(&browser);
     assert_eq!(browser.errors(), [Value::Null; 0]);
 
@@ -106,6 +107,22 @@ fn cancel_and_continue_a_search(browser: &Browser, server: &Server) {
     browser.click("#next");
     browser.wait_for_text("#records", "needle");
     browser.wait("$('progress').position == 1 && $('#scan').hidden && $('#next').hidden");
+}
+
+fn register_and_compare_schemas(browser: &Browser, site: &Site) {
+    browser.open(site, "/schemas");
+    browser.press("n");
+    browser.wait("document.activeElement.name == 'name'");
+    browser.press("s\t\t\t\"int\"\t\t\n");
+    browser.wait_for_text(".alert.ok", "compatible");
+    browser.click(".primary");
+    browser.wait_for_text("#schema", "int");
+    site.submit("/schemas/register", "subject=s&type=AVRO&schema=%22long%22");
+    browser.open(site, "/schemas/compare?subject=s");
+    browser.wait_for_text("[data-sign='+']", "long");
+    browser.eval("$('[name=old]').focus()").unwrap();
+    browser.press("v");
+    browser.wait_for_text("main", "The two versions are equal");
 }
 
 fn log_in_and_out(browser: &Browser) {
