@@ -6,6 +6,7 @@ mod execute;
 mod extent;
 mod plan;
 mod report;
+mod schemas;
 mod settings;
 mod target;
 

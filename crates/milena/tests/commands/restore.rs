@@ -122,6 +122,33 @@ fn fill(server: &Server) {
 }
 
 #[test]
+fn the_schemas_are_restored_once_and_never_mixed_with_others() {
+    let version = |subject: &str, seq: &str, id: i32| {
+        format!(r#"{{"keytype":"SCHEMA","subject":"{subject}","version":1,"magic":1{seq}}}|{{"id":{id}}}"#) + "\n"
+    };
+    let fill = |server: &Server, lines: &[String]| {
+        run(server, "topic create _schemas -p 1 -c cleanup.policy=compact");
+        produce(server, "_schemas -k |", &lines.concat());
+    };
+    let store = Store::new();
+    let old = store.options().start().unwrap();
+    let seq = r#","seq":1,"node":0"#;
+    fill(&old, &[version("a", "", 1), version("b", seq, 2), version("void", seq, 2), version("a", "", 3)]);
+    store.await_backup(false);
+    let source = store.await_backup(false)["incarnation"].take();
+    let restore = store.restore(&format!("--force --execute --source {}", source.as_str().unwrap()));
+    drop(old);
+
+    let new = store.options().start().unwrap();
+    fill(&new, &[version("own", "", 2)]);
+    assert_output(&new, &restore, 1, "has schemas of its own");
+    run(&new, "topic delete _schemas");
+    assert_eq!(run_json(&new, &restore)["schema_versions"], 2);
+    assert_eq!(run_json(&new, &restore)["schema_versions"], 0);
+    assert_eq!(run(&new, r"consume _schemas --from beginning -e -f %k|%s\n"), version("b", "", 2) + &version("a", "", 3));
+}
+
+#[test]
 fn a_cluster_whose_disks_are_destroyed_is_restored_and_its_groups_resume() {
     let store = Store::new();
     let old = store.options().set("log.retention.ms", "-1").start().unwrap();

@@ -34,6 +34,9 @@ pub async fn run(plan: &mut Plan<'_>, bucket: &Bucket, target: &Target<'_>, outp
         progress.add(1);
     }
     progress.end();
+    if let Some(topic) = plan.topics.iter_mut().find(|topic| topic.takes_schemas()) {
+        plan.schemas.apply(bucket, target.admin).await.unwrap_or_else(|error| topic.fail(&error));
+    }
 
     let restoring: Vec<_> = plan.topics.iter_mut().filter(|topic| topic.is_restoring()).collect();
     let mut progress = Progress::new(restoring.iter().map(|it| it.extents.len() as u64).sum(), "partitions online");

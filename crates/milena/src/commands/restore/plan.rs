@@ -8,6 +8,7 @@ use milena_cli::commands::cluster::restore::Arguments;
 use milena_cli::failure::{self, NotFound};
 use milena_cli::output::Progress;
 use milena_log::counted;
+use milena_metadata::SCHEMAS_TOPIC;
 use milena_operations::abbreviate;
 use milena_protocol::Uuid;
 use milena_remote::backup::{Backup, PRODUCER_ID_STEP, TopicBackup};
@@ -16,6 +17,7 @@ use milena_remote::segment::TopicIdPartition;
 
 use super::bucket::{Bucket, is_named};
 use super::extent::Extent;
+use super::schemas::Schemas;
 use super::settings::Missing;
 use super::target::Target;
 
@@ -62,6 +64,11 @@ impl TopicPlan {
         self.error.is_none() && matches!(self.action, Action::Restore | Action::Resume)
     }
 
+    /// Whether it is the registry's topic, and gets its records from the backup.
+    pub fn takes_schemas(&self) -> bool {
+        self.name == SCHEMAS_TOPIC && self.error.is_none() && !self.topic.is_tiered
+    }
+
     pub fn fail(&mut self, error: &anyhow::Error) {
         self.error.get_or_insert_with(|| failure::message(error));
     }
@@ -74,6 +81,7 @@ pub struct Plan<'a> {
     /// The configs of `--set`, which may differ from those of an interrupted run.
     pub overrides: &'a [(String, String)],
     pub settings: Missing,
+    pub schemas: Schemas,
     /// The topics with objects that are in no backup and were not chosen.
     pub unlisted: Vec<String>,
     pub warnings: Vec<String>,
@@ -109,6 +117,12 @@ impl<'a> Planner<'a> {
             progress.add(topic.topic.log_start_offsets.len() as u64);
         }
         progress.end();
+        if let Some((source, topic)) = self.source.zip(plan.topics.iter_mut().find(|it| it.takes_schemas())) {
+            match Schemas::plan(source, self.bucket, self.target).await {
+                Ok(schemas) => plan.schemas = schemas,
+                Err(error) => topic.fail(&error),
+            }
+        }
         if let Some(source) = self.source.filter(|_| !self.arguments.topics.is_empty()) {
             // An untiered topic that exists may be the new cluster's own.
             let restored = plan.topics.iter().filter(|it| it.topic.is_tiered || it.action != Action::Skip);

@@ -7,6 +7,7 @@ use milena_cli::commands::cluster::DRY_RUN;
 use milena_cli::failure::Multiple;
 use milena_cli::output::{Output, Table};
 use milena_log::counted;
+use milena_metadata::SCHEMAS_TOPIC;
 use milena_operations::abbreviate;
 use serde_json::json;
 
@@ -28,6 +29,9 @@ pub fn print_plan(plan: &Plan<'_>, output: Output) {
         counted(plan.settings.quotas.len() as u64, "quota", "quotas"),
         counted(plan.settings.group_configs.len() as u64, "group", "groups")
     ));
+    if let versions @ 1.. = plan.schemas.versions() {
+        output.note(&format!("to add to the registry: {}", counted(versions as u64, "schema version", "schema versions")));
+    }
     not_restored(plan).iter().for_each(|line| output.note(&format!("not restored: {line}")));
     warnings(plan).iter().for_each(|line| output.note(&format!("warning: {line}")));
 }
@@ -47,6 +51,7 @@ pub fn finish(plan: &Plan<'_>, is_requested: bool, is_executed: bool, output: Ou
             "acls": plan.settings.acls.len(),
             "quotas": plan.settings.quotas.len(),
             "group_configs": plan.settings.group_configs.len(),
+            "schema_versions": plan.schemas.versions(),
             "not_restored": not_restored(plan),
             "warnings": warnings(plan),
             "errors": errors,
@@ -110,7 +115,9 @@ fn not_restored(plan: &Plan<'_>) -> Vec<String> {
             .enumerate()
             .map(|(index, it)| format!("{}-{index} from offset {}", topic.name, it.offsets.end))
     });
-    let untiered = plan.topics.iter().filter(|it| !it.topic.is_tiered).map(|it| it.name.clone());
+    let has_schemas = plan.source.is_some_and(|source| source.registry.is_some());
+    let has_records = |it: &TopicPlan| it.topic.is_tiered || (has_schemas && it.takes_schemas());
+    let untiered = plan.topics.iter().filter(|it| !has_records(it)).map(|it| it.name.clone());
     let users = plan.source.iter().flat_map(|source| source.users.clone());
     let lists = [
         ("the uncopied tail of each partition", tails.collect()),
@@ -121,6 +128,9 @@ fn not_restored(plan: &Plan<'_>) -> Vec<String> {
     let lists = lists.into_iter().filter(|(_, items)| !items.is_empty());
     let mut lines: Vec<_> = lists.map(|(title, items)| format!("{title}: {}", abbreviate(items))).collect();
     lines.extend(plan.settings.omitted.iter().map(|it| (*it).to_owned()));
+    if has_schemas && plan.topics.iter().all(|it| it.name != SCHEMAS_TOPIC) {
+        lines.push(format!("the schemas, unless --topic names {SCHEMAS_TOPIC}"));
+    }
     lines.push("users' passwords, delegation tokens, broker configs and transactional ids".to_owned());
     lines
 }
