@@ -2,7 +2,7 @@
 
 use indexmap::IndexMap;
 
-use super::logical::Logical;
+use super::logical::{Logical, sign_extend};
 use super::model::{Field, Kind, TypeId};
 use super::{Avro, read_long, write_bytes, write_long};
 use crate::json_value::{Json, Object};
@@ -134,6 +134,7 @@ impl Writer<'_> {
 
     fn scalar(&mut self, value: &Json, id: TypeId) -> Option<()> {
         let logical = self.avro.logical_types[id.0].filter(|_| !self.in_default);
+        let is_decimal = matches!(self.avro.logical_types[id.0], Some(Logical::Decimal { .. }));
         let integer = || value.as_i64().or_else(|| logical?.parse_integer(value.as_str()?));
         let special = value.as_str().filter(|text| ["NaN", "Infinity", "-Infinity"].contains(text));
         let float = value.as_number().or(special);
@@ -150,8 +151,9 @@ impl Writer<'_> {
                 out.extend(float?.parse::<f64>().ok().filter(|it| it.is_finite() || special.is_some())?.to_le_bytes());
             }
             (Kind::String, Json::String(text)) => write_bytes(text.as_bytes(), out),
-            (Kind::Bytes, _) => write_bytes(&bytes(value, logical, None)?, out),
-            (&Kind::Fixed(size), _) => out.extend(bytes(value, logical, Some(size)).filter(|it| it.len() == size)?),
+            (Kind::Bytes, _) => write_bytes(&bytes(value, logical)?, out),
+            (&Kind::Fixed(size), _) if is_decimal => out.extend(sign_extend(&bytes(value, logical)?, size)?),
+            (&Kind::Fixed(size), _) => out.extend(bytes(value, logical).filter(|it| it.len() == size)?),
             (Kind::Enum { symbols, .. }, Json::String(symbol)) => write_long(symbols.get_index_of(symbol)? as i64, out),
             _ => return None,
         }
@@ -181,8 +183,8 @@ impl Writer<'_> {
 }
 
 /// The text of a logical type, or else a string with a character for each byte.
-fn bytes(value: &Json, logical: Option<Logical>, size: Option<usize>) -> Option<Vec<u8>> {
-    let parsed = logical.and_then(|logical| logical.parse_bytes(value.as_str().or(value.as_number())?, size));
+fn bytes(value: &Json, logical: Option<Logical>) -> Option<Vec<u8>> {
+    let parsed = logical.and_then(|logical| logical.parse_bytes(value.as_str().or(value.as_number())?));
     if parsed.is_some() || matches!(logical, Some(Logical::Decimal { .. })) {
         return parsed;
     }

@@ -1,7 +1,7 @@
 //! Avro's logical types as text. No conversion rounds: a value that has no exact text, or the reverse, gives `None`.
 
 use bigdecimal::BigDecimal;
-use bigdecimal::num_bigint::{BigInt, Sign};
+use bigdecimal::num_bigint::BigInt;
 use jiff::civil::DateTime;
 use jiff::{SignedDuration, Timestamp};
 
@@ -60,8 +60,12 @@ impl Logical {
             (Kind::Long, "timestamp-millis") => Self::Temporal(Temporal::Timestamp, MILLISECOND),
             (Kind::Long, "timestamp-micros") => Self::Temporal(Temporal::Timestamp, MICROSECOND),
             (Kind::Long, "timestamp-nanos") => Self::Temporal(Temporal::Timestamp, 1),
-            (Kind::Long, "local-timestamp-millis" | "Timestamp") => Self::Temporal(Temporal::LocalTimestamp, MILLISECOND),
-            (Kind::Long, "local-timestamp-micros" | "MicroTimestamp") => Self::Temporal(Temporal::LocalTimestamp, MICROSECOND),
+            (Kind::Long, "local-timestamp-millis" | "Timestamp") => {
+                Self::Temporal(Temporal::LocalTimestamp, MILLISECOND)
+            }
+            (Kind::Long, "local-timestamp-micros" | "MicroTimestamp") => {
+                Self::Temporal(Temporal::LocalTimestamp, MICROSECOND)
+            }
             (Kind::Long, "local-timestamp-nanos" | "NanoTimestamp") => Self::Temporal(Temporal::LocalTimestamp, 1),
             _ => return None,
         })
@@ -119,16 +123,13 @@ impl Logical {
         }
     }
 
-    /// `size` is that of a fixed type.
-    pub(super) fn parse_bytes(self, text: &str, size: Option<usize>) -> Option<Vec<u8>> {
+    pub(super) fn parse_bytes(self, text: &str) -> Option<Vec<u8>> {
         match self {
             Self::Decimal { precision, scale } => {
-                let size = Some(size.unwrap_or(0)).filter(|size| (*size as u64).max(scale as u64) <= MAX_DIGITS)?;
-                let number = parse_decimal(text)?;
-                let scaled = Some(number.with_scale(scale)).filter(|it| *it == number && it.digits() <= precision as u64)?;
-                let padding = if scaled.sign() == Sign::Minus { 0xff } else { 0 };
-                let bytes = scaled.into_bigint_and_exponent().0.to_signed_bytes_be();
-                Some([vec![padding; size.saturating_sub(bytes.len())], bytes].concat())
+                let number = parse_decimal(text).filter(|_| scale as u64 <= MAX_DIGITS)?;
+                let scaled =
+                    Some(number.with_scale(scale)).filter(|it| *it == number && it.digits() <= precision as u64)?;
+                Some(scaled.into_bigint_and_exponent().0.to_signed_bytes_be())
             }
             Self::BigDecimal => {
                 let (unscaled, scale) = parse_decimal(text)?.into_bigint_and_exponent();
@@ -141,6 +142,13 @@ impl Logical {
             Self::Temporal(..) => None,
         }
     }
+}
+
+/// Pads a decimal to the size of its fixed type.
+pub(super) fn sign_extend(unscaled: &[u8], size: usize) -> Option<Vec<u8>> {
+    let count = size.checked_sub(unscaled.len()).filter(|count| *count as u64 <= MAX_DIGITS)?;
+    let padding = if matches!(unscaled, [0x80..=0xff, ..]) { 0xff } else { 0 };
+    Some([&vec![padding; count], unscaled].concat())
 }
 
 fn decimal(unscaled: &[u8], scale: i64) -> Option<BigDecimal> {

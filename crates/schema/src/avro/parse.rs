@@ -60,7 +60,7 @@ impl<'j> Parser<'j> {
             Json::String(name) => name,
             _ => match json.get("type") {
                 Some(Json::String(name)) => name,
-                Some(inner) if !self.is_strict => return self.any_type(inner, namespace),
+                Some(inner) if !self.is_strict => return self.wrapped(json, inner, namespace),
                 _ => return invalid("a type must be a name, a union, or an object whose \"type\" is a string"),
             },
         };
@@ -74,6 +74,16 @@ impl<'j> Parser<'j> {
             },
         };
         Ok(self.add(kind, properties(json, TYPE_ATTRIBUTES)))
+    }
+
+    /// The properties of `outer`, such as a logical type, apply to a type that is defined inside it.
+    fn wrapped(&mut self, outer: &Json, inner: &'j Json, namespace: &str) -> Result<TypeId> {
+        let known = self.types.len();
+        let id = self.any_type(inner, namespace)?;
+        if id.0 >= known {
+            self.types[id.0].properties.extend(properties(outer, TYPE_ATTRIBUTES));
+        }
+        Ok(id)
     }
 
     fn union(&mut self, branches: &'j [Json], namespace: &str) -> Result<TypeId> {
@@ -119,7 +129,9 @@ impl<'j> Parser<'j> {
     fn check_name(&self, name: &str) -> Result<()> {
         let starts_well = name.starts_with(|c: char| c.is_alphabetic() || c == '_');
         if self.is_strict && !(starts_well && name.chars().all(|c| c.is_alphanumeric() || c == '_')) {
-            return invalid(format!("the name {name:?} must start with a letter or _, and have only letters, digits and _"));
+            return invalid(format!(
+                "the name {name:?} must start with a letter or _, and have only letters, digits and _"
+            ));
         }
         Ok(())
     }
@@ -222,6 +234,7 @@ impl<'j> Parser<'j> {
             None | Some("ascending") => None,
             Some("descending") => Some("descending"),
             Some("ignore") => Some("ignore"),
+            Some(_) if !self.is_strict => None,
             Some(_) => return invalid("\"order\" must be ascending, descending or ignore"),
         };
         Ok(Field {

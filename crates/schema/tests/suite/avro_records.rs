@@ -8,7 +8,9 @@ fn avro(schema: &str) -> Codec {
 
 fn logical(base: &str, name: &str) -> Codec {
     let attribute = if name.contains('.') { "connect.name" } else { "logicalType" };
-    avro(&format!(r#"{{"type": "{base}", "{attribute}": "{name}", "name": "F", "size": 16, "precision": 30, "scale": 2}}"#))
+    avro(&format!(
+        r#"{{"type": "{base}", "{attribute}": "{name}", "name": "F", "size": 16, "precision": 30, "scale": 2}}"#
+    ))
 }
 
 fn encode(codec: &Codec, json: &str) -> Vec<u8> {
@@ -66,7 +68,10 @@ fn no_time_is_rounded_and_no_offset_is_dropped_or_guessed() {
 fn schemas_that_java_accepts_convert_records() {
     let chain = format!("{}null{}", r#"{"n":"#.repeat(200), "}".repeat(200));
     for (schema, json) in [
-        (r#"{"type": "record", "name": "my-db.1.R", "fields": [{"name": "größe-1", "type": "int"}]}"#, r#"{"größe-1":1}"#),
+        (
+            r#"{"type": "record", "name": "my-db.1.R", "fields": [{"name": "größe-1", "type": "int"}]}"#,
+            r#"{"größe-1":1}"#,
+        ),
         ("// a\n[\"null\", /* b */ \"float\"]", "-0.0"),
         (r#"{"type": "error", "name": "E", "fields": []}"#, "{}"),
         (r#"{"type": "enum", "name": "E", "symbols": ["N/A"]}"#, r#""N/A""#),
@@ -101,5 +106,16 @@ fn decoding_and_the_brokers_check_agree() {
             Ok(json) => assert_eq!(checked.map(|()| readable(&codec, &record)).unwrap(), json),
             Err(cause) => [checked, codec.decode(&record).map(drop)].into_iter().for_each(|it| assert_fails(it, cause)),
         }
+    }
+}
+
+#[test]
+fn a_loosely_written_decimal_is_a_decimal() {
+    let decimal = r#""logicalType": "decimal", "precision": 4, "scale": 2"#;
+    let fixed = r#""type": "fixed", "name": "F", "size": 2"#;
+    for base in [r#""type": {"type": "bytes"}"#, fixed, &format!(r#""type": {{{fixed}}}"#)] {
+        let field = format!(r#"{{"name": "x", "type": {{{base}, {decimal}}}, "default": "\u00ff", "order": null}}"#);
+        let codec = avro(&format!(r#"{{"type": "record", "name": "R", "fields": [{field}]}}"#));
+        assert_eq!(readable(&codec, &encode(&codec, "{}")), r#"{"x":"-0.01"}"#);
     }
 }
