@@ -74,7 +74,8 @@ impl Protobuf {
             (1..count).try_fold(outermost, |outer, _| self.nested(outer, next()?))
         });
         let id = id.filter(|&id| self.model.is_own(id));
-        let id = id.ok_or_else(|| SchemaError::record("the header names a message type that the schema does not have"))?;
+        let id =
+            id.ok_or_else(|| SchemaError::record("the header names a message type that the schema does not have"))?;
         Ok(Self { id, ..self.clone() })
     }
 
@@ -109,13 +110,24 @@ impl Protobuf {
         occurrences::check_count(held)?;
         occurrences.check_required(&self.model[id])?;
         by_field(&occurrences.known).try_for_each(|(field, run)| {
-            let checked = elements(field, run, &mut |_, parts| match field.kind {
+            let checked = elements(field, run, &mut |raw, parts| match field.kind {
                 Kind::Message(inner) => self.check_message(inner, parts, depth, held),
-                _ => Ok(()),
+                _ => check_required_enum(&self.model, field, raw.bits),
             });
             checked.map_err(|error| in_field(field, &error))
         })
     }
+}
+
+/// A parser drops a number that a proto2 enum lacks, and then fails if the field is required.
+fn check_required_enum(model: &Model, field: &Field, bits: u64) -> Result<()> {
+    let Kind::Enum(index) = field.kind else { return Ok(()) };
+    let enumeration = &model.enums[index];
+    let number = bits as i32;
+    if field.is_required() && enumeration.is_proto2 && enumeration.name_of(number).is_none() {
+        return Err(SchemaError::Record(format!("the enum {} has no value {number}", model.type_name(field.kind))));
+    }
+    Ok(())
 }
 
 fn descend(depth: usize) -> Result<usize> {

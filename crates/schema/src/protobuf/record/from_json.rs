@@ -6,7 +6,7 @@ use base64::Engine;
 use bigdecimal::BigDecimal;
 
 use super::well_known::{Form, has_null, packed_type};
-use super::{descend, in_field, missing};
+use super::{check_required_enum, descend, in_field, missing};
 use crate::json_value::{Json, Object};
 use crate::protobuf::descriptor::BASE64;
 use crate::protobuf::model::{Field, Kind, MessageId, MessageType, Model};
@@ -62,13 +62,21 @@ impl<'m> Encoder<'m> {
         Ok(())
     }
 
-    fn match_fields<'j>(self, id: MessageId, object: &'j Object, ignored: &[&str]) -> Result<BTreeMap<u32, (&'m Field, &'j Json)>> {
+    fn match_fields<'j>(
+        self,
+        id: MessageId,
+        object: &'j Object,
+        ignored: &[&str],
+    ) -> Result<BTreeMap<u32, (&'m Field, &'j Json)>> {
         let message = &self.model[id];
         let mut fields = BTreeMap::new();
         let mut oneofs = BTreeMap::new();
         for (name, value) in object.iter().filter(|(name, _)| !ignored.contains(&name.as_str())) {
             let Some(field) = message.field_named(name) else {
-                return Err(SchemaError::Record(format!("unrecognized field name '{name:.200}' in {}", self.model.name(id))));
+                return Err(SchemaError::Record(format!(
+                    "unrecognized field name '{name:.200}' in {}",
+                    self.model.name(id)
+                )));
             };
             if *value == Json::Null && (field.is_repeated() || !has_null(self.model, field.kind)) {
                 continue;
@@ -146,6 +154,7 @@ impl<'m> Encoder<'m> {
             }
             (kind, _) => bits = self.bits(kind, value).ok_or_else(|| mismatch(self.model.type_name(kind), value))?,
         }
+        check_required_enum(self.model, field, bits)?;
         let raw = Raw { wire_type: field.wire_type, bits, bytes: &contents };
         if field.is_packed {
             raw.write_untagged(out);

@@ -50,7 +50,7 @@ impl Decoder<'_> {
     fn read<'r>(&mut self, message: &'r MessageType, parts: &[&'r [u8]]) -> Result<Occurrences<'r>> {
         let fields = Occurrences::read(message, parts)?;
         self.has_unknown_fields |= fields.has_unknown;
-        fields.check_required(message).map(|()| fields)
+        Ok(fields)
     }
 
     fn message(&mut self, id: MessageId, parts: &[&[u8]]) -> Result<()> {
@@ -76,7 +76,7 @@ impl Decoder<'_> {
     fn members(&mut self, message: &MessageType, fields: &Occurrences<'_>) -> Result<()> {
         let mut numbers = message.implicit.clone();
         numbers.extend(by_field(&fields.known).filter(|(field, _)| field.has_presence).map(|(field, _)| field.number));
-        numbers.sort_unstable();
+        numbers.sort_by_cached_key(|&number| (message.field(number).extension_name().is_some(), number));
         for number in numbers {
             let field = message.field(number);
             self.key(&field.name);
@@ -106,7 +106,7 @@ impl Decoder<'_> {
         self.key("@type");
         self.string(&url);
         match packed_type(self.model, &url) {
-            Some(id) if Form::of(self.model, id) == Form::Object => {
+            Some(id) if Form::of(self.model, id) == Form::Object && self.model.name(id) != "google.protobuf.Empty" => {
                 let message = &self.model[id];
                 let fields = self.read(message, &[contents.bytes])?;
                 self.members(message, &fields)
@@ -184,6 +184,9 @@ impl Decoder<'_> {
                 "nan" => self.string("NaN"),
                 "inf" => self.string("Infinity"),
                 "-inf" => self.string("-Infinity"),
+                text if scalar.is_float() => {
+                    self.write(&Value::from(text.parse::<f64>().expect("it is a printed float")))
+                }
                 text => self.json.push_str(text),
             },
         }

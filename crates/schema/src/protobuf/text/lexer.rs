@@ -55,6 +55,10 @@ impl<'t> Lexer<'t> {
         let text = skip_comments(self.rest);
         let length = match text.as_bytes() {
             [quote @ (b'"' | b'\''), body @ ..] => string_length(*quote, body),
+            // Formatters remove the space between a label and a qualified name.
+            _ if ["optional.", "required.", "repeated."].iter().any(|label| text.starts_with(label)) => {
+                "optional".len()
+            }
             [first, ..] if is_word_byte(first) => text.bytes().take_while(is_word_byte).count(),
             _ => text.chars().next().map_or(0, char::len_utf8),
         };

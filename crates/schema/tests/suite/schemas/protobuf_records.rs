@@ -5,6 +5,7 @@ use prost_reflect::prost::encoding::bytes::encode as encode_field;
 
 use super::protobuf::{schema, with_syntax};
 use super::{quoted, rows};
+use crate::files::assert_fails;
 
 fn codec(text: &str) -> Codec {
     Codec::new(Format::Protobuf, &with_syntax(text), Vec::new()).expect(text)
@@ -93,7 +94,6 @@ fn repeated_occurrences_are_merged_and_invalid_records_are_reported() {
         2500000000 1a0161 | {'s':'a'}
         3206 0801 0a020203 | [1,2,3]
         320c 120412020801 120412020802 | 'm':{'0':{'id':2}}
-        1200 | r: the required field id is missing
         0a00 | big_int: the wire type
         1a01ff | s: the string is not UTF-8
         1affffffff0f | truncated
@@ -114,7 +114,9 @@ fn indexes_count_the_messages_in_the_text() {
         "message A { map<int32, A> m = 1; enum E {} message X {} message Y {} }
         message B { message MEntry { option map_entry = true; int32 key = 1; B value = 2; } message X {} }",
     );
-    for [indexes, name] in rows("00|A\n0202|B\n040000|A.X\n040002|A.Y\n040004|A.Y\n040202|B.X\n040200|\n040006|\n0204|\n01|") {
+    for [indexes, name] in
+        rows("00|A\n0202|B\n040000|A.X\n040002|A.Y\n040004|A.Y\n040202|B.X\n040200|\n040006|\n0204|\n01|")
+    {
         let record = bytes(&format!("0000000001{indexes}"));
         let found = codec.record_name(Frame::parse(&record, None).unwrap().unwrap());
         assert_eq!(found.ok().flatten().unwrap_or_default(), name, "{indexes}");
@@ -132,4 +134,21 @@ fn a_record_has_up_to_100_levels() {
     let deepest = (1..100).fold(Vec::new(), |inner, _| wrap(inner));
     assert_eq!(encode(&codec, &decode(&codec, &deepest).unwrap()).unwrap(), deepest);
     assert!(decode(&codec, &wrap(deepest)).unwrap_err().to_string().contains("100 levels"));
+}
+
+#[test]
+fn a_record_that_java_cannot_parse_is_shown_but_neither_copied_nor_valid() {
+    let codec =
+        codec("syntax = 'proto2'; message M { optional R r = 1; } message R { required E e = 1; } enum E { A = 1; }");
+    for [hex, json, cause] in rows(
+        "0a00 | {'r':{}} | r: the required field e is missing
+        0a020802 | {'r':{'e':2}} | r: e: the enum E has no value 2",
+    ) {
+        let record = bytes(&format!("0000000001 00 {hex}"));
+        let decoded = codec.decode_text(&record, None, LogicalTypes::Underlying).unwrap();
+        assert_eq!(decoded.json, quoted(json));
+        assert_fails(codec.encode_copy(&decoded.json, &decoded.origin), cause);
+        assert_fails(codec.check(Frame::parse(&record, None).unwrap().unwrap()), cause);
+    }
+    assert_eq!(decode(&codec, &encode(&codec, "{'r':{'e':1}}").unwrap()), Ok(quoted("{'r':{'e':'A'}}")));
 }
