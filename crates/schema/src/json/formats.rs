@@ -17,7 +17,7 @@ pub(super) fn is_valid(format: &str, text: &str) -> bool {
         "hostname" => is_hostname(text),
         "ipv4" => text.parse::<Ipv4Addr>().is_ok(),
         "ipv6" => text.parse::<Ipv6Addr>().is_ok(),
-        "uri" => is_uri_text(text) && url::Url::parse(text).is_ok(),
+        "uri" => is_uri_text(text) && text.split_once(':').is_some_and(|(scheme, _)| is_scheme(scheme)),
         "uri-reference" => is_uri_text(text),
         "uuid" => parse_uuid(text).is_some(),
         "json-pointer" => is_pointer(text),
@@ -66,6 +66,10 @@ fn is_mail_host(text: &str) -> bool {
 fn is_hostname(text: &str) -> bool {
     let is_label = |it: &str| (1..=63).contains(&it.len()) && consists_of(it, "-") && it.trim_matches('-') == it;
     text.len() <= 253 && text.strip_suffix('.').unwrap_or(text).split('.').all(is_label)
+}
+
+fn is_scheme(text: &str) -> bool {
+    text.starts_with(|c: char| c.is_ascii_alphabetic()) && consists_of(text, "+-.")
 }
 
 fn is_uri_text(text: &str) -> bool {

@@ -12,6 +12,8 @@ use crate::{Result, SchemaError};
 const MAX_PATTERN_BYTES: usize = 16 << 10;
 /// Ordinary patterns compile within the first of these sizes. The last is the limit.
 const COMPILED_BYTES: [usize; 3] = [32 << 10, 1 << 20, 10 << 20];
+/// Each such number of counts and Unicode classes in a pattern gets an equal share of the limit.
+const PARTS_PER_SHARE: usize = 8;
 /// Maximum sum of those sizes for one schema.
 const MAX_CACHED_BYTES: usize = 32 << 20;
 /// Maximum product of that size and the length of a text. A match cannot be interrupted.
@@ -34,6 +36,7 @@ struct Cache {
 
 struct Compiled {
     regex: Regex,
+    bytes: usize,
     max_text_bytes: u64,
 }
 
@@ -43,9 +46,14 @@ impl Patterns {
         let compiled = self.0.lock().get(pattern, text.contains(LINE_BREAKS))?;
         if text.len() as u64 > compiled.max_text_bytes {
             let limit = compiled.max_text_bytes;
-            return Err(SchemaError::Record(format!("the pattern {pattern:.100} is too complex for more than {limit} bytes")));
+            return Err(SchemaError::Record(format!(
+                "the pattern {pattern:.100} is too complex for more than {limit} bytes"
+            )));
         }
-        compiled.regex.is_match(text).map_err(|error| SchemaError::Record(format!("the pattern {pattern:.100}: {error}")))
+        compiled
+            .regex
+            .is_match(text)
+            .map_err(|error| SchemaError::Record(format!("the pattern {pattern:.100}: {error}")))
     }
 }
 
@@ -58,20 +66,32 @@ impl Cache {
         if self.bytes > MAX_CACHED_BYTES {
             *self = Self::default();
         }
-        let regex = translate(pattern, has_line_breaks).map_err(|error| invalid(pattern, &error)).and_then(|text| {
-            let rescans = RESCANNING.iter().any(|construct| pattern.contains(construct));
-let mut build = |bytes: usize| {
-                self.bytes += bytes;
-                let max_text_bytes = (MAX_WORK / bytes as u64).min(if rescans { MAX_RESCANNED_BYTES } else { u64::MAX });
-let regex = RegexBuilder::new(&text).delegate_size_limit(bytes).build();
-regex.map(|regex| Compiled { regex, max_text_bytes }).map_err(|error| invalid(pattern, &error))
-            };
-            let [small, medium, large] = COMPILED_BYTES;
-            build(small).or_else(|_| build(medium)).or_else(|_| build(large)).map(Arc::new)
-        });
+        let regex = compile(pattern, has_line_breaks).map(Arc::new);
+        self.bytes += regex.as_ref().map_or(COMPILED_BYTES[0], |compiled| compiled.bytes);
         self.compiled[variant].insert(pattern.to_owned(), regex.clone());
         regex
     }
+}
+
+fn compile(pattern: &str, has_line_breaks: bool) -> Result<Compiled> {
+    let text = translate(pattern, has_line_breaks).map_err(|error| invalid(pattern, &error))?;
+    let [small, medium, large] = COMPILED_BYTES;
+    let rescans = RESCANNING.iter().any(|construct| pattern.contains(construct));
+    // The engine limits each part, such as a look-ahead, on its own. Counts and Unicode classes make a part large.
+    let large_parts: usize = ["{", r"\p", r"\P"].iter().map(|start| pattern.matches(start).count()).sum();
+    let shares = 1 + large_parts / PARTS_PER_SHARE;
+    let build = |text: &str, bytes: usize| -> Result<Compiled> {
+        let share = bytes.min(large / shares);
+        let regex =
+            RegexBuilder::new(text).delegate_size_limit(share).build().map_err(|error| invalid(pattern, &error))?;
+        let max_text_bytes = (MAX_WORK / bytes as u64).min(if rescans { MAX_RESCANNED_BYTES } else { u64::MAX });
+        Ok(Compiled { regex, bytes: share * shares, max_text_bytes })
+    };
+    build(&text, small)
+        .or_else(|_| build(&text, medium))
+        // An automaton for `\p{L}{1,255}` has 255 copies of the class. Before a look-ahead, the engine counts instead.
+        .or_else(|_| build(&format!(r"(?:{text})(?![^\s\S])"), medium))
+        .or_else(|_| build(&text, large))
 }
 
 /// Accepts what is valid in Java, even if it cannot be compiled here.
@@ -88,7 +108,9 @@ fn translate(pattern: &str, has_line_breaks: bool) -> Result<String, PatternErro
     }
     match translate_pattern(pattern, has_line_breaks) {
         // The engine knows JavaScript's `\p{Letter}` and `\u{e9}`.
-        Err(_) if [r"\p{", r"\P{", r"\u{"].iter().any(|it| pattern.contains(it)) && Expr::parse_tree(pattern).is_ok() => {
+        Err(_)
+            if [r"\p{", r"\P{", r"\u{"].iter().any(|it| pattern.contains(it)) && Expr::parse_tree(pattern).is_ok() =>
+        {
             Ok(pattern.to_owned())
         }
         translated => translated,

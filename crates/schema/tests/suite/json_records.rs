@@ -50,3 +50,10 @@ fn endless_and_exponential_checks_are_errors_even_under_not() {
     let deep = format!("{}{}", "[".repeat(200), "]".repeat(200));
     assert!(codec(json!({ "items": again })).encode_text(&deep).is_ok());
 }
+
+#[test]
+fn the_parts_of_a_pattern_share_its_size_limit() {
+    let parts = |count| codec(json!({ "pattern": "(?!a{20000})".repeat(count) })).encode(&json!(""));
+    assert!(parts(1).is_ok());
+    assert_fails(parts(1000), "compiling");
+}
