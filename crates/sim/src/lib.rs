@@ -24,6 +24,8 @@ mod network;
 mod process;
 /// Checks of the quorum's messages.
 mod quorum;
+/// Requests to the schema registry.
+mod registry;
 /// The thread that a run has to itself, with its logs and panics.
 mod runner;
 /// Hosts, faults and the passing of time.
@@ -36,6 +38,7 @@ pub use clients::ClientFactory;
 pub use machine::PORT;
 pub use network::LinkFault;
 pub use quorum::{CONTROLLER_PORT, QuorumStatus};
+pub use registry::Registry;
 pub use runner::{run, run_traced};
 pub use simulation::{ClientHost, Connection, Crash, Simulation};
 pub use trace::Trace;

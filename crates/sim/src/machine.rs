@@ -19,6 +19,7 @@ use crate::clock::HostClock;
 use crate::network::Interface;
 use crate::process::Process;
 use crate::quorum::CLUSTER_ID;
+use crate::registry::Registry;
 use crate::trace::Trace;
 
 /// The port of every broker's client listener.
@@ -42,6 +43,7 @@ pub(crate) struct Machine {
     pub(crate) disk: SimDisk,
     interface: Arc<Interface>,
     pub(crate) store: MemoryStore,
+    pub(crate) registry: Registry,
     pub(crate) state: Cell<NodeState>,
     /// The current process's SIGTERM.
     pub(crate) stop: RefCell<Rc<Notify>>,
@@ -69,6 +71,7 @@ impl Machine {
             disk,
             interface: Arc::new(interface),
             store,
+            registry: Registry::default(),
             state: Cell::new(NodeState::Down),
             stop: RefCell::default(),
             may_fail: Cell::new(false),
@@ -128,6 +131,7 @@ impl Machine {
             biased;
             error = node.failed() => return Err(error.into()),
             () = stop.notified() => self.state.set(NodeState::Stopping),
+            never = self.registry.serve(node.registry()) => match never {},
         }
         node.stop().await
     }

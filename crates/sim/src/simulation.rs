@@ -27,6 +27,7 @@ use crate::machine::{Machine, NodeState, PORT};
 use crate::network::{Interface, LinkFault, Network, SharedNetwork};
 use crate::process::Process;
 use crate::quorum::QuorumStatus;
+use crate::registry::Registry;
 use crate::trace::Trace;
 
 /// A crash happens in one of this many next disk steps, or after this time if the disk is idle.
@@ -133,6 +134,11 @@ impl Simulation {
     /// A node's disk.
     pub fn disk(&self, name: &str) -> &SimDisk {
         &self.machines[name].disk
+    }
+
+    /// A broker's schema registry. Each process starts it at the first request.
+    pub fn registry(&self, name: &str) -> Registry {
+        self.machines[name].registry.clone()
     }
 
     /// The object store that all nodes share.

@@ -12,6 +12,7 @@ use milena_testkit::seeds;
 
 use crate::history::{INVOICES, ORDERS, PAYMENTS};
 use crate::load::{Load, SETTINGS, pause};
+use crate::registry::load::RegistryLoad;
 use crate::share::{self, ShareLoad};
 use crate::topology::{Node, Quorum, Topology};
 use crate::watcher::Watcher;
@@ -202,6 +203,22 @@ fn a_cluster_loses_nothing_under_faults_and_its_replicas_are_identical() {
 fn a_cluster_loses_nothing_under_faults_of_its_nodes_and_its_object_store() {
     for seed in seeds(4) {
         run(seed, |sim| drop(run_with_faults(sim, seed, 8, TIERED_TOPICS)));
+    }
+}
+
+#[test]
+fn the_schema_registry_gives_out_no_id_twice_and_no_stale_version_under_faults() {
+    for seed in seeds(4) {
+        run(seed, |sim| {
+            let mut cluster = Cluster::start(sim, seed, &[]);
+            let load = RegistryLoad::start(cluster.sim, cluster.topology.brokers);
+            for _ in 0..8 {
+                pause(cluster.sim, 1500);
+                cluster.inject_fault();
+            }
+            cluster.await_full_isr();
+            load.finish(cluster.sim);
+        });
     }
 }
 

@@ -8,6 +8,7 @@ mod failover;
 mod history;
 mod load;
 mod reauthentication;
+mod registry;
 mod repair;
 mod scenario;
 mod share;
