@@ -215,8 +215,21 @@ impl Codec {
         if let Some(own) = self.id().filter(|_| !is_own) {
             return Err(SchemaError::Record(format!("written with schema {}, not with {own}", frame.id)));
         }
-        let (schema, payload) = self.open(frame).map_err(|error| self.undecodable(&error))?;
-        self.decode_payload(&schema, payload, Some(frame.id), logical_types)
+        match self.open(frame) {
+            Ok((schema, payload)) => self.decode_payload(&schema, payload, Some(frame.id), logical_types),
+            Err(error) => self.decode_without_indexes(frame).ok_or_else(|| self.undecodable(&error)),
+        }
+    }
+
+    /// KafkaJS's serializer writes no message indexes. Such a record is decoded if its type is beyond doubt.
+    fn decode_without_indexes(&self, frame: Frame<'_>) -> Option<Decoded> {
+        const SECOND_TYPE: &[u8] = &[2, 2];
+        let Schema::Protobuf(message) = &self.schema else { return None };
+        if frame.header_rest.is_some() || frame.body.is_empty() || message.read_path(&mut &*SECOND_TYPE).is_ok() {
+            return None;
+        }
+        let decoded = self.decode_payload(&self.schema, frame.body, Some(frame.id), LogicalTypes::Underlying);
+        decoded.ok().filter(|decoded| !decoded.origin.has_unknown_fields)
     }
 
     /// The schema with the Protobuf message type that the frame names, and the payload.
@@ -226,7 +239,13 @@ impl Codec {
         Ok((Schema::Protobuf(message.read_path(indexes)?), frame.body))
     }
 
-    fn decode_payload(&self, schema: &Schema, bytes: &[u8], id: Option<SchemaId>, logical_types: LogicalTypes) -> Result<Decoded> {
+    fn decode_payload(
+        &self,
+        schema: &Schema,
+        bytes: &[u8],
+        id: Option<SchemaId>,
+        logical_types: LogicalTypes,
+    ) -> Result<Decoded> {
         if bytes.len() > MAX_RECORD_BYTES {
             return Err(SchemaError::Record(format!("records over {} MiB are not decoded", MAX_RECORD_BYTES >> 20)));
         }

@@ -120,3 +120,11 @@ fn a_deeply_nested_schema_is_an_error() {
     );
     assert_fails(compile("a.proto", option), "nested");
 }
+
+#[test]
+fn a_protobuf_record_without_indexes_is_decoded_only_if_its_type_is_certain() {
+    let codec = |more| compile("a.proto", format!("syntax = 'proto3'; message A {{ int32 n = 1; }} {more}")).unwrap();
+    assert_eq!(codec("").decode(b"\0\0\0\0\x01\x08\x07").unwrap(), json!({ "n": 7 }));
+    assert_fails(codec("").decode(b"\0\0\0\0\x01\x10\x07"), "message type");
+    assert_fails(codec("message B {}").decode(b"\0\0\0\0\x01\x08\x07"), "message type");
+}
