@@ -41,6 +41,7 @@ function communityCase(type) {
   return {
     topic,
     flags: [],
+    omitsIndexes: type === "PROTOBUF",
     async serialize() {
       const { id } = await registry.register({ type, schema: SCHEMAS[type] }, { subject: `${topic}-value` });
       return registry.encode(id, VALUE);
@@ -52,10 +53,10 @@ function communityCase(type) {
 async function write(kafka, cases) {
   const producer = kafka.producer();
   await producer.connect();
-  for (const { topic, flags, serialize } of cases) {
+  for (const { topic, flags, omitsIndexes, serialize } of cases) {
     const headers = {};
     await producer.send({ topic, messages: [{ value: await serialize(headers), headers, partition: 0 }] });
-    console.log(JSON.stringify({ topic, value: VALUE, flags }));
+    console.log(JSON.stringify({ topic, value: VALUE, flags, omitsIndexes }));
   }
   await producer.disconnect();
 }

@@ -83,7 +83,9 @@ def cases(url: str, conf: dict[str, Any]) -> list[Case]:
             {**flight, "fuel": Decimal(fuel)},
             {**shown, "fuel": fuel},
         ),
-        Case("bytes", AvroSerializer(writer, '"bytes"', conf=conf), AvroDeserializer(reader), b"\xff\x00", "\xff\x00"),
+        Case(
+            "bytes", AvroSerializer(writer, '"bytes"', conf=conf), AvroDeserializer(reader), b"\xffbytes", "\xffbytes"
+        ),
         Case(
             "json",
             JSONSerializer(json_schema, writer, conf=conf),

@@ -44,7 +44,8 @@ fn exchange(interpreter: &str, program: &Path, server: &mut Server) -> Result<()
         return Ok(());
     };
     let address = server.addr().to_string();
-    let phase = |name: &str, url: &str| system::output(Command::new(interpreter).arg(program).args([name, &address, url]));
+    let phase =
+        |name: &str, url: &str| system::output(Command::new(interpreter).arg(program).args([name, &address, url]));
     server.set("milena.registry.listener", "127.0.0.1:0")?;
     let url = restart(server)?;
     let cases = phase("write", &url)?;
@@ -84,6 +85,10 @@ fn copy_twice(binary: &Path, server: &Server, url: &str, case: &Value) -> Result
     milena("produce", &Vec::from_iter(flags.chain(["-p0"])), &case["value"].to_string())?;
     let stored = milena("consume", &["--from=0", "-e", r"--format=%{h:hex}:%{s:hex}\n"], "")?;
     let stored: Vec<_> = stored.lines().collect();
-    ensure!(stored == [stored[0]; 3], "the copies differ: {stored:?}");
+    let mut expected = stored[0].to_owned();
+    if case["omitsIndexes"] == true {
+        expected.insert_str(":0000000001".len(), "00");
+    }
+    ensure!(stored[1..] == [expected.as_str(); 2], "the copies differ: {stored:?}");
     Ok(())
 }
