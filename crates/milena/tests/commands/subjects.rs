@@ -135,6 +135,7 @@ fn records_use_the_built_in_registry_only_on_request() {
     let (mut broker, server) = start();
     let dir = TempDir::new().unwrap();
     run(&server, &format!("schema register t-value {}", save(&dir, "s.avsc", "\"string\"")));
+    run(&server, "topic create t");
     broker.start_again();
     produce(&server, "t --value-schema registry", "\"a\"\n");
     assert_eq!(run(&server, "consume t --from 0 -e --value-schema registry"), "\"a\"\n");
@@ -183,7 +184,7 @@ fn the_listener_keeps_idle_clients_and_rejects_web_pages() {
     assert!(idle.iter().rev().all(|stream| status(stream, "GET /", "host: localhost") == 200));
     for (request, header, expected) in [
         ("GET /subjects", "host: site.test", 403),
-        ("DELETE /subjects/s", "origin: null", 403),
+        ("DELETE /subjects/s", "host: localhost\r\norigin: null", 403),
         ("POST /subjects/s", "content-length: 5000000", 413),
     ] {
         assert_eq!(status(&connect(), request, header), expected, "{header}");
