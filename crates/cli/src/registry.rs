@@ -5,7 +5,7 @@ use std::net::{IpAddr, ToSocketAddrs};
 use anyhow::{Context, Result, anyhow, ensure};
 use milena_client::Admin;
 use milena_client::admin::{BrokerDescription, ConfigResource, ResourceType};
-use milena_schema::RegistryClient;
+use milena_schema::{RegistryClient, SchemaError};
 
 use crate::connect::{self, Connection, Properties, REGISTRY_KEY, pairs};
 use crate::failure::usage;
@@ -31,6 +31,10 @@ fn settings(connection: &Connection) -> Result<Properties> {
         None => connect::run(&connection.without_warnings(), async |admin| anyhow::Ok(discover(admin, &given).await))?,
     };
     found.map_err(|reason| {
+        // An outage or a failed login keeps its own exit code.
+        if matches!(reason.downcast_ref(), Some(SchemaError::Unavailable(_) | SchemaError::Rejected(_))) {
+            return reason.context("cannot use the cluster's schema registry without --schema-registry");
+        }
         usage!("no schema registry is set; pass --schema-registry, or set {REGISTRY_KEY} in the profile ({reason:#})")
     })
 }

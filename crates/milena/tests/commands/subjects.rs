@@ -210,5 +210,5 @@ fn on_a_secured_node_a_command_logs_in_as_its_kafka_user() {
     let admin = format!("--command-config {}/admin.properties", dir.path().display());
     let register = format!("schema register s {} {admin}", save(&dir, "s.avsc", "\"int\""));
     assert_output(&at(&listen), &register, 0, "version  1");
-    assert_output(&at(&listen), &format!("{register} -X basic.auth.user.info=admin:wrong"), 2, "401");
+    assert_output(&at(&listen), &format!("{register} -X basic.auth.user.info=admin:wrong"), 1, "401");
 }
