@@ -82,8 +82,12 @@ impl Files {
 
     /// Starts a node whose JAAS file is `jaas`.
     fn spawn(&self, id: usize) -> Process {
+        self.spawn_with(&format!("-c {id}.properties"))
+    }
+
+    fn spawn_with(&self, arguments: &str) -> Process {
         let options = [("KAFKA_OPTS", "-Xmx1g -Djava.security.auth.login.config=jaas -Dsuffix=secret")];
-        Process::spawn_with(self.0.path(), &format!("-c {id}.properties"), &options)
+        Process::spawn_with(self.0.path(), arguments, &options)
     }
 }
 

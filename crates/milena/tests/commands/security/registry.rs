@@ -9,6 +9,10 @@ use super::*;
 const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
     super.users=User:admin";
 
+fn spawn(files: &Files, listener: &str) -> Process {
+    files.spawn_with(&format!("-c 1.properties --override milena.registry.listener={listener}"))
+}
+
 /// A node with a registry over TLS.
 struct Secured {
     _node: Process,
@@ -21,10 +25,9 @@ impl Secured {
     fn start(protocol: &str, settings: &str) -> Self {
         let files = Files::new();
         let url = format!("https://127.0.0.1:{}", ports::free());
-        let server =
-            files.format_single(protocol, &format!("milena.registry.listener={url}\n{AUTHORIZER}\n{settings}"));
+        let server = files.format_single(protocol, &format!("{AUTHORIZER}\n{settings}"));
         files.write("jaas", JAAS);
-        let mut node = files.spawn(1);
+        let mut node = spawn(&files, &url);
         node.line("milena: schema registry");
         Self { _node: node, files, server, url }
     }
@@ -105,14 +108,14 @@ fn a_certificate_logs_in_and_a_listener_that_takes_none_does_not_open() {
     for (login, status) in [("@carol", 200), ("@names", 403), ("@expired", 0), ("", 401), (ADMIN, 401)] {
         node.expect(login, "GET /config", status);
     }
-    for listener in [
-        "127.0.0.1:0",
-        "https://127.0.0.1:0\nlistener.name.https.ssl.client.auth=none",
-        "https://127.0.0.1:0\nlistener.name.l.ssl.truststore.location=@/trust.jks",
+    for (listener, setting) in [
+        ("127.0.0.1:0", ""),
+        ("https://127.0.0.1:0", "listener.name.https.ssl.client.auth=none"),
+        ("https://127.0.0.1:0", "listener.name.l.ssl.truststore.location=@/trust.jks"),
     ] {
         let files = Files::new();
-        files.format_single("SSL", &format!("ssl.client.auth=required\nmilena.registry.listener={listener}"));
-        files.spawn(1).exits(1, "authenticates clients by their certificates");
+        files.format_single("SSL", &format!("ssl.client.auth=required\n{setting}"));
+        spawn(&files, listener).exits(1, "authenticates clients by their certificates");
     }
 }
 
@@ -126,7 +129,7 @@ fn the_rights_on_a_subject_are_those_on_its_topic() {
         (&format!("POST /subjects/T-value {INT}"), "read write"),
         (&format!("POST /compatibility/subjects/T-value/versions {INT}"), "read write"),
         (&format!("POST /subjects/T-key/versions {INT}"), "write"),
-        ("GET /config/T-value?defaultToGlobal=true", "read write describe-configs"),
+        ("GET /config/T-value?defaultToGlobal=true", "read write describe-configs alter-configs"),
         (r#"PUT /config/T-value {"compatibility":"FULL"}"#, "write alter-configs"),
         (r#"PUT /mode/T-value {"mode":"READWRITE"}"#, "alter-configs"),
         (r#"PUT /config {"compatibility":"FULL"}"#, ""),
