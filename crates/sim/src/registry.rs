@@ -34,7 +34,9 @@ impl Registry {
             let (request, response) = requests.recv().await.expect("`self` has a sender");
             let store = store.clone().expect("a controller has no registry");
             store.serve();
-            tokio::task::spawn_local(async move { drop(response.send(respond(&store, request, Arc::new(AllRights)).await)) });
+            tokio::task::spawn_local(async move {
+                drop(response.send(respond(&store, request, Arc::new(AllRights)).await))
+            });
         }
     }
 }

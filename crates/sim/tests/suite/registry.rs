@@ -65,7 +65,9 @@ fn subjects(sim: &mut Simulation, node: Node) -> Value {
 fn set_configs(sim: &mut Simulation, configs: &[(&str, &str)]) -> Result<(), Error> {
     let changes = configs.iter().map(|(key, value)| ConfigChange::Set(key.to_string(), value.to_string())).collect();
     let changes = vec![(ConfigResource::topic(TOPIC), changes)];
-    sim.block_on(async |clients| client(&clients).admin().alter_configs(changes, false).await?.into_iter().try_for_each(|it| it.1))
+    sim.block_on(async |clients| {
+        client(&clients).admin().alter_configs(changes, false).await?.into_iter().try_for_each(|it| it.1)
+    })
 }
 
 fn create_topic(sim: &mut Simulation, name: &str, partitions: i32) {
@@ -111,11 +113,13 @@ fn keys(sim: &mut Simulation) -> String {
 /// Writes a version as Confluent's registry does, between records that mean nothing.
 fn write_as_confluent(sim: &mut Simulation, name: &str, id: i32) {
     let key = json!({ "keytype": "SCHEMA", "subject": name, "version": 1, "magic": 1 }).to_string();
-    let value = json!({ "subject": name, "version": 1, "id": id, "schema": schema(name), "deleted": false }).to_string();
+    let value =
+        json!({ "subject": name, "version": 1, "id": id, "schema": schema(name), "deleted": false }).to_string();
     sim.block_on(async move |clients| {
         let producer = client(&clients).producer().build().unwrap();
         let keyed = |key| Record::to(TOPIC).partition(0).key::<str>(key);
-        for record in [keyed("garbage").value("x"), keyed(&key).value(&value), keyed(r#"{"keytype":"NOOP","magic":0}"#)] {
+        for record in [keyed("garbage").value("x"), keyed(&key).value(&value), keyed(r#"{"keytype":"NOOP","magic":0}"#)]
+        {
             producer.send(&record).await.unwrap().await.unwrap();
         }
     });
@@ -152,7 +156,8 @@ fn a_deposed_leader_serves_only_known_ids_and_its_write_is_decided_again() {
             subjects(sim, deposed);
             isolate(sim, deposed, brokers, LinkFault::Hold);
             let registry = sim.registry(deposed);
-            let late = sim.spawn("late", async move |_| try_call(&registry, "POST /subjects/c/versions", &body("c")).await);
+            let late =
+                sim.spawn("late", async move |_| try_call(&registry, "POST /subjects/c/versions", &body("c")).await);
             let id = register(sim, brokers[usize::from(deposed == FIRST)], "b");
             assert_eq!(call(sim, deposed, &format!("GET /schemas/ids/{id}"), "")["error_code"], 50004);
             if is_created {

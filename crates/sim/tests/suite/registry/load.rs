@@ -114,7 +114,10 @@ impl Client {
         while !self.history.borrow().is_stopping {
             let acknowledged = self.history.borrow().ids_by_version.keys().next_back().copied();
             if let Some(latest) = self.call(&format!("GET /subjects/{SHARED}/versions/latest"), "").await {
-                assert!(latest["version"].as_i64() >= acknowledged, "a read after version {acknowledged:?} got {latest}");
+                assert!(
+                    latest["version"].as_i64() >= acknowledged,
+                    "a read after version {acknowledged:?} got {latest}"
+                );
             }
             pause(&mut rng, 400).await;
         }
