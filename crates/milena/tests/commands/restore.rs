@@ -145,7 +145,10 @@ fn the_schemas_are_restored_once_and_never_mixed_with_others() {
     run(&new, "topic delete _schemas");
     assert_eq!(run_json(&new, &restore)["schema_versions"], 2);
     assert_eq!(run_json(&new, &restore)["schema_versions"], 0);
-    assert_eq!(run(&new, r"consume _schemas --from beginning -e -f %k|%s\n"), version("b", "", 2) + &version("a", "", 3));
+    assert_eq!(
+        run(&new, r"consume _schemas --from beginning -e -f %k|%s\n"),
+        version("b", "", 2) + &version("a", "", 3)
+    );
 }
 
 #[test]

@@ -30,7 +30,10 @@ pub fn print_plan(plan: &Plan<'_>, output: Output) {
         counted(plan.settings.group_configs.len() as u64, "group", "groups")
     ));
     if let versions @ 1.. = plan.schemas.versions() {
-        output.note(&format!("to add to the registry: {}", counted(versions as u64, "schema version", "schema versions")));
+        output.note(&format!(
+            "to add to the registry: {}",
+            counted(versions as u64, "schema version", "schema versions")
+        ));
     }
     not_restored(plan).iter().for_each(|line| output.note(&format!("not restored: {line}")));
     warnings(plan).iter().for_each(|line| output.note(&format!("warning: {line}")));

@@ -69,7 +69,11 @@ impl Schemas {
 
     /// Fails if the topic has a version that is not in the backup, because its id may name another schema there.
     async fn check_no_others(&self, admin: &Admin) -> Result<()> {
-        let known: BTreeSet<_> = self.records.iter().filter_map(|(_, value, ..)| value.as_deref()).map(str::as_bytes).collect();
+        let known: BTreeSet<_> = self
+            .records
+            .iter()
+            .filter_map(|(key, value, ..)| Some((key.as_bytes(), value.as_ref()?.as_bytes())))
+            .collect();
         let partition = TopicPartition::new(SCHEMAS_TOPIC, 0);
         let listed = admin.list_offsets(vec![(partition.clone(), OffsetSpec::Latest)]).await;
         let end = listed.into_iter().next().context("it has no end offset")?.1?.offset;
@@ -79,8 +83,9 @@ impl Schemas {
         while Some(consumer.position(&partition).await?) < end {
             ensure!(started.elapsed() < READ_TIMEOUT, "it cannot be read; `milena doctor` shows the cause");
             let Some(records) = consumer.poll(POLL_INTERVAL).await? else { continue };
+            let mut written = records.iter().filter_map(|record| record.key.zip(record.value));
             ensure!(
-                records.iter().all(|it| it.value.is_none_or(|value| known.contains(value)) || !it.key.is_some_and(is_version)),
+                written.all(|(key, value)| known.contains(&(key, value)) || !is_version(key)),
                 "this cluster has schemas of its own, whose ids may clash with those of the backup; restore on a new cluster"
             );
         }
