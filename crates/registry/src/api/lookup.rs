@@ -43,11 +43,15 @@ impl Candidate<'_> {
 pub(super) type Filter<'f, 'a> = &'f dyn Fn(&Entry<'a>) -> bool;
 
 impl<'a> Call<'a> {
+    /// Serializers also look up the references of their schema, for which the right to read the referrer suffices.
     pub(super) fn look_up(&self, subject: &str) -> Result<String> {
         let mut body = self.request.body()?;
-        self.check_subject(subject)?;
+        let is_listed = self.visible();
+        let is_visible = |entry: &Entry<'a>| is_listed(entry) && self.may_read(*entry);
+        if !self.state.versions(subject).any(|entry| is_visible(&entry)) {
+            self.check_subject(subject)?;
+        }
         let given = self.candidate(subject, &mut body, true)?;
-        let is_visible = self.visible();
         let found = match self.find_exact(&given, &is_visible) {
             Some(entry) if entry.is_live() && !self.normalizes(subject) => Some(entry),
             exact => match self.reprint(&given) {
@@ -55,6 +59,7 @@ impl<'a> Call<'a> {
                 Err(error) => Some(exact.ok_or(error)?),
             },
         };
+        self.authorize_version(subject, found)?;
         self.render(found.ok_or_else(ApiError::no_schema)?)
     }
 

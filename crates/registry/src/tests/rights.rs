@@ -73,6 +73,9 @@ fn rights_on_a_subject_reach_only_the_versions_that_it_refers_to() {
         GET /schemas/ids/3?subject=other => {"subject":"own"}
         GET /schemas/ids/3/subjects => ["own"]
         GET /subjects/r/versions/1?deleted=true => {$EMPTY}
+        POST /subjects/r {$EMPTY} => {"version":1}
+        POST /subjects/r {$OPTIONAL} => !40301
+        POST /subjects/r {$REQUIRED} => !40301
         GET /subjects/r/versions/2 => !40301
         GET /subjects/r/versions/3 => !40301
         GET /schemas/ids/2?subject=own => !40301
