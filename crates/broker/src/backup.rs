@@ -83,7 +83,10 @@ impl BackupWriter {
             // Constant changes keep a large cluster's writer busy for a fifth of the time.
             let pause = (started.elapsed() * 4).max(CHECK_INTERVAL).min(self.interval);
             sleep(pause).await;
-            while started.elapsed() < self.interval && !has_changed(&image, &self.metadata.image()) && self.schemas_end().await == schemas_end {
+            while started.elapsed() < self.interval
+                && !has_changed(&image, &self.metadata.image())
+                && (!self.schemas.is_compacted() || self.schemas_end().await == schemas_end)
+            {
                 sleep(CHECK_INTERVAL).await;
             }
         }
@@ -147,7 +150,8 @@ impl BackupWriter {
         let end = end.ok_or_else(|| io::Error::other("its leader is unavailable"))?;
         let log_end = format!("{}:{}:{}", end.topic_id, end.leader_epoch, end.offset);
         if backup.registry.as_ref().is_none_or(|copy| copy.log_end != log_end) {
-            let records = timeout(SCHEMAS_TIMEOUT, schemas::read(&self.schemas, end)).await?.map_err(io::Error::other)?;
+            let records =
+                timeout(SCHEMAS_TIMEOUT, schemas::read(&self.schemas, end)).await?.map_err(io::Error::other)?;
             let object = backups.write_schemas(backup.incarnation, &records, self.metadata.node.id, listed).await?;
             backup.registry = Some(RegistryBackup { object, log_end });
         }

@@ -28,7 +28,7 @@ pub(crate) struct MetadataCache {
     pub node: NodeIdentity,
     /// Whether this node serves the schema registry.
     pub serves_registry: AtomicBool,
-    /// Whether that registry has had a request, or `_schemas` has records of Milena's.
+    /// Whether that registry has schemas and has had a request, or `_schemas` has records of Milena's.
     pub is_registry_used: AtomicBool,
     image: ArcSwap<Published>,
     config: LiveConfig,
@@ -40,7 +40,15 @@ pub(crate) struct MetadataCache {
 impl MetadataCache {
     pub(crate) fn new(node: NodeIdentity, image: Published, config: BrokerConfig) -> Arc<Self> {
         let (image, config) = (ArcSwap::from_pointee(image), Arc::new(ArcSwap::from_pointee(config)));
-        Arc::new(Self { node, serves_registry: false.into(), is_registry_used: false.into(), image, config, published: Notify::new(), waiters: Notify::new() })
+        Arc::new(Self {
+            node,
+            serves_registry: false.into(),
+            is_registry_used: false.into(),
+            image,
+            config,
+            published: Notify::new(),
+            waiters: Notify::new(),
+        })
     }
 
     /// The cluster's metadata.

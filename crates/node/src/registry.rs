@@ -29,6 +29,10 @@ impl Topic for BrokerTopic {
         Box::pin(self.0.prepare())
     }
 
+    fn is_compacted(&self) -> bool {
+        self.0.is_compacted()
+    }
+
     fn protect(&self, is_used: bool) {
         self.0.protect(is_used);
     }

@@ -27,15 +27,20 @@ impl SchemasTopic {
         if self.topic().is_some_and(|topic| topic.partitions.len() > 1) {
             return Err(ErrorCode::INVALID_PARTITIONS);
         }
-        if !self.is_compacted(&self.metadata.image()) {
+        if !self.is_compacted() {
             self.set_cleanup_policy().await?;
-            self.metadata.wait_until(|image| self.is_compacted(image)).await;
+            self.metadata.wait_until(|image| self.is_compacted_in(image)).await;
             tracing::info!("set cleanup.policy=compact for {SCHEMAS_TOPIC}, so that retention removes no schema");
         }
         Ok(())
     }
 
-    fn is_compacted(&self, image: &Image) -> bool {
+    /// Whether its cleanup policy is only `compact`.
+    pub fn is_compacted(&self) -> bool {
+        self.is_compacted_in(&self.metadata.image())
+    }
+
+    fn is_compacted_in(&self, image: &Image) -> bool {
         let none = Overrides::new();
         let overrides = image.configs().topic(SCHEMAS_TOPIC).map_or(&none, |overrides| &**overrides);
         let policy = TopicConfig::new(&self.metadata.config(), overrides).cleanup_policy;
@@ -53,7 +58,8 @@ impl SchemasTopic {
             ("min.insync.replicas", if replication_factor < REPLICATION_FACTOR { "1" } else { "2" }),
             ("unclean.leader.election.enable", "false"),
         ];
-        let configs = configs.map(|(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
+        let configs =
+            configs.map(|(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
         let topic = CreatableTopic {
             name: SCHEMAS_TOPIC.into(),
             num_partitions: 1,
@@ -69,7 +75,8 @@ impl SchemasTopic {
     }
 
     async fn set_cleanup_policy(&self) -> Result<(), ErrorCode> {
-        let set = AlterableConfig { name: "cleanup.policy".into(), value: Some("compact".into()), ..Default::default() };
+        let set =
+            AlterableConfig { name: "cleanup.policy".into(), value: Some("compact".into()), ..Default::default() };
         let resource = AlterConfigsResource {
             resource_type: ConfigResourceType::TOPIC.0,
             resource_name: SCHEMAS_TOPIC.into(),

@@ -134,6 +134,7 @@ fn the_schemas_are_restored_once_and_never_mixed_with_others() {
     let old = store.options().start().unwrap();
     let seq = r#","seq":1,"node":0"#;
     fill(&old, &[version("a", "", 1), version("b", seq, 2), version("void", seq, 2), version("a", "", 3)]);
+    produce(&old, "_schemas -k |", "foreign|record\n");
     store.await_backup(false);
     let source = store.await_backup(false)["incarnation"].take();
     let restore = store.restore(&format!("--force --execute --source {}", source.as_str().unwrap()));

@@ -20,6 +20,9 @@ pub enum StoreError {
     /// Records in different partitions have no order.
     #[error("_schemas has several partitions; the registry needs a topic with one")]
     SeveralPartitions,
+    /// Compaction would remove that application's records.
+    #[error("_schemas has the records of another application; delete the topic, or set cleanup.policy=compact")]
+    ForeignTopic,
     /// The cluster has returned an error that a retry does not end.
     #[error("The cluster rejects the write to _schemas: {}", .0.name())]
     Rejected(ErrorCode),
@@ -34,7 +37,7 @@ impl StoreError {
         match self {
             Self::ConfluentRunning(_) => 42205,
             Self::TooLarge => 42209,
-            Self::SeveralPartitions | Self::Rejected(_) | Self::Aborted => 50001,
+            Self::SeveralPartitions | Self::ForeignTopic | Self::Rejected(_) | Self::Aborted => 50001,
             Self::WriteTimeout(_) => 50002,
             Self::Unavailable(_) => 50004,
         }

@@ -89,9 +89,7 @@ impl Follower<'_> {
         if !self.is_served() {
             self.publish().await;
         }
-        if self.replay.read().sequence.is_some() {
-            self.shared.note_use();
-        }
+        self.shared.protect_topic();
         Ok(())
     }
 

@@ -66,6 +66,16 @@ impl Replay {
         true
     }
 
+    /// Whether the log has a schema, or a write of Milena's.
+    pub(super) fn is_registry_topic(&self) -> bool {
+        self.sequence.is_some() || self.state.subject_count() > 0
+    }
+
+    /// Whether the topic holds the records of an application that only shares its name.
+    pub(super) fn is_foreign(&self) -> bool {
+        self.skipped_records > 0 && !self.is_registry_topic()
+    }
+
     /// The node whose turn it is to write, if one has claimed it.
     pub(super) fn claimant(&self, now: Duration) -> Option<BrokerId> {
         self.claims.iter().find(|(_, end)| now < *end).map(|(node, _)| *node)

@@ -113,7 +113,9 @@ impl Shared {
 
     pub(super) fn protect_topic(&self) {
         if let Some(topic) = self.topic.get().filter(|_| self.is_served.load(Ordering::Relaxed)) {
-            topic.protect(self.is_used.load(Ordering::Relaxed));
+            let replay = self.replay.read();
+            let is_used = self.is_used.load(Ordering::Relaxed) || replay.sequence.is_some();
+            topic.protect(is_used && replay.is_registry_topic());
         }
     }
 

@@ -24,6 +24,9 @@ pub trait Topic: Send + Sync {
     /// Creates the topic, or turns its retention off. Fails with INVALID_PARTITIONS if it has several partitions.
     fn prepare(&self) -> LocalBoxFuture<'_, Result<(), ErrorCode>>;
 
+    /// Whether its cleanup policy is only `compact`.
+    fn is_compacted(&self) -> bool;
+
     /// Rejects its deletion from now on, if the registry has created it or `is_used`.
     fn protect(&self, is_used: bool);
 

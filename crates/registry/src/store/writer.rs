@@ -123,8 +123,11 @@ impl Writer {
         self.shared.pool().call(job).await.ok_or(StoreError::Aborted)?
     }
 
-    /// Checks that Confluent's registry is not running, and then makes the topic fit for a write.
+    /// Checks that neither an application nor Confluent's registry owns the topic, and then makes it fit for a write.
     async fn prepare(&self, topic: &dyn Topic) -> Result<(), StoreError> {
+        if self.shared.replay.read().is_foreign() && !topic.is_compacted() {
+            return Err(StoreError::ForeignTopic);
+        }
         let group = &self.confluent_group;
         let mut failures = 0;
         loop {

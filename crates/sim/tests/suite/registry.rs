@@ -292,6 +292,24 @@ fn a_topic_with_several_partitions_is_not_written_and_can_be_replaced() {
 }
 
 #[test]
+fn the_topic_of_another_application_is_not_compacted_written_or_protected() {
+    run(0, |sim| {
+        start(sim, 1);
+        create_topic(sim, TOPIC, 1);
+        sim.block_on(async |clients| {
+            let producer = client(&clients).producer().build().unwrap();
+            producer.send(&Record::to(TOPIC).key("own").value("x")).await.unwrap().await.unwrap();
+        });
+        assert_eq!(subjects(sim, FIRST), json!([]));
+        assert_eq!(register(sim, FIRST, "a"), 50001);
+        assert_eq!(keys(sim), "own");
+        delete_records(sim).unwrap();
+        assert_eq!(delete_topics(sim, &[TOPIC]), []);
+        assert_eq!(register(sim, FIRST, "a"), 1);
+    });
+}
+
+#[test]
 fn writes_go_on_after_the_batch_with_the_last_sequence_is_removed() {
     run(0, |sim| {
         start(sim, 1);
