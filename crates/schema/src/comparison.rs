@@ -203,7 +203,9 @@ impl Comparison<'_> {
         let mut messages = Vec::new();
         let mut visited = HashSet::new();
         let mut queue = VecDeque::from([(abbreviate(root_path.to_owned()), root)]);
-        while let Some((path, pair)) = queue.pop_front().filter(|_| messages.len() < MAX_MESSAGES && !self.is_exhausted()) {
+        while let Some((path, pair)) =
+            queue.pop_front().filter(|_| messages.len() < MAX_MESSAGES && !self.is_exhausted())
+        {
             let findings = self.apply_rules(pair, true);
             messages.extend(findings.reasons.iter().map(|reason| format!("{path}: {reason}")));
             if visited.insert(pair) {

@@ -92,7 +92,13 @@ impl RegistryClient {
     ///
     /// # Errors
     /// The schema cannot be loaded, or the record does not match it.
-    pub fn decode(&self, record: &[u8], header: Option<&[u8]>, subject: &str, logical_types: LogicalTypes) -> Result<Option<Decoded>> {
+    pub fn decode(
+        &self,
+        record: &[u8],
+        header: Option<&[u8]>,
+        subject: &str,
+        logical_types: LogicalTypes,
+    ) -> Result<Option<Decoded>> {
         let Some(frame) = Frame::parse(record, header)? else { return Ok(None) };
         let codec = self.by_id(frame.id, subject).map_err(|error| match error {
             SchemaError::NotFound(cause) if header.is_some() => {

@@ -178,7 +178,8 @@ impl RegistryClient {
     /// Registers a version with its number and its id. The subject must be in the mode IMPORT.
     pub fn import(&self, version: &SubjectVersion) -> Result<()> {
         // With the GUID, Milena keeps the text byte for byte.
-        let body = version.definition.add_to(json!({ "id": version.id, "version": version.version, "guid": version.guid }));
+        let body =
+            version.definition.add_to(json!({ "id": version.id, "version": version.version, "guid": version.guid }));
         let response = self.call("POST", &format!("{}/versions", subject_path(&version.subject)), Some(&body))?;
         match (number(&response, "version").unwrap_or(version.version), number(&response, "id")?) {
             stored if stored == (version.version, version.id) => Ok(()),

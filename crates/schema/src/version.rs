@@ -153,7 +153,8 @@ impl SubjectVersion {
     /// An object with the registry's field names.
     pub fn to_json(&self) -> Value {
         let Self { subject, version, id, guid, is_deleted, definition } = self;
-        definition.add_to(json!({ "subject": subject, "version": version, "id": id, "guid": guid, "deleted": is_deleted }))
+        definition
+            .add_to(json!({ "subject": subject, "version": version, "id": id, "guid": guid, "deleted": is_deleted }))
     }
 }
 

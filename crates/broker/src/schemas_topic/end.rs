@@ -133,7 +133,8 @@ impl SchemasTopic {
         epoch: Option<LeaderEpoch>,
     ) -> Result<Offset, RpcError> {
         let current_leader_epoch = LeaderEpoch::to_wire(epoch);
-        let partitions = vec![ListOffsetsPartition { partition_index: 0, timestamp: spec as i64, current_leader_epoch }];
+        let partitions =
+            vec![ListOffsetsPartition { partition_index: 0, timestamp: spec as i64, current_leader_epoch }];
         let topics = vec![ListOffsetsTopic { name: SCHEMAS_TOPIC.into(), partitions }];
         let request = ListOffsetsRequest { replica_id: served_by as i32, topics, ..Default::default() };
         let response = self.call(broker, &request, LIST_OFFSETS_VERSION).await?;

@@ -34,10 +34,17 @@ impl SchemasTopic {
     ///
     /// # Errors
     /// OFFSET_OUT_OF_RANGE if the log does not continue one that ends at `offset` with a batch of `last_epoch`.
-    pub async fn read(&self, end: EndOffset, offset: Offset, last_epoch: Option<LeaderEpoch>) -> Result<Vec<u8>, RpcError> {
+    pub async fn read(
+        &self,
+        end: EndOffset,
+        offset: Offset,
+        last_epoch: Option<LeaderEpoch>,
+    ) -> Result<Vec<u8>, RpcError> {
         let expects_batch = offset < end.offset;
         let leader = match self.leader(end.topic_id, end.leader_epoch)? {
-            Leader::Local(replica) => return whole_batches(&read_local(&replica, end, offset, last_epoch)?, expects_batch),
+            Leader::Local(replica) => {
+                return whole_batches(&read_local(&replica, end, offset, last_epoch)?, expects_batch);
+            }
             Leader::Remote(id) => id,
         };
         let partition = FetchPartition {

@@ -66,7 +66,16 @@ impl Payload {
             _ => ("hex", hex(shown)),
         };
         let (is_json, is_cut) = (label == "JSON", shown.len() < bytes.len());
-        Self { text, is_json, detail, is_cut, label: label.to_owned(), size: stored.map(<[u8]>::len), schema_link: None, problem: None }
+        Self {
+            text,
+            is_json,
+            detail,
+            is_cut,
+            label: label.to_owned(),
+            size: stored.map(<[u8]>::len),
+            schema_link: None,
+            problem: None,
+        }
     }
 
     /// Splits JSON into CSS classes and texts. Parsing it would round large numbers and drop repeated keys.

@@ -11,7 +11,8 @@ use crate::comparison::{self, Comparison, Pair, Rules};
 
 impl Schema {
     pub(crate) fn incompatibilities(&self, writer: &Self, direction: Direction) -> Vec<String> {
-        let mut rules = Resolution { reader: self, writer, direction, branches: HashMap::new(), aliased: HashMap::new() };
+        let mut rules =
+            Resolution { reader: self, writer, direction, branches: HashMap::new(), aliased: HashMap::new() };
         for (index, node) in self.types.iter().enumerate() {
             for alias in &node.aliases {
                 rules.aliased.entry(alias).or_default().push(TypeId(index));
@@ -103,7 +104,9 @@ impl Resolution<'_> {
         let mut candidates = self.candidates(reader, written, comparison);
         candidates.retain(|id| {
             let read = &self.reader[*id];
-            comparison.spend_on(read.full_name()) && comparison.spend_on(written.full_name()) && corresponds(read, written)
+            comparison.spend_on(read.full_name())
+                && comparison.spend_on(written.full_name())
+                && corresponds(read, written)
         });
         // The type with the same full name is the likeliest to match, and explains a failure best.
         if let Some(at) = candidates.iter().position(|id| self.reader[*id].name == written.name) {
@@ -125,7 +128,12 @@ impl Resolution<'_> {
         }
     }
 
-    fn fields(&self, read: &IndexMap<String, Field>, written: &IndexMap<String, Field>, comparison: &mut Comparison<'_>) {
+    fn fields(
+        &self,
+        read: &IndexMap<String, Field>,
+        written: &IndexMap<String, Field>,
+        comparison: &mut Comparison<'_>,
+    ) {
         let reader = self.direction.reader();
         let writer = self.direction.writer();
         for (name, field) in read {

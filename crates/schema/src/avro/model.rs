@@ -61,7 +61,10 @@ pub(crate) enum Kind {
     /// No branch is a union.
     Union(Vec<TypeId>),
     Record(IndexMap<String, Field>),
-    Enum { symbols: IndexSet<String>, default: Option<String> },
+    Enum {
+        symbols: IndexSet<String>,
+        default: Option<String>,
+    },
     Fixed(usize),
 }
 

@@ -13,7 +13,9 @@ pub(crate) fn rewrite_numbers(schema: &mut Json) -> Result<()> {
         let Json::Number(number) = value else { return };
         match big_decimal(number) {
             Some(rewritten) => *number = rewritten,
-            None => outcome = Err(SchemaError::Schema(format!("the number {number:.40} has more than {MAX_DIGITS} digits"))),
+            None => {
+                outcome = Err(SchemaError::Schema(format!("the number {number:.40} has more than {MAX_DIGITS} digits")))
+            }
         }
     });
     outcome

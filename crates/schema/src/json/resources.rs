@@ -13,7 +13,8 @@ use crate::{Result, SchemaError};
 /// Maximum size of all resolved URLs. Each repeats its base, which may be long.
 const MAX_URL_BYTES: usize = 16 << 20;
 /// Keywords whose object has names, and not keywords, as its keys.
-const NAMED: [&str; 6] = ["properties", "patternProperties", "dependencies", "dependentSchemas", "definitions", "$defs"];
+const NAMED: [&str; 6] =
+    ["properties", "patternProperties", "dependencies", "dependentSchemas", "definitions", "$defs"];
 /// Keywords that hold instances.
 const INSTANCES: [&str; 4] = ["const", "enum", "default", "examples"];
 static ANYTHING: Json = Json::Bool(true);
@@ -96,7 +97,14 @@ impl<'d> Resources<'d> {
         let draft = Draft::of(root).unwrap_or(inherited);
         self.by_url.entry(url.clone()).or_insert(index);
         self.by_root.insert(root, index);
-        self.all.push(Resource { url, root, document, draft, anchors: HashMap::new(), dynamic_anchors: IndexMap::new() });
+        self.all.push(Resource {
+            url,
+            root,
+            document,
+            draft,
+            anchors: HashMap::new(),
+            dynamic_anchors: IndexMap::new(),
+        });
         index
     }
 

@@ -117,7 +117,14 @@ impl Run<'_> {
         })
     }
 
-    fn in_place(&mut self, node: &Node, keyword: &str, subschemas: &Subschemas, value: &Json, evaluated: &mut Evaluated) -> Outcome {
+    fn in_place(
+        &mut self,
+        node: &Node,
+        keyword: &str,
+        subschemas: &Subschemas,
+        value: &Json,
+        evaluated: &mut Evaluated,
+    ) -> Outcome {
         match (keyword, subschemas) {
             ("$ref", Subschemas::One(id)) => self.merge(*id, value, evaluated),
             ("$dynamicRef", Subschemas::One(id)) => {
@@ -254,10 +261,12 @@ impl Run<'_> {
                 items.iter().try_for_each(|item| ensure(seen.insert(self.canonical(item)?), "its items are not unique"))
             }
             ("required", _, Json::Object(object)) => self.require(argument, object),
-            ("dependentRequired", Json::Object(lists), Json::Object(object)) => lists.iter().try_for_each(|(name, list)| {
-                self.read(name)?;
-                if object.contains_key(name) { self.require(list, object) } else { Ok(()) }
-            }),
+            ("dependentRequired", Json::Object(lists), Json::Object(object)) => {
+                lists.iter().try_for_each(|(name, list)| {
+                    self.read(name)?;
+                    if object.contains_key(name) { self.require(list, object) } else { Ok(()) }
+                })
+            }
             _ => Ok(()),
         }
     }
@@ -314,7 +323,9 @@ fn type_name(value: &Json) -> &'static str {
 
 fn has_type(value: &Json, name: &str) -> bool {
     match value {
-        Json::Number(digits) if name == "integer" => !digits.contains(['.', 'e', 'E']) || Decimal::new(digits).is_integer(),
+        Json::Number(digits) if name == "integer" => {
+            !digits.contains(['.', 'e', 'E']) || Decimal::new(digits).is_integer()
+        }
         _ => name == type_name(value),
     }
 }

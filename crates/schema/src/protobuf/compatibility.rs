@@ -24,7 +24,9 @@ pub(super) fn compare(reader: &Model, writer: &Model, direction: Direction) -> V
         comparison.path = writer.name(written);
         match reader.resolve_message(GLOBAL, comparison.path).filter(|&id| reader.is_own(id)) {
             Some(read) => comparison.pending.push_back((read, written)),
-            None => comparison.report(None, format_args!("the message is missing in the {} schema", direction.reader())),
+            None => {
+                comparison.report(None, format_args!("the message is missing in the {} schema", direction.reader()))
+            }
         }
     }
     let mut compared = HashSet::new();
@@ -64,9 +66,14 @@ impl Comparison<'_> {
     }
 
     fn fields(&mut self, reader: &MessageType, writer: &MessageType) {
-        for (owner, other, side) in [(reader, writer, self.direction.writer()), (writer, reader, self.direction.reader())] {
+        for (owner, other, side) in
+            [(reader, writer, self.direction.writer()), (writer, reader, self.direction.reader())]
+        {
             for &number in owner.required.iter().filter(|&number| !other.fields.contains_key(number)) {
-                self.report(Some(owner.field(number)), format_args!("the required field is missing in the {side} schema"));
+                self.report(
+                    Some(owner.field(number)),
+                    format_args!("the required field is missing in the {side} schema"),
+                );
             }
         }
         for (read, written) in common_fields(reader, writer) {
@@ -104,7 +111,10 @@ impl Comparison<'_> {
             if let Some(name) = oneof(writer, written).filter(|name| remaining.contains(name))
                 && reader.fields.get(&written.number).and_then(|read| oneof(reader, read)) != Some(name)
             {
-                self.report(Some(written), format_args!("the field is missing from the oneof {name} in the {side} schema"));
+                self.report(
+                    Some(written),
+                    format_args!("the field is missing from the oneof {name} in the {side} schema"),
+                );
             }
         }
         let existing: HashSet<_> = writer.oneofs.iter().collect();
@@ -113,12 +123,19 @@ impl Comparison<'_> {
             let Some(name) = oneof(reader, read).filter(|&name| oneof(writer, written) != Some(name)) else { continue };
             let first: &Field = first_moved.entry(name).or_insert(written);
             // The fields of a renamed oneof already exclude each other.
-            let excludes_first = first.number == written.number || first.oneof.is_some() && first.oneof == written.oneof;
+            let excludes_first =
+                first.number == written.number || first.oneof.is_some() && first.oneof == written.oneof;
             if existing.contains(name) {
-                self.report(Some(read), format_args!("the {side} schema moves the field into the existing oneof {name}"));
+                self.report(
+                    Some(read),
+                    format_args!("the {side} schema moves the field into the existing oneof {name}"),
+                );
             } else if !excludes_first {
                 let first = &first.name;
-                self.report(Some(read), format_args!("the {side} schema moves both it and {first} into the oneof {name}"));
+                self.report(
+                    Some(read),
+                    format_args!("the {side} schema moves both it and {first} into the oneof {name}"),
+                );
             }
         }
     }

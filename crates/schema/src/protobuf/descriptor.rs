@@ -12,8 +12,10 @@ pub(super) use self::reader::read;
 pub(super) use self::writer::write;
 
 /// Base64 with or without padding.
-pub(super) const BASE64: GeneralPurpose =
-    GeneralPurpose::new(&STANDARD, GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent));
+pub(super) const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &STANDARD,
+    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
 
 /// Clients send a descriptor unmarked. No `.proto` text is base64, because it contains a semicolon or a brace.
 pub(super) fn from_base64(text: &str) -> Option<Vec<u8>> {

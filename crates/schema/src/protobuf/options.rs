@@ -80,7 +80,9 @@ impl Encoder<'_> {
             let mut contents = Vec::new();
             let mut bits = 0;
             match (field.kind, value) {
-                (Kind::Message(inner), _) if !rest.is_empty() => self.member(inner, rest, value, depth, &mut contents)?,
+                (Kind::Message(inner), _) if !rest.is_empty() => {
+                    self.member(inner, rest, value, depth, &mut contents)?
+                }
                 _ if !rest.is_empty() => return None,
                 (Kind::Message(inner), Constant::Message(members)) => {
                     for (name, value) in members {
@@ -117,7 +119,13 @@ pub(super) fn numeric_default(kind: Kind, value: &Constant) -> Option<String> {
 }
 
 /// Options that neither the model nor the built-in files define are dropped. `depth` is that of the target.
-pub(super) fn decode(model: &Model, target: Target, bytes: &[u8], depth: usize, budget: &mut Budget) -> Result<Options> {
+pub(super) fn decode(
+    model: &Model,
+    target: Target,
+    bytes: &[u8],
+    depth: usize,
+    budget: &mut Budget,
+) -> Result<Options> {
     let mut options = Vec::new();
     let mut decoded: Option<(&Model, MessageId)> = None;
     for model in [model, &STANDARD] {

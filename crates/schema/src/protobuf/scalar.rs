@@ -77,7 +77,8 @@ impl Scalar {
             Self::Float => Some(text.parse::<f32>().ok().filter(|it| it.is_finite() || is_word())?.to_bits().into()),
             _ => {
                 let value: i128 = text.parse().ok()?;
-                let bits = if matches!(self, Self::Sint32 | Self::Sint64) { (value << 1) ^ (value >> 127) } else { value };
+                let bits =
+                    if matches!(self, Self::Sint32 | Self::Sint64) { (value << 1) ^ (value >> 127) } else { value };
                 (self.integer(bits as u64) == value).then_some(bits as u64)
             }
         }

@@ -35,7 +35,8 @@ impl Cache {
     pub(super) fn insert(&mut self, key: Key, entry: Entry) {
         while (self.0.len() >= MAX_CACHED
             || self.0.values().fold(entry.bytes, |sum, it| sum + it.bytes) > MAX_SOURCE_BYTES)
-            && let Some(evicted) = self.0.iter().min_by_key(|(_, it)| (it.codec.is_ok(), it.loaded)).map(|(key, _)| key.clone())
+            && let Some(evicted) =
+                self.0.iter().min_by_key(|(_, it)| (it.codec.is_ok(), it.loaded)).map(|(key, _)| key.clone())
         {
             self.0.remove(&evicted);
         }
@@ -50,8 +51,8 @@ mod tests {
     #[test]
     fn the_cache_is_bounded_and_failures_expire() {
         let mut cache = Cache::default();
-let loaded = Instant::now();
-let key = |id| (SchemaId::Id(id), String::new());
+        let loaded = Instant::now();
+        let key = |id| (SchemaId::Id(id), String::new());
         let failure = |error, bytes| Entry { codec: Err(error), bytes, loaded };
         (0..1100).for_each(|id| cache.insert(key(id), failure(SchemaError::schema(""), 1)));
         assert_eq!(cache.0.len(), MAX_CACHED);

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use milena_security::{ClientSecurity, Protocol};
 use milena_security::http::{Backoff, Client, HttpError, Options, Response, Uri};
+use milena_security::{ClientSecurity, Protocol};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
@@ -23,7 +23,8 @@ const SOURCES: [&str; 2] = [BASIC_SOURCE, "bearer.auth.credentials.source"];
 /// A page of a list can hold many large schemas.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 /// After a status such as 429, Confluent's clients retry three times within up to 7 s.
-const BUSY_BACKOFF: Backoff = Backoff { initial: Duration::from_millis(250), total: Duration::from_secs(7), min_retries: 3 };
+const BUSY_BACKOFF: Backoff =
+    Backoff { initial: Duration::from_millis(250), total: Duration::from_secs(7), min_retries: 3 };
 /// While no server responds. Short, because a command or a page of the console waits.
 const BACKOFF: Backoff = Backoff { initial: Duration::from_millis(100), total: Duration::from_secs(1), min_retries: 0 };
 
@@ -110,7 +111,11 @@ impl Server {
         };
         let message = body["message"].as_str().unwrap_or(&reason);
         let message = secret.map_or_else(|| message.to_owned(), |secret| message.replace(secret, "***"));
-        Ok(Err(RequestError { code: super::number(&body["error_code"]).unwrap_or(status.as_u16().into()), message, cause }))
+        Ok(Err(RequestError {
+            code: super::number(&body["error_code"]).unwrap_or(status.as_u16().into()),
+            message,
+            cause,
+        }))
     }
 }
 
@@ -142,7 +147,8 @@ impl Http {
 
     pub(super) fn with_login(&self, user: &str, password: &str) -> Self {
         let authorization = Some(basic(&format!("{user}:{password}")));
-        let servers = self.servers.iter().map(|it| Server { url: it.url.clone(), authorization: authorization.clone() });
+        let servers =
+            self.servers.iter().map(|it| Server { url: it.url.clone(), authorization: authorization.clone() });
         Self { client: Arc::clone(&self.client), inherits_login: self.inherits_login, servers: servers.collect() }
     }
 

@@ -150,11 +150,14 @@ fn the_statuses_of_a_busy_registry_are_retried_and_rejections_are_not() {
 fn ids_guids_and_their_references_are_looked_up_in_their_context() {
     let registry = scripted(|target| {
         let references = json!([{ "name": "E", "subject": "e", "version": 1 }]);
-        let referrer = |subject: Option<&str>| json!({ "subject": subject, "schema": "\"E\"", "references": references });
+        let referrer =
+            |subject: Option<&str>| json!({ "subject": subject, "schema": "\"E\"", "references": references });
         Ok(match target {
             "/schemas/ids/1?subject=home-value" => json!({ "schema": "\"int\"" }),
             "/schemas/ids/1?subject=linked-value" => referrer(Some(":.c:linked-value")),
-            "/schemas/ids/1?subject=%3A.c%3As" | "/schemas/guids/01010101-0101-0101-0101-010101010101" => referrer(None),
+            "/schemas/ids/1?subject=%3A.c%3As" | "/schemas/guids/01010101-0101-0101-0101-010101010101" => {
+                referrer(None)
+            }
             "/schemas/guids/01010101-0101-0101-0101-010101010101/ids" => json!([{ "context": ".c", "id": 1 }]),
             "/subjects/%3A.c%3Ae/versions/1?deleted=true" => {
                 json!({ "schema": r#"{"type": "enum", "name": "E", "symbols": ["A"]}"# })

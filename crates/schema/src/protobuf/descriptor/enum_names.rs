@@ -16,7 +16,8 @@ impl<'m> EnumNames<'m> {
         let taken = model.symbols.iter().filter_map(|it| Some((it.parent?, it.name().to_owned()))).collect();
         let mut names = Self { model, taken, renamed: HashMap::new() };
         // A client loads the imports first.
-        let (own, imported) = model.enums.split_at(model.enums.partition_point(|it| model[it.symbol].file == ROOT_FILE));
+        let (own, imported) =
+            model.enums.split_at(model.enums.partition_point(|it| model[it.symbol].file == ROOT_FILE));
         for enumeration in imported.iter().chain(own) {
             let scope = model[enumeration.symbol].parent.unwrap_or(GLOBAL);
             for name in enumeration.numbers.keys() {

@@ -124,7 +124,8 @@ impl Reader<'_> {
     fn imports(&mut self, node: &Node<'_>) -> Result<Vec<Import>> {
         let paths = self.strings(node, file::DEPENDENCY)?;
         let mut imports: Vec<_> = paths.into_iter().map(|path| Import { path, kind: ImportKind::Plain }).collect();
-        for (number, kind) in [(file::PUBLIC_DEPENDENCY, ImportKind::Public), (file::WEAK_DEPENDENCY, ImportKind::Weak)] {
+        for (number, kind) in [(file::PUBLIC_DEPENDENCY, ImportKind::Public), (file::WEAK_DEPENDENCY, ImportKind::Weak)]
+        {
             let mut mark = |index: u64| {
                 let marked = imports.get_mut(index as usize).map(|import| import.kind = kind);
                 marked.ok_or_else(|| invalid(format!("the descriptor has no import {index}")))
@@ -217,10 +218,12 @@ impl Reader<'_> {
         let is_written = label != Label::Optional || self.syntax == Syntax::Proto2 || node.flag(field::PROTO3_OPTIONAL);
         let mut options = self.options(node, field::OPTIONS, Target::Field)?;
         if let Some(text) = node.bytes(field::DEFAULT) {
-            let value = default(scalar, text).ok_or_else(|| invalid(format!("the field {name} has an invalid default")))?;
+            let value =
+                default(scalar, text).ok_or_else(|| invalid(format!("the field {name} has an invalid default")))?;
             options.push(("default".to_owned(), value));
         }
-        options.extend(node.bytes(field::JSON_NAME).map(|name| ("json_name".to_owned(), Constant::Bytes(name.to_vec()))));
+        options
+            .extend(node.bytes(field::JSON_NAME).map(|name| ("json_name".to_owned(), Constant::Bytes(name.to_vec()))));
         Ok(Field { label: is_written.then_some(label), is_group, key: None, type_name, name, number, options })
     }
 
@@ -249,7 +252,8 @@ impl Reader<'_> {
     fn service(&mut self, node: &Node<'_>) -> Result<Service> {
         let mut methods = Vec::new();
         for child in self.children(node, service::METHOD)? {
-            let argument = |name, flag| child.name(name).map(|type_name| Argument { is_stream: child.flag(flag), type_name });
+            let argument =
+                |name, flag| child.name(name).map(|type_name| Argument { is_stream: child.flag(flag), type_name });
             methods.push(Method {
                 name: child.name(NAME)?,
                 request: argument(method::INPUT, method::CLIENT_STREAMING)?,

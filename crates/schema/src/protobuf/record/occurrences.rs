@@ -94,7 +94,9 @@ fn check_value(field: &Field, raw: Raw<'_>) -> Result<()> {
     Ok(())
 }
 
-pub(in crate::protobuf) fn by_field<'o>(known: &'o [Occurrence<'o>]) -> impl Iterator<Item = (&'o Field, &'o [Occurrence<'o>])> {
+pub(in crate::protobuf) fn by_field<'o>(
+    known: &'o [Occurrence<'o>],
+) -> impl Iterator<Item = (&'o Field, &'o [Occurrence<'o>])> {
     known.chunk_by(|(a, _), (b, _)| a.number == b.number).map(|run| (run[0].0, run))
 }
 

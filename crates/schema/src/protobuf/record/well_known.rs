@@ -38,7 +38,9 @@ impl Form {
             "Timestamp" => Self::Timestamp,
             "Duration" => Self::Duration,
             "FieldMask" => Self::FieldMask,
-            "Struct" | "ListValue" | "BoolValue" | "StringValue" | "BytesValue" | "FloatValue" | "DoubleValue" => Self::Wrapper,
+            "Struct" | "ListValue" | "BoolValue" | "StringValue" | "BytesValue" | "FloatValue" | "DoubleValue" => {
+                Self::Wrapper
+            }
             "Int32Value" | "Int64Value" | "UInt32Value" | "UInt64Value" => Self::Wrapper,
             _ => Self::Object,
         }
@@ -83,7 +85,9 @@ impl Form {
                 let duration: Duration = text.parse().ok()?;
                 DURATION_SECONDS.contains(&duration.seconds).then(|| duration.encode_to_vec())
             }
-            Self::FieldMask => Some(FieldMask { paths: text.split_terminator(',').map(snake_case).collect() }.encode_to_vec()),
+            Self::FieldMask => {
+                Some(FieldMask { paths: text.split_terminator(',').map(snake_case).collect() }.encode_to_vec())
+            }
             _ => None,
         }
     }

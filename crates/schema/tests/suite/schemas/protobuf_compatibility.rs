@@ -66,6 +66,7 @@ fn a_check_sees_through_references() {
         int32 a = 1; | int64 a = 1; R r = 2; | ok | ok";
     assert_verdicts(table, Policy::Strict, |fields| {
         let reference = with_syntax(&format!("message R {{ {fields} }}"));
-        parse(Format::Protobuf, "import 'r'; message M { map<string, R> r = 1; }", &[("r", reference.as_str())]).unwrap()
+        parse(Format::Protobuf, "import 'r'; message M { map<string, R> r = 1; }", &[("r", reference.as_str())])
+            .unwrap()
     });
 }

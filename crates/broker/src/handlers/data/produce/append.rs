@@ -32,7 +32,13 @@ impl Due<'_> {
 
 /// Appends the pending batches and records their offsets. Returns false if that exceeds `budget` or has to wait for
 /// the `registry`, in which case the last batches of some partitions are still pending.
-pub(super) fn append(frames: &mut [&mut [u8]], plan: &mut Plan, budget: ValidationBudget, now_ms: i64, registry: &mut RegistryView<'_>) -> bool {
+pub(super) fn append(
+    frames: &mut [&mut [u8]],
+    plan: &mut Plan,
+    budget: ValidationBudget,
+    now_ms: i64,
+    registry: &mut RegistryView<'_>,
+) -> bool {
     let parts = &mut plan.parts;
     // Whether a batch is rejected must not depend on which requests arrived together.
     let Some(first) = parts.iter().find(|part| part.is_pending()).map(|part| part.frame) else { return true };
@@ -84,7 +90,13 @@ fn due_batches<'f>(
 }
 
 /// Appends the batches of one partition.
-fn append_group(group: &mut [Due<'_>], parts: &mut [ProducePart], now_ms: i64, validator: &mut Validator, registry: &mut RegistryView<'_>) {
+fn append_group(
+    group: &mut [Due<'_>],
+    parts: &mut [ProducePart],
+    now_ms: i64,
+    validator: &mut Validator,
+    registry: &mut RegistryView<'_>,
+) {
     let Some(partition) = parts[group[0].part].partition.clone() else { return };
     let good = check_records(group, &partition.settings(), parts, now_ms, validator, registry);
     if good.is_empty() {
@@ -232,7 +244,16 @@ mod tests {
             (ValidationBudget::Long, false, [0, 1, -1]),
             (ValidationBudget::Long, true, [0, 1, 2]),
         ] {
-            assert_eq!(append(&mut frames.each_mut().map(Vec::as_mut_slice), &mut plan, budget, 0, &mut RegistryView::default()), is_done);
+            assert_eq!(
+                append(
+                    &mut frames.each_mut().map(Vec::as_mut_slice),
+                    &mut plan,
+                    budget,
+                    0,
+                    &mut RegistryView::default()
+                ),
+                is_done
+            );
             let outcomes: Vec<_> = plan.parts.iter().map(|part| (part.error, part.base_offset)).collect();
             assert_eq!(outcomes, offsets.map(|offset| (ErrorCode::NONE, offset)));
         }
@@ -252,7 +273,13 @@ mod tests {
             plan.parts.push(ProducePart::new(plan.parts.len(), 0..frame.len(), index, Ok(partition)));
             frame
         });
-        assert!(append(&mut frames.each_mut().map(Vec::as_mut_slice), &mut plan, ValidationBudget::Short, 0, &mut RegistryView::default()));
+        assert!(append(
+            &mut frames.each_mut().map(Vec::as_mut_slice),
+            &mut plan,
+            ValidationBudget::Short,
+            0,
+            &mut RegistryView::default()
+        ));
         assert_eq!(plan.parts.iter().map(|part| part.base_offset).collect::<Vec<_>>(), [0, -1, 0, -1, 1, 1]);
     }
 

@@ -292,8 +292,11 @@ fn pipelined_batches_share_one_decompression_budget() {
     let mut validator = Validator::new();
     let mut of = |received: usize, count: usize| {
         validator.begin(ValidationBudget::Long, received, 0);
-        let errors =
-            (0..count).map(|_| accept(&mut bytes.clone(), &rules(), NOW, &mut validator, &mut RegistryView::default()).err().map(|why| why.error));
+        let errors = (0..count).map(|_| {
+            accept(&mut bytes.clone(), &rules(), NOW, &mut validator, &mut RegistryView::default())
+                .err()
+                .map(|why| why.error)
+        });
         errors.collect::<Vec<_>>()
     };
     assert_eq!(

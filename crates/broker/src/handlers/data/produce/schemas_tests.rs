@@ -15,7 +15,11 @@ struct OneSchema(AtomicUsize);
 impl SchemaLookup for OneSchema {
     fn status(&self, _: &SchemaRule, id: SchemaId, _: bool) -> SchemaStatus {
         self.0.fetch_add(1, Ordering::Relaxed);
-        if id == SchemaId::Id(1) { SchemaStatus::Registered(None) } else { SchemaStatus::Unregistered("é".repeat(999)) }
+        if id == SchemaId::Id(1) {
+            SchemaStatus::Registered(None)
+        } else {
+            SchemaStatus::Unregistered("é".repeat(999))
+        }
     }
 
     fn catch_up(&self) -> Pin<Box<dyn Future<Output = bool> + '_>> {

@@ -128,8 +128,13 @@ impl Job {
         let deadline = self.state.clock.monotonic() + MAX_VALIDATION_TIME;
         let is_late = || self.state.clock.monotonic() > deadline;
         let mut registry = RegistryView { catch_up: self.catch_up, is_late: Some(&is_late), ..self.state.registry() };
-        let is_done =
-            append::append(&mut slices(&mut self.frames), &mut self.plan, ValidationBudget::Long, now_ms, &mut registry);
+        let is_done = append::append(
+            &mut slices(&mut self.frames),
+            &mut self.plan,
+            ValidationBudget::Long,
+            now_ms,
+            &mut registry,
+        );
         self.catch_up = registry.catch_up;
         (!is_done).then_some(self)
     }
