@@ -11,7 +11,7 @@ use crate::json_value::{Comments, Json, parse_documents};
 use crate::origin::lost_number;
 use crate::protobuf::Protobuf;
 use crate::source::Source;
-use crate::{Format, Frame, MAX_RECORD_BYTES, Origin, Result, SchemaError, SchemaId};
+use crate::{Format, Frame, LogicalTypes, MAX_RECORD_BYTES, Origin, Result, SchemaError, SchemaId};
 
 /// Converts the records of one schema. Cheap to clone.
 #[derive(Clone)]
@@ -29,15 +29,6 @@ enum Schema {
     Protobuf(Protobuf),
     /// Decoding does not validate, so it works with a schema that cannot be compiled.
     Json(Result<Arc<Graph>>),
-}
-
-/// How Avro's dates, times and UUIDs are shown. Both forms can be encoded.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LogicalTypes {
-    /// As their underlying type, such as a number.
-    Underlying,
-    /// As text, such as `2026-12-01T10:00:00Z`.
-    Readable,
 }
 
 /// A decoded key or value.

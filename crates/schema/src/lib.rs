@@ -19,7 +19,7 @@ mod subjects;
 mod version;
 mod wire;
 
-pub use codec::{Codec, Decoded, Encoded, LogicalTypes};
+pub use codec::{Codec, Decoded, Encoded};
 pub use diff::{DiffLine, diff};
 pub use json_value::indent_json;
 pub use origin::Origin;
@@ -68,6 +68,15 @@ impl Format {
     pub fn from_schema_type(name: &str) -> Option<Self> {
         [Self::Avro, Self::Protobuf, Self::Json].into_iter().find(|format| format.schema_type() == name)
     }
+}
+
+/// How Avro's dates, times and UUIDs are shown. Both forms can be encoded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogicalTypes {
+    /// As their underlying type, such as a number.
+    Underlying,
+    /// As text, such as `2026-12-01T10:00:00Z`.
+    Readable,
 }
 
 /// Which of two versions must read the other's data.
