@@ -28,8 +28,8 @@ use crate::{Connection, Handler, Peer, Request, Response, StatusCode, text};
 
 /// Limits the request line with the headers, and the buffered part of a streamed response.
 const MAX_BUFFER_BYTES: usize = 64 << 10;
-/// A larger request body counts against [`Options::max_large_bodies`].
-const MAX_SMALL_BODY_BYTES: u64 = 16 << 10;
+/// This much of each request body does not count against [`Options::body_budget_bytes`].
+const FREE_BODY_BYTES: usize = 16 << 10;
 /// Closed connections are removed once in this many accepts, because that scans all open ones.
 const SWEEP_INTERVAL: usize = 32;
 /// The pause after a failed `accept`, and while all connections are busy.
@@ -49,8 +49,8 @@ pub struct Options {
     pub max_connections: usize,
     /// A larger request body gets status 413.
     pub max_body_bytes: usize,
-    /// The requests in progress that may have a body above 16 KiB. Others wait.
-    pub max_large_bodies: usize,
+    /// For the bytes that all requests in progress have sent beyond their first 16 KiB. One that exceeds it gets status 503.
+    pub body_budget_bytes: usize,
     /// The timeout of a TLS handshake, of the next request's headers, of its body, and of a blocked write.
     pub io_timeout: Duration,
     /// A slower handler is dropped, with status 504. A streamed body has no time limit.
@@ -65,7 +65,7 @@ impl Default for Options {
             tls: None,
             max_connections: 128,
             max_body_bytes: 4 << 20,
-            max_large_bodies: 128,
+            body_budget_bytes: 128 << 20,
             io_timeout: Duration::from_secs(30),
             handler_timeout: Duration::from_secs(90),
             error_response: |status| text(status, format!("{status}\n")),
@@ -126,11 +126,11 @@ type OpenConnection = (tokio::task::JoinHandle<()>, Weak<Cell<Instant>>);
 struct Shared {
     options: Options,
     handler: Handler,
-    large_bodies: Semaphore,
+    body_budget: Semaphore,
 }
 
 async fn accept(listener: TcpListener, options: Options, handler: Handler) {
-    let shared = Rc::new(Shared { large_bodies: Semaphore::new(options.max_large_bodies), options, handler });
+    let shared = Rc::new(Shared { body_budget: Semaphore::new(options.body_budget_bytes), options, handler });
     let mut open = Vec::new();
     loop {
         let accepted = listener.accept().await.and_then(|it| it.0.set_nodelay(true).map(|()| it));
@@ -231,18 +231,16 @@ async fn respond(request: hyper::Request<Incoming>, shared: &Shared) -> Result<R
 }
 
 /// Copies the chunks, because each of many small ones could keep a whole read buffer alive.
-async fn read_body(mut body: Incoming, shared: &Shared) -> Result<(Bytes, Option<SemaphorePermit<'_>>), StatusCode> {
+async fn read_body(mut body: Incoming, shared: &Shared) -> Result<(Bytes, SemaphorePermit<'_>), StatusCode> {
+    // Waiting for the budget with a part of it in hand could deadlock.
+    let reserve =
+        |size: usize| shared.body_budget.try_acquire_many(size as u32).map_err(|_| StatusCode::SERVICE_UNAVAILABLE);
     let mut bytes = Vec::new();
-    let mut permit = None;
-    loop {
-        let size = body.size_hint().lower().saturating_add(bytes.len() as u64);
-        if size > shared.options.max_body_bytes as u64 {
-            return Err(StatusCode::PAYLOAD_TOO_LARGE);
-        }
-        if size > MAX_SMALL_BODY_BYTES && permit.is_none() {
-            permit = shared.large_bodies.acquire().await.ok();
-        }
-        let Some(frame) = body.frame().await else { return Ok((bytes.into(), permit)) };
+    let mut reserved = reserve(0)?;
+    while body.size_hint().lower().saturating_add(bytes.len() as u64) <= shared.options.max_body_bytes as u64 {
+        let Some(frame) = body.frame().await else { return Ok((bytes.into(), reserved)) };
         bytes.extend_from_slice(&frame.map_err(|_| StatusCode::BAD_REQUEST)?.into_data().unwrap_or_default());
+        reserved.merge(reserve(bytes.len().saturating_sub(FREE_BODY_BYTES) - reserved.num_permits())?);
     }
+    Err(StatusCode::PAYLOAD_TOO_LARGE)
 }

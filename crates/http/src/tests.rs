@@ -72,14 +72,13 @@ fn a_client_that_sends_all_of_a_rejected_body_gets_the_response() {
 }
 
 #[test]
-fn only_large_bodies_wait_for_the_budget() {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let [large, small] = [20_000, 16_000].map(|size| {
-        send_to(listener.local_addr().unwrap(), "/", &format!("content-length: {size}\r\n\r\n{}", "x".repeat(size)))
-    });
-    let _server = start_on(listener, Options { max_large_bodies: 0, io_timeout: SHORT, ..Options::default() });
-    assert!(receive(small).starts_with("HTTP/1.1 200"));
-    assert!(receive(large).starts_with("HTTP/1.1 408"));
+fn the_body_budget_counts_only_received_bytes() {
+    let server = start(Options { body_budget_bytes: 10_000, ..Options::default() });
+    let _stalled = [(); 20].map(|()| send(&server, "/", "content-length: 4000000\r\n\r\nx"));
+    for (size, status) in [(26_000, 200), (27_000, 503), (26_000, 200)] {
+        let response = receive(send(&server, "/", &format!("content-length: {size}\r\n\r\n{}", "x".repeat(size))));
+        assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{size}: {response:.40}");
+    }
 }
 
 #[test]

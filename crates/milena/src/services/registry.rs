@@ -13,7 +13,6 @@ use super::Address;
 
 /// Every producer and consumer may keep one open.
 const MAX_CONNECTIONS: usize = 4096;
-const MAX_LARGE_BODIES: usize = 16;
 
 /// An open listener. Dropping it closes it.
 pub struct RegistryService {
@@ -38,7 +37,6 @@ impl RegistryService {
             tls: access.tls(),
             // The logs, Kafka's clients and the probes need the other descriptors.
             max_connections: MAX_CONNECTIONS.min(milena_io::open_files_limit() / 8),
-            max_large_bodies: MAX_LARGE_BODIES,
             error_response: limit_error,
             ..Options::default()
         };
