@@ -111,10 +111,29 @@ pub fn text(error: &anyhow::Error) -> String {
     };
     let client_advice = || client_error(error).and_then(advice).map(str::to_owned);
     let diagnosis = client_error(error).filter(|error| is_unanswered(error)).and_then(|_| advertised::diagnosis());
-    if let Some(advice) = diagnosis.or_else(client_advice) {
+    if let Some(advice) = diagnosis.or_else(client_advice).or_else(|| registry_advice(error).map(str::to_owned)) {
         text += &format!("  {}\n", escape(&advice));
     }
     text
+}
+
+/// A suggested fix for an error of a schema registry.
+fn registry_advice(error: &anyhow::Error) -> Option<&'static str> {
+    match error.downcast_ref()? {
+        SchemaError::Unavailable(reason) if reason.contains("UnknownIssuer") => Some(
+            "A registry has its own TLS settings: set schema.registry.ssl.truststore.location and .type. \
+             basic.auth.credentials.source=SASL_INHERIT logs in as the Kafka user.",
+        ),
+        SchemaError::Rejected(reason) => reference_advice(reason),
+        _ => None,
+    }
+}
+
+/// A suggested fix, if a registry's message is about an undefined type, import or `$ref`.
+pub(crate) fn reference_advice(message: &str) -> Option<&'static str> {
+    let is_missing =
+        ["or its references", "and the import ", "the schema's references"].iter().any(|it| message.contains(it));
+    is_missing.then_some("If another file defines it, register that first and pass --reference NAME=SUBJECT.")
 }
 
 /// Whether the error comes from a broker that never responded.

@@ -8,14 +8,14 @@ mod import;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use clap::builder::NonEmptyStringValueParser;
-use milena_schema::{RegistryClient, Setting, SubjectFilter, found};
+use milena_schema::{RegistryClient, Setting, SubjectFilter, escape_subject, found};
 use serde_json::{Value, json};
 
 use self::file::SchemaFile;
 use crate::connect::{self, Properties};
-use crate::failure::{NotFound, usage};
+use crate::failure::{NotFound, reference_advice, usage};
 use crate::output::{Output, Table, print_data};
 use crate::registry;
 
@@ -219,7 +219,8 @@ fn check(registry: &RegistryClient, output: Output, schema: &SchemaFile, version
         output.value(&json!({ "subject": subject, "compatible": messages.is_empty(), "messages": messages }));
     } else if !messages.is_empty() {
         output.note(&format!("{name} is not compatible with {subject}:"));
-        messages.iter().for_each(|message| output.note(&format!("  {message}")));
+        let advice = messages.iter().find_map(|message| reference_advice(message));
+        messages.iter().map(String::as_str).chain(advice).for_each(|message| output.note(&format!("  {message}")));
     } else if found(registry.versions(subject, false))?.is_none() {
         output.note(&format!("{name} is compatible, because {subject} has no versions"));
     } else {
@@ -241,6 +242,7 @@ fn delete(registry: &RegistryClient, output: Output, deletion: &Deletion) -> Res
     }
     // An alias deletes the versions of its target, so the output names that.
     let target = registry.version(subject, Some(versions[0]))?.subject;
+    check_unreferenced(registry, subject, &versions, permanent)?;
     if execute && found(registry.versions(subject, false))?.iter().flatten().any(is_selected) {
         registry.delete(subject, version, false)?;
     }
@@ -250,6 +252,21 @@ fn delete(registry: &RegistryClient, output: Output, deletion: &Deletion) -> Res
     output.value(&json!({ "subject": target, "versions": versions, "permanent": permanent, "deleted": execute }));
     if !execute {
         output.note("This was a dry run. Add --execute to delete these versions.");
+    }
+    Ok(())
+}
+
+/// Fails if another schema refers to one of the versions. A soft-deleted one prevents only a permanent deletion.
+fn check_unreferenced(registry: &RegistryClient, subject: &str, versions: &[u32], permanent: bool) -> Result<()> {
+    let mut own_ids = Vec::new();
+    // A version can refer to an earlier one that is deleted with it.
+    for &version in versions.iter().rev() {
+        own_ids.push(json!(registry.version(subject, Some(version))?.id));
+        let path = format!("/subjects/{}/versions/{version}/referencedby?deleted={permanent}", escape_subject(subject));
+        let ids = found(registry.request("GET", &path, None).map_err(|error| error.cause))?.unwrap_or_default();
+        if let Some(id) = ids.as_array().into_iter().flatten().find(|id| !own_ids.contains(id)) {
+            bail!("the schema with id {id} refers to version {version} of {subject}; delete that one first");
+        }
     }
     Ok(())
 }
@@ -284,6 +301,10 @@ fn config(registry: &RegistryClient, subject: Option<&str>, changes: Properties,
     for (setting, fields) in steps {
         if reset {
             found(registry.set(setting, subject, None))?;
+        } else if fields["mode"] == "IMPORT" {
+            // Without `force`, a registry removes the soft-deleted versions for good.
+            let scope = subject.map(|subject| format!("/{}", escape_subject(subject))).unwrap_or_default();
+            registry.request("PUT", &format!("/mode{scope}?force=true"), Some(fields)).map_err(|error| error.cause)?;
         } else if !fields.is_null() {
             registry.set(setting, subject, Some(fields))?;
         }

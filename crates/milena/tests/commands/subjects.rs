@@ -64,6 +64,31 @@ fn a_subject_is_registered_checked_compared_and_deleted() {
 }
 
 #[test]
+fn references_are_explained_and_no_version_is_lost_by_accident() {
+    let (_broker, server) = start();
+    let dir = TempDir::new().unwrap();
+    let money = save(&dir, "money.avsc", record("Money", "int"));
+    let order = save(&dir, "order.avsc", record("Order", "Money"));
+    let proto = save(&dir, "a.proto", "syntax = 'proto3'; import 'b.proto'; message A { B b = 1; }");
+    let json = save(&dir, "a.json", r#"{"$ref": "b.json"}"#);
+    for (line, code, text) in [
+        (&*format!("register order {order}"), 1, "--reference"),
+        (&format!("register a {proto}"), 1, "--reference"),
+        (&format!("check a {json}"), 1, "--reference"),
+        (&format!("register money {money}"), 0, "version"),
+        (&format!("register order {order} -r Money=money"), 0, "version"),
+        ("delete money", 1, "id 2 refers to version 1"),
+        ("delete order --execute", 0, "true"),
+        ("delete money --permanent --execute", 1, "id 2 refers to version 1"),
+        ("delete money", 0, "dry run"),
+        ("config order --set mode=IMPORT", 0, "IMPORT"),
+        ("show --id 2", 0, "Order"),
+    ] {
+        assert_output(&server, &format!("schema {line}"), code, text);
+    }
+}
+
+#[test]
 fn a_file_is_the_same_schema_however_it_is_saved() {
     let (_broker, server) = start();
     let dir = TempDir::new().unwrap();
@@ -122,6 +147,10 @@ fn an_import_reproduces_the_export_unless_an_id_is_taken() {
         assert_eq!(run_json(&target, &format!("schema import {file} {flag}"))["new_versions"], new);
     }
     assert_eq!(run(&target, "schema export"), exported);
+
+    let mut edited: Value = serde_json::from_str(&exported).unwrap();
+    edited["subjects"]["z"]["versions"][1]["metadata"] = json!({ "properties": { "a": "b" } });
+    assert_output(&target, &format!("schema import {}", save(&dir, "edited.json", edited.to_string())), 1, "conflicts");
 
     run(&used, &format!("schema register own {proto}"));
     assert_output(&used, &format!("schema import {file}"), 1, "z version 1 (id 1) conflicts with the registry's own");
@@ -206,9 +235,11 @@ fn on_a_secured_node_a_command_logs_in_as_its_kafka_user() {
     let dir = TempDir::new().unwrap();
     let listen = format!("127.0.0.1:{}", port_range(3));
     let arguments = format!("--secure --data-dir . --listen {listen} {LISTENERS}https://127.0.0.1:0");
-    let _node = Process::spawn(dir.path(), &arguments).ready();
+    let mut node = Process::spawn(dir.path(), &arguments).ready();
     let admin = format!("--command-config {}/admin.properties", dir.path().display());
     let register = format!("schema register s {} {admin}", save(&dir, "s.avsc", "\"int\""));
     assert_output(&at(&listen), &register, 0, "version  1");
     assert_output(&at(&listen), &format!("{register} -X basic.auth.user.info=admin:wrong"), 1, "401");
+    let url = node.line("milena: schema registry at ");
+    assert_output(&at(&listen), &format!("{register} --schema-registry {url}"), 3, "schema.registry.ssl.truststore");
 }

@@ -123,7 +123,10 @@ impl<'a> Import<'a> {
     /// Registries print the same schema differently.
     fn is_same(&self, ours: &Definition, stored: &SubjectVersion) -> Result<bool> {
         let theirs = &stored.definition;
-        if ours.schema_type != theirs.schema_type || ours.references != theirs.references {
+        if ours.schema_type != theirs.schema_type
+            || ours.references != theirs.references
+            || ours.metadata != theirs.metadata
+        {
             return Ok(false);
         }
         if ours.text == theirs.text {
