@@ -2,7 +2,7 @@
 
 use super::Call;
 use super::access::REGISTRY;
-use crate::error::Result;
+use crate::error::{Code, Result};
 use crate::json::{self, Object, Writer, quote};
 use crate::rights::Action;
 use crate::state::Entry;
@@ -10,6 +10,7 @@ use crate::subject::{DEFAULT_CONTEXT, WILDCARD, context_of, qualify, split_subje
 
 /// The most entries in a response of `/schemas`.
 const MAX_SCHEMAS: usize = 1000;
+const MAX_SCHEMAS_MIB: usize = 32;
 
 impl<'a> Call<'a> {
     /// The array of the items that `offset` and `limit` select.
@@ -65,7 +66,18 @@ impl<'a> Call<'a> {
         }
         let limit = self.request.count("limit")?.unwrap_or(MAX_SCHEMAS).min(MAX_SCHEMAS);
         let page = entries.into_iter().skip(self.request.count("offset")?.unwrap_or(0)).take(limit);
-        Ok(json::array(&mut page.map(|entry| self.render(entry)).collect::<Result<Vec<_>>>()?.into_iter()))
+        let mut items = Vec::new();
+        let mut bytes = 0;
+        for entry in page {
+            let item = self.render(entry)?;
+            bytes += item.len();
+            if bytes > MAX_SCHEMAS_MIB << 20 {
+                let message = format!("The response exceeds {MAX_SCHEMAS_MIB} MiB. Use limit={}.", items.len());
+                return Err(Code::TooLarge.error(message));
+            }
+            items.push(item);
+        }
+        Ok(json::array(&mut items.into_iter()))
     }
 
     pub(super) fn list_contexts(&self) -> Result<String> {

@@ -51,3 +51,14 @@ fn references_and_listed_schemas_are_limited_in_number() {
     assert_eq!(registry.send("GET /schemas?limit=-1").as_array().unwrap().len(), 1000);
     registry.run(r#"GET /schemas?offset=1000 => [{"id":1001}]"#);
 }
+
+#[test]
+fn listed_schemas_are_limited_in_size() {
+    let mut registry = Registry::default();
+    let value = json!({"id": 1, "schema": "x".repeat(1_000_000)}).to_string();
+    for version in 1..=34 {
+        let key = json!({"keytype": "SCHEMA", "subject": "s", "version": version, "magic": 1});
+        registry.append(parse_record(&format!("{key} {value}"))).unwrap();
+    }
+    registry.run("GET /schemas => !42209 limit=33");
+}
