@@ -28,7 +28,8 @@ fn client() -> Client {
 fn a_proxy_gets_a_whole_http_url_and_a_tunnel_for_https() {
     let (target, _) = serve(&["500 X"]);
     let (proxy, requests) = serve(&["200 X", "403 X"]);
-    let send = |scheme| client().send(&format!("{scheme}://{target}/a?b").parse().unwrap(), Some(&proxy), &[], None);
+    let send =
+        |scheme| client().send("GET", &format!("{scheme}://{target}/a?b").parse().unwrap(), Some(&proxy), &[], None);
     assert_eq!(send("http").unwrap().status, 200);
     let head = requests.recv().unwrap();
     assert!(
