@@ -441,7 +441,9 @@ mod tests {
 
     #[test]
     fn tail_consumers_get_each_record_once_each() {
-        let report = against_floor("mix --rate 5000 --records 5 --fanout 3 --idle 4 --silent 2 --check-crc");
+        // With one request in flight and a window in bytes, a stall cannot leave the consumers behind.
+        let load = "mix --connections 1 --depth 1 --rate 5000 --records 5 --warmup 0 --duration 60 --max-mib 2";
+        let report = Floor::start(1).run(&format!("{load} --fanout 3 --idle 4 --silent 2 --check-crc"));
         let (sent, got) = (report["records"].as_f64().unwrap(), report["tail"]["records"].as_f64().unwrap());
         assert!((got / sent - 3.0).abs() < 0.3, "{got} of {sent}");
         assert!(report["end_to_end_us"]["p50"].as_f64().unwrap() > 0.0);
