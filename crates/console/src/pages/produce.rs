@@ -30,7 +30,8 @@ pub(crate) async fn form(cx: &Context) -> Result<Response> {
 
 pub(crate) async fn send(cx: &Context) -> Result<Response> {
     let topic = cx.topic().await?;
-    let (key, value) = (encode(cx, &topic, Part::Key).await?, encode(cx, &topic, Part::Value).await?);
+    let key = encode(cx, &topic, Part::Key).await?;
+    let value = encode(cx, &topic, Part::Value).await?;
     let headers = cx.params.assignments("headers")?;
     let headers: Vec<_> = headers.into_iter().map(|(name, value)| (name, Some(value.as_bytes()))).collect();
     let mut record = Record::to(&topic.name).headers(&headers);
