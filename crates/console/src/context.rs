@@ -42,6 +42,8 @@ pub(crate) struct Context {
     pub(crate) options: Arc<Options>,
     pub(crate) session: Arc<Session>,
     pub(crate) view: ClusterView,
+    /// What precedes every path in the browser. Templates add it to each URL, and the router to each redirect.
+    pub(crate) base: String,
     pub(crate) path: String,
     /// The name of the navigation entry that the page belongs to.
     pub(crate) section: &'static str,
@@ -53,6 +55,7 @@ pub(crate) struct Context {
 #[template(path = "layout.html")]
 struct Layout<'a> {
     cx: &'a Context,
+    base: &'a str,
     title: &'a str,
     /// The output of another template.
     content: String,
@@ -71,6 +74,7 @@ struct ErrorPage<'a> {
 #[derive(Template)]
 #[template(path = "parts/pager.html")]
 pub(crate) struct Pager {
+    base: String,
     first: usize,
     last: usize,
     pub(crate) total: usize,
@@ -145,7 +149,7 @@ impl Context {
         let page = self.params.text("page").parse().unwrap_or(1).clamp(1, pages);
         let link = |page| (1..=pages).contains(&page).then(|| self.link("page", page));
         let (first, last) = ((page - 1) * PAGE_ROWS + 1, total.min(page * PAGE_ROWS));
-        Pager { first, last, total, previous: link(page - 1), next: link(page + 1) }
+        Pager { base: self.base.clone(), first, last, total, previous: link(page - 1), next: link(page + 1) }
     }
 
     pub(crate) fn page(&self, title: &str, content: &dyn DynTemplate) -> Result<Response> {
@@ -169,7 +173,7 @@ impl Context {
 
     fn render(&self, status: StatusCode, title: &str, content: &dyn DynTemplate, is_live: bool) -> Result<Response> {
         let done = self.params.get("done").filter(|done| CONFIRMATIONS.contains(done));
-        html(status, &Layout { cx: self, title, content: content.dyn_render()?, is_live, done })
+        html(status, &Layout { cx: self, base: &self.base, title, content: content.dyn_render()?, is_live, done })
     }
 }
 

@@ -131,7 +131,15 @@ impl Console {
         let route = ROUTES.iter().find(|route| route.method == method && route.path == path);
         let section = route.map_or("", |route| route.section);
         let view = session.cluster.view(method == Method::POST || section == "Reassignments").await;
-        let cx = Context { options: Arc::clone(&self.options), session, view, path: path.to_owned(), section, params };
+        let cx = Context {
+            options: Arc::clone(&self.options),
+            session,
+            view,
+            base: String::new(),
+            path: path.to_owned(),
+            section,
+            params,
+        };
         match timeout_at(deadline, self.run(&cx, request, route)).await.unwrap_or_else(|_| Err(PageError::timed_out()))
         {
             // The credentials have been changed or deleted.

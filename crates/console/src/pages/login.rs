@@ -13,6 +13,7 @@ use crate::session::{Sessions, password_mechanisms};
 #[derive(Template)]
 #[template(path = "login.html")]
 struct LoginPage<'a> {
+    base: &'a str,
     params: &'a Params,
     token: &'a str,
     has_passwords: bool,
@@ -34,7 +35,7 @@ pub(crate) async fn handle(
     }
     let status = error.as_ref().map_or(StatusCode::OK, |error| error.status);
     let has_passwords = !password_mechanisms(options).is_empty();
-    html(status, &LoginPage { params, token: sessions.login_token.as_str(), has_passwords, error })
+    html(status, &LoginPage { base: "", params, token: sessions.login_token.as_str(), has_passwords, error })
 }
 
 async fn log_in(options: &Options, sessions: &Sessions, request: &Request, params: &Params) -> Result<Response> {

@@ -14,6 +14,7 @@ use crate::figures::Figure;
 #[derive(Template)]
 #[template(path = "reassignments.html")]
 struct ReassignmentsPage<'a> {
+    cx: &'a Context,
     rows: Vec<MoveRow<'a>>,
     pager: Pager,
 }
@@ -34,7 +35,7 @@ pub(crate) async fn list(cx: &Context) -> Result<Response> {
         async |id| (id, optional(cx.admin().describe_log_dirs(&[id])).await.and_then(single).unwrap_or_default());
     let dirs = join_all(brokers.filter(|id| cx.status().responds(id)).map(describe)).await;
     let rows = moves.iter().map(|moving| progress(moving, &dirs)).collect();
-    cx.live_page("Reassignments", &ReassignmentsPage { rows, pager })
+    cx.live_page("Reassignments", &ReassignmentsPage { cx, rows, pager })
 }
 
 fn progress<'a>(moving: &'a Reassignment, dirs: &[(i32, Vec<LogDir>)]) -> MoveRow<'a> {

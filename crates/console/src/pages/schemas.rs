@@ -45,6 +45,7 @@ struct VersionPage<'a> {
 #[derive(Template)]
 #[template(path = "schema_diff.html")]
 struct DiffPage<'a> {
+    cx: &'a Context,
     subject: &'a str,
     /// The name of each side's field, and its version.
     sides: [(&'static str, u32); 2],
@@ -173,5 +174,5 @@ pub(crate) async fn compare(cx: &Context) -> Result<Response> {
         budget -= hunk.len();
         !hunk.is_empty()
     });
-    cx.page(subject, &DiffPage { subject, sides, history, hunks, is_cut })
+    cx.page(subject, &DiffPage { cx, subject, sides, history, hunks, is_cut })
 }
