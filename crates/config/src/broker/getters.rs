@@ -214,6 +214,7 @@ lookups! {
     group_streams_topology_description_plugin_class: Option<&str> = "group.streams.topology.description.plugin.class";
     milena_console_client_config: Option<&str> = "milena.console.client.config";
     milena_console_listener: Option<&str> = "milena.console.listener";
+    milena_console_path_prefix: Option<&str> = "milena.console.path.prefix";
     milena_metrics_listener: Option<&str> = "milena.metrics.listener";
     milena_produce_validation: Option<&str> = "milena.produce.validation";
     milena_registry_confluent_group_id: Option<&str> = "milena.registry.confluent.group.id";
