@@ -1,41 +1,17 @@
 //! Compatibility levels and modes.
 
-use milena_schema::Direction::{self, Backward, Forward};
+use milena_schema::Level;
 
 use crate::error::{Code, Result};
 
 /// The config field that holds the level.
 pub(crate) const LEVEL: &str = "compatibilityLevel";
 
-/// A compatibility level.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Level {
-    pub(crate) name: &'static str,
-    pub(crate) directions: &'static [Direction],
-}
-
-impl Level {
-    pub(crate) const DEFAULT: Self = Self { name: "BACKWARD", directions: &[Backward] };
-    const ALL: [Self; 7] = [
-        Self { name: "NONE", directions: &[] },
-        Self::DEFAULT,
-        Self { name: "BACKWARD_TRANSITIVE", directions: &[Backward] },
-        Self { name: "FORWARD", directions: &[Forward] },
-        Self { name: "FORWARD_TRANSITIVE", directions: &[Forward] },
-        Self { name: "FULL", directions: &[Backward, Forward] },
-        Self { name: "FULL_TRANSITIVE", directions: &[Backward, Forward] },
-    ];
-
-    pub(crate) fn parse(name: &str) -> Result<Self> {
-        Self::ALL.into_iter().find(|level| level.name.eq_ignore_ascii_case(name)).ok_or_else(|| {
-            let names = Self::ALL.map(|level| level.name).join(", ");
-            Code::InvalidLevel.error(format!("Invalid compatibility level '{name:.100}'. Valid values are {names}."))
-        })
-    }
-
-    pub(crate) fn is_transitive(self) -> bool {
-        self.name.ends_with("_TRANSITIVE")
-    }
+pub(crate) fn parse_level(name: &str) -> Result<Level> {
+    Level::from_name(name).ok_or_else(|| {
+        let names = Level::ALL.map(|level| level.name).join(", ");
+        Code::InvalidLevel.error(format!("Invalid compatibility level '{name:.100}'. Valid values are {names}."))
+    })
 }
 
 /// Which writes a scope takes.

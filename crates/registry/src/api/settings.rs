@@ -9,7 +9,7 @@ use crate::json::{Fields, Object, Writer};
 use crate::metadata::Metadata;
 use crate::request::SettingsRoute;
 use crate::rights::Action;
-use crate::settings::{LEVEL, Level, Mode};
+use crate::settings::{LEVEL, Mode, parse_level};
 use crate::state::{Changes, Entry};
 use crate::subject::{validate_scope, validate_subject};
 
@@ -65,7 +65,7 @@ impl Call<'_> {
         let mut config = self.state.own_config(scope).cloned().unwrap_or_default();
         for (name, value) in update {
             match value.as_str().filter(|_| name == "compatibility") {
-                Some(level) => config.insert(LEVEL.into(), Level::parse(level)?.name.into()),
+                Some(level) => config.insert(LEVEL.into(), parse_level(level)?.name.into()),
                 None => config.insert(name, value),
             };
         }

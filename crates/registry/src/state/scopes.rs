@@ -2,11 +2,12 @@
 
 use std::borrow::Cow;
 
+use milena_schema::Level;
 use serde_json::Value;
 
 use super::State;
 use crate::json::Object;
-use crate::settings::{LEVEL, Level, Mode};
+use crate::settings::{LEVEL, Mode};
 use crate::subject::{ALL_CONTEXTS, context_of, is_context, qualify, split_subject};
 
 /// `scope` and the scopes that it inherits from, narrowest first.
@@ -41,7 +42,7 @@ impl State {
     }
 
     pub(crate) fn level(&self, scope: &str) -> Level {
-        self.setting(scope, LEVEL).and_then(|name| Level::parse(name.as_str()?).ok()).unwrap_or(Level::DEFAULT)
+        self.setting(scope, LEVEL).and_then(|name| Level::from_name(name.as_str()?)).unwrap_or(Level::DEFAULT)
     }
 
     /// The subject that serves `subject`. The alias of an alias is not followed, so there are no cycles.
