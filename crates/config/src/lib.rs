@@ -34,7 +34,7 @@ pub mod providers;
 pub mod quota;
 pub mod secrets;
 pub mod settings;
-mod suggest;
+pub mod suggest;
 pub mod topic;
 pub mod validator;
 pub mod value;

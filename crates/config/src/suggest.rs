@@ -1,7 +1,7 @@
 //! Suggests the closest known name for an unknown one, by edit distance.
 
 /// The known name closest to `name`, if it is close enough to be a typo.
-pub(crate) fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let limit = (name.chars().count() / 4).clamp(1, 4);
     known
         .map(|candidate| (strsim::osa_distance(name, candidate), candidate))
