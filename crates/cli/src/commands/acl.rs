@@ -101,13 +101,21 @@ fn principal(text: &str) -> Result<String, &'static str> {
     text.contains(':').then(|| text.to_owned()).ok_or("expected a type and a name, such as User:alice")
 }
 
-fn operation(name: &str) -> Result<AclOperation, &'static str> {
+pub(super) fn operation(name: &str) -> Result<AclOperation, &'static str> {
     let known = AclOperation::from_name(name).filter(|operation| *operation != AclOperation::ANY);
     known.ok_or("expected an operation, such as read, write, describe or alter-configs")
 }
 
+/// An IP address as authorizers compare it: as text, in Java's unabbreviated format.
+pub(super) fn address(host: &str) -> Option<String> {
+    Some(match host.parse::<IpAddr>().ok()?.to_canonical() {
+        IpAddr::V6(ip) => ip.segments().map(|segment| format!("{segment:x}")).join(":"),
+        ip => ip.to_string(),
+    })
+}
+
 /// Spells one of Kafka's constants as on the command line.
-fn word(constant: impl Display) -> String {
+pub(super) fn word(constant: impl Display) -> String {
     constant.to_string().to_ascii_lowercase().replace('_', "-")
 }
 
@@ -140,12 +148,7 @@ impl Resource {
 impl Entries {
     fn acls(&self) -> Result<Vec<Acl>> {
         let (resource_type, name) = self.resource.required()?;
-        let host = match self.host.parse().map(|ip: IpAddr| ip.to_canonical()) {
-            // Authorizers compare an address as text, in Java's unabbreviated format.
-            Ok(IpAddr::V6(ip)) => ip.segments().map(|segment| format!("{segment:x}")).join(":"),
-            Ok(ip) => ip.to_string(),
-            Err(_) => self.host.clone(),
-        };
+        let host = address(&self.host).unwrap_or_else(|| self.host.clone());
         let acl = |&operation| Acl {
             resource_type,
             resource_name: name.to_owned(),
@@ -190,14 +193,14 @@ fn table<'a>(acls: impl IntoIterator<Item = &'a Acl>) -> Table {
     table
 }
 
-fn label(acl: &Acl) -> String {
+pub(super) fn label(acl: &Acl) -> String {
     let Acl { principal, resource_name, host, .. } = acl;
     let (permission, operation, kind) = (word(acl.permission), word(acl.operation), word(acl.resource_type));
     let prefix = if acl.pattern_type == AclPatternType::PREFIXED { " prefix" } else { "" };
     format!("ACL ({permission} {principal} {operation} on {kind}{prefix} {resource_name} from {host})")
 }
 
-fn check_operation(kind: AclResourceType, operation: AclOperation) -> Result<()> {
+pub(super) fn check_operation(kind: AclResourceType, operation: AclOperation) -> Result<()> {
     let valid = acl_resources::operations(kind);
     if valid.contains(&operation) {
         return Ok(());
@@ -270,7 +273,7 @@ async fn explain(admin: &Admin, output: Output, question: &Question) -> Result<E
     Ok(ExitCode::SUCCESS)
 }
 
-fn for_authorizer(acl: &Acl) -> milena_acl::Acl {
+pub(super) fn for_authorizer(acl: &Acl) -> milena_acl::Acl {
     milena_acl::Acl {
         resource_type: acl.resource_type.0,
         resource_name: acl.resource_name.clone(),

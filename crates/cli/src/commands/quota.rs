@@ -104,7 +104,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     })
 }
 
-fn label(entity: &QuotaEntity) -> String {
+pub(super) fn label(entity: &QuotaEntity) -> String {
     let parts = entity.iter().rev().map(|(kind, name)| match name {
         Some(name) => format!("{kind} {name}"),
         None => format!("default {kind}"),

@@ -1,8 +1,8 @@
 //! `milena schema`.
 
-mod archive;
-mod compare;
-mod file;
+pub(super) mod archive;
+pub(super) mod compare;
+pub(super) mod file;
 mod import;
 
 use std::path::PathBuf;
@@ -20,9 +20,9 @@ use crate::output::{Output, Table, print_data};
 use crate::registry;
 
 /// The fields of a config whose values are JSON, and those whose values are text.
-const JSON_CONFIGS: [&str; 6] =
+pub(super) const JSON_CONFIGS: [&str; 6] =
     ["normalize", "validateFields", "defaultMetadata", "overrideMetadata", "defaultRuleSet", "overrideRuleSet"];
-const TEXT_CONFIGS: [&str; 4] = ["compatibility", "alias", "compatibilityPolicy", "compatibilityGroup"];
+pub(super) const TEXT_CONFIGS: [&str; 4] = ["compatibility", "alias", "compatibilityPolicy", "compatibilityGroup"];
 
 /// Arguments of `milena schema`.
 #[derive(clap::Args)]

@@ -15,21 +15,21 @@ use crate::output::{Output, Progress, print_data};
 const FORMAT: u64 = 1;
 const MAX_BYTES: usize = 2 << 30;
 /// Its config is the default of all contexts.
-const GLOBAL_CONTEXT: &str = ":.__GLOBAL:";
+pub(crate) const GLOBAL_CONTEXT: &str = ":.__GLOBAL:";
 
 /// The contents of a registry.
 #[derive(Default)]
-pub(super) struct Archive {
+pub(crate) struct Archive {
     /// The configs of the registry, under an empty name, and of its contexts.
-    pub(super) defaults: BTreeMap<String, Value>,
-    pub(super) subjects: BTreeMap<String, Subject>,
+    pub(crate) defaults: BTreeMap<String, Value>,
+    pub(crate) subjects: BTreeMap<String, Subject>,
 }
 
 /// The versions of a subject, and the settings that it does not inherit.
-pub(super) struct Subject {
-    pub(super) config: Option<Value>,
+pub(crate) struct Subject {
+    pub(crate) config: Option<Value>,
     pub(super) mode: Option<Value>,
-    pub(super) versions: BTreeMap<u32, SubjectVersion>,
+    pub(crate) versions: BTreeMap<u32, SubjectVersion>,
 }
 
 impl Subject {
@@ -64,12 +64,12 @@ impl Subject {
 }
 
 /// The subject of a request for one of [`Archive::defaults`].
-pub(super) fn scope(name: &str) -> Option<&str> {
+pub(crate) fn scope(name: &str) -> Option<&str> {
     (!name.is_empty()).then_some(name)
 }
 
 impl Archive {
-    fn load(registry: &RegistryClient) -> Result<Self> {
+    pub(crate) fn load(registry: &RegistryClient) -> Result<Self> {
         let names = registry.subjects(SubjectFilter::Configured)?;
         let mut archive = Self::default();
         let mut scopes = BTreeSet::from_iter(names.iter().map(|name| context_prefix(name)).chain([""]));
@@ -99,7 +99,7 @@ impl Archive {
         Ok(archive)
     }
 
-    pub(super) fn versions(&self) -> impl Iterator<Item = &SubjectVersion> {
+    pub(crate) fn versions(&self) -> impl Iterator<Item = &SubjectVersion> {
         self.subjects.values().flat_map(|subject| subject.versions.values())
     }
 }
@@ -119,7 +119,7 @@ pub(super) fn export(registry: &RegistryClient, output: Output, path: &Path) -> 
 }
 
 /// Replaces a regular file atomically, so that a failure leaves the previous export.
-fn write(path: &Path, text: &str) -> std::io::Result<()> {
+pub(crate) fn write(path: &Path, text: &str) -> std::io::Result<()> {
     if path.symlink_metadata().is_ok_and(|existing| !existing.is_file()) {
         return std::fs::write(path, text);
     }

@@ -51,15 +51,20 @@ pub(super) fn run(registry: &RegistryClient, output: Output, arguments: &Argumen
         output.value(&json!({ "old": label(&old), "new": new_label, "equal": lines.is_empty(), "lines": lines }));
     } else if !lines.is_empty() {
         for line in [format!("--- {}", label(&old)), format!("+++ {new_label}")].iter().chain(&lines) {
-            let style = match line.chars().next() {
-                Some('-') => Style::new().red(),
-                Some('+') => Style::new().green(),
-                _ => Style::new(),
-            };
-            print_raw(&format!("{}\n", style.force_styling(output.has_colours()).apply_to(escape(line))));
+            print_line(output, "", line);
         }
     }
     Ok(())
+}
+
+/// Prints a line of a difference in the colour of its sign.
+pub(crate) fn print_line(output: Output, indent: &str, line: &str) {
+    let style = match line.chars().next() {
+        Some('-') => Style::new().red(),
+        Some('+') => Style::new().green(),
+        _ => Style::new(),
+    };
+    print_raw(&format!("{indent}{}\n", style.force_styling(output.has_colours()).apply_to(escape(line))));
 }
 
 /// Prints `old` and `text` as a registry stores them, so that layout and comments make no difference. A text that needs other
@@ -74,7 +79,7 @@ fn reprint(registry: &RegistryClient, old: &mut SubjectVersion, text: &str) -> R
 }
 
 /// The lines of the unified format.
-fn unified(hunks: &[Vec<DiffLine>]) -> Vec<String> {
+pub(crate) fn unified(hunks: &[Vec<DiffLine>]) -> Vec<String> {
     let mut lines = Vec::new();
     for hunk in hunks {
         let range = |number: fn(&DiffLine) -> Option<usize>| {

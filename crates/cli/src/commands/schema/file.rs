@@ -44,13 +44,13 @@ impl SchemaFile {
     }
 }
 
-pub(super) fn read(path: &Path) -> Result<String> {
+pub(crate) fn read(path: &Path) -> Result<String> {
     let text = text::read(path).with_context(|| format!("reading {}", text::name(path)))?;
     // Only a line feed ends a Protobuf comment.
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
-fn detect(path: &Path, text: &str) -> Result<Format> {
+pub(crate) fn detect(path: &Path, text: &str) -> Result<Format> {
     let name = text::name(path);
     let json: Value = serde_json::from_str(text).unwrap_or_default();
     match &*path.extension().unwrap_or_default().to_string_lossy().to_lowercase() {
