@@ -9,12 +9,13 @@ use std::time::Duration;
 use java::fixed;
 use milena_cli::connect::{Connection, Properties, run_client};
 use milena_cli::output::{print, print_error};
-use milena_client::{Consumer, RebalanceListener, SeekTo, TopicPartition};
+use milena_client::{Consumer, ConsumerRecord, RebalanceListener, SeekTo, TopicPartition};
 use parking_lot::Mutex;
 
 use super::jopt_simple::{Flag, Options};
 use super::{
-    JavaException, ToolError, end, java, metrics, now_ms, one_of, properties, read_with, reject_combination, require,
+    JavaException, ToolError, end, java, metrics, now_ms, one_of, properties, read_with, reject_combination,
+    report_message, require,
 };
 use dates::DateFormat;
 
@@ -54,23 +55,14 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the tool.
 pub(crate) fn run(arguments: &[String]) -> ExitCode {
-    end(execute(arguments), FLAGS, |exception| {
-        print_error(&format!("{}\n", exception.message));
-        1
-    })
+    end(execute(arguments), FLAGS, report_message)
 }
 
 fn execute(arguments: &[String]) -> Result<(), ToolError> {
     let options = read_with(&[], FLAGS, ABOUT, arguments)?;
     require(&options, &["bootstrap-server"])?;
     one_of(&options, ["topic", "include"])?;
-    one_of(&options, ["messages", "num-records"])?;
-    reject_combination(&options, "consumer.config", &["command-config"])?;
-    for (old, new) in [("messages", "num-records"), ("consumer.config", "command-config")] {
-        if options.has(old) {
-            print(&format!("Warning: --{old} is deprecated. Use --{new} instead.\n"));
-        }
-    }
+    check_deprecated(&options)?;
     let detailed = options.has("show-detailed-stats");
     if !options.has("hide-header") {
         let first = if detailed { "time, threadId" } else { "start.time, end.time" };
@@ -79,8 +71,12 @@ fn execute(arguments: &[String]) -> Result<(), ToolError> {
              fetch.MB.sec, fetch.nMsg.sec\n"
         ));
     }
-    let connection = Connection::from_properties("perf-consumer-client", consumer_properties(&options)?)
-        .map_err(|error| java::config(&error))?;
+    let group = format!("perf-consumer-{}", fastrand::u32(..100_000));
+    let mut settings = consumer_properties(&options, &group, "max.partition.fetch.bytes")?;
+    let reset = if options.has("from-latest") { "latest" } else { "earliest" };
+    settings.push(("auto.offset.reset".to_owned(), reset.to_owned()));
+    let connection =
+        Connection::from_properties("perf-consumer-client", settings).map_err(|error| java::config(&error))?;
     let test = Test::new(&options)?;
     run_client(&connection, async |client| {
         let consumer = client.consumer().properties(connection.properties())?.build()?;
@@ -88,21 +84,27 @@ fn execute(arguments: &[String]) -> Result<(), ToolError> {
     })
 }
 
-/// The consumer configs. Options override properties.
-fn consumer_properties(options: &Options) -> Result<Properties, ToolError> {
+/// Checks the options that have a deprecated name too.
+fn check_deprecated(options: &Options) -> Result<(), ToolError> {
+    one_of(options, ["messages", "num-records"])?;
+    reject_combination(options, "consumer.config", &["command-config"])?;
+    for (old, new) in [("messages", "num-records"), ("consumer.config", "command-config")] {
+        if options.has(old) {
+            print(&format!("Warning: --{old} is deprecated. Use --{new} instead.\n"));
+        }
+    }
+    Ok(())
+}
+
+/// The consumer configs. Options override properties, and `--fetch-size` sets `fetch_size_key`.
+fn consumer_properties(options: &Options, default_group: &str, fetch_size_key: &str) -> Result<Properties, ToolError> {
     let mut properties = properties(options, &["command-config", "consumer.config"], &["command-property"])?;
-    let group = match options.value("group")? {
-        Some(group) => group.to_owned(),
-        None => format!("perf-consumer-{}", fastrand::u32(..100_000)),
-    };
     let number = |name, default: i32| Ok::<_, ToolError>(options.number(name)?.unwrap_or(default).to_string());
-    let reset = if options.has("from-latest") { "latest" } else { "earliest" };
     let given = [
         ("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default().to_owned()),
-        ("group.id", group),
+        ("group.id", options.value("group")?.unwrap_or(default_group).to_owned()),
         ("receive.buffer.bytes", number("socket-buffer-size", 2 << 20)?),
-        ("max.partition.fetch.bytes", number("fetch-size", 1 << 20)?),
-        ("auto.offset.reset", reset.to_owned()),
+        (fetch_size_key, number("fetch-size", 1 << 20)?),
         ("check.crcs", "false".to_owned()),
     ];
     properties.extend(given.map(|(key, value)| (key.to_owned(), value)));
@@ -129,6 +131,18 @@ struct Read {
 }
 
 impl Read {
+    fn count(&mut self, record: &ConsumerRecord<'_>) {
+        let length = |bytes: Option<&[u8]>| bytes.map_or(0, |bytes| bytes.len() as i64);
+        self.records += 1;
+        self.bytes += length(record.key) + length(record.value);
+    }
+
+    fn print_metrics(self, group: &str, client_id: &str) {
+        let name = |metric: &str| format!("{group}:{metric}:{{client-id={client_id}}}");
+        let (bytes, records) = (name("bytes-consumed-total"), name("records-consumed-total"));
+        print(&metrics::text(&[(&bytes, self.bytes.unsigned_abs()), (&records, self.records.unsigned_abs())]));
+    }
+
     fn mib(self) -> f64 {
         self.bytes as f64 / MIB
     }
@@ -172,11 +186,7 @@ impl Test {
             print(&format!("{start}, {stopped}, {}", line(read, rates, joining, elapsed - joining)));
         }
         if print_metrics {
-            let id = "{client-id=perf-consumer-client}";
-            let name = |metric: &str| format!("consumer-fetch-manager-metrics:{metric}:{id}");
-            let (bytes, records) = (name("bytes-consumed-total"), name("records-consumed-total"));
-            let number = |count: i64| count.unsigned_abs();
-            print(&metrics::text(&[(&bytes, number(read.bytes)), (&records, number(read.records))]));
+            read.print_metrics("consumer-fetch-manager-metrics", "perf-consumer-client");
         }
         Ok(())
     }
@@ -196,9 +206,7 @@ impl Test {
             let Some(records) = records else { continue };
             consumed = now;
             for record in records.iter() {
-                read.records += 1;
-                let length = |bytes: Option<&[u8]>| bytes.map_or(0, |bytes| bytes.len() as i64);
-                read.bytes += length(record.key) + length(record.value);
+                read.count(&record);
                 let elapsed = now - reported.0;
                 if elapsed >= self.interval {
                     if detailed {
@@ -216,6 +224,11 @@ impl Test {
                 }
             }
         }
+        self.warn_if_incomplete(read);
+        Ok(read)
+    }
+
+    fn warn_if_incomplete(&self, read: Read) {
         if read.records < self.records {
             print(&format!(
                 "WARNING: Exiting before consuming the expected number of records: timeout ({} ms) exceeded. You can use \
@@ -223,7 +236,6 @@ impl Test {
                 self.timeout
             ));
         }
-        Ok(read)
     }
 }
 

@@ -35,11 +35,12 @@ mod random;
 mod reassign_partitions;
 mod share_groups;
 mod streams_groups;
+mod streams_topics;
 mod subcommands;
 mod table;
 mod topics;
 mod transactions;
-mod verifiable_producer;
+mod verifiable;
 
 use std::borrow::Cow;
 use std::io::ErrorKind;
@@ -92,7 +93,7 @@ pub const TOOLS: &[Tool] = &[
     Tool { name: "kafka-streams-groups", run: streams_groups::run },
     Tool { name: "kafka-topics", run: topics::run },
     Tool { name: "kafka-transactions", run: transactions::run },
-    Tool { name: "kafka-verifiable-producer", run: verifiable_producer::run },
+    Tool { name: "kafka-verifiable-producer", run: verifiable::producer::run },
 ];
 
 /// Why a tool exits early.
@@ -315,6 +316,12 @@ fn end(outcome: Result<(), ToolError>, flags: &[Flag], report: impl FnOnce(JavaE
         }
         Err(ToolError::Stopped(signal)) => signal.code().into(),
     }
+}
+
+/// A `report` for [`end`] that prints only the exception's message.
+fn report_message(exception: JavaException) -> u8 {
+    print_error(&format!("{}\n", exception.message));
+    1
 }
 
 /// The system time in milliseconds since the epoch.

@@ -7,20 +7,14 @@ use milena_cli::output::{escape, print};
 use milena_client::admin::{StreamsGroupDescription, TopicPartition};
 use milena_client::{Admin, Error};
 use milena_protocol::ErrorCode;
-use regex_lite::Regex;
 
 use super::KIND;
 use crate::consumer_groups::offsets_csv::Plan;
 use crate::consumer_groups::{self, reset};
 use crate::group_tools::{self, print_failure};
 use crate::jopt_simple::Options;
+use crate::streams_topics::{delete_topics, has_internal_name};
 use crate::{JavaException, ToolError, java};
-
-/// The endings of the names that Kafka Streams gives to internal topics.
-const INTERNAL_SUFFIX: &str = concat!(
-    "-(changelog|repartition|subscription-(registration|response)-topic",
-    r"|KTABLE-FK-JOIN-SUBSCRIPTION-(REGISTRATION|RESPONSE)-\d+-topic)$",
-);
 
 /// `--delete`.
 pub(crate) async fn delete(admin: &Admin, options: &Options) -> Result<(), ToolError> {
@@ -58,20 +52,13 @@ pub(crate) async fn delete(admin: &Admin, options: &Options) -> Result<(), ToolE
     Ok(())
 }
 
-/// Returns the topics that were not deleted.
-async fn delete_topics(admin: &Admin, topics: &[String]) -> Result<Vec<(String, Error)>, Error> {
-    let outcomes = admin.delete_topics(topics).await?.into_iter();
-    Ok(outcomes.filter_map(|(topic, outcome)| Some((topic, outcome.err()?))).collect())
-}
-
 fn is_source(group: &StreamsGroupDescription, topic: &str) -> bool {
     group.subtopologies.iter().flat_map(|part| &part.source_topics).any(|source| source == topic)
 }
 
 /// Decides by the name, so that topics of an earlier topology count too.
 fn is_internal(group: &StreamsGroupDescription, topic: &str) -> bool {
-    let suffix = Regex::new(INTERNAL_SUFFIX).expect("the expression is valid");
-    topic.starts_with(&format!("{}-", group.id)) && suffix.is_match(topic) && !is_source(group, topic)
+    has_internal_name(&group.id, topic) && !is_source(group, topic)
 }
 
 /// The internal topics that are safe to delete. A member can declare any topic as internal, so the name must fit too.

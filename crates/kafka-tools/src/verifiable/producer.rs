@@ -1,21 +1,20 @@
 //! kafka-verifiable-producer: sends increasing integers and prints the outcome of each as JSON.
 
 use std::cell::Cell;
-use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use milena_cli::connect::{Connection, Properties, properties_in, run_client};
+use milena_cli::connect::{Connection, Properties, run_client};
 use milena_cli::deliveries::{Deliveries, Outcome};
-use milena_cli::output::print;
 use milena_cli::perf::Throttle;
 use milena_cli::signal::Signal;
 use milena_client::{Error, Producer, Record};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::argparse4j::{Argument, Kind, ParseExit, Parser, Values};
-use super::{ToolError, java, now_ms};
+use super::{file_properties, print_event, run_tool};
+use crate::argparse4j::{Argument, Kind, Parser, Values};
+use crate::{ToolError, java};
 
 const PARSER: Parser = Parser {
     name: "verifiable-producer",
@@ -61,46 +60,24 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs the tool.
 pub(crate) fn run(arguments: &[String]) -> ExitCode {
-    let values = match PARSER.parse(arguments) {
-        Ok(values) => values,
-        Err(ParseExit::Invalid(message)) if !arguments.is_empty() => return PARSER.usage_error(&message),
-        Err(exit) => {
-            PARSER.print_help();
-            return if exit == ParseExit::Help { ExitCode::FAILURE } else { ExitCode::SUCCESS };
-        }
-    };
-    let settings = match properties(&values) {
-        Ok(settings) => settings,
-        Err(message) => return PARSER.usage_error(&message),
-    };
-    execute(&values, settings).map_or_else(java::uncaught, |()| ExitCode::SUCCESS)
+    run_tool(&PARSER, arguments, execute)
 }
 
 /// The producer configs. The file overrides the command line.
-fn properties(values: &Values) -> Result<Properties, String> {
+fn properties(values: &Values) -> Result<Properties, ToolError> {
     let text = |name: &str, default: &str| values.get(name).unwrap_or(default).to_owned();
     let mut properties = vec![
         ("bootstrap.servers".to_owned(), text("bootstrap-server", "")),
         ("acks".to_owned(), text("acks", "-1")),
         ("retries".to_owned(), "0".to_owned()),
     ];
-    if values.has("producer.config") && values.has("command-config") {
-        return Err("Options --producer.config and --command-config are mutually exclusive.".to_owned());
-    }
-    if values.has("producer.config") {
-        print(
-            "Option --producer.config has been deprecated and will be removed in a future version. Use --command-config \
-             instead.\n",
-        );
-    }
-    if let Some(file) = values.get("producer.config").or_else(|| values.get("command-config")) {
-        properties.extend(properties_in(Path::new(file)).map_err(|error| format!("{error:#}"))?);
-    }
+    properties.extend(file_properties(values)?);
     Ok(properties)
 }
 
-fn execute(values: &Values, settings: Properties) -> Result<(), ToolError> {
-    let connection = Connection::from_properties("producer-1", settings).map_err(|error| java::config(&error))?;
+fn execute(values: &Values) -> Result<(), ToolError> {
+    let connection =
+        Connection::from_properties("producer-1", properties(values)?).map_err(|error| java::config(&error))?;
     run_client(&connection, async |client| {
         let producer = client.producer().properties(connection.properties())?.build()?;
         let run = Run::new(values, &producer);
@@ -127,15 +104,6 @@ struct Run<'r> {
     acked: Cell<u64>,
 }
 
-/// One line of output.
-#[derive(Serialize)]
-struct Event<T: Serialize> {
-    timestamp: i64,
-    name: &'static str,
-    #[serde(flatten)]
-    fields: T,
-}
-
 #[derive(Serialize)]
 struct Success<'e> {
     key: Option<&'e str>,
@@ -160,11 +128,6 @@ struct Data {
     acked: u64,
     target_throughput: i64,
     avg_throughput: f64,
-}
-
-fn print_event(name: &'static str, fields: impl Serialize) {
-    let event = Event { timestamp: now_ms(), name, fields };
-    print(&format!("{}\n", serde_json::to_string(&event).expect("an event has only string keys")));
 }
 
 /// The key and value of an in-flight record.
@@ -255,6 +218,7 @@ impl<'r> Run<'r> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::verifiable::Event;
 
     #[test]
     fn an_event_has_its_time_and_name_before_the_rest() {
