@@ -1,6 +1,7 @@
 //! kafka-consumer-perf-test.
 
 mod dates;
+pub(crate) mod share;
 
 use std::process::ExitCode;
 use std::sync::Arc;

@@ -89,6 +89,7 @@ pub const TOOLS: &[Tool] = &[
     Tool { name: "kafka-metadata-quorum", run: metadata_quorum::run },
     Tool { name: "kafka-producer-perf-test", run: producer_perf::run },
     Tool { name: "kafka-reassign-partitions", run: reassign_partitions::run },
+    Tool { name: "kafka-share-consumer-perf-test", run: consumer_perf::share::run },
     Tool { name: "kafka-share-groups", run: share_groups::run },
     Tool { name: "kafka-streams-groups", run: streams_groups::run },
     Tool { name: "kafka-topics", run: topics::run },
