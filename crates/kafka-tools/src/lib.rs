@@ -94,7 +94,9 @@ pub const TOOLS: &[Tool] = &[
     Tool { name: "kafka-streams-groups", run: streams_groups::run },
     Tool { name: "kafka-topics", run: topics::run },
     Tool { name: "kafka-transactions", run: transactions::run },
+    Tool { name: "kafka-verifiable-consumer", run: verifiable::consumer::run },
     Tool { name: "kafka-verifiable-producer", run: verifiable::producer::run },
+    Tool { name: "kafka-verifiable-share-consumer", run: verifiable::share_consumer::run },
 ];
 
 /// Why a tool exits early.

@@ -1,6 +1,9 @@
 //! The verifiable clients of Kafka's system tests, which print each event as a line of JSON.
 
+pub(crate) mod consumer;
+mod consuming;
 pub(crate) mod producer;
+pub(crate) mod share_consumer;
 
 use std::path::Path;
 use std::process::ExitCode;
