@@ -35,6 +35,7 @@ mod random;
 mod reassign_partitions;
 mod share_groups;
 mod streams_groups;
+mod streams_reset;
 mod streams_topics;
 mod subcommands;
 mod table;
@@ -91,6 +92,7 @@ pub const TOOLS: &[Tool] = &[
     Tool { name: "kafka-reassign-partitions", run: reassign_partitions::run },
     Tool { name: "kafka-share-consumer-perf-test", run: consumer_perf::share::run },
     Tool { name: "kafka-share-groups", run: share_groups::run },
+    Tool { name: "kafka-streams-application-reset", run: streams_reset::run },
     Tool { name: "kafka-streams-groups", run: streams_groups::run },
     Tool { name: "kafka-topics", run: topics::run },
     Tool { name: "kafka-transactions", run: transactions::run },
