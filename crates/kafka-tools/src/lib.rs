@@ -33,6 +33,7 @@ mod metrics;
 mod producer_perf;
 mod random;
 mod reassign_partitions;
+mod replica_verification;
 mod share_groups;
 mod streams_groups;
 mod streams_reset;
@@ -90,6 +91,7 @@ pub const TOOLS: &[Tool] = &[
     Tool { name: "kafka-metadata-quorum", run: metadata_quorum::run },
     Tool { name: "kafka-producer-perf-test", run: producer_perf::run },
     Tool { name: "kafka-reassign-partitions", run: reassign_partitions::run },
+    Tool { name: "kafka-replica-verification", run: replica_verification::run },
     Tool { name: "kafka-share-consumer-perf-test", run: consumer_perf::share::run },
     Tool { name: "kafka-share-groups", run: share_groups::run },
     Tool { name: "kafka-streams-application-reset", run: streams_reset::run },

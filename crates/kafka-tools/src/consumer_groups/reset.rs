@@ -122,6 +122,17 @@ pub(crate) async fn committed(admin: &Admin, group: &str) -> Result<BTreeMap<Top
     Ok(milena_operations::groups::committed(admin, group, "consumer").await?)
 }
 
+impl From<reset::PlanError> for ToolError {
+    fn from(error: reset::PlanError) -> Self {
+        match error {
+            reset::PlanError::NeverCommitted(partition) => Self::from(JavaException::argument(format!(
+                "Cannot shift offset for partition {partition} since there is no current committed offset"
+            ))),
+            reset::PlanError::Client(error) => error.into(),
+        }
+    }
+}
+
 /// The new offsets of partitions in which a group has these `current` offsets.
 pub(crate) async fn plan_offsets(
     admin: &Admin,
@@ -130,12 +141,7 @@ pub(crate) async fn plan_offsets(
     target: &ResetTarget,
 ) -> Result<BTreeMap<TopicPartition, i64>, ToolError> {
     check_exist(admin, &partitions).await?;
-    let outcome = reset::plan(admin, current, partitions, target).await.map_err(|error| match error {
-        reset::PlanError::NeverCommitted(partition) => ToolError::from(JavaException::argument(format!(
-            "Cannot shift offset for partition {partition} since there is no current committed offset"
-        ))),
-        reset::PlanError::Client(error) => error.into(),
-    })?;
+    let outcome = reset::plan(admin, current, partitions, target).await?;
     for partition in &outcome.empty {
         print(&format!(
             "\nWarn: Partition {} from topic {} is empty. Falling back to latest known offset.\n",
