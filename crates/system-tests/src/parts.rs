@@ -50,13 +50,15 @@ impl Part {
 const CONCURRENT_PARTS: usize = 2;
 
 /// All parts, the longest first.
-pub const PARTS: [Part; 16] = [
+pub const PARTS: [Part; 18] = [
+    Part::new("consumer-tools", Level::Full, aliases::compare_consumer_tools),
     Part::new("handover", Level::Full, |options, libs| handover::run(binary(options)?, libs)),
     Part::new("aliases-kafka", Level::Full, aliases::compare_on_kafka),
     Part::new("damaged", Level::Full, corrupt_files::compare),
     Part::new("aliases", Level::Quick, aliases::compare),
     Part::new("dump", Level::Full, |options, libs| dump::compare(binary(options)?, libs)),
     Part::new("tools", Level::Full, tools::compare),
+    Part::new("running-tools", Level::Full, tools::running::compare),
     Part::new("compacted", Level::Full, compacted::compare),
     Part::new("group-tools-kafka", Level::Full, aliases::compare_group_tools_on_kafka),
     Part::new("group-tools", Level::Quick, aliases::compare_group_tools),

@@ -23,12 +23,13 @@ const RUNS_OF_KAFKA: &str = include_str!("../../data/aliases_kafka.txt");
 
 /// Runs on the fixtures of [`groups`].
 const GROUP_RUNS: &str = include_str!("../../data/group_tools.txt");
+const CONSUMER_RUNS: &str = include_str!("../../data/consumer_tools.txt");
 
 /// Number of retries while Kafka's broker catches up with a change.
 const MAX_RETRIES: u32 = 50;
 
 /// The tools in Milena's binary, by Kafka's class name.
-const ALIASES: &[(&str, &str)] = &[
+pub(super) const ALIASES: &[(&str, &str)] = &[
     ("AclCommand", "kafka-acls"),
     ("BrokerApiVersionsCommand", "kafka-broker-api-versions"),
     ("ClientMetricsCommand", "kafka-client-metrics"),
@@ -45,9 +46,14 @@ const ALIASES: &[(&str, &str)] = &[
     ("LogDirsCommand", "kafka-log-dirs"),
     ("MetadataQuorumCommand", "kafka-metadata-quorum"),
     ("ProducerPerformance", "kafka-producer-perf-test"),
+    ("ReplicaVerificationTool", "kafka-replica-verification"),
+    ("ShareConsumerPerformance", "kafka-share-consumer-perf-test"),
+    ("StreamsResetter", "kafka-streams-application-reset"),
     ("TopicCommand", "kafka-topics"),
     ("TransactionsCommand", "kafka-transactions"),
+    ("VerifiableConsumer", "kafka-verifiable-consumer"),
     ("VerifiableProducer", "kafka-verifiable-producer"),
+    ("VerifiableShareConsumer", "kafka-verifiable-share-consumer"),
     ("consumer.ConsoleConsumer", "kafka-console-consumer"),
     ("consumer.ConsoleShareConsumer", "kafka-console-share-consumer"),
     ("consumer.group.ConsumerGroupCommand", "kafka-consumer-groups"),
@@ -76,6 +82,15 @@ pub(crate) fn compare_group_tools(options: &Options, libs: &Path) -> Result<usiz
 /// The same against two Kafkas.
 pub(crate) fn compare_group_tools_on_kafka(options: &Options, libs: &Path) -> Result<usize> {
     compare_group_tools_on(Options::new(Kind::Kafka(libs.to_owned())), binary(options)?, libs)
+}
+
+/// Runs the tools of [`CONSUMER_RUNS`] against two Milenas, and then against two Kafkas.
+pub(crate) fn compare_consumer_tools(options: &Options, libs: &Path) -> Result<usize> {
+    let servers = [options.clone(), Options::new(Kind::Kafka(libs.to_owned()))].map(groups::configure);
+    servers
+        .iter()
+        .map(|server| compare_on(server, binary(options)?, libs, groups::prepare, CONSUMER_RUNS.lines()))
+        .sum()
 }
 
 fn compare_group_tools_on(options: Options, binary: &Path, libs: &Path) -> Result<usize> {
@@ -153,7 +168,7 @@ fn compare_on(
 
 /// Whether the output lines, in any order, and the exit code match. Only the first line of standard error is compared,
 /// because usage text and stack traces follow it.
-fn alike(flag: Option<char>, theirs: &ToolOutput, ours: &ToolOutput) -> bool {
+pub(super) fn alike(flag: Option<char>, theirs: &ToolOutput, ours: &ToolOutput) -> bool {
     let sorted = |text: &str| {
         // Two tools catch the error by which the tool runner ends them.
         let text = text.replace("\nError: Executing streams group command failed due to null\n", "");
@@ -162,9 +177,9 @@ fn alike(flag: Option<char>, theirs: &ToolOutput, ours: &ToolOutput) -> bool {
         let text = text.replace(r#"{"partition""#, "\n{\"partition\"").replace("}]", "},\n]");
         // Coordinator records are not on separate lines either.
         let text = text.replace(r#"{"key""#, "\n{\"key\"");
-        // An event's fields follow the method order, which differs between JVMs.
+        // An event's fields follow the method order, which differs between JVMs, and its lists are sets.
         let fields = |line: &str| {
-            let mut fields: Vec<&str> = line.trim_matches(['{', '}']).split(',').collect();
+            let mut fields: Vec<&str> = line.split([',', '{', '}', '[', ']']).collect();
             fields.sort_unstable();
             fields.join(",")
         };

@@ -13,7 +13,9 @@ use milena_testkit::{ready, requests};
 use serde_json::{Value, json};
 
 /// Members outlive a run without heartbeats, and get their assignments without delay.
-const SETTINGS: [(&str, &str); 12] = [
+const SETTINGS: [(&str, &str); 14] = [
+    ("group.consumer.session.timeout.ms", "3600000"),
+    ("group.consumer.max.session.timeout.ms", "3600000"),
     ("group.share.session.timeout.ms", "3600000"),
     ("group.share.max.session.timeout.ms", "3600000"),
     ("group.share.heartbeat.interval.ms", "100"),
@@ -57,7 +59,31 @@ pub(super) fn check_resets_keep_data(options: &Options, binary: &Path) -> Result
         let after = state()?;
         ensure!(after == before, "{reset} has changed {before:?} to {after:?}");
     }
-    Ok(())
+    check_application_reset(run)
+}
+
+/// A rejected reset and a dry run change nothing, and `--force` works on a Streams group.
+fn check_application_reset(run: impl Fn(&str) -> Result<String>) -> Result<()> {
+    let reset = |rest: &str| run(&format!("kafka-streams-application-reset --application-id {rest}"));
+    let state = || {
+        let groups = ["--describe --group idle", "--describe --group app --members"];
+        let [offsets, members] = groups.map(|action| run(&format!("kafka-streams-groups {action}")));
+        anyhow::Ok([run("kafka-topics --list")?, offsets?, members?])
+    };
+    let before = state()?;
+    for (rejected, cause) in [
+        ("app", "is still active"),
+        ("idle --input-topics lines --internal-topics idle-custom", "Invalid topic"),
+        ("idle --internal-topics ,", "Invalid topic"),
+    ] {
+        let result = reset(rejected);
+        ensure!(result.as_ref().is_err_and(|error| error.to_string().contains(cause)), "{rejected}: {result:?}");
+    }
+    reset("app --input-topics lines --force --dry-run")?;
+    let after = state()?;
+    ensure!(after == before, "{before:?} has changed to {after:?}");
+    reset("app --input-topics lines --force")?;
+    poll("the deletion", || run("kafka-topics --list"), |topics| !topics.contains("app-counts-changelog")).map(drop)
 }
 
 /// Creates the topic `lines` with three records in the first of two partitions, the share group `busy` and the Streams

@@ -48,7 +48,7 @@ pub(crate) fn class_path(libs: &Path, folder: &str, programs: &[&str]) -> Result
 }
 
 /// A command that runs one of the programs.
-fn java(libs: &Path, program: &str) -> Result<Command> {
+pub(super) fn java(libs: &Path, program: &str) -> Result<Command> {
     let mut command = oracle::java(libs, 256);
     // Log lines would interleave with the program's output.
     command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=off").arg("-Dfile.encoding=UTF-8");
@@ -84,7 +84,7 @@ pub(crate) fn run_output(command: &mut Command) -> Result<ToolOutput> {
 }
 
 /// Tools that need their own JVM, because they exit it and print more during shutdown.
-const SEPARATE_JVM: [&str; 1] = ["VerifiableProducer"];
+const SEPARATE_JVM: [&str; 3] = ["VerifiableConsumer", "VerifiableProducer", "VerifiableShareConsumer"];
 
 /// One JVM that runs Apache Kafka's tools repeatedly.
 pub(crate) struct Tools {
