@@ -2,13 +2,13 @@
 
 use std::process::ExitCode;
 
-use milena_cli::output::{escape, print, print_error};
+use milena_cli::output::{escape, print};
 use milena_client::Admin;
 use milena_client::admin::{ApiRange, BrokerDescription};
 use milena_protocol::{api_info, apis};
 
 use super::jopt_simple::Flag;
-use super::{ToolError, end, java, read, require, with_admin};
+use super::{ToolError, end, java, read, report_message, require, with_admin};
 
 const ABOUT: &str = "This tool helps to retrieve broker version information.";
 
@@ -21,10 +21,7 @@ const FLAGS: &[Flag] = &[
 
 /// Runs the tool.
 pub(crate) fn run(arguments: &[String]) -> ExitCode {
-    end(execute(arguments), FLAGS, |exception| {
-        print_error(&format!("{}\n", exception.message));
-        1
-    })
+    end(execute(arguments), FLAGS, report_message)
 }
 
 fn execute(arguments: &[String]) -> Result<(), ToolError> {

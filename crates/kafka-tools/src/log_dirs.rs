@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
-use milena_cli::output::{print, print_error};
+use milena_cli::output::print;
 use milena_client::Admin;
 use milena_client::admin::{LogDir, ReplicaInfo, TopicPartition};
 use serde_json::{Value, json};
 
 use super::jopt_simple::{Flag, Options};
-use super::{JavaException, ToolError, end, java, read, require, with_admin};
+use super::{JavaException, ToolError, end, java, read, report_message, require, with_admin};
 
 const ABOUT: &str = "This tool helps to query log directory usage on the specified brokers.";
 
@@ -28,10 +28,7 @@ const FLAGS: &[Flag] = &[
 
 /// Runs the tool.
 pub(crate) fn run(arguments: &[String]) -> ExitCode {
-    end(execute(arguments), FLAGS, |exception| {
-        print_error(&format!("{}\n", exception.message));
-        1
-    })
+    end(execute(arguments), FLAGS, report_message)
 }
 
 fn execute(arguments: &[String]) -> Result<(), ToolError> {
