@@ -1,12 +1,14 @@
 //! One file for each command.
 
 pub mod acl;
+pub mod apply;
 pub mod cluster;
 pub mod completion;
 pub mod config;
 pub mod console;
 pub mod consume;
 pub mod doctor;
+pub mod export;
 pub mod group;
 pub mod offsets;
 pub mod perf;
@@ -14,6 +16,7 @@ pub mod produce;
 pub mod profile;
 pub mod quota;
 pub mod schema;
+mod state_file;
 pub mod top;
 pub mod topic;
 pub mod txn;

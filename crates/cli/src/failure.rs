@@ -54,7 +54,7 @@ const NOT_FOUND_CODES: [ErrorCode; 7] = [
 ];
 
 /// The error codes for a missing ACL.
-const DENIAL_CODES: [ErrorCode; 4] = [
+pub(crate) const DENIAL_CODES: [ErrorCode; 4] = [
     E::TOPIC_AUTHORIZATION_FAILED,
     E::GROUP_AUTHORIZATION_FAILED,
     E::CLUSTER_AUTHORIZATION_FAILED,

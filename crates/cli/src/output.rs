@@ -17,6 +17,7 @@ use self::escape::escape_except_layout;
 pub use self::escape::{Cell, column_width, escape};
 pub use self::progress::Progress;
 use self::yaml::yaml;
+pub(crate) use self::yaml::yaml_file;
 
 /// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]

@@ -20,8 +20,8 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use milena_cli::commands::{
-    acl, cluster, completion, config, console, consume, doctor, group, offsets, perf, produce, profile, quota, schema,
-    top, topic, txn, user,
+    acl, apply, cluster, completion, config, console, consume, doctor, export, group, offsets, perf, produce, profile,
+    quota, schema, top, topic, txn, user,
 };
 use milena_cli::{command_line, failure, output};
 
@@ -74,6 +74,10 @@ enum Command {
     Acl(acl::Arguments),
     /// Lists, sets and deletes client quotas.
     Quota(quota::Arguments),
+    /// Brings topics, configs, ACLs, quotas and schemas to the state in a YAML file.
+    Apply(apply::Arguments),
+    /// Writes topics, configs, ACLs, quotas and schemas as a YAML file for `apply`.
+    Export(export::Arguments),
     /// Measures producer, consumer and end-to-end performance.
     Perf(perf::Arguments),
     /// Dumps, verifies and repairs the files of a log directory.
@@ -127,6 +131,8 @@ fn run(arguments: Arguments) -> ExitCode {
         Command::User(arguments) => user::run(&arguments),
         Command::Acl(arguments) => acl::run(&arguments),
         Command::Quota(arguments) => quota::run(&arguments),
+        Command::Apply(arguments) => apply::run(&arguments),
+        Command::Export(arguments) => export::run(&arguments),
         Command::Perf(arguments) => perf::run(&arguments),
         Command::Log(command) => log::run(&command),
         Command::Storage(command) => storage::run(&command),

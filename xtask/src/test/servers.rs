@@ -87,6 +87,7 @@ pub(super) fn transcripts(settings: &Settings) -> Result<Outcome> {
         "apache_kafka_has_the_same_telemetry_protocol",
         "kafka_reads_our_batches_in_every_codec_and_level",
     ];
+    tests.extend((settings.level != Level::Quick).then_some("a_state_file_is_applied_to_apache_kafka"));
     tests.extend((settings.level != Level::Quick).then_some("the_commands_manage_kafkas_share_and_streams_groups"));
     count_tests(command.env("MILENA_KAFKA_LIBS", &libs), &tests)
 }

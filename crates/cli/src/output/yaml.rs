@@ -2,26 +2,47 @@
 
 use serde::{Serialize, Serializer};
 use serde_json::Value;
-use serde_saphyr::DoubleQuoted;
+use serde_saphyr::{DoubleQuoted, LitStr};
+
+use super::escape::escape;
 
 /// The value as a YAML document, with each scalar on one line.
 pub(crate) fn yaml(value: &Value) -> String {
+    document(&Quoted { value, has_blocks: false })
+}
+
+/// As [`yaml`], for a file that people edit: text of several lines keeps them.
+pub(crate) fn yaml_file(value: &Value) -> String {
+    document(&Quoted { value, has_blocks: true })
+}
+
+fn document(value: &Quoted<'_>) -> String {
     let options = serde_saphyr::ser_options! { compact_list_indent: false, prefer_block_scalars: false };
-    serde_saphyr::to_string_with_options(&Quoted(value), options).expect("every JSON value is valid YAML")
+    serde_saphyr::to_string_with_options(value, options).expect("every JSON value is valid YAML")
 }
 
 /// Double-quotes every string that is not a simple name or path, whichever YAML version reads it.
-struct Quoted<'v>(&'v Value);
+struct Quoted<'v> {
+    value: &'v Value,
+    has_blocks: bool,
+}
 
 impl Serialize for Quoted<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self.0 {
+        let child = |value| Quoted { value, has_blocks: self.has_blocks };
+        match self.value {
+            Value::String(text) if self.has_blocks && is_block(text) => LitStr(text).serialize(serializer),
             Value::String(text) if !is_simple(text) => DoubleQuoted(text).serialize(serializer),
-            Value::Array(items) => serializer.collect_seq(items.iter().map(Quoted)),
-            Value::Object(fields) => serializer.collect_map(fields.iter().map(|(name, value)| (name, Quoted(value)))),
+            Value::Array(items) => serializer.collect_seq(items.iter().map(child)),
+            Value::Object(fields) => serializer.collect_map(fields.iter().map(|(name, value)| (name, child(value)))),
             other => other.serialize(serializer),
         }
     }
+}
+
+/// Whether the text is whole lines that need no escapes, and no indicators for leading or trailing blanks.
+fn is_block(text: &str) -> bool {
+    text.len() > 1 && text.strip_suffix('\n') == Some(text.trim()) && text.split('\n').all(|line| escape(line) == line)
 }
 
 /// The library quotes the simple names that YAML reserves, such as `yes` and `null`.

@@ -1,5 +1,6 @@
 //! Runs commands and tools against a broker, including long-running ones that a signal stops.
 
+mod apply;
 mod authorization;
 mod broker_log;
 mod connecting;

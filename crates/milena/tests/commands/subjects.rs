@@ -14,7 +14,7 @@ const LISTENERS: &str = "--override milena.console.listener= --override milena.m
 const PROTO: &str = "// Größe\nsyntax = \"proto3\";\nmessage M {\n    int32 a = 1;\n}\n";
 
 /// The commands get only the broker's address.
-fn start() -> (Broker, Server) {
+pub(super) fn start() -> (Broker, Server) {
     let broker = Broker::options().schema_registry().in_memory().start();
     let server = at(&broker.bootstrap_servers());
     (broker, server)
