@@ -34,7 +34,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Connection and output flags. Flags override the environment, which overrides the file.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Clone, clap::Args)]
 #[group(skip)]
 pub struct Arguments {
     /// Bootstrap servers [default: $MILENA_BOOTSTRAP_SERVERS, or localhost:9092]
@@ -244,6 +244,15 @@ impl Arguments {
             has_registry_flag: self.schema_registry.is_some(),
             retries_connect: false,
         })
+    }
+
+    /// The connection of one profile among several. The environment's servers must not get its credentials.
+    pub(crate) fn profile_connection(&self, name: &str) -> Result<Connection> {
+        let connection = Self { profile: Some(name.to_owned()), ..self.clone() }.connection(Properties::new())?;
+        if connection.property(SERVERS_KEY).is_none() {
+            return Err(usage!("profile {name} has no {SERVERS_KEY}"));
+        }
+        Ok(connection)
     }
 
     /// As [`connection`](Self::connection), without logs and warnings.

@@ -37,7 +37,8 @@ function press(event) {
   if (!(element instanceof HTMLElement) || element.closest("[hidden]")) return;
   event.preventDefault();
   if (control) element.click();
-  else element.focus();
+  // Tab then leads into the list that a summary has opened.
+  if (!control || control.matches("summary")) element.focus();
 }
 
 export function watchKeys() {

@@ -24,8 +24,11 @@ export async function load(url, init) {
   const response = await fetch(url, init);
   const text = await response.text();
   const page = new DOMParser().parseFromString(text, "text/html");
-  if (!response.ok) throw new Error(page.getElementById("error")?.textContent ?? (text || response.statusText));
-  if (new URL(response.url).pathname === "/login") {
+  if (!response.ok) {
+    // A proxy's own error page has its message in the title.
+    throw new Error(page.getElementById("error")?.textContent ?? (page.title || text || response.statusText));
+  }
+  if (new URL(response.url).pathname.endsWith("/login")) {
     location.reload();
     throw new Error("The session has ended.");
   }

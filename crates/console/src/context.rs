@@ -16,6 +16,7 @@ use crate::figures::Figure;
 use crate::history::{Points, Sample};
 use crate::options::Options;
 use crate::params::{Params, url};
+use crate::place::ClusterLink;
 use crate::session::Session;
 use crate::status::Status;
 
@@ -42,8 +43,9 @@ pub(crate) struct Context {
     pub(crate) options: Arc<Options>,
     pub(crate) session: Arc<Session>,
     pub(crate) view: ClusterView,
-    /// What precedes every path in the browser. Templates add it to each URL, and the router to each redirect.
+    /// What precedes every path in the browser. Templates add it to each URL, and the console to each redirect.
     pub(crate) base: String,
+    pub(crate) clusters: Vec<ClusterLink>,
     pub(crate) path: String,
     /// The name of the navigation entry that the page belongs to.
     pub(crate) section: &'static str,
@@ -56,6 +58,7 @@ pub(crate) struct Context {
 struct Layout<'a> {
     cx: &'a Context,
     base: &'a str,
+    clusters: &'a [ClusterLink],
     title: &'a str,
     /// The output of another template.
     content: String,
@@ -173,7 +176,18 @@ impl Context {
 
     fn render(&self, status: StatusCode, title: &str, content: &dyn DynTemplate, is_live: bool) -> Result<Response> {
         let done = self.params.get("done").filter(|done| CONFIRMATIONS.contains(done));
-        html(status, &Layout { cx: self, base: &self.base, title, content: content.dyn_render()?, is_live, done })
+        html(
+            status,
+            &Layout {
+                cx: self,
+                base: &self.base,
+                clusters: &self.clusters,
+                title,
+                content: content.dyn_render()?,
+                is_live,
+                done,
+            },
+        )
     }
 }
 
@@ -186,7 +200,9 @@ pub(crate) fn redirect(path: &str, fields: &[(&str, &str)]) -> Result<Response> 
 }
 
 pub(crate) fn download(name: &str, content_type: &'static str, body: Body) -> Result<Response> {
-    let response = milena_http::response(StatusCode::OK, content_type, body);
+    let mut response = milena_http::response(StatusCode::OK, content_type, body);
+    // nginx would hold back the first lines, and spool the rest to its disk.
+    response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
     with_header(response, header::CONTENT_DISPOSITION, &format!("attachment; filename={name:?}"))
 }
 

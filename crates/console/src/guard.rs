@@ -10,6 +10,7 @@ use crate::error::{PageError, Result};
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+const ALLOW_HOST: &str = "--allowed-host or milena.console.allowed.hosts";
 
 /// An unguessable session id or CSRF token.
 pub(crate) struct Token(String);
@@ -41,16 +42,48 @@ pub(crate) fn check_host(request: &Request, allowed: &[String]) -> Result<()> {
     }
     let (name, _) = milena_http::host(request);
     Err(PageError::forbidden(format!(
-        "The host name `{name}` is not allowed. Add it with --allowed-host or milena.console.allowed.hosts."
+        "The host name `{name}` is not allowed in the Host header. Add it with {ALLOW_HOST}."
     )))
 }
 
 /// Rejects a form that does not come from one of the console's own pages.
-pub(crate) fn check_form(request: &Request, expected: &Token, token: &str) -> Result<()> {
-    if milena_http::is_same_origin(request) && expected.matches(token) {
+pub(crate) fn check_form(request: &Request, allowed: &[String], expected: &Token, token: &str) -> Result<()> {
+    let rejection =
+        || PageError::forbidden("The form has expired or comes from another site. Reload the page and try again.");
+    if !expected.matches(token) {
+        return Err(rejection());
+    }
+    if milena_http::is_same_origin(request) {
         return Ok(());
     }
-    Err(PageError::forbidden("The form has expired or comes from another site. Reload the page and try again."))
+    // Sec-Fetch-Site is the browser's own verdict, which no proxy changes.
+    let origin = header_text(request, "origin").filter(|_| !request.headers().contains_key("sec-fetch-site"));
+    let (name, port) = origin.and_then(name_and_port).ok_or_else(rejection)?;
+    if is_proxy(request, allowed, name, port) {
+        return Ok(());
+    }
+    let host = header_text(request, "host").unwrap_or_default();
+    Err(PageError::forbidden(format!(
+        "The form comes from another site, `{name}:{port}`, than the Host header names, `{host}`. If that is your proxy, let it \
+         pass the header on (nginx: proxy_set_header Host $http_host), or add `{name}:{port}` with {ALLOW_HOST}."
+    )))
+}
+
+fn name_and_port(origin: &str) -> Option<(&str, u16)> {
+    let (scheme, host) = origin.split_once("://")?;
+    let explicit = host.rsplit_once(':').and_then(|(name, port)| Some((name, port.parse().ok()?)));
+    Some(explicit.unwrap_or((host, if scheme == "https" { 443 } else { 80 })))
+}
+
+/// Whether a form's origin differs from the `Host` header only because a proxy has rewritten that. Unlike in the header, an IP
+/// address must be listed, because any site can have one as its origin.
+fn is_proxy(request: &Request, allowed: &[String], name: &str, port: u16) -> bool {
+    let is_listed = |text: &str| allowed.iter().any(|it| it.eq_ignore_ascii_case(text));
+    let (host_name, host_port) = milena_http::host(request);
+    // Another port of the same host is another application.
+    let matches =
+        if host_name.eq_ignore_ascii_case(name) { host_port.is_none_or(|it| it == port) } else { is_listed(name) };
+    matches || is_listed(&format!("{name}:{port}"))
 }
 
 /// `target` if it is a URL of this site, or else the home page.
@@ -70,6 +103,36 @@ pub(crate) fn add_headers(response: &mut Response) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_form_needs_its_token_and_the_origin_of_the_console_or_its_proxy() {
+        let token = Token::random();
+        let allowed = ["ui.test".to_owned(), "10.0.0.1:8080".to_owned()];
+        for (host, origin, is_accepted) in [
+            ("127.0.0.1:9081", "http://ui.test", true),
+            ("127.0.0.1:9081", "http://ui.test:8080", true),
+            ("ui.test", "http://ui.test:8080", true),
+            ("ui.test:80", "http://ui.test", true),
+            ("ui.test:443", "https://ui.test", true),
+            ("[::1]", "http://[::1]:8080", true),
+            ("10.0.0.1:9081", "http://10.0.0.1:8080", true),
+            ("10.0.0.1:9081", "http://10.0.0.1:8081", false),
+            ("ui.test:9081", "http://ui.test:8080", false),
+            ("ui.test", "http://ui.test.other.test", false),
+            ("127.0.0.1:9081", "http://other.test", false),
+            ("127.0.0.1:9081", "http://10.0.0.2", false),
+            ("127.0.0.1:9081", "http://localhost", false),
+            ("127.0.0.1:9081", "null", false),
+        ] {
+            let mut request = Request::default();
+            request.headers_mut().insert("host", HeaderValue::from_static(host));
+            request.headers_mut().insert("origin", HeaderValue::from_static(origin));
+            assert_eq!(check_form(&request, &allowed, &token, token.as_str()).is_ok(), is_accepted, "{host} {origin}");
+            assert!(check_form(&request, &allowed, &token, "").is_err(), "{host} {origin}");
+            request.headers_mut().insert("sec-fetch-site", HeaderValue::from_static("same-site"));
+            assert!(check_form(&request, &allowed, &token, token.as_str()).is_err(), "{host} {origin}");
+        }
+    }
 
     #[test]
     fn a_login_never_redirects_to_another_site() {

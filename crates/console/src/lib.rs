@@ -4,6 +4,7 @@
 
 mod chart;
 mod cluster;
+mod console;
 mod context;
 mod error;
 mod figures;
@@ -12,10 +13,13 @@ mod history;
 mod options;
 mod pages;
 mod params;
+mod place;
+mod prefix;
 mod records;
 mod router;
 mod session;
 mod status;
 
+pub use console::{Connect, Console};
 pub use options::{Latency, LocalNode, Options, Segment, Traffic};
-pub use router::Console;
+pub use prefix::{PathPrefix, PrefixError};

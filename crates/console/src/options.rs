@@ -7,7 +7,8 @@ use std::time::Duration;
 use milena_client::ClientBuilder;
 use milena_schema::{Codec, RegistryClient};
 
-/// The settings of a console.
+/// The settings of a console for one cluster.
+#[derive(Clone)]
 pub struct Options {
     /// The connection to the cluster. Every visitor gets the credentials that it holds.
     pub client: ClientBuilder,
@@ -15,7 +16,8 @@ pub struct Options {
     pub login: Vec<String>,
     /// Rejects every change to the cluster.
     pub read_only: bool,
-    /// The names that the `Host` header may have, besides `localhost` and IP addresses.
+    /// The names that the `Host` header may have, besides `localhost` and IP addresses. Behind a proxy, forms may come
+    /// from these.
     pub hosts: Vec<String>,
     /// The schema registry. With `SASL_INHERIT`, a visitor who logs in uses it with that login.
     pub registry: Option<Arc<RegistryClient>>,

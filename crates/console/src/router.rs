@@ -1,4 +1,4 @@
-//! Maps a request to its page. The Host, login, CSRF and read-only checks are here, so that no page can miss one.
+//! Maps a request to its page. The login, CSRF and read-only checks are here, so that no page can miss one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +17,7 @@ use crate::pages::{
     schemas, topics, transactions, users,
 };
 use crate::params::Params;
+use crate::place::Place;
 use crate::session::Sessions;
 
 /// The time to render a page whose requests have timed out.
@@ -79,33 +80,30 @@ static ASSETS: &[(&str, &str, &str)] = assets! {
     "messages.js": "text/javascript",
 };
 
-/// A web console for one cluster. Clones share their sessions.
+/// Every path that has a response.
+pub(crate) fn paths() -> impl Iterator<Item = &'static str> {
+    ROUTES.iter().map(|route| route.path).chain(ASSETS.iter().map(|(path, ..)| *path)).chain(["/login", "/logout"])
+}
+
+pub(crate) fn asset(method: &Method, path: &str) -> Option<Response> {
+    let (_, content_type, content) = ASSETS.iter().find(|(asset, ..)| *asset == path)?;
+    matches!(*method, Method::GET | Method::HEAD).then(|| milena_http::response(StatusCode::OK, content_type, *content))
+}
+
+/// The pages of one cluster. Clones share their sessions.
 #[derive(Clone)]
-pub struct Console {
+pub(crate) struct Router {
     options: Arc<Options>,
     sessions: Arc<Sessions>,
 }
 
-impl Console {
-    /// Creates a console. It connects to the cluster at the first request.
-    pub fn new(options: Options) -> Self {
+impl Router {
+    pub(crate) fn new(options: Options) -> Self {
         Self { options: Arc::new(options), sessions: Arc::new(Sessions::new()) }
     }
 
-    /// Responds to a request. Must run in a `LocalSet`, as the handlers of a [`milena_http::Server`] do.
-    pub fn handle(&self, request: Request) -> milena_http::ResponseFuture {
-        let console = self.clone();
-        Box::pin(async move {
-            let result = console.dispatch(&request).await;
-            let mut response = result.unwrap_or_else(|error| milena_http::text(error.status, error.to_string()));
-            guard::add_headers(&mut response);
-            response
-        })
-    }
-
-    async fn dispatch(&self, request: &Request) -> Result<Response> {
-        guard::check_host(request, &self.options.hosts)?;
-        let (uri, path) = (request.uri(), request.uri().path());
+    pub(crate) async fn dispatch(&self, request: &Request, place: &Place<'_>) -> Result<Response> {
+        let (uri, path) = (request.uri(), place.path);
         let (method, params) = match *request.method() {
             Method::GET | Method::HEAD => {
                 (Method::GET, Params::parse(path, uri.query().unwrap_or_default().as_bytes())?)
@@ -113,20 +111,16 @@ impl Console {
             Method::POST => (Method::POST, Params::parse(path, request.body())?),
             _ => return Err(PageError::new(StatusCode::METHOD_NOT_ALLOWED, "Use GET or POST.")),
         };
-        if let Some((_, content_type, content)) = ASSETS.iter().find(|(asset, ..)| *asset == path) {
-            return Ok(milena_http::response(StatusCode::OK, content_type, *content));
-        }
         let deadline = Instant::now() + PAGE_TIMEOUT + RENDER_TIME;
         let session = if self.options.login.is_empty() {
             self.sessions.shared(&self.options)?
         } else if path == "/login" {
-            let login = Box::pin(login::handle(&self.options, &self.sessions, request, &params));
+            let login = Box::pin(login::handle(&self.options, &self.sessions, request, place, &params));
             return timeout_at(deadline, login).await.unwrap_or_else(|_| Err(PageError::timed_out()));
         } else if let Some(session) = self.sessions.find(login::session_id(request)) {
             session
         } else {
-            let next = uri.path_and_query().filter(|_| method == Method::GET);
-            return redirect("/login", &[("next", next.map_or("", |next| next.as_str()))]);
+            return login::redirect_to_form(request, path);
         };
         let route = ROUTES.iter().find(|route| route.method == method && route.path == path);
         let section = route.map_or("", |route| route.section);
@@ -135,7 +129,8 @@ impl Console {
             options: Arc::clone(&self.options),
             session,
             view,
-            base: String::new(),
+            base: place.base.clone(),
+            clusters: place.clusters.clone(),
             path: path.to_owned(),
             section,
             params,
@@ -158,7 +153,7 @@ impl Console {
         if request.method() != Method::POST {
             return page?(cx).await;
         }
-        guard::check_form(request, &cx.session.csrf, cx.params.text("csrf"))?;
+        guard::check_form(request, &self.options.hosts, &cx.session.csrf, cx.params.text("csrf"))?;
         if cx.path == "/logout" && cx.session.user.is_some() {
             return self.log_out(cx);
         }

@@ -1,22 +1,26 @@
 //! `milena console`: serves the web console for any Kafka cluster.
 
+use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use milena_console::{Console, Options};
+use milena_console::{Connect, Console, Options, PathPrefix};
 use milena_http::Server;
 use milena_schema::{Codec, RegistryClient};
 
 use crate::connect::{self, Connection, Properties};
 use crate::failure::usage;
-use crate::output::{print, warn};
+use crate::output::{print, print_error, warn};
+use crate::profiles;
 use crate::signal::{Signal, Signals};
 
 /// Tried in a login when the client configs name no mechanism.
 const PASSWORD_MECHANISMS: [&str; 3] = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
+/// The flags that would mix one cluster's address or credentials with another's.
+const ONE_CLUSTER_FLAGS: [&str; 4] = ["bootstrap_server", "profile", "command_config", "schema_registry"];
 
 /// The arguments of `milena console`.
 #[derive(Debug, clap::Args)]
@@ -24,6 +28,15 @@ pub struct Arguments {
     /// The address to serve on
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9081")]
     listen: String,
+    /// The path under which a proxy serves the console, such as /kafka; the proxy may keep it or strip it
+    #[arg(long, value_name = "PATH", default_value = "/")]
+    path_prefix: PathPrefix,
+    /// Let visitors switch between the clusters of these profiles, with the profiles' credentials
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', conflicts_with_all = ONE_CLUSTER_FLAGS)]
+    profiles: Vec<String>,
+    /// As --profiles, for every saved profile
+    #[arg(long, conflicts_with = "profiles", conflicts_with_all = ONE_CLUSTER_FLAGS)]
+    all_profiles: bool,
     /// Reject every change to the cluster
     #[arg(long)]
     read_only: bool,
@@ -45,37 +58,82 @@ pub struct Arguments {
 /// # Errors
 /// An argument is invalid, the cluster is unreachable, or the address is in use.
 pub fn run(arguments: &Arguments) -> Result<ExitCode> {
-    let connection = arguments.connection.connection(Properties::new())?;
-    let mut options = options(arguments, &connection)?;
-    let is_shared = options.login.is_empty();
-    if is_shared {
-        // Reports a wrong address or wrong credentials here instead of on every page.
-        connect::run_client(&connection, async |_| anyhow::Ok(()))?;
-        options.registry = options.registry.or_else(|| crate::registry::client(&connection).ok().map(Arc::new));
-    }
+    let has_profiles = arguments.all_profiles || !arguments.profiles.is_empty();
+    let (console, exposures) = if has_profiles { for_profiles(arguments)? } else { for_one_cluster(arguments)? };
     let context = || format!("cannot listen on {}; choose another address with --listen", arguments.listen);
     let listener = TcpListener::bind(&arguments.listen).with_context(context)?;
     let mut signals = Signals::listen(&[Signal::Interrupt, Signal::Terminate])?;
-    let console = Console::new(options);
     let server = Server::start(listener, Default::default(), Arc::new(move |request| console.handle(request)))?;
-    match (server.address().ip().is_loopback(), is_shared) {
-        (true, _) => {}
-        (false, true) => {
-            warn("the console has no login: everyone who reaches it has this command's access to the cluster")
-        }
-        (false, false) => warn("passwords reach the console unencrypted, unless it is behind an HTTPS proxy"),
+    if !server.address().ip().is_loopback() {
+        exposures.iter().for_each(|exposure| warn(exposure));
     }
-    print(&format!("milena: console at http://{}\n", server.address()));
+    print(&format!("milena: console at http://{}{}\n", server.address(), arguments.path_prefix.as_str()));
+    if !has_profiles && profiles::names().is_ok_and(|names| names.len() > 1) {
+        print_error("milena: to switch between the clusters of your profiles, run `milena console --all-profiles`\n");
+    }
     signals.block_on(async |signal| signal.await);
     Ok(ExitCode::SUCCESS)
+}
+
+/// The console, and the warnings that apply if other machines can reach it.
+fn for_one_cluster(arguments: &Arguments) -> Result<(Console, BTreeSet<String>)> {
+    let connection = arguments.connection.connection(Properties::new())?;
+    let options = connected(options(arguments, &connection)?, &connection)?;
+    let exposures = BTreeSet::from([exposure(&options, "the cluster")]);
+    Ok((Console::new(options, arguments.path_prefix.clone()), exposures))
+}
+
+/// As [`for_one_cluster`], but connects to a cluster only when a visitor opens it, so that one that is down delays no other.
+fn for_profiles(arguments: &Arguments) -> Result<(Console, BTreeSet<String>)> {
+    let names = if arguments.all_profiles { profiles::names()? } else { arguments.profiles.clone() };
+    let mut clusters = Vec::new();
+    let mut exposures = BTreeSet::new();
+    for name in BTreeSet::from_iter(names.iter().map(|name| name.trim())) {
+        let connection = arguments.connection.profile_connection(name);
+        match connection.and_then(|connection| Ok((options(arguments, &connection)?, connection))) {
+            Ok((options, connection)) => {
+                exposures.insert(exposure(&options, name));
+                let connect: Connect = Arc::new(move || connected(options.clone(), &connection));
+                clusters.push((name.to_owned(), connect));
+            }
+            Err(error) if arguments.all_profiles => warn(&format!("continuing without {name}: {error:#}")),
+            Err(error) => return Err(error.context(format!("cannot serve {name}"))),
+        }
+    }
+    if clusters.is_empty() {
+        return Err(usage!("there is no usable profile; `milena profile --help` shows how to save one"));
+    }
+    Ok((Console::with_clusters(clusters, hosts(arguments), arguments.path_prefix.clone()), exposures))
+}
+
+/// Adds the registry that the cluster serves, unless visitors log in.
+fn connected(mut options: Options, connection: &Connection) -> Result<Options, milena_client::Error> {
+    if options.login.is_empty() {
+        // Reports a wrong address or wrong credentials at once, and not after a page's retries.
+        connect::run_client(connection, async |_| Ok::<_, milena_client::Error>(()))?;
+        options.registry = options.registry.or_else(|| crate::registry::client(connection).ok().map(Arc::new));
+    }
+    Ok(options)
+}
+
+fn exposure(options: &Options, cluster: &str) -> String {
+    if options.login.is_empty() {
+        format!("the console has no login: everyone who reaches it has this command's access to {cluster}")
+    } else {
+        "passwords reach the console unencrypted, unless it is behind an HTTPS proxy".to_owned()
+    }
+}
+
+fn hosts(arguments: &Arguments) -> Vec<String> {
+    let own = arguments.listen.rsplit_once(':').map(|(host, _)| host.to_owned());
+    arguments.allowed_host.iter().cloned().chain(own).collect()
 }
 
 fn options(arguments: &Arguments, connection: &Connection) -> Result<Options> {
     let mut options = Options::new(connection.builder());
     options.login = login_mechanisms(arguments, connection)?;
     options.read_only = arguments.read_only;
-    options.hosts.clone_from(&arguments.allowed_host);
-    options.hosts.extend(arguments.listen.rsplit_once(':').map(|(host, _)| host.to_owned()));
+    options.hosts = hosts(arguments);
     options.registry = RegistryClient::from_properties(connection.properties())?.map(Arc::new);
     for text in &arguments.value_schema {
         let (topic, file) = text.split_once('=').ok_or_else(|| usage!("--value-schema {text}: expected TOPIC=FILE"))?;

@@ -12,7 +12,7 @@ use milena_client::Client;
 use milena_config::BrokerConfig;
 use milena_config::broker::Listener;
 use milena_config::value::parse_list;
-use milena_console::{Console, Latency, LocalNode, Options, Segment, Traffic};
+use milena_console::{Console, Latency, LocalNode, Options, PathPrefix, Segment, Traffic};
 use milena_http::Handler;
 use milena_metadata::Endpoint;
 use milena_node::{Monitor, Totals};
@@ -33,6 +33,7 @@ const TRUST_KEYS: [&str; 5] = [
 /// A console whose node is not ready yet.
 pub(super) struct PendingConsole {
     options: Options,
+    pub(super) prefix: PathPrefix,
     /// The settings of its Kafka client.
     properties: BTreeMap<String, String>,
     /// `None` if the client settings name the servers.
@@ -77,7 +78,9 @@ impl PendingConsole {
         options.hosts.extend(own.chain([host.to_owned()]).filter(|host| !host.is_empty()));
         options.registry = RegistryClient::from_properties(pairs())?.map(Arc::new);
         options.node = config.is_broker().then(|| Arc::new(Local(monitor.clone())) as Arc<dyn LocalNode>);
-        Ok(Self { options, properties, endpoint, slot: Arc::default() })
+        let prefix = config.milena_console_path_prefix().unwrap_or_default();
+        let prefix = prefix.parse::<PathPrefix>().with_context(|| format!("milena.console.path.prefix={prefix}"))?;
+        Ok(Self { options, prefix, properties, endpoint, slot: Arc::default() })
     }
 
     /// Uses the node's registry at `url`, unless the client settings name a registry or a cluster.
@@ -114,13 +117,13 @@ impl PendingConsole {
     }
 
     pub(super) fn mount(self, bound: &[(&str, SocketAddr)]) {
-        let Self { mut options, endpoint, slot, .. } = self;
+        let Self { mut options, prefix, endpoint, slot, .. } = self;
         if let Some(Endpoint { name, host, port, .. }) = endpoint {
             let port = bound.iter().find(|it| port == 0 && it.0 == name).map_or(port, |it| it.1.port());
             let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
             options.client = options.client.bootstrap_servers(&address);
         }
-        let console = Console::new(options);
+        let console = Console::new(options, prefix);
         slot.get_or_init(|| Arc::new(move |request| console.handle(request)));
     }
 }

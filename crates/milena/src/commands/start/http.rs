@@ -76,7 +76,8 @@ impl HttpServers {
                     console.warn_of_exposure(address.is_tls);
                 }
                 http.metrics_url = is_shared.then(|| address.url(bound));
-                http.console = Some((console, address.url(bound)));
+                let url = address.url(bound) + console.prefix.as_str();
+                http.console = Some((console, url));
             }
         }
         if let Some(address) = metrics {
