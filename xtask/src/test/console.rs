@@ -23,10 +23,11 @@ pub(super) fn scripts(_: &Settings) -> Result<Outcome> {
     Ok(outcome)
 }
 
-/// The console in headless Chromium, and with `--full` against Apache Kafka.
+/// The console in headless Chromium and behind nginx, and with `--full` against Apache Kafka.
 pub(super) fn run(settings: &Settings) -> Result<Outcome> {
     or_skip(system::need("chromedriver", "chromium-driver"))?;
-    let mut tests = vec!["the_console_works_in_chromium"];
+    or_skip(system::need_package("nginx"))?;
+    let mut tests = vec!["the_console_works_in_chromium", "behind_nginx"];
     if settings.level > Level::Quick {
         or_skip(oracle::ensure_jars())?;
         tests.push("the_console_works_with_apache_kafka");

@@ -2,8 +2,11 @@
 
 mod access;
 mod browser;
+mod nginx;
 mod outages;
 mod pages;
+mod profiles;
+mod proxy;
 mod records;
 mod schemas;
 mod site;

@@ -9,7 +9,11 @@ use super::*;
 
 pub(super) struct Site {
     pub(super) url: String,
+    /// The path of `url`.
+    pub(super) base: String,
     pub(super) cookie: String,
+    /// Sent with every request.
+    pub(super) headers: Vec<(&'static str, String)>,
     _process: Option<Process>,
 }
 
@@ -36,23 +40,44 @@ pub(super) fn encode(text: &str) -> String {
 }
 
 impl Site {
+    pub(super) fn at(url: &str) -> Self {
+        let base = url.match_indices('/').nth(2).map_or("", |(index, _)| &url[index..]).to_owned();
+        Self { url: url.to_owned(), base, cookie: String::new(), headers: Vec::new(), _process: None }
+    }
+
+    pub(super) fn under(&self, path: &str) -> Self {
+        Self::at(&format!("{}{path}", self.url))
+    }
+
+    /// A link without the base, which it must have.
+    #[track_caller]
+    pub(super) fn local(&self, link: &str) -> String {
+        assert!(link.starts_with(&format!("{}/", self.base)), "{link} leaves {}", self.url);
+        link[self.base.len()..].to_owned()
+    }
+
     pub(super) fn standalone(server: &Server, arguments: &str) -> Self {
-        let mut command = command(server, &format!("console --listen 127.0.0.1:0 {arguments}"));
+        Self::spawn(command(server, &format!("console --listen 127.0.0.1:0 {arguments}")))
+    }
+
+    pub(super) fn spawn(mut command: Command) -> Self {
         let mut process = Process::spawn(command.stderr(Stdio::inherit())).unwrap();
         let url = lines(process.child(), 1)[0].strip_prefix("milena: console at ").expect("an address").to_owned();
-        Self { url, cookie: String::new(), _process: Some(process) }
+        Self { _process: Some(process), ..Self::at(&url) }
     }
 
     pub(super) fn embedded(options: Options) -> (Server, Self) {
         let address = format!("127.0.0.1:{}", ports::free());
         let server = options.set("milena.console.listener", &address).start().unwrap();
-        let site = Self { url: format!("http://{address}"), cookie: String::new(), _process: None };
+        let site = Self::at(&format!("http://{address}"));
         wait_until("the console", || site.get("/assets/logo.svg").status == 200);
         (server, site)
     }
 
     pub(super) fn request(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Page {
-        send(method, &format!("{}{path}", self.url), &[headers, &[("cookie", &self.cookie)]].concat(), body).unwrap()
+        let own = Vec::from_iter(self.headers.iter().map(|(name, value)| (*name, value.as_str())));
+        send(method, &format!("{}{path}", self.url), &[headers, &own, &[("cookie", &self.cookie)]].concat(), body)
+            .unwrap()
     }
 
     pub(super) fn get(&self, path: &str) -> Page {
@@ -72,7 +97,7 @@ impl Site {
     /// Posts a form that must succeed, and returns the next URL.
     #[track_caller]
     pub(super) fn submit(&self, path: &str, form: &str) -> String {
-        self.post(path, form).assert(303, "").header("location").to_owned()
+        self.local(self.post(path, form).assert(303, "").header("location"))
     }
 
     /// Reloads a page until it has a text, because of caches and the delay of metadata.
@@ -90,8 +115,9 @@ impl Site {
     pub(super) fn log_in(&self, user: &str, password: &str) -> Self {
         let page = self.post("/login", &format!("user={user}&password={}", encode(password))).assert(303, "");
         let (cookie, attributes) = page.header("set-cookie").split_once(';').unwrap();
-        assert!(attributes.contains("HttpOnly; SameSite=Lax"), "{attributes}");
-        Self { url: self.url.clone(), cookie: cookie.to_owned(), _process: None }
+        let path = self.base.trim_start_matches('/');
+        assert!(attributes.contains(&format!("Path=/{path}; HttpOnly; SameSite=Lax")), "{attributes}");
+        Self { cookie: cookie.to_owned(), headers: self.headers.clone(), ..Self::at(&self.url) }
     }
 }
 
@@ -123,7 +149,7 @@ impl Page {
     }
 }
 
-fn unescape(html: &str) -> String {
+pub(super) fn unescape(html: &str) -> String {
     "\"'<>&"
         .chars()
         .fold(html.replace("&amp;", "&"), |text, c| text.replace(&format!("&#{};", u32::from(c)), &c.to_string()))

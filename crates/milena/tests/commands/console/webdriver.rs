@@ -25,12 +25,19 @@ impl Browser {
         wait_until("chromedriver", || send("GET", &format!("{url}/status"), &[], "").is_ok());
         let directory = format!("--user-data-dir={}", profile.path().display());
         let mut args: Vec<_> = FLAGS.split_whitespace().collect();
-        args.extend([&directory, "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]);
+        args.extend([
+            &directory,
+            "--host-resolver-rules=MAP console.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+        ]);
         // Chromium has no sandbox for root.
         args.extend(rustix::process::geteuid().is_root().then_some("--no-sandbox"));
         // The password manager's dialogs would take the keyboard.
         let prefs = json!({ "credentials_enable_service": false, "profile.password_manager_leak_detection": false });
-        let options = json!({ "goog:chromeOptions": { "args": args, "prefs": prefs }, "goog:loggingPrefs": { "browser": "SEVERE" } });
+        let options = json!({
+            "acceptInsecureCerts": true,
+            "goog:chromeOptions": { "args": args, "prefs": prefs },
+            "goog:loggingPrefs": { "browser": "SEVERE" },
+        });
         let created = post(&format!("{url}/session"), &json!({ "capabilities": { "alwaysMatch": options } })).unwrap();
         Self {
             session: format!("{url}/session/{}", created["sessionId"].as_str().unwrap()),
