@@ -150,6 +150,13 @@ impl ClusterView {
         self.cached(&self.shared.sizes, Box::pin(load)).await.unwrap_or_default()
     }
 
+    /// As [`sizes`](Self::sizes), for a few topics and without the cache.
+    pub(crate) async fn sizes_of(&self, topics: &[Arc<Topic>]) -> PerPartition {
+        let admin = self.part().skipping(&self.status.reports.stalled());
+        let sizes = Box::pin(offsets::sizes_of(&admin, topics)).await.unwrap_or_default();
+        sizes.into_iter().map(|(partition, size)| (partition, size.bytes)).collect()
+    }
+
     /// The groups that the user may describe, sorted by id.
     pub(crate) async fn groups(&self) -> Result<Arc<Vec<GroupOffsets>>> {
         let load = async {
@@ -174,6 +181,8 @@ impl ClusterView {
             *slot = self.positions(group).await
         });
         _ = tokio::time::timeout(PART_TIMEOUT, read).await;
+        // This loads the topics first. Listing the offsets would otherwise fetch all their metadata a second time.
+        let missing = self.coordinator_notice("__consumer_offsets", "Groups").await;
         let partitions = lags.iter().flatten().flatten().map(|it| it.partition.clone()).collect();
         let ends = self.list(partitions, OffsetSpec::Latest).await;
         for it in lags.iter_mut().flatten().flatten() {
@@ -181,7 +190,6 @@ impl ClusterView {
             it.lag = it.lag.or_else(|| it.end?.checked_sub(it.committed?));
         }
         let complete = lags.iter().flatten().filter(|group| group.iter().all(|it| it.end.is_some())).count();
-        let missing = self.coordinator_notice("__consumer_offsets", "Groups").await;
         *self.shared.lag_notice.lock() = match lags.len() - complete {
             0 => missing,
             count => {

@@ -1,10 +1,13 @@
 //! The offsets and sizes of partitions, and their totals per topic.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use futures_util::future::{join_all, join3};
 use milena_client::admin::{OffsetSpec, TopicListing, TopicPartition};
-use milena_client::{Admin, Error, Metadata};
+use milena_client::{Admin, Error, Metadata, Target, Topic, check};
+use milena_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
+use milena_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
 /// The size of log segments.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -66,19 +69,58 @@ fn has_leader(admin: &Admin, metadata: &Metadata, partition: &TopicPartition) ->
 /// # Errors
 /// No broker describes its log directories.
 pub async fn sizes(admin: &Admin) -> Result<BTreeMap<TopicPartition, Size>, Error> {
+    read_sizes(admin, &DescribeLogDirsRequest { topics: None }).await
+}
+
+/// As [`sizes`], for the partitions of these topics.
+///
+/// # Errors
+/// No broker describes its log directories.
+pub async fn sizes_of(admin: &Admin, topics: &[Arc<Topic>]) -> Result<BTreeMap<TopicPartition, Size>, Error> {
+    let topics = topics.iter().map(|topic| DescribableLogDirTopic {
+        topic: (&*topic.name).into(),
+        partitions: topic.partitions.iter().map(|partition| partition.index).collect(),
+    });
+    read_sizes(admin, &DescribeLogDirsRequest { topics: Some(topics.collect()) }).await
+}
+
+async fn read_sizes(
+    admin: &Admin,
+    request: &DescribeLogDirsRequest<'_>,
+) -> Result<BTreeMap<TopicPartition, Size>, Error> {
     let mut brokers: Vec<i32> = admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect();
     brokers.retain(|id| !admin.skips(*id));
-    let requests: Vec<_> = brokers.chunks(1).map(|broker| admin.describe_log_dirs(broker)).collect();
-    let described: Vec<_> = join_all(requests).await.into_iter().flatten().flatten().map(|(_, dirs)| dirs).collect();
+    let requests: Vec<_> = brokers
+        .iter()
+        .map(|&id| admin.client().call(Target::Broker(id), request).read(|it| replica_sizes(&it)))
+        .collect();
+    let described = join_all(requests).await;
     if let Some(Err(error)) = described.first().filter(|_| described.iter().all(Result::is_err)) {
         return Err(error.clone());
     }
-    let mut sizes = BTreeMap::<TopicPartition, Size>::new();
-    let replicas = described.into_iter().flatten().flatten().flat_map(|dir| dir.replicas);
-    for (partition, replica) in replicas.filter(|(_, replica)| !replica.is_future) {
-        let size = sizes.entry(partition).or_default();
-        size.bytes = size.bytes.max(replica.size);
-        size.replicated_bytes = size.replicated_bytes.saturating_add(replica.size);
+    // Merging the brokers' sorted lists takes far fewer comparisons than inserting each replica into a map.
+    let mut sizes: Vec<_> = described.into_iter().flatten().flatten().collect();
+    sizes.sort_by(|(one, _), (other, _)| one.cmp(other));
+    sizes.dedup_by(|(partition, replica), (previous, size)| {
+        let is_same = partition == previous;
+        if is_same {
+            size.bytes = size.bytes.max(replica.bytes);
+            size.replicated_bytes = size.replicated_bytes.saturating_add(replica.bytes);
+        }
+        is_same
+    });
+    Ok(sizes.into_iter().collect())
+}
+
+fn replica_sizes(response: &DescribeLogDirsResponse<'_>) -> Result<Vec<(TopicPartition, Size)>, Error> {
+    check(response.error_code, None)?;
+    let mut sizes = Vec::new();
+    for topic in response.results.iter().flat_map(|dir| &dir.topics) {
+        let name: Arc<str> = Arc::from(&*topic.name);
+        for replica in topic.partitions.iter().filter(|replica| !replica.is_future_key) {
+            let size = Size { bytes: replica.partition_size, replicated_bytes: replica.partition_size };
+            sizes.push((TopicPartition::new(Arc::clone(&name), replica.partition_index), size));
+        }
     }
     Ok(sizes)
 }

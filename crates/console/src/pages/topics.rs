@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use askama::Template;
+use futures_util::future::OptionFuture;
 use milena_client::admin::{NewTopic, OffsetSpec};
 use milena_client::{Partition, Topic, TopicPartition};
 use milena_http::Response;
@@ -13,7 +14,7 @@ use milena_operations::is_internal;
 use milena_operations::units;
 
 use crate::chart::Line;
-use crate::cluster::{GroupOffsets, optional, topic_sum, total_lag};
+use crate::cluster::{GroupOffsets, PerPartition, optional, topic_sum, total_lag};
 use crate::context::{Context, Pager, redirect};
 use crate::error::{PageError, Result, single};
 use crate::figures::Figure;
@@ -60,25 +61,43 @@ fn problem(status: &Status, topic: &Topic) -> Option<String> {
 }
 
 pub(crate) async fn list(cx: &Context) -> Result<Response> {
-    let (all, sizes, groups) = tokio::join!(cx.cluster().topics(), cx.cluster().sizes(), cx.cluster().groups());
+    let view = cx.cluster();
+    // Only this order needs the sizes of the topics on other pages.
+    let sizes = OptionFuture::from(cx.params.is("sort", "size").then(|| view.sizes()));
+    let (all, sizes, groups) = tokio::join!(view.topics(), sizes, view.groups());
     let (matches, internal, groups) = (cx.search(), cx.params.has("internal"), groups.unwrap_or_default());
     let mut topics: Vec<_> = all?
         .iter()
         .filter(|it| (internal || !is_internal(&it.name, it.is_internal)) && matches(&it.name))
         .cloned()
         .collect();
-    if let Some(column) = cx.params.get("sort") {
+    if let Some(sizes) = &sizes {
+        topics = largest_first(topics, sizes);
+    } else if cx.params.is("sort", "lag") {
         let consumers = consumers(&groups);
-        topics.sort_by_cached_key(|topic| {
-            Reverse(match column {
-                "size" => topic_sum(&sizes, topic),
-                "lag" => consumers.get(&*topic.name).and_then(|groups| groups[0].1),
-                _ => topic.partitions.len().figure(),
-            })
-        });
+        topics.sort_by_cached_key(|topic| Reverse(consumers.get(&*topic.name).and_then(|groups| groups[0].1)));
+    } else if cx.params.has("sort") {
+        topics.sort_by_key(|topic| Reverse(topic.partitions.len()));
     }
     let (topics, pager) = cx.paginate(&topics);
-    cx.live_page("Topics", &TopicsPage { cx, rows: topic_rows(cx, topics).await, pager })
+    let sizes = match sizes {
+        Some(all) => all,
+        None => Arc::new(view.sizes_of(topics).await),
+    };
+    cx.live_page("Topics", &TopicsPage { cx, rows: rows_with_sizes(cx, topics, &sizes).await, pager })
+}
+
+/// `topics` must be sorted by name, as the sizes are, so that one pass over both finds the sums.
+fn largest_first(topics: Vec<Arc<Topic>>, sizes: &PerPartition) -> Vec<Arc<Topic>> {
+    let mut sizes = sizes.iter().peekable();
+    let mut sums = Vec::with_capacity(topics.len());
+    for topic in topics {
+        let passed = std::iter::from_fn(|| sizes.next_if(|(at, _)| at.topic <= topic.name));
+        let own = passed.filter(|(at, _)| at.topic == topic.name).map(|(_, bytes)| *bytes);
+        sums.push((own.fold(0, i64::saturating_add), topic));
+    }
+    sums.sort_by_key(|(bytes, _)| Reverse(*bytes));
+    sums.into_iter().map(|(_, topic)| topic).collect()
 }
 
 /// The ids and lags of the groups that consume each topic, the largest lag first.
@@ -95,8 +114,12 @@ fn consumers(groups: &[GroupOffsets]) -> BTreeMap<&str, Vec<(String, Option<i64>
 }
 
 pub(super) async fn topic_rows(cx: &Context, topics: &[Arc<Topic>]) -> Vec<TopicRow> {
+    rows_with_sizes(cx, topics, &*cx.cluster().sizes().await).await
+}
+
+async fn rows_with_sizes(cx: &Context, topics: &[Arc<Topic>], sizes: &PerPartition) -> Vec<TopicRow> {
     let view = cx.cluster();
-    let (sizes, groups) = (view.sizes().await, view.groups().await.unwrap_or_default());
+    let groups = view.groups().await.unwrap_or_default();
     let (starts, ends) =
         tokio::join!(view.offsets(topics, OffsetSpec::Earliest), view.offsets(topics, OffsetSpec::Latest));
     let mut consumers = consumers(&groups);
@@ -106,7 +129,7 @@ pub(super) async fn topic_rows(cx: &Context, topics: &[Arc<Topic>]) -> Vec<Topic
         TopicRow {
             topic: Arc::clone(topic),
             records: end.zip(topic_sum(&starts, topic)).map(|(end, start)| end - start),
-            bytes: topic_sum(&sizes, topic),
+            bytes: topic_sum(sizes, topic),
             problem: problem(cx.status(), topic),
             rate: Line::spark(&cx.record(&["topic", &topic.name], sample)),
             groups: consumers.remove(&*topic.name).unwrap_or_default(),

@@ -6,6 +6,26 @@ use super::site::encode;
 use super::*;
 
 #[test]
+fn the_topic_list_has_the_same_sizes_in_every_order() {
+    let (server, site) = Site::embedded(milena());
+    for (name, partitions, bytes) in [("a", 1, 2), ("ab", 1, 50), ("b", 2, 1), ("c", 1, 30)] {
+        topic(&server, name, partitions, &"x".repeat(bytes));
+    }
+    produce(&server, "b -p 1", "x");
+    run(&server, "group reset g --topic c --to-earliest --execute");
+    for (query, order) in [
+        ("", "a ab b c"),
+        ("sort=size", "b ab c a"),
+        ("sort=size&q=b", "b ab"),
+        ("sort=lag", "c a ab b"),
+        ("sort=partitions", "b a ab c"),
+    ] {
+        let page = site.expect(&format!("/topics?{query}"), "b 2 1 2 138 B").assert(200, "ab 1 1 1 118 B");
+        assert_eq!(page.between("aria-label=\"Tail ", "\"").join(" "), order, "{query}");
+    }
+}
+
+#[test]
 fn topics_groups_users_and_quotas_are_administered() {
     let server = server();
     let site = Site::standalone(&server, "");
