@@ -1,18 +1,22 @@
 //! `cargo xtask console`: the response times of the console's pages with many topics.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use milena_testkit::scrape::get;
+use milena_testkit::server::process::Process;
 use milena_testkit::server::{Kind, Options, Server};
+use milena_testkit::wait::wait_for;
 use milena_testkit::{ports, ready};
 use serde_json::{Value, json};
 
 use crate::bench::build;
 use crate::rounds::{median, range};
 
-const PAGES: [&str; 5] = ["/topics", "/topics?page=100", "/topics?q=99", "/topics?sort=size", "/groups"];
+const PAGES: [&str; 6] =
+    ["/topics", "/topics?page=100", "/topics?q=99", "/topics?sort=size", "/topics?sort=lag", "/groups"];
 const ROUNDS: usize = 5;
 const TARGET_MS: f64 = 100.0;
 /// One group consumes the first of each run of this many topics.
@@ -33,32 +37,47 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args) -> Result<()> {
     let binary = std::path::absolute(args.binary.clone().map_or_else(|| build("release", "milena"), Ok)?)?;
     let address = format!("127.0.0.1:{}", ports::free());
-    let server =
-        Options::new(Kind::Milena(binary)).production(0, &[]).set("milena.console.listener", &address).start()?;
+    let server = Options::new(Kind::Milena(binary.clone()))
+        .production(0, &[])
+        .set("milena.console.listener", &address)
+        .start()?;
     populate(&server, args.topics)?;
-    let time = |path: &str| {
-        let started = Instant::now();
-        let (status, page) = get(&address, path)?;
-        ensure!(status == 200 && page.contains("topic-"), "{path} lists no topic: {status}");
-        Ok(started.elapsed().as_secs_f64() * 1000.0)
-    };
-    let mut last = time(PAGES[0])?;
-    println!("The first request took {last:.1} ms.\n\n| page | ms, expired caches | ms, cached |\n|---|--:|--:|");
+    let mut last = time(&address, PAGES[0])?;
+    println!("The first request took {last:.1} ms.\n");
+    println!("| page | ms, new console | ms, expired caches | ms, cached |\n|---|--:|--:|--:|");
     let mut slowest = 0.0;
     for path in PAGES {
         let mut rounds = Vec::new();
         for _ in 0..ROUNDS {
+            let first = time_in_new_console(&binary, &server, path)?;
             // The console keeps a result for 1 s plus ten times its duration.
             std::thread::sleep(Duration::from_secs_f64(1.1 + last / 100.0));
-            last = time(path)?;
-            rounds.push([last, time(path)?]);
+            last = time(&address, path)?;
+            rounds.push([first, last, time(&address, path)?]);
         }
         let column = |at: usize| rounds.iter().map(move |round| round[at]);
-        println!("| `{path}` | {} | {} |", range(column(0)), range(column(1)));
-        slowest = median(column(0)).max(slowest);
+        println!("| `{path}` | {} | {} | {} |", range(column(0)), range(column(1)), range(column(2)));
+        slowest = median(column(0)).max(median(column(1))).max(slowest);
     }
     ensure!(slowest < TARGET_MS, "a page takes {slowest:.0} ms, and the target is {TARGET_MS} ms");
     Ok(())
+}
+
+/// In milliseconds.
+fn time(address: &str, path: &str) -> Result<f64> {
+    let started = Instant::now();
+    let (status, page) = get(address, path)?;
+    ensure!(status == 200 && page.contains("topic-"), "{path} lists no topic: {status}");
+    Ok(started.elapsed().as_secs_f64() * 1000.0)
+}
+
+/// The first page of `milena console`, which has no connection, metadata or coordinators yet.
+fn time_in_new_console(binary: &Path, server: &Server, path: &str) -> Result<f64> {
+    let address = format!("127.0.0.1:{}", ports::free());
+    let arguments = ["console", "--listen", &address, "--bootstrap-server", &server.addr().to_string()];
+    let _console = Process::spawn(Command::new(binary).args(arguments).stdout(Stdio::null()))?;
+    wait_for("the console", || get(&address, "/assets/logo.svg"))?;
+    time(&address, path)
 }
 
 fn populate(server: &Server, topics: usize) -> Result<()> {
