@@ -1,5 +1,6 @@
 //! `milena group`.
 
+mod copy;
 mod reset;
 
 use std::collections::BTreeSet;
@@ -54,6 +55,9 @@ enum Command {
     },
     /// Previews an offset reset; --execute applies it.
     Reset(reset::Reset),
+    /// Previews a copy of a group's offsets to another group; --execute applies it.
+    #[command(visible_alias = "copy-offsets")]
+    Copy(copy::CopyOffsets),
     /// Deletes groups and their committed offsets.
     #[command(visible_alias = "rm")]
     Delete {
@@ -82,6 +86,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
         Command::Describe { groups, members } => describe(admin, output, groups, *members).await,
         Command::Lag { groups } => lag(admin, output, groups).await,
         Command::Reset(reset) => reset.run(admin, output).await,
+        Command::Copy(copy) => copy.run(admin, output).await,
         Command::Delete { groups } => {
             let mut results = ItemResults::new("deleted");
             for (group, deleted) in admin.delete_groups(groups).await? {

@@ -27,6 +27,7 @@ fn check(kind: Kind) {
     let rows = top["groups"].as_array().unwrap().iter().map(|group| json!([group["type"], group["lag"]]));
     assert_eq!(Value::from_iter(rows), json!([["streams", 2], ["share", 1]]));
     assert_eq!(run_json(&server, "group list --type share")[0]["group"], "queue");
+    copies(&server);
     assert_eq!(run(&server, "group delete-offsets queue --topic t"), "offsets of t deleted\n");
     assert_eq!(run(&server, "group delete-offsets app --topic t"), "offset of t-0 deleted\n");
     run(&server, "group delete queue app");
@@ -47,6 +48,9 @@ fn share_group(server: &Server) {
     assert_eq!(lines(&mut consumer, 2), ["b", "c"]);
     await_output(server, "group describe queue --members", 0, "(share): Stable, 1 member");
     assert_output(server, "group reset queue --to 0", 1, "NON_EMPTY_GROUP");
+    run(server, "group reset idle --topic t --to 0 --execute");
+    assert_output(server, "group copy idle queue --execute", 1, "NON_EMPTY_GROUP");
+    run(server, "group delete idle");
     assert!(terminate(consumer).status.success());
     await_output(server, "group describe queue", 0, "  0 records behind");
     run(server, "group reset queue --to 2 --execute");
@@ -70,4 +74,24 @@ fn streams_group(server: &Server) {
     heartbeat(json!({ "memberEpoch": -1 }));
     assert_output(server, "group reset app --share --topic t --to 1", 1, "app is a streams group");
     run(server, "group reset app --topic t --to 1 --execute");
+}
+
+fn copies(server: &Server) {
+    let mut client = server.client().unwrap();
+    let partitions = json!([{ "partitionIndex": 0, "committedOffset": 3, "committedMetadata": "note" }]);
+    let commit = json!({ "groupId": "old", "topics": [{ "name": "t", "partitions": partitions }] });
+    assert_eq!(client.call("OffsetCommit", 8, &commit).unwrap()["topics"][0]["partitions"][0]["errorCode"], 0);
+    assert_output(server, "group copy old a", 0, "nothing was changed");
+    assert_output(server, "group copy a b", 4, "group a: GROUP_ID_NOT_FOUND");
+    assert_output(server, "group copy old a --topic t:1", 1, "no committed offsets for t:1");
+    for (arguments, to, kind, offset) in
+        [("old", "a", "classic", 3), ("queue", "b", "share", 2), ("--share --topic t app", "c", "share", 1)]
+    {
+        run(server, &format!("group copy {arguments} {to} --execute"));
+        let copy = &run_json(server, &format!("group describe {to}"))[0];
+        assert_eq!(json!([copy["type"], copy["offsets"][0]["committed"]]), json!([kind, offset]));
+    }
+    let fetched = client.call("OffsetFetch", 7, &json!({ "groupId": "a", "topics": null })).unwrap();
+    assert_eq!(fetched["topics"][0]["partitions"][0]["metadata"], "note");
+    run(server, "group delete old a b c");
 }
