@@ -5,9 +5,10 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use milena_client::Admin;
 use milena_client::admin::{
-    ConfigEntry, ConfigResource, CreatedTopic, NewPartitions, NewTopic, TopicDescription, TopicListing, TopicPartition,
+    ConfigEntry, ConfigResource, ConfigSource, CreatedTopic, NewPartitions, NewTopic, TopicDescription, TopicListing,
+    TopicPartition,
 };
-use milena_operations::is_internal;
+use milena_operations::{is_internal, throttle};
 use milena_protocol::ErrorCode;
 use serde_json::{Map, Value, json};
 
@@ -80,6 +81,9 @@ struct Create {
     /// A topic config, such as retention.ms=7d; can be repeated.
     #[arg(long, short, value_name = "NAME=VALUE")]
     config: Vec<String>,
+    /// Takes the partition count, replication factor and configs of this topic. The other options override them.
+    #[arg(long, value_name = "TOPIC")]
+    like: Option<String>,
     /// Ignores topics that already exist.
     #[arg(long)]
     if_not_exists: bool,
@@ -234,14 +238,17 @@ fn value(topic: &TopicDescription, configs: &[ConfigEntry], partitions: &Table) 
 impl Create {
     async fn run(&self, admin: &Admin, output: Output) -> Result<ExitCode> {
         let configs = connect::without_units(super::assignments(&self.config)?)?;
-        let topic = |name: &String| NewTopic {
-            name: name.clone(),
+        let mut topic = NewTopic {
+            name: String::new(),
             partitions: self.partitions,
             replication_factor: self.replication_factor,
             assignments: Vec::new(),
-            configs: configs.clone(),
+            configs,
         };
-        let topics = self.topics.iter().map(topic).collect();
+        if let Some(model) = &self.like {
+            fill_from(admin, model, &mut topic).await.with_context(|| format!("topic {model}"))?;
+        }
+        let topics = self.topics.iter().map(|name| NewTopic { name: name.clone(), ..topic.clone() }).collect();
         let mut results = ItemResults::new(if self.dry_run { "can be created" } else { "created" });
         for (name, created) in admin.create_topics(topics, self.dry_run).await? {
             let item = match &created {
@@ -259,6 +266,30 @@ impl Create {
         }
         Ok(results.end(output))
     }
+}
+
+/// Takes what `topic` leaves open from the topic `model`, without the extra replicas and throttles of a reassignment.
+async fn fill_from(admin: &Admin, model: &str, topic: &mut NewTopic) -> Result<()> {
+    for (_, described) in admin.describe_topics(&[model.to_owned()]).await? {
+        let partitions = described?.partitions;
+        // A client that may not list reassignments still gets the smallest replica count.
+        let moves = admin.list_reassignments().await.unwrap_or_default();
+        let moved =
+            moves.iter().filter(|it| it.topic == model).map(|it| it.replicas.len().saturating_sub(it.removing.len()));
+        let replicas = partitions.iter().map(|it| it.replicas.len()).chain(moved).min();
+        topic.partitions = topic.partitions.or(partitions.len().try_into().ok());
+        topic.replication_factor = topic.replication_factor.or(replicas.and_then(|count| count.try_into().ok()));
+    }
+    for (_, entries) in admin.describe_configs(vec![ConfigResource::topic(model)], false).await? {
+        for ConfigEntry { name, value, source, .. } in entries? {
+            let is_own = source == ConfigSource::DynamicTopic && !throttle::REPLICAS.contains(&name.as_str());
+            if is_own && topic.configs.iter().all(|(given, _)| *given != name) {
+                let value = value.with_context(|| format!("the cluster hides {name}; pass it with --config"))?;
+                topic.configs.push((name, value));
+            }
+        }
+    }
+    Ok(())
 }
 
 impl Delete {

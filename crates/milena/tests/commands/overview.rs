@@ -31,3 +31,22 @@ fn the_totals_of_a_topic_add_up_its_partitions() {
     let expected = json!([{ "topic": "t", "partitions": 2, "offsets": 2, "size": 138, "replicated_size": 138 }]);
     assert_eq!(run_json(&server, "offsets --by-topic"), expected);
 }
+
+#[test]
+fn a_topic_is_created_like_another() {
+    let server = server();
+    run(
+        &server,
+        "topic create a -p 3 -c retention.ms=1s -c segment.ms=2s -c leader.replication.throttled.replicas=0:1",
+    );
+    for (name, overrides, partitions, retention) in [("b", "", 3, "1000"), ("c", "-p 2 -c retention.ms=5s", 2, "5000")]
+    {
+        run(&server, &format!("topic create {name} --like a {overrides}"));
+        let topic = &run_json(&server, &format!("topic describe {name}"))[0];
+        assert_eq!(topic["partitions"].as_array().unwrap().len(), partitions);
+        let configs =
+            ["retention.ms", "segment.ms", "leader.replication.throttled.replicas"].map(|it| &topic["configs"][it]);
+        assert_eq!(json!(configs), json!([retention, "2000", null]));
+    }
+    nodes::assert_output(&server, "topic create d --like missing", 4, "topic missing: UNKNOWN_TOPIC_OR_PARTITION");
+}
