@@ -60,14 +60,15 @@ fn run(server: &Server, line: &str) -> String {
 
 /// What `doctor` would say on the page's disk, however full this machine's is.
 fn normalize_disk_usage(text: &str) -> String {
-    let finding = r"(?m)^\w+ +(disk space +)\S+ on broker 1: \d+ % of \d+ MiB are left\n( +Shorter .*\n)?";
+    let finding =
+        r"(?m)^\w+ +(disk space +)\S+ on broker 1: \d+ % of \d{1,4}\.\d\d [KMGTP]iB are left\n( +Shorter .*\n)?";
     let finding = regex_lite::Regex::new(finding).expect("a valid regex");
     let sum = match finding.find(text).and_then(|found| found.as_str().split(' ').next()) {
         Some("error") => "1 error, 0 warnings\n[exit code 1]",
         Some("warning") => "0 errors, 1 warning",
         _ => "0 errors, 0 warnings",
     };
-    let text = finding.replace(text, "ok       ${1}/var/lib/milena on broker 1: 62 % of 258019 MiB are left\n");
+    let text = finding.replace(text, "ok       ${1}/var/lib/milena on broker 1: 62 % of 251.97 GiB are left\n");
     text.replace(sum, "0 errors, 0 warnings")
 }
 

@@ -98,7 +98,7 @@ pub fn check_disk_space(findings: &mut Findings, location: &str, usable: u64, to
     const WARNING_PERCENT: u64 = 10;
     const ERROR_PERCENT: u64 = 2;
     let left = usable.saturating_mul(100).checked_div(total).unwrap_or(100);
-    let message = format!("{location}: {left} % of {} MiB are left", total >> 20);
+    let message = format!("{location}: {left} % of {} are left", indicatif::HumanBytes(total));
     let advice = "Shorter retention (retention.ms, retention.bytes) or `milena topic delete` frees space. A full disk \
                   stops all writes.";
     match left {

@@ -124,7 +124,9 @@ async fn describe(admin: &Admin, output: Output) -> Result<ExitCode> {
 async fn log_dirs(admin: &Admin, output: Output) -> Result<ExitCode> {
     let brokers: Vec<i32> = admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect();
     let columns = ["broker", "path", "partitions", "bytes", "usable", "total", "error"];
-    let mut table = Table::new(columns).with_hidden_columns(&["cordoned", "replicas"]);
+    let mut table = Table::new(columns)
+        .with_hidden_columns(&["cordoned", "replicas"])
+        .with_byte_columns(&["bytes", "usable", "total"]);
     let mut results = ItemResults::new("described");
     for (broker, dirs) in admin.describe_log_dirs(&brokers).await? {
         let dirs = match dirs {

@@ -119,7 +119,7 @@ mod tests {
         assert!(lines(&findings, true)[3].starts_with("\x1b[31merror  \x1b[0m  disk space"));
         let lines = lines(&findings, false);
         assert_eq!(lines[0], "ok       cluster     reachable");
-        assert_eq!(lines[1], "warning  disk space  /data: 5 % of 100 MiB are left");
+        assert_eq!(lines[1], "warning  disk space  /data: 5 % of 100.00 MiB are left");
         assert!(lines[2].starts_with("                     Shorter retention"));
         assert!(lines[3].starts_with("error    disk space  /other"));
         assert_eq!(lines.last().unwrap(), "1 error, 1 warning");

@@ -63,7 +63,7 @@ fn the_commands_show_both_tiers_and_a_failing_copy() {
     assert_output(&server, "topic delete __remote_log_metadata", 1, "pass --internal");
 
     fail_a_copy(&server, store.path());
-    await_output(&server, "doctor", 1, "copy lag: 1 segment (0.6 MiB); failing for t-0: ");
+    await_output(&server, "doctor", 1, "copy lag: 1 segment (586.01 KiB); failing for t-0: ");
     assert_output(&server, "topic describe t", 0, "tiered storage fails: ");
 }
 

@@ -89,7 +89,7 @@ pub(super) async fn switched_off(
 
 fn amount(segments: i64, bytes: i64) -> String {
     let noun = if segments == 1 { "segment" } else { "segments" };
-    format!("{segments} {noun} ({:.1} MiB)", bytes as f64 / f64::from(1 << 20))
+    format!("{segments} {noun} ({})", indicatif::HumanBytes(bytes.try_into().unwrap_or(0)))
 }
 
 /// Has each broker write, read and delete an object with its own credentials.
@@ -130,9 +130,9 @@ mod tests {
     #[test]
     fn a_long_lag_is_a_warning_and_a_failure_an_error() {
         for (lag_segments, error, level, message) in [
-            (1, None, Level::Ok, "copy lag: 1 segment (1.5 MiB); remote: 0 segments (0.0 MiB)"),
-            (11, None, Level::Warning, "copy lag: 11 segments (1.5 MiB); more than 10 in t-0"),
-            (1, Some("403".to_owned()), Level::Error, "copy lag: 1 segment (1.5 MiB); failing for t-0: 403"),
+            (1, None, Level::Ok, "copy lag: 1 segment (1.50 MiB); remote: 0 segments (0 B)"),
+            (11, None, Level::Warning, "copy lag: 11 segments (1.50 MiB); more than 10 in t-0"),
+            (1, Some("403".to_owned()), Level::Error, "copy lag: 1 segment (1.50 MiB); failing for t-0: 403"),
         ] {
             let status = RemoteStatus { lag_segments, lag_bytes: 3 << 19, error, ..Default::default() };
             let partitions = [(TopicPartition::new("t", 0), status)].into();
