@@ -2,6 +2,7 @@
 
 mod proof;
 
+use std::fmt::Debug;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -61,7 +62,7 @@ impl Authorizer {
     /// The rights of a client. They follow later changes of the ACLs.
     pub fn caller(self: &Arc<Self>, identity: Identity) -> Caller {
         let is_restricted = !self.super_users.contains(&identity.principal);
-        Caller(is_restricted.then(|| Arc::new(Restricted { authorizer: Arc::clone(self), identity })))
+        Caller(is_restricted.then(|| Arc::new(Restricted { authorizer: Arc::clone(self), identity, observer: None })))
     }
 }
 
@@ -70,15 +71,29 @@ impl Authorizer {
 #[derive(Debug, Clone)]
 pub struct Caller(Option<Arc<Restricted>>);
 
-#[derive(Debug)]
+/// Is notified of each denial that a [`Caller`] logs.
+pub trait DenialObserver: Debug + Send + Sync {
+    /// Must not block.
+    fn denied(&self, operation: Operation, resource: ResourceType, name: &str);
+}
+
+#[derive(Debug, Clone)]
 struct Restricted {
     authorizer: Arc<Authorizer>,
     identity: Identity,
+    observer: Option<Arc<dyn DenialObserver>>,
 }
 
 impl Caller {
     /// A super user, the node itself, or any client of a node without an authorizer.
     pub const UNRESTRICTED: Self = Self(None);
+
+    /// Reports the following denials to `observer` too.
+    pub fn observe(&mut self, observer: Arc<dyn DenialObserver>) {
+        if let Some(client) = &mut self.0 {
+            Arc::make_mut(client).observer = Some(observer);
+        }
+    }
 
     /// Whether ACLs apply.
     #[inline]
@@ -210,6 +225,9 @@ impl Restricted {
 
     #[cold]
     fn deny(&self, operation: Operation, resource: ResourceType, name: &str) -> ErrorCode {
+        if let Some(observer) = &self.observer {
+            observer.denied(operation, resource, name);
+        }
         let Identity { principal, host } = &self.identity;
         let name = &name[..name.floor_char_boundary(MAX_LOGGED_NAME_BYTES)];
         let count = self.authorizer.denials.lock().unwrap_or_else(PoisonError::into_inner).count(Instant::now());

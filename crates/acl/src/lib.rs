@@ -9,6 +9,6 @@ mod filter;
 mod index;
 
 pub use acl::{Acl, CLUSTER_NAME, Operation, ResourceType};
-pub use authorizer::{Authorized, Authorizer, Caller, OPERATIONS_OMITTED, OwnedAuthorized, kind};
+pub use authorizer::{Authorized, Authorizer, Caller, DenialObserver, OPERATIONS_OMITTED, OwnedAuthorized, kind};
 pub use filter::AclFilter;
 pub use index::{Acls, Decision, Identity};

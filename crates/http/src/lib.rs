@@ -16,7 +16,7 @@ pub use host::{host, is_allowed_host, is_same_origin};
 use hyper::header::HeaderValue;
 pub use hyper::{HeaderMap, Method, StatusCode, header};
 use rustls::pki_types::CertificateDer;
-pub use server::{Options, Server, TlsSource};
+pub use server::{Options, Server, TlsFailureHook, TlsSource};
 
 /// A request with its whole body. Its extensions hold a [`Peer`], and an `Arc` of its [`Connection`].
 pub type Request = hyper::Request<Bytes>;

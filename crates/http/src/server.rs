@@ -40,11 +40,16 @@ const GRACE_PERIOD: Duration = Duration::from_millis(500);
 /// Returns the TLS configuration for the next connection, so that certificates can be replaced.
 pub type TlsSource = Arc<dyn Fn() -> Arc<rustls::ServerConfig> + Send + Sync>;
 
+/// Is called with the client's address when either side rejects a TLS handshake.
+pub type TlsFailureHook = Arc<dyn Fn(SocketAddr, &io::Error) + Send + Sync>;
+
 /// The security and the limits of a server.
 #[derive(Clone)]
 pub struct Options {
     /// `None` for plain HTTP.
     pub tls: Option<TlsSource>,
+    /// Observes rejected certificates.
+    pub on_tls_failure: Option<TlsFailureHook>,
     /// A further connection replaces the oldest idle one, or else waits.
     pub max_connections: usize,
     /// A larger request body gets status 413.
@@ -63,6 +68,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             tls: None,
+            on_tls_failure: None,
             max_connections: 128,
             max_body_bytes: 4 << 20,
             body_budget_bytes: 128 << 20,
@@ -184,7 +190,11 @@ async fn serve(socket: Socket, address: SocketAddr, shared: &Shared) -> io::Resu
     let activity = &socket.activity();
     let stream: Box<dyn Stream> = match &options.tls {
         Some(config) => {
-            let stream = timeout(options.io_timeout, handshake(socket, config)).await??;
+            let stream = timeout(options.io_timeout, handshake(socket, config)).await?.inspect_err(|error| {
+                if let (Some(hook), io::ErrorKind::InvalidData) = (&options.on_tls_failure, error.kind()) {
+                    hook(address, error);
+                }
+            })?;
             connection.certificates = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
             Box::new(stream)
         }

@@ -12,6 +12,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use crate::accept::Accepted;
 use crate::metrics::ConnectionEvent;
+use crate::service::Service;
 use crate::stream::{Stream, TlsStream};
 
 /// Limit on a reactor's handshakes. The oldest makes way, so that silent peers cannot keep others out.
@@ -33,7 +34,13 @@ impl Handshakes {
         Self { tasks: JoinSet::new(), running: BTreeMap::new(), timeout }
     }
 
-    pub(crate) fn begin(&mut self, accepted: Accepted<Stream>, tls: Arc<ServerTls>, threads: ThreadPool) {
+    pub(crate) fn begin(
+        &mut self,
+        accepted: Accepted<Stream>,
+        tls: Arc<ServerTls>,
+        threads: ThreadPool,
+        service: Arc<impl Service>,
+    ) {
         if self.running.len() >= MAX_HANDSHAKES
             && let Some((_, oldest)) = self.running.pop_first()
         {
@@ -47,6 +54,7 @@ impl Handshakes {
             let log = |error: &io::Error| match error.kind() {
                 io::ErrorKind::InvalidData | io::ErrorKind::TimedOut => {
                     connections.count(&peer.listener, ConnectionEvent::AuthenticationFailed);
+                    service.handshake_failed(&peer, error);
                     tracing::info!(peer = %peer.remote, listener = %peer.listener, "TLS handshake failed: {error}");
                 }
                 // Health checks connect and leave.

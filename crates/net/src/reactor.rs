@@ -136,7 +136,7 @@ impl<S: Service> ReactorSetup<S> {
         let accepted = Stream::new(socket).map(|socket| Accepted { socket, peer, permit, removal });
         match (accepted, listener.and_then(|listener| listener.tls())) {
             (Ok(accepted), Some(tls)) => {
-                handshakes.begin(accepted, tls, self.shared.handshake_threads.clone());
+                handshakes.begin(accepted, tls, self.shared.handshake_threads.clone(), Arc::clone(&self.service));
             }
             (accepted, _) => self.serve(state, accepted.map(|accepted| (accepted, None))),
         }

@@ -35,6 +35,9 @@ pub trait Service: Send + Sync + 'static {
     /// A connection was accepted, and has completed any TLS handshake. `user` is the name from its certificate.
     fn connect(&self, peer: &Peer, user: Option<String>) -> Self::Session;
 
+    /// A TLS handshake has timed out or was rejected, for example for its certificate.
+    fn handshake_failed(&self, _peer: &Peer, _error: &std::io::Error) {}
+
     /// The connection has moved to the reactor of `peer`. It has no outstanding replies.
     fn moved(&self, _session: &mut Self::Session, _peer: &Peer) {}
 

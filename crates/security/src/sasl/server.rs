@@ -71,6 +71,8 @@ pub struct SaslServer {
 pub struct ServerExchange {
     /// The mechanism that the client has chosen.
     pub mechanism: Mechanism,
+    /// The user or the token id in a well-formed message of PLAIN or SCRAM, whether it is authentic or not.
+    pub claimed_name: String,
     /// When the delegation token expires, if the client uses one.
     token_expiry: Option<Instant>,
     lifetime: Option<Duration>,
@@ -214,6 +216,7 @@ impl SaslServer {
         let &(mechanism, lifetime) = self.mechanisms.iter().find(|(mechanism, _)| mechanism.name() == name)?;
         Some(ServerExchange {
             mechanism,
+            claimed_name: String::new(),
             lifetime,
             challenge: None,
             rejection: None,
@@ -230,7 +233,9 @@ impl SaslServer {
         let invalid = SaslError::Credentials(exchange.mechanism);
         let text = || str::from_utf8(message).map_err(|_| invalid.clone());
         let (token, user) = match (exchange.mechanism, exchange.challenge.take()) {
-            (Mechanism::Plain, _) => (Vec::new(), Some(self.check_plain(text()?)?.to_owned())),
+            (Mechanism::Plain, _) => {
+                (Vec::new(), Some(self.check_plain(&mut exchange.claimed_name, text()?)?.to_owned()))
+            }
             (Mechanism::OAuthBearer, _) => return self.check_token(exchange, text()?),
             (Mechanism::Gssapi, _) => self.acceptor.as_ref().ok_or(invalid)?.step(&mut exchange.kerberos, message)?,
             (Mechanism::Scram(_), _) if message.len() > MAX_SCRAM_BYTES => return Err(invalid),
@@ -288,8 +293,14 @@ impl SaslServer {
         }
     }
 
-    fn check_plain<'a>(&self, message: &'a str) -> Result<&'a str, SaslError> {
+    fn check_plain<'a>(&self, claimed_name: &mut String, message: &'a str) -> Result<&'a str, SaslError> {
         let parts: Vec<_> = message.splitn(4, '\0').collect();
+        // With an empty last part, the second one may be the password.
+        if let [_, user, password] = parts[..]
+            && !password.is_empty()
+        {
+            *claimed_name = user.to_owned();
+        }
         let is_right = |user: &str, password: &str| {
             let expected = self.passwords.get(user).map_or(&[0; 32][..], Vec::as_slice);
             bool::from(hash(password).ct_eq(expected))
@@ -316,6 +327,7 @@ impl SaslServer {
         // With this extension, the name is that of a delegation token.
         let is_token = bare.split(',').any(|part| part.eq_ignore_ascii_case("tokenauth=true"));
         let id = unescape(name).ok_or_else(invalid)?;
+        exchange.claimed_name.clone_from(&id);
         let account = (self.credentials)(scram, if is_token { ScramName::Token(&id) } else { ScramName::User(&id) });
         let (user, keys, salt, iterations) = match account.ok_or_else(invalid)? {
             ScramAccount::User(ScramCredential { salt, stored_key, server_key, iterations }) => {

@@ -19,7 +19,7 @@ pub(super) type VerifiedPasswords = Mutex<BTreeMap<Vec<u8>, Vec<u8>>>;
 impl SaslServer {
     /// The user that a PLAIN password, a delegation token or an already verified SCRAM password logs in as. It is quick.
     pub fn recognize_password(&self, name: &str, password: &str) -> Option<String> {
-        if self.check_plain(&format!("\0{name}\0{password}")).is_ok() {
+        if self.check_plain(&mut String::new(), &format!("\0{name}\0{password}")).is_ok() {
             return Some(name.to_owned());
         }
         let sent = fingerprint(password);
