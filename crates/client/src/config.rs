@@ -23,6 +23,7 @@ pub(crate) struct ClientConfig {
     /// Whether `client.dns.lookup` is `resolve_canonical_bootstrap_servers_only`.
     pub(crate) canonical_bootstrap: bool,
     pub(crate) client_id: String,
+    pub(crate) handshake_id: Option<String>,
     pub(crate) request_timeout: Duration,
     pub(crate) api_timeout: Duration,
     pub(crate) retry_backoff: Backoff,
@@ -49,6 +50,7 @@ impl Default for ClientConfig {
             controllers: false,
             canonical_bootstrap: false,
             client_id: "milena".to_owned(),
+            handshake_id: None,
             request_timeout: ms(30_000),
             api_timeout: ms(60_000),
             retry_backoff: Backoff { first: ms(100), max: ms(1000) },
@@ -115,6 +117,14 @@ impl ClientBuilder {
     #[must_use]
     pub fn client_id(mut self, id: impl Into<String>) -> Self {
         self.config.client_id = id.into();
+        self
+    }
+
+    /// For Milena's console: the client id of the request that opens a connection.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn handshake_id(mut self, id: Option<String>) -> Self {
+        self.config.handshake_id = id;
         self
     }
 

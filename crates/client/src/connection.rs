@@ -73,6 +73,7 @@ impl Connection {
         let connector: &dyn Connector = &SecuredConnector { inner, security: || Ok(environment.security.clone()) };
         let rpc_config = ConnectionConfig {
             client_id: &config.client_id,
+            handshake_id: config.handshake_id.as_deref(),
             setup_timeout,
             max_idle: config.connections_max_idle,
             max_response: config.max_response,

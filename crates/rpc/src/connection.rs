@@ -39,6 +39,8 @@ const INITIAL_FRAME_BYTES: usize = 256;
 pub struct ConnectionConfig<'a> {
     /// The client id in every request header.
     pub client_id: &'a str,
+    /// Replaces the client id in the opening ApiVersions request, to which no quota applies.
+    pub handshake_id: Option<&'a str>,
     /// Timeout for the name lookup, and for each address to accept the connection and respond to ApiVersions.
     pub setup_timeout: Duration,
     /// Idle time after which the connection is closed.

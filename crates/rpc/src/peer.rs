@@ -141,6 +141,7 @@ impl Peer {
     fn open<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, Result<Box<OpenConnection>, RpcError>> {
         let config = ConnectionConfig {
             client_id: &self.client_id,
+            handshake_id: None,
             setup_timeout: self.request_timeout.min(MAX_SETUP_TIMEOUT),
             max_idle: MAX_IDLE,
             // A Fetch response has at least one batch, whatever its size. Memory is allocated as the bytes arrive.

@@ -26,7 +26,7 @@ pub use json_value::indent_json;
 pub use level::Level;
 pub use origin::Origin;
 pub use parsed::ParsedSchema;
-pub use registry::{RegistryClient, RequestError, Selector, escape_subject};
+pub use registry::{RegistryClient, RequestError, STAMP_HEADER, Selector, escape_subject};
 pub use subjects::{Setting, SubjectFilter, found};
 pub use version::{Definition, SchemaReference, SubjectVersion, context_prefix};
 pub use wire::{Frame, Part, SchemaId};

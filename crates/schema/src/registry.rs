@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use self::cache::{Cache, Entry};
 use self::http::Http;
-pub use self::http::RequestError;
+pub use self::http::{RequestError, STAMP_HEADER};
 use crate::limits::MAX_REFERENCES;
 use crate::source::Source;
 use crate::version::{SubjectVersion, context_prefix, text};
@@ -68,6 +68,14 @@ impl RegistryClient {
     #[must_use]
     pub fn with_login(&self, user: &str, password: &str) -> Self {
         Self { http: self.http.with_login(user, password), cache: Mutex::default() }
+    }
+
+    /// A client of the same registry that sends the [`STAMP_HEADER`], and has its own cache.
+    #[must_use]
+    pub fn with_stamp(&self, stamp: &str) -> Self {
+        let mut http = self.http.clone();
+        http.stamp = Some(stamp.to_owned());
+        Self { http, cache: Mutex::default() }
     }
 
     /// The names and texts of a version's direct and indirect references.

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use super::Client;
 use crate::admin::Admin;
 use crate::call::Target;
+use crate::config::ClientConfig;
 use crate::connections::Node;
 use crate::metadata::Broker;
 
@@ -78,8 +79,22 @@ impl Admin {
     /// A client with connections of its own. A request that waits for the controller blocks its connection.
     #[must_use]
     pub fn detached(&self) -> Self {
+        self.detached_with(Arc::clone(&self.client().0.config))
+    }
+
+    /// This handle if it has the [`handshake_id`](crate::ClientBuilder::handshake_id), or else a detached one that has it.
+    #[must_use]
+    pub fn with_handshake_id(self, handshake_id: Option<String>) -> Self {
+        let config = &self.client().0.config;
+        if config.handshake_id == handshake_id {
+            return self;
+        }
+        self.detached_with(Arc::new(ClientConfig { handshake_id, ..ClientConfig::clone(config) }))
+    }
+
+    fn detached_with(&self, config: Arc<ClientConfig>) -> Self {
         let Client(inner, scope) = self.client();
-        let Client(detached, _) = Client::from_shared(Arc::clone(&inner.config), Arc::clone(&inner.environment));
+        let Client(detached, _) = Client::from_shared(config, Arc::clone(&inner.environment));
         detached.metadata.store(inner.metadata.load_full());
         Client(detached, scope.clone()).admin()
     }

@@ -76,8 +76,9 @@ async fn request_versions(
         client_software_version: env!("CARGO_PKG_VERSION").into(),
         ..Default::default()
     };
+    let client_id = config.handshake_id.unwrap_or(config.client_id);
     let lost = |error| RpcError::during_setup(address, error);
-    let frame = exchange(stream, &request, NEWEST, config.client_id, config.max_response).await.map_err(lost)?;
+    let frame = exchange(stream, &request, NEWEST, client_id, config.max_response).await.map_err(lost)?;
     let code = ErrorCode(i16::from_be_bytes(frame.get(4..6).and_then(|code| code.try_into().ok()).unwrap_or_default()));
     if code != ErrorCode::UNSUPPORTED_VERSION {
         return parse_versions(&frame, NEWEST);
@@ -88,7 +89,7 @@ async fn request_versions(
         .iter()
         .find(|api| api.api_key == ApiKey::API_VERSIONS.0)
         .map_or(0, |api| api.max_version.clamp(0, NEWEST));
-    let frame = exchange(stream, &request, version, config.client_id, config.max_response).await.map_err(lost)?;
+    let frame = exchange(stream, &request, version, client_id, config.max_response).await.map_err(lost)?;
     parse_versions(&frame, version)
 }
 

@@ -16,6 +16,7 @@ use crate::transport::{Connecting, plain_transport};
 const TIMEOUT: Duration = Duration::from_secs(30);
 const CONFIG: ConnectionConfig<'_> = ConnectionConfig {
     client_id: "test",
+    handshake_id: None,
     setup_timeout: TIMEOUT,
     max_idle: TIMEOUT.saturating_mul(10),
     max_response: 1000,

@@ -20,6 +20,8 @@ const TOKEN: &str = "bearer.auth.token";
 const BASIC_SOURCE: &str = "basic.auth.credentials.source";
 /// The other settings imply their values, except for `SASL_INHERIT`.
 const SOURCES: [&str; 2] = [BASIC_SOURCE, "bearer.auth.credentials.source"];
+/// Has the proof for the audit log that a node's console acts for a browser.
+pub const STAMP_HEADER: &str = "milena-console-stamp";
 /// A page of a list can hold many large schemas.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 /// After a status such as 429, Confluent's clients retry three times within up to 7 s.
@@ -52,12 +54,15 @@ impl From<RequestError> for SchemaError {
     }
 }
 
+#[derive(Clone)]
 pub(super) struct Http {
     client: Arc<Client>,
     pub(super) inherits_login: bool,
+    pub(super) stamp: Option<String>,
     servers: Vec<Server>,
 }
 
+#[derive(Clone)]
 struct Server {
     /// Without credentials.
     url: String,
@@ -142,14 +147,14 @@ impl Http {
             Options { max_body_bytes: MAX_RESPONSE_BYTES, uses_jvm_key_store: true, ..Options::default() },
         );
         let client = client.map_err(|error| SchemaError::Config(format!("{PREFIX}{error}")))?;
-        Ok(Some(Self { client: Arc::new(client), inherits_login, servers }))
+        Ok(Some(Self { client: Arc::new(client), inherits_login, stamp: None, servers }))
     }
 
     pub(super) fn with_login(&self, user: &str, password: &str) -> Self {
         let authorization = Some(basic(&format!("{user}:{password}")));
         let servers =
             self.servers.iter().map(|it| Server { url: it.url.clone(), authorization: authorization.clone() });
-        Self { client: Arc::clone(&self.client), inherits_login: self.inherits_login, servers: servers.collect() }
+        Self { servers: servers.collect(), ..self.clone() }
     }
 
     pub(super) fn request(&self, method: &str, path: &str, body: Option<&str>) -> Result<Value, RequestError> {
@@ -177,6 +182,7 @@ impl Http {
             let mut headers = vec![("Accept", "application/vnd.schemaregistry.v1+json, application/json")];
             headers.extend(body.map(|_| ("Content-Type", "application/vnd.schemaregistry.v1+json")));
             headers.extend(server.authorization.as_deref().map(|value| ("Authorization", value)));
+            headers.extend(self.stamp.as_deref().map(|value| (STAMP_HEADER, value)));
             let response = self.client.request(method, &url, &headers, body);
             match response.and_then(|it| server.verdict(&url, &it).inspect_err(|error| is_busy |= error.is_retriable)) {
                 Ok(verdict) => return Ok(verdict),
