@@ -4,6 +4,7 @@
 //! I/O: [`respond`] runs them on a [`Store`], which reads and writes the topic.
 
 mod api;
+mod change;
 mod error;
 mod json;
 mod metadata;
@@ -18,12 +19,13 @@ mod store;
 mod subject;
 
 pub use api::{Response, handle};
+pub use change::Change;
 pub use error::ApiError;
 pub use record::{Record, RecordError};
 pub use request::Request;
 pub use rights::{Action, AllRights, Rights};
 pub use schema::{Guid, Schema};
-pub use serve::respond;
+pub use serve::{respond, write};
 pub use state::State;
 pub use store::{LogEnd, Store, StoreError, Topic};
 pub use subject::split_subject;

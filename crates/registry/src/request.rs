@@ -8,7 +8,7 @@ use crate::CONTENT_TYPE;
 use crate::error::{ApiError, Code, Result};
 use crate::json::{Fields, wrong_type};
 use crate::schema::Guid;
-use crate::subject::{DEFAULT_CONTEXT, qualify};
+use crate::subject::{DEFAULT_CONTEXT, is_context, qualify};
 
 /// Not forms or plain text, which any web page can post to a registry on the reader's machine.
 const BODY_TYPES: [&str; 4] =
@@ -166,6 +166,19 @@ impl Request {
         }
         let query = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
         Ok(Self { route, context, query, body: body.to_vec() })
+    }
+
+    /// The type and the name of the resource in the path.
+    pub fn resource(&self) -> (&'static str, String) {
+        match &self.route {
+            Route::Settings(scope, _) if is_context(scope) => ("registry", scope.clone()),
+            Route::Subject(subject, _) | Route::Settings(subject, _) => ("subject", subject.clone()),
+            Route::Id(id) | Route::IdText(id) | Route::IdSubjects(id) | Route::IdVersions(id) => {
+                ("schema", id.to_string())
+            }
+            Route::Guid(guid) | Route::GuidIds(guid) => ("schema", guid.to_string()),
+            _ => ("registry", qualify(self.context(), "")),
+        }
     }
 
     pub(crate) fn context(&self) -> &str {

@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
 use crate::api::{Response, handle};
+use crate::change::Change;
 use crate::error::ApiError;
 use crate::request::{Request, Route, SettingsRoute, SubjectRoute};
 use crate::rights::Rights;
@@ -38,6 +39,19 @@ fn access(route: &Route) -> Access {
     }
 }
 
+impl Request {
+    /// Whether it may change the registry.
+    pub fn is_write(&self) -> bool {
+        matches!(access(&self.route), Access::Write)
+    }
+}
+
+impl From<StoreError> for Response {
+    fn from(error: StoreError) -> Self {
+        ApiError::new(error.code(), error.to_string()).into()
+    }
+}
+
 /// Whether a read parses no schema and builds no long list, so that it can run on the listener's thread.
 fn is_quick(request: &Request) -> bool {
     match request.route {
@@ -52,19 +66,36 @@ fn is_quick(request: &Request) -> bool {
 
 /// Serves `request`. A write is committed before its response, and a read sees the writes acknowledged before it.
 pub fn respond(store: &Store, request: Request, rights: Arc<dyn Rights>) -> BoxFuture<'_, Response> {
-    Box::pin(async move {
-        let served = serve(store, Arc::new(request), rights).await;
-        served.unwrap_or_else(|error| ApiError::new(error.code(), error.to_string()).into())
+    Box::pin(async move { serve(store, Arc::new(request), rights).await.unwrap_or_else(Response::from) })
+}
+
+/// Serves a write. One that succeeds without effect, such as a repeated registration, is no [`Change`].
+pub async fn write(store: &Store, request: Arc<Request>, rights: Arc<dyn Rights>) -> (Response, Option<Change>) {
+    let cluster_id = store.cluster_id().to_owned();
+    let decided = Arc::clone(&request);
+    let written = store.write(move |state| {
+        let (records, response) = handle(state, &decided, &*rights, &cluster_id);
+        let scope = match &decided.route {
+            Route::Subject(subject, _) => state.follow_alias(subject).into_owned(),
+            _ => decided.resource().1,
+        };
+        let has_no_effect = records.is_empty() && response.status < 400;
+        let change = if has_no_effect { None } else { Change::new(&decided, scope, &response, false) };
+        (records, (response, change))
+    });
+    written.await.unwrap_or_else(|error| {
+        let may_take_effect =
+            matches!(error, StoreError::WriteTimeout(_) | StoreError::Unavailable(_) | StoreError::Aborted);
+        let response = error.into();
+        let change = Change::new(&request, request.resource().1, &response, may_take_effect);
+        (response, change)
     })
 }
 
 async fn serve(store: &Store, request: Arc<Request>, rights: Arc<dyn Rights>) -> Result<Response, StoreError> {
     match access(&request.route) {
         Access::None => return Ok(handle(&State::default(), &request, &*rights, store.cluster_id()).1),
-        Access::Write => {
-            let cluster_id = store.cluster_id().to_owned();
-            return store.write(move |state| handle(state, &request, &*rights, &cluster_id)).await;
-        }
+        Access::Write => return Ok(write(store, request, rights).await.0),
         _ if store.is_current() => {}
         Access::Read => store.sync().await?,
         Access::StableRead => {
