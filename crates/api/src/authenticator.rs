@@ -1,6 +1,7 @@
 //! The SASL states of a connection. Until it has authenticated, and from the end of its session, only ApiVersions can
 //! reach a handler.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use milena_net::{ConnectionEvent, Frames, Outgoing, Pipelining, Replies, Reply};
@@ -29,6 +30,8 @@ const MAX_MISPLACED_BYTES: usize = 4 << 10;
 pub(crate) struct Authenticator {
     server: Arc<SaslServer>,
     state: State,
+    /// Whether the client has sent credentials in the current exchange.
+    has_attempted: bool,
 }
 
 enum State {
@@ -49,7 +52,14 @@ enum State {
 
 impl Authenticator {
     pub(crate) fn new(server: Arc<SaslServer>) -> Self {
-        Self { server, state: State::New { version_requests: 0 } }
+        Self { server, state: State::New { version_requests: 0 }, has_attempted: false }
+    }
+
+    /// Records an exchange that the client has left, as it may when its OAuth token is rejected.
+    pub(crate) fn on_disconnect(&self, session: &Session) {
+        if let (State::Exchange { exchange, .. }, true) = (&self.state, self.has_attempted) {
+            audit_failure(session, Some(exchange), &"the client has left the exchange");
+        }
     }
 
     /// The event to count, if the last frame has ended an exchange.
@@ -118,12 +128,15 @@ impl Authenticator {
             (State::Exchange { exchange, .. }, ApiKey::SASL_AUTHENTICATE) => {
                 self.authenticate(exchange, &call, session, workers, replies)
             }
-            (State::Exchange { .. }, key) => {
+            (State::Exchange { exchange, .. }, key) => {
+                audit_failure(session, Some(&exchange), &RequestError::Unauthenticated(key));
                 let response = Reply::frame(frame(|out| illegal_state(&call, out))?);
                 self.fail(response.then_close(RequestError::Unauthenticated(key).to_string()), replies);
                 Ok(())
             }
-            (State::New { .. } | State::Failed, key) => Err(RequestError::Unauthenticated(key)),
+            (State::New { .. } | State::Failed, key) => {
+                Err(RequestError::Unauthenticated(key)).inspect_err(|error| audit_failure(session, None, error))
+            }
         }
     }
 
@@ -139,9 +152,12 @@ impl Authenticator {
             let response = SaslHandshakeResponse { error_code: ErrorCode::UNSUPPORTED_SASL_MECHANISM.0, mechanisms };
             let name: String = name.chars().take(32).collect();
             let response = Reply::frame(frame(|out| call.respond(out, &response))?);
-            self.fail(response.then_close(format!("the SASL mechanism {name:?} is not enabled")), replies);
+            let reason = format!("the SASL mechanism {name:?} is not enabled");
+            audit_failure(call.session, None, &reason);
+            self.fail(response.then_close(reason), replies);
             return Ok(());
         };
+        self.has_attempted = false;
         // As in Kafka, another mechanism passes the handshake, and the next frame closes the connection.
         if previous.is_none_or(|previous| previous == exchange.mechanism) {
             self.state = State::Exchange { exchange: Box::new(exchange), is_bare: call.header.version == 0 };
@@ -186,7 +202,12 @@ impl Authenticator {
         message: &[u8],
         session: &mut Arc<Session>,
     ) -> Result<(Vec<u8>, i64), SaslError> {
-        match self.server.step(&mut exchange, message)? {
+        self.has_attempted = true;
+        match self
+            .server
+            .step(&mut exchange, message)
+            .inspect_err(|error| audit_failure(session, Some(&exchange), error))?
+        {
             Step::Continue(token) => {
                 self.state = State::Exchange { exchange, is_bare };
                 Ok((token, 0))
@@ -195,7 +216,10 @@ impl Authenticator {
                 match (&session.principal, Principal { is_token: exchange.uses_token(), ..Principal::user(user) }) {
                     (None, principal) => *session = session.authenticated(principal),
                     (Some(before), principal) if *before == principal => {}
-                    (Some(_), _) => return Err(SaslError::ChangedPrincipal),
+                    (Some(_), _) => {
+                        audit_failure(session, Some(&exchange), &SaslError::ChangedPrincipal);
+                        return Err(SaslError::ChangedPrincipal);
+                    }
                 }
                 let expires = lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime));
                 self.state = State::Authenticated { mechanism: exchange.mechanism, expires };
@@ -225,6 +249,13 @@ impl Authenticator {
             reply
         };
         replies.later(delayed, Pipelining::Hold);
+    }
+}
+
+fn audit_failure(session: &Session, exchange: Option<&ServerExchange>, reason: &dyn Display) {
+    if let Some(actor) = &session.actor {
+        let name = exchange.map_or("", |it| &it.claimed_name);
+        actor.login_failed(name, exchange.map(|it| it.mechanism.name()), &reason.to_string());
     }
 }
 

@@ -13,6 +13,7 @@ use milena_runtime::{Fatal, FatalErrors, ThreadPool};
 use milena_security::NodeSecurity;
 
 use crate::access::Access;
+use crate::audit;
 use crate::authenticator::Authenticator;
 use crate::error::RequestError;
 use crate::handler::{Handler, frame};
@@ -87,7 +88,8 @@ impl Dispatch {
             assert_eq!(spec.listener, listener, "{key} is in the wrong registry");
             spec.versions = *spec.versions.start()..=spec.newest(unstable);
             apis.resize_with(apis.len().max(index + 1), || None);
-            let earlier = apis[index].replace(BoundApi { spec, is_batched, handler: bind(services) });
+            let handler = if policies.audit.is_some() { audit::wrap(key, bind(services)) } else { bind(services) };
+            let earlier = apis[index].replace(BoundApi { spec, is_batched, handler });
             assert!(earlier.is_none(), "{key} is registered twice");
         }
         Self {
@@ -303,12 +305,19 @@ impl Service for Dispatch {
         let sasl =
             listener.as_ref().and_then(|it| it.sasl()).map(|server| Box::new(Authenticator::new(Arc::clone(server))));
         let session = self.policies.session(peer.clone(), sasl.is_none().then_some(Principal::ANONYMOUS));
+        let session = session.audited(self.policies.actor(peer).as_ref());
         let session = match user {
             Some(user) if sasl.is_none() => session.authenticated(Principal::user(user)),
             _ => Arc::new(session),
         };
         self.count(peer, (listener.is_some() && sasl.is_none()).then_some(ConnectionEvent::Authenticated));
         Client { session, sasl, metrics: self.policies.requests.reactor(self.listener, peer.reactor) }
+    }
+
+    fn handshake_failed(&self, peer: &Peer, error: &std::io::Error) {
+        if let Some(actor) = self.policies.actor(peer) {
+            actor.login_failed("", Some("TLS"), &error.to_string());
+        }
     }
 
     fn moved(&self, client: &mut Client, peer: &Peer) {
@@ -351,7 +360,10 @@ impl Service for Dispatch {
         head.first_chunk().is_some_and(|key| REPLICATION_APIS.contains(&ApiKey(i16::from_be_bytes(*key))))
     }
 
-    fn disconnect(&self, Client { session, .. }: Client) {
+    fn disconnect(&self, Client { session, sasl, .. }: Client) {
+        if let Some(sasl) = sasl {
+            sasl.on_disconnect(&session);
+        }
         (self.on_disconnect)(&session.peer);
     }
 
@@ -372,7 +384,7 @@ mod tests {
     fn dispatch(overrides: &[&str]) -> Dispatch {
         let mut settings = milena_config::Settings::new();
         overrides.iter().for_each(|text| settings.override_flag(text).unwrap());
-        let policies = Policies::new(&milena_config::BrokerConfig::load(&settings).unwrap());
+        let policies = Policies::new(&milena_config::BrokerConfig::load(&settings).unwrap(), None);
         let route = |key, access| {
             let handler = Handler::Later(|_, ()| Box::pin(async { Ok(Outgoing::new()) }));
             Api::new(key, 1..=1, ListenerKind::Broker, access, handler).route()

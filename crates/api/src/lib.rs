@@ -2,6 +2,7 @@
 //! handlers.
 
 mod access;
+mod audit;
 mod authenticator;
 mod budget;
 mod dispatch;

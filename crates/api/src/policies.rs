@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use milena_acl::{Authorizer, Caller};
+use milena_audit::{Actor, AuditLog, Via};
 use milena_config::BrokerConfig;
 use milena_metadata::Image;
 use milena_metrics::{Collector, Exposition};
@@ -23,18 +24,21 @@ pub struct Policies {
     pub(crate) quotas: Quotas,
     /// The requests of all listeners.
     pub requests: RequestMetrics,
+    /// `None` if the audit log is off.
+    pub audit: Option<Arc<AuditLog>>,
 }
 
 impl Collector for Policies {
     fn collect(&self, out: &mut Exposition) {
         self.requests.collect(out);
         self.quotas.collect(out);
+        self.audit.iter().for_each(|audit| audit.collect(out));
     }
 }
 
 impl Policies {
     /// Policies that wait for their first metadata.
-    pub fn new(config: &BrokerConfig) -> Arc<Self> {
+    pub fn new(config: &BrokerConfig, audit: Option<Arc<AuditLog>>) -> Arc<Self> {
         let super_users = config.super_users().map(str::to_owned).collect();
         Arc::new(Self {
             authorizer: config
@@ -45,6 +49,7 @@ impl Policies {
             early_listeners: config.early_start_listeners().to_vec(),
             quotas: Quotas::new(config),
             requests: RequestMetrics::default(),
+            audit,
         })
     }
 
@@ -56,12 +61,18 @@ impl Policies {
             None => tracing::warn!("the cluster has ACLs, but this node allows everything; set authorizer.class.name"),
         }
         self.quotas.publish(image.client_quotas());
+        self.audit.iter().for_each(|audit| audit.publish(image));
         self.is_loaded.store(true, Ordering::Release);
     }
 
     /// The session of a client.
     pub fn session(&self, peer: Peer, principal: Option<Principal>) -> Session {
         Session::new(peer, principal, self.authorizer.clone())
+    }
+
+    /// A new connection as the audit log knows it.
+    pub(crate) fn actor(&self, peer: &Peer) -> Option<Actor> {
+        Some(Actor::new(self.audit.as_ref()?, Via::Protocol(Arc::clone(&peer.listener)), Some(peer.remote.ip())))
     }
 
     /// The rights of a client that has no Kafka connection.

@@ -1,11 +1,13 @@
 //! Per-connection state.
 
 use std::borrow::Cow;
+use std::fmt;
 use std::net::IpAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use milena_acl::{Authorizer, Caller, Identity};
+use milena_audit::Actor;
 use milena_net::Peer;
 
 use crate::throttle::Throttle;
@@ -25,6 +27,8 @@ pub struct Session {
     pub is_replica: AtomicBool,
     /// The client's software name and version, from ApiVersions.
     pub software: OnceLock<[Box<str>; 2]>,
+    /// The client in the audit log. `None` if that is off, and for the client in an Envelope, which its broker records.
+    pub actor: Option<Arc<Actor>>,
     authorizer: Option<Arc<Authorizer>>,
 }
 
@@ -45,7 +49,17 @@ impl Session {
     pub fn new(peer: Peer, principal: Option<Principal>, authorizer: Option<Arc<Authorizer>>) -> Self {
         let caller = caller(authorizer.as_ref(), principal.as_ref(), peer.remote.ip());
         let (throttle, is_replica, software) = Default::default();
-        Self { peer, principal, caller, throttle, is_replica, software, authorizer }
+        Self { peer, principal, caller, throttle, is_replica, software, actor: None, authorizer }
+    }
+
+    /// Has the session recorded as `client` with the session's principal.
+    pub(crate) fn audited(mut self, client: Option<&Actor>) -> Self {
+        if let Some(client) = client {
+            let actor = Arc::new(client.with_principal(self.principal.as_ref().map(Principal::to_string)));
+            self.caller.observe(Arc::<Actor>::clone(&actor));
+            self.actor = Some(actor);
+        }
+        self
     }
 
     /// The principal's name, which quotas go by.
@@ -57,13 +71,13 @@ impl Session {
     pub(crate) fn authenticated(&self, principal: Principal) -> Arc<Self> {
         tracing::debug!(peer = %self.peer.remote, listener = %self.peer.listener, user = &*principal.name, "authenticated");
         let session = Self::new(self.peer.clone(), Some(principal), self.authorizer.clone());
-        Arc::new(Self { software: self.software.clone(), ..session })
+        Arc::new(Self { software: self.software.clone(), ..session.audited(self.actor.as_deref()) })
     }
 }
 
 pub(crate) fn caller(authorizer: Option<&Arc<Authorizer>>, principal: Option<&Principal>, host: IpAddr) -> Caller {
     authorizer.map_or(Caller::UNRESTRICTED, |authorizer| {
-        let principal = principal.map(|it| format!("{}:{}", it.kind, it.name)).unwrap_or_default();
+        let principal = principal.map(Principal::to_string).unwrap_or_default();
         authorizer.caller(Identity { principal, host: host.to_canonical() })
     })
 }
@@ -86,5 +100,11 @@ impl Principal {
     /// The principal `User:{name}`.
     pub fn user(name: String) -> Self {
         Self { name: name.into(), ..Self::ANONYMOUS }
+    }
+}
+
+impl fmt::Display for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.kind, self.name)
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use milena_acl::{Authorized, kind};
 use milena_api::{Call, Guarded, Header, Session};
+use milena_audit::AuditedRequest;
 use milena_config::BrokerConfig;
 use milena_protocol::messages::create_topics_request::CreatableTopic;
 use milena_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
@@ -66,7 +67,8 @@ impl AutoTopics {
         self.queue([name], || None);
     }
 
-    /// Has the topics created that the client of `call` has asked for. Without ACLs and quotas, clients share requests.
+    /// Has the topics created that the client of `call` has asked for. Without ACLs, quotas and an audit log, clients
+    /// share requests.
     pub(crate) fn create<'n>(
         &self,
         topics: impl IntoIterator<Item = Authorized<'n, kind::Topic>>,
@@ -74,7 +76,8 @@ impl AutoTopics {
         config: &BrokerConfig,
     ) {
         self.queue(topics.into_iter().map(|topic| topic.name()), || {
-            (config.has_authorizer() || call.header.throttle_ms.is_some()).then(|| Requester::of(call))
+            (config.has_authorizer() || call.header.throttle_ms.is_some() || call.session.actor.is_some())
+                .then(|| Requester::of(call))
         });
     }
 
@@ -143,7 +146,14 @@ async fn send(
     let mut body = Writer::new();
     request.encode(&mut body, STRICT_QUOTA_VERSION).map_err(|_| ErrorCode::INVALID_REQUEST)?;
     let header = Header::new(ApiKey::CREATE_TOPICS, STRICT_QUOTA_VERSION, 0, client_id.as_deref().map(Into::into));
-    channel.forward(&Call { header, body: &body.into_bytes(), session, claim: None }).await
+    let body = &body.into_bytes();
+    let api = (header.key, header.version);
+    let audited = session.actor.as_ref().map(|actor| AuditedRequest::new(actor, api, client_id.as_deref(), body));
+    let response = channel.forward(&Call { header, body, session, claim: None }).await;
+    if let Some(audited) = audited {
+        audited.end_automatic(response.as_ref().map(Response::frame).map_err(|code| *code));
+    }
+    response
 }
 
 /// The topics of each request. An internal topic has its own, so that no other can make it fail. The others share one,

@@ -6,11 +6,12 @@ pub(crate) mod testing;
 
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use milena_api::{Call, Principal};
+use milena_audit::{Actor, AuditedRequest, is_audited};
 use milena_protocol::messages::{DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse, RequestHeader};
 use milena_protocol::{
     ApiKey, EncodeError, ErrorCode, Message, Reader, Request, Writer, framing, request_header_version,
@@ -48,6 +49,8 @@ pub(crate) struct ControllerChannel {
     pub broker_id: BrokerId,
     /// Whether the heartbeats of the running broker ask for it to be fenced.
     pub wants_fence: AtomicBool,
+    /// This node in its audit log, if it has one.
+    pub actor: OnceLock<Arc<Actor>>,
     broker_epoch: AtomicI64,
     correlation_id: AtomicI32,
     compares_logs: AtomicBool,
@@ -87,6 +90,7 @@ impl ControllerChannel {
             transport,
             broker_id,
             wants_fence: AtomicBool::new(false),
+            actor: OnceLock::new(),
             broker_epoch: AtomicI64::new(-1),
             correlation_id: AtomicI32::new(0),
             compares_logs: AtomicBool::new(false),
@@ -133,6 +137,18 @@ impl ControllerChannel {
             if is_inactive { Err(ErrorCode::NOT_CONTROLLER) } else { Ok(response) }
         })
         .await
+        .inspect(|response| self.audit(response, &|body| request.encode(body, response.version)))
+    }
+
+    /// Records a change of the broker's own. Milena's controller on another node does that itself, as for any direct client.
+    fn audit(&self, response: &Response, encode: &dyn Fn(&mut Writer) -> Result<(), EncodeError>) {
+        let Some(actor) = self.actor.get().filter(|_| is_audited(response.key)) else { return };
+        let is_remote_milena = self.api_versions().is_some() && self.compares_logs();
+        let mut body = Writer::new();
+        if !is_remote_milena && encode(&mut body).is_ok() {
+            let audited = AuditedRequest::new(actor, (response.key, response.version), None, &body.into_bytes());
+            audited.end_automatic(Ok(response.frame()));
+        }
     }
 
     /// Like [`call`](Self::call) without retries. `request` builds the request for the chosen version.

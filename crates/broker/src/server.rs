@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_api::{Dispatch, ListenerKind, Policies};
+use milena_audit::{Actor, Via};
 use milena_config::BrokerConfig;
 use milena_log::LogError;
 use milena_metadata::{Image, Update};
@@ -179,6 +180,9 @@ impl Broker {
             previous_epoch,
         };
         let channel = ControllerChannel::new(transport, config.node_id());
+        if let Some(log) = &setup.policies.audit {
+            channel.actor.get_or_init(|| Arc::new(Actor::new(log, Via::Node, None)));
+        }
         let node = NodeIdentity { id: config.node_id(), cluster_id };
         let metadata = MetadataCache::new(node, Published::new(setup.image, setup.kraft_version), config);
         let (replicas, auto_topics) = (Arc::<Replicas>::default(), Arc::<AutoTopics>::default());

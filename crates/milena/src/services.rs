@@ -1,6 +1,7 @@
 //! The listeners of a node's HTTP services. Each has its own thread and connection limit, so that the clients of one cannot
 //! starve another.
 
+mod audit;
 mod registry;
 
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
@@ -10,6 +11,7 @@ use anyhow::{Context, Result, ensure};
 use milena_config::{BrokerConfig, Settings};
 use milena_http::{Handler, Options, Server};
 
+pub use self::audit::TlsAudit;
 pub use self::registry::RegistryService;
 
 /// The setting with the address of the metrics and the probes.

@@ -27,6 +27,9 @@ pub enum NodeError {
         /// The setting's name.
         name: &'static str,
     },
+    /// The audit log cannot be opened.
+    #[error(transparent)]
+    Audit(#[from] milena_audit::AuditError),
     /// A setting of tiered storage cannot be used.
     #[error(transparent)]
     TieredStorage(#[from] milena_remote::settings::SettingsError),

@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 
+use milena_audit::AuditLog;
 use milena_broker::{Broker, BrokerError, BrokerSetup, StoppedBroker, net_config};
 use milena_config::BrokerConfig;
 use milena_log::LogDirectory;
@@ -187,6 +188,11 @@ impl Node {
     /// Loads the schema registry, and returns its HTTP API. The caller must check `Host` and `Origin`.
     pub fn registry_handler(&self, access: RegistryAccess) -> Option<milena_http::Handler> {
         Some(registry::handler(self.registry()?, access, self.member.quorum.policies(), &self.env))
+    }
+
+    /// The audit log, unless it is off.
+    pub fn audit_log(&self) -> Option<Arc<AuditLog>> {
+        self.member.quorum.policies().audit.clone()
     }
 
     /// `node.id`.

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use milena_api::Policies;
+use milena_audit::AuditLog;
 use milena_broker::LogProgress;
 use milena_config::BrokerConfig;
 use milena_metadata::Update;
@@ -71,12 +72,13 @@ impl Quorum {
         cluster_id: String,
         incarnation_id: Uuid,
         is_listening: bool,
+        audit: Option<Arc<AuditLog>>,
     ) -> Result<(Self, mpsc::Receiver<Update>), ControllerTaskError> {
         // A request on the controller listener can depose the only voter, which then looks for the leader.
         let is_alone = log.is_only_voter() && !is_listening;
         let name = if config.is_controller() { "controller" } else { "raft" };
         let security = SecurityUpdater::start(env, &config, &log)?;
-        let policies = env.metrics().register(Policies::new(&config));
+        let policies = env.metrics().register(Policies::new(&config, audit));
         let metrics = QuorumMetrics::new(env, config.is_controller());
         let network = Network::new(env, &config, &cluster_id);
         let former_cluster = Arc::new(FormerCluster::new(cluster_id.clone()));

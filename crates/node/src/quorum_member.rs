@@ -1,8 +1,10 @@
 //! The quorum of a node together with the controller listeners that serve it.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use milena_audit::AuditWriter;
 use milena_config::BrokerConfig;
 use milena_io::Rng;
 use milena_metadata::Update;
@@ -26,13 +28,15 @@ pub(crate) struct QuorumMember {
     /// The random id of this process.
     pub(crate) incarnation_id: Uuid,
     server: Option<Server>,
+    /// Dropped after all listeners, so that it writes their last lines.
+    _audit_writer: Option<AuditWriter>,
 }
 
 impl QuorumMember {
     /// Also returns the committed metadata, as [`Quorum::start`] does.
     ///
     /// # Errors
-    /// When the quorum or the listener's reactor cannot be started. Nothing is left running then.
+    /// When the audit log, the quorum or the listener's reactor cannot be started. Nothing is left running then.
     pub(crate) async fn start(
         env: &Env,
         config: &BrokerConfig,
@@ -40,12 +44,14 @@ impl QuorumMember {
         cluster_id: &str,
         listener: Option<ControllerListener>,
     ) -> Result<(Self, mpsc::Receiver<Update>), NodeError> {
+        let writer = AuditWriter::start(config)?;
+        let audit = writer.as_ref().map(|writer| Arc::clone(&writer.log));
         let incarnation_id = Uuid::random(|bytes| env.rng().fill(bytes));
         let (quorum, updates) =
-            Quorum::start(env, log, config.clone(), cluster_id.to_owned(), incarnation_id, listener.is_some())?;
+            Quorum::start(env, log, config.clone(), cluster_id.to_owned(), incarnation_id, listener.is_some(), audit)?;
         let apis = ControllerApis::new(&quorum, config, cluster_id, env);
         match listener.map(|listener| listener.start(&apis)).transpose() {
-            Ok(server) => Ok((Self { quorum, apis, incarnation_id, server }, updates)),
+            Ok(server) => Ok((Self { quorum, apis, incarnation_id, server, _audit_writer: writer }, updates)),
             Err(error) => {
                 // The listener's error is the one to report.
                 _ = quorum.stop().await;

@@ -1,6 +1,7 @@
 //! Connects the schema registry to the broker. Neither crate depends on the other.
 
 mod access;
+mod audit;
 mod authenticator;
 mod handler;
 mod rights;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use milena_config::definition::{self, ConfigType};
+use milena_audit::is_sensitive;
 use milena_metadata::{ConfigResource, ConfigResourceType, Delta, Image};
 
 /// Logs at INFO what differs between two images.
@@ -49,17 +49,6 @@ fn describe_config(old: &Image, new: &Image, resource: &ConfigResource) -> Optio
     let kind = resource.kind.name().to_lowercase();
     let name = if resource.name.is_empty() { "<default>" } else { &resource.name };
     (!changes.is_empty()).then(|| format!("Changed config of {kind} {name}: {}", changes.join(", ")))
-}
-
-/// Passwords, and keys of unknown type, which include all with a listener prefix.
-fn is_sensitive(kind: ConfigResourceType, name: &str) -> bool {
-    let catalog = match kind {
-        ConfigResourceType::TOPIC => definition::topic(),
-        ConfigResourceType::GROUP => definition::group(),
-        ConfigResourceType::CLIENT_METRICS => definition::client_metrics(),
-        _ => definition::broker(),
-    };
-    catalog.get(name).is_none_or(|definition| definition.kind == ConfigType::Password)
 }
 
 #[cfg(test)]

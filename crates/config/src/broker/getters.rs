@@ -118,6 +118,8 @@ getters! {
     metadata_max_idle_interval: Duration = "metadata.max.idle.interval.ms";
     metadata_max_retention_bytes: i64 = "metadata.max.retention.bytes";
     metadata_max_retention_ms: i64 = "metadata.max.retention.ms";
+    milena_audit_retention_days: i32 = "milena.audit.retention.days";
+    milena_audit_roll_bytes: i64 = "milena.audit.roll.bytes";
     milena_console_read_only: bool = "milena.console.read.only";
     milena_delegation_token_max_per_user: i32 = "milena.delegation.token.max.per.user";
     milena_fast_failover_enable: bool = "milena.fast.failover.enable";
@@ -212,6 +214,7 @@ lookups! {
     errors_deadletterqueue_topic_name_prefix: Option<&str> = "errors.deadletterqueue.topic.name.prefix";
     group_consumer_migration_policy: Option<&str> = "group.consumer.migration.policy";
     group_streams_topology_description_plugin_class: Option<&str> = "group.streams.topology.description.plugin.class";
+    milena_audit_log: Option<&str> = "milena.audit.log";
     milena_console_client_config: Option<&str> = "milena.console.client.config";
     milena_console_listener: Option<&str> = "milena.console.listener";
     milena_console_path_prefix: Option<&str> = "milena.console.path.prefix";
@@ -233,6 +236,7 @@ lookups! {
     controller_quorum_bootstrap_servers: &[String] = "controller.quorum.bootstrap.servers";
     cordoned_log_dirs: &[String] = "cordoned.log.dirs";
     group_coordinator_rebalance_protocols: &[String] = "group.coordinator.rebalance.protocols";
+    milena_audit_trusted_proxies: &[String] = "milena.audit.trusted.proxies";
     milena_console_allowed_hosts: &[String] = "milena.console.allowed.hosts";
 }
 

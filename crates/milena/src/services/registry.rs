@@ -4,12 +4,13 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 
 use anyhow::Result;
+use milena_audit::Via;
 use milena_config::BrokerConfig;
 use milena_http::{Handler, Method, Options, Request, Response, ResponseFuture, Server, StatusCode, header};
 use milena_node::{Node, RegistryAccess};
 use serde_json::json;
 
-use super::Address;
+use super::{Address, TlsAudit};
 
 /// Every producer and consumer may keep one open.
 const MAX_CONNECTIONS: usize = 4096;
@@ -22,6 +23,7 @@ pub struct RegistryService {
     pub setting: String,
     server: Server,
     access: RegistryAccess,
+    audit: TlsAudit,
     /// Filled once the node is ready.
     slot: Arc<OnceLock<Handler>>,
 }
@@ -33,8 +35,10 @@ impl RegistryService {
     /// The port is taken, or the listener cannot be secured as the node is.
     pub fn open(address: Address<'_>, nodes: &[&BrokerConfig]) -> Result<Self> {
         let access = RegistryAccess::new(nodes[0], address.is_tls)?;
+        let audit = TlsAudit::default();
         let options = Options {
             tls: access.tls(),
+            on_tls_failure: Some(audit.hook(Via::Registry)),
             // The logs, Kafka's clients and the probes need the other descriptors.
             max_connections: MAX_CONNECTIONS.min(milena_io::open_files_limit() / 8),
             error_response: limit_error,
@@ -48,11 +52,12 @@ impl RegistryService {
             Arc::new(move |request| route(request, hosts.as_deref(), slot.get()))
         })?;
         let setting = Address { port: server.address().port(), ..address }.to_string();
-        Ok(Self { url: address.url(server.address()), setting, server, access, slot })
+        Ok(Self { url: address.url(server.address()), setting, server, access, audit, slot })
     }
 
     /// Serves the registry of a started broker. A further broker only protects `_schemas`, as one with a listener does.
     pub fn mount(&self, node: &Node) {
+        self.audit.attach(node);
         if let Some(handler) = node.registry_handler(self.access.clone()) {
             self.slot.get_or_init(|| handler);
         }

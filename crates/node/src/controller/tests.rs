@@ -301,7 +301,7 @@ fn the_task_publishes_before_it_responds_and_fences_a_silent_broker() {
         let env = Env::simulated(clock.clone(), Arc::new(formatted(1, None)), 1);
         tokio::time::pause();
         let (controller, mut updates) =
-            Quorum::start(&env, open(&env).unwrap(), config(), "c".into(), uuid(1), true).unwrap();
+            Quorum::start(&env, open(&env).unwrap(), config(), "c".into(), uuid(1), true, None).unwrap();
         let image = updates.try_recv().unwrap().loaded.image;
         assert!(image.cluster().controller(BrokerId(1)).is_some() && updates.is_empty());
         let handle = controller.controller();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use milena_api::Principal;
+use milena_audit::Actor;
 use milena_http::{Connection, Request, header};
 use milena_registry::ApiError;
 use milena_runtime::{Env, ThreadPool};
@@ -38,27 +39,31 @@ impl Authenticator {
         Self { access, security: Arc::clone(env.security()), hasher: env.pool("registry-login", 1) }
     }
 
-    pub(super) async fn principal(&self, request: &Request) -> Result<Principal, ApiError> {
+    pub(super) async fn principal(&self, request: &Request, actor: Option<&Actor>) -> Result<Principal, ApiError> {
         let methods = self.methods();
         if !methods.is_required {
             return Ok(Principal::ANONYMOUS);
         }
         let delay = methods.passwords.iter().map(|sasl| sasl.failure_delay).max();
-        let Some((authorization, delay)) = request.headers().get(header::AUTHORIZATION).zip(delay) else {
-            return self.certificate_user(request).map(Principal::user);
+        let Some(((scheme, credentials), delay)) = authorization(request).zip(delay) else {
+            return self
+                .certificate_user(request)
+                .map(Principal::user)
+                .inspect_err(|error| audit_failure(request, actor, error));
         };
         // The delay includes the hashing, so that it does not show whether a user exists.
         let started = Instant::now();
-        let (scheme, credentials) = authorization.to_str().ok().and_then(|it| it.split_once(' ')).unwrap_or_default();
         let user = if scheme.eq_ignore_ascii_case("Basic") {
-            let user = self.password_user(methods.passwords, credentials.trim()).await;
+            let user = self.password_user(methods.passwords, credentials).await;
             user.ok_or_else(|| unauthorized("invalid user name or password"))
         } else if scheme.eq_ignore_ascii_case("Bearer") {
-            token_user(&methods.tokens, credentials.trim())
+            token_user(&methods.tokens, credentials)
         } else {
             Err(unauthorized("the Authorization header must be Basic or Bearer"))
         };
-        if user.is_err() {
+        if let Err(error) = &user {
+            // Before the delay, during which the client may leave.
+            audit_failure(request, actor, error);
             sleep_until(started + delay).await;
         }
         user.map(Principal::user)
@@ -91,14 +96,32 @@ impl Authenticator {
     }
 
     async fn password_user(&self, servers: Vec<Arc<SaslServer>>, credentials: &str) -> Option<String> {
-        let decoded = String::from_utf8(STANDARD.decode(credentials).ok()?).ok()?;
-        let (name, password) = decoded.split_once(':')?;
-        if let Some(user) = servers.iter().find_map(|sasl| sasl.recognize_password(name, password)) {
+        let (name, password) = name_and_password(credentials)?;
+        if let Some(user) = servers.iter().find_map(|sasl| sasl.recognize_password(&name, &password)) {
             return Some(user);
         }
-        let [name, password] = [name, password].map(str::to_owned);
         self.hasher.call(move || servers.iter().find_map(|sasl| sasl.verify_password(&name, &password))).await?
     }
+}
+
+/// The scheme and the credentials. Both are empty if the header is malformed.
+fn authorization(request: &Request) -> Option<(&str, &str)> {
+    let header = request.headers().get(header::AUTHORIZATION)?;
+    let (scheme, credentials) = header.to_str().ok().and_then(|it| it.split_once(' ')).unwrap_or_default();
+    Some((scheme, credentials.trim()))
+}
+
+fn name_and_password(credentials: &str) -> Option<(String, String)> {
+    let decoded = String::from_utf8(STANDARD.decode(credentials).ok()?).ok()?;
+    decoded.split_once(':').map(|(name, password)| (name.to_owned(), password.to_owned()))
+}
+
+fn audit_failure(request: &Request, actor: Option<&Actor>, error: &ApiError) {
+    let Some(actor) = actor else { return };
+    let (scheme, credentials) = authorization(request).unwrap_or_default();
+    let scheme = ["Basic", "Bearer"].into_iter().find(|known| known.eq_ignore_ascii_case(scheme));
+    let (name, _) = name_and_password(credentials).filter(|_| scheme == Some("Basic")).unwrap_or_default();
+    actor.login_failed(&name, scheme, &error.message);
 }
 
 fn token_user(servers: &[Arc<SaslServer>], token: &str) -> Result<String, ApiError> {
