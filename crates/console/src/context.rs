@@ -51,6 +51,8 @@ pub(crate) struct Context {
     pub(crate) section: &'static str,
     /// The query string, or the form of a POST.
     pub(crate) params: Params,
+    /// See [`Audit::stamp`](crate::Audit::stamp).
+    pub(crate) stamp: Option<String>,
 }
 
 #[derive(Template)]

@@ -2,6 +2,7 @@
 //!
 //! It sends no requests on its own. An open page polls its own URL, and each poll adds a sample to the session's charts.
 
+mod audit;
 mod chart;
 mod cluster;
 mod console;
@@ -20,6 +21,7 @@ mod router;
 mod session;
 mod status;
 
+pub use audit::Audit;
 pub use console::{Connect, Console};
 pub use options::{Latency, LocalNode, Options, Segment, Traffic};
 pub use prefix::{PathPrefix, PrefixError};

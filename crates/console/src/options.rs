@@ -5,7 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_client::ClientBuilder;
+use milena_http::Request;
 use milena_schema::{Codec, RegistryClient};
+
+use crate::audit::Audit;
 
 /// The settings of a console for one cluster.
 #[derive(Clone)]
@@ -25,13 +28,19 @@ pub struct Options {
     pub schemas: BTreeMap<String, Codec>,
     /// The node that serves the console, if it is a broker of the cluster.
     pub node: Option<Arc<dyn LocalNode>>,
+    /// The audit log of the node that serves the console.
+    pub audit: Option<Arc<dyn Audit>>,
 }
 
 impl Options {
     /// A console without login or schemas that can change the cluster.
     pub fn new(client: ClientBuilder) -> Self {
         let (login, hosts, schemas) = Default::default();
-        Self { client, login, read_only: false, hosts, registry: None, schemas, node: None }
+        Self { client, login, read_only: false, hosts, registry: None, schemas, node: None, audit: None }
+    }
+
+    pub(crate) fn stamp(&self, request: &Request) -> Option<String> {
+        self.audit.as_ref()?.stamp(request)
     }
 }
 

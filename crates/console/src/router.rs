@@ -124,7 +124,9 @@ impl Router {
         };
         let route = ROUTES.iter().find(|route| route.method == method && route.path == path);
         let section = route.map_or("", |route| route.section);
-        let view = session.cluster.view(method == Method::POST || section == "Reassignments").await;
+        let mut view = session.cluster.view(method == Method::POST || section == "Reassignments").await;
+        let stamp = self.options.stamp(request);
+        view.admin = view.admin.with_handshake_id(stamp.clone());
         let cx = Context {
             options: Arc::clone(&self.options),
             session,
@@ -134,6 +136,7 @@ impl Router {
             path: path.to_owned(),
             section,
             params,
+            stamp,
         };
         match timeout_at(deadline, self.run(&cx, request, route)).await.unwrap_or_else(|_| Err(PageError::timed_out()))
         {
@@ -158,6 +161,7 @@ impl Router {
             return self.log_out(cx);
         }
         if self.options.read_only {
+            self.options.audit.iter().for_each(|audit| audit.denied(request, cx.session.user.as_deref()));
             return Err(PageError::forbidden("This console is read-only."));
         }
         let response = page?(cx).await;

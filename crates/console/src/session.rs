@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use milena_client::admin::ScramMechanism;
 use milena_client::{ClientBuilder, Error, Target};
-use milena_http::StatusCode;
+use milena_http::{Request, StatusCode};
 use milena_schema::RegistryClient;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use crate::audit::{FailedLogin, stamped};
 use crate::cluster::Cluster;
 use crate::error::{PageError, Result};
 use crate::guard::Token;
@@ -106,7 +107,13 @@ impl Sessions {
     }
 
     /// Starts a session if the cluster accepts the credentials with one of the mechanisms.
-    pub(crate) async fn log_in(&self, options: &Options, user: &str, password: &str) -> Result<Arc<Session>> {
+    pub(crate) async fn log_in(
+        &self,
+        options: &Options,
+        request: &Request,
+        user: &str,
+        password: &str,
+    ) -> Result<Arc<Session>> {
         if user.len() + password.len() > MAX_CREDENTIAL_BYTES {
             return Err(PageError::invalid("The user name or the password is too long."));
         }
@@ -115,13 +122,18 @@ impl Sessions {
             Some(registry) if registry.inherits_login() => Some(Arc::new(registry.with_login(user, password))),
             shared => shared.clone(),
         };
+        let stamp = options.stamp(request);
+        let registry = registry.map(|registry| stamped(registry, stamp.as_deref()));
+        // Also if the browser leaves, which ends this function before the last mechanism.
+        let mut failure = FailedLogin { audit: options.audit.as_deref(), request, user };
         for mechanism in password_mechanisms(options) {
-            let mut client = options.client.clone();
+            let mut client = options.client.clone().handshake_id(stamp.clone());
             client.property("sasl.mechanism", mechanism)?;
             client.property("sasl.jaas.config", &jaas_config(mechanism, user, password))?;
             let session = Session::new(client, Some(user), registry.clone())?;
             match session.cluster.admin.client().connection(Target::Any).await.map_err(PageError::from) {
                 Ok(_) => {
+                    failure.audit = None;
                     tokio::task::spawn_local(verify(Arc::clone(&self.open), Arc::downgrade(&session)));
                     return Ok(self.insert(session));
                 }

@@ -70,7 +70,7 @@ async fn log_in(
     params: &Params,
 ) -> Result<Response> {
     guard::check_form(request, &options.hosts, &sessions.login_token, params.text("csrf"))?;
-    let session = sessions.log_in(options, params.required("user")?, params.required("password")?).await?;
+    let session = sessions.log_in(options, request, params.required("user")?, params.required("password")?).await?;
     // Behind a proxy that ends TLS, only the origin shows that the browser uses it.
     let is_https = request.extensions().get::<Peer>().is_some_and(|peer| peer.is_tls)
         || guard::header_text(request, "origin").is_some_and(|origin| origin.starts_with("https:"));

@@ -8,6 +8,7 @@ use askama::Template;
 use milena_http::{Response, StatusCode};
 use milena_schema::{DiffLine, RegistryClient, SchemaError, Setting, SubjectFilter, SubjectVersion, diff, found};
 
+use crate::audit::stamped;
 use crate::context::{Context, Pager, download};
 use crate::error::{PageError, Result};
 use crate::records::fetch::blocking;
@@ -81,6 +82,7 @@ async fn with_registry<T: Send + 'static>(
     work: impl FnOnce(&RegistryClient) -> Result<T, SchemaError> + Send + 'static,
 ) -> Result<T> {
     let registry = cx.session.registry.clone().ok_or_else(|| PageError::not_found("No schema registry is set."))?;
+    let registry = stamped(registry, cx.stamp.as_deref());
     blocking(move || work(&registry).map_err(page_error)).await
 }
 

@@ -1,6 +1,7 @@
 //! `milena start`.
 
 mod console;
+mod console_audit;
 mod founding;
 mod http;
 mod local;

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result};
+use milena_audit::AuditLog;
 use milena_cli::connect::{pairs, properties_in};
 use milena_cli::output::warn;
 use milena_client::Client;
@@ -17,6 +18,8 @@ use milena_http::Handler;
 use milena_metadata::Endpoint;
 use milena_node::{Monitor, Totals};
 use milena_schema::RegistryClient;
+
+use super::console_audit::ConsoleAudit;
 
 const CLIENT_CONFIG: &str = "milena.console.client.config";
 const CLIENT_AUTH: &str = "ssl.client.auth";
@@ -100,6 +103,10 @@ impl PendingConsole {
         settings.push(("schema.registry.ssl.endpoint.identification.algorithm".to_owned(), String::new()));
         self.options.registry = RegistryClient::from_properties(pairs(&settings))?.map(Arc::new);
         Ok(())
+    }
+
+    pub(super) fn use_audit_log(&mut self, log: Arc<AuditLog>) {
+        self.options.audit = Some(Arc::new(ConsoleAudit(log)));
     }
 
     /// Where [`mount`](Self::mount) puts the console.

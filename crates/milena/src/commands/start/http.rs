@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 
 use anyhow::{Context, Result};
 use milena::local_cluster::set_defaults;
-use milena::services::{Address, CONSOLE, METRICS, REGISTRY, RegistryService, SERVICES};
+use milena::services::{Address, CONSOLE, METRICS, REGISTRY, RegistryService, SERVICES, TlsAudit};
+use milena_audit::Via;
 use milena_cli::output::warn;
 use milena_config::{BrokerConfig, Settings};
 use milena_http::{Handler, Options, Server};
@@ -53,6 +54,7 @@ pub(super) struct HttpServers {
     console: Option<(PendingConsole, String)>,
     metrics_url: Option<String>,
     registry: Option<RegistryService>,
+    tls_audit: TlsAudit,
 }
 
 impl HttpServers {
@@ -96,8 +98,11 @@ impl HttpServers {
         routes: &dyn Fn(Option<Vec<String>>) -> Handler,
         nodes: &[&BrokerConfig],
     ) -> Result<SocketAddr> {
-        let options =
-            Options { tls: address.is_tls.then(|| https_source(nodes[0])).transpose()?, ..Options::default() };
+        let options = Options {
+            tls: address.is_tls.then(|| https_source(nodes[0])).transpose()?,
+            on_tls_failure: Some(self.tls_audit.hook(Via::Console)),
+            ..Options::default()
+        };
         let server = address.serve(nodes, options, routes)?;
         let bound = server.address();
         self.servers.push(server);
@@ -128,7 +133,9 @@ impl HttpServers {
 
     /// Opens the console and the registry of ready nodes, and prints the addresses.
     pub(super) fn announce(&mut self, nodes: &[&Node]) {
-        if let Some((console, url)) = self.console.take() {
+        if let Some((mut console, url)) = self.console.take() {
+            self.tls_audit.attach(nodes[0]);
+            nodes[0].audit_log().into_iter().for_each(|log| console.use_audit_log(log));
             console.mount(&Vec::from_iter(nodes[0].addresses()));
             print_line(format_args!("milena: console at {url}"));
         }
