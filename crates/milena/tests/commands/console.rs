@@ -1,6 +1,7 @@
 //! The web console, over HTTP and in a browser.
 
 mod access;
+mod audit;
 mod browser;
 mod nginx;
 mod outages;

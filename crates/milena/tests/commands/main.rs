@@ -1,6 +1,7 @@
 //! Runs commands and tools against a broker, including long-running ones that a signal stops.
 
 mod apply;
+mod audit;
 mod authorization;
 mod broker_log;
 mod connecting;

@@ -202,3 +202,33 @@ fn no_route_shows_a_schema_of_another_topic_unless_a_readable_one_refers_to_it()
     assert!(node.expect(BOB, "GET /subjects/hr-value/versions/1?deleted=true", 200).contains("classified"));
     node.expect(BOB, "GET /subjects/:.c:hr-value/versions/1", 403);
 }
+
+#[test]
+fn rejected_passwords_certificates_and_rights_are_in_the_audit_log() {
+    let log = audit::Log::new();
+    let certificates = "listener.name.l.ssl.client.auth=requested\nlistener.name.https.ssl.client.auth=requested";
+    let node =
+        Secured::start("SASL_SSL", &format!("{SASL}\n{certificates}\nmilena.audit.log={}", log.path().display()));
+    for (login, status) in
+        [("bob:a-secret", 401), ("Bearer secret", 401), ("secret x", 401), ("@expired", 0), (BOB, 403)]
+    {
+        node.expect(login, "GET /subjects/s/versions", status);
+    }
+    node.expect(BOB, &format!("POST /subjects/s/versions {INT}"), 403);
+    let expired = format!("ssl.keystore.location={}", node.files.key_store("expired", "expired"));
+    let wrong = ["admin", "unknown"].map(|user| node.files.login("SCRAM-SHA-512", user, "b-secret"));
+    for client in wrong.into_iter().chain([node.files.client("tls", &expired)]) {
+        assert_output(&node.server, &format!("topic list {client}"), 1, "");
+    }
+    node._node.stop();
+    let expected = "registry login null bob {mechanism:Basic}
+        registry login null  {mechanism:Bearer}
+        registry login null  {mechanism:null}
+        registry login null  {mechanism:TLS}
+        registry access User:bob s {operation:read}
+        registry schema.register User:bob s {id:null,version:null}
+        protocol login null admin {mechanism:SCRAM-SHA-512}
+        protocol login null unknown {mechanism:SCRAM-SHA-512}
+        protocol login null  {mechanism:TLS}";
+    log.assert(|_| true, "via action principal resource details", expected);
+}
