@@ -1,5 +1,6 @@
 //! Client telemetry (KIP-714). The broker keeps the last push of each client instance, and reports it with its own metrics.
 
+mod attributes;
 mod instances;
 mod otlp;
 mod subscriptions;
@@ -110,7 +111,7 @@ impl Telemetry {
 
 impl Collector for Telemetry {
     fn collect(&self, out: &mut Exposition) {
-        out.counter("milena_client_metrics_dropped_total", "Pushed samples beyond the limits.")
+        out.counter("milena_client_metrics_dropped_total", "Pushed samples that exceed a limit or repeat a series.")
             .value(self.dropped.get());
         self.instances.lock().collect(self.env.monotonic(), out);
     }

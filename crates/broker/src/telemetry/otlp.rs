@@ -1,20 +1,15 @@
-//! Converts OpenTelemetry's `MetricsData` to Prometheus samples. Kafka's clients send only gauges and sums with string
-//! attributes, so the messages here have only those fields.
+//! Converts OpenTelemetry's `MetricsData` to Prometheus samples. Kafka's clients send only gauges and sums, so the
+//! messages here have only those fields.
 
 use std::collections::BTreeMap;
 
 use milena_metrics::{Exposition, Labels};
 use prost::Message;
 
+use super::attributes::{Attributes, KeyValue, MAX_TEXT_BYTES, Scope, sanitize};
+
 /// No metric of the broker starts with this, so a client cannot forge one.
 const PREFIX: &str = "kafka_client_";
-/// Labels that the broker or Prometheus sets.
-const RESERVED_LABELS: [&str; 8] =
-    ["client_id", "client_instance_id", "user", "node", "job", "instance", "le", "quantile"];
-/// Limit on the attributes of a resource, and on those of a data point.
-const MAX_ATTRIBUTES: usize = 16;
-/// Limit on a name or a label's value.
-const MAX_TEXT_BYTES: usize = 256;
 /// The memory of a sample besides its text.
 const SAMPLE_BYTES: usize = 128;
 
@@ -40,6 +35,8 @@ struct Resource {
 
 #[derive(Message)]
 struct ScopeMetrics {
+    #[prost(message, optional, boxed, tag = "1")]
+    scope: Option<Box<Scope>>,
     #[prost(message, repeated, tag = "2")]
     metrics: Vec<Metric>,
 }
@@ -70,31 +67,45 @@ struct Point {
     attributes: Vec<KeyValue>,
 }
 
-#[derive(Message)]
-struct KeyValue {
-    #[prost(string, tag = "1")]
-    key: String,
-    #[prost(message, required, tag = "2")]
-    value: AnyValue,
-}
-
-#[derive(Message)]
-struct AnyValue {
-    #[prost(string, tag = "1")]
-    text: String,
-}
-
 /// The samples of one push.
 #[derive(Default)]
 pub(super) struct Pushed {
     pub samples: BTreeMap<(String, Labels), f64>,
     /// Their memory.
     pub bytes: usize,
-    /// The number of samples that exceeded a limit.
+    /// The number of samples that exceeded a limit, or that a later one of the same series replaced.
     pub dropped: u64,
+    /// Whether a sample has exceeded the memory limit, so that the others need no labels.
+    pub is_full: bool,
 }
 
 impl Pushed {
+    /// `labels` returns `None` if the attributes exceed a limit.
+    fn add(
+        &mut self,
+        Metric { name, gauge, sum }: &Metric,
+        labels: &dyn Fn(&Point) -> Option<Labels>,
+        max_bytes: usize,
+    ) {
+        let name = PREFIX.to_owned() + &sanitize(name.strip_prefix("org.apache.kafka.").unwrap_or(name));
+        for point in gauge.points.iter().chain(&sum.points) {
+            let Some(value) = point.double.or(point.integer.map(|integer| integer as f64)) else { continue };
+            if !self.is_full
+                && name.len() <= MAX_TEXT_BYTES
+                && let Some(labels) = labels(point)
+            {
+                let bytes = self.bytes + SAMPLE_BYTES + name.len() + labels.size();
+                self.is_full = bytes > max_bytes;
+                if !self.is_full {
+                    self.bytes = bytes;
+                    self.dropped += u64::from(self.samples.insert((name.clone(), labels), value).is_some());
+                    continue;
+                }
+            }
+            self.dropped += 1;
+        }
+    }
+
     /// The name decides the type, so that clients cannot disagree on it. KIP-714 names counters `*.total`.
     pub(super) fn collect(&self, out: &mut Exposition) {
         for ((name, labels), value) in &self.samples {
@@ -112,48 +123,18 @@ pub(super) fn decode(
     is_wanted: &dyn Fn(&str) -> bool,
     max_bytes: usize,
 ) -> Option<Pushed> {
-    let (mut pushed, mut is_full) = (Pushed::default(), false);
+    let mut pushed = Pushed::default();
     for ResourceMetrics { resource, scopes } in MetricsData::decode(payload).ok()?.resources {
-        for Metric { name, gauge, sum } in scopes.iter().flat_map(|it| &it.metrics).filter(|it| is_wanted(&it.name)) {
-            let name = PREFIX.to_owned() + &sanitize(name.strip_prefix("org.apache.kafka.").unwrap_or(name));
-            for point in gauge.points.iter().chain(&sum.points) {
-                let Some(value) = point.double.or(point.integer.map(|integer| integer as f64)) else { continue };
-                if !is_full
-                    && name.len() <= MAX_TEXT_BYTES
-                    && let Some(labels) = labels(client, [&resource.attributes, &point.attributes])
-                {
-                    let bytes = pushed.bytes + SAMPLE_BYTES + name.len() + labels.size();
-                    is_full = bytes > max_bytes;
-                    if !is_full {
-                        pushed.bytes = bytes;
-                        pushed.samples.insert((name.clone(), labels), value);
-                        continue;
-                    }
-                }
-                pushed.dropped += 1;
-            }
+        let resource = Attributes::new(&resource.attributes);
+        for ScopeMetrics { scope, metrics } in scopes {
+            let scope = Attributes::of_scope(&scope.unwrap_or_default());
+            let labels = |point: &Point| {
+                Some(Attributes::new(&point.attributes)?.labels(client, resource.as_ref()?, scope.as_ref()?))
+            };
+            metrics.iter().filter(|it| is_wanted(&it.name)).for_each(|metric| pushed.add(metric, &labels, max_bytes));
         }
     }
     Some(pushed)
-}
-
-/// Returns `None` if the attributes exceed a limit.
-fn labels(client: &Labels, lists: [&[KeyValue]; 2]) -> Option<Labels> {
-    let is_long = |it: &KeyValue| it.key.len().max(it.value.text.len()) > MAX_TEXT_BYTES;
-    if lists.iter().any(|list| list.len() > MAX_ATTRIBUTES || list.iter().any(is_long)) {
-        return None;
-    }
-    let mut distinct: BTreeMap<_, _> =
-        lists.into_iter().flatten().map(|it| (sanitize(&it.key), &it.value.text)).collect();
-    // Prometheus treats an empty label as a missing one.
-    distinct.retain(|name, value| {
-        name.starts_with(char::is_alphabetic) && !RESERVED_LABELS.contains(&&**name) && !value.is_empty()
-    });
-    Some(distinct.iter().fold(client.clone(), |labels, (name, value)| labels.with(name, value)))
-}
-
-fn sanitize(name: &str) -> String {
-    name.replace(|c: char| !c.is_ascii_alphanumeric(), "_")
 }
 
 #[cfg(test)]
@@ -161,8 +142,7 @@ mod tests {
     use super::*;
 
     fn payload(name: &str, points: &[&[(&str, &str)]]) -> Vec<u8> {
-        let attribute =
-            |&(key, text): &(&str, &str)| KeyValue { key: key.into(), value: AnyValue { text: text.into() } };
+        let attribute = |&(key, text): &(&str, &str)| KeyValue::text(key, text);
         let points = points.iter().map(|it| Point {
             double: None,
             integer: Some(7),
@@ -170,7 +150,10 @@ mod tests {
         });
         let metrics =
             vec![Metric { name: name.into(), gauge: Points::default(), sum: Points { points: points.collect() } }];
-        let resources = vec![ResourceMetrics { resource: Resource::default(), scopes: vec![ScopeMetrics { metrics }] }];
+        let resources = vec![ResourceMetrics {
+            resource: Resource::default(),
+            scopes: vec![ScopeMetrics { scope: None, metrics }],
+        }];
         MetricsData { resources }.encode_to_vec()
     }
 
@@ -178,9 +161,15 @@ mod tests {
     fn a_client_cannot_forge_or_repeat_a_name_or_a_label() {
         let attributes =
             [("a.b", "1"), ("a-b", "2"), ("user", "x"), ("__name__", "up"), ("9", "x"), ("", "x"), ("e", "")];
-        let (payload, client) = (payload("x 1\nup", &[&attributes, &[("a_b", "2")]]), Labels::new("user", "u"));
+        let (payload, client) = (payload("x 1\nup", &[&attributes, &attributes]), Labels::new("user", "u"));
         let pushed = decode(&payload, &client, &|_| true, 1000).unwrap();
-        assert_eq!(pushed.samples, [(("kafka_client_x_1_up".to_owned(), client.with("a_b", 2)), 7.0)].into());
+        let renamed =
+            ["exported_user", "key_", "key_9"].iter().fold(client.with("a_b", "2;1"), |it, name| it.with(name, "x"));
+        assert_eq!(pushed.dropped, 1);
+        assert_eq!(
+            pushed.samples,
+            [(("kafka_client_x_1_up".to_owned(), renamed.with("key___name__", "up")), 7.0)].into()
+        );
         assert!(decode(&payload, &client, &|_| false, 1000).unwrap().samples.is_empty());
         assert!(decode(&payload[..20], &client, &|_| true, 1000).is_none());
     }

@@ -78,9 +78,47 @@ fn apache_kafka_has_the_same_telemetry_protocol() {
     check_protocol(&Options::new(Kind::Kafka(oracle::libs())).set(MAX_BYTES.0, MAX_BYTES.1).start().unwrap());
 }
 
+/// A Protobuf field of up to 16 KiB, with a length of two bytes.
+fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
+    [&[number << 3 | 2, bytes.len() as u8 | 0x80, (bytes.len() >> 7) as u8], bytes].concat()
+}
+
+#[test]
+fn attributes_of_every_type_and_level_distinguish_series() {
+    let attribute = |number, value: &[u8]| field(number, &[field(1, b"a"), field(2, value)].concat());
+    let double = |value: f64| [&[4 << 3 | 1][..], &value.to_le_bytes()].concat();
+    let values = [
+        (field(1, b"x"), "x"),
+        (vec![2 << 3, 0], "false"),
+        (vec![3 << 3, 0], "0"),
+        ([&[3 << 3][..], &[0xff; 9], &[1]].concat(), "-1"),
+        (double(0.5), "0.5"),
+        (double(f64::NAN), "NaN"),
+        (field(5, &[field(1, &[3 << 3, 7]), field(1, &field(1, b"y"))].concat()), r#"[7,\"y\"]"#),
+        (field(6, &attribute(1, &[2 << 3, 1])), r#"{\"a\":true}"#),
+        (field(7, &[0xff]), "/w=="),
+    ];
+    let points = values.each_ref().map(|(value, _)| field(1, &[double(1.0), attribute(7, value)].concat()));
+    let metric = field(2, &[field(1, b"m"), field(5, &points.concat())].concat());
+    let scopes = [1, 2].map(|id| field(1, &[field(1, b"library"), attribute(3, &[3 << 3, id])].concat()));
+    let scopes = scopes.map(|scope| field(2, &[scope, metric.clone()].concat())).concat();
+    let payload = [3, 4].map(|id| field(1, &[field(1, &attribute(1, &[3 << 3, id])), scopes.clone()].concat()));
+
+    let (server, address) = monitored(&[]);
+    let client = &mut server.client().unwrap();
+    configure(client, "own", ["*", "290000", "client_id=.*"]);
+    let subscription = subscribe(client);
+    assert_eq!(push(client, &subscription, json!({"metrics": wire::base64(&payload.concat())})), 0);
+    let metrics = await_metrics(&address, &[("milena_client_metrics_dropped_total", 0)]);
+    assert_eq!(metrics.matches("\nkafka_client_m{").count(), 4 * values.len());
+    for (_, text) in values {
+        let labels = format!(r#",a="{text}",otel_scope_a="1",otel_scope_name="library",resource_a="3"}}"#);
+        assert!(metrics.contains(&labels), "{labels}");
+    }
+}
+
 #[test]
 fn subscribed_metrics_are_exported_from_every_codec() {
-    let field = |number: u8, bytes: &[u8]| [&[number << 3 | 2, bytes.len() as u8], bytes].concat();
     let gauge = field(5, &field(1, &[&[4 << 3 | 1][..], &3_f64.to_le_bytes()].concat()));
     let metrics =
         ["org.apache.kafka.a.b", "unwanted"].map(|name| field(2, &[field(1, name.as_bytes()), gauge.clone()].concat()));
