@@ -1,5 +1,6 @@
 //! A broker's state and readiness, and the gauges of its log directories and partitions.
 
+mod cluster;
 mod partitions;
 
 use std::sync::Arc;
@@ -129,8 +130,7 @@ impl Collector for BrokerMonitor {
         out.gauge("milena_elections_waiting", "Replicas whose election waits for another that may have more records.")
             .value(self.storage.leaderless().waiting());
         self.collect_conditions(out);
-        out.gauge("kafka_brokers", "Unfenced brokers.")
-            .value(image.cluster().brokers().filter(|it| !it.fenced).count());
+        cluster::collect(&image, &self.metadata, out);
         out.gauge("kafka_server_broker_metadata_metrics_last_applied_record_offset", "The broker's metadata offset.")
             .value(Offset::to_wire(image.provenance().last_contained_offset));
         self.collect_directories(out);

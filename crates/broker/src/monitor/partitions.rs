@@ -96,10 +96,6 @@ pub(super) fn collect(image: &Image, hosted: &Topics, id: BrokerId, out: &mut Ex
     for topic in hosted.iter() {
         let Some(known) = image.topics().get_by_id(topic.identity.id) else { continue };
         let labels = Labels::new("topic", &known.name);
-        if topic.leader(0).is_ok() {
-            out.gauge("kafka_topic_partitions", "Partitions, on the leader of the first.")
-                .sample(&labels, known.partitions.len());
-        }
         rows.extend(topic.partitions().filter_map(|it| Some(Row::read(it, known.partition(it.index)?, &labels, out))));
     }
     for (name, help, value) in BY_PARTITION {

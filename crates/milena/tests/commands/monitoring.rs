@@ -111,6 +111,13 @@ fn a_local_cluster_has_one_console_and_reports_the_lag_on_all_leaders() {
             ("kafka_consumergroup_lag consumergroup=g topic=t partition=2", 4),
             ("kafka_consumergroup_lag_sum", 7),
             ("kafka_log_log_logendoffset topic=t", 21),
+            ("kafka_broker_info", 3),
+            ("kafka_topic_partitions topic=t", 3),
+            ("kafka_topic_partition_leader topic=t partition=1", 2),
+            ("kafka_topic_partition_leader_is_preferred topic=t", 3),
+            ("kafka_topic_partition_replicas topic=t", 9),
+            ("kafka_topic_partition_in_sync_replica topic=t", 9),
+            ("kafka_topic_partition_under_replicated_partition topic=t", 0),
             ("kafka_server_group_coordinator_metrics_group_count", 1),
             ("kafka_controller_kafkacontroller_activecontrollercount", 1),
             ("kafka_server_raft_metrics_current_state_info state=follower", 2),
@@ -125,6 +132,31 @@ fn a_local_cluster_has_one_console_and_reports_the_lag_on_all_leaders() {
         get(&address, "/groups").is_ok_and(|(status, page)| status == 200 && page.contains(">g<"))
     });
     cluster.stop();
+}
+
+#[test]
+fn the_partitions_of_a_stopped_broker_are_still_reported() {
+    let [first_dir, second_dir] = [(); 2].map(|()| TempDir::new().unwrap());
+    let [port, other] = [(); 2].map(|()| port_range(2));
+    let mut first =
+        Process::spawn(first_dir.path(), &format!("--node-id 1 --listen 127.0.0.1:{port} {ANY_PORT}")).ready();
+    let join = format!("--join 127.0.0.1:{} --override process.roles=broker {ANY_PORT}", port + 1);
+    let second = Process::spawn(second_dir.path(), &format!("--node-id 2 --listen 127.0.0.1:{other} {join}")).ready();
+    let server = at(&format!("127.0.0.1:{port}"));
+    run(&server, "kafka-topics {at} --create --topic offline --replica-assignment 2,2");
+    run(&server, "kafka-topics {at} --create --topic moved --replica-assignment 2:1");
+    second.stop();
+    await_metrics(
+        &first.line("milena: console at http://"),
+        &[
+            (&format!("kafka_broker_info id=1 address=127.0.0.1:{port}"), 1),
+            ("kafka_topic_partitions topic=offline", 2),
+            ("kafka_topic_partition_under_replicated_partition topic=offline", 2),
+            ("kafka_topic_partition_under_replicated_partition topic=moved", 1),
+            ("kafka_topic_partition_in_sync_replica topic=moved", 1),
+            ("kafka_topic_partition_leader_is_preferred", 0),
+        ],
+    );
 }
 
 #[test]
