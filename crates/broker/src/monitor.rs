@@ -3,13 +3,14 @@
 mod cluster;
 mod partitions;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_metadata::PartitionSet;
 use milena_metrics::{Collector, Exposition, Labels};
 use milena_replica::conditions::Condition;
-use milena_replica::metrics::lock_deadline;
-use milena_replica::partition::Partition;
+use milena_replica::metrics::{collect_purgatory, lock_deadline};
+use milena_replica::partition::{DelayedOperation, Partition};
 use milena_replica::replicas::Replicas;
 use milena_replica::storage::Storage;
 use milena_types::Offset;
@@ -98,6 +99,18 @@ impl BrokerMonitor {
         }
     }
 
+    /// Counts the partitions' waiters, so that requests update no counter. Each deferred response has its own waker.
+    fn collect_purgatories(&self, out: &mut Exposition) {
+        use DelayedOperation::{DeleteRecords, Fetch, Produce, ShareFetch};
+        let mut waiters = Vec::new();
+        self.replicas.topics().partitions().for_each(|partition| partition.waiters().list(&mut waiters));
+        for operation in [Produce, Fetch, ShareFetch, DeleteRecords] {
+            let wakers = waiters.iter().filter(|(kind, _)| *kind == operation).map(|(_, waker)| waker);
+            let requests = BTreeSet::from_iter(wakers.clone()).len();
+            collect_purgatory(&format!("{operation:?}"), requests, wakers.count(), out);
+        }
+    }
+
     fn collect_directories(&self, out: &mut Exposition) {
         let all = self.storage.directories();
         out.gauge("kafka_log_logmanager_offlinelogdirectorycount", "Failed log directories.")
@@ -134,6 +147,7 @@ impl Collector for BrokerMonitor {
         out.gauge("kafka_server_broker_metadata_metrics_last_applied_record_offset", "The broker's metadata offset.")
             .value(Offset::to_wire(image.provenance().last_contained_offset));
         self.collect_directories(out);
+        self.collect_purgatories(out);
         // Until then, every replica would count as offline.
         if !matches!(state, BrokerState::Starting | BrokerState::Recovery) {
             partitions::collect(&image, &self.replicas.topics(), self.metadata.node.id, out);

@@ -10,7 +10,7 @@ use milena_protocol::ErrorCode;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use milena_api::YieldBudget;
-use milena_replica::partition::{CommitTicket, Interest, Partition, Signal, Waiter};
+use milena_replica::partition::{CommitTicket, DelayedOperation, Interest, Partition, Signal, Waiter};
 
 /// A registration as a waiter on several partitions. Dropping it unregisters.
 pub(crate) struct Waiting {
@@ -53,15 +53,19 @@ impl Timer {
 
 impl Waiting {
     /// Waits for commits in these partitions. Earlier changes are not reported, so check the partitions after this call.
-    pub(crate) fn join(partitions: impl Iterator<Item = Arc<Partition>>) -> Self {
-        Self::join_for(Interest::Commit, partitions)
+    pub(crate) fn join(operation: DelayedOperation, partitions: impl Iterator<Item = Arc<Partition>>) -> Self {
+        Self::join_for(operation, Interest::Commit, partitions)
     }
 
     /// Like [`join`](Self::join), for any kind of change.
-    pub(crate) fn join_for(interest: Interest, partitions: impl Iterator<Item = Arc<Partition>>) -> Self {
+    pub(crate) fn join_for(
+        operation: DelayedOperation,
+        interest: Interest,
+        partitions: impl Iterator<Item = Arc<Partition>>,
+    ) -> Self {
         let mut state: Box<WaitState> = spare::take().unwrap_or_default();
         partitions.for_each(|partition| {
-            let id = partition.waiters().join(interest, Waiter::Request(Arc::clone(&state.signal)));
+            let id = partition.waiters().join(interest, Waiter::Request(Arc::clone(&state.signal), operation));
             state.registrations.push((partition, id));
         });
         Self { interest, state: Some(state), budget: YieldBudget::default() }
@@ -107,7 +111,7 @@ impl Drop for Waiting {
 /// # Errors
 /// When they never will be; see [`Partition::commit_status`].
 pub(crate) async fn await_commit(partition: &Arc<Partition>, ticket: CommitTicket) -> Result<(), ErrorCode> {
-    let mut waiting = Waiting::join([Arc::clone(partition)].into_iter());
+    let mut waiting = Waiting::join(DelayedOperation::Produce, [Arc::clone(partition)].into_iter());
     loop {
         match partition.commit_status(ticket) {
             Some(outcome) => return outcome,
@@ -129,21 +133,21 @@ mod tests {
         let seconds = Duration::from_secs;
         // The previous timer has fired, or is due before, with or after the deadline.
         for previous_timeout in [1, 5, 12, 30] {
-            let mut previous = Waiting::join(std::iter::empty());
+            let mut previous = Waiting::join(DelayedOperation::Fetch, std::iter::empty());
             assert_eq!(previous.changed_before(Instant::now() + seconds(previous_timeout)).now_or_never(), None);
             previous.state().signal.raise();
             drop(previous);
             tokio::time::sleep(seconds(2)).await;
 
             let deadline = Instant::now() + seconds(10);
-            assert!(!Waiting::join(std::iter::empty()).changed_before(deadline).await);
+            assert!(!Waiting::join(DelayedOperation::Fetch, std::iter::empty()).changed_before(deadline).await);
             assert_eq!(Instant::now(), deadline);
         }
     }
 
     #[tokio::test]
     async fn constant_changes_yield_to_other_tasks_and_end_at_the_deadline() {
-        let mut waiting = Waiting::join(std::iter::empty());
+        let mut waiting = Waiting::join(DelayedOperation::Fetch, std::iter::empty());
         let other = tokio::spawn(async {});
         for _ in 0..1000 {
             waiting.state().signal.raise();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_metrics::{Collector, Counter, Distribution, Exposition, Histogram, Labels, Window};
+use milena_replica::metrics::collect_purgatory;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -314,10 +315,9 @@ impl RemoteMetrics {
         out.gauge(name, "Unused share of the concurrent remote reads, from 0 to 1.").value(idle);
         let name = "kafka_log_remote_remotestoragethreadpool_remotelogreadertaskqueuesize";
         out.gauge(name, "Remote reads that wait for their turn.").value(queued.active);
-        let name = "kafka_server_delayedoperationpurgatory_purgatorysize";
-        let mut family = out.gauge(name, "Requests that wait for remote reads.");
-        family.sample(&Labels::new("delayedOperation", "RemoteFetch"), fetches.active);
-        family.sample(&Labels::new("delayedOperation", "RemoteListOffsets"), list_offsets.active);
+        for (operation, load) in [("RemoteFetch", fetches), ("RemoteListOffsets", list_offsets)] {
+            collect_purgatory(operation, load.active as usize, load.active as usize, out);
+        }
     }
 
     fn collect_times(&self, out: &mut Exposition) {

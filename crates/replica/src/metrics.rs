@@ -15,6 +15,15 @@ pub fn lock_deadline(out: &Exposition) -> Instant {
     out.now + LOCK_TIMEOUT
 }
 
+/// Writes the number of `requests` of one kind that wait, and of the `partitions` that they watch.
+pub fn collect_purgatory(operation: &str, requests: usize, partitions: usize, out: &mut Exposition) {
+    let labels = Labels::new("delayedOperation", operation);
+    out.gauge("kafka_server_delayedoperationpurgatory_numdelayedoperations", "Requests that wait.")
+        .sample(&labels, requests);
+    out.gauge("kafka_server_delayedoperationpurgatory_purgatorysize", "Partitions that those requests watch.")
+        .sample(&labels, partitions);
+}
+
 /// A count of a topic's traffic.
 #[derive(Debug, Clone, Copy)]
 pub enum Traffic {

@@ -48,7 +48,7 @@ pub use remote_check::RemoteCheck;
 pub use role::leadership;
 pub use signal::Signal;
 pub use tiering::{TieredLog, TieringError};
-pub use waiters::{Interest, Waiter, Waiters, WokenList};
+pub use waiters::{DelayedOperation, Interest, Waiter, Waiters, WokenList};
 
 /// Why an append failed. Nothing was written.
 #[derive(Debug, thiserror::Error)]

@@ -10,7 +10,7 @@ use milena_protocol::messages::produce_request::{PartitionProduceData, ProduceRe
 use milena_protocol::{ErrorCode, Records};
 use milena_records::{AnyBatch, Decompressor, any_batches};
 use milena_remote::catalog::EndOffset;
-use milena_replica::partition::Partition;
+use milena_replica::partition::{DelayedOperation, Partition};
 use milena_rpc::RpcError;
 use milena_types::{LeaderEpoch, Offset};
 
@@ -120,7 +120,7 @@ async fn append_local(leader: &Arc<Partition>, batch: &[u8], now_ms: i64) -> Res
     }
     let appended = leader.append_as_leader(&mut [&mut batch.to_vec()], &[], now_ms);
     let (_, ticket) = appended.map_err(|error| leader.append_error(&error))?;
-    let mut waiting = Waiting::join(once(Arc::clone(leader)));
+    let mut waiting = Waiting::join(DelayedOperation::Produce, once(Arc::clone(leader)));
     loop {
         match leader.commit_status(ticket) {
             Some(status) => return status,

@@ -83,6 +83,25 @@ fn traffic_requests_and_errors_are_counted_exactly() {
 }
 
 #[test]
+fn requests_are_in_the_purgatory_while_they_wait() {
+    let (server, address) = monitored(&[]);
+    topic(&server, "t", 3, "a\n");
+    let await_waiting = |count| {
+        let requests = "kafka_server_delayedoperationpurgatory_numdelayedoperations";
+        let partitions = "kafka_server_delayedoperationpurgatory_purgatorysize delayedOperation=Fetch";
+        await_metrics(&address, &[(requests, count), (partitions, 2 * count)]);
+    };
+    let fetch = Fetch::each("t", [1, 2], 0).set("maxWaitMs", 600_000).set("minBytes", 1).body();
+    let mut clients = [(); 3].map(|()| server.client().unwrap());
+    for client in &mut clients {
+        client.send("Fetch", 12, &fetch).unwrap();
+    }
+    await_waiting(3);
+    produce(&server, "t -p 1", "b\n");
+    await_waiting(0);
+}
+
+#[test]
 fn a_quota_is_reported_under_the_entity_that_shares_it() {
     let (server, address) = monitored(&[("quota.window.size.seconds", "3600")]);
     run(&server, "quota set --default-user producer_byte_rate=1");

@@ -41,6 +41,14 @@ impl Signal {
         Poll::Pending
     }
 
+    /// A number that identifies the waker, if a task waits.
+    pub fn waker_id(&self) -> Option<usize> {
+        match &*self.0.lock() {
+            State::Awaited(waker) => Some(waker.data().addr()),
+            State::Idle | State::Raised => None,
+        }
+    }
+
     /// Forgets the task, and a wake-up that it has not seen.
     #[inline]
     pub fn reset(&self) {

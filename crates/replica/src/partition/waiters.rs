@@ -18,10 +18,23 @@ pub enum Interest {
     Append,
 }
 
+/// The kind of request that waits, named as Kafka's purgatories are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DelayedOperation {
+    /// A write waits for its commit.
+    Produce,
+    /// A consumer or a follower waits for records.
+    Fetch,
+    /// A member of a share group waits for records.
+    ShareFetch,
+    /// A new log start offset waits for the followers.
+    DeleteRecords,
+}
+
 /// How a waiter is woken.
 pub enum Waiter {
     /// At every change.
-    Request(Arc<Signal>),
+    Request(Arc<Signal>, DelayedOperation),
     /// Once, by adding this key to the list. So one list can watch many idle partitions at no cost.
     Parked(Arc<WokenList>, (u64, i32)),
 }
@@ -74,6 +87,16 @@ impl Waiters {
         list.count.store(waiting.by_id.len(), Ordering::Relaxed);
     }
 
+    /// Adds the kind and the [waker](Signal::waker_id) of each request that waits to `found`.
+    pub fn list(&self, found: &mut Vec<(DelayedOperation, usize)>) {
+        for list in self.0.iter().filter(|list| list.count.load(Ordering::Relaxed) > 0) {
+            found.extend(list.waiting.lock().by_id.values().filter_map(|waiter| match waiter {
+                Waiter::Request(signal, operation) => Some((*operation, signal.waker_id()?)),
+                Waiter::Parked(woken, _) => Some((DelayedOperation::Fetch, woken.signal.waker_id()?)),
+            }));
+        }
+    }
+
     /// Wakes all waiters. Costs only a fence and two loads when there are none.
     #[inline]
     pub(crate) fn wake(&self) {
@@ -100,7 +123,7 @@ impl WaitList {
     fn wake_each(&self) {
         let mut waiting = self.waiting.lock();
         waiting.by_id.retain(|_, waiter| match waiter {
-            Waiter::Request(signal) => {
+            Waiter::Request(signal, _) => {
                 signal.raise();
                 true
             }

@@ -19,7 +19,7 @@ use milena_api::OwnedRequest;
 use milena_api::frame;
 use milena_api::{Api, Handler, HandlerFuture};
 use milena_replica::millis::millis;
-use milena_replica::partition::Partition;
+use milena_replica::partition::{DelayedOperation, Partition};
 use milena_types::{BrokerId, Offset};
 use tokio::time::Instant;
 
@@ -71,7 +71,8 @@ async fn await_followers(
             pending.extend(partition.map(|partition| (partition, Offset(result.low_watermark), result)));
         }
     }
-    let mut waiting = Waiting::join(pending.iter().map(|(partition, ..)| Arc::clone(partition)));
+    let mut waiting =
+        Waiting::join(DelayedOperation::DeleteRecords, pending.iter().map(|(partition, ..)| Arc::clone(partition)));
     loop {
         pending.retain_mut(|(partition, required, result)| {
             let (low_watermark, error) = match partition.low_watermark(is_alive) {

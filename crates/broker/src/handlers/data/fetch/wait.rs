@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use milena_net::{Outgoing, Reply};
-use milena_replica::partition::Interest;
+use milena_replica::partition::{DelayedOperation, Interest};
 use tokio::time::Instant;
 
 use super::context::{Fetch, SessionUse};
@@ -74,7 +74,11 @@ fn poll_unparked(fetch: &Fetch, cx: &Context<'_>) -> Poll<()> {
 fn join(fetch: &Fetch) -> Waiting {
     let interest = if fetch.follower.is_some() { Interest::Append } else { Interest::Commit };
     let mut partitions = fetch.partitions.lock();
-    Waiting::join_for(interest, partitions.slots().iter().filter_map(|slot| slot.partition.as_ref().ok()).cloned())
+    Waiting::join_for(
+        DelayedOperation::Fetch,
+        interest,
+        partitions.slots().iter().filter_map(|slot| slot.partition.as_ref().ok()).cloned(),
+    )
 }
 
 /// Blocks, so it must not run on a reactor. Returns `None` if there is not enough data, unless `is_late` is set, and if

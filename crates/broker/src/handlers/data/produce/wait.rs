@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use milena_api::{RequestError, Session};
 use milena_net::{Claim, Pipelining, Replies, Reply, spare};
+use milena_replica::partition::DelayedOperation;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 
@@ -184,7 +185,7 @@ impl Responder {
     }
 
     async fn respond(self: Rc<Self>, request: usize) -> Reply {
-        let mut waiting = Waiting::join(self.plan.borrow().awaited(request));
+        let mut waiting = Waiting::join(DelayedOperation::Produce, self.plan.borrow().awaited(request));
         let deadline = self.origin().since + self.plan.borrow().requests[request].timeout;
         let mut is_late = false;
         while !self.plan.borrow_mut().poll_complete(request, is_late) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures_util::future::OptionFuture;
 use milena_protocol::ErrorCode;
 use milena_remote::read::ResponseContent;
+use milena_replica::partition::DelayedOperation;
 use milena_runtime::ThreadPool;
 use tokio::time::Instant;
 
@@ -66,7 +67,12 @@ impl ShareFetch {
             match &mut waiting {
                 _ if next == NextStep::Repeat => tokio::task::yield_now().await,
                 // Another pass follows, because earlier commits are not reported.
-                None => waiting = Some(Waiting::join(self.shares().map(|share| Arc::clone(&share.partition)))),
+                None => {
+                    waiting = Some(Waiting::join(
+                        DelayedOperation::ShareFetch,
+                        self.shares().map(|share| Arc::clone(&share.partition)),
+                    ))
+                }
                 Some(waiting) => tokio::select! {
                     biased;
                     _ = waiting.changed_before(extension.unwrap_or(deadline)) => {}
