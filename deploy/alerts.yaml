@@ -129,7 +129,7 @@ groups:
         annotations:
           summary: 'Remote reads keep failing on {{ $labels.instance }}. Run milena doctor and milena log verify --topic.'
       - alert: MilenaProduceFailures
-        expr: rate(kafka_server_brokertopicmetrics_failedproducerequests_total[5m]) > 0.1
+        expr: rate(kafka_server_brokertopicmetrics_failedproducerequests_total{topic=""}[5m]) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:

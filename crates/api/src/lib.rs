@@ -24,7 +24,7 @@ pub use dispatch::Dispatch;
 pub use error::RequestError;
 pub use handler::{FromServices, Handler, HandlerFuture, defer, frame, later, run_on};
 pub use header::{Header, note_errors, write_response};
-pub use metrics::{RequestMetrics, RequestTotals};
+pub use metrics::{RequestMetrics, RequestTotals, is_failure};
 pub use milena_acl::Operation;
 pub use milena_security::sasl::TokenSecret;
 pub use policies::Policies;

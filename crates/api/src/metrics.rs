@@ -156,7 +156,7 @@ impl RequestMetrics {
             (ApiKey::PRODUCE, "kafka_server_brokertopicmetrics_failedproducerequests_total"),
             (ApiKey::FETCH, "kafka_server_brokertopicmetrics_failedfetchrequests_total"),
         ] {
-            let failures = errors.iter().filter(|((key, code), _)| *key == api.0 && !is_routine(ErrorCode(*code)));
+            let failures = errors.iter().filter(|((key, code), _)| *key == api.0 && is_failure(ErrorCode(*code)));
             out.counter(name, "Partitions that failed in a request.").value(failures.map(|it| it.1).sum::<u64>());
         }
         out.counter("milena_requests_rejected_total", "Requests that closed their connection.")
@@ -164,11 +164,13 @@ impl RequestMetrics {
     }
 }
 
-/// Whether clients get this error in normal operation, and correct it themselves.
-fn is_routine(code: ErrorCode) -> bool {
-    matches!(
+/// Whether this is an error other than those that clients get in normal operation, and correct themselves.
+#[inline]
+pub fn is_failure(code: ErrorCode) -> bool {
+    !matches!(
         code,
-        ErrorCode::NOT_LEADER_OR_FOLLOWER
+        ErrorCode::NONE
+            | ErrorCode::NOT_LEADER_OR_FOLLOWER
             | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
             | ErrorCode::UNKNOWN_TOPIC_ID
             | ErrorCode::UNKNOWN_LEADER_EPOCH

@@ -41,17 +41,32 @@ pub enum Traffic {
     ReplicationBytesIn,
     /// Bytes sent to followers.
     ReplicationBytesOut,
+    /// Partitions that failed in Produce requests.
+    FailedProduces,
+    /// Partitions that failed in Fetch requests.
+    FailedFetches,
 }
 
-/// In the order of [`Traffic`], with whether Kafka reports it for each topic.
-const TRAFFIC: [(&str, &str, bool); 7] = [
-    ("messagesin", "Records appended as the leader.", true),
-    ("bytesin", "Bytes appended as the leader.", true),
-    ("totalproducerequests", "Batches appended as the leader.", true),
-    ("bytesout", "Record bytes sent to consumers.", true),
-    ("totalfetchrequests", "Partitions with records in fetch responses.", true),
-    ("replicationbytesin", "Bytes appended as a follower.", false),
-    ("replicationbytesout", "Record bytes sent to followers.", false),
+/// The samples that are reported for a count.
+#[derive(PartialEq, Eq)]
+enum Samples {
+    Total,
+    /// The request metrics have the total, which includes the topics that are not hosted.
+    ByTopic,
+    Both,
+}
+
+/// In the order of [`Traffic`].
+const TRAFFIC: [(&str, &str, Samples); 9] = [
+    ("messagesin", "Records appended as the leader.", Samples::Both),
+    ("bytesin", "Bytes appended as the leader.", Samples::Both),
+    ("totalproducerequests", "Batches appended as the leader.", Samples::Both),
+    ("bytesout", "Record bytes sent to consumers.", Samples::Both),
+    ("totalfetchrequests", "Partitions with records in fetch responses.", Samples::Both),
+    ("replicationbytesin", "Bytes appended as a follower.", Samples::Total),
+    ("replicationbytesout", "Record bytes sent to followers.", Samples::Total),
+    ("failedproducerequests", "Partitions that failed in a request.", Samples::ByTopic),
+    ("failedfetchrequests", "Partitions that failed in a request.", Samples::ByTopic),
 ];
 
 /// The partitions of a topic share these counters, so the counts outlast a reassignment.
@@ -120,11 +135,15 @@ impl ReplicaMetrics {
 impl Collector for ReplicaMetrics {
     fn collect(&self, out: &mut Exposition) {
         let (topics, totals) = (self.traffic_by_topic(), self.traffic());
-        for (index, (name, help, is_by_topic)) in TRAFFIC.into_iter().enumerate() {
+        for (index, (name, help, samples)) in TRAFFIC.into_iter().enumerate() {
             let name = format!("kafka_server_brokertopicmetrics_{name}_total");
             let mut family = out.counter(&name, help);
-            family.value(totals[index]);
-            topics.iter().filter(|_| is_by_topic).for_each(|(labels, counts)| family.sample(labels, counts[index]));
+            if samples != Samples::ByTopic {
+                family.value(totals[index]);
+            }
+            if samples != Samples::Total {
+                topics.iter().for_each(|(labels, counts)| family.sample(labels, counts[index]));
+            }
         }
         for (name, help, counter) in [
             ("isrshrinks", "Times that an ISR shrank at this leader's request.", &self.isr_shrinks),

@@ -102,6 +102,22 @@ fn requests_are_in_the_purgatory_while_they_wait() {
 }
 
 #[test]
+fn failed_requests_are_counted_for_their_topic() {
+    let (server, address) = monitored(&[]);
+    run(&server, "topic create other");
+    create_t(&server, "--config max.message.bytes=200", "a\n");
+    let mut client = server.client().unwrap();
+    client.call("Produce", 9, &produce_request(0, &Batch::of(100, 0).build())).unwrap();
+    Fetch::new("t", 0, 0).set_per_partition("partitionMaxBytes", -1).call(&mut client, 12).unwrap();
+    // An offset that is out of range is no failure.
+    Fetch::new("other", 0, 7).call(&mut client, 12).unwrap();
+    for api in ["produce", "fetch"] {
+        let of = |topic| format!("kafka_server_brokertopicmetrics_failed{api}requests_total topic={topic}");
+        await_metrics(&address, &[(&of("t"), 1), (&of("other"), 0)]);
+    }
+}
+
+#[test]
 fn a_quota_is_reported_under_the_entity_that_shares_it() {
     let (server, address) = monitored(&[("quota.window.size.seconds", "3600")]);
     run(&server, "quota set --default-user producer_byte_rate=1");

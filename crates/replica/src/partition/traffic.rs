@@ -33,6 +33,12 @@ impl Partition {
         counters[Traffic::Fetches as usize].add(1);
     }
 
+    /// Counts a request that has failed for this partition.
+    #[cold]
+    pub fn count_failure(&self, kind: Traffic) {
+        self.traffic.local()[kind as usize].add(1);
+    }
+
     /// The committed records that a follower lacked after its last fetch.
     pub fn follower_lag(&self) -> i64 {
         if self.is_leader() { 0 } else { self.follower_lag.load(Ordering::Relaxed).max(0) }

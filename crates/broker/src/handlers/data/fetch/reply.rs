@@ -27,7 +27,8 @@ use super::sessions::{FetchSessions, Slot};
 use super::success::{self, Content};
 use super::{FetchState, follower};
 use crate::handlers::data::leader_hints::{LeaderHints, LeaderLookup};
-use milena_api::{Call, RequestError, write_response};
+use milena_api::{Call, RequestError, is_failure, write_response};
+use milena_replica::metrics::Traffic;
 use milena_replica::partition::{Isolation, Partition};
 
 /// First version that returns the current leader with a leadership error.
@@ -116,6 +117,8 @@ fn put_message(
     state: &FetchState,
     out: &mut Outgoing,
 ) -> Result<Reused<Gap>, RequestError> {
+    let failed = listed.iter().filter(|&&at| is_failure(reads[at].error));
+    failed.flat_map(|&at| &slots[at].partition).for_each(|partition| partition.count_failure(Traffic::FailedFetches));
     let responses = topics(fetch, slots, listed, reads, copied);
     let mut response = FetchResponse { session_id, responses, ..Default::default() };
     if fetch.version >= FIRST_LEADER_VERSION && reads.iter().any(|read| is_misdirected(read.error)) {

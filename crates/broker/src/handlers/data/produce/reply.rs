@@ -8,12 +8,13 @@ use milena_protocol::messages::produce_response::{
     TopicProduceResponse,
 };
 use milena_protocol::{ApiKey, ErrorCode, Writer};
+use milena_replica::metrics::Traffic;
 
 use super::check::FIRST_TOPIC_ID_VERSION;
 use super::plan::{Plan, ProducePart, Request, Topic};
 use super::success;
 use crate::handlers::data::leader_hints::{LeaderHints, LeaderLookup};
-use milena_api::{Header, RequestError, write_response};
+use milena_api::{Header, RequestError, is_failure, write_response};
 
 /// First version that returns the current leader with NOT_LEADER_OR_FOLLOWER.
 const FIRST_LEADER_VERSION: i16 = 10;
@@ -42,8 +43,15 @@ pub(super) fn check_unacknowledged(request: &Request, plan: &Plan) -> Result<(),
     if let Some(logged) = &request.logged {
         logged.responded(&|visit| parts.clone().filter(|part| !part.replaced).for_each(|part| visit(part.error.0)));
     }
-    let failed = parts.find(|part| part.error != ErrorCode::NONE && !part.replaced);
-    failed.map_or(Ok(()), |part| Err(RequestError::SilentFailure(part.error.name())))
+    let Some(failed) = parts.find(|part| part.error != ErrorCode::NONE && !part.replaced) else { return Ok(()) };
+    count_failures(request, plan);
+    Err(RequestError::SilentFailure(failed.error.name()))
+}
+
+#[cold]
+fn count_failures(request: &Request, plan: &Plan) {
+    let failed = plan.parts(request).iter().filter(|part| is_failure(part.error) && !part.replaced);
+    failed.flat_map(|part| &part.partition).for_each(|partition| partition.count_failure(Traffic::FailedProduces));
 }
 
 /// Encodes the response to a request.
@@ -70,6 +78,7 @@ fn put_message(
     leaders: LeaderLookup<'_>,
     out: &mut Outgoing,
 ) -> Result<(), RequestError> {
+    count_failures(request, plan);
     let mut response = message(request, plan);
     let mut results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     if results.any(is_misdirected) && request.version >= FIRST_LEADER_VERSION {
