@@ -2,15 +2,19 @@
 //! the high watermarks that it does not have from the leaders.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use milena_coordinator::share::ShareKey;
 use milena_metrics::{Collector, Exposition, Labels};
+use milena_protocol::Uuid;
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use milena_replica::metrics::lock_deadline;
 use milena_replica::replicas::Replicas;
 use milena_rpc::Peer;
 use milena_types::BrokerId;
+use tokio::time::{Instant, timeout_at};
 
 use super::Coordinators;
 
@@ -20,6 +24,8 @@ const MAX_LABEL_BYTES: usize = 16 << 20;
 const PARTITION_LABEL_BYTES: usize = 16;
 /// How long a scrape waits for the leaders. It is well below Prometheus's default timeout of 10 s.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Limit on the share partitions that are looked up at a time.
+const MAX_IN_FLIGHT: usize = 500;
 /// The timestamp in ListOffsets that stands for the high watermark.
 const LATEST: i64 = -1;
 
@@ -59,7 +65,10 @@ fn by_state(out: &mut Exposition, name: &str, help: &str, counts: impl IntoItera
 struct Committed {
     labels: Labels,
     topic: String,
+    /// By partition; negative if there is none.
     offsets: Vec<(i32, i64)>,
+    /// The ids of a share group and of the topic. The share coordinators have its offsets.
+    share: Option<(Arc<str>, Uuid)>,
 }
 
 /// High watermarks by topic and partition.
@@ -93,9 +102,10 @@ impl Coordinators {
 
     /// Writes the members, offsets and lag of each group, under kafka_exporter's names.
     pub(crate) async fn collect_lag(&self, replicas: &Replicas, out: &mut Exposition) {
-        let committed = self.collect_members(out);
+        let mut committed = self.collect_members(out);
+        self.read_share_offsets(&mut committed, lock_deadline(out).into()).await;
         let ends = self.high_watermarks(replicas, &committed).await;
-        for Committed { labels, topic, offsets } in &committed {
+        for Committed { labels, topic, offsets, .. } in &committed {
             let (ends, mut offset_sum, mut lag_sum) = (ends.get(topic.as_str()), 0_i64, None::<i64>);
             for &(index, offset) in offsets.iter().filter(|(_, offset)| *offset >= 0) {
                 let labels = labels.with("partition", index);
@@ -118,26 +128,60 @@ impl Coordinators {
     fn collect_members(&self, out: &mut Exposition) -> Vec<Committed> {
         let (mut committed, mut budget, mut omitted) = (Vec::new(), MAX_LABEL_BYTES, 0);
         let deadline = lock_deadline(out);
+        let image = self.shared.metadata.image().clone();
         let mut members = out.gauge("kafka_consumergroup_members", "Members of a group.");
         self.groups.inspect(deadline, &mut |groups| {
             for group in groups.summaries() {
                 let own = Labels::new("consumergroup", group.id);
-                let topics: Vec<_> = groups.committed_offsets(group.id).collect();
+                let mut topics: Vec<_> =
+                    groups.committed_offsets(group.id).map(|(topic, it)| (topic, it, None)).collect();
+                for (id, partitions) in groups.share_partitions(group.id) {
+                    let offsets = partitions.into_iter().map(|index| (index, -1)).collect();
+                    topics.extend(image.topics().get_by_id(id).map(|topic| (&*topic.name, offsets, Some(id))));
+                }
                 let sizes =
-                    topics.iter().map(|(topic, it)| it.len() * (own.size() + topic.len() + PARTITION_LABEL_BYTES));
+                    topics.iter().map(|(topic, it, _)| it.len() * (own.size() + topic.len() + PARTITION_LABEL_BYTES));
                 let Some(left) = budget.checked_sub(own.size() + sizes.sum::<usize>()) else {
                     omitted += 1;
                     continue;
                 };
                 budget = left;
                 members.sample(&own, group.members);
-                for (topic, offsets) in topics {
-                    committed.push(Committed { labels: own.with("topic", topic), topic: topic.to_owned(), offsets });
+                for (topic, offsets, id) in topics {
+                    let share = id.map(|id| (group.id.into(), id));
+                    committed.push(Committed {
+                        labels: own.with("topic", topic),
+                        topic: topic.to_owned(),
+                        offsets,
+                        share,
+                    });
                 }
             }
         });
         out.gauge("milena_consumergroups_omitted", "Groups that exceed the size limit of a scrape.").value(omitted);
         committed
+    }
+
+    /// A share group's offset is its start offset plus the later records whose delivery is complete. Leaves out the
+    /// partitions whose state is not read by the deadline.
+    async fn read_share_offsets(&self, committed: &mut Vec<Committed>, deadline: Instant) {
+        let mut wanted = Vec::new();
+        for Committed { offsets, share, .. } in committed.iter_mut() {
+            let Some((group, topic)) = share else { continue };
+            let key = |partition| ShareKey { topic: *topic, group: Arc::clone(group), partition };
+            wanted.extend(offsets.iter_mut().map(|(index, offset)| (key(*index), offset)));
+        }
+        // A read takes a local coordinator's lock. If a hung write holds one, the scrape has already waited for it until
+        // the deadline.
+        for batch in wanted.chunks_mut(MAX_IN_FLIGHT).take_while(|_| Instant::now() < deadline) {
+            let summaries = Vec::from_iter(batch.iter().map(|(key, _)| self.persister.summary(key.clone())));
+            for ((_, offset), summary) in batch.iter_mut().zip(summaries) {
+                if let Ok(Ok(state)) = timeout_at(deadline, summary.get()).await {
+                    **offset = state.completed().unwrap_or(-1);
+                }
+            }
+        }
+        committed.retain(|it| it.share.is_none() || it.offsets.iter().any(|(_, offset)| *offset >= 0));
     }
 
     /// Leaves out the partitions whose leader does not respond.

@@ -1,6 +1,8 @@
 //! A read-only view of the groups, for metrics.
 
-use super::Groups;
+use milena_protocol::Uuid;
+
+use super::{Groups, ShareGroup};
 
 /// One group.
 pub struct GroupSummary<'g> {
@@ -23,6 +25,12 @@ impl Groups {
             state: it.state(),
             members: it.len(),
         })
+    }
+
+    /// The partitions in which a share group has state, by topic id.
+    pub fn share_partitions(&self, id: &str) -> impl Iterator<Item = (Uuid, Vec<i32>)> {
+        let topics = self.groups.get(id).map(ShareGroup::initialized).into_iter().flatten();
+        topics.map(|(topic, partitions)| (*topic, partitions.iter().copied().collect()))
     }
 
     /// A group's committed offsets: each topic with its partitions and their offsets.

@@ -78,6 +78,14 @@ pub struct ShareState {
     pub batches: Vec<StateBatch>,
 }
 
+impl ShareState {
+    /// The number of offsets that need no further delivery, if it is known. The lag is the high watermark minus this.
+    pub fn completed(&self) -> Option<i64> {
+        let is_known = self.start_offset != -1 && self.delivery_complete_count != -1;
+        is_known.then(|| self.start_offset.saturating_add(self.delivery_complete_count.into()))
+    }
+}
+
 impl Eq for ShareState {}
 
 impl Default for ShareState {

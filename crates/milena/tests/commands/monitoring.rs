@@ -134,6 +134,7 @@ fn a_quota_is_reported_under_the_entity_that_shares_it() {
 fn a_local_cluster_has_one_console_and_reports_the_lag_on_all_leaders() {
     let dir = TempDir::new().unwrap();
     let arguments = format!("--nodes 3 --listen 127.0.0.1:0 --override offsets.topic.num.partitions=1 {ANY_PORT}");
+    let arguments = arguments + " --override share.coordinator.state.topic.num.partitions=3";
     let mut cluster = Process::spawn(dir.path(), &arguments).ready();
     let (server, address) = (at(&cluster.line("node 1 listens on ")), cluster.line("milena: console at http://"));
     create_t(&server, "--replica-assignment 1:2:3,2:3:1,3:1:2", "a\n");
@@ -166,6 +167,12 @@ fn a_local_cluster_has_one_console_and_reports_the_lag_on_all_leaders() {
     wait_until("the group", || {
         get(&address, "/groups").is_ok_and(|(status, page)| status == 200 && page.contains(">g<"))
     });
+
+    run(&server, "group reset queue --share --topic t --to earliest --execute");
+    await_metrics(&address, &[("kafka_consumergroup_lag consumergroup=queue topic=t partition=2", 4)]);
+    run(&server, "consume t -g queue --share -c 2");
+    let of_queue = |name| format!("kafka_consumergroup_{name} consumergroup=queue");
+    await_metrics(&address, &[(&of_queue("lag_sum"), 5), (&of_queue("current_offset"), 2)]);
     cluster.stop();
 }
 

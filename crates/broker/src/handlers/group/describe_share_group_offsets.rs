@@ -134,8 +134,7 @@ async fn fill(
     for (summary, topic, result) in summaries {
         let Ok(state) = summary.get().await.inspect_err(|error| fail(result, error.code)) else { continue };
         (result.start_offset, result.leader_epoch) = (state.start_offset, state.leader_epoch);
-        if state.start_offset != -1 && state.delivery_complete_count != -1 {
-            let done = state.start_offset.saturating_add(state.delivery_complete_count.into());
+        if let Some(done) = state.completed() {
             ends.push((coordinators.end_offset(topic, result.partition_index), done, result));
         }
     }
