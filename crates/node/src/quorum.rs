@@ -10,6 +10,7 @@ mod probes;
 mod publisher;
 mod security;
 mod snapshots;
+mod traffic;
 
 use std::future::pending;
 use std::sync::Arc;
@@ -39,6 +40,7 @@ use probes::Probes;
 use publisher::Publisher;
 use security::SecurityUpdater;
 pub(crate) use snapshots::Snapshots;
+use traffic::Traffic;
 
 /// Limit on the controller requests of one round.
 const MAX_REQUESTS_PER_ROUND: usize = 100;
@@ -80,7 +82,8 @@ impl Quorum {
         let security = SecurityUpdater::start(env, &config, &log)?;
         let policies = env.metrics().register(Policies::new(&config, audit));
         let metrics = QuorumMetrics::new(env, config.is_controller());
-        let network = Network::new(env, &config, &cluster_id);
+        let traffic = Traffic::new(env);
+        let network = Network::new(env, &config, &cluster_id, Arc::clone(&traffic));
         let former_cluster = Arc::new(FormerCluster::new(cluster_id.clone()));
         let listener = config.inter_broker_listener_name().to_owned();
         let driver = Driver::start(env.clone(), log, config, cluster_id, incarnation_id, is_listening)?;
@@ -105,6 +108,7 @@ impl Quorum {
             driver,
             queues,
             metrics,
+            traffic,
             network,
             publisher,
             security,
@@ -162,6 +166,7 @@ struct QuorumTask {
     probes: Probes,
     former_cluster: Arc<FormerCluster>,
     metrics: Arc<QuorumMetrics>,
+    traffic: Arc<Traffic>,
     snapshots: Snapshots,
     is_killed: Arc<AtomicBool>,
     leader: LeaderHandle,
@@ -217,7 +222,9 @@ impl QuorumTask {
             self.on_raft_request(&request, responder);
         }
         let requests = first.into_iter().chain(std::iter::from_fn(|| self.queues.controller.try_recv().ok()));
+        let round = self.traffic.begin_round(self.driver.log());
         let output = self.driver.run_round(requests.take(MAX_REQUESTS_PER_ROUND));
+        self.traffic.end_round(round, self.driver.log());
         for (address, request) in output.requests {
             self.network.send(address, request);
         }
@@ -246,7 +253,11 @@ impl QuorumTask {
         if matches!(response.result, Ok(Reply::Records { .. } | Reply::Chunk { .. })) {
             self.leader.on_fetched();
         }
+        let before = matches!(response.result, Ok(Reply::Records { .. })).then(|| self.driver.log().end_offset());
         self.driver.on_raft_response(&outcome.address, response, payload);
+        if let Some(before) = before {
+            self.traffic.on_fetched(before, self.driver.log());
+        }
     }
 }
 

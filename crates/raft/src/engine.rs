@@ -224,6 +224,11 @@ impl Raft {
         self.election.epoch
     }
 
+    /// The candidate that this replica has voted for in the current epoch.
+    pub fn vote(&self) -> Option<BrokerId> {
+        self.election.voted.map(|key| key.id)
+    }
+
     /// Whether this replica leads the current epoch and has not resigned.
     pub fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leader(_))

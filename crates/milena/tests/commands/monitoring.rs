@@ -163,6 +163,13 @@ fn a_local_cluster_has_one_console_and_reports_the_lag_on_all_leaders() {
     for name in ["brokertopicmetrics_replicationbytesin_total", "brokertopicmetrics_replicationbytesout_total"] {
         assert!(sum(&metrics, &format!("kafka_server_{name}")) > Some(0.0), "{name}");
     }
+    let leader = sum(&metrics, "kafka_server_raft_metrics_current_leader node=1").unwrap();
+    let raft = |name, node: f64| sum(&metrics, &format!("kafka_server_raft_{name} node={node}")).unwrap();
+    assert_eq!(raft("metrics_current_vote", leader), leader);
+    assert!(raft("metrics_append_records_rate", leader) > 0.0 && raft("metrics_commit_latency_avg", leader) > 0.0);
+    for name in ["metrics_fetch_records_rate", "channel_metrics_request_total", "channel_metrics_incoming_byte_total"] {
+        assert!(raft(name, leader % 3.0 + 1.0) > 0.0, "{name}");
+    }
     assert_eq!(sum(&metrics, "kafka_network_requestmetrics_requests_total request=FetchConsumer"), None);
     wait_until("the group", || {
         get(&address, "/groups").is_ok_and(|(status, page)| status == 200 && page.contains(">g<"))

@@ -24,6 +24,7 @@ struct State {
     image: Image,
     role: &'static str,
     leader: Option<BrokerId>,
+    vote: Option<BrokerId>,
     epoch: i32,
     high_watermark: Offset,
     end_offset: Offset,
@@ -66,6 +67,8 @@ impl QuorumMetrics {
             None => "unattached",
         };
         (state.image, state.voters) = (log.image().clone(), log.voters().iter().count());
+        // A leader no longer stores its vote for itself.
+        state.vote = if log.engine().is_leader() { leader.id } else { log.engine().vote() };
         state.condition = log.condition();
         let key = log.engine().local();
         state.has_lost_vote = self.is_controller && log.voters().get(key.id).is_some() && !log.voters().contains(key);
@@ -140,6 +143,11 @@ impl Collector for QuorumMetrics {
         let mut gauge = |name: &str, help, value: i64| out.gauge(&format!("kafka_server_{name}"), help).value(value);
         let (leader, version) = (BrokerId::to_wire(state.leader), state.image.features().metadata_version().level());
         gauge("raft_metrics_current_leader", "The quorum's leader, or -1.", leader.into());
+        gauge(
+            "raft_metrics_current_vote",
+            "This node's vote in the epoch, or -1.",
+            BrokerId::to_wire(state.vote).into(),
+        );
         gauge("raft_metrics_current_epoch", "The quorum's epoch.", state.epoch.into());
         gauge("raft_metrics_high_watermark", "High watermark of the metadata log.", state.high_watermark.0);
         gauge("raft_metrics_log_end_offset", "End offset of the metadata log.", state.end_offset.0);

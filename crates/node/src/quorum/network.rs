@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +15,8 @@ use milena_raft::{Address, Request, Response, wire};
 use milena_rpc::{Peer, RpcError};
 use milena_runtime::Env;
 use tokio::task::JoinSet;
+
+use super::traffic::Traffic;
 
 /// Limit on the connections without a request in flight. It is reached only if controllers keep changing addresses.
 const MAX_IDLE_CONNECTIONS: usize = 64;
@@ -31,6 +34,7 @@ pub(super) struct Outcome {
 
 pub(super) struct Network {
     env: Env,
+    traffic: Arc<Traffic>,
     client_id: String,
     cluster_id: String,
     request_timeout: Duration,
@@ -43,9 +47,10 @@ pub(super) struct Network {
 }
 
 impl Network {
-    pub(super) fn new(env: &Env, config: &BrokerConfig, cluster_id: &str) -> Self {
+    pub(super) fn new(env: &Env, config: &BrokerConfig, cluster_id: &str, traffic: Arc<Traffic>) -> Self {
         Self {
             env: env.clone(),
+            traffic,
             client_id: format!("raft-client-{}", config.node_id()),
             cluster_id: cluster_id.to_owned(),
             request_timeout: config.controller_quorum_request_timeout(),
@@ -97,8 +102,9 @@ impl Network {
         let mut peer = self.idle.remove(&address).unwrap_or_else(|| self.new_peer());
         let header = self.header(request.key());
         let cluster_id = self.cluster_id.clone();
+        let traffic = Arc::clone(&self.traffic);
         self.in_flight.spawn_local(async move {
-            let result = call(&mut peer, &address, header, &request, &cluster_id).await;
+            let result = call(&mut peer, &address, header, &request, &cluster_id, &traffic).await;
             (peer, Outcome { address, key: request.key(), result })
         });
     }
@@ -170,11 +176,16 @@ async fn call(
     header: RequestHeader<'_>,
     request: &Request,
     cluster_id: &str,
+    traffic: &Traffic,
 ) -> Result<(i16, Bytes), RpcError> {
     let version = peer.connect(host, *port).await?.highest(request.key(), &wire::versions(request))?;
     let mut frame = begin_frame(header, version)?;
     wire::encode_request(&mut frame, request, version, cluster_id)?;
-    Ok((version, peer.call_frame(host, *port, frame.into_bytes()).await?))
+    let frame = frame.into_bytes();
+    traffic.requests.add(&frame);
+    let response = peer.call_frame(host, *port, frame).await?;
+    traffic.responses.add(&response);
+    Ok((version, response))
 }
 
 fn begin_frame(header: RequestHeader<'_>, version: i16) -> Result<Writer, RpcError> {
