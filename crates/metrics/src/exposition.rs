@@ -106,6 +106,22 @@ impl Exposition {
         Family { name, common: &self.common, text: self.families.entry(name.to_owned()).or_insert_with(head) }
     }
 
+    /// Repeats each metric under the other names that `aliases` returns for it.
+    pub fn add_aliases(&mut self, aliases: fn(&str) -> Vec<String>) {
+        let mut copies = Vec::new();
+        for (name, text) in &self.families {
+            for alias in aliases(name) {
+                let mut copy = String::new();
+                for line in text.split_inclusive('\n') {
+                    let start = if line.starts_with('#') { "# HELP ".len() } else { 0 };
+                    copy.extend([&line[..start], &alias, &line[start + name.len()..]]);
+                }
+                copies.push((alias, copy));
+            }
+        }
+        self.families.extend(copies);
+    }
+
     /// The text, ordered by name.
     pub fn finish(self) -> String {
         let mut text = String::with_capacity(self.families.values().map(String::len).sum());
@@ -145,6 +161,15 @@ impl Family<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_alias_changes_only_the_name() {
+        let mut out = Exposition::new(Instant::now());
+        out.gauge("a", "a").sample(&Labels::new("a", "\na"), 1);
+        out.add_aliases(|name| vec![format!("{name}b")]);
+        let text = |name| format!("# HELP {name} a\n# TYPE {name} gauge\n{name}{{a=\"\\na\"}} 1\n");
+        assert_eq!(out.finish(), text("a") + &text("ab"));
+    }
 
     #[test]
     fn samples_are_grouped_and_a_label_cannot_forge_one() {

@@ -99,6 +99,8 @@ pub(crate) struct ReactorLoad {
     reactors: Vec<(Instant, RuntimeMetrics)>,
     /// The busy time and the total time.
     window: Window<(Duration, Duration)>,
+    /// The average idle time at the last scrape.
+    idle: Duration,
 }
 
 impl ReactorLoad {
@@ -119,6 +121,10 @@ impl ReactorLoad {
             family.sample(&Labels::new("reactor", index), own.as_secs_f64());
             (busy, total) = (busy + own, total + started.elapsed());
         }
+        // A runtime reports its work late, and a counter must not fall.
+        self.idle = self.idle.max(total.saturating_sub(busy) / self.reactors.len().max(1) as u32);
+        let name = "kafka_server_kafkarequesthandlerpool_requesthandleravgidlepercent_total";
+        out.counter(name, "Average idle time of the reactors, in ns.").value(self.idle.as_nanos());
         let before = self.window.advance(out.now, &(busy, total));
         let idle = (1.0 - (busy - before.0).div_duration_f64(total - before.1)).clamp(0.0, 1.0);
         // A reactor is both of Kafka's kinds of thread.

@@ -14,6 +14,9 @@ use serde_json::{Value, json};
 use super::{Outcome, Settings, or_skip};
 use crate::scrape;
 
+/// The series that Strimzi's example dashboards and alerts take from Kafka and kafka_exporter, without the JVM's.
+const STRIMZI_SERIES: &str = include_str!("monitoring/strimzi.txt");
+
 pub(super) fn run(settings: &Settings) -> Result<Outcome> {
     or_skip(system::need("prometheus", "prometheus").and_then(|()| system::need("promtool", "promtool")))?;
     let deploy = cache::repository().join("deploy");
@@ -33,7 +36,8 @@ pub(super) fn run(settings: &Settings) -> Result<Outcome> {
     }
     ensure!(scrape::milena(&server, "topic create t").is_err(), "the dashboard needs an error");
     lint(server.dir(), &get(&address, "/metrics")?.1)?;
-    let queries = queries(&deploy)?;
+    let mut queries = queries(&deploy)?;
+    queries.extend(STRIMZI_SERIES.lines().map(str::to_owned));
     queries.iter().try_for_each(|query| prometheus.await_result(query))?;
     prometheus.await_result(r#"ALERTS{alertname="MilenaConsumerLag"}"#)?;
     // The others depend on the machine.

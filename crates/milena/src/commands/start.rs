@@ -12,6 +12,7 @@ mod process;
 mod rejoin;
 mod routes;
 mod secure;
+mod strimzi;
 mod systemd;
 
 use std::fmt;

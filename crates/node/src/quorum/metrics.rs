@@ -156,7 +156,7 @@ impl Collector for QuorumMetrics {
         gauge("metadataloader_currentmetadataversion", "The level of metadata.version.", version.into());
         gauge("broker_metadata_metrics_last_applied_record_lag_ms", "Age of the last loaded metadata record.", lag_ms);
         out.gauge("kafka_server_raft_metrics_current_state_info", "This node's role in the quorum.")
-            .sample(&Labels::new("state", state.role), 1);
+            .sample(&Labels::new("current_state", state.role).with("state", state.role), 1);
         let LogCondition { is_damaged, is_incomplete, awaited_voters, damage_found } = state.condition;
         out.gauge("milena_metadata_log_damaged", "1 until damaged metadata files are repaired.")
             .value(i64::from(is_damaged));

@@ -10,7 +10,7 @@ use milena_metrics::{CONTENT_TYPE, Exposition, Labels};
 use milena_node::Monitor;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::process;
+use super::{process, strimzi};
 
 /// Limit on the scrapes that are being collected or sent, because each can take many megabytes.
 const MAX_SCRAPES: usize = 4;
@@ -110,6 +110,7 @@ impl Routes {
             runtime.block_on(monitor.collect(&mut out));
         }
         runtime.shutdown_background();
+        out.add_aliases(strimzi::aliases);
         Ok(out.finish())
     }
 }
