@@ -1,20 +1,25 @@
 //! Selects one of Kafka's tools by the program name, with or without `.sh`, or by the first argument.
 
+mod metadata_shell;
+
 use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser;
 use clap::error::ErrorKind;
-use milena_cli::output::print;
+use milena_cli::output::{print, print_error};
 use milena_kafka_tools::{TOOLS, Tool, VERSION};
 
-/// Aliases of `milena log dump` and `milena storage`. Failures use Kafka's exit code.
-const FILE_TOOLS: &[Tool] =
-    &[Tool { name: "kafka-dump-log", run: dump_log }, Tool { name: "kafka-storage", run: storage }];
+/// The tools that work on this machine's files and processes. Failures use Kafka's exit code.
+const LOCAL_TOOLS: &[Tool] = &[
+    Tool { name: "kafka-dump-log", run: dump_log },
+    Tool { name: "kafka-metadata-shell", run: |arguments| parse_and_run(arguments, metadata_shell::run) },
+    Tool { name: "kafka-storage", run: storage },
+];
 
 /// All tools.
 pub fn all() -> impl Iterator<Item = &'static Tool> {
-    TOOLS.iter().chain(FILE_TOOLS)
+    TOOLS.iter().chain(LOCAL_TOOLS)
 }
 
 /// Runs the tool named in a full command line, program name included. Returns `None` if it names no tool.
@@ -52,13 +57,31 @@ fn run(command: &[&str], arguments: &[String], help: u8) -> ExitCode {
                 ExitCode::FAILURE
             }
         }
-        Err(error) => {
-            let error = milena_cli::command_line::without_secrets(error, arguments);
-            let _ = error.print();
-            let is_help = matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
-            if is_help { help.into() } else { ExitCode::FAILURE }
-        }
+        Err(error) => usage(error, arguments, help),
     }
+}
+
+/// Runs a tool that has its own arguments.
+fn parse_and_run<A: Parser>(arguments: &[String], tool: fn(A) -> anyhow::Result<ExitCode>) -> ExitCode {
+    match A::try_parse_from(arguments) {
+        Ok(parsed) => exit_code(tool(parsed)),
+        Err(error) => usage(error, arguments, 1),
+    }
+}
+
+fn exit_code(outcome: anyhow::Result<ExitCode>) -> ExitCode {
+    outcome.unwrap_or_else(|error| {
+        print_error(&crate::node_failure::text(&error));
+        ExitCode::FAILURE
+    })
+}
+
+/// Prints a usage error or the help, whose exit code is `help`.
+fn usage(error: clap::Error, arguments: &[String], help: u8) -> ExitCode {
+    let error = milena_cli::command_line::without_secrets(error, arguments);
+    let _ = error.print();
+    let is_help = matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
+    if is_help { help.into() } else { ExitCode::FAILURE }
 }
 
 #[cfg(test)]

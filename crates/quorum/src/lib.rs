@@ -30,7 +30,7 @@ pub use files::create_dir;
 pub use integrity::holds_no_metadata;
 pub use membership::starts_without_metadata;
 pub use metadata_log::{KRAFT_VERSIONS, LogCondition, MetadataLog};
-pub use offline::{StoredMetadata, checkpointed_epoch, create_log};
+pub use offline::{StoredMetadata, checkpointed_epoch, create_log, read_image};
 pub use options::MetadataLogOptions;
 pub use raft_log::{Now, Outgoing};
 pub use snapshot::SnapshotId;

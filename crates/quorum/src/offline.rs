@@ -1,21 +1,23 @@
-//! Reads and creates metadata logs without running a replica, to rebuild a quorum.
+//! Reads and creates metadata logs without running a replica, to rebuild or inspect a quorum.
 
 use std::path::Path;
 
-use milena_io::Disk;
+use milena_io::{Disk, FileExt, OpenMode};
 use milena_log::replace_file;
 use milena_metadata::{Image, VersionedRecord};
 use milena_protocol::Uuid;
 use milena_raft::{ElectionState, OffsetAndEpoch, VoterSet};
+use milena_records::batches;
 use milena_types::{BrokerId, LeaderEpoch};
 
-use crate::batches::encode_value;
-use crate::error::QuorumError;
+use crate::batches::{BatchRecords, ControlRecord, decode, encode_value};
+use crate::error::{IoContext, QuorumError};
 use crate::files::create_dir;
+use crate::loader::MetadataLoader;
 use crate::options::MetadataLogOptions;
 use crate::raft_log::{QUORUM_STATE, read_election};
 use crate::recovery::{self, Recovered};
-use crate::snapshot::{self, QuorumRecords};
+use crate::snapshot::{self, MAX_SNAPSHOT_BYTES, QuorumRecords};
 use crate::{checkpoint, integrity};
 
 /// The content of a stopped replica's log, whether it was committed or not.
@@ -61,6 +63,35 @@ impl StoredMetadata {
             damage: range.corruption,
         })
     }
+}
+
+/// The image at the end of one file with any name: a snapshot, or the first segment of a log.
+///
+/// # Errors
+/// When the file is damaged or incomplete, or is neither.
+pub fn read_image(disk: &dyn Disk, path: &Path) -> Result<Image, QuorumError> {
+    let file = disk.open(path, OpenMode::Read).context("cannot open", path)?;
+    let bytes = file.read_all(MAX_SNAPSHOT_BYTES).context("cannot read", path)?;
+    let invalid = |offset, reason| QuorumError::Batch { path: path.to_owned(), offset, reason };
+    let mut loader = MetadataLoader::new();
+    let mut lacks_footer = false;
+    for batch in batches(&bytes) {
+        let offset = loader.position.end_offset;
+        let batch = batch.map_err(|error| invalid(offset, error.to_string()))?;
+        batch.verify_crc().map_err(|error| invalid(offset, error.to_string()))?;
+        if batch.base_offset() != offset.0 || batch.last_offset() < offset.0 {
+            return Err(invalid(offset, format!("the file has offset {} in its place", batch.base_offset())));
+        }
+        if let Some(Ok(BatchRecords::Control(records))) = batch.is_control().then(|| decode(&batch)) {
+            lacks_footer |= matches!(records.first(), Some(ControlRecord::SnapshotHeader { .. }));
+            lacks_footer &= records.last() != Some(&ControlRecord::SnapshotFooter);
+        }
+        loader.load(path, &batch)?;
+    }
+    if lacks_footer {
+        return Err(invalid(loader.position.end_offset, "the snapshot ends without a footer".to_owned()));
+    }
+    Ok(loader.images.image().clone())
 }
 
 /// The last epoch that the replica of a metadata directory knew, if it has a checkpoint. That outlives its log.

@@ -18,7 +18,7 @@ use crate::files::remove_if_present;
 /// Maximum number of records per batch in a snapshot.
 const BATCH_RECORDS: usize = 1024;
 /// Largest snapshot that is read, bytes.
-const MAX_SNAPSHOT_BYTES: u64 = 4 << 30;
+pub(crate) const MAX_SNAPSHOT_BYTES: u64 = 4 << 30;
 
 const SUFFIX: &str = ".checkpoint";
 const PART_SUFFIX: &str = ".checkpoint.part";

@@ -57,6 +57,14 @@ pub fn ensure_tiered_jars() -> Result<PathBuf> {
     ensure(libs().with_file_name("tiered"), "tiered", &format!("kafka-storage-{VERSION}-test-fixtures.jar"))
 }
 
+/// Fetches Kafka's metadata shell, and returns the directory of its jars.
+///
+/// # Errors
+/// As [`ensure_jars`].
+pub fn ensure_shell_jars() -> Result<PathBuf> {
+    ensure(libs().with_file_name("shell"), "shell", &format!("kafka-shell-{VERSION}.jar"))
+}
+
 /// Fetches Kafka Connect and its file connectors, which have their own version, and returns their directory.
 ///
 /// # Errors

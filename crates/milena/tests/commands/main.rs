@@ -16,6 +16,7 @@ mod joining;
 mod kafka_storage;
 mod local_cluster;
 mod membership;
+mod metadata_shell;
 #[path = "../../../schema/tests/suite/mock.rs"]
 mod mock;
 mod monitoring;
@@ -416,7 +417,7 @@ fn every_alias_is_the_tool_that_it_is_named_after() {
         }
         assert_eq!(help(&mut Command::new(alias.path())), help(Command::new(binary).arg(tool)), "{name}");
     }
-    assert_eq!((plain, scripts), (28, 28));
+    assert_eq!((plain, scripts), (29, 29));
 }
 
 #[test]

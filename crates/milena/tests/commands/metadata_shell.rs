@@ -1,0 +1,89 @@
+//! Compares `kafka-metadata-shell` with Kafka's tool. In `data/metadata-shell`, Apache Kafka 4.4.0 wrote the snapshot, and
+//! its shell printed `output.txt` for `input.txt`.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+use milena_testkit::oracle;
+
+use super::*;
+
+fn data(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/metadata-shell").join(name)
+}
+
+fn milena(snapshot: &Path) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_milena"));
+    command.args(["kafka-metadata-shell", "--snapshot"]).arg(snapshot);
+    command
+}
+
+fn printed(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn check_recording(mut shell: Command) {
+    let actual = printed(shell.stdin(File::open(data("input.txt")).unwrap()));
+    assert_eq!(actual, fs::read_to_string(data("output.txt")).unwrap());
+}
+
+#[test]
+fn the_metadata_shell_prints_the_same_as_kafkas() {
+    check_recording(milena(&data("kafka.checkpoint")));
+}
+
+#[test]
+#[ignore = "needs Apache Kafka"]
+fn apache_kafka_has_the_same_metadata_shell() {
+    let libs = oracle::ensure_shell_jars().unwrap();
+    let kafka = |snapshot: &Path| {
+        let mut command = oracle::java(&libs, 256);
+        command.args(["org.apache.kafka.shell.MetadataShell", "--snapshot"]).arg(snapshot);
+        command
+    };
+    check_recording(kafka(&data("kafka.checkpoint")));
+    let mut server = server();
+    run(&server, "topic create t -p 12 -c retention.ms=5");
+    server.stop().unwrap();
+    let segment = server.data_dir().join("__cluster_metadata-0/00000000000000000000.log");
+    for line in [["tree", "/image"], ["find", "/"], ["cd", "/"]] {
+        assert_eq!(printed(milena(&segment).args(line)), printed(kafka(&segment).args(line)));
+    }
+}
+
+#[test]
+fn secrets_are_hidden_and_default_quotas_are_shown() {
+    let tree = printed(milena(&data("kafka.checkpoint")).args(["tree", "/image/{clientQuotas,configs,scram}"]));
+    for text in ["password:\n    [hidden]\n", "storedKey=[hidden]", "user(<default>):\n  request_percentage:\n    12.5"]
+    {
+        assert!(tree.contains(text), "{text}: {tree}");
+    }
+}
+
+#[test]
+fn the_log_of_a_running_node_can_be_browsed() {
+    let server = server();
+    run(&server, "topic create t");
+    let dir = server.data_dir().join("__cluster_metadata-0");
+    for path in [dir.join("00000000000000000000.log"), dir] {
+        assert_eq!(printed(milena(&path).args(["ls", "/image/topics/byName"])), "t\n");
+    }
+}
+
+#[test]
+fn a_damaged_or_incomplete_snapshot_is_an_error() {
+    let whole = fs::read(data("kafka.checkpoint")).unwrap();
+    let sizes = Vec::from_iter(milena_records::batches(&whole).map(|batch| batch.unwrap().size()));
+    let without_footer = &whole[..whole.len() - sizes.last().unwrap()];
+    let mut flipped = whole.clone();
+    flipped[1000] ^= 1;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for bytes in [without_footer, &whole[sizes[0]..], &whole[..1000], &flipped, b"node.id=1", b""] {
+        fs::write(&file, bytes).unwrap();
+        let output = milena(file.path()).arg("ls").output().unwrap();
+        let names_file = String::from_utf8_lossy(&output.stderr).contains(file.path().to_str().unwrap());
+        assert!(output.status.code() == Some(1) && output.stdout.is_empty() && names_file, "{output:?}");
+    }
+}
