@@ -1,6 +1,8 @@
 //! Selects one of Kafka's tools by the program name, with or without `.sh`, or by the first argument.
 
 mod metadata_shell;
+mod server_start;
+mod server_stop;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -14,6 +16,8 @@ use milena_kafka_tools::{TOOLS, Tool, VERSION};
 const LOCAL_TOOLS: &[Tool] = &[
     Tool { name: "kafka-dump-log", run: dump_log },
     Tool { name: "kafka-metadata-shell", run: |arguments| parse_and_run(arguments, metadata_shell::run) },
+    Tool { name: server_start::NAME, run: server_start::run },
+    Tool { name: "kafka-server-stop", run: |arguments| parse_and_run(arguments, server_stop::run) },
     Tool { name: "kafka-storage", run: storage },
 ];
 
@@ -24,6 +28,11 @@ pub fn all() -> impl Iterator<Item = &'static Tool> {
 
 /// Runs the tool named in a full command line, program name included. Returns `None` if it names no tool.
 pub fn run_tool(line: &[String]) -> Option<ExitCode> {
+    find(line).map(|(tool, arguments)| (tool.run)(arguments))
+}
+
+/// The tool named in a full command line, and its arguments.
+fn find(line: &[String]) -> Option<(&'static Tool, &[String])> {
     let find = |name: &str| {
         let name = Path::new(name).file_name()?.to_str()?;
         let name = name.strip_suffix(".sh").unwrap_or(name);
@@ -31,7 +40,7 @@ pub fn run_tool(line: &[String]) -> Option<ExitCode> {
     };
     let by_name = line.first().and_then(|program| find(program)).map(|tool| (tool, 1));
     let (tool, skipped) = by_name.or_else(|| Some((find(line.get(1)?)?, 2)))?;
-    Some((tool.run)(&line[skipped..]))
+    Some((tool, &line[skipped..]))
 }
 
 fn dump_log(arguments: &[String]) -> ExitCode {

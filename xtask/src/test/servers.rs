@@ -90,7 +90,9 @@ pub(super) fn transcripts(settings: &Settings) -> Result<Outcome> {
     tests.extend((settings.level != Level::Quick).then_some("a_state_file_is_applied_to_apache_kafka"));
     tests.extend((settings.level != Level::Quick).then_some("the_commands_manage_kafkas_share_and_streams_groups"));
     tests.extend((settings.level != Level::Quick).then_some("the_audit_log_is_the_same_under_kafkas_controller"));
-    tests.extend((settings.level != Level::Quick).then_some("apache_kafka_has_the_same_metadata_shell"));
+    if settings.level != Level::Quick {
+        tests.extend(["apache_kafka_has_the_same_metadata_shell", "apache_kafka_has_the_same_server_arguments"]);
+    }
     count_tests(command.env("MILENA_KAFKA_LIBS", &libs), &tests)
 }
 

@@ -27,6 +27,8 @@ mod released_data;
 mod restore;
 mod schemas;
 mod security;
+#[cfg(target_os = "linux")]
+mod server_scripts;
 mod signals;
 mod subjects;
 mod telemetry;
@@ -417,7 +419,7 @@ fn every_alias_is_the_tool_that_it_is_named_after() {
         }
         assert_eq!(help(&mut Command::new(alias.path())), help(Command::new(binary).arg(tool)), "{name}");
     }
-    assert_eq!((plain, scripts), (29, 29));
+    assert_eq!((plain, scripts), (36, 36));
 }
 
 #[test]
