@@ -148,6 +148,22 @@ impl Family<'_> {
         self.line("", labels, &value);
     }
 
+    /// Writes many samples, faster than [`sample`](Self::sample). Each must have labels.
+    pub fn integers<'l>(&mut self, samples: impl Iterator<Item = (&'l Labels, i64)>) {
+        let start = [self.name, "{", &self.common.0].concat();
+        for (labels, value) in samples {
+            self.text.push_str(&start);
+            self.text.push_str(labels.0.strip_suffix(',').expect("the sample has labels"));
+            self.text.push_str("} ");
+            // Most values of a partition are flags and replica counts.
+            match value {
+                0..10 => self.text.push(char::from(b'0' + value as u8)),
+                _ => write!(self.text, "{value}").expect("writing to a string cannot fail"),
+            }
+            self.text.push('\n');
+        }
+    }
+
     fn line(&mut self, suffix: &str, labels: &Labels, value: &dyn Display) {
         self.text.extend([self.name, suffix, "{", &self.common.0, &labels.0]);
         // Without labels, this removes the brace.

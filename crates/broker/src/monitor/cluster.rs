@@ -42,7 +42,6 @@ pub(super) fn collect(image: &Image, metadata: &MetadataCache, out: &mut Exposit
         rows.push((labels.with("partition", index), partition));
     }
     for (name, help, value) in BY_PARTITION {
-        let mut family = out.gauge(name, help);
-        rows.iter().for_each(|(labels, partition)| family.sample(labels, value(partition)));
+        out.gauge(name, help).integers(rows.iter().map(|(labels, partition)| (labels, value(partition))));
     }
 }

@@ -99,10 +99,7 @@ pub(super) fn collect(image: &Image, hosted: &Topics, id: BrokerId, out: &mut Ex
         rows.extend(topic.partitions().filter_map(|it| Some(Row::read(it, known.partition(it.index)?, &labels, out))));
     }
     for (name, help, value) in BY_PARTITION {
-        let mut family = out.gauge(name, help);
-        rows.iter()
-            .filter_map(|row| Some((row, value(row)?)))
-            .for_each(|(row, value)| family.sample(&row.labels, value));
+        out.gauge(name, help).integers(rows.iter().filter_map(|row| Some((&row.labels, value(row)?))));
     }
     for (name, help, value) in SUMS {
         out.gauge(&format!("kafka_server_replicamanager_{name}"), help)
