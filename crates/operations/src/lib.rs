@@ -7,6 +7,7 @@ pub mod doctor;
 pub mod fixtures;
 pub mod groups;
 pub mod offsets;
+pub mod rebalance;
 pub mod record_json;
 pub mod recovery;
 pub mod reset;

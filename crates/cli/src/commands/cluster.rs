@@ -4,7 +4,6 @@ mod decommission;
 mod execute;
 mod health;
 mod moves;
-mod plan;
 mod rebalance;
 mod recover;
 pub mod restore;

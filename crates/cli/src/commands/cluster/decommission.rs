@@ -5,13 +5,13 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use milena_client::{Admin, Error};
 use milena_operations::cluster_state::{ClusterState, UPGRADE_QUORUM, is_static};
+use milena_operations::rebalance::{Goal, MoveError, TooFewBrokers};
 use milena_operations::throttle::broker;
 use milena_protocol::{ErrorCode, Uuid};
 use serde_json::json;
 
 use super::execute::{DRY_RUN, Execution};
-use super::moves::Moves;
-use super::plan::{Goal, TooFewBrokers};
+use super::moves;
 use crate::output::Output;
 
 const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
@@ -42,22 +42,22 @@ struct Steps {
 pub(crate) async fn run(arguments: &Arguments, admin: &Admin, output: Output) -> Result<ExitCode> {
     let &Arguments { node, reduce_replicas, ref execution } = arguments;
     let goal = Goal::Drain { broker: node, may_reduce: reduce_replicas };
-    let moves = Moves::plan(admin, goal).await.map_err(|error| match error.downcast_ref() {
-        Some(TooFewBrokers { unavailable: None, .. }) if !reduce_replicas => {
+    let moves = moves::plan(admin, goal).await.map_err(|error| match error {
+        MoveError::TooFewBrokers(TooFewBrokers { unavailable: None, .. }) if !reduce_replicas => {
             anyhow!("{error}; add a broker first, or pass --reduce-replicas")
         }
-        _ => error,
+        _ => error.into(),
     })?;
     let mut steps = Steps::read(admin, &moves.state, node).await?;
     moves.state.check_node(node)?;
-    moves.print(output);
+    moves::print(&moves, output);
     if execution.execute {
         execution.run(admin, &moves).await?;
         // Topics that were created meanwhile may have replicas on the node, and other voters may have failed.
-        let mut rest = Moves::plan(admin, goal).await?;
+        let mut rest = moves::plan(admin, goal).await?;
         while !rest.is_empty() {
             execution.run(admin, &rest).await?;
-            rest = Moves::plan(admin, goal).await?;
+            rest = moves::plan(admin, goal).await?;
         }
         output.note(&format!("node {node} has no replicas"));
         steps = Steps::read(admin, &rest.state, node).await?;
@@ -76,7 +76,7 @@ pub(crate) async fn run(arguments: &Arguments, admin: &Admin, output: Output) ->
         output.note(DRY_RUN);
     }
     if !output.is_table() {
-        let mut value = moves.value(execution.execute);
+        let mut value = moves::value(&moves, execution.execute);
         value["remove_voter"] = json!(steps.remove_voter.is_some());
         value["unregister"] = json!(steps.next.is_none());
         value["next_step"] = json!(steps.next);

@@ -4,10 +4,10 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use milena_client::Admin;
+use milena_operations::rebalance::Goal;
 
 use super::execute::{DRY_RUN, Execution};
-use super::moves::Moves;
-use super::plan::Goal;
+use super::moves;
 use crate::output::{Output, warn};
 
 /// Arguments of `milena cluster rebalance`.
@@ -24,17 +24,17 @@ pub(crate) struct Arguments {
 /// Prints the plan, and applies it on request.
 pub(crate) async fn run(arguments: &Arguments, admin: &Admin, output: Output) -> Result<ExitCode> {
     let Arguments { replication_factor, execution } = arguments;
-    let moves = Moves::plan(admin, Goal::Balance { min_replicas: replication_factor.unwrap_or(1).into() }).await?;
+    let moves = moves::plan(admin, Goal::Balance { min_replicas: replication_factor.unwrap_or(1).into() }).await?;
     if replication_factor.is_some_and(|factor| moves.current.values().any(|ids| ids.len() > usize::from(factor))) {
         warn("--replication-factor never removes replicas: partitions that have more keep them");
     }
-    moves.print(output);
+    moves::print(&moves, output);
     if execution.execute {
         execution.run(admin, &moves).await?;
     }
     output.note(if execution.execute || moves.is_empty() { "the cluster is balanced" } else { DRY_RUN });
     if !output.is_table() {
-        output.value(&moves.value(execution.execute));
+        output.value(&moves::value(&moves, execution.execute));
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -9,14 +9,15 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_client::admin::TopicPartition;
-use milena_operations::throttle::Assignment;
+
+use crate::throttle::Assignment;
 
 /// How many partitions are compared for one move.
 const MAX_CANDIDATES: usize = 128;
 
 /// The brokers of a cluster.
 #[derive(Debug, Default)]
-pub(crate) struct Brokers {
+pub(super) struct Brokers {
     /// The brokers that can take replicas. The others keep theirs, unless they are drained.
     pub available: BTreeSet<i32>,
     /// The fenced and cordoned brokers, except one that is drained.
@@ -27,11 +28,25 @@ pub(crate) struct Brokers {
 
 /// The purpose of a plan.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Goal {
-    /// Balances the cluster, and gives each partition at least `min_replicas`.
-    Balance { min_replicas: usize },
-    /// Moves the replicas of `broker` and no others. With `may_reduce`, one that all other brokers have is dropped.
-    Drain { broker: i32, may_reduce: bool },
+pub enum Goal {
+    /// Balances the cluster.
+    Balance {
+        /// Partitions with fewer replicas get more.
+        min_replicas: usize,
+    },
+    /// Moves the replicas of one broker and no others.
+    Drain {
+        /// The broker id.
+        broker: i32,
+        /// Drops a replica that all other brokers have.
+        may_reduce: bool,
+    },
+}
+
+impl Goal {
+    pub(super) fn drained(self) -> Option<i32> {
+        if let Self::Drain { broker, .. } = self { Some(broker) } else { None }
+    }
 }
 
 /// A partition needs more brokers than are available.
@@ -40,7 +55,7 @@ pub(crate) enum Goal {
     "too few brokers for {partition}: it needs {needed}, and would have {found}{}",
     unavailable.map(|id| format!(" while broker {id} is fenced or cordoned")).unwrap_or_default()
 )]
-pub(crate) struct TooFewBrokers {
+pub struct TooFewBrokers {
     partition: TopicPartition,
     needed: usize,
     found: usize,
@@ -49,7 +64,7 @@ pub(crate) struct TooFewBrokers {
 }
 
 /// Returns the new replicas of the partitions that change.
-pub(crate) fn plan(current: &Assignment, brokers: &Brokers, goal: Goal) -> Result<Assignment, TooFewBrokers> {
+pub(super) fn plan(current: &Assignment, brokers: &Brokers, goal: Goal) -> Result<Assignment, TooFewBrokers> {
     let mut planner = Planner::new(current, brokers, goal);
     for index in 0..planner.partitions.len() {
         planner.fill(index)?;
@@ -130,7 +145,7 @@ struct Planner<'a> {
 
 impl<'a> Planner<'a> {
     fn new(current: &'a Assignment, brokers: &'a Brokers, goal: Goal) -> Self {
-        let stays = |id: &i32| !matches!(goal, Goal::Drain { broker, .. } if broker == *id);
+        let stays = |id: &i32| goal.drained() != Some(*id);
         // Interleave the topics in proportion to their sizes, so that any run of candidates is a fair sample.
         let all: Vec<_> = current.iter().collect();
         let mut ranked = Vec::new();

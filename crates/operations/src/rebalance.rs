@@ -1,0 +1,11 @@
+//! Plans and carries out the partition moves of a rebalance or a decommission.
+
+mod error;
+mod execute;
+mod moves;
+mod plan;
+
+pub use self::error::MoveError;
+pub use self::execute::{Event, execute};
+pub use self::moves::{BrokerChange, BrokerLoad, Moves, PartitionChange};
+pub use self::plan::{Goal, TooFewBrokers};

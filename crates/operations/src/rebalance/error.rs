@@ -1,0 +1,47 @@
+//! The errors of planning and moving.
+
+use std::collections::BTreeSet;
+
+use milena_client::{Error, TopicPartition};
+
+use super::plan::TooFewBrokers;
+use crate::{abbreviate, recovery};
+
+/// Why moves cannot be planned or completed.
+#[derive(Debug, thiserror::Error)]
+pub enum MoveError {
+    /// A request failed or timed out.
+    #[error("{0}")]
+    Client(#[from] Error),
+    /// The named step failed for one broker or partition.
+    #[error("{0}: {1}")]
+    Step(String, #[source] Error),
+    /// A partition needs more brokers.
+    #[error(transparent)]
+    TooFewBrokers(#[from] TooFewBrokers),
+    /// These partitions would move, and have no leader.
+    #[error(
+        "offline partitions cannot move: {}; start their brokers. If those are gone for good, \
+         `milena cluster recover` shows which other replicas can lead",
+        abbreviate(.0)
+    )]
+    Offline(Vec<TopicPartition>),
+    /// The plan removes replicas that the remaining ones may need for their repair.
+    #[error(
+        "{holders} may have the only intact copy of records in {names}, because no remaining replica is intact and in \
+         sync; start {holders} if down, and wait until `milena cluster health` shows the repair. To give up the \
+         records of a broker that is gone for good, first run `milena cluster unregister {first}`",
+        holders = recovery::brokers(brokers),
+        names = abbreviate(partitions),
+        first = abbreviate(brokers.first())
+    )]
+    LastCopy {
+        /// The brokers of those replicas.
+        brokers: BTreeSet<i32>,
+        /// Their partitions.
+        partitions: Vec<TopicPartition>,
+    },
+    /// These partitions did not get the planned replicas.
+    #[error("another client has cancelled or changed the moves of {}", abbreviate(.0))]
+    Overridden(Vec<TopicPartition>),
+}
