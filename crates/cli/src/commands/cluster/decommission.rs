@@ -89,9 +89,7 @@ impl Steps {
     async fn read(admin: &Admin, state: &ClusterState, node: i32) -> Result<Self> {
         let mut auto_join = None;
         if state.active_brokers().contains(&node) {
-            for (_, entries) in admin.describe_configs(vec![broker(node)], false).await? {
-                auto_join = Some(entries?.iter().any(|it| it.name == AUTO_JOIN && it.value.as_deref() == Some("true")));
-            }
+            auto_join = Some(setting(admin, node, AUTO_JOIN).await?.is_some_and(|value| value == "true"));
         }
         Self::choose(state, node, auto_join)
     }
@@ -130,21 +128,39 @@ impl Steps {
 
     async fn apply(&self, admin: &Admin, node: i32) -> Result<()> {
         if let Some(directory_id) = self.remove_voter {
-            let removed = admin.remove_raft_voter(node, directory_id).await;
-            ignore(removed, &[ErrorCode::VOTER_NOT_FOUND]).context("removing the voter")?;
+            remove_voter(admin, node, directory_id).await?;
         }
         if self.next.is_some() {
             return Ok(());
         }
-        // Before Kafka 4.4, a controller's registration cannot be removed.
-        let unregistered = admin.unregister_controller(node).await;
-        if !matches!(unregistered, Err(Error::UnsupportedVersion { .. })) {
-            let codes = [ErrorCode::CONTROLLER_ID_NOT_REGISTERED, ErrorCode::UNSUPPORTED_VERSION];
-            ignore(unregistered, &codes).context("unregistering the controller")?;
-        }
-        let unregistered = admin.unregister_broker(node).await;
-        ignore(unregistered, &[ErrorCode::BROKER_ID_NOT_REGISTERED]).context("unregistering the broker")
+        unregister_controller(admin, node).await?;
+        unregister_broker(admin, node).await
     }
+}
+
+/// A setting of a running broker.
+pub(super) async fn setting(admin: &Admin, node: i32, name: &str) -> Result<Option<String>> {
+    let Some((_, entries)) = admin.describe_configs(vec![broker(node)], false).await?.pop() else { return Ok(None) };
+    Ok(entries?.into_iter().find(|entry| entry.name == name).and_then(|entry| entry.value))
+}
+
+pub(super) async fn remove_voter(admin: &Admin, node: i32, directory_id: Uuid) -> Result<()> {
+    let removed = admin.remove_raft_voter(node, directory_id).await;
+    ignore(removed, &[ErrorCode::VOTER_NOT_FOUND]).context("removing the voter")
+}
+
+pub(super) async fn unregister_controller(admin: &Admin, node: i32) -> Result<()> {
+    let codes = [ErrorCode::CONTROLLER_ID_NOT_REGISTERED, ErrorCode::UNSUPPORTED_VERSION];
+    match admin.unregister_controller(node).await {
+        // Before Kafka 4.4, a controller's registration cannot be removed.
+        Err(Error::UnsupportedVersion { .. }) => Ok(()),
+        unregistered => ignore(unregistered, &codes).context("unregistering the controller"),
+    }
+}
+
+pub(super) async fn unregister_broker(admin: &Admin, node: i32) -> Result<()> {
+    let unregistered = admin.unregister_broker(node).await;
+    ignore(unregistered, &[ErrorCode::BROKER_ID_NOT_REGISTERED]).context("unregistering the broker")
 }
 
 fn ignore(outcome: Result<(), Error>, codes: &[ErrorCode]) -> Result<(), Error> {
