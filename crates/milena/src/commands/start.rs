@@ -1,5 +1,6 @@
 //! `milena start`.
 
+mod auto_format;
 mod console;
 mod console_audit;
 mod founding;
@@ -55,6 +56,12 @@ pub struct Arguments {
     /// Joins the cluster of these controllers, separated by commas. All nodes can take the same list: if they are all new, they create the cluster.
     #[arg(long, value_name = "HOST:PORT", requires = "node_id", conflicts_with_all = ["nodes", "config", "file"])]
     join: Option<String>,
+    /// With --config: formats empty directories for the cluster of controller.quorum.bootstrap.servers. If those controllers are all new, they create the cluster.
+    #[arg(long, requires = "config", conflicts_with_all = ["nodes", "node_id", "secure"])]
+    auto_format: bool,
+    /// The nodes that must also be new before --auto-format creates a cluster, separated by commas: each by its controller listener, or else its inter-broker listener.
+    #[arg(long, value_name = "HOST:PORT", requires = "auto_format", value_delimiter = ',')]
+    peers: Vec<String>,
     /// Sets up TLS, the user `admin` and ACLs, with a third port for each node. The first start writes certificates and settings to --data-dir, by default ./milena-secure, or ./milena-secure-cluster with --nodes.
     #[arg(long, conflicts_with_all = ["config", "file"])]
     secure: bool,
@@ -105,7 +112,7 @@ enum Stopped {
     ToRejoin,
 }
 
-/// Runs one node. The `signals` are installed once it is formatted, and outlive it so that none is missed.
+/// Runs one node. The `signals` are installed once `--join` has formatted it, and outlive it so that none is missed.
 fn run_node(
     arguments: &Arguments,
     sources: settings::Arguments,
@@ -121,7 +128,8 @@ fn run_node(
     let mut http = HttpServers::start(&[(&config, &monitor)], &defaults)?;
     set_registry(&mut settings, &mut config, http.registry_setting())?;
     let join = |list| {
-        let controllers = Controllers::new(list, arguments.secure.then(|| PeerTls::of(&config)).transpose()?);
+        let controllers =
+            Controllers::new(list, arguments.secure.then(|| PeerTls::of(&config, "CONTROLLER")).transpose()?);
         let joined = member::prepare_to_join(&config, &controllers).with_context(|| format!("--join {list}"))?;
         anyhow::Ok((joined, controllers))
     };
@@ -130,6 +138,10 @@ fn run_node(
         Some(signals) => signals,
         None => signals.insert(listen_for_signals()?),
     };
+    if arguments.auto_format && !auto_format::run(&config, &arguments.peers, signals).context("--auto-format")? {
+        print_line(format_args!("{INTERRUPTED}"));
+        return Ok(Stopped::BySignal);
+    }
     let data_dirs = config.log_dirs().join(", ");
     let node = signals.block_on(async |signal| {
         let interrupt = async { report_signal(signal.await) };

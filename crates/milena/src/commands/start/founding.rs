@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use milena_config::BrokerConfig;
+use milena_config::broker::Listener;
 use milena_io::{RealRng, Rng};
 use rustls::{ClientConnection, ServerConnection, StreamOwned};
 
@@ -47,15 +48,15 @@ impl NewNode {
         Self { id: config.node_id().0, token: RealRng.next_u64() }
     }
 
-    /// Responds on the controller listener, if there is one, until the result is dropped.
+    /// Responds on the listener, if there is one, until the result is dropped.
     pub(super) fn announce<'s>(
         self,
-        config: &BrokerConfig,
+        listener: Option<&Listener>,
         tls: Option<&'s PeerTls>,
         scope: &'s Scope<'s, '_>,
     ) -> io::Result<mpsc::Sender<()>> {
         let (guard, stop) = mpsc::channel();
-        let Some(own) = config.controller_listeners().next() else { return Ok(guard) };
+        let Some(own) = listener else { return Ok(guard) };
         let listener = super::bind(&own.host, own.port)?;
         listener.set_nonblocking(true)?;
         scope.spawn(move || {

@@ -1,7 +1,7 @@
 //! `milena start --node-id ID [--join CONTROLLERS]`: one node of a cluster, without a configuration file. One node
 //! creates a dynamic quorum of one. The others get the cluster id from it, and add themselves as voters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -43,16 +43,29 @@ pub(super) struct Controllers<'a> {
     tls: Option<PeerTls>,
     /// How long a new node waits for them.
     pub(super) timeout: Duration,
+    /// The nodes that must also be new for a new cluster. A broker's data outlives that of the controllers.
+    pub(super) peers: &'a [String],
 }
 
 impl<'a> Controllers<'a> {
     pub(super) fn new(list: &'a str, tls: Option<PeerTls>) -> Self {
-        Self { list, tls, timeout: JOIN_TIMEOUT }
+        Self { list, tls, timeout: JOIN_TIMEOUT, peers: &[] }
     }
 
     /// Fails if a running node differs from this one in its use of TLS, or in its join secret.
     pub(super) fn check_security(&self) -> Result<()> {
         addresses(self.list).try_for_each(|address| NewNode::at(address, self.tls.as_ref()).map(drop))
+    }
+
+    /// The first peer that does not confirm that it is new. A stale name may lead to another node, so each counts once.
+    fn unconfirmed_peer(&self) -> Result<Option<&str>> {
+        let mut confirmed = BTreeSet::new();
+        for address in BTreeSet::from_iter(self.peers.iter().flat_map(|peer| addresses(peer))) {
+            if !NewNode::at(address, self.tls.as_ref())?.is_some_and(|node| confirmed.insert(node)) {
+                return Ok(Some(address));
+            }
+        }
+        Ok(None)
     }
 
     fn connection(&self, addresses: &str) -> Result<Connection> {
@@ -163,9 +176,12 @@ pub(super) fn find_cluster(config: &BrokerConfig, controllers: &Controllers<'_>)
     // Before the announcement, so that this node's mistake does not stop the nodes that wait for it.
     controllers.check_security()?;
     let own = NewNode::new(config);
+    let inter_broker =
+        config.broker_listeners().find(|it| it.name.eq_ignore_ascii_case(config.inter_broker_listener_name()));
+    let listener = config.controller_listeners().next().or(inter_broker.filter(|_| !controllers.peers.is_empty()));
     let found = std::thread::scope(|scope| {
         let _announced =
-            own.announce(config, controllers.tls.as_ref(), scope).context("cannot open the controller listener")?;
+            own.announce(listener, controllers.tls.as_ref(), scope).context("cannot open the controller listener")?;
         wait_for_cluster(controllers, own)
     });
     let Some((cluster_id, mut quorum)) = found? else { return Ok(None) };
@@ -221,6 +237,7 @@ fn wait_for_cluster(controllers: &Controllers<'_>, own: NewNode) -> Result<Optio
     let started = Instant::now();
     let limit = controllers.timeout.as_secs();
     let mut is_first = true;
+    let mut awaited = None;
     loop {
         let mut new_nodes = Vec::new();
         let mut others = Vec::new();
@@ -232,7 +249,13 @@ fn wait_for_cluster(controllers: &Controllers<'_>, own: NewNode) -> Result<Optio
         }
         let error = if others.is_empty() {
             if own.is_founder(&new_nodes)? {
-                return Ok(None);
+                let Some(peer) = controllers.unconfirmed_peer()? else { return Ok(None) };
+                if awaited.replace(peer) != Some(peer) {
+                    print_line(format_args!(
+                        "milena: all controllers are new, but {peer} is down or has data, so no cluster is created. \
+                         If the controllers have lost theirs, see `milena storage recover-quorum`"
+                    ));
+                }
             }
             ErrorCode::NOT_CONTROLLER.into()
         } else {

@@ -17,10 +17,11 @@ pub(super) struct PeerTls {
 }
 
 impl PeerTls {
-    /// With the stores of the controller listener.
-    pub(super) fn of(config: &BrokerConfig) -> Result<Self> {
+    /// With the stores of this controller listener.
+    pub(super) fn of(config: &BrokerConfig, listener: &str) -> Result<Self> {
+        let prefix = format!("listener.name.{}.", listener.to_lowercase());
         let all = || config.effective().iter().map(|(key, value)| (&**key, &**value));
-        let own = all().filter_map(|(key, value)| Some((key.strip_prefix("listener.name.controller.")?, value)));
+        let own = all().filter_map(|(key, value)| Some((key.strip_prefix(&prefix)?, value)));
         Self::new(all().chain(own).filter(|(key, _)| key.starts_with("ssl.")))
     }
 
