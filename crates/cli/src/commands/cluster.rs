@@ -7,6 +7,7 @@ mod moves;
 mod rebalance;
 mod recover;
 pub mod restore;
+mod shrink;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -50,6 +51,8 @@ enum Command {
     Rebalance(rebalance::Arguments),
     /// Moves all replicas off a node and removes it from the cluster; a dry run unless --execute.
     Decommission(decommission::Arguments),
+    /// Takes the replicas and votes from several nodes that will stop together; a dry run unless --execute.
+    Shrink(shrink::Arguments),
     /// Shows log directories with their size, partitions and free space.
     LogDirs,
     /// Shows features and their levels.
@@ -80,6 +83,7 @@ pub fn run(arguments: &Arguments, run_restore: restore::Run) -> Result<ExitCode>
         Command::Decommission(arguments) => {
             at.with_admin(async |admin| decommission::run(arguments, admin, output).await)
         }
+        Command::Shrink(arguments) => at.with_admin(async |admin| shrink::run(arguments, admin, output).await),
         Command::LogDirs => {
             at.with_admin(async |admin| log_dirs(admin, output).await.context("describing log directories"))
         }

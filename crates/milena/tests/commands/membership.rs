@@ -1,6 +1,7 @@
 //! Clusters of `milena start --node-id` processes grow and shrink.
 
 mod lost_voters;
+mod orchestrated;
 
 use tempfile::TempDir;
 

@@ -41,9 +41,13 @@ impl Process {
     }
 
     /// Sends Ctrl-C, and expects a clean shutdown.
-    pub(super) fn stop(mut self) {
+    pub(super) fn stop(self) {
+        self.interrupt("milena: stopped in order");
+    }
+
+    pub(super) fn interrupt(mut self, message: &str) {
         self.child.signal(Signal::INT).unwrap();
-        self.exits(0, "milena: stopped in order");
+        self.exits(0, message);
     }
 
     pub(super) fn exits(mut self, code: i32, message: &str) {

@@ -95,6 +95,12 @@ impl Moves {
         Ok(Self { state, in_progress, current, target: Assignment::new(), elections: Vec::new(), goal, brokers, sizes })
     }
 
+    /// Gives these brokers no further replicas.
+    pub fn avoiding(mut self, brokers: &[i32]) -> Self {
+        self.brokers.available.retain(|id| !brokers.contains(id));
+        self
+    }
+
     /// Plans for the goal. Changes nothing in the cluster.
     pub async fn plan(self, admin: &Admin) -> Result<Self, MoveError> {
         let target = plan(&self.current, &self.brokers, self.goal)?;

@@ -1,0 +1,61 @@
+//! The commands that the Helm chart uses: `start --auto-format` and `cluster shrink`.
+
+use super::*;
+
+/// Starts the controller 1 or the broker 2.
+fn auto_format(machines: &Machines, id: u16, log_dirs: &str) -> Process {
+    let (controller, broker) = (machines.controller(1), machines.address(2));
+    let own = match id {
+        1 => format!("process.roles=controller\nlisteners=QUORUM://{controller}"),
+        _ => format!("process.roles=broker\nlisteners=PLAINTEXT://{broker}"),
+    };
+    let text = format!(
+        "{own}\nnode.id={id}\nlog.dirs={log_dirs}\ncontroller.listener.names=QUORUM
+        controller.quorum.bootstrap.servers={controller}"
+    );
+    std::fs::write(machines.dir.path().join(format!("{id}.properties")), text).unwrap();
+    Process::spawn(machines.dir.path(), &format!("-c {id}.properties --auto-format --peers {controller},{broker}"))
+}
+
+#[test]
+fn a_cluster_is_created_only_while_its_brokers_are_new_too() {
+    let machines = Machines::new();
+    let mut controller = auto_format(&machines, 1, "1");
+    controller.line("no cluster is created");
+    let broker = auto_format(&machines, 2, "2").ready();
+    controller.line("created the new cluster");
+    let server = at(&machines.address(2));
+    create_t(&server, "--partitions 1", "one\n");
+    broker.stop();
+    let _broker = auto_format(&machines, 2, "2,added").ready();
+    await_output(&server, "consume t --from beginning -e", 0, "one\n");
+
+    drop(controller);
+    machines.lose_disk(1);
+    let mut controller = auto_format(&machines, 1, "1");
+    controller.line("no cluster is created");
+    controller.interrupt("milena: stopped before it was ready");
+    assert!(!machines.dir.path().join("1/meta.properties").exists());
+}
+
+#[test]
+fn two_of_three_nodes_leave_together_unless_replicas_would_be_lost() {
+    let machines = Machines::new();
+    let [first, second, _third] = [1, 2, 3].map(|id| machines.join_all(id)).map(Process::ready);
+    let server = at(&machines.address(3));
+    wait_until_healthy(&server, 3);
+    create_t(&server, "--replica-assignment 1,2", "one\n");
+    run(&server, "kafka-topics {at} --create --topic wide --replica-assignment 1:2");
+    let shrink = "cluster shrink --brokers 1,2,9 --controllers 1,2,9";
+    await_output(&server, shrink, 1, "topic wide has 2 replicas");
+    run(&server, "topic delete wide");
+    await_output(&server, shrink, 0, "brokers to drain: [1, 2]");
+    assert_output(&server, &format!("{shrink} --unregister --execute"), 1, "still have replicas or a vote: 1, 2");
+
+    run(&server, &format!("{shrink} --execute"));
+    first.stop();
+    second.stop();
+    run(&server, &format!("{shrink} --unregister --execute"));
+    await_output(&server, "cluster health", 0, "voters      3\nbrokers     3\n");
+    assert_eq!(run(&server, "consume t --from beginning -e"), "one\n");
+}
