@@ -1,4 +1,4 @@
-//! Reads Secrets and ConfigMaps for the config providers, as the pod's service account. The variables are those of the fabric8
+//! Reads objects, such as the Secrets of the config providers, as the pod's service account. The variables are those of the fabric8
 //! client, which Strimzi uses. No setting names the API server, so none can send the account's token elsewhere.
 
 use std::collections::BTreeMap;
@@ -21,14 +21,25 @@ pub fn enable_providers() {
 }
 
 fn read(object: Object<'_>) -> Result<BTreeMap<String, String>> {
+    let namespace = object.namespace.map_or_else(own_namespace, |namespace| Ok(namespace.to_owned()))?;
+    let resource = if object.kind == Kind::Secret { "secrets" } else { "configmaps" };
+    data(object.kind, &get(Some(&namespace), resource, object.name)?)
+        .context("the API server sent a malformed response")
+}
+
+/// The pod's namespace.
+pub fn own_namespace() -> Result<String> {
+    // Outside a pod, this is the more helpful error.
+    server()?;
+    account_value("namespace", "KUBERNETES_NAMESPACE", "KUBENAMESPACE")
+}
+
+/// An object of the core API. Returns no parser's error, which could quote a secret.
+pub fn get(namespace: Option<&str>, resource: &str, name: &str) -> Result<Value> {
     let server = server()?;
     let token = account_value("token", "KUBERNETES_AUTH_TOKEN", "KUBERNETES_AUTH_SERVICEACCOUNT_TOKEN")?;
-    let namespace = match object.namespace {
-        Some(namespace) => namespace.to_owned(),
-        None => account_value("namespace", "KUBERNETES_NAMESPACE", "KUBENAMESPACE")?,
-    };
-    let resource = if object.kind == Kind::Secret { "secrets" } else { "configmaps" };
-    let url = format!("{server}/api/v1/namespaces/{namespace}/{resource}/{}", object.name);
+    let scope = namespace.map(|namespace| format!("/namespaces/{namespace}")).unwrap_or_default();
+    let url = format!("{server}/api/v1{scope}/{resource}/{name}");
     let authority = account_file("ca.crt", "KUBERNETES_CERTS_CA_FILE");
     let trust = Properties::from_iter([("ssl.truststore.type", "PEM"), ("ssl.truststore.location", &authority)]);
     let client = Client::new(&url, &trust, Options { uses_proxy: false, ..Options::default() })
@@ -41,17 +52,21 @@ fn read(object: Object<'_>) -> Result<BTreeMap<String, String>> {
         response.success(&[&token])
     });
     match body {
-        Ok(body) => data(object.kind, &body).with_context(|| format!("{server} sent a malformed response")),
-        Err(error) if status == Some(StatusCode::FORBIDDEN) => {
-            bail!("{error}. The service account needs a Role with `get` on {resource} in namespace {namespace}")
-        }
+        Ok(body) => serde_json::from_slice(&body)
+            .ok()
+            .filter(Value::is_object)
+            .with_context(|| format!("{server} sent a malformed response")),
+        Err(error) if status == Some(StatusCode::FORBIDDEN) => match namespace {
+            Some(name) => {
+                bail!("{error}. The service account needs a Role with `get` on {resource} in namespace {name}")
+            }
+            None => bail!("{error}. The service account needs a ClusterRole with `get` on {resource}"),
+        },
         Err(error) => bail!("{url}: {error}"),
     }
 }
 
-/// Returns no parser's error, which could quote a secret.
-fn data(kind: Kind, body: &[u8]) -> Option<BTreeMap<String, String>> {
-    let object: Value = serde_json::from_slice(body).ok().filter(Value::is_object)?;
+fn data(kind: Kind, object: &Value) -> Option<BTreeMap<String, String>> {
     let decode = |text: &str| match kind {
         Kind::Secret => Some(String::from_utf8_lossy(&STANDARD.decode(text).ok()?).into_owned()),
         Kind::ConfigMap => Some(text.to_owned()),

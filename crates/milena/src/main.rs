@@ -6,6 +6,7 @@ mod commands {
     pub mod install_aliases;
     pub mod log;
     pub mod node_doctor;
+    pub mod pod;
     pub mod restore;
     pub mod start;
     pub mod storage;
@@ -25,7 +26,7 @@ use milena_cli::commands::{
 };
 use milena_cli::{command_line, failure, output};
 
-use crate::commands::{install_aliases, log, node_doctor, restore, start, storage};
+use crate::commands::{install_aliases, log, node_doctor, pod, restore, start, storage};
 
 const NOTES: &str = "\
 Kafka's tools are included: run `milena kafka-topics …`, or create links to them with `milena install-aliases`.
@@ -92,6 +93,9 @@ enum Command {
     InstallAliases(install_aliases::Arguments),
     /// Prints a shell completion script.
     Completion(completion::Arguments),
+    /// Reads a pod's rack and external address from Kubernetes, for the Helm chart.
+    #[command(subcommand, hide = true)]
+    Kubernetes(pod::Command),
 }
 
 fn main() -> ExitCode {
@@ -134,6 +138,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Command::Apply(arguments) => apply::run(&arguments),
         Command::Export(arguments) => export::run(&arguments),
         Command::Perf(arguments) => perf::run(&arguments),
+        Command::Kubernetes(command) => pod::run(&command),
         Command::Log(command) => log::run(&command),
         Command::Storage(command) => storage::run(&command),
         Command::Profile(arguments) => profile::run(&arguments),
