@@ -8,8 +8,8 @@ RUN cargo build --profile dist --locked --package milena && strip --strip-debug 
 
 FROM debian:bookworm-slim
 LABEL org.opencontainers.image.title="milena" org.opencontainers.image.description="An independent implementation of Apache Kafka in Rust"
-# The authorities for outbound TLS without a trust store, such as to an identity provider.
-RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
+# The authorities for outbound TLS without a trust store, such as to an identity provider, and OpenSSL for the Helm chart.
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates openssl && rm -rf /var/lib/apt/lists/*
 RUN useradd --create-home --uid 1000 --shell /bin/bash appuser \
     && mkdir -p /opt/kafka/bin /opt/kafka/config /etc/kafka/docker /etc/kafka/secrets /mnt/shared/config /var/lib/kafka/data
 COPY --from=build /source/target/dist/milena /opt/kafka/bin/milena
@@ -17,7 +17,8 @@ COPY docker/run docker/server.properties /etc/kafka/docker/
 RUN /opt/kafka/bin/milena install-aliases /opt/kafka/bin \
     && chown --recursive appuser /opt/kafka /etc/kafka /mnt/shared /var/lib/kafka
 ENV PATH=/opt/kafka/bin:$PATH
-EXPOSE 9092
+# Kafka, the console with the metrics, and the schema registry.
+EXPOSE 9092 9080 8081
 VOLUME ["/etc/kafka/secrets", "/var/lib/kafka/data", "/mnt/shared/config"]
 USER appuser
 CMD ["/etc/kafka/docker/run"]

@@ -1,6 +1,7 @@
 # Three nodes, each a broker and a controller:
 #   docker compose -f docker/compose.yaml up --build --wait
 # Clients on the host use localhost:19092,localhost:29092,localhost:39092. Other containers use milena-1:9092 and so on.
+# The console is at http://localhost:19080 and the schema registry at http://localhost:18081, and likewise on the other nodes.
 name: milena
 
 x-node: &node
@@ -23,11 +24,13 @@ x-settings: &settings
   KAFKA_LOG_DIRS: /var/lib/kafka/data
   KAFKA_DEFAULT_REPLICATION_FACTOR: "3"
   KAFKA_MIN_INSYNC_REPLICAS: "2"
+  KAFKA_MILENA_CONSOLE_LISTENER: http://:9080
+  KAFKA_MILENA_REGISTRY_LISTENER: http://:8081
 
 services:
   milena-1:
     <<: *node
-    ports: ["127.0.0.1:19092:9094"]
+    ports: ["127.0.0.1:19092:9094", "127.0.0.1:19080:9080", "127.0.0.1:18081:8081"]
     volumes: ["data-1:/var/lib/kafka/data"]
     environment:
       <<: *settings
@@ -35,7 +38,7 @@ services:
       KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://milena-1:9092,CONTROLLER://milena-1:9093,HOST://localhost:19092
   milena-2:
     <<: *node
-    ports: ["127.0.0.1:29092:9094"]
+    ports: ["127.0.0.1:29092:9094", "127.0.0.1:29080:9080", "127.0.0.1:28081:8081"]
     volumes: ["data-2:/var/lib/kafka/data"]
     environment:
       <<: *settings
@@ -43,7 +46,7 @@ services:
       KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://milena-2:9092,CONTROLLER://milena-2:9093,HOST://localhost:29092
   milena-3:
     <<: *node
-    ports: ["127.0.0.1:39092:9094"]
+    ports: ["127.0.0.1:39092:9094", "127.0.0.1:39080:9080", "127.0.0.1:38081:8081"]
     volumes: ["data-3:/var/lib/kafka/data"]
     environment:
       <<: *settings

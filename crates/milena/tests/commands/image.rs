@@ -19,8 +19,10 @@ use milena_testkit::client::Event;
 use milena_testkit::ports;
 use milena_testkit::ready;
 use milena_testkit::requests::{Produce, create_topic};
+use milena_testkit::scrape;
 use milena_testkit::server::process::Process;
 use milena_testkit::server::{Kind, Options, Server};
+use milena_testkit::wait::poll;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -201,10 +203,28 @@ fn the_images_default_settings_start_a_broker() {
     let text = fs::read_to_string(&defaults).unwrap();
     let data = format!("log.dirs={}", image.path("data").display());
     fs::write(&defaults, text.replace("9092", "0").replace("log.dirs=/tmp/kraft-combined-logs", &data)).unwrap();
-    let mut command = image.run();
-    command.env_remove("KAFKA_LOG_DIRS").env("KAFKA_HEAP_OPTS", "-Xmx1g");
+    let [console, registry] = [(); 2].map(|()| format!("127.0.0.1:{}", ports::free()));
+    let entry_point = image.path("etc/kafka/docker/run");
+    let script = fs::read_to_string(&entry_point).unwrap();
+    fs::write(&entry_point, script.replace(":9080", &console).replace(":8081", &registry)).unwrap();
+    let mut command = image.command("bash");
+    command.arg(entry_point).env_remove("KAFKA_LOG_DIRS").env("KAFKA_HEAP_OPTS", "-Xmx1g");
     let running = Running::start(&mut command);
     assert!(running.is_ready(), "{:?}", running.lines);
+    await_page(&console, "/topics");
+    await_page(&registry, "/subjects");
+    assert!(running.stop().success());
+
+    if cfg!(target_os = "linux") {
+        let _other_registry = std::net::TcpListener::bind(&registry).unwrap();
+        let running = Running::start(command.env("KAFKA_MILENA_CONSOLE_READ_ONLY", "true"));
+        assert!(running.is_ready(), "{:?}", running.lines);
+        await_page(&console, "/metrics");
+    }
+}
+
+fn await_page(address: &str, path: &str) {
+    poll(path, || scrape::get(address, path), |(status, _)| *status == 200).unwrap();
 }
 
 #[tokio::test]
@@ -376,7 +396,7 @@ fn the_services_of_the_compose_file_form_a_cluster() {
     let compose = merged(&YamlLoader::load_from_str(&text).unwrap()[0]);
     let services = compose["services"].as_object().unwrap();
     // Each port of each container becomes a loopback port.
-    let names = services.keys().flat_map(|name| [9092, 9093, 9094].map(|port| format!("{name}:{port}")));
+    let names = services.keys().flat_map(|name| [8081, 9080, 9092, 9093, 9094].map(|port| format!("{name}:{port}")));
     let network: BTreeMap<_, _> = names.map(|name| (name, format!("127.0.0.1:{}", ports::free()))).collect();
     let start = |name: &str, service: &Value| {
         let image = Image::new();
@@ -402,6 +422,12 @@ fn the_services_of_the_compose_file_form_a_cluster() {
     let from_host = at(&network["milena-2:9094"]);
     create_t(&from_host, "--partitions 1", "one\n");
     await_output(&from_host, "doctor --can-stop 1", 0, "safe to stop");
+    for (name, service) in services {
+        for (index, path) in [(1, "/schemas"), (2, "/subjects")] {
+            let (_, port) = service["ports"][index].as_str().unwrap().rsplit_once(':').unwrap();
+            await_page(&network[&format!("{name}:{port}")], path);
+        }
+    }
 }
 
 /// Starts a combined node of a dynamic quorum.
