@@ -1,0 +1,6 @@
+# One open node, for development.
+brokers: {replicas: 1}
+tls: {enabled: false}
+auth: {enabled: false, allowAnonymousFromOutside: true}
+external: {enabled: true, type: NodePort, firstNodePort: 9094}
+minReadySeconds: 1

@@ -1,0 +1,74 @@
+# shellcheck shell=bash
+# Runs a node. It adds the settings that differ by pod to its arguments, which are those of `milena start`.
+source "$(dirname "$0")/common.sh"
+
+# Sets the users whose passwords have changed in the Secret since this pod started.
+set_users() {
+  local file password user
+  mkdir -p "$run/users"
+  for file in "$root"/users/*; do
+    user=${file##*/}
+    if [[ ! -f $file ]] || cmp -s "$file" "$run/users/$user"; then continue; fi
+    # A copy, so that a change during the command is not taken as applied.
+    password=$run/password
+    cat "$file" >"$password"
+    milena user set --password-file "$password" -- "$user" >&2 && mv "$password" "$run/users/$user"
+  done
+}
+
+# Applies renewed certificates and changed passwords for as long as the node runs.
+follow_secrets() {
+  while sleep 3 && kill -0 $$ 2>/dev/null; do
+    (write_stores) || true
+    [[ $id != 0 ]] || set_users || true
+  done
+}
+
+listeners=()
+advertised=()
+# Takes the listener's name, its port, and its advertised address unless that is the pod's.
+listen() {
+  listeners+=("$1://${LISTEN_HOST-}:$2")
+  advertised+=("$1://${3-$POD.$RELEASE-nodes.$NAMESPACE.svc:$2}")
+}
+
+# The sizes come from the ConfigMap, so that a removed voter cannot add itself again by a restart.
+index=${POD##*-}
+id=$((FIRST_ID + index))
+((index < $(<"$root/chart/${COMPONENT}s"))) || fail "$POD is not in the release: scale with helm upgrade, not with kubectl"
+
+roles=()
+is_voter=false
+if [[ $COMPONENT == broker ]]; then
+  roles+=(broker)
+  listen INTERNAL 9091
+  listen CLIENT 9092
+  [[ ! -e $run/external-address ]] || listen EXTERNAL 9094 "$(<"$run/external-address")"
+fi
+if ((FIRST_ID == FIRST_CONTROLLER_ID && index < $(<"$root/chart/controllers"))); then
+  is_voter=true
+  roles+=(controller)
+  listen CONTROLLER 9093
+fi
+
+write_stores
+write_profile
+(
+  IFS=,
+  echo "node.id=$id"
+  echo "process.roles=${roles[*]}"
+  echo "listeners=${listeners[*]}"
+  echo "advertised.listeners=${advertised[*]}"
+  echo "controller.quorum.auto.join.enable=$is_voter"
+  [[ ! -e $run/rack ]] || echo "broker.rack=$(<"$run/rack")"
+) >"$run/server.properties"
+
+if [[ -v SUPER_USERS ]]; then
+  subject=$(openssl x509 -in "$run/node.pem" -noout -subject -nameopt RFC2253,-esc_msb)
+  subject=${subject#subject=}
+  [[ -n $subject ]] || fail "the nodes' certificate needs a subject, such as CN=$RELEASE"
+  set -- "$@" "--override=super.users=User:$subject;$SUPER_USERS"
+fi
+
+[[ ! -d $root/trust ]] || follow_secrets &
+exec milena start --config "$run/server.properties" --auto-format --peers "$(<"$root/chart/peers")" "$@"

@@ -1,0 +1,33 @@
+# shellcheck shell=bash
+# The init container of a node: finds its rack and its external address, and issues its certificate.
+source "$(dirname "$0")/common.sh"
+# Process 1 of a container ignores the signals that it does not handle.
+trap 'exit 143' TERM
+
+external_host() {
+  local hosts
+  if [[ -n $EXTERNAL_DOMAIN ]]; then
+    echo "$POD.$EXTERNAL_DOMAIN"
+  elif [[ -n $EXTERNAL_HOSTS ]]; then
+    read -r -a hosts <<<"$EXTERNAL_HOSTS"
+    echo "${hosts[${POD##*-}]}"
+  elif [[ $EXTERNAL_TYPE == NodePort ]]; then
+    milena kubernetes node-address "$NODE"
+  else
+    milena kubernetes load-balancer "$POD"
+  fi
+}
+
+if [[ -v RACK_LABEL ]]; then
+  until milena kubernetes node-label "$NODE" "$RACK_LABEL" >"$run/rack"; do sleep 5; done
+fi
+
+read -r -a names <<<"$CERTIFICATE_HOSTS"
+if [[ -v EXTERNAL_TYPE ]]; then
+  until host=$(external_host); do sleep 5; done
+  names+=("$host")
+  [[ $host != *:* ]] || host=[$host]
+  [[ $EXTERNAL_TYPE != NodePort ]] || ((EXTERNAL_PORT += ${POD##*-}))
+  echo "$host:$EXTERNAL_PORT" >"$run/external-address"
+fi
+issue_certificate "${names[@]}"

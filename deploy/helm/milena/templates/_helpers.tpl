@@ -1,0 +1,86 @@
+{{/* The selector of the release's pods. StatefulSets cannot change theirs. */}}
+{{- define "milena.selector" -}}
+app.kubernetes.io/name: milena
+app.kubernetes.io/instance: {{ quote .Release.Name }}
+{{- end }}
+
+{{/* The name, namespace and labels of an object. Takes the root and the suffix of the name. */}}
+{{- define "milena.metadata" -}}
+{{- $ := first . -}}
+name: {{ print $.Release.Name (last .) | quote }}
+namespace: {{ quote $.Release.Namespace }}
+labels:
+  {{- include "milena.selector" $ | nindent 2 }}
+  app.kubernetes.io/managed-by: {{ $.Release.Service }}
+  helm.sh/chart: milena-{{ $.Chart.Version | replace "+" "_" }}
+{{- end }}
+
+{{/* Text for an argument or a variable, in which the kubelet would expand $(NAME). */}}
+{{- define "milena.literal" -}}
+{{ default "" . | replace "$" "$$" | quote }}
+{{- end }}
+
+{{- define "milena.controllerCount" -}}
+{{- $count := int .Values.controllers.replicas -}}
+{{ ternary $count (min $count .Values.brokers.replicas) .Values.controllers.separate }}
+{{- end }}
+
+{{- define "milena.firstControllerId" -}}
+{{ ternary 1000 0 .Values.controllers.separate }}
+{{- end }}
+
+{{/* The addresses of the controller listeners, separated by commas. */}}
+{{- define "milena.controllers" -}}
+{{- $component := ternary "controller" "broker" .Values.controllers.separate -}}
+{{- range until (include "milena.controllerCount" . | int) -}}
+{{ if . }},{{ end }}{{ $.Release.Name }}-{{ $component }}-{{ . }}.{{ include "milena.domain" $ }}:9093
+{{- end }}
+{{- end }}
+
+{{- define "milena.domain" -}}
+{{ .Release.Name }}-nodes.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{/* The names of a service, separated by blanks. Takes the root and the suffix of its name. */}}
+{{- define "milena.serviceHosts" -}}
+{{- $ := first . -}}
+{{- $name := print $.Release.Name (last .) -}}
+{{- $long := print $name "." $.Release.Namespace -}}
+{{ $name }} {{ $long }} {{ $long }}.svc {{ $long }}.svc.{{ $.Values.clusterDomain }}
+{{- end }}
+
+{{- define "milena.certificateHosts" -}}
+*.{{ include "milena.domain" . }} {{ include "milena.serviceHosts" (list . "") }}
+{{- end }}
+
+{{/* The Secret with the nodes' certificate. Empty if each pod issues its own. */}}
+{{- define "milena.nodeSecret" -}}
+{{ if .Values.tls.certManager.issuerRef }}{{ .Release.Name }}-tls{{ else }}{{ .Values.tls.secret }}{{ end }}
+{{- end }}
+
+{{- define "milena.caSecret" -}}
+{{ .Values.tls.caSecret | default (print .Release.Name "-ca") }}
+{{- end }}
+
+{{- define "milena.usersSecret" -}}
+{{ .Values.auth.usersSecret | default (print .Release.Name "-users") }}
+{{- end }}
+
+{{- define "milena.clientProtocol" -}}
+{{ if .Values.auth.enabled }}SASL_SSL{{ else if .Values.tls.enabled }}SSL{{ else }}PLAINTEXT{{ end }}
+{{- end }}
+
+{{/* The type of the external services, if the brokers read their addresses from the API server. */}}
+{{- define "milena.discovery" -}}
+{{ with .Values.external }}{{ if and .enabled (not .domain) (not .hosts) }}{{ .type }}{{ end }}{{ end }}
+{{- end }}
+
+{{/* The values in which the nodes of a cluster cannot differ, not even during a rolling update. */}}
+{{- define "milena.fixed" -}}
+controllers.separate={{ .Values.controllers.separate }} tls.enabled={{ .Values.tls.enabled }} auth.enabled={{ .Values.auth.enabled }}
+{{- end }}
+
+{{/* The data of the installed ConfigMap, as JSON. Empty in an install and under `helm template`. */}}
+{{- define "milena.installed" -}}
+{{ (lookup "v1" "ConfigMap" .Release.Namespace (print .Release.Name "-chart")).data | default dict | toJson }}
+{{- end }}

@@ -1,0 +1,30 @@
+{{- if .Values.tls.certManager.issuerRef }}
+{{- $names := include "milena.certificateHosts" . | splitList " " }}
+{{- $addresses := list }}
+{{- if and .Values.external.enabled (not .Values.external.tlsSecret) }}
+{{- range .Values.external.hosts | default (list (print "*." .Values.external.domain)) | uniq }}
+{{- if regexMatch "^[0-9.]+$|:" . }}
+{{- $addresses = append $addresses . }}
+{{- else }}
+{{- $names = append $names . }}
+{{- end }}
+{{- end }}
+{{- end -}}
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  {{- include "milena.metadata" (list . "") | nindent 2 }}
+spec:
+  secretName: {{ include "milena.nodeSecret" . }}
+  issuerRef: {{- toYaml .Values.tls.certManager.issuerRef | nindent 4 }}
+  commonName: {{ quote .Release.Name }}
+  # Releases of one name in two namespaces must not be each other's super users.
+  subject:
+    organizationalUnits: [{{ quote .Release.Namespace }}]
+  dnsNames: {{- toYaml $names | nindent 4 }}
+  {{- with $addresses }}
+  ipAddresses: {{- toYaml . | nindent 4 }}
+  {{- end }}
+  usages: [digital signature, server auth, client auth]
+  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
+{{- end }}

@@ -1,0 +1,52 @@
+{{- /* Rejects the values that the schema cannot, before anything changes. */}}
+{{- $tls := .Values.tls }}
+{{- $external := .Values.external }}
+{{- $ingress := .Values.console.ingress }}
+
+{{- /* The name of a StatefulSet has at most 52 characters. */}}
+{{- if not (regexMatch "^[a-z][-a-z0-9]{0,40}$" .Release.Name) }}
+{{- fail "the release's name must start with a letter, and have at most 41 letters, digits and hyphens" }}
+{{- end }}
+
+{{- $sources := list $tls.caSecret $tls.secret $tls.certManager.issuerRef | compact }}
+{{- if gt (len $sources) 1 }}
+{{- fail "set only one of tls.caSecret, tls.secret and tls.certManager.issuerRef" }}
+{{- end }}
+{{- if and (not $tls.enabled) (or .Values.auth.enabled $sources $external.tlsSecret) }}
+{{- fail "auth.enabled and certificates need tls.enabled" }}
+{{- end }}
+{{- if and .Values.auth.usersSecret (not .Values.auth.enabled) }}
+{{- fail "auth.usersSecret needs auth.enabled" }}
+{{- end }}
+{{- if and (or $external.enabled $ingress.enabled) (not .Values.auth.enabled) (not .Values.auth.allowAnonymousFromOutside) }}
+{{- fail "everyone outside would have full access: set auth.enabled, or auth.allowAnonymousFromOutside" }}
+{{- end }}
+
+{{- if and $external.domain $external.hosts }}
+{{- fail "set only one of external.domain and external.hosts" }}
+{{- end }}
+{{- if and $external.enabled $external.hosts (lt (len $external.hosts) (int .Values.brokers.replicas)) }}
+{{- fail "external.hosts needs one host for each broker" }}
+{{- end }}
+{{- if and (include "milena.discovery" .) (or (include "milena.nodeSecret" .) $external.tlsSecret) }}
+{{- fail "the certificate must name the brokers' external hosts: set external.domain or external.hosts" }}
+{{- end }}
+{{- if and $ingress.enabled (not (and .Values.console.enabled $ingress.host)) }}
+{{- fail "console.ingress needs console.enabled and console.ingress.host" }}
+{{- end }}
+
+{{- with include "milena.installed" . | fromJson }}
+{{- if ne .fixed (include "milena.fixed" $) }}
+{{- fail (print "these values cannot change in an upgrade: " .fixed) }}
+{{- end }}
+{{- range splitList "," .volumes }}
+{{- if not (hasKey $.Values.brokers.volumes .) }}
+{{- fail (printf "brokers.volumes.%s cannot be removed, because it may have all replicas of a partition" .) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- $selector := lookup "v1" "Service" .Release.Namespace "milena" | dig "spec" "selector" dict }}
+{{- if deepEqual $selector (dict "app.kubernetes.io/name" "milena") }}
+{{- fail "the service of deploy/kubernetes.yaml would select this release's pods too: use another namespace" }}
+{{- end }}
