@@ -3,6 +3,7 @@
 //! is unavailable, the step is skipped with the reason. With `CI=true` a skip is a failure.
 
 mod console;
+mod helm;
 mod install;
 mod instructions;
 mod kerberos;
@@ -138,6 +139,9 @@ const STEPS: &[Step] = &[
     Step::new("kerberos", kerberos::run).after(BINARY),
     Step::new("monitoring", monitoring::run).after(BINARY),
     Step::new("kubernetes", kubernetes::run).after(BINARY).from(Level::Full),
+    Step::new("chart", helm::render),
+    // The pods have their real ports, which some tests open on all addresses.
+    Step::new("helm", helm::install).after(&["binary", "tests"]).from(Level::Full),
     Step::new("syscalls", syscalls::run).after(BINARY),
     Step::new("clippy", rust::clippy).after(BUILD),
     Step::new("previous", upgrade::build).after(&["release"]).in_background().from(Level::Full),

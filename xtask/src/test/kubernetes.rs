@@ -1,6 +1,8 @@
 //! Strimzi's config providers against a real Kubernetes API server on loopback, with a service account and RBAC.
 
 pub(super) mod api_server;
+pub(super) mod kubelet;
+pub(super) mod pod;
 
 use anyhow::{Context, Result, ensure};
 use milena_system_tests::system;

@@ -1,35 +1,37 @@
 //! etcd and a Kubernetes API server on loopback.
 
 use std::fs::{self, File};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, ensure};
 use milena_system_tests::system;
 use milena_testkit::server::process::Process;
 use milena_testkit::wait::wait_for;
 use milena_testkit::{cache, ports};
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::test::or_skip;
 
-const PROGRAMS: [&str; 3] = ["etcd", "kube-apiserver", "kubectl"];
+const PROGRAMS: [&str; 4] = ["etcd", "kube-apiserver", "kube-controller-manager", "kubectl"];
 const CONDA_PACKAGES: [&str; 3] = ["etcd", "kubernetes-server", "kubernetes-client"];
 
 /// The directory of the programs, or an empty path if they are in `PATH`.
-fn install() -> Result<PathBuf> {
-    if PROGRAMS.into_iter().all(system::exists) {
+pub(crate) fn install(name: &str, programs: &[&str], packages: &[&str]) -> Result<PathBuf> {
+    // Steps run concurrently.
+    static INSTALLING: Mutex<()> = Mutex::new(());
+    let _installing = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
+    if programs.iter().copied().all(system::exists) {
         return Ok(PathBuf::new());
     }
-    let prefix = cache::dir().join("kubernetes");
+    let prefix = cache::dir().join(name);
     let directory = prefix.join("bin");
-    if !PROGRAMS.iter().all(|program| directory.join(program).exists()) {
-        ensure!(system::exists("micromamba"), "install {}, or micromamba", PROGRAMS.join(", "));
+    if !programs.iter().all(|program| directory.join(program).exists()) {
+        ensure!(system::exists("micromamba"), "install {}, or micromamba", programs.join(", "));
         system::run(
-            Command::new("micromamba")
-                .args(["create", "-y", "-c", "conda-forge", "-p"])
-                .arg(prefix)
-                .args(CONDA_PACKAGES),
+            Command::new("micromamba").args(["create", "-y", "-c", "conda-forge", "-p"]).arg(prefix).args(packages),
         )?;
     }
     Ok(directory)
@@ -40,12 +42,12 @@ pub(crate) struct ApiServer {
     processes: Vec<Process>,
     programs: PathBuf,
     dir: TempDir,
-    port: u16,
+    pub(crate) port: u16,
 }
 
 impl ApiServer {
     pub(crate) fn start() -> Result<Self> {
-        let programs = or_skip(install())?;
+        let programs = or_skip(install("kubernetes", &PROGRAMS, &CONDA_PACKAGES))?;
         let port = ports::free();
         let mut api = Self { processes: Vec::new(), programs, dir: TempDir::new()?, port };
         std::os::unix::fs::symlink(
@@ -53,6 +55,15 @@ impl ApiServer {
             api.dir.path().join("keys"),
         )?;
         api.write("users.csv", "admin-token,admin,1,system:masters")?;
+        let cluster =
+            json!({ "server": format!("https://127.0.0.1:{port}"), "certificate-authority": "apiserver.crt" });
+        let config = json!({
+            "clusters": [{ "name": "test", "cluster": cluster }],
+            "users": [{ "name": "test", "user": { "token": "admin-token" } }],
+            "contexts": [{ "name": "test", "context": { "cluster": "test", "user": "test", "namespace": "kafka" } }],
+            "current-context": "test",
+        });
+        api.write("kubeconfig", &config.to_string())?;
         let [clients, peers] = [(); 2].map(|()| format!("http://127.0.0.1:{}", ports::free()));
         let etcd = format!(
             "--listen-client-urls={clients} --advertise-client-urls={clients} --listen-peer-urls={peers} \
@@ -62,13 +73,43 @@ impl ApiServer {
             "--etcd-servers={clients} --bind-address=127.0.0.1 --advertise-address=127.0.0.1 --secure-port={port} \
              --cert-dir=. --endpoint-reconciler-type=none --token-auth-file=users.csv --authorization-mode=RBAC \
              --service-account-issuer=test --service-account-key-file=keys/rsa-pkcs1.key \
-             --service-account-signing-key-file=keys/rsa-pkcs1.key"
+             --service-account-signing-key-file=keys/rsa-pkcs1.key --service-node-port-range=9094-32767"
         );
         for (program, line) in [("etcd", etcd), ("kube-apiserver", server)] {
             api.processes.push(api.spawn(api.command(api.programs.join(program), &line))?);
         }
         wait_for("the API server", || api.kubectl("get --raw=/readyz")).with_context(|| api.log_tail())?;
         Ok(api)
+    }
+
+    /// Starts the controllers that create and delete pods.
+    pub(crate) fn start_controllers(&mut self) -> Result<()> {
+        let line = "--kubeconfig=kubeconfig --secure-port=0 --leader-elect=false \
+            --controllers=statefulset,deployment,replicaset,job,disruption,serviceaccount,garbagecollector,pvc-protection";
+        self.processes.push(self.spawn(self.command(self.programs.join("kube-controller-manager"), line))?);
+        Ok(())
+    }
+
+    /// A file in the working directory of all commands.
+    pub(crate) fn path(&self, name: impl AsRef<Path>) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// Sends a request to the core API, for a fraction of kubectl's CPU time.
+    pub(crate) fn request(&self, method: &str, path: &str, body: &Value) -> Result<Value> {
+        let url = format!("https://127.0.0.1:{}/api/v1/{path}", self.port);
+        let line = format!("-sS --fail-with-body --cacert apiserver.crt --oauth2-bearer admin-token -X {method} {url}");
+        let mut curl = self.command("curl".into(), &line);
+        if !body.is_null() {
+            let format = if method == "PATCH" { "merge-patch+json" } else { "json" };
+            curl.args(["-H", &format!("Content-Type: application/{format}"), "-d", &body.to_string()]);
+        }
+        Ok(serde_json::from_str(&system::output(&mut curl)?)?)
+    }
+
+    /// An object or a list in the namespace `kafka`.
+    pub(crate) fn get(&self, path: &str) -> Result<Value> {
+        self.request("GET", &format!("namespaces/kafka/{path}"), &Value::Null)
     }
 
     /// A command that inherits no address or credentials of another cluster.
@@ -93,11 +134,7 @@ impl ApiServer {
     }
 
     pub(crate) fn kubectl(&self, line: &str) -> Result<String> {
-        let access = format!(
-            "--server=https://127.0.0.1:{} --certificate-authority=apiserver.crt --token=admin-token",
-            self.port
-        );
-        system::output(&mut self.command(self.programs.join("kubectl"), &format!("{access} --namespace=kafka {line}")))
+        system::output(&mut self.command(self.programs.join("kubectl"), &format!("--kubeconfig=kubeconfig {line}")))
     }
 
     pub(crate) fn spawn(&self, mut command: Command) -> Result<Process> {

@@ -1,0 +1,224 @@
+//! The life of a release, for each file of values in the chart's directory `ci`.
+
+use anyhow::{Context, Result, ensure};
+use milena_testkit::cache;
+use milena_testkit::wait::{poll, wait_for};
+use serde_json::{Value, json};
+
+use super::expect_failure;
+use super::release::{Release, Scenario};
+use crate::test::kubernetes::pod::{items, text};
+
+pub(super) const ALL: [(&str, Scenario); 3] =
+    [("plaintext", plaintext), ("separate", separate), ("combined", combined)];
+
+const CREATED: &str = "created the new cluster";
+const NEW_CERTIFICATE: &str = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc";
+
+/// One node grows to three, and a rollback shrinks it again. Its data outlives the release.
+fn plaintext(release: &Release<'_>) -> Result<()> {
+    let api = release.api;
+    let install = "install shop chart -f chart/ci/plaintext-values.yaml";
+    expect_failure(api.kubectl("run unrestricted --image=milena"), "violates PodSecurity")?;
+    let manifest = std::fs::read_to_string(cache::repository().join("deploy/kubernetes.yaml"))?;
+    api.write("manifest.yaml", &manifest.replace("replicas: 3", "replicas: 0"))?;
+    api.kubectl("apply --warnings-as-errors -f manifest.yaml")?;
+    expect_failure(release.helm(install), "use another namespace")?;
+    api.kubectl("delete -f manifest.yaml")?;
+
+    release.helm(install)?;
+    let node = api.kubectl("get node shop-broker-0 -o jsonpath={.status.addresses[0].address}")?;
+    api.write("client.properties", &format!("bootstrap.servers={node}:9094"))?;
+    release.await_json("cluster describe", "/brokers/0/address", &json!(format!("{node}:9094")))?;
+    api.write("client.properties", "bootstrap.servers=shop-broker-0.shop-nodes.kafka.svc:9092")?;
+    release.under_load(|| {
+        release.upgrade("brokers.replicas=3")?;
+        release.await_nodes(&[0, 1, 2], &[0, 1, 2])?;
+        release.milena("cluster rebalance --execute")?;
+        release.helm("rollback shop 1")?;
+        release.await_nodes(&[0], &[0])
+    })?;
+
+    let records = release.milena("consume load:0 --from beginning -e")?;
+    let volume = "brokers.volumes.data-1.size=1Gi";
+    expect_failure(release.upgrade(volume), "--cascade=orphan")?;
+    api.kubectl("delete statefulset shop-broker --cascade=orphan")?;
+    std::thread::scope(|scope| {
+        let upgrade = scope.spawn(|| release.upgrade(volume));
+        // The controller cannot add a volume to a pod, and does not replace that pod either.
+        wait_for("the new claim", || api.get("persistentvolumeclaims/data-1-shop-broker-0"))?;
+        api.kubectl("delete pod shop-broker-0")?;
+        upgrade.join().expect("the upgrade has panicked")
+    })?;
+    release.await_json("cluster log-dirs", "/1/broker", &json!(0))?;
+    expect_failure(release.helm(&install.replace("install", "upgrade")), "volumes")?;
+
+    release.helm("uninstall shop --cascade=foreground")?;
+    release.helm(&format!("install shop chart --set brokers.replicas=1,{volume}"))?;
+    log_in_as_admin(release, "shop.kafka.svc:9092")?;
+    release.await_nodes(&[0], &[0])?;
+    ensure!(release.milena("consume load:0 --from beginning -e")? == records, "the records have changed");
+    Ok(())
+}
+
+/// The user's Secrets apply without a restart, the quorum scales, and its last volume is lost.
+fn separate(release: &Release<'_>) -> Result<()> {
+    define(release, "cert-manager.io", "Certificate")?;
+    define(release, "monitoring.coreos.com", "ServiceMonitor")?;
+    release.run(&format!("{NEW_CERTIFICATE} -subj /CN=ca -keyout ca.key -out ca.crt"))?;
+    let set_secrets = |password: &str| {
+        let names = "-subj /CN=public -addext subjectAltName=DNS:*.kafka.test";
+        release.run(&format!("{NEW_CERTIFICATE} {names} -keyout public.key -out public.crt"))?;
+        apply_secret(release, "tls public --cert=public.crt --key=public.key")?;
+        apply_secret(release, &format!("generic people --from-literal=admin={password}\r\n --from-literal=bob=b"))?;
+        release.log_in("shop-broker-0.kafka.test:9094", "public.crt", "admin", password)
+    };
+    set_secrets("first")?;
+    std::thread::scope(|scope| {
+        let install = scope.spawn(|| release.helm("install shop chart -f chart/ci/separate-values.yaml"));
+        let issued = issue_certificate(release);
+        install.join().expect("the install has panicked").and(issued)
+    })?;
+    release.await_nodes(&[0], &[1000])?;
+    set_secrets("$(POD),'`=]é")?;
+    release.await_nodes(&[0], &[1000])?;
+
+    release.under_load(|| {
+        release.upgrade("controllers.replicas=3")?;
+        release.await_nodes(&[0], &[1000, 1001, 1002])?;
+        release.upgrade("controllers.replicas=1")?;
+        release.await_nodes(&[0], &[1000])
+    })?;
+    release.log_in("shop.kafka.svc:9092", "ca.crt", "bob", "b")?;
+    expect_failure(release.milena("topic create denied"), "AUTHORIZATION_FAILED")?;
+
+    let refusal = "no cluster is created";
+    let earlier = release.count_in_log("shop-controller-0", refusal)?;
+    release.lose_volume("shop-controller-0")?;
+    release.await_log("shop-controller-0", refusal, earlier + 1)?;
+    ensure!(release.count_in_log("shop-controller-0", CREATED)? == 1, "a second cluster was created");
+    Ok(())
+}
+
+/// A client outside writes through scaling, a rolling upgrade and the loss of a volume.
+fn combined(release: &Release<'_>) -> Result<()> {
+    let api = release.api;
+    apply_secret(release, "generic store --from-literal=AWS_ACCESS_KEY_ID=unused")?;
+    let claim = json!({ "accessModes": ["ReadWriteMany"], "resources": { "requests": { "storage": "1Gi" } } });
+    let claim = json!({ "metadata": { "name": "tier" }, "spec": claim });
+    api.request("POST", "namespaces/kafka/persistentvolumeclaims", &claim)?;
+    release.helm("install shop chart -f chart/ci/combined-values.yaml")?;
+    let addresses = api.kubectl("get services -o jsonpath={..loadBalancer.ingress[0].ip}")?;
+    log_in_as_admin(release, &(addresses.replace(' ', ":9094,") + ":9094"))?;
+    release.await_nodes(&[0, 1, 2], &[0, 1, 2])?;
+    check_features(release)?;
+    check_http(release)?;
+
+    let secrets = || api.kubectl("get secrets shop-ca shop-users -o jsonpath={..data}");
+    let generated = secrets()?;
+    release.under_load(|| {
+        release.upgrade("brokers.replicas=5")?;
+        release.await_nodes(&[0, 1, 2, 3, 4], &[0, 1, 2])?;
+        ensure!(release.count_in_log("shop-broker-0", "SIGTERM")? == 0, "adding brokers has restarted a pod");
+        release.milena("cluster rebalance --execute")?;
+        release.upgrade("image.tag=next,controllers.replicas=5")?;
+        release.await_nodes(&[0, 1, 2, 3, 4], &[0, 1, 2, 3, 4])?;
+        release.await_log("shop-broker-0", "milena: stopped in order", 1)?;
+
+        expect_failure(release.upgrade("brokers.replicas=2"), "pre-upgrade")?;
+        release.await_log("shop-drain", "keep more brokers", 1)?;
+        release.await_nodes(&[0, 1, 2, 3, 4], &[0, 1, 2, 3, 4])?;
+        release.upgrade("brokers.replicas=4,controllers.replicas=3")?;
+        release.await_nodes(&[0, 1, 2, 3], &[0, 1, 2])?;
+
+        release.lose_volume("shop-broker-0")?;
+        release.upgrade("brokers.replicas=5")?;
+        release.await_nodes(&[0, 1, 2, 3, 4], &[0, 1, 2])
+    })?;
+    ensure!(release.count_in_log("shop-broker-0", CREATED)? == 1, "a second cluster was created");
+    ensure!(secrets()? == generated, "an upgrade has changed a Secret");
+    expect_failure(release.upgrade("controllers.separate=true"), "cannot change in an upgrade")?;
+    api.kubectl("delete secret shop-ca")?;
+    expect_failure(release.upgrade("image.tag=last"), "shop-ca is missing")
+}
+
+/// Racks, volumes, the text of settings, tiered storage, and the listeners between nodes.
+fn check_features(release: &Release<'_>) -> Result<()> {
+    release.await_json("cluster describe", "/brokers/1/rack", &json!("zone-1"))?;
+    release.await_json("cluster log-dirs", "/5/broker", &json!(2))?;
+    let configs = release.milena("config describe broker 0 --all -o json")?;
+    let value = json!("a \"b\" \\n $(POD) $$ `c` {{ .Release.Name }} é\nnode.id=7").to_string();
+    ensure!(configs.contains(&value), "no setting is {value}");
+
+    release.milena("topic create tiered -p 1 -c remote.storage.enable=true -c segment.bytes=1MiB")?;
+    release.milena("perf produce tiered -n 3000 -s 1000")?;
+    let claim = release.api.get("persistentvolumeclaims/tier")?;
+    let find = format!("find disks/{} -path *tiered* -name *.log", text(&claim["metadata"]["uid"]));
+    poll("a remote segment", || release.run(&find), |files| !files.is_empty())?;
+
+    release.api.write("anonymous", "security.protocol=SSL\nssl.truststore.type=PEM\nssl.truststore.location=ca.crt")?;
+    expect_failure(release.run("milena topic list -b shop.kafka.svc:9091 --command-config anonymous"), "ertificate")
+}
+
+/// The registry, and the console as its ingress calls it.
+fn check_http(release: &Release<'_>) -> Result<()> {
+    let password = release.secret("shop-users", "admin")?;
+    let curl = |line: &str| release.run(&format!("curl -sS --fail-with-body --cacert ca.crt -b jar -c jar {line}"));
+    let register = r#"https://shop.kafka.svc:8081/subjects/orders-value/versions --json {"schema":"\"int\""}"#;
+    expect_failure(curl(register), "40101")?;
+    curl(&format!("--user admin:{password} {register}"))?;
+
+    let console = "--connect-to ::shop-console.kafka.svc:9080 http://console.example.com/kafka";
+    let form = curl(&format!("{console}/login"))?;
+    let token = form.split(r#"name="csrf" value=""#).nth(1).and_then(|rest| rest.split('"').next());
+    let login = format!("csrf={}&user=admin&password={password}", token.context("no login form")?);
+    curl(&format!("{console}/login -H Origin:http://console.example.com -d {login}"))?;
+    let page = curl(&format!("{console}/schemas"))?;
+    ensure!(page.contains("orders-value") && page.contains(r#"href="/kafka/topics""#), "{page}");
+    Ok(())
+}
+
+fn log_in_as_admin(release: &Release<'_>, servers: &str) -> Result<()> {
+    release.api.write("ca.crt", &release.secret("shop-ca", "tls.crt")?)?;
+    release.log_in(servers, "ca.crt", "admin", &release.secret("shop-users", "admin")?)
+}
+
+fn apply_secret(release: &Release<'_>, arguments: &str) -> Result<()> {
+    let api = release.api;
+    api.write("secret.yaml", &api.kubectl(&format!("create secret {arguments} --dry-run=client -o yaml"))?)?;
+    api.kubectl("apply -f secret.yaml").map(drop)
+}
+
+/// Lets the API server store an operator's objects, with any fields.
+fn define(release: &Release<'_>, group: &str, kind: &str) -> Result<()> {
+    let plural = kind.to_lowercase() + "s";
+    let schema = json!({ "openAPIV3Schema": { "type": "object", "x-kubernetes-preserve-unknown-fields": true } });
+    let definition = json!({
+        "apiVersion": "apiextensions.k8s.io/v1",
+        "kind": "CustomResourceDefinition",
+        "metadata": { "name": format!("{plural}.{group}") },
+        "spec": {
+            "group": group,
+            "scope": "Namespaced",
+            "names": { "kind": kind, "plural": plural },
+            "versions": [{ "name": "v1", "served": true, "storage": true, "schema": schema }],
+        },
+    });
+    release.api.write("definition.json", &definition.to_string())?;
+    release.api.kubectl("create -f definition.json")?;
+    wait_for(kind, || release.api.kubectl(&format!("get {plural}"))).map(drop)
+}
+
+/// Does what cert-manager would do with the release's Certificate.
+fn issue_certificate(release: &Release<'_>) -> Result<()> {
+    let spec = wait_for("the Certificate", || release.api.kubectl("get certificate shop -o jsonpath={.spec}"))?;
+    let spec: Value = serde_json::from_str(&spec)?;
+    let names = Vec::from_iter(items(&spec["dnsNames"]).iter().map(text)).join(",DNS:");
+    release.run(&format!(
+        "{NEW_CERTIFICATE} -CA ca.crt -CAkey ca.key -keyout tls.key -out tls.crt -subj /OU={}/CN={} \
+         -addext basicConstraints=CA:false -addext subjectAltName=DNS:{names}",
+        text(&spec["subject"]["organizationalUnits"][0]),
+        text(&spec["commonName"]),
+    ))?;
+    apply_secret(release, &format!("generic {} --from-file=tls.key,tls.crt,ca.crt", text(&spec["secretName"])))
+}
