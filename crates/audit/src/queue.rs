@@ -10,6 +10,8 @@ const WINDOW: Duration = Duration::from_secs(60);
 /// Lines of one rate-limited kind in a window.
 const MAX_LINES: u32 = 300;
 const MAX_LINES_PER_CLIENT: u32 = 30;
+/// Changes of unknown outcome matter more. They need a limit too, because any client can choose a timeout of 0.
+const UNKNOWN_FACTOR: u32 = 10;
 
 /// Each kind of line has its own limits, so that a flood of one hides no other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,7 +37,7 @@ impl Kind {
     }
 
     pub(crate) fn is_rate_limited(self) -> bool {
-        !matches!(self, Self::Change | Self::UnknownChange)
+        self != Self::Change
     }
 
     /// The size of the queue from which a line is omitted. A client without rights can cause all kinds but the first.
@@ -47,7 +49,7 @@ impl Kind {
 struct Window {
     end: Instant,
     lines: u32,
-    /// Has only clients with a line, so [`MAX_LINES`] bounds it.
+    /// Has only clients with a line, so the limit on lines bounds it.
     by_client: BTreeMap<u64, u32>,
 }
 
@@ -74,7 +76,9 @@ impl Queue {
         self.windows.retain(|_, window| now < window.end);
         let empty = Window { end: now + WINDOW, lines: 0, by_client: BTreeMap::new() };
         let window = self.windows.entry(kind).or_insert(empty);
-        if window.lines == MAX_LINES || window.by_client.get(&client) == Some(&MAX_LINES_PER_CLIENT) {
+        let factor = if kind == Kind::UnknownChange { UNKNOWN_FACTOR } else { 1 };
+        if window.lines == MAX_LINES * factor || window.by_client.get(&client) == Some(&(MAX_LINES_PER_CLIENT * factor))
+        {
             return false;
         }
         window.lines += 1;

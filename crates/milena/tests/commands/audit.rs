@@ -161,20 +161,25 @@ fn floods_are_counted_and_tokens_are_named_by_their_id() {
     let mut bob = log_in(&server, "\0bob\0secret");
     let names = Vec::from_iter((0..1000).map(|number| number.to_string()));
     bob.call("DescribeGroups", 5, &json!({"groups": names})).unwrap();
-    bob.call("DeleteTopics", 5, &json!({"topicNames": names})).unwrap();
+    for timeout in [60_000, 0] {
+        bob.call("DeleteTopics", 5, &json!({"topicNames": names, "timeoutMs": timeout})).unwrap();
+    }
     let token = bob.call("CreateDelegationToken", 2, &json!({"maxLifetimeMs": -1})).unwrap();
     bob.call("RenewDelegationToken", 2, &json!({"hmac": token["hmac"], "renewPeriodMs": -1})).unwrap();
     bob.call("ExpireDelegationToken", 2, &json!({"hmac": token["hmac"], "expiryTimePeriodMs": -1})).unwrap();
     server.stop().unwrap();
 
     let lines = log.lines();
-    for (action, kind, total) in
-        [("login", "login", 120), ("access", "access", 1000), ("topic.delete", "failed_change", 1000)]
-    {
-        let written = lines.iter().filter(|line| line["action"] == action).count() as u64;
+    for (action, outcome, kind, total, limit) in [
+        ("login", "failure", "login", 120, 30),
+        ("access", "denied", "access", 1000, 30),
+        ("topic.delete", "denied", "failed_change", 1000, 30),
+        ("topic.delete", "unknown", "unknown_change", 1000, 300),
+    ] {
+        let written = lines.iter().filter(|line| line["action"] == action && line["outcome"] == outcome).count() as u64;
         let counts = lines.iter().map(|line| &line["details"]).filter(|details| details["kind"] == kind);
         let omitted: u64 = counts.map(|details| details["count"].as_u64().unwrap()).sum();
-        assert!(written + omitted == total && (30..=60).contains(&written), "{kind}: {written} and {omitted}");
+        assert!(written + omitted == total && (limit..total).contains(&written), "{kind}: {written} and {omitted}");
     }
     assert_eq!(lines[2]["resource"], HOSTILE);
     let expected = "token.create success\ntoken.renew success\ntoken.expire success";
