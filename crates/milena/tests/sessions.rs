@@ -100,6 +100,12 @@ fn unmeasured(text: &str) -> Vec<&str> {
     words.map(|(index, word)| if index > 0 && word.parse::<f64>().is_ok() { "N" } else { word }).collect()
 }
 
+/// The words of a plan without the brokers' sizes, which depend on how the records were batched.
+fn without_sizes(text: &str) -> Vec<String> {
+    let size = regex_lite::Regex::new(r"[\d.]+ [KMG]iB").expect("a valid regex");
+    size.replace_all(text, "SIZE").split_whitespace().map(str::to_owned).collect()
+}
+
 /// Records that the sessions look at.
 fn prepare(server: &Server) {
     let mut client = server.client().expect("a connection");
@@ -133,7 +139,8 @@ fn the_cli_page_shows_the_real_console_output() {
         }
         let got = run(&server, command);
         // What differs only in ids, or in what was measured, stays as it is.
-        let differs_only_in_figures = command.starts_with("milena perf ") && unmeasured(&got) == unmeasured(&shown);
+        let differs_only_in_figures = command.starts_with("milena perf ") && unmeasured(&got) == unmeasured(&shown)
+            || command == "milena cluster rebalance" && without_sizes(&got) == without_sizes(&shown);
         actual += if differs_only_in_figures || plain(&got) == plain(&shown) { &shown } else { &got };
     }
     if std::env::var_os("UPDATE_SESSIONS").is_some() {

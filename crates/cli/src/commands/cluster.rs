@@ -47,7 +47,7 @@ enum Command {
     Recover(recover::Arguments),
     /// Restores another cluster's topics, offsets, ACLs and quotas from tiered storage; a dry run unless --execute.
     Restore(restore::Arguments),
-    /// Spreads replicas and leaders evenly over racks and brokers; a dry run unless --execute.
+    /// Spreads replicas and leaders evenly over racks and brokers, by count or by bytes; a dry run unless --execute.
     Rebalance(rebalance::Arguments),
     /// Moves all replicas off a node and removes it from the cluster; a dry run unless --execute.
     Decommission(decommission::Arguments),

@@ -26,6 +26,8 @@ fn health_and_doctor_follow_the_loss_and_the_return_of_a_node() {
     let problems =
         "lagging: 3\n  fenced brokers: 3\n  offline partitions: single-0\n  under-replicated partitions: t-0\n";
     await_output(&server, "cluster health", 1, problems);
+    await_output(&server, "cluster rebalance --by bytes", 1, "the size of single-0 is unknown");
+    assert_eq!(run_json(&server, "cluster rebalance")["brokers"][2].get("bytes"), Some(&Value::Null));
     assert_output(&at(&cluster.address(3)), "cluster health", 3, "no connection");
     await_output(
         &server,
@@ -106,6 +108,24 @@ fn an_interrupted_rebalance_is_completed_by_the_next_which_removes_the_throttle(
     });
     await_output(&server, "cluster rebalance", 0, "the cluster is balanced");
     assert_eq!(run(&server, "consume t --from beginning -c 600"), records.repeat(3));
+}
+
+#[test]
+fn a_rebalance_by_bytes_evens_out_brokers_that_have_equal_counts() {
+    let cluster = Cluster::start(3);
+    let server = at(&cluster.address(1));
+    create_t(&server, "--replica-assignment 1,1,1,2,2,2,3,3,3", "");
+    // A batch of 1 KiB.
+    let record = format!("{}\n", "x".repeat(954));
+    (0..3).for_each(|partition| produce(&server, &format!("t -p {partition}"), &record));
+    await_output(&server, "cluster rebalance", 0, "the cluster is balanced");
+    await_output(&server, "cluster rebalance --by bytes", 0, "3.00 KiB   1.00 KiB");
+    let column = |plan: &Value, key: &str| [0, 1, 2].map(|row| plan["brokers"][row][key].as_i64().unwrap());
+    let plan = run_json(&server, "cluster rebalance --by bytes --execute");
+    assert_eq!([column(&plan, "bytes"), column(&plan, "new_bytes")], [[3072, 0, 0], [1024; 3]]);
+    assert_eq!(plan["bytes_to_copy"], 2048);
+    await_output(&server, "cluster rebalance --by bytes", 0, "the cluster is balanced");
+    assert_eq!(run(&server, "consume t --from beginning -c 3"), record.repeat(3));
 }
 
 #[test]

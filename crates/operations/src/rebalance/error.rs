@@ -19,6 +19,13 @@ pub enum MoveError {
     /// A partition needs more brokers.
     #[error(transparent)]
     TooFewBrokers(#[from] TooFewBrokers),
+    /// A plan by bytes lacks the sizes of these partitions.
+    #[error(
+        "cannot balance by bytes: the size of {} is unknown; wait until every partition has a leader that reports it, \
+         or balance by count",
+        abbreviate(.0)
+    )]
+    UnknownSizes(Vec<TopicPartition>),
     /// These partitions would move, and have no leader.
     #[error(
         "offline partitions cannot move: {}; start their brokers. If those are gone for good, \

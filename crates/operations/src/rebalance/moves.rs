@@ -7,7 +7,7 @@ use milena_client::Admin;
 use milena_client::admin::{Reassignment, TopicPartition};
 
 use super::error::MoveError;
-use super::plan::{Brokers, Goal, plan};
+use super::plan::{Brokers, Goal, Measure, Sizes, plan};
 use crate::cluster_state::ClusterState;
 use crate::recovery::Reports;
 use crate::throttle::Assignment;
@@ -26,8 +26,7 @@ pub struct Moves {
     pub elections: Vec<TopicPartition>,
     goal: Goal,
     brokers: Brokers,
-    /// The bytes of each partition's largest replica.
-    sizes: BTreeMap<TopicPartition, i64>,
+    sizes: Sizes,
 }
 
 /// The move of one partition.
@@ -63,9 +62,11 @@ pub struct BrokerLoad {
     pub replicas: usize,
     /// The number of preferred leaders.
     pub leaders: usize,
+    /// The size of the replicas, each taken as the largest of its partition. `None` if one is unknown.
+    pub bytes: Option<i64>,
 }
 
-const NO_LOAD: BrokerLoad = BrokerLoad { replicas: 0, leaders: 0 };
+const NO_LOAD: BrokerLoad = BrokerLoad { replicas: 0, leaders: 0, bytes: Some(0) };
 
 impl Moves {
     /// Describes the cluster. The result has no moves until [`plan`](Self::plan) adds them.
@@ -79,7 +80,7 @@ impl Moves {
         }
         let racks = state.brokers.iter().filter_map(|broker| Some((broker.id, broker.rack.clone()?))).collect();
         let mut brokers = Brokers { racks, ..Brokers::default() };
-        let mut sizes = BTreeMap::new();
+        let mut sizes = Sizes::new();
         for (broker, dirs) in admin.describe_log_dirs(&state.active_brokers()).await? {
             let failed = |error| MoveError::Step(format!("describing the log directories of broker {broker}"), error);
             for dir in dirs.map_err(failed)? {
@@ -89,6 +90,10 @@ impl Moves {
                     *size = replica.size.max(*size);
                 }
             }
+        }
+        // The replicas that an offline partition has left may be far behind.
+        for (name, _) in state.partitions().filter(|(_, it)| it.leader.is_none()) {
+            sizes.remove(&name);
         }
         let ids = state.brokers.iter().map(|it| it.id);
         brokers.unavailable = ids.filter(|id| !brokers.available.contains(id) && goal.drained() != Some(*id)).collect();
@@ -103,7 +108,13 @@ impl Moves {
 
     /// Plans for the goal. Changes nothing in the cluster.
     pub async fn plan(self, admin: &Admin) -> Result<Self, MoveError> {
-        let target = plan(&self.current, &self.brokers, self.goal)?;
+        if let Goal::Balance { by: Measure::Bytes, .. } = self.goal {
+            let unknown: Vec<_> = self.current.keys().filter(|name| !self.sizes.contains_key(name)).cloned().collect();
+            if !unknown.is_empty() {
+                return Err(MoveError::UnknownSizes(unknown));
+            }
+        }
+        let target = plan(&self.current, &self.brokers, self.goal, &self.sizes)?;
         self.with_target(admin, target).await
     }
 
@@ -169,10 +180,12 @@ impl Moves {
     fn loads(&self, changes: &Assignment) -> BTreeMap<i32, BrokerLoad> {
         let mut loads = BTreeMap::new();
         for (name, replicas) in &self.current {
+            let size = self.sizes.get(name);
             for (position, &broker) in changes.get(name).unwrap_or(replicas).iter().enumerate() {
                 let load = loads.entry(broker).or_insert(NO_LOAD);
                 load.replicas += 1;
                 load.leaders += usize::from(position == 0);
+                load.bytes = load.bytes.zip(size).map(|(sum, size)| sum.saturating_add(*size));
             }
         }
         loads

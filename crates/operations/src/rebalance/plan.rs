@@ -1,6 +1,8 @@
 //! Plans replica assignments. In order of priority, a plan spreads each partition evenly over the racks, evens out the
-//! brokers' replica counts, and evens out their preferred leaders. Among equal moves it picks one that spreads a topic.
+//! brokers' replica counts or bytes, and evens out their preferred leaders. Among equal moves it picks one that spreads a
+//! topic.
 
+mod bytes;
 mod leaders;
 #[cfg(test)]
 mod tests;
@@ -15,6 +17,9 @@ use crate::throttle::Assignment;
 /// How many partitions are compared for one move.
 const MAX_CANDIDATES: usize = 128;
 
+/// The bytes of each partition's largest replica.
+pub(super) type Sizes = BTreeMap<TopicPartition, i64>;
+
 /// The brokers of a cluster.
 #[derive(Debug, Default)]
 pub(super) struct Brokers {
@@ -26,6 +31,15 @@ pub(super) struct Brokers {
     pub racks: BTreeMap<i32, String>,
 }
 
+/// The load that a rebalance evens out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Measure {
+    /// The number of replicas.
+    Count,
+    /// The bytes on disk.
+    Bytes,
+}
+
 /// The purpose of a plan.
 #[derive(Debug, Clone, Copy)]
 pub enum Goal {
@@ -33,6 +47,8 @@ pub enum Goal {
     Balance {
         /// Partitions with fewer replicas get more.
         min_replicas: usize,
+        /// The load to even out.
+        by: Measure,
     },
     /// Moves the replicas of one broker and no others.
     Drain {
@@ -64,7 +80,12 @@ pub struct TooFewBrokers {
 }
 
 /// Returns the new replicas of the partitions that change.
-pub(super) fn plan(current: &Assignment, brokers: &Brokers, goal: Goal) -> Result<Assignment, TooFewBrokers> {
+pub(super) fn plan(
+    current: &Assignment,
+    brokers: &Brokers,
+    goal: Goal,
+    sizes: &Sizes,
+) -> Result<Assignment, TooFewBrokers> {
     let mut planner = Planner::new(current, brokers, goal);
     for index in 0..planner.partitions.len() {
         planner.fill(index)?;
@@ -72,7 +93,10 @@ pub(super) fn plan(current: &Assignment, brokers: &Brokers, goal: Goal) -> Resul
             planner.relocate(index, from, to);
         }
     }
-    while planner.balance() {}
+    match goal {
+        Goal::Balance { by: Measure::Bytes, .. } => bytes::balance(&mut planner.partitions, brokers, sizes),
+        _ => while planner.balance() {},
+    }
     let Planner { mut partitions, available, .. } = planner;
     leaders::balance(&mut partitions, &available, goal);
     Ok(partitions.into_iter().filter(Partition::is_changed).map(|it| (it.name.clone(), it.replicas)).collect())
@@ -91,7 +115,7 @@ impl Partition<'_> {
     }
 }
 
-/// Counts replicas or leaders by broker.
+/// Counts replicas, leaders or bytes by broker.
 #[derive(Default)]
 struct Load {
     total: BTreeMap<i32, i64>,
@@ -119,7 +143,7 @@ impl Load {
 
     fn ascending(&self, brokers: &BTreeSet<i32>) -> Vec<i32> {
         let mut sorted: Vec<i32> = brokers.iter().copied().collect();
-        sorted.sort_by_key(|&broker| self.of(broker));
+        sorted.sort_by_cached_key(|&broker| self.of(broker));
         sorted
     }
 }
@@ -175,7 +199,7 @@ impl<'a> Planner<'a> {
         partition.replicas.push(broker);
         self.load.add(partition.topic, broker, 1);
         let has_data = partition.original.contains(&broker);
-        if !has_data || matches!(self.goal, Goal::Balance { .. }) {
+        if !has_data || matches!(self.goal, Goal::Balance { by: Measure::Count, .. }) {
             self.movable.entry(broker).or_default().insert((has_data, index));
         }
     }
@@ -206,7 +230,7 @@ impl<'a> Planner<'a> {
     fn fill(&mut self, index: usize) -> Result<(), TooFewBrokers> {
         let Partition { name, original, .. } = self.partitions[index];
         let (needed, may_reduce) = match self.goal {
-            Goal::Balance { min_replicas } => (original.len().max(min_replicas), false),
+            Goal::Balance { min_replicas, .. } => (original.len().max(min_replicas), false),
             Goal::Drain { may_reduce, .. } => (original.len(), may_reduce),
         };
         let unavailable = self.unavailable.iter().copied().find(|id| !original.contains(id));
@@ -226,7 +250,8 @@ impl<'a> Planner<'a> {
             return None;
         }
         let sources = self.partitions[index].replicas.iter().copied().filter(|id| self.available.contains(id));
-        let from = sources.max_by_key(|&id| (self.in_rack(index, id), self.load.of(id)))?;
+        let crowded = sources.filter(|&id| self.in_rack(index, id) > 1);
+        let from = crowded.max_by_key(|&id| (self.in_rack(index, id), self.load.of(id)))?;
         let to = self.destination(index)?;
         (self.in_rack(index, to) + 1 < self.in_rack(index, from)).then_some((from, to))
     }

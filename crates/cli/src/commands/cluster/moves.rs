@@ -57,7 +57,8 @@ pub(crate) fn value(moves: &Moves, executed: bool) -> Value {
 }
 
 fn partitions(moves: &Moves, limit: usize) -> Table {
-    let mut table = Table::new(["topic", "partition", "replicas", "new_replicas", "bytes"]);
+    let mut table =
+        Table::new(["topic", "partition", "replicas", "new_replicas", "bytes"]).with_byte_columns(&["bytes"]);
     for PartitionChange { name, old, new, bytes, .. } in moves.partitions().into_iter().take(limit) {
         table.row([json!(&*name.topic), json!(name.partition), json!(old), json!(new), json!(bytes)]);
     }
@@ -65,10 +66,11 @@ fn partitions(moves: &Moves, limit: usize) -> Table {
 }
 
 fn brokers(moves: &Moves) -> Table {
-    let mut table = Table::new(["broker", "rack", "replicas", "new_replicas", "leaders", "new_leaders"]);
+    let columns = ["broker", "rack", "replicas", "new_replicas", "leaders", "new_leaders", "bytes", "new_bytes"];
+    let mut table = Table::new(columns).with_byte_columns(&["bytes", "new_bytes"]);
     for BrokerChange { id, rack, old, new } in moves.brokers() {
         let counts = [old.replicas, new.replicas, old.leaders, new.leaders].map(Value::from);
-        table.row([&[json!(id), json!(rack)][..], &counts].concat());
+        table.row([&[json!(id), json!(rack)][..], &counts, &[json!(old.bytes), json!(new.bytes)]].concat());
     }
     table
 }

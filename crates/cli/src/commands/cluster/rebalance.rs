@@ -3,8 +3,9 @@
 use std::process::ExitCode;
 
 use anyhow::Result;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use milena_client::Admin;
-use milena_operations::rebalance::Goal;
+use milena_operations::rebalance::{Goal, Measure};
 
 use super::execute::{DRY_RUN, Execution};
 use super::moves;
@@ -14,6 +15,9 @@ use crate::output::{Output, warn};
 #[derive(clap::Args)]
 #[group(skip)]
 pub(crate) struct Arguments {
+    /// The load to even out: the number of replicas, or their bytes on disk.
+    #[arg(long, value_name = "LOAD", default_value = "count", value_parser = measure())]
+    by: Measure,
     /// Adds replicas to every partition that has fewer, including those of internal topics.
     #[arg(long, short, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
     replication_factor: Option<u16>,
@@ -21,10 +25,16 @@ pub(crate) struct Arguments {
     execution: Execution,
 }
 
+fn measure() -> impl TypedValueParser<Value = Measure> {
+    PossibleValuesParser::new(["count", "bytes"])
+        .map(|name| if name == "bytes" { Measure::Bytes } else { Measure::Count })
+}
+
 /// Prints the plan, and applies it on request.
 pub(crate) async fn run(arguments: &Arguments, admin: &Admin, output: Output) -> Result<ExitCode> {
-    let Arguments { replication_factor, execution } = arguments;
-    let moves = moves::plan(admin, Goal::Balance { min_replicas: replication_factor.unwrap_or(1).into() }).await?;
+    let Arguments { by, replication_factor, execution } = arguments;
+    let goal = Goal::Balance { min_replicas: replication_factor.unwrap_or(1).into(), by: *by };
+    let moves = moves::plan(admin, goal).await?;
     if replication_factor.is_some_and(|factor| moves.current.values().any(|ids| ids.len() > usize::from(factor))) {
         warn("--replication-factor never removes replicas: partitions that have more keep them");
     }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Goal, Load, MAX_CANDIDATES, Partition};
+use super::{Goal, Load, MAX_CANDIDATES, Measure, Partition};
 
 /// Reorders replicas. A drain reorders only the partitions that it changes anyway.
 pub(super) fn balance(partitions: &mut [Partition<'_>], available: &BTreeSet<i32>, goal: Goal) {
@@ -16,6 +16,12 @@ pub(super) fn balance(partitions: &mut [Partition<'_>], available: &BTreeSet<i32
             graph.insert(index, partition);
         } else {
             graph.load.add(partition.topic, leader, 1);
+        }
+    }
+    // A broker with few large replicas must not lead them all, so only its leaders beyond its share count.
+    if let Goal::Balance { by: Measure::Bytes, .. } = goal {
+        for (broker, share) in shares(partitions) {
+            *graph.load.total.entry(broker).or_default() -= share.round() as i64;
         }
     }
     while let Some(path) = graph.load.ascending(available).into_iter().rev().find_map(|id| graph.path(id, available)) {
@@ -29,6 +35,15 @@ pub(super) fn balance(partitions: &mut [Partition<'_>], available: &BTreeSet<i32
             graph.insert(index, partition);
         }
     }
+}
+
+/// The number of partitions that each broker would lead on average, if every replica were equally likely to.
+fn shares(partitions: &[Partition<'_>]) -> BTreeMap<i32, f64> {
+    let mut shares = BTreeMap::new();
+    for Partition { replicas, .. } in partitions {
+        replicas.iter().for_each(|&broker| *shares.entry(broker).or_default() += 1.0 / replicas.len() as f64);
+    }
+    shares
 }
 
 #[derive(Default)]

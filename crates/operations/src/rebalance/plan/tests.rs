@@ -1,6 +1,8 @@
+mod bytes;
+
 use super::*;
 
-const BALANCE: Goal = Goal::Balance { min_replicas: 1 };
+const BALANCE: Goal = Goal::Balance { min_replicas: 1, by: Measure::Count };
 const SEEDS: u64 = 300;
 
 /// A cluster with one replication factor, at least one spare broker, and replicas crowded on the low ids.
@@ -23,7 +25,11 @@ fn random_cluster(seed: u64, with_racks: bool) -> (Assignment, Brokers) {
 }
 
 fn apply(current: &Assignment, brokers: &Brokers, goal: Goal) -> Assignment {
-    let after: Assignment = current.clone().into_iter().chain(plan(current, brokers, goal).unwrap()).collect();
+    apply_with_sizes(current, brokers, goal, &Sizes::new())
+}
+
+fn apply_with_sizes(current: &Assignment, brokers: &Brokers, goal: Goal, sizes: &Sizes) -> Assignment {
+    let after: Assignment = current.clone().into_iter().chain(plan(current, brokers, goal, sizes).unwrap()).collect();
     assert!(after.values().all(|replicas| BTreeSet::from_iter(replicas).len() == replicas.len()), "{after:?}");
     after
 }
@@ -48,6 +54,14 @@ fn rack_count<'a>(brokers: &Brokers, ids: impl IntoIterator<Item = &'a i32>) -> 
     ids.into_iter().map(|id| brokers.racks.get(id)).collect::<BTreeSet<_>>().len()
 }
 
+fn assert_spans_racks(seed: u64, before: &Assignment, after: &Assignment, brokers: &Brokers, min_replicas: usize) {
+    for (name, replicas) in after {
+        assert_eq!(replicas.len(), before[name].len().max(min_replicas), "seed {seed}");
+        let possible = replicas.len().min(rack_count(brokers, &brokers.available));
+        assert_eq!(rack_count(brokers, replicas), possible, "seed {seed}");
+    }
+}
+
 #[test]
 fn without_racks_replicas_and_leaders_become_even_with_the_fewest_copies() {
     for seed in 0..SEEDS {
@@ -65,17 +79,13 @@ fn partitions_span_the_racks_whose_brokers_become_even_and_a_second_plan_is_empt
     for seed in 0..SEEDS {
         let (before, brokers) = random_cluster(seed, true);
         let min_replicas = (1 + seed as usize % 4).min(brokers.available.len());
-        let after = apply(&before, &brokers, Goal::Balance { min_replicas });
-        for (name, replicas) in &after {
-            assert_eq!(replicas.len(), before[name].len().max(min_replicas), "seed {seed}");
-            let possible = replicas.len().min(rack_count(&brokers, &brokers.available));
-            assert_eq!(rack_count(&brokers, replicas), possible, "seed {seed}");
-        }
+        let after = apply(&before, &brokers, Goal::Balance { min_replicas, by: Measure::Count });
+        assert_spans_racks(seed, &before, &after, &brokers, min_replicas);
         for rack in brokers.racks.values() {
             let ids = brokers.available.iter().copied().filter(|id| brokers.racks[id] == *rack);
             assert!(is_even(&counts(&after, ids, usize::MAX)), "seed {seed}");
         }
-        assert_eq!(plan(&after, &brokers, BALANCE).unwrap(), Assignment::new(), "seed {seed}");
+        assert_eq!(plan(&after, &brokers, BALANCE, &Sizes::new()).unwrap(), Assignment::new(), "seed {seed}");
     }
 }
 
@@ -111,7 +121,7 @@ fn growing_from_one_broker_spreads_the_leaders_of_each_topic() {
     let before: Assignment = names.map(|name| (name, vec![1])).collect();
     let brokers = Brokers { available: [1, 2, 3].into(), ..Brokers::default() };
     for min_replicas in [1, 3] {
-        let after = apply(&before, &brokers, Goal::Balance { min_replicas });
+        let after = apply(&before, &brokers, Goal::Balance { min_replicas, by: Measure::Count });
         for (topic, count) in topics {
             let of_topic = after.clone().into_iter().filter(|(name, _)| &*name.topic == topic).collect();
             assert_eq!(counts(&of_topic, 1..=3, 1), [count as usize / 3; 3], "{topic}, {min_replicas} replicas");
@@ -124,7 +134,7 @@ fn a_replica_is_dropped_only_on_request_and_never_the_last() {
     let drain = |replicas: &[i32], may_reduce| {
         let brokers = Brokers { available: replicas.iter().copied().collect(), ..Brokers::default() };
         let current = Assignment::from([(TopicPartition::new("t", 0), replicas.to_vec())]);
-        plan(&current, &brokers, Goal::Drain { broker: 1, may_reduce }).ok()?.into_values().next()
+        plan(&current, &brokers, Goal::Drain { broker: 1, may_reduce }, &Sizes::new()).ok()?.into_values().next()
     };
     assert_eq!([drain(&[1, 2], false), drain(&[1, 2], true), drain(&[1], true)], [None, Some(vec![2]), None]);
 }
@@ -133,7 +143,8 @@ fn a_replica_is_dropped_only_on_request_and_never_the_last() {
 fn a_replica_is_not_dropped_while_an_unavailable_broker_lacks_it() {
     let brokers = Brokers { available: [1, 2].into(), unavailable: [3].into(), ..Brokers::default() };
     let drain = |replicas: Vec<i32>| {
-        plan(&[(TopicPartition::new("t", 0), replicas)].into(), &brokers, Goal::Drain { broker: 1, may_reduce: true })
+        let current = Assignment::from([(TopicPartition::new("t", 0), replicas)]);
+        plan(&current, &brokers, Goal::Drain { broker: 1, may_reduce: true }, &Sizes::new())
     };
     assert!(drain(vec![1, 2]).unwrap_err().to_string().ends_with("while broker 3 is fenced or cordoned"));
     assert_eq!(drain(vec![1, 2, 3]).unwrap().into_values().next().unwrap().len(), 2);
