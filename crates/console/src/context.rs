@@ -37,7 +37,8 @@ const SECTIONS: [(&str, &str, char); 10] = [
 ];
 
 /// The values of `done`, which confirms a change after a redirect. A link cannot inject other text.
-const CONFIRMATIONS: [&str; 6] = ["Aborted", "Created", "Deleted", "Saved", "Produced", "Offsets reset"];
+const CONFIRMATIONS: &[&str] =
+    &["Aborted", "Created", "Deleted", "Saved", "Produced", "Offsets reset", "Emptied", "Partitions added"];
 
 pub(crate) struct Context {
     pub(crate) options: Arc<Options>,

@@ -13,6 +13,7 @@ pub(crate) mod reassignments;
 pub(crate) mod record;
 pub(crate) mod reset;
 pub(crate) mod schemas;
+pub(crate) mod topic_changes;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 pub(crate) mod users;

@@ -14,7 +14,7 @@ use crate::guard;
 use crate::options::Options;
 use crate::pages::{
     acls, configs, groups, login, messages, overview, partition, produce, quotas, reassignments, record, reset,
-    schemas, topics, transactions, users,
+    schemas, topic_changes, topics, transactions, users,
 };
 use crate::params::Params;
 use crate::place::Place;
@@ -42,6 +42,7 @@ static ROUTES: &[Route] = routes! {
     "Doctor": GET "/doctor" => overview::doctor;
     "Topics":
         GET "/topics" => topics::list, POST "/topics" => topics::create, POST "/topics/delete" => topics::delete,
+        POST "/topics/empty" => topic_changes::empty, POST "/partitions" => topic_changes::add_partitions,
         GET "/partitions" => topics::partitions, GET "/partition" => partition::show,
         GET "/configs" => configs::list, POST "/configs" => configs::alter,
         GET "/messages" => messages::list, GET "/export" => messages::export,

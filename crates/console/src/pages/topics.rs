@@ -22,7 +22,7 @@ use crate::history::Sample;
 use crate::params::trim;
 use crate::status::Status;
 
-const METADATA_RETRY: Duration = Duration::from_millis(50);
+pub(super) const METADATA_RETRY: Duration = Duration::from_millis(50);
 
 #[derive(Template)]
 #[template(path = "topics.html")]

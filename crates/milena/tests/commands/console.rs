@@ -3,6 +3,7 @@
 mod access;
 mod audit;
 mod browser;
+mod chores;
 mod nginx;
 mod outages;
 mod pages;
@@ -64,4 +65,5 @@ fn the_console_works_with_apache_kafka() {
     pages::users_and_quotas(&site);
     records::paging(&server, &site);
     records::transactions(&server, &site);
+    chores::on_one_broker(&server, &site);
 }

@@ -44,6 +44,7 @@ fn a_visitor_has_the_rights_of_the_logged_in_user() {
     {
         bob.get(&format!("{path}&partition=0&offset=0")).assert(403, "AUTHORIZATION_FAILED");
     }
+    bob.post("/topics/empty", "topic=listed&confirm=listed").assert(403, "AUTHORIZATION_FAILED");
     bob.post("/topics/delete", "topic=listed&confirm=listed").assert(403, "AUTHORIZATION_FAILED");
     admin
         .request("POST", "/topics", &[], &format!("topic=x&csrf={}", bob.token("/topics")))

@@ -87,6 +87,10 @@ pub(super) fn groups(server: &Server, site: &Site) {
     consumer.signal(Signal::TERM).unwrap();
     site.expect("/groups", "Empty a b 0");
     site.post("/topics/delete", "topic=__consumer_offsets&confirm=__consumer_offsets").assert(400, "--internal");
+    for path in ["/topics/empty", "/partitions"] {
+        site.post(path, "topic=__consumer_offsets&confirm=__consumer_offsets&partitions=99")
+            .assert(400, "internal topic");
+    }
 
     let preview = site.get(&format!("/reset?{id}&topic=a&topic=b&to=-2")).assert(200, "a-0 5 3 replays 2 b-0 5 3");
     site.get(&format!("/group?{id}")).assert(200, "a-0 – 5 5 0");
@@ -136,6 +140,7 @@ fn a_stalled_reassignment_and_an_offline_partition_are_shown() {
     site.expect("/", "1 offline");
     site.expect("/topics", "g 1 Tail").assert(200, "offsets of 1 of 1 groups are unavailable");
     site.expect("/messages?topic=t", "offline partitions are missing").assert(200, "kept");
+    site.post("/topics/empty", "topic=t&confirm=t").assert(400, "partitions are offline: t-1");
     site.get("/export?topic=t").assert(400, "t-1 is offline");
     cluster.node_mut(2).start().unwrap();
     site.expect("/reassignments", "No partition is moving");
