@@ -1,6 +1,6 @@
 //! Resets a group's offsets. The preview's form holds the new offsets, so exactly those are committed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
 use milena_client::TopicPartition;
@@ -16,12 +16,18 @@ use crate::error::{PageError, Result};
 use crate::figures::Figure;
 use crate::params::position;
 
+/// Starts the name of a field with one partition's position, such as `to:orders:0`.
+const PARTITION_FIELD: &str = "to:";
+
 #[derive(Template)]
 #[template(path = "reset.html")]
 struct ResetPage<'a> {
     cx: &'a Context,
     group: &'a GroupDescription,
     topics: BTreeSet<&'a str>,
+    /// The partitions of those topics, each with its own position or an empty text.
+    partitions: BTreeMap<TopicPartition, &'a str>,
+    is_by_partition: bool,
     plan: Option<Result<Vec<OffsetChange>>>,
 }
 
@@ -45,31 +51,62 @@ impl OffsetChange {
 pub(crate) async fn preview(cx: &Context) -> Result<Response> {
     let group = named_group(cx).await?;
     let committed = groups::committed(cx.admin(), &group.id, group.kind).await?;
-    let topics = committed.keys().map(|it| &*it.topic).chain(cx.params.all("topic")).collect();
-    let plan = match cx.params.get("to") {
-        Some(to) => Some(plan(cx, &committed, to).await),
-        None => None,
-    };
-    cx.page("Reset offsets", &ResetPage { cx, group: &group, topics, plan })
+    let topics: BTreeSet<_> = committed.keys().map(|it| &*it.topic).chain(cx.params.all("topic")).collect();
+    let mut partitions = own_positions(cx)?;
+    let is_by_partition = !partitions.is_empty();
+    let is_submitted = is_by_partition || cx.params.has("to") || cx.params.has("topic");
+    let plan = if is_submitted { Some(plan(cx, &committed, partitions.clone()).await) } else { None };
+    for topic in cx.cluster().topics().await?.iter().filter(|it| topics.contains(&*it.name)) {
+        for partition in &topic.partitions {
+            partitions.entry(TopicPartition::new(&*topic.name, partition.index)).or_default();
+        }
+    }
+    cx.page("Reset offsets", &ResetPage { cx, group: &group, topics, partitions, is_by_partition, plan })
 }
 
-async fn plan(cx: &Context, committed: &PerPartition, to: &str) -> Result<Vec<OffsetChange>> {
-    let target = match to.parse() {
-        Ok(shift) if to.starts_with(['+', '-']) => ResetTarget::Shift(shift),
-        _ => position(to)?.into(),
+fn own_positions(cx: &Context) -> Result<BTreeMap<TopicPartition, &str>> {
+    let fields = cx.params.pairs().filter_map(|(name, to)| Some((name.strip_prefix(PARTITION_FIELD)?, to)));
+    let invalid = |name| PageError::invalid(format!("`{name}` is not topic:partition."));
+    fields.map(|(name, to)| Ok((parse_partition(name).ok_or_else(|| invalid(name))?, to))).collect()
+}
+
+/// Plans the partitions' own `positions`, and the common one for the other partitions of the selected topics.
+async fn plan<'a>(
+    cx: &'a Context,
+    committed: &PerPartition,
+    mut positions: BTreeMap<TopicPartition, &'a str>,
+) -> Result<Vec<OffsetChange>> {
+    let topic = async |name: &str| {
+        cx.client().topic(name, false).await.map_err(|error| PageError::invalid(format!("{name}: {error}")))
     };
-    let mut partitions = Vec::new();
-    for name in cx.params.all("topic").collect::<BTreeSet<_>>() {
-        let topic =
-            cx.client().topic(name, false).await.map_err(|error| PageError::invalid(format!("{name}: {error}")))?;
-        partitions.extend(topic.partitions.iter().map(|it| TopicPartition::new(name, it.index)));
+    for name in positions.keys() {
+        if topic(&name.topic).await?.partition(name.partition).is_none() {
+            return Err(PageError::invalid(format!("There is no partition {name}.")));
+        }
     }
-    if partitions.is_empty() {
-        return Err(PageError::invalid("Select at least one topic."));
+    if let Some(to) = cx.params.get("to") {
+        for name in cx.params.all("topic").collect::<BTreeSet<_>>() {
+            for partition in &topic(name).await?.partitions {
+                positions.entry(TopicPartition::new(name, partition.index)).or_insert(to);
+            }
+        }
     }
-    let planned = reset::plan(cx.admin(), committed, partitions, &target).await.map_err(PageError::invalid)?;
+    if positions.is_empty() {
+        return Err(PageError::invalid("Select at least one topic and a position, or enter a partition's position."));
+    }
+    let mut by_position = BTreeMap::<&str, Vec<_>>::new();
+    positions.into_iter().for_each(|(partition, to)| by_position.entry(to).or_default().push(partition));
+    let mut offsets = PerPartition::new();
+    for (to, partitions) in by_position {
+        let target = match to.parse() {
+            Ok(shift) if to.starts_with(['+', '-']) => ResetTarget::Shift(shift),
+            _ => position(to)?.into(),
+        };
+        let planned = reset::plan(cx.admin(), committed, partitions, &target).await.map_err(PageError::invalid)?;
+        offsets.extend(planned.offsets);
+    }
     let change = |(partition, new)| OffsetChange { current: committed.get(&partition).copied(), partition, new };
-    Ok(planned.offsets.into_iter().map(change).collect())
+    Ok(offsets.into_iter().map(change).collect())
 }
 
 pub(crate) async fn apply(cx: &Context) -> Result<Response> {
@@ -77,8 +114,10 @@ pub(crate) async fn apply(cx: &Context) -> Result<Response> {
     if !group.members.is_empty() {
         return Err(PageError::invalid("The group has members. Stop them before you reset its offsets."));
     }
-    let offsets =
-        cx.params.all("offset").map(parse_offset).collect::<Option<PerPartition>>().filter(|it| !it.is_empty());
+    if !cx.params.has("offset") {
+        return Err(PageError::invalid("Select at least one partition."));
+    }
+    let offsets = cx.params.all("offset").map(parse_offset).collect::<Option<PerPartition>>();
     let offsets = offsets.ok_or_else(|| PageError::invalid("Each field `offset` must be topic:partition:offset."))?;
     let outcomes = groups::alter_offsets(cx.admin(), &group.id, group.kind, &offsets).await?;
     let failed: Vec<_> =
@@ -91,7 +130,11 @@ pub(crate) async fn apply(cx: &Context) -> Result<Response> {
 }
 
 fn parse_offset(field: &str) -> Option<(TopicPartition, i64)> {
-    let (topic, numbers) = field.split_once(':')?;
-    let (partition, offset) = numbers.split_once(':')?;
-    Some((TopicPartition::new(topic, partition.parse().ok()?), offset.parse().ok().filter(|offset| *offset >= 0)?))
+    let (partition, offset) = field.rsplit_once(':')?;
+    Some((parse_partition(partition)?, offset.parse().ok().filter(|offset| *offset >= 0)?))
+}
+
+fn parse_partition(text: &str) -> Option<TopicPartition> {
+    let (topic, partition) = text.split_once(':')?;
+    Some(TopicPartition::new(topic, partition.parse().ok()?))
 }

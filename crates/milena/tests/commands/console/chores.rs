@@ -10,6 +10,7 @@ fn daily_changes_are_made_on_one_broker() {
 
 pub(super) fn on_one_broker(server: &Server, site: &Site) {
     grow_and_empty(server, site);
+    reset_by_partition(server, site);
 }
 
 fn grow_and_empty(server: &Server, site: &Site) {
@@ -28,4 +29,20 @@ fn grow_and_empty(server: &Server, site: &Site) {
     produce(server, "jobs -p 1", "4\n");
     site.expect("/partitions?topic=jobs", "Records 4");
     site.expect(&site.submit("/topics/empty", "topic=jobs&confirm=jobs"), "Records 0").assert(200, "jobs-0 1 1 1 3 3");
+}
+
+fn reset_by_partition(server: &Server, site: &Site) {
+    site.submit("/topics", "topic=r&partitions=3");
+    (0..3).for_each(|partition| produce(server, &format!("r -p {partition}"), "1\n2\n3\n4\n5\n"));
+    run(server, "group reset readers --topic r --to-latest --execute");
+    let preview = |fields: &str| site.get(&format!("/reset?id=readers&topic=r&{fields}"));
+    let offsets = |fields| preview(fields).between("name=\"offset\" value=\"", "\"");
+    assert_eq!(site.get("/reset?id=readers").between("name=\"to:", "\""), ["r:0", "r:1", "r:2"]);
+    assert_eq!(offsets("to=earliest&to:r:1=-1&to:r:2=99"), ["r:0:0", "r:1:4", "r:2:5"]);
+    assert_eq!(offsets("to=&to:r:0=&to:r:1=2"), ["r:1:2"]);
+    preview("to:r:3=0").assert(200, "no partition r-3");
+    preview(&format!("to:r:0={}", site::encode(MARKUP))).assert(200, MARKUP);
+    preview("to:r=0").assert(400, "is not topic:partition");
+    site.post("/reset", "id=readers").assert(400, "Select at least one partition");
+    site.expect(&site.submit("/reset", "id=readers&offset=r:1:2"), "r-1 – 2 5 3").assert(200, "r-0 – 5 5 0");
 }
