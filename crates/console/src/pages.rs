@@ -1,6 +1,7 @@
 //! One file for each page or group of pages. The markup is in `templates/`.
 
 pub(crate) mod acls;
+pub(crate) mod broker;
 pub(crate) mod configs;
 pub(crate) mod groups;
 pub(crate) mod login;

@@ -13,7 +13,7 @@ use crate::error::{PageError, Result};
 use crate::guard;
 use crate::options::Options;
 use crate::pages::{
-    acls, configs, groups, login, messages, overview, partition, produce, quotas, reassignments, record, reset,
+    acls, broker, configs, groups, login, messages, overview, partition, produce, quotas, reassignments, record, reset,
     schemas, topic_changes, topics, transactions, users,
 };
 use crate::params::Params;
@@ -38,7 +38,7 @@ macro_rules! routes {
 
 /// Only a POST may change the cluster.
 static ROUTES: &[Route] = routes! {
-    "Overview": GET "/" => overview::show;
+    "Overview": GET "/" => overview::show, GET "/broker" => broker::show, POST "/broker" => broker::alter;
     "Doctor": GET "/doctor" => overview::doctor;
     "Topics":
         GET "/topics" => topics::list, POST "/topics" => topics::create, POST "/topics/delete" => topics::delete,

@@ -1,8 +1,8 @@
-//! A topic's configs.
+//! A topic's configs, and the table and the form that a broker's page shares.
 
 use askama::Template;
 use milena_client::Topic;
-use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource};
+use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ResourceType};
 use milena_http::Response;
 use milena_operations::units;
 
@@ -18,21 +18,32 @@ struct ConfigsPage<'a> {
     rows: Vec<ConfigRow>,
 }
 
-struct ConfigRow {
-    entry: ConfigEntry,
+pub(super) struct ConfigRow {
+    pub(super) entry: ConfigEntry,
+    pub(super) source: &'static str,
+    /// Whether the value is set on this topic or broker.
+    pub(super) is_override: bool,
 }
 
 impl ConfigRow {
-    fn is_override(&self) -> bool {
-        self.entry.source == ConfigSource::DynamicTopic
+    fn new(entry: ConfigEntry, kind: ResourceType) -> Self {
+        let (source, is_override) = match entry.source {
+            ConfigSource::Default => ("default", false),
+            ConfigSource::DynamicTopic => ("set on topic", true),
+            _ if kind == ResourceType::Topic => ("broker default", false),
+            ConfigSource::DynamicBroker => ("set on broker", true),
+            ConfigSource::DynamicDefaultBroker => ("cluster default", false),
+            _ => ("set at startup", false),
+        };
+        Self { entry, source, is_override }
     }
 
-    fn value(&self) -> &str {
+    pub(super) fn value(&self) -> &str {
         self.entry.value.as_deref().unwrap_or_default()
     }
 
     /// The value with its unit, if it is a time or a size.
-    fn readable(&self) -> String {
+    pub(super) fn readable(&self) -> String {
         match (self.value().parse::<i64>(), self.entry.name.rsplit('.').next()) {
             (Ok(i64::MAX), _) => "unlimited".to_owned(),
             (Ok(ms @ 1000..), Some("ms")) => ms.duration(),
@@ -43,23 +54,37 @@ impl ConfigRow {
 }
 
 pub(crate) async fn list(cx: &Context) -> Result<Response> {
-    let (topic, matches) = (cx.topic().await?, cx.search());
-    let entries = single(cx.admin().describe_configs(vec![ConfigResource::topic(&*topic.name)], false).await?)?;
-    let mut rows: Vec<_> =
-        entries.into_iter().filter(|it| matches(&it.name)).map(|entry| ConfigRow { entry }).collect();
-    rows.sort_unstable_by_key(|row| (!row.is_override(), row.entry.name.clone()));
+    let topic = cx.topic().await?;
+    let rows = rows(cx, ConfigResource::topic(&*topic.name)).await?;
     let page = ConfigsPage { cx, topic: &topic, rows };
     if cx.params.has("edit") { cx.page(&topic.name, &page) } else { cx.live_page(&topic.name, &page) }
 }
 
 pub(crate) async fn alter(cx: &Context) -> Result<Response> {
-    let (topic, name) = (cx.params.required("topic")?, cx.params.required("name")?);
+    let topic = cx.params.required("topic")?;
+    change(cx, ConfigResource::topic(topic)).await?;
+    redirect("/configs", &[("topic", topic), ("done", "Saved")])
+}
+
+/// The configs that match the search: first the overrides, and last the defaults.
+pub(super) async fn rows(cx: &Context, resource: ConfigResource) -> Result<Vec<ConfigRow>> {
+    let kind = resource.kind;
+    let matches = cx.search();
+    let entries = single(cx.admin().describe_configs(vec![resource], false).await?)?;
+    let mut rows: Vec<_> =
+        entries.into_iter().filter(|it| matches(&it.name)).map(|it| ConfigRow::new(it, kind)).collect();
+    rows.sort_by_cached_key(|row| (!row.is_override, row.entry.is_default(), row.entry.name.clone()));
+    Ok(rows)
+}
+
+/// Sets or deletes the config that the form names.
+pub(super) async fn change(cx: &Context, resource: ConfigResource) -> Result<()> {
+    let name = cx.params.required("name")?;
     let change = if cx.params.has("default") {
         ConfigChange::Delete(name.to_owned())
     } else {
         let value = units::config_value(name, cx.params.text("value")).map_err(PageError::invalid)?;
         ConfigChange::Set(name.to_owned(), value)
     };
-    single(cx.admin().alter_configs(vec![(ConfigResource::topic(topic), vec![change])], false).await?)?;
-    redirect("/configs", &[("topic", topic), ("done", "Saved")])
+    single(cx.admin().alter_configs(vec![(resource, vec![change])], false).await?)
 }

@@ -37,6 +37,7 @@ fn a_visitor_has_the_rights_of_the_logged_in_user() {
     let overview = bob.expect("/", "listed").text();
     assert!(!overview.contains("private") && !overview.contains("Bytes per second"), "{overview}");
     assert!(overview.contains("Controller quorum This needs the Describe permission on the cluster"), "{overview}");
+    bob.expect("/broker?id=1", "CLUSTER_AUTHORIZATION_FAILED");
     bob.expect("/doctor", "without the Describe permission on the cluster");
     bob.expect("/partition?topic=listed&partition=0", "00000000000000000000.log active 1 75 B");
     for path in

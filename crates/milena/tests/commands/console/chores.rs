@@ -11,6 +11,7 @@ fn daily_changes_are_made_on_one_broker() {
 pub(super) fn on_one_broker(server: &Server, site: &Site) {
     grow_and_empty(server, site);
     reset_by_partition(server, site);
+    broker(server, site);
 }
 
 fn grow_and_empty(server: &Server, site: &Site) {
@@ -45,4 +46,16 @@ fn reset_by_partition(server: &Server, site: &Site) {
     preview("to:r=0").assert(400, "is not topic:partition");
     site.post("/reset", "id=readers").assert(400, "Select at least one partition");
     site.expect(&site.submit("/reset", "id=readers&offset=r:1:2"), "r-1 – 2 5 3").assert(200, "r-0 – 5 5 0");
+}
+
+fn broker(server: &Server, site: &Site) {
+    assert!(site.get("/").body.contains("href=\"/broker?id=1\""));
+    site.expect("/broker?id=1", "Broker 1 active").assert(200, &format!("{} online", server.data_dir().display()));
+    site.expect("/broker?id=1&q=node.id", "node.id 1 set at startup");
+    site.expect("/broker?id=1&q=password", "ssl.key.password hidden");
+    site.expect(&site.submit("/broker", "id=1&name=message.max.bytes&value=3MiB"), "3145728 3 MiB set on broker");
+    site.submit("/broker", "id=1&name=message.max.bytes&default=1");
+    site.expect("/broker?id=1&q=message.max", "1 MiB default");
+    site.post("/broker", "id=1&name=node.id&value=2").assert(400, "node.id");
+    site.get("/broker?id=9").assert(404, "no broker 9");
 }
