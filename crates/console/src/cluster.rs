@@ -13,6 +13,7 @@ use milena_operations::groups::{self, PartitionLag};
 use milena_operations::{is_internal, offsets};
 
 use crate::error::{PageError, Result};
+use crate::rebalance::Rebalance;
 use crate::status::{Probe, Status};
 
 /// A result is kept for this time, plus `COST_FACTOR` times as long as it took, so that polling loads a cluster little.
@@ -46,6 +47,7 @@ type Cache<T> = tokio::sync::Mutex<Option<CacheEntry<T>>>;
 /// The client and the caches of a session.
 pub(crate) struct Cluster {
     pub(crate) admin: Admin,
+    pub(crate) rebalance: Rebalance,
     probe: tokio::sync::Mutex<Probe>,
     changed: parking_lot::Mutex<Instant>,
     topics: Cache<Vec<Arc<Topic>>>,
@@ -69,7 +71,18 @@ impl Cluster {
     pub(crate) fn new(admin: Admin) -> Self {
         let (topics, sizes, groups, findings, ends, lag_notice) = Default::default();
         let probe = Probe::new(&admin).into();
-        Self { admin, probe, changed: Instant::now().into(), topics, sizes, groups, findings, ends, lag_notice }
+        Self {
+            admin,
+            rebalance: Rebalance::default(),
+            probe,
+            changed: Instant::now().into(),
+            topics,
+            sizes,
+            groups,
+            findings,
+            ends,
+            lag_notice,
+        }
     }
 
     /// Expires the caches after a change.

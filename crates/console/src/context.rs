@@ -38,7 +38,7 @@ const SECTIONS: [(&str, &str, char); 10] = [
 
 /// The values of `done`, which confirms a change after a redirect. A link cannot inject other text.
 const CONFIRMATIONS: &[&str] =
-    &["Aborted", "Created", "Deleted", "Saved", "Produced", "Offsets reset", "Emptied", "Partitions added"];
+    &["Aborted", "Created", "Deleted", "Saved", "Produced", "Offsets reset", "Emptied", "Partitions added", "Started"];
 
 pub(crate) struct Context {
     pub(crate) options: Arc<Options>,

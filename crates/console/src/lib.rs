@@ -1,6 +1,7 @@
 //! The web console: server-rendered pages that act on a cluster through the Kafka API, as the logged-in user.
 //!
-//! It sends no requests on its own. An open page polls its own URL, and each poll adds a sample to the session's charts.
+//! Only a rebalance sends requests on its own. An open page polls its own URL, and each poll adds a sample to the
+//! session's charts.
 
 mod audit;
 mod chart;
@@ -16,6 +17,7 @@ mod pages;
 mod params;
 mod place;
 mod prefix;
+mod rebalance;
 mod records;
 mod router;
 mod session;

@@ -11,6 +11,7 @@ pub(crate) mod partition;
 pub(crate) mod produce;
 pub(crate) mod quotas;
 pub(crate) mod reassignments;
+pub(crate) mod rebalance;
 pub(crate) mod record;
 pub(crate) mod reset;
 pub(crate) mod schemas;

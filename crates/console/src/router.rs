@@ -13,8 +13,8 @@ use crate::error::{PageError, Result};
 use crate::guard;
 use crate::options::Options;
 use crate::pages::{
-    acls, broker, configs, groups, login, messages, overview, partition, produce, quotas, reassignments, record, reset,
-    schemas, topic_changes, topics, transactions, users,
+    acls, broker, configs, groups, login, messages, overview, partition, produce, quotas, reassignments, rebalance,
+    record, reset, schemas, topic_changes, topics, transactions, users,
 };
 use crate::params::Params;
 use crate::place::Place;
@@ -56,7 +56,9 @@ static ROUTES: &[Route] = routes! {
         GET "/schemas/register" => schemas::change::form, POST "/schemas/register" => schemas::change::submit,
         POST "/schemas/delete" => schemas::change::delete;
     "Transactions": GET "/transactions" => transactions::list, POST "/transactions/abort" => transactions::abort;
-    "Reassignments": GET "/reassignments" => reassignments::list;
+    "Reassignments":
+        GET "/reassignments" => reassignments::list, GET "/rebalance" => rebalance::preview,
+        POST "/rebalance" => rebalance::start, POST "/rebalance/cancel" => rebalance::cancel;
     "Users": GET "/users" => users::list, POST "/users" => users::set, POST "/users/delete" => users::delete;
     "ACLs": GET "/acls" => acls::list, POST "/acls" => acls::create, POST "/acls/delete" => acls::delete;
     "Quotas": GET "/quotas" => quotas::list, POST "/quotas" => quotas::set, POST "/quotas/delete" => quotas::delete;

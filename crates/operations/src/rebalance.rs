@@ -7,5 +7,5 @@ mod plan;
 
 pub use self::error::MoveError;
 pub use self::execute::{Event, execute};
-pub use self::moves::{BrokerChange, BrokerLoad, Moves, PartitionChange};
+pub use self::moves::{BrokerChange, BrokerLoad, Moves, PartitionChange, Proposal};
 pub use self::plan::{Goal, Measure, TooFewBrokers};

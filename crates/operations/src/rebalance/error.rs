@@ -48,6 +48,9 @@ pub enum MoveError {
         /// Their partitions.
         partitions: Vec<TopicPartition>,
     },
+    /// The brokers, or the replicas of a planned partition, have changed since the plan was shown.
+    #[error("the plan is out of date; preview it again")]
+    Outdated,
     /// These partitions did not get the planned replicas.
     #[error("another client has cancelled or changed the moves of {}", abbreviate(.0))]
     Overridden(Vec<TopicPartition>),

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use milena_client::Admin;
 use milena_client::admin::{Reassignment, TopicPartition};
@@ -27,6 +28,15 @@ pub struct Moves {
     goal: Goal,
     brokers: Brokers,
     sizes: Sizes,
+}
+
+/// A plan that was shown, and may be [confirmed](Moves::confirm) later.
+#[derive(Clone)]
+pub struct Proposal {
+    /// A hash of the moves and of the state that they assume.
+    pub id: u64,
+    goal: Goal,
+    target: Assignment,
 }
 
 /// The move of one partition.
@@ -114,8 +124,32 @@ impl Moves {
                 return Err(MoveError::UnknownSizes(unknown));
             }
         }
-        let target = plan(&self.current, &self.brokers, self.goal, &self.sizes)?;
-        self.with_target(admin, target).await
+        // A large plan must not stall the caller's other tasks.
+        let planning =
+            tokio::task::spawn_blocking(move || (plan(&self.current, &self.brokers, self.goal, &self.sizes), self));
+        let (target, moves) = planning.await.expect("the planner does not panic");
+        moves.with_target(admin, target?).await
+    }
+
+    /// The plan without the description of the cluster.
+    pub fn proposal(&self) -> Proposal {
+        Proposal { id: self.fingerprint(&self.target), goal: self.goal, target: self.target.clone() }
+    }
+
+    /// Describes the cluster again, and returns the proposed moves if they still apply.
+    pub async fn confirm(admin: &Admin, proposal: Proposal) -> Result<Self, MoveError> {
+        let moves = Self::read(admin, proposal.goal).await?;
+        if moves.fingerprint(&proposal.target) != proposal.id {
+            return Err(MoveError::Outdated);
+        }
+        moves.with_target(admin, proposal.target).await
+    }
+
+    fn fingerprint(&self, target: &Assignment) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        self.brokers.hash(&mut hasher);
+        target.iter().for_each(|(name, new)| (name, self.current.get(name), new).hash(&mut hasher));
+        hasher.finish()
     }
 
     /// Checks that the moves are safe, and adds the elections that follow them.

@@ -21,7 +21,7 @@ const MAX_CANDIDATES: usize = 128;
 pub(super) type Sizes = BTreeMap<TopicPartition, i64>;
 
 /// The brokers of a cluster.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Hash)]
 pub(super) struct Brokers {
     /// The brokers that can take replicas. The others keep theirs, unless they are drained.
     pub available: BTreeSet<i32>,

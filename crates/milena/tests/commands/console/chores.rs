@@ -59,3 +59,39 @@ fn broker(server: &Server, site: &Site) {
     site.post("/broker", "id=1&name=node.id&value=2").assert(400, "node.id");
     site.get("/broker?id=9").assert(404, "no broker 9");
 }
+
+#[test]
+fn a_previewed_rebalance_is_cancelled_or_completed_and_leaves_no_throttle() {
+    // Small fetches let the lowest throttle stall a move.
+    let cluster = milena::testing::Cluster::options().set("replica.fetch.max.bytes", "1000").start_cluster(3);
+    let server = nodes::at(&cluster.address(1));
+    nodes::create_t(&server, "--replica-assignment 1,1,1", "");
+    let records = format!("{}\n", "x".repeat(954)).repeat(100);
+    (0..3).for_each(|partition| produce(&server, &format!("t -p {partition} -X batch.size=1100"), &records));
+    let brokers = "1 300 KiB → 100 KiB 3 → 1 3 → 1 – 2 0 B → 100 KiB 0 → 1";
+    let plan = |site: &Site| site.expect("/rebalance?by=bytes", brokers).between("name=\"plan\" value=\"", "\"").pop();
+    assert_eq!(plan(&Site::standalone(&server, "--read-only")), None);
+
+    let site = Site::standalone(&server, "");
+    let form = format!("plan={}", plan(&site).unwrap());
+    let expect_end = |text| {
+        site.expect("/reassignments", text);
+        site.expect("/reassignments", "No partition is moving");
+        for resource in ["topic t", "broker 1", "broker 2", "broker 3"] {
+            wait_until(resource, || !run(&server, &format!("config describe {resource}")).contains("throttled"));
+        }
+    };
+    site.post("/rebalance", "plan=1").assert(409, "out of date");
+    site.post("/rebalance", &format!("{form}&throttle=0")).assert(400, "is not a throttle");
+    site.expect(&site.submit("/rebalance", &format!("{form}&throttle=1")), "Reassignments 2");
+    site.expect("/broker?id=2", "follower.replication.throttled.rate 1 set on broker");
+    site.submit("/rebalance/cancel", "");
+    expect_end("cancelled 0 of 2");
+
+    assert_eq!(format!("plan={}", plan(&site).unwrap()), form);
+    site.submit("/rebalance", &format!("{form}&throttle=100MiB"));
+    expect_end("complete 2 of 2");
+    site.post("/rebalance", &form).assert(409, "out of date");
+    site.expect("/rebalance?by=bytes", "The cluster is balanced");
+    assert_eq!(run(&server, "consume t --from beginning -c 300"), records.repeat(3));
+}

@@ -138,6 +138,7 @@ fn a_stalled_reassignment_and_an_offline_partition_are_shown() {
     site.expect("/reassignments", "t-0 2 1 2 1 0 B of 72 B");
     site.expect("/", "fenced");
     site.expect("/", "1 offline");
+    site.expect("/rebalance?by=bytes", "cannot balance by bytes: the size of");
     site.expect("/broker?id=2", "Broker 2 fenced").assert(200, "Unknown while the broker is unavailable");
     site.expect("/topics", "g 1 Tail").assert(200, "offsets of 1 of 1 groups are unavailable");
     site.expect("/messages?topic=t", "offline partitions are missing").assert(200, "kept");
