@@ -97,11 +97,18 @@ impl BothTools<'_> {
     /// Runs both tools until they print `last`. `{side}` in the arguments differs between them.
     fn compare(&self, class: &str, arguments: &str, last: &str, code: i32) -> Result<()> {
         let (_, name) = ALIASES.iter().find(|(known, _)| *known == class).context("an unknown tool")?;
-        let run = |command: &mut Command, side| {
-            run_until(command.args(arguments.replace("{side}", side).split(' ')), last, code == TERMINATED)
+        let run = |command: &mut Command, side: &str, signal: Option<Signal>| {
+            let command = command.args(arguments.replace("{side}", side).split(' '));
+            run_until(command, last, signal).with_context(|| format!("{side}: {name} {arguments}"))
         };
-        let theirs = run(&mut java(self.libs, &format!("org.apache.kafka.tools.{class}"))?, "kafka")?;
-        let ours = run(Command::new(self.binary).arg(name), "milena")?;
+        let signal = (code == TERMINATED).then_some(Signal::TERM);
+        // Kafka's replica verification hangs when it tries to exit by itself, so it has no exit code to compare.
+        let mut kafka = java(self.libs, &format!("org.apache.kafka.tools.{class}"))?;
+        let mut theirs = run(&mut kafka, "kafka", signal.or(Some(Signal::KILL)))?;
+        if signal.is_none() {
+            theirs.code = code;
+        }
+        let ours = run(Command::new(self.binary).arg(name), "milena", signal)?;
         ensure!(alike(None, &theirs, &ours), "{name} {arguments}\n{}", difference(&theirs, &ours));
         ensure!(ours.code == code, "{name} {arguments}: {ours:?}");
         Ok(())
@@ -109,13 +116,13 @@ impl BothTools<'_> {
 }
 
 /// Returns the output without times, and without the lag reports, whose number depends on timing.
-fn run_until(command: &mut Command, last: &str, terminate: bool) -> Result<ToolOutput> {
+fn run_until(command: &mut Command, last: &str, signal: Option<Signal>) -> Result<ToolOutput> {
     let file = NamedTempFile::new()?;
     let mut process = Process::spawn(command.stdout(file.reopen()?))?;
     let read = || anyhow::Ok(fs::read_to_string(&file)?);
     poll(last, read, |text| text.contains(last))?;
-    if terminate {
-        process.signal(Signal::TERM)?;
+    if let Some(signal) = signal {
+        process.signal(signal)?;
     }
     let code = process.wait()?.code().unwrap_or(-1);
     let varying = Regex::new(r"(?m)^.*: max lag is .*\n|^[\d-]{10} [\d:]{8},\d{3}|\d{13}")?;
