@@ -68,7 +68,7 @@ pub(crate) async fn export(cx: &Context) -> Result<Response> {
         return Err(PageError::invalid(format!("The export would be incomplete, because {at} is offline.")));
     }
     // The download outlasts the timeout of a page.
-    let body = export::start(Arc::clone(&cx.session), query, spans).await?;
+    let body = export::start(cx.client(), Arc::clone(&cx.session), query, spans).await?;
     download(&format!("{}.jsonl", topic.name), "application/jsonl", body)
 }
 

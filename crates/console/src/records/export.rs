@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use milena_client::Client;
 use milena_client::TopicPartition;
 use milena_http::{Body, StatusCode};
 use milena_operations::record_json::JsonRecord;
@@ -25,12 +26,17 @@ const CHUNK_BYTES: usize = 2 << 20;
 static EXPORTS: Semaphore = Semaphore::const_new(4);
 
 /// Starts an export, which reads only as fast as the visitor downloads. A failure ends it with an `error` line.
-pub(crate) async fn start(session: Arc<Session>, query: Arc<RecordQuery>, spans: Spans) -> Result<Body> {
+pub(crate) async fn start(
+    client: &Client,
+    session: Arc<Session>,
+    query: Arc<RecordQuery>,
+    spans: Spans,
+) -> Result<Body> {
     let busy = |_| PageError::new(StatusCode::TOO_MANY_REQUESTS, "Too many exports are running. Try again later.");
     let permit = EXPORTS.try_acquire().map_err(busy)?;
     // Reports a missing Read permission before the download begins.
     if let Some((partition, range)) = spans.iter().find(|(_, range)| !range.is_empty()) {
-        fetch(session.cluster.admin.client(), partition, range.start, 1).await?;
+        fetch(client, partition, range.start, 1).await?;
     }
     let (sender, body) = Body::channel();
     tokio::task::spawn_local(async move {
