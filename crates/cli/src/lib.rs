@@ -8,7 +8,6 @@ mod advertised;
 pub mod command_line;
 pub mod commands;
 pub mod connect;
-pub mod coordinator_records;
 pub mod deliveries;
 pub mod failure;
 pub mod input;

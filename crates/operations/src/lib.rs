@@ -2,6 +2,7 @@
 //! with any Kafka cluster.
 
 pub mod cluster_state;
+pub mod coordinator_records;
 pub mod doctor;
 #[doc(hidden)]
 pub mod fixtures;

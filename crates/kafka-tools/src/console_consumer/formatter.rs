@@ -7,10 +7,10 @@ use std::fmt::Display;
 use std::io::Write as _;
 
 use milena_cli::connect::Properties;
-use milena_cli::coordinator_records::{Undecodable, decode};
 use milena_cli::java_text;
 use milena_cli::output::print_error;
 use milena_client::{ConsumerRecord, ConsumerRecords, TimestampType};
+use milena_operations::coordinator_records::{Undecodable, decode};
 use milena_protocol::coordinator_record::Coordinator;
 use serde_json::{Value, json};
 

@@ -1,21 +1,15 @@
 //! Formats keys and values with Kafka's built-in decoders, or as records of its internal topics.
 
 use anyhow::{Context, Result, bail};
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
-use milena_cli::coordinator_records::{Decoded, Undecodable, decode};
 use milena_cli::java_text;
+use milena_operations::coordinator_records::{Decoded, Undecodable, decode_with_members};
 use milena_protocol::coordinator_record::Coordinator;
-use milena_protocol::json::ToJson;
-use milena_protocol::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
-use milena_protocol::{DecodeError, MetadataRecord, Reader, framing};
-use serde_json::{Value, json};
+use milena_protocol::{DecodeError, MetadataRecord};
+use serde_json::json;
 
 use super::records::FormattedRecord;
 use super::remote;
 
-/// Record type of a classic group's metadata.
-const GROUP_METADATA: i16 = 2;
 /// The Java package of Kafka's decoders.
 const PACKAGE: &str = "org.apache.kafka.tools.api.";
 
@@ -162,7 +156,7 @@ fn constant_name(name: &str) -> String {
 }
 
 fn coordinator_text(coordinator: Coordinator, offset: i64, key: &[u8], value: Option<&[u8]>) -> FormattedRecord {
-    let Decoded { record_type, key, value } = match decode(coordinator, key, value) {
+    let Decoded { record_type, key, value } = match decode_with_members(coordinator, key, value) {
         Ok(decoded) => decoded,
         Err(Undecodable::Type(record_type)) => {
             return (Some(format!("Unknown record type {record_type} at offset {offset}, skipping.")), None);
@@ -172,42 +166,8 @@ fn coordinator_text(coordinator: Coordinator, offset: i64, key: &[u8], value: Op
         }
     };
     let key = java_text::json(&json!({"type": record_type.to_string(), "data": key}));
-    let Some((version, mut data)) = value else { return (Some(key), Some("<DELETE>".to_owned())) };
-    if (coordinator, record_type) == (Coordinator::Group, GROUP_METADATA) {
-        decode_members(&mut data);
-    }
+    let Some((version, data)) = value else { return (Some(key), Some("<DELETE>".to_owned())) };
     (Some(key), Some(java_text::json(&json!({"version": version.to_string(), "data": data}))))
-}
-
-/// Replaces each member's subscription and assignment bytes in a classic consumer group with the decoded message, if
-/// they can be decoded.
-fn decode_members(data: &mut Value) {
-    if data["protocolType"] != "consumer" {
-        return;
-    }
-    for member in data["members"].as_array_mut().into_iter().flatten() {
-        decode_field(&mut member["subscription"], subscription);
-        decode_field(&mut member["assignment"], assignment);
-    }
-}
-
-fn decode_field(field: &mut Value, read: fn(&[u8]) -> Option<Value>) {
-    let bytes = field.as_str().and_then(|text| BASE64_STANDARD.decode(text).ok());
-    if let Some(decoded) = bytes.and_then(|bytes| read(&bytes)) {
-        *field = decoded;
-    }
-}
-
-fn subscription(bytes: &[u8]) -> Option<Value> {
-    let (message, version): (ConsumerProtocolSubscription<'_>, _) =
-        framing::decode_prefixed(&mut Reader::new(bytes)).ok()?;
-    Some(message.to_json(version))
-}
-
-fn assignment(bytes: &[u8]) -> Option<Value> {
-    let (message, version): (ConsumerProtocolAssignment<'_>, _) =
-        framing::decode_prefixed(&mut Reader::new(bytes)).ok()?;
-    Some(message.to_json(version))
 }
 
 #[cfg(test)]

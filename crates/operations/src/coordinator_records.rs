@@ -1,8 +1,15 @@
 //! Decodes records of the coordinator topics to JSON for printing.
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use milena_protocol::coordinator_record::{self, Coordinator};
+use milena_protocol::json::ToJson;
+use milena_protocol::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
+use milena_protocol::{Reader, framing};
 use serde_json::Value;
 
+/// Record type of a classic group's metadata.
+const GROUP_METADATA: i16 = 2;
 /// Names of the states of a transaction, by id.
 const TRANSACTION_STATES: [&str; 8] = [
     "Empty",
@@ -14,6 +21,7 @@ const TRANSACTION_STATES: [&str; 8] = [
     "Dead",
     "PrepareEpochFence",
 ];
+
 /// A record as JSON.
 #[derive(Debug, PartialEq)]
 pub struct Decoded {
@@ -58,6 +66,48 @@ pub fn decode(coordinator: Coordinator, key: &[u8], value: Option<&[u8]>) -> Res
         Ok((version, data))
     };
     Ok(Decoded { record_type, key, value: value.map(read).transpose()? })
+}
+
+/// As [`decode`], and also decodes the subscriptions and assignments in a classic group.
+pub fn decode_with_members(coordinator: Coordinator, key: &[u8], value: Option<&[u8]>) -> Result<Decoded, Undecodable> {
+    let mut decoded = decode(coordinator, key, value)?;
+    if let (Coordinator::Group, GROUP_METADATA, Some((_, data))) =
+        (coordinator, decoded.record_type, &mut decoded.value)
+    {
+        decode_members(data);
+    }
+    Ok(decoded)
+}
+
+/// Replaces each member's subscription and assignment bytes in a classic consumer group with the decoded message, if
+/// they can be decoded.
+fn decode_members(data: &mut Value) {
+    if data["protocolType"] != "consumer" {
+        return;
+    }
+    for member in data["members"].as_array_mut().into_iter().flatten() {
+        decode_field(&mut member["subscription"], subscription);
+        decode_field(&mut member["assignment"], assignment);
+    }
+}
+
+fn decode_field(field: &mut Value, read: fn(&[u8]) -> Option<Value>) {
+    let bytes = field.as_str().and_then(|text| BASE64_STANDARD.decode(text).ok());
+    if let Some(decoded) = bytes.and_then(|bytes| read(&bytes)) {
+        *field = decoded;
+    }
+}
+
+fn subscription(bytes: &[u8]) -> Option<Value> {
+    let (message, version): (ConsumerProtocolSubscription<'_>, _) =
+        framing::decode_prefixed(&mut Reader::new(bytes)).ok()?;
+    Some(message.to_json(version))
+}
+
+fn assignment(bytes: &[u8]) -> Option<Value> {
+    let (message, version): (ConsumerProtocolAssignment<'_>, _) =
+        framing::decode_prefixed(&mut Reader::new(bytes)).ok()?;
+    Some(message.to_json(version))
 }
 
 /// Splits off the leading int16.
