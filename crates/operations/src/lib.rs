@@ -4,9 +4,13 @@
 pub mod cluster_state;
 pub mod coordinator_records;
 pub mod doctor;
+pub mod filter;
 #[doc(hidden)]
 pub mod fixtures;
 pub mod groups;
+pub mod internal_records;
+pub mod json_text;
+pub mod numbers;
 pub mod offsets;
 pub mod rebalance;
 pub mod record_json;
@@ -18,7 +22,7 @@ pub mod time;
 pub mod units;
 pub mod users;
 
-/// Text that is not a valid time, position or quantity. The message gives the expected forms.
+/// Input that is not a valid time, position, quantity, filter or record. The message gives the cause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ParseError(pub String);
