@@ -19,6 +19,8 @@ pub struct JsonRecord<'a> {
 
 /// The `key_schema` or `value_schema` of a part that a schema was to decode, but that is printed unchanged.
 pub const UNDECODED: &str = "none";
+/// The `key_schema` or `value_schema` of a decoded record of an internal topic.
+pub const INTERNAL: &str = "internal";
 
 /// How a key or value is written.
 pub enum JsonPart {
@@ -26,8 +28,15 @@ pub enum JsonPart {
     Plain,
     /// As its bytes, marked so that a copy does not encode them.
     Undecoded,
-    /// As JSON text, with a description of its schema.
+    /// As JSON text, with a description of its schema or the name of its number type.
     Decoded(String, Value),
+}
+
+impl JsonPart {
+    /// The JSON text, if the part is decoded.
+    pub fn json(&self) -> Option<&[u8]> {
+        if let Self::Decoded(json, _) = self { Some(json.as_bytes()) } else { None }
+    }
 }
 
 impl JsonRecord<'_> {

@@ -1,6 +1,8 @@
 //! `milena consume`.
 
+mod decode;
 mod end_offsets;
+mod filter;
 mod print;
 mod share;
 mod sink;
@@ -12,6 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use milena_client::admin::OffsetSpec;
 use milena_client::{Client, Consumer, Error, SeekTo, TopicPartition};
+use milena_operations::groups;
 use milena_operations::time::Position;
 use milena_protocol::ErrorCode;
 
@@ -20,6 +23,7 @@ use crate::failure::usage;
 use crate::output::{Format, print_error};
 use crate::signal::Signal;
 use crate::{patterns, schemas};
+use decode::Decoders;
 pub(crate) use end_offsets::EndOffsets;
 use print::Printer;
 use sink::Sink;
@@ -35,6 +39,9 @@ Examples:
   milena consume orders -n 5 -e                     the last five offsets of each partition
   milena consume orders -g billing                  as a member of a consumer group
   milena consume orders -g workers --share          as a member of a share group
+  milena consume orders --key ada -H source=shop    records that contain these texts
+  milena consume orders --field 'total>100'         by a field of a JSON value
+  milena consume counts --value-type int64          binary numbers
   milena consume orders --schema-registry URL       Avro, Protobuf and JSON Schema values as JSON
   milena consume orders -J | jq .value              JSON objects, which `milena produce --format json` reads
   milena consume orders -f '%t[%p]@%o %k = %s\\n'
@@ -80,7 +87,7 @@ pub struct Arguments {
     /// Exits on reaching the end offsets seen at startup; in a group, those of its own partitions
     #[arg(long, short)]
     exit: bool,
-    /// Exits after this many records
+    /// Exits after printing this many records
     #[arg(long, short, value_name = "COUNT")]
     count: Option<u64>,
     /// Output format of each record
@@ -95,6 +102,10 @@ pub struct Arguments {
     /// A Kafka consumer config; can be repeated
     #[arg(long, short = 'X', value_name = "NAME=VALUE")]
     property: Vec<String>,
+    #[command(flatten)]
+    filter: filter::Arguments,
+    #[command(flatten)]
+    binary: decode::Arguments,
     #[command(flatten)]
     schemas: schemas::Arguments,
     /// Shows Avro's dates, times and UUIDs as text, which `produce` accepts too
@@ -156,14 +167,28 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
             _ = Signal::shutdown_requested() => Ok(()),
         };
         let closed = consumer.close(CLOSE_TIMEOUT).await;
-        outcome.and(closed.map_err(Into::into)).map_err(|error| {
-            match (&arguments.group, error.downcast_ref().and_then(Error::code)) {
-                (Some(group), Some(ErrorCode::GROUP_AUTHORIZATION_FAILED)) => error.context(format!("group {group}")),
-                _ => error,
-            }
-        })
+        match (outcome.and(closed.map_err(Into::into)), &arguments.group) {
+            (Err(error), Some(group)) => Err(explain(client, group, false, error).await),
+            (outcome, _) => outcome,
+        }
     })?;
     sink.finish()
+}
+
+/// Names the group in an error that concerns it, and suggests the flag that its type needs.
+async fn explain(client: &Client, group: &str, is_share: bool, error: anyhow::Error) -> anyhow::Error {
+    let code = error.downcast_ref().and_then(Error::code);
+    if matches!(code, Some(ErrorCode::INCONSISTENT_GROUP_PROTOCOL | ErrorCode::GROUP_ID_NOT_FOUND))
+        && let Ok(described) = groups::describe(&client.admin(), group).await
+        && is_share != (described.kind == groups::SHARE)
+    {
+        let remedy = if is_share { "leave out" } else { "add" };
+        return error.context(format!("group {group} is a {} group, so {remedy} --share", described.kind));
+    }
+    if is_share || code == Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) {
+        return error.context(format!("group {group}"));
+    }
+    error
 }
 
 impl Arguments {
@@ -181,7 +206,12 @@ impl Arguments {
             Format::Table if !self.json => Printer::new(&self.format)?,
             _ => Printer::json(),
         };
-        Ok(Sink::new(printer, self.schemas.decoders(connection, self.readable)?, self.count))
+        let filter = self.filter.parse()?;
+        if self.share && !filter.is_empty() {
+            return Err(usage!("--share: a filter would take the other records from the group; search without -g"));
+        }
+        let decoders = Decoders { binary: self.binary, schemas: self.schemas.decoders(connection, self.readable)? };
+        Ok(Sink::new(printer, decoders, filter, self.count))
     }
 
     /// The start position, and the consumer configs that the flags set.

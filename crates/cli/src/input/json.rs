@@ -13,7 +13,8 @@ use std::sync::Once;
 use anyhow::{Context, Error, Result, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use milena_operations::record_json::UNDECODED;
+use milena_operations::numbers::NumberType;
+use milena_operations::record_json::{INTERNAL, UNDECODED};
 use milena_schema::{Origin, Part};
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -127,6 +128,13 @@ impl<'l> PartFields<'l> {
             return unencoded(self.json);
         }
         let invalid = || format!("{name}_schema: not as `milena consume -J` prints it");
+        if let Some(encoding) = self.schema.as_ref().and_then(Value::as_str) {
+            if encoding == INTERNAL {
+                bail!("the {name} cannot be encoded again; consume without --decode-internal to copy its bytes");
+            }
+            let number: NumberType = encoding.parse().ok().with_context(invalid)?;
+            return self.json.map(|json| number.encode(json.get()).map(Cow::Owned).context(name)).transpose();
+        }
         let origin = self.schema.as_ref().map(|schema| Origin::from_json(schema).with_context(invalid)).transpose()?;
         let null = origin.as_ref().filter(|origin| origin.is_null).map(|_| RawValue::NULL);
         let Some(json) = self.json.or(null) else { return Ok(None) };

@@ -97,3 +97,50 @@ fn patterns_select_topics_but_not_internal_ones() {
     assert_eq!(run(&server, "topic delete a.? z* --if-exists --execute"), "topic a.1 deleted\ntopic a.2 deleted\n");
     assert_eq!(run(&server, "topic list *").lines().count(), 2);
 }
+
+#[test]
+fn filters_select_the_records_that_are_printed_and_counted() {
+    let server = server();
+    run(&server, "topic create t -p 1");
+    let records = [
+        json!({ "key": "user-1", "value": r#"{"name": "M\u00fcller", "total": 1e2}"#, "headers": { "try": "12" } }),
+        json!({ "key": "user-12", "value": { "total": 7 }, "headers": { "try": "\0\0\0\x02", "by": r#"{"n": "\u00e9"}"# } }),
+        json!({ "key": { "id": 1 }, "value": null }),
+    ];
+    produce(&server, "t --format json", &records.map(|record| record.to_string()).join("\n"));
+    for (filter, offsets) in [
+        ("--key USER-1", "01"),
+        ("--key user --key 2", "1"),
+        ("--value müller", "0"),
+        ("--value null", ""),
+        ("-H try=2", "1"),
+        ("-H by=é", "1"),
+        ("-H try --field total=100", "0"),
+        ("--field @key=user-1", "0"),
+        ("--field @key.id=1 --field @value=null", "2"),
+        ("--field @header.by.n=é", "1"),
+        ("--field @header.try<10 -c 1 -g g", "1"),
+    ] {
+        assert_eq!(run(&server, &format!("consume t --from earliest -e -f %o {filter}")), offsets, "{filter}");
+    }
+    assert_eq!(group(&server, "g"), (2.into(), 0));
+    nodes::assert_output(&server, "consume t --field total", 2, "such as customer.name=Ada");
+
+    let commits =
+        "consume __consumer_offsets --from earliest -e --decode-internal --field @key.group=g --field offset=2";
+    let key = run(&server, &format!("{commits} -c 1 -f %k"));
+    assert_eq!(key, r#"{"group":"g","topic":"t","partition":0,"recordType":1}"#);
+}
+
+#[test]
+fn binary_numbers_are_printed_filtered_and_copied() {
+    let server = server();
+    topic(&server, "t", 1, "\0\0\x01\0\nodd\n\0\0\0\x07\n");
+    let consume = |flags: &str| outputs(&mut command(&server, &format!("consume t --from 0 -e {flags}")), 1);
+    let (printed, warnings) = consume("--value-type int32 --key-type long");
+    assert_eq!(printed, "256\nodd\n7\n");
+    assert!(warnings.contains("the value at offset 1 of t-0: its size is 3, and that of int32 is 4"), "{warnings}");
+    assert_eq!(consume("--value-type uint32le --field @value<70000").0, "65536\n");
+    produce(&server, "t --format json", &consume("--value-type int32 -J").0);
+    assert_eq!(run(&server, "consume t --from 3 -e -f %{s:hex},"), "00000100,6f6464,00000007,");
+}

@@ -42,6 +42,9 @@ fn share_group(server: &Server) {
     assert_output(server, "group reset queue --share --topic t --to earliest --execute", 0, "queue");
     assert_eq!(run(server, "consume t -g queue --share -c 1"), "a\n");
     await_output(server, "group describe queue", 0, "  2 records behind");
+    assert_output(server, "consume t -g queue", 1, "queue is a share group, so add --share");
+    assert_output(server, "consume t -g queue -e -X group.protocol=consumer", 4, "so add --share");
+    assert_output(server, "consume t -g queue --share --value c", 2, "a filter would take the other records");
     // Records that cannot be written go to the next member.
     outputs(command(server, "consume t -g queue --share").stdout(closed_pipe()), 0);
     let mut consumer = command(server, "consume t* -g queue --share").spawn().unwrap();

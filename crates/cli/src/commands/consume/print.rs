@@ -104,9 +104,7 @@ impl Printer {
         out: &mut Vec<u8>,
     ) {
         let Self::Format(pieces) = self else { return print_json(records, &record, decoded, out) };
-        let [key, value] = decoded
-            .each_ref()
-            .map(|part| if let JsonPart::Decoded(json, _) = part { Some(json.as_bytes()) } else { None });
+        let [key, value] = decoded.each_ref().map(JsonPart::json);
         let mut shown = record;
         shown.key = key.or(record.key);
         shown.value = value.or(record.value);

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use milena_client::admin::{ConfigResource, ResourceType};
 use milena_client::{AcknowledgeType, AcknowledgementMode, AcquireMode, Admin, Error, ShareConsumer};
 
-use super::{Arguments, CLOSE_TIMEOUT, POLL_TIMEOUT, Sink};
+use super::{Arguments, CLOSE_TIMEOUT, POLL_TIMEOUT, Sink, explain};
 use crate::commands::{assignments, check_known, find_topic};
 use crate::connect::run_client;
 use crate::failure::usage;
@@ -58,7 +58,8 @@ pub(crate) fn run(arguments: &Arguments, group: &str) -> Result<ExitCode> {
             outcome = read(&mut consumer, &mut sink) => outcome,
             _ = Signal::shutdown_requested() => Ok(()),
         };
-        outcome.and(consumer.close(CLOSE_TIMEOUT).await).with_context(|| format!("group {group}"))
+        let Err(error) = outcome.and(consumer.close(CLOSE_TIMEOUT).await) else { return Ok(()) };
+        Err(explain(client, group, true, error.into()).await)
     })?;
     sink.finish()
 }

@@ -1,17 +1,19 @@
-//! Decodes, formats and counts the records that `milena consume` writes to standard output.
+//! Decodes, filters, formats and counts the records that `milena consume` writes to standard output.
 
+use std::borrow::Cow;
 use std::io::{ErrorKind, Write, stdout};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Error, Result, bail};
 use milena_client::{ConsumerRecord, ConsumerRecords};
+use milena_operations::filter::Filter;
 use milena_operations::record_json::JsonPart;
-use milena_schema::SchemaError;
+use milena_schema::{Part, SchemaError};
 
+use super::decode::Decoders;
 use super::print::Printer;
 use crate::output::{counted, escape, print_error, warn};
-use crate::schemas::Decoder;
 
 /// How long the output stays empty before the hint appears.
 const HINT_DELAY: Duration = Duration::from_secs(2);
@@ -23,7 +25,8 @@ const MAX_BUFFERED_BYTES: usize = 1 << 20;
 /// The destination of consumed records.
 pub(crate) struct Sink {
     printer: Printer,
-    decoders: [Option<Decoder>; 2],
+    decoders: Decoders,
+    filter: Filter,
     buffer: Vec<u8>,
     /// Records until `--count`. Zero after a failure.
     remaining: u64,
@@ -33,10 +36,9 @@ pub(crate) struct Sink {
 }
 
 impl Sink {
-    /// `decoders` are those of keys and of values.
-    pub(crate) fn new(printer: Printer, decoders: [Option<Decoder>; 2], count: Option<u64>) -> Self {
+    pub(super) fn new(printer: Printer, decoders: Decoders, filter: Filter, count: Option<u64>) -> Self {
         let remaining = count.unwrap_or(u64::MAX);
-        Self { printer, decoders, buffer: Vec::new(), remaining, undecodable: 0, failure: None, hint: None }
+        Self { printer, decoders, filter, buffer: Vec::new(), remaining, undecodable: 0, failure: None, hint: None }
     }
 
     /// Whether more records are wanted.
@@ -60,7 +62,7 @@ impl Sink {
         }
     }
 
-    /// Prints at most `limit` records, and returns how many were written. A failure closes the sink.
+    /// Reads at most `limit` records, and returns how many were written or filtered out. A failure closes the sink.
     pub(crate) fn write(&mut self, records: &ConsumerRecords, limit: usize) -> usize {
         let (mut written, mut formatted) = (0, 0);
         for record in records.iter().take(limit) {
@@ -68,13 +70,18 @@ impl Sink {
                 break;
             }
             match self.decode(records, &record) {
-                Ok(decoded) => self.printer.print(records, record, &decoded, &mut self.buffer),
+                Ok(decoded) if self.matches(&record, &decoded) => {
+                    self.printer.print(records, record, &decoded, &mut self.buffer);
+                    self.remaining -= 1;
+                }
+                Ok(_) => {}
                 Err(error) => {
                     (self.remaining, self.failure) = (0, Some(error));
                     break;
                 }
             }
-            (formatted, self.remaining, self.hint) = (formatted + 1, self.remaining - 1, None);
+            formatted += 1;
+            self.hint = None;
             if self.buffer.len() >= MAX_BUFFERED_BYTES {
                 if !self.flush() {
                     return written;
@@ -83,6 +90,15 @@ impl Sink {
             }
         }
         if self.flush() { formatted } else { written }
+    }
+
+    fn matches(&self, record: &ConsumerRecord<'_>, [key, value]: &[JsonPart; 2]) -> bool {
+        if self.filter.is_empty() {
+            return true;
+        }
+        let key = key.json().or(record.key).map(Cow::Borrowed);
+        let value = value.json().or(record.value).map(Cow::Borrowed);
+        self.filter.matches(key.as_slice(), value.as_slice(), record.headers)
     }
 
     fn flush(&mut self) -> bool {
@@ -99,16 +115,16 @@ impl Sink {
 
     /// Fails only if the registry does. A bad record must not block the records after it.
     fn decode(&mut self, records: &ConsumerRecords, record: &ConsumerRecord<'_>) -> Result<[JsonPart; 2]> {
-        let mut decoded = [JsonPart::Plain, JsonPart::Plain];
-        for (index, (part, bytes)) in [("key", record.key), ("value", record.value)].into_iter().enumerate() {
-            let (Some(decoder), Some(bytes)) = (&self.decoders[index], bytes) else { continue };
-            let location = || format!("the {part} at offset {} of {}", record.offset, records.topic_partition());
-            decoded[index] = JsonPart::Undecoded;
-            match decoder.decode(records.topic(), bytes, record.headers) {
-                Ok(Some(value)) => decoded[index] = JsonPart::Decoded(value.json, value.origin.to_json()),
-                Ok(None) => {}
-                Err(error @ (SchemaError::Unavailable(_) | SchemaError::Rejected(_))) => {
-                    return Err(Error::new(error).context(location()));
+        let mut decoded = [JsonPart::Undecoded, JsonPart::Undecoded];
+        for (index, part) in [Part::Key, Part::Value].into_iter().enumerate() {
+            let location =
+                || format!("the {} at offset {} of {}", part.name(), record.offset, records.topic_partition());
+            match self.decoders.decode(records.topic(), record, part) {
+                Ok(json) => decoded[index] = json,
+                Err(error)
+                    if matches!(error.downcast_ref(), Some(SchemaError::Unavailable(_) | SchemaError::Rejected(_))) =>
+                {
+                    return Err(error.context(location()));
                 }
                 Err(error) => {
                     self.undecodable += 1;
@@ -125,7 +141,8 @@ impl Sink {
     pub(crate) fn finish(self) -> Result<ExitCode> {
         self.failure.map_or(Ok(()), Err)?;
         if self.undecodable > 0 {
-            bail!("{} printed undecoded", counted(self.undecodable, "key or value was", "keys or values were"));
+            let action = if self.filter.is_empty() { "printed" } else { "searched" };
+            bail!("{} {action} undecoded", counted(self.undecodable, "key or value was", "keys or values were"));
         }
         if let Some((_, hint)) = self.hint {
             print_error(&hint);
