@@ -1,5 +1,6 @@
 //! Reads, filters and formats records.
 
+pub(crate) mod decoder;
 pub(crate) mod export;
 pub(crate) mod fetch;
 pub(crate) mod payload;

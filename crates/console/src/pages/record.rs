@@ -13,9 +13,10 @@ use super::partition::online_partition;
 use crate::context::{Context, download, redirect};
 use crate::error::{PageError, Result, single};
 use crate::figures::Figure;
+use crate::records::decoder::bytes_of;
 use crate::records::fetch::{Fetched, MAX_FETCH_BYTES, StoredRecord, Visibility, blocking, fetch};
 use crate::records::payload::{Detail, Format, Payload, hex};
-use crate::records::query::{RecordQuery, bytes_of};
+use crate::records::query::RecordQuery;
 use crate::records::scan::Scan;
 
 const MAX_HEADERS: usize = 100;
@@ -106,10 +107,11 @@ fn details(query: &RecordQuery, stored: &StoredRecord<'_>) -> RecordDetails {
     let record = &stored.record;
     let payload = |part: Part| match stored.visibility {
         Visibility::Control => Payload::new(bytes_of(record, part), Format::Hex, Detail::Full),
-        _ => query.payload(record, part, Detail::Full),
+        _ => query.decoder.payload(record, part, Detail::Full),
     };
+    let format = query.decoder.format(Part::Value).for_other_parts();
     let headers = record.headers.iter().take(MAX_HEADERS).map(|it| {
-        (Payload::new(Some(it.key), Format::Text, Detail::Preview), Payload::new(it.value, query.format, Detail::Full))
+        (Payload::new(Some(it.key), Format::Text, Detail::Preview), Payload::new(it.value, format, Detail::Full))
     });
     RecordDetails {
         offset: stored.offset,

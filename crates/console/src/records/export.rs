@@ -78,7 +78,7 @@ async fn write(session: &Session, query: &Arc<RecordQuery>, spans: Spans, sender
 fn write_line(query: &RecordQuery, at: &TopicPartition, stored: &StoredRecord<'_>, out: &mut Vec<u8>) -> Result<()> {
     let StoredRecord { offset, timestamp, ref record, .. } = *stored;
     let Record { headers, key, value, .. } = *record;
-    let json = |part| query.json(record, part, LogicalTypes::Underlying);
+    let json = |part| query.decoder.json(record, part, LogicalTypes::Underlying);
     let line = JsonRecord { topic: &at.topic, partition: at.partition, offset, timestamp, headers, key, value };
     line.write_line(&[json(Part::Key)?, json(Part::Value)?], out);
     Ok(())

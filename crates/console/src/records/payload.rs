@@ -1,9 +1,13 @@
-//! Shows a key, value or header as JSON, text or hex.
+//! Shows a key, value or header as JSON, text, a number or hex.
 
 use std::fmt::Write;
 
 use askama::Template;
 use askama::filters::HtmlSafe;
+use milena_operations::json_text::Tokens;
+use milena_operations::numbers::NumberType;
+
+use crate::error::{PageError, Result};
 
 /// Deeper JSON is not indented further, so that the output stays proportional to the input.
 const MAX_INDENT: usize = 16;
@@ -12,10 +16,48 @@ const HEX_LINE_BYTES: usize = 16;
 /// The visitor's choice of format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {
-    /// A schema if one applies, or else JSON, text or hex, whichever fits first.
+    /// A schema if one applies, or else JSON, text, a number or hex, whichever fits first.
     Auto,
     Text,
     Hex,
+    Number(NumberType),
+}
+
+impl Format {
+    pub(crate) fn parse(name: &str) -> Result<Self> {
+        let unknown =
+            |_| PageError::invalid(format!("The format `{name}` is not text, hex or a number type such as int64."));
+        match name {
+            "" => Ok(Self::Auto),
+            "text" => Ok(Self::Text),
+            "hex" => Ok(Self::Hex),
+            _ => name.parse().map(Self::Number).map_err(unknown),
+        }
+    }
+
+    /// The default for the key and the headers, given the format of the value.
+    pub(crate) fn for_other_parts(self) -> Self {
+        if matches!(self, Self::Number(_)) { Self::Auto } else { self }
+    }
+
+    /// The number that the bytes are in this format.
+    pub(crate) fn number(self, bytes: &[u8]) -> Option<(NumberType, String)> {
+        match self {
+            Self::Auto => NumberType::guess(bytes),
+            Self::Number(number) => Some((number, number.decode(bytes).ok()?)),
+            Self::Text | Self::Hex => None,
+        }
+    }
+}
+
+/// The values and labels of a menu of formats: `named`, and then the number types.
+pub(crate) fn choices(named: &[(&str, &str)]) -> Vec<(String, String)> {
+    let numbers = NumberType::all().into_iter().map(|number| (number.to_string(), number.to_string()));
+    named.iter().map(|&(value, label)| (value.to_owned(), label.to_owned())).chain(numbers).collect()
+}
+
+pub(crate) fn format_choices() -> Vec<(String, String)> {
+    choices(&[("text", "Text"), ("hex", "Hex")])
 }
 
 /// How much of a payload is shown.
@@ -38,6 +80,8 @@ impl Detail {
 pub(crate) struct Payload {
     text: String,
     is_json: bool,
+    /// The stored bytes of a binary number.
+    number_hex: Option<String>,
     detail: Detail,
     pub(crate) is_cut: bool,
     /// The name of the format that is shown.
@@ -46,7 +90,7 @@ pub(crate) struct Payload {
     pub(crate) size: Option<usize>,
     /// The page of its schema in the registry.
     pub(crate) schema_link: Option<String>,
-    /// Why its schema did not decode it.
+    /// Why it was not decoded.
     pub(crate) problem: Option<String>,
 }
 
@@ -55,6 +99,10 @@ impl HtmlSafe for Payload {}
 impl Payload {
     pub(crate) fn new(stored: Option<&[u8]>, format: Format, detail: Detail) -> Self {
         let bytes = stored.unwrap_or_default();
+        if let Some((number, text)) = format.number(bytes) {
+            let shown = Self::new(Some(text.as_bytes()), Format::Auto, detail);
+            return Self { number_hex: Some(hex(bytes)), label: number.to_string(), size: Some(bytes.len()), ..shown };
+        }
         let shown = &bytes[..bytes.len().min(detail.max_bytes())];
         let (label, text) = match std::str::from_utf8(bytes) {
             Ok(text) if format == Format::Auto && is_printable(text) => {
@@ -69,6 +117,7 @@ impl Payload {
         Self {
             text,
             is_json,
+            number_hex: None,
             detail,
             is_cut,
             label: label.to_owned(),
@@ -80,15 +129,16 @@ impl Payload {
 
     /// Splits JSON into CSS classes and texts. Parsing it would round large numbers and drop repeated keys.
     fn tokens(&self) -> Vec<(&'static str, String)> {
-        let (mut tokens, mut depth, mut rest) = (Vec::new(), 0, self.text.trim_start());
+        let (mut tokens, mut depth, mut rest) = (Vec::new(), 0, Tokens(&self.text).peekable());
         let line_break = |depth: usize, inline: &str| match self.detail {
             Detail::Full => format!("\n{}", "  ".repeat(depth.min(MAX_INDENT))),
             Detail::Preview => inline.to_owned(),
         };
-        while !rest.is_empty() {
-            let (token, after) = rest.split_at(token_length(rest));
-            rest = after.trim_start();
+        while let Some(token) = rest.next() {
             tokens.push(match token {
+                "{" | "[" if rest.next_if(|next| matches!(*next, "}" | "]")).is_some() => {
+                    ("json-literal", if token == "{" { "{}" } else { "[]" }.to_owned())
+                }
                 "{" | "[" => {
                     depth += 1;
                     ("", format!("{token}{}", line_break(depth, "")))
@@ -99,8 +149,8 @@ impl Payload {
                 }
                 "," => ("", format!(",{}", line_break(depth, " "))),
                 ":" => ("", ": ".to_owned()),
-                _ if rest.starts_with(':') => ("json-key", token.to_owned()),
-                _ if token.starts_with('"') => ("json-string", token.to_owned()),
+                _ if rest.peek() == Some(&":") => ("json-key", readable(token)),
+                _ if token.starts_with('"') => ("json-string", readable(token)),
                 _ => ("json-literal", token.to_owned()),
             });
         }
@@ -108,24 +158,14 @@ impl Payload {
     }
 }
 
-/// The length of the first token of JSON that is valid but may be cut.
-fn token_length(json: &str) -> usize {
-    match json.as_bytes() {
-        [b'{', b'}', ..] | [b'[', b']', ..] => 2,
-        [b'"', rest @ ..] => {
-            let mut is_escaped = false;
-            let end = rest.iter().position(|byte| {
-                let is_end = *byte == b'"' && !is_escaped;
-                is_escaped = *byte == b'\\' && !is_escaped;
-                is_end
-            });
-            end.map_or(json.len(), |end| end + 2)
-        }
-        _ => json.find(|c| "{}[],: \t\r\n".contains(c)).unwrap_or(json.len()).max(1),
-    }
+/// A JSON string with letters in place of their escapes, unless it has an invisible character.
+fn readable(token: &str) -> String {
+    let text = token.contains("\\u").then(|| serde_json::from_str::<String>(token).ok()).flatten();
+    let text = text.filter(|text| !text.escape_debug().to_string().contains("\\u{"));
+    text.map_or_else(|| token.to_owned(), |text| serde_json::Value::from(text).to_string())
 }
 
-fn is_printable(text: &str) -> bool {
+pub(super) fn is_printable(text: &str) -> bool {
     text.chars().all(|c| visible(c) == c)
 }
 
@@ -172,6 +212,12 @@ mod tests {
         let json = r#"{"a":123456789012345678901.10 ,"a":["\\",",\"",{}]}"#;
         assert_eq!(shown(json, Detail::Preview), r#"{"a": 123456789012345678901.10, "a": ["\\", ",\"", {}]}"#);
         assert_eq!(shown("[1,[2]]", Detail::Full), "[\n  1,\n  [\n    2\n  ]\n]");
+    }
+
+    #[test]
+    fn escaped_letters_are_shown_and_invisible_characters_are_not() {
+        let json = r#"{"\u00fc":["\ud83d\ude00\n","\u202e","\ud83d"]}"#;
+        assert_eq!(shown(json, Detail::Preview), r#"{"ü": ["😀\n", "\u202e", "\ud83d"]}"#);
     }
 
     #[test]

@@ -186,7 +186,7 @@ impl Window {
             if self.hits.len() == capacity {
                 self.hits.pop_front();
             }
-            let [key, value] = [Part::Key, Part::Value].map(|it| query.payload(record, it, Detail::Preview));
+            let [key, value] = [Part::Key, Part::Value].map(|it| query.decoder.payload(record, it, Detail::Preview));
             self.hits.push_back(Hit { partition, offset, timestamp, key, value, visibility });
         }
         Ok(())

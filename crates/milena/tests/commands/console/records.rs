@@ -73,6 +73,36 @@ pub(super) fn paging(server: &Server, site: &Site) {
 }
 
 #[test]
+fn json_is_found_by_its_meaning() {
+    let server = server();
+    run(&server, "topic create t -p 1");
+    let spellings =
+        [r#"{"name":"Müller 😀","n":100}"#, "{ \"name\" : \"M\\u00fcller \\ud83d\\ude00\",\n\"n\" : 1e2 }", "{}"];
+    produce_json(&server, "t", spellings.map(|json| json!({ "key": json, "value": json, "headers": { "h": json } })));
+    let site = Site::standalone(&server, "");
+    let texts = ["müller", "😀\", \"n\": 100.0"].map(|text| ["key", "value", "header"].map(|name| (name, text)));
+    for (name, text) in texts.concat().into_iter().chain([("field", "n=100 and @key.name~ü and @header.h.n>99")]) {
+        let query = format!("topic=t&{name}={}", encode(text));
+        assert_eq!(all_rows(&site, &query), [(0, 1), (0, 0)], "{query}");
+        assert_eq!(export(&site, &query).len(), 2);
+    }
+    site.get(&format!("/messages?topic=t&field={}", encode("<i/id=markup>"))).assert(400, "is not a field");
+}
+
+#[test]
+fn binary_numbers_and_internal_topics_are_decoded() {
+    let (server, site) = Site::embedded(schemas::with_registry(milena()));
+    site.expect("/schemas", "No subjects found");
+    run(&server, "topic create t -p 1");
+    produce_json(&server, "t", [json!({ "key": "\x02\x01", "value": "\0\0\0\0\0\0\x01\0" })]);
+    site.get("/messages?topic=t&value=256").assert(200, "02 01 256 int64");
+    site.get("/messages?topic=t&key_format=int16le&format=int32&key=258").assert(200, "258 int16le not decoded 00");
+    assert_eq!(site.get("/export?topic=t&format=int64").body, run(&server, "consume t --from 0 -eJ --value-type long"));
+    run(&server, "group reset g --topic t --to latest --execute");
+    site.expect("/messages?topic=__consumer_offsets&field=@key.group%3Dg+and+offset%3D1", r#"{ "offset" : 1 ,"#);
+}
+
+#[test]
 fn large_records_are_paged_in_smaller_windows_and_shown_in_part() {
     let (server, value) = (server(), "x".repeat(900_000));
     topic(&server, "t", 1, &format!("{value}\n").repeat(12));
@@ -134,6 +164,7 @@ fn schemas_decode_filter_and_encode_records() {
         site.submit("/produce", &format!("{topic}&value_format=schema&value={}", encode(&value)));
         site.submit("/produce", &format!("{topic}&value_format=hex&value=00+00000063+00"));
         assert_eq!(all_rows(&site, &format!("{topic}&value=customer")), [(0, 1), (0, 0)]);
+        assert_eq!(all_rows(&site, &format!("{topic}&field=customer~")), [(0, 1), (0, 0)]);
         assert!(export(&site, &topic)[..2].iter().all(|line| line["value"] == sample["value"]), "{name}");
         site.get(&format!("/messages?{topic}"))
             .assert(200, "not decoded 00 00 00 00 63 00")

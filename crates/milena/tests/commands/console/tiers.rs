@@ -13,6 +13,7 @@ fn the_timeline_shows_both_tiers_and_a_failing_store_as_text() {
     assert_eq!(page.between("<a class=\"segment ", "\""), ["remote", "remote", "remote", "copied", "active"]);
     let page = Site::standalone(&server, "").expect(timeline, "Remote 0 to 4 Local 3 to 5");
     assert_eq!(page.between("<a class=\"segment ", "\""), ["remote"; 4]);
+    site.expect("/messages?topic=__remote_log_metadata&field=startOffset%3D1", r#""name" : "t""#);
 
     fail_a_copy(&server, store.path());
     site.expect("/topics", "Tiered storage fails for t-0.");
