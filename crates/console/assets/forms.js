@@ -1,4 +1,4 @@
-// Dialogs, search as you type, and forms that keep their input after an error.
+// Dialogs, search as you type, and forms that keep their input.
 import { refresh } from "./live.js";
 import { attempt, describe, find, load } from "./page.js";
 
@@ -25,9 +25,28 @@ function fields(form, submitter) {
 function showError(form, message) {
   // The next update of the page would remove an error from a row.
   if (form.dataset.confirm) return alert(message);
+  showAlert(form, Object.assign(document.createElement("p"), { className: "alert", role: "alert", textContent: message }));
+}
+
+/**
+ * @param {HTMLFormElement} form
+ * @param {HTMLElement} element
+ */
+function showAlert(form, element) {
   form.querySelector(".alert")?.remove();
-  const error = Object.assign(document.createElement("p"), { className: "alert", role: "alert", textContent: message });
-  form.insertBefore(error, form.querySelector(":scope > .actions, :scope > table"));
+  form.insertBefore(element, form.querySelector(":scope > .actions, :scope > table"));
+}
+
+/**
+ * A form with `data-result` stays on its page, and shows the response's result `beside` its input or `instead` of it.
+ * @param {HTMLFormElement} form
+ * @param {HTMLElement} result
+ */
+function showResult(form, result) {
+  release(form);
+  if (form.dataset.result === "instead") return form.replaceWith(result);
+  showAlert(form, result);
+  find("[autofocus]", HTMLElement, form).focus({ preventScroll: true });
 }
 
 /** @param {SubmitEvent} event */
@@ -42,7 +61,10 @@ async function submit(event) {
   submitting.add(form);
   form.ariaBusy = "true";
   try {
-    location.assign((await load(form.action, { method: "POST", body })).url);
+    const { page, url } = await load(form.action, { method: "POST", body });
+    const result = form.dataset.result && page.getElementById("result");
+    if (result) return showResult(form, result);
+    location.assign(url);
     addEventListener("pagehide", () => release(form), { once: true });
   } catch (error) {
     release(form);
@@ -68,8 +90,11 @@ function search({ target }) {
 }
 
 /** @param {MouseEvent} event */
-function click({ target }) {
+function click(event) {
+  const { target } = event;
   if (!(target instanceof Element)) return;
+  // Such a form can be ready again before the second half of a double click.
+  if (event.detail > 1 && target.closest("[data-result] button")) event.preventDefault();
   const dialog = target.closest("[data-open]")?.getAttribute("data-open");
   if (dialog) find(`#${dialog}`, HTMLDialogElement).showModal();
   if (target.closest("[data-close]")) target.closest("dialog")?.close();

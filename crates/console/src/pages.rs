@@ -3,6 +3,7 @@
 pub(crate) mod acls;
 pub(crate) mod broker;
 pub(crate) mod configs;
+pub(crate) mod dead_letters;
 pub(crate) mod groups;
 pub(crate) mod login;
 pub(crate) mod messages;

@@ -87,7 +87,7 @@ fn is_verbatim(path: &str, name: &str) -> bool {
         // The console fills these in with the names of existing resources, which other tools can create with blanks.
         ("/acls/delete" | "/quotas/delete" | "/users/delete", _) | (_, "id" | "subject") => true,
         // The contents of a record.
-        ("/produce" | "/messages" | "/export", "key" | "value" | "header" | "headers") => true,
+        ("/produce" | "/messages" | "/export" | "/dead-letters", "key" | "value" | "header" | "headers") => true,
         _ => name == "password",
     }
 }

@@ -13,8 +13,8 @@ use crate::error::{PageError, Result};
 use crate::guard;
 use crate::options::Options;
 use crate::pages::{
-    acls, broker, configs, groups, login, messages, overview, partition, produce, quotas, reassignments, rebalance,
-    record, reset, schemas, topic_changes, topics, transactions, users,
+    acls, broker, configs, dead_letters, groups, login, messages, overview, partition, produce, quotas, reassignments,
+    rebalance, record, reset, schemas, topic_changes, topics, transactions, users,
 };
 use crate::params::Params;
 use crate::place::Place;
@@ -47,6 +47,7 @@ static ROUTES: &[Route] = routes! {
         GET "/configs" => configs::list, POST "/configs" => configs::alter,
         GET "/messages" => messages::list, GET "/export" => messages::export,
         GET "/record" => record::show, GET "/record/previous" => record::previous,
+        GET "/dead-letters" => dead_letters::preview, POST "/dead-letters" => dead_letters::send,
         GET "/produce" => produce::form, POST "/produce" => produce::send;
     "Groups":
         GET "/groups" => groups::list, GET "/group" => groups::show, POST "/groups/delete" => groups::delete,

@@ -40,17 +40,25 @@ struct MessagesPage<'a> {
     offline: usize,
 }
 
+impl MessagesPage<'_> {
+    /// The name counts too, because Kafka Connect adds no headers by default.
+    fn has_dead_letters(&self) -> bool {
+        let name = self.topic.name.to_lowercase();
+        self.hits.iter().any(|hit| hit.letter.is_some()) || ["dlq", "dlt", "dead"].iter().any(|it| name.contains(it))
+    }
+}
+
 /// The records that the URL selects, before filtering.
-struct Selection {
-    spans: Spans,
+pub(super) struct Selection {
+    pub(super) spans: Spans,
     newest_first: bool,
-    offline: Vec<TopicPartition>,
+    pub(super) offline: Vec<TopicPartition>,
 }
 
 pub(crate) async fn list(cx: &Context) -> Result<Response> {
     let topic = cx.topic().await?;
     let query = RecordQuery::new(cx)?;
-    let Selection { spans, newest_first, offline } = select(cx, &topic).await?;
+    let Selection { spans, newest_first, offline } = select(cx, &topic, true).await?;
     let tail = cx.params.has("live").then(|| cx.link("after", cursor(&spans, true)));
     let limit = if cx.params.has("after") { TAIL_ROWS } else { PAGE_ROWS };
     let offline = offline.len();
@@ -63,7 +71,7 @@ pub(crate) async fn list(cx: &Context) -> Result<Response> {
 pub(crate) async fn export(cx: &Context) -> Result<Response> {
     let topic = cx.topic().await?;
     let query = RecordQuery::new(cx)?;
-    let Selection { spans, offline, .. } = select(cx, &topic).await?;
+    let Selection { spans, offline, .. } = select(cx, &topic, true).await?;
     if let Some(at) = offline.first() {
         return Err(PageError::invalid(format!("The export would be incomplete, because {at} is offline.")));
     }
@@ -72,7 +80,8 @@ pub(crate) async fn export(cx: &Context) -> Result<Response> {
     download(&format!("{}.jsonl", topic.name), "application/jsonl", body)
 }
 
-async fn select(cx: &Context, topic: &Topic) -> Result<Selection> {
+/// Without a position in the URL, the order is newest first if `prefers_newest`.
+pub(super) async fn select(cx: &Context, topic: &Topic, prefers_newest: bool) -> Result<Selection> {
     let partitions: Vec<_> = if cx.params.has("partition") {
         vec![named_partition(cx, topic)?]
     } else {
@@ -80,7 +89,7 @@ async fn select(cx: &Context, topic: &Topic) -> Result<Selection> {
     };
     let from = cx.params.get("from").filter(|_| !cx.params.has("live"));
     let position = from.map_or(Ok(Position::Latest), position)?;
-    let newest_first = matches!(position, Position::Latest);
+    let newest_first = prefers_newest && matches!(position, Position::Latest);
     let (first, floor) = match position {
         Position::Time(ms) => (OffsetSpec::Timestamp(ms.max(0)), 0),
         Position::Offset(offset) => (OffsetSpec::Earliest, offset),
@@ -132,11 +141,11 @@ async fn offsets(
     Ok(offsets)
 }
 
-fn length(spans: &Spans) -> i64 {
+pub(super) fn length(spans: &Spans) -> i64 {
     spans.iter().map(|(_, range)| range.end - range.start).fold(0, i64::saturating_add)
 }
 
-fn cursor(spans: &Spans, at_end: bool) -> String {
+pub(super) fn cursor(spans: &Spans, at_end: bool) -> String {
     let offsets = spans.iter().map(|(_, range)| if at_end { range.end } else { range.start });
     offsets.map(|offset| offset.to_string()).collect::<Vec<_>>().join(".")
 }

@@ -1,18 +1,17 @@
-//! Produces one record.
-
-use std::sync::Arc;
-use std::time::Duration;
+//! Produces one record: a new one, or with `copy=PARTITION:OFFSET` a copy. With `return`, the original is a dead letter.
 
 use askama::Template;
-use milena_client::{Record, Topic};
-use milena_http::Response;
-use milena_schema::{Encoded, Part, Selector};
+use milena_client::Topic;
+use milena_http::{Response, StatusCode};
 
 use super::partition::named_partition;
 use crate::context::{Context, redirect};
 use crate::error::{PageError, Result};
+use crate::records::decoder::Decoder;
+use crate::records::draft::{Draft, Source};
 use crate::records::fetch::blocking;
-use crate::records::payload::parse_hex;
+use crate::records::original::{Original, destination, parse_place};
+use crate::records::outgoing::Sender;
 
 #[derive(Template)]
 #[template(path = "produce.html")]
@@ -20,74 +19,96 @@ struct ProducePage<'a> {
     cx: &'a Context,
     topic: &'a Topic,
     has_schemas: bool,
+    draft: Draft,
+    /// The partition and offset of the original.
+    copy: Option<(i32, i64)>,
+    /// The topic that gets a copy.
+    to: String,
+    /// The partition and offset of the record that has just been produced.
+    written: Option<(i32, i64)>,
+    error: Option<PageError>,
+}
+
+impl<'a> ProducePage<'a> {
+    /// The form with the fields of the request.
+    fn new(cx: &'a Context, topic: &'a Topic) -> Result<Self> {
+        Ok(Self {
+            cx,
+            topic,
+            has_schemas: cx.session.registry.is_some() || cx.options.schemas.contains_key(&*topic.name),
+            draft: Draft::submitted(&cx.params),
+            copy: cx.params.get("copy").map(parse_place).transpose()?,
+            to: cx.params.get("to").unwrap_or(&topic.name).to_owned(),
+            written: cx.params.text("partition").parse().ok().zip(cx.params.text("offset").parse().ok()),
+            error: None,
+        })
+    }
+
+    async fn fill(&mut self, place: (i32, i64)) -> Result<()> {
+        let Original { record, topic, .. } = original(self.cx, self.topic, place).await?;
+        let decoder = Decoder::chosen(self.cx, &topic)?;
+        self.draft = blocking(move || Ok(Draft::copy_of(Source { record: &record, decoder: &decoder }))).await?;
+        self.copy = Some(place);
+        self.to = topic;
+        Ok(())
+    }
 }
 
 pub(crate) async fn form(cx: &Context) -> Result<Response> {
     let topic = cx.topic().await?;
-    let has_schemas = cx.session.registry.is_some() || cx.options.schemas.contains_key(&*topic.name);
-    cx.page(&topic.name, &ProducePage { cx, topic: &topic, has_schemas })
+    let mut page = ProducePage::new(cx, &topic)?;
+    if let Some(place) = page.copy {
+        page.fill(place).await?;
+    } else if let Some(place) = page.written {
+        // Without scripts, the form gets its values back from the record. The visitor may not be allowed to read it.
+        _ = tokio::time::timeout(cx.cluster().time_left() / 4, page.fill(place)).await;
+    }
+    cx.page(&topic.name, &page)
 }
 
 pub(crate) async fn send(cx: &Context) -> Result<Response> {
     let topic = cx.topic().await?;
-    let key = encode(cx, &topic, Part::Key).await?;
-    let value = encode(cx, &topic, Part::Value).await?;
-    let headers = cx.params.assignments("headers")?;
-    let headers: Vec<_> = headers.into_iter().map(|(name, value)| (name, Some(value.as_bytes()))).collect();
-    let mut record = Record::to(&topic.name).headers(&headers);
-    if let Some(key) = &key {
-        record = record.key(key);
+    let page = ProducePage::new(cx, &topic)?;
+    match produce(cx, &page).await {
+        // The router ends the session, or adds that the record may have been written.
+        Err(error) if error.status != StatusCode::UNAUTHORIZED && !error.is_outage() => {
+            let status = error.status;
+            let mut response = cx.page(&topic.name, &ProducePage { error: Some(error), ..page })?;
+            *response.status_mut() = status;
+            Ok(response)
+        }
+        response => response,
     }
-    if let Some(value) = &value {
-        record = record.value(value);
-    }
-    if cx.params.has("partition") {
-        record = record.partition(named_partition(cx, &topic)?.partition);
-    }
-    let producer = cx.client().producer().linger(Duration::ZERO).auto_create_topics(false).build()?;
-    let delivered = tokio::time::timeout(cx.cluster().time_left(), async { producer.send(&record).await?.await }).await;
-    producer.close(Duration::ZERO).await;
-    let unknown = |_| PageError::internal("The record was not acknowledged in time. It may have been written.");
-    let delivered = delivered.map_err(unknown)??;
-    let (partition, offset) =
-        (delivered.partition.to_string(), delivered.offset.map(|it| it.to_string()).unwrap_or_default());
+}
+
+async fn produce(cx: &Context, page: &ProducePage<'_>) -> Result<Response> {
+    let (topic, original) = match page.copy {
+        Some(place) => (destination(cx, &page.to).await?, Some(original(cx, page.topic, place).await?)),
+        None => (cx.topic().await?, None),
+    };
+    let chosen = cx.params.has("partition").then(|| named_partition(cx, &topic)).transpose()?;
+    let draft = Draft::submitted(&cx.params);
+    let target = Decoder::automatic(cx, &topic.name);
+    let decoder = Decoder::automatic(cx, original.as_ref().map_or("", |it| &it.topic));
+    let encode = move || {
+        let source = original.as_ref().map(|it| Source { record: &it.record, decoder: &decoder });
+        Ok((draft.encode(&target, source)?, original))
+    };
+    let (record, original) = blocking(encode).await?;
+    let kept = original.filter(|it| it.record.key == record.key).and_then(|it| it.partition_in(&topic));
+    let mut sender = Sender::default();
+    let delivered = sender.send(cx, &topic.name, chosen.map(|it| it.partition).or(kept), &record).await;
+    sender.close().await;
+    let delivered = delivered?;
+    let partition = delivered.partition.to_string();
+    let offset = delivered.offset.map(|it| it.to_string()).unwrap_or_default();
     redirect(
         "/produce",
         &[("topic", &topic.name), ("partition", &partition), ("offset", &offset), ("done", "Produced")],
     )
 }
 
-async fn encode(cx: &Context, topic: &Topic, part: Part) -> Result<Option<Vec<u8>>> {
-    let name = part.name();
-    // A form sends each line break as CRLF.
-    let text = cx.params.text(name).replace("\r\n", "\n");
-    let json = || {
-        let invalid = |error| PageError::invalid(format!("The {name} is not valid JSON: {error}"));
-        serde_json::from_str::<serde::de::IgnoredAny>(&text).map_err(invalid)
-    };
-    Ok(Some(match cx.params.text(&format!("{name}_format")) {
-        "null" => return Ok(None),
-        _ if text.is_empty() && part == Part::Key => return Ok(None),
-        "" => text.into_bytes(),
-        "json" => json().map(|_| text.as_bytes().to_vec())?,
-        "hex" => {
-            parse_hex(&text).ok_or_else(|| PageError::invalid(format!("The {name} is not pairs of hex digits.")))?
-        }
-        "schema" => {
-            json()?;
-            let options = Arc::clone(&cx.options);
-            let registry = cx.session.registry.clone();
-            let topic = Arc::clone(&topic.name);
-            let encode = move || {
-                let codec = match (options.schemas.get(&*topic), &registry) {
-                    (Some(codec), _) if part == Part::Value => Ok(codec.clone()),
-                    (_, Some(registry)) => registry.codec(Selector::Subject(&part.subject(&topic), None), None),
-                    _ => return Err(PageError::invalid(format!("No schema is configured for the {name}."))),
-                };
-                codec.and_then(|codec| codec.encode_text(&text).map(Encoded::with_prefix)).map_err(PageError::invalid)
-            };
-            blocking(encode).await?
-        }
-        other => return Err(PageError::invalid(format!("The format `{other}` is unknown."))),
-    }))
+async fn original(cx: &Context, topic: &Topic, place: (i32, i64)) -> Result<Original> {
+    let original = Original::read(cx, &topic.name, place).await?;
+    if cx.params.has("return") { original.restore(cx).await } else { Ok(original) }
 }

@@ -13,6 +13,8 @@ use super::partition::online_partition;
 use crate::context::{Context, download, redirect};
 use crate::error::{PageError, Result, single};
 use crate::figures::Figure;
+use crate::params::url;
+use crate::records::dead_letter::DeadLetter;
 use crate::records::decoder::bytes_of;
 use crate::records::fetch::{Fetched, MAX_FETCH_BYTES, StoredRecord, Visibility, blocking, fetch};
 use crate::records::payload::{Detail, Format, Payload, hex};
@@ -30,6 +32,18 @@ struct RecordPage<'a> {
     record: RecordDetails,
 }
 
+impl RecordPage<'_> {
+    /// The produce form with this record, if it can be copied.
+    fn copy_link(&self) -> Option<String> {
+        let place = format!("{}:{}", self.partition, self.record.offset);
+        let [topic, format, key_format] =
+            ["topic", "format", "key_format"].map(|name| (name, self.cx.params.text(name)));
+        let is_internal = milena_operations::is_internal(&self.topic.name, self.topic.is_internal);
+        (self.cx.can_write() && !is_internal && self.record.visibility != Visibility::Control)
+            .then(|| url("/produce", &[topic, ("copy", &place), format, key_format]))
+    }
+}
+
 struct RecordDetails {
     offset: i64,
     timestamp: i64,
@@ -37,6 +51,7 @@ struct RecordDetails {
     parts: [(&'static str, Payload); 2],
     headers: Vec<(Payload, Payload)>,
     header_count: usize,
+    letter: Option<DeadLetter>,
     /// Empty in message formats 0 and 1.
     fields: Vec<HeaderField>,
 }
@@ -120,6 +135,7 @@ fn details(query: &RecordQuery, stored: &StoredRecord<'_>) -> RecordDetails {
         parts: [Part::Value, Part::Key].map(|part| (part.name(), payload(part))),
         headers: headers.collect(),
         header_count: record.headers.len(),
+        letter: DeadLetter::of(record.headers),
         fields: stored.batch.as_ref().map(header_fields).unwrap_or_default(),
     }
 }

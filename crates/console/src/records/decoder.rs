@@ -54,16 +54,26 @@ impl Decoder {
         self.value_schema.as_ref().filter(|_| part == Part::Value)
     }
 
-    /// `None` if no schema applies.
-    pub(super) fn decode(
+    fn decode(
         &self,
         record: &Record<'_>,
         part: Part,
         logical_types: LogicalTypes,
     ) -> Result<Option<Decoded>, SchemaError> {
-        let uses_schemas = self.format(part) == Format::Auto && InternalTopic::named(&self.topic).is_none();
-        let Some(bytes) = bytes_of(record, part).filter(|_| uses_schemas) else { return Ok(None) };
         let header = part.find_header(record.headers.iter().map(|header| (header.key, header.value)));
+        self.decode_bytes(bytes_of(record, part), header, part, logical_types)
+    }
+
+    /// `None` if no schema applies. `header` is the value of the header that can name one.
+    pub(super) fn decode_bytes(
+        &self,
+        bytes: Option<&[u8]>,
+        header: Option<&[u8]>,
+        part: Part,
+        logical_types: LogicalTypes,
+    ) -> Result<Option<Decoded>, SchemaError> {
+        let uses_schemas = self.format(part) == Format::Auto && InternalTopic::named(&self.topic).is_none();
+        let Some(bytes) = bytes.filter(|_| uses_schemas) else { return Ok(None) };
         if let Some(codec) = self.schema_file(part) {
             return codec.decode_text(bytes, header, logical_types).map(Some);
         }

@@ -13,7 +13,7 @@ use crate::error::{PageError, Result};
 
 /// The size of one fetch. A broker exceeds it only for a single larger batch.
 pub(crate) const MAX_FETCH_BYTES: i32 = 1 << 20;
-const MAX_DECOMPRESSED_BYTES: usize = 32 << 20;
+pub(super) const MAX_DECOMPRESSED_BYTES: usize = 32 << 20;
 /// The versions of Fetch that have an isolation level and identify topics by name.
 const VERSIONS: Range<i16> = 4..13;
 

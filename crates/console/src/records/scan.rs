@@ -13,6 +13,7 @@ use milena_client::{Client, TopicPartition};
 use milena_schema::Part;
 use tokio::sync::Semaphore;
 
+use super::dead_letter::DeadLetter;
 use super::fetch::{MAX_FETCH_BYTES, StoredRecord, Visibility, blocking, fetch};
 use super::payload::{Detail, Payload};
 use super::query::RecordQuery;
@@ -42,6 +43,7 @@ pub(crate) struct Hit {
     pub(crate) key: Payload,
     pub(crate) value: Payload,
     pub(crate) visibility: Visibility,
+    pub(crate) letter: Option<DeadLetter>,
 }
 
 pub(crate) struct Scan<'a> {
@@ -187,7 +189,8 @@ impl Window {
                 self.hits.pop_front();
             }
             let [key, value] = [Part::Key, Part::Value].map(|it| query.decoder.payload(record, it, Detail::Preview));
-            self.hits.push_back(Hit { partition, offset, timestamp, key, value, visibility });
+            let letter = DeadLetter::of(record.headers);
+            self.hits.push_back(Hit { partition, offset, timestamp, key, value, visibility, letter });
         }
         Ok(())
     }

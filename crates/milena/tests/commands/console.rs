@@ -4,6 +4,7 @@ mod access;
 mod audit;
 mod browser;
 mod chores;
+mod copies;
 mod nginx;
 mod outages;
 mod pages;

@@ -12,6 +12,7 @@ fn the_console_works_in_chromium() {
     use_the_keyboard(&browser);
     reset_and_delete_a_group(&browser, &server, &site);
     cancel_and_continue_a_search(&browser, &server);
+    copy_and_return_records(&browser, &server, &site);
     register_and_compare_schemas(&browser, &site);
     log_in_and_out(&browser);
     assert_eq!(browser.errors(), [Value::Null; 0]);
@@ -54,7 +55,7 @@ fn use_the_keyboard(browser: &Browser) {
     browser.wait("document.activeElement.name == 'value'");
     browser.press("hi\t\t\t\n");
     browser.wait_for_text(".alert", "at offset 0");
-    browser.wait("document.activeElement.name == 'value'");
+    browser.wait("document.activeElement.name == 'value' && document.activeElement.value == 'hi'");
     browser.press("\x1bgt");
     browser.wait("location.pathname == '/topics'");
     browser.press("/o2");
@@ -107,6 +108,31 @@ fn cancel_and_continue_a_search(browser: &Browser, server: &Server) {
     browser.click("#next");
     browser.wait_for_text("#records", "needle");
     browser.wait("$('progress').position == 1 && $('#scan').hidden && $('#next').hidden");
+}
+
+fn copy_and_return_records(browser: &Browser, server: &Server, site: &Site) {
+    run(server, "topic create dlq -p 1");
+    produce_json(server, "dlq", copies::awkward_records());
+    let originals = copies::contents(server, "dlq");
+    for offset in 0..originals.len() {
+        browser.open(site, &format!("/produce?topic=dlq&copy=0:{offset}"));
+        browser.click("[data-result] .primary");
+        browser.wait_for_text("#result", &format!("at offset {}", originals.len() + offset));
+    }
+    assert!(copies::contents(server, "dlq")[originals.len()..] == originals);
+
+    let phone = json!({ "width": 400, "height": 800, "deviceScaleFactor": 1, "mobile": false });
+    browser.call("goog/cdp/execute", &json!({ "cmd": "Emulation.setDeviceMetricsOverride", "params": phone }));
+    for path in ["/messages?topic=dlq", "/record?topic=dlq&partition=0&offset=0", "/dead-letters?topic=dlq&to=hello"] {
+        browser.open(site, path);
+        let boxes =
+            "[...document.querySelectorAll('.payload code, .record pre')].map(it => it.getBoundingClientRect())";
+        browser.wait(&format!("{boxes}.length > 0 && {boxes}.every(it => it.width > 0 && it.right <= 400)"));
+    }
+    browser.click("[name=record]");
+    browser.click("[data-result] .primary");
+    browser.wait_for_text("#result", "13 returned, 0 failed");
+    browser.call("goog/cdp/execute", &json!({ "cmd": "Emulation.clearDeviceMetricsOverride", "params": {} }));
 }
 
 fn register_and_compare_schemas(browser: &Browser, site: &Site) {
