@@ -147,9 +147,11 @@ impl ClusterView {
     /// The topics that the user may describe, sorted by name.
     pub(crate) async fn topics(&self) -> Result<Arc<Vec<Arc<Topic>>>> {
         let load = async {
-            let mut topics: Vec<_> = self.admin.client().all_topics().await?.topics().cloned().collect();
-            topics.sort_unstable_by(|one, other| one.name.cmp(&other.name));
-            Ok(topics)
+            let metadata = self.admin.client().all_topics().await?;
+            // With the name beside it, a comparison does not load the topic, which is rarely in the CPU's cache.
+            let mut topics: Vec<_> = metadata.topics().map(|topic| (&*topic.name, Arc::clone(topic))).collect();
+            topics.sort_unstable_by(|one, other| one.0.cmp(other.0));
+            Ok(Vec::from_iter(topics.into_iter().map(|(_, topic)| topic)))
         };
         self.cached(&self.shared.topics, Box::pin(load)).await
     }
