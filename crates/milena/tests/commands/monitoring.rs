@@ -331,7 +331,8 @@ fn a_service_notifies_systemd_and_logs_json() {
 
 #[test]
 fn the_first_request_after_a_burst_and_a_scrape_is_timed() {
-    let (server, address) = monitored(&[]);
+    // A connection that moves would leave its last requests unsampled on the first reactor.
+    let (server, address) = monitored(&[("num.network.threads", "1")]);
     let mut client = server.client().unwrap();
     (0..95).for_each(|_| drop(client.call("ListGroups", 0, &json!({})).unwrap()));
     get(&address, "/metrics").unwrap();
