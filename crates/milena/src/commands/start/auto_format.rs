@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use milena::local_cluster::stored_cluster_id;
+use milena_cli::output::warn;
 use milena_cli::signal::Signals;
 use milena_config::BrokerConfig;
 
@@ -20,16 +21,19 @@ pub(super) fn run(config: &BrokerConfig, peers: &[String], signals: &mut Signals
         config.quorum_voters().is_empty(),
         "it needs a dynamic quorum: set controller.quorum.bootstrap.servers instead of controller.quorum.voters"
     );
-    let mut found = stored_cluster_id(config);
-    if found.is_none() {
-        let (sender, receiver) = tokio::sync::oneshot::channel();
-        let (config, peers) = (config.clone(), peers.to_vec());
-        // The search writes nothing, so the process can exit in the middle of it.
-        std::thread::spawn(move || drop(sender.send(search(&config, &peers))));
-        let outcome = signals.wait_unless(receiver).map(report_signal);
-        let Err(result) = outcome else { return Ok(false) };
-        found = result??;
+    if let Some(stored) = stored_cluster_id(config) {
+        // A broker runs with a failed disk. The start rejects the directories that it cannot run with.
+        if let Err(error) = format_for(config, Some(&stored), Vec::new()) {
+            warn(&format!("--auto-format: {error:#}"));
+        }
+        return Ok(true);
     }
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    let (copy, peers) = (config.clone(), peers.to_vec());
+    // The search writes nothing, so the process can exit in the middle of it.
+    std::thread::spawn(move || drop(sender.send(search(&copy, &peers))));
+    let Err(result) = signals.wait_unless(receiver).map(report_signal) else { return Ok(false) };
+    let found = result??;
     let id = format_for(config, found.as_deref(), Vec::new())?;
     if found.is_none() {
         print_line(format_args!("milena: created the new cluster {id}; all its nodes are new"));

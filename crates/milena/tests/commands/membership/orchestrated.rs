@@ -27,7 +27,9 @@ fn a_cluster_is_created_only_while_its_brokers_are_new_too() {
     let server = at(&machines.address(2));
     create_t(&server, "--partitions 1", "one\n");
     broker.stop();
-    let _broker = auto_format(&machines, 2, "2,added").ready();
+    auto_format(&machines, 2, "2,added").ready().stop();
+    std::fs::create_dir_all(machines.dir.path().join("unreadable/meta.properties")).unwrap();
+    let _broker = auto_format(&machines, 2, "2,added,unreadable").ready();
     await_output(&server, "consume t --from beginning -e", 0, "one\n");
 
     drop(controller);
