@@ -368,11 +368,15 @@ pub fn format(
     features: BTreeMap<String, i16>,
     scram: Vec<UserScramCredentialRecord<'static>>,
 ) -> Result<()> {
+    let metadata_dir = PathBuf::from(config.metadata_log_dir());
+    // The metadata goes first. Otherwise a failure could leave the id of a new cluster that has no voter.
+    let mut dirs = config.all_dirs();
+    dirs.sort_by_key(|dir| *dir != metadata_dir);
     let options = FormatOptions {
         cluster_id: cluster_id.to_owned(),
         node_id: config.node_id(),
-        dirs: config.all_dirs(),
-        metadata_dir: PathBuf::from(config.metadata_log_dir()),
+        dirs,
+        metadata_dir,
         is_controller: config.is_controller(),
         mode,
         release: None,

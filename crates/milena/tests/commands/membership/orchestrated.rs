@@ -41,6 +41,19 @@ fn a_cluster_is_created_only_while_its_brokers_are_new_too() {
 }
 
 #[test]
+fn a_cluster_is_created_once_its_metadata_directory_can_be_written() {
+    let machines = Machines::new();
+    let link = machines.dir.path().join("metadata");
+    std::os::unix::fs::symlink("unmounted", &link).unwrap();
+    let start_controller = || auto_format(&machines, 1, "1\nmetadata.log.dir=metadata");
+    let broker = auto_format(&machines, 2, "2");
+    start_controller().exits(1, "cannot create metadata");
+    std::fs::remove_file(link).unwrap();
+    let _controller = start_controller().ready();
+    broker.ready().stop();
+}
+
+#[test]
 fn two_of_three_nodes_leave_together_unless_replicas_would_be_lost() {
     let machines = Machines::new();
     let [first, second, _third] = [1, 2, 3].map(|id| machines.join_all(id)).map(Process::ready);
