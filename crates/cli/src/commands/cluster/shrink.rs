@@ -1,10 +1,10 @@
 //! `milena cluster shrink`: takes several nodes out of a cluster, for an orchestrator that then stops them together.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail, ensure};
-use milena_client::admin::QuorumReplica;
+use milena_client::admin::{QuorumReplica, Reassignment};
 use milena_client::{Admin, Error};
 use milena_operations::abbreviate;
 use milena_operations::cluster_state::{ClusterState, UPGRADE_QUORUM, is_caught_up, is_static};
@@ -35,13 +35,15 @@ pub(crate) struct Arguments {
 
 /// Prints the plan, and applies it on request.
 pub(crate) async fn run(arguments: &Arguments, admin: &Admin, output: Output) -> Result<ExitCode> {
+    // Before the state, so that a move that completes in between still counts with its target.
+    let moving = admin.list_reassignments().await?;
     let state = ClusterState::read(admin).await?;
     let execute = arguments.execution.execute;
     let (brokers, voters) = if arguments.unregister {
         arguments.check_drained(&state)?;
         (arguments.registered(&state), Vec::new())
     } else {
-        check_factors(&state, &arguments.brokers)?;
+        check_factors(&state, &moving, &arguments.brokers)?;
         let voters = removal_order(&state, &arguments.controllers)?;
         (arguments.with_replicas(&state), voters.iter().map(|voter| voter.id).collect())
     };
@@ -142,12 +144,20 @@ impl Arguments {
 }
 
 /// Fails before the first move if a later one would find no broker.
-fn check_factors(state: &ClusterState, leaving: &[i32]) -> Result<()> {
+fn check_factors(state: &ClusterState, moving: &[Reassignment], leaving: &[i32]) -> Result<()> {
     let remaining = state.brokers.iter().filter(|broker| !leaving.contains(&broker.id)).count();
     ensure!(remaining > 0, "no broker would remain");
+    // A partition that is moving has its old and its new replicas.
+    let targets: BTreeMap<_, _> = moving
+        .iter()
+        .map(|it| ((&it.topic, it.partition), it.replicas.len().saturating_sub(it.removing.len())))
+        .collect();
     for topic in &state.topics {
-        // A partition that is moving has its old and its new replicas, of which the new ones are not yet in sync.
-        let needed = topic.partitions.iter().map(|it| it.in_sync.len()).min().unwrap_or(0);
+        let factors = topic
+            .partitions
+            .iter()
+            .map(|it| targets.get(&(&topic.name, it.partition)).copied().unwrap_or(it.replicas.len()));
+        let needed = factors.max().unwrap_or(0);
         if needed > remaining {
             bail!(
                 "topic {} has {needed} replicas, but the number of brokers would be {remaining}: keep more brokers, or \
@@ -177,9 +187,24 @@ fn removal_order<'s>(state: &'s ClusterState, leaving: &[i32]) -> Result<Vec<&'s
 
 #[cfg(test)]
 mod tests {
-    use milena_operations::fixtures::cluster;
+    use milena_operations::fixtures::{cluster, topic};
 
     use super::*;
+
+    #[test]
+    fn a_lagging_replica_needs_a_broker_and_one_that_is_moving_away_does_not() {
+        let mut state = cluster(&[0, 0]);
+        state.topics.push(topic("t", Some(2), &[2]));
+        assert!(check_factors(&state, &[], &[2]).is_err());
+        let moving = Reassignment {
+            topic: "t".to_owned(),
+            partition: 0,
+            replicas: vec![1, 2],
+            adding: vec![1],
+            removing: vec![2],
+        };
+        assert!(check_factors(&state, &[moving], &[2]).is_ok());
+    }
 
     #[test]
     fn voters_leave_only_a_healthy_quorum_and_those_that_are_down_go_first() {
