@@ -31,6 +31,9 @@ pub enum AuditError {
     /// The file or the thread cannot be created.
     #[error("cannot open milena.audit.log={0}: {1}; name a file that this user can write, or stdout")]
     Open(String, io::Error),
+    /// The setting is a word that is not meant as a file name.
+    #[error("milena.audit.log={0}: expected the path of a file, stdout or off")]
+    Target(String),
     /// An entry of the trusted proxies is malformed.
     #[error("milena.audit.trusted.proxies has {0:?}; expected an IP address or a block such as 10.0.0.0/8")]
     Proxy(String),
@@ -170,7 +173,12 @@ impl AuditWriter {
     /// # Errors
     /// [`AuditError`].
     pub fn start(config: &BrokerConfig) -> Result<Option<Self>, AuditError> {
-        let Some(target) = config.milena_audit_log().filter(|target| !target.is_empty()) else { return Ok(None) };
+        let target = config.milena_audit_log().unwrap_or_default();
+        match &*target.to_ascii_lowercase() {
+            "" | "off" | "false" => return Ok(None),
+            "on" | "true" | "stderr" => return Err(AuditError::Target(target.to_owned())),
+            _ => {}
+        }
         let block = |text: &String| {
             text.parse()
                 .or_else(|_| text.parse::<IpAddr>().map(IpNet::from))

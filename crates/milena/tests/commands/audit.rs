@@ -271,3 +271,13 @@ fn the_log_goes_to_standard_output_or_to_a_file_that_must_open() {
     let lines: Vec<Value> = server.log().lines().filter_map(|line| line.parse().ok()).collect();
     assert!(matches!(&lines[..], [line] if line["log"] == "audit" && line["resource"] == "t"), "{lines:?}");
 }
+
+#[test]
+fn a_switch_is_not_taken_for_a_file_name() {
+    let dir = TempDir::new().unwrap();
+    let start =
+        |value| Process::spawn(dir.path(), &format!("--listen 127.0.0.1:0 --override milena.audit.log={value}"));
+    start("off").ready().stop();
+    assert!(!dir.path().join("off").exists());
+    start("true").exits(1, "expected the path of a file, stdout or off");
+}
