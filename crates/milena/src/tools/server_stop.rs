@@ -121,7 +121,10 @@ impl Node {
 
     /// The settings in its file, environment and overrides. Config providers are not run.
     fn settings(&self) -> Result<Settings> {
-        let settings::Arguments { config, overrides, .. } = settings::Arguments::from_arg_matches(&self.arguments)?;
+        let settings::Arguments { config, overrides, data_dir, .. } =
+            settings::Arguments::from_arg_matches(&self.arguments)?;
+        let config =
+            if self.arguments.get_flag("secure") { Some(start::secure_config(data_dir.as_deref())) } else { config };
         let mut settings = Settings::new();
         if let Some(path) = config.as_ref().or(self.arguments.get_one("file")) {
             let path = self.dir.join("cwd").join(path);
@@ -165,6 +168,7 @@ mod tests {
         fs::write(dir.join("cmdline"), line.replace(' ', "\0")).unwrap();
         fs::write(dir.join("environ"), variable).unwrap();
         fs::write(dir.join("cwd/file"), "#node.id=3\r\nnode.id = 2\r\nprocess.roles=broker\r\n").unwrap();
+        symlink("file", dir.join("cwd/server.properties")).unwrap();
         let filter = Arguments::parse_from(filter.split_whitespace());
         Node::read(dir).is_some_and(|node| filter.selects(&node).unwrap_or(false))
     }
@@ -187,6 +191,8 @@ mod tests {
             ("milena start --node-id 6", "", "--node-id=6 --process-role=broker", "--node-id=1"),
             ("milena start file", "", "--process-role=broker", "--process-role=controller"),
             ("milena start", "", "--process-role=controller,broker", "--process-role=broker"),
+            ("milena start --secure --data-dir .", "", "--node-id=2", "--node-id=1"),
+            ("milena start --secure --data-dir .", "", "--process-role=broker", "--process-role=broker,controller"),
             ("milena start --nodes 3", "", "", "--node-id=1"),
             ("milena start missing", "", "", "--node-id=1"),
         ] {

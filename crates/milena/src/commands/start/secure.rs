@@ -6,7 +6,7 @@ mod secret;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -23,19 +23,25 @@ use directory::{ADMIN_FILE, Credentials, SERVER_FILE, absolute, security_setting
 use secret::JoinSecret;
 pub(super) use secret::SecretArguments;
 
+const DEFAULT_DIR: &str = "milena-secure";
 /// How long the first node of a list waits for the others, while the user takes its secret to them.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(600);
 const NEEDS_SECRET: &str = "a new node needs the join secret that the first node has printed: \
     set MILENA_JOIN_SECRET or --join-secret, or give --join-secret-file a file with it or a copy of the cluster's ca.key";
 
+/// The configuration file of a secure node with this `--data-dir`.
+pub(crate) fn secure_config(data_dir: Option<&str>) -> PathBuf {
+    Path::new(data_dir.unwrap_or(DEFAULT_DIR)).join(SERVER_FILE)
+}
+
 /// Sets up a node's directory unless that has been done, and makes `sources` refer to its configuration.
 pub(super) fn prepare(arguments: &Arguments, sources: &mut settings::Arguments) -> Result<()> {
-    let dir = sources.data_dir.take().unwrap_or_else(|| "milena-secure".to_owned());
+    let dir = sources.data_dir.take().unwrap_or_else(|| DEFAULT_DIR.to_owned());
     let listen = sources.listen.take();
     if let Some(count) = node_count(dir.as_ref()) {
         bail!("{dir} holds a local cluster: use --nodes {count}, or another --data-dir");
     }
-    let file = Path::new(&dir).join(SERVER_FILE);
+    let file = secure_config(Some(&dir));
     sources.config = Some(file.clone());
     if is_new(dir.as_ref())? {
         create(&absolute(dir.as_ref())?, listen.as_deref(), arguments, sources)?;
