@@ -53,6 +53,7 @@ fn broker(server: &Server, site: &Site) {
     site.expect("/broker?id=1", "Broker 1 active").assert(200, &format!("{} online", server.data_dir().display()));
     site.expect("/broker?id=1&q=node.id", "node.id 1 set at startup");
     site.expect("/broker?id=1&q=password", "ssl.key.password hidden");
+    assert!(!site.get("/broker?id=1&q=password&edit=ssl.key.password").body.contains("name=\"value\""));
     site.expect(&site.submit("/broker", "id=1&name=message.max.bytes&value=3MiB"), "3145728 3 MiB set on broker");
     site.submit("/broker", "id=1&name=message.max.bytes&default=1");
     site.expect("/broker?id=1&q=message.max", "1 MiB default");
