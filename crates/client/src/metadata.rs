@@ -222,11 +222,11 @@ impl Metadata {
         let brokers = response.brokers.iter().map(|broker| {
             (broker.node_id, Arc::new(Broker::new(broker.node_id, &broker.host, broker.port, broker.rack.as_deref())))
         });
-        let mut topics = self.topics.clone();
-        topics.retain(|_, topic| {
-            let in_use = topic.used.load(Ordering::Relaxed);
-            !all && (in_use || keep_since.is_none_or(|since| topic.fetched >= since))
-        });
+        let is_kept =
+            |topic: &Topic| topic.used.load(Ordering::Relaxed) || keep_since.is_none_or(|since| topic.fetched >= since);
+        let mut topics = if all { FxHashMap::default() } else { self.topics.clone() };
+        topics.retain(|_, topic| is_kept(topic));
+        topics.reserve(response.topics.len().saturating_sub(topics.len()));
         for reported in &response.topics {
             let Some(name) = reported.name.as_deref() else { continue };
             if reported.error_code == 0 {
