@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use milena_cli::output::print_error;
 use milena_client::Error;
+use milena_operations::{ParseError, time};
 use milena_protocol::{ErrorCode, Uuid};
 use regex_lite::Regex;
 
@@ -152,6 +153,11 @@ pub(crate) fn validate_regex(text: &str) -> String {
         Ok(_) => format!("The regular expression `{text}` is valid.\n"),
         Err(error) => format!("The regular expression `{text}` is invalid: {error}.\n"),
     }
+}
+
+/// The time of `--to-datetime`, in ms since the epoch. Without a zone, it is in UTC.
+pub(crate) fn datetime(text: &str) -> Result<i64, ParseError> {
+    time::datetime(&format!("{text}Z")).or_else(|_| time::datetime(text))
 }
 
 #[cfg(test)]

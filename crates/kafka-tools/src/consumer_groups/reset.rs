@@ -235,7 +235,7 @@ pub(crate) fn target(options: &Options, group: &str, given: &Plan) -> Result<Res
     Ok(match scenario {
         Some("to-offset") => ResetTarget::Offset(options.number("to-offset")?.unwrap_or_default()),
         Some("shift-by") => ResetTarget::Shift(options.number("shift-by")?.unwrap_or_default()),
-        Some("to-datetime") => ResetTarget::Timestamp(time::datetime(text("to-datetime")?).map_err(bad)?),
+        Some("to-datetime") => ResetTarget::Timestamp(java::datetime(text("to-datetime")?).map_err(bad)?),
         Some("by-duration") => ResetTarget::Timestamp(time::ago(text("by-duration")?).map_err(bad)?),
         Some("to-earliest") => ResetTarget::Listed(OffsetSpec::Earliest),
         Some("to-latest") => ResetTarget::Listed(OffsetSpec::Latest),

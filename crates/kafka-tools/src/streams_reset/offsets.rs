@@ -97,8 +97,7 @@ fn clamp(offset: i64, start: i64, end: i64) -> i64 {
 /// The time of `--to-datetime` or `--by-duration`, in ms since the epoch.
 fn timestamp(options: &Options) -> Result<Option<i64>, ToolError> {
     if let Some(text) = options.value("to-datetime")? {
-        // A time without a zone is in UTC.
-        let parsed = time::datetime(&format!("{text}Z")).or_else(|_| time::datetime(text));
+        let parsed = java::datetime(text);
         return Ok(Some(parsed.map_err(|ParseError(message)| JavaException::new(java::PARSE_EXCEPTION, message))?));
     }
     let invalid =

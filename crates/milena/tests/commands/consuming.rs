@@ -144,3 +144,16 @@ fn binary_numbers_are_printed_filtered_and_copied() {
     produce(&server, "t --format json", &consume("--value-type int32 -J").0);
     assert_eq!(run(&server, "consume t --from 3 -e -f %{s:hex},"), "00000100,6f6464,00000007,");
 }
+
+#[test]
+fn kafkas_tools_read_a_time_without_a_zone_as_utc() {
+    let server = server();
+    run(&server, "topic create t -c retention.ms=-1");
+    let at = |hour: i64| format!("{}\n", json!({ "value": "v", "timestamp": hour * 3_600_000 }));
+    produce(&server, "t --format json", &[0, 1, 6].map(at).concat());
+    for (time, offset) in [("01:00:00.000", 1), ("01:00:00.000Z", 1), ("01:00:00.000-05", 2)] {
+        let line = "kafka-consumer-groups {at} --reset-offsets --group g --topic t --dry-run --export --to-datetime";
+        let plan = outputs(command(&server, &format!("{line} 1970-01-01T{time}")).env("TZ", "EST5"), 0).0;
+        assert_eq!(plan.trim(), format!("t,0,{offset}"));
+    }
+}
