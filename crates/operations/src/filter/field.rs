@@ -45,8 +45,8 @@ enum Operator {
 
 impl Expression {
     pub(super) fn parse(text: &str) -> Result<Self, ParseError> {
-        let all = |text| split(text, &[" and ", " AND ", " && "]).into_iter().map(Comparison::parse).collect();
-        split(text, &[" or ", " OR ", " || "]).into_iter().map(all).collect::<Result<_, _>>().map(Self)
+        let all = |text| split(text, &[" and ", " AND ", "&&"]).into_iter().map(Comparison::parse).collect();
+        split(text, &[" or ", " OR ", "||"]).into_iter().map(all).collect::<Result<_, _>>().map(Self)
     }
 
     pub(super) fn reads(&self, source: Source) -> bool {
@@ -94,7 +94,7 @@ impl Comparison {
     }
 
     fn matches(&self, record: &Texts<'_>) -> bool {
-        let is_equal = |field: &str| is_equal(field, &self.operand);
+        let is_equal = |field: &str| is_equal(field, &self.operand, MAX_DEPTH);
         match &self.operator {
             Operator::Equal => self.any(record, &is_equal),
             Operator::NotEqual => self.any(record, &|_| true) && !self.any(record, &is_equal),
@@ -192,9 +192,27 @@ fn content(json: &str) -> Cow<'_, str> {
     string(json).unwrap_or(json.into())
 }
 
-fn is_equal(field: &str, operand: &str) -> bool {
+/// The first `limit` members of an object by name, or elements of an array in order.
+fn children(json: &str, limit: usize) -> Option<Vec<(Cow<'_, str>, &str)>> {
+    let mut tokens = Tokens(json);
+    let is_object = tokens.next().filter(|token| matches!(*token, "{" | "["))? == "{";
+    let next = || Some((if is_object { content(tokens.next_value()?) } else { "".into() }, tokens.next_value()?));
+    let mut children: Vec<_> = from_fn(next).take(limit).collect();
+    children.sort_by(|one, other| one.0.cmp(&other.0));
+    Some(children)
+}
+
+fn is_equal(field: &str, operand: &str, depth: usize) -> bool {
     fn meaning(token: &str) -> Result<Number<'_>, Cow<'_, str>> {
         Number::parse(token).ok_or_else(|| unescape(token))
+    }
+    if depth > 0
+        && Tokens(field).next() == Tokens(operand).next()
+        && let Some(wanted) = children(operand, usize::MAX)
+        && let Some(found) = children(field, wanted.len() + 1)
+    {
+        return found.len() == wanted.len()
+            && found.iter().zip(&wanted).all(|(one, other)| one.0 == other.0 && is_equal(one.1, other.1, depth - 1));
     }
     order(field, operand).map_or_else(|| Tokens(field).map(meaning).eq(Tokens(operand).map(meaning)), Ordering::is_eq)
 }

@@ -92,3 +92,10 @@ fn a_malformed_comparison_is_rejected() {
         assert!(Filter::default().add_field(text).is_err(), "{text}");
     }
 }
+
+#[test]
+fn the_order_of_members_and_the_blanks_around_signs_do_not_matter() {
+    let json = r#"{"a":{"x":[1,{"p":1,"q":2}],"y":"b"},"n":1}"#;
+    check(holds, json, r#"a={"y":"b","x":[1,{"q":2,"p":1}]}"#, r#"a={"y":"b"};a.x=[{"p":1,"q":2},1]"#);
+    check(holds, json, "n=1&&a.y=b;n=2||a.y=b;n=1 && a.y=b", "n=1&&a.y=c");
+}
