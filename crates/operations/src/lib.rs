@@ -27,6 +27,9 @@ pub mod users;
 #[error("{0}")]
 pub struct ParseError(pub String);
 
+/// The topic of a schema registry. It is not marked as internal, but nothing else may change it.
+pub const SCHEMAS_TOPIC: &str = "_schemas";
+
 /// Whether lists hide a topic and deletions spare it. Brokers do not mark the metadata of tiered storage as internal.
 pub fn is_internal(topic: &str, is_marked: bool) -> bool {
     is_marked || topic == "__remote_log_metadata"

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use milena_client::admin::NewPartitions;
 use milena_client::{Error, Topic, TopicPartition};
 use milena_http::Response;
-use milena_operations::{abbreviate, is_internal};
+use milena_operations::{SCHEMAS_TOPIC, abbreviate, is_internal};
 use milena_protocol::ErrorCode;
 
 use super::topics::METADATA_RETRY;
@@ -15,8 +15,6 @@ use crate::error::{PageError, Result, single};
 
 /// The offset with which DeleteRecords deletes all committed records.
 const HIGH_WATERMARK: i64 = -1;
-/// Not marked as internal, but a schema registry stops working if it has a second partition.
-const SCHEMAS_TOPIC: &str = "_schemas";
 
 pub(crate) async fn empty(cx: &Context) -> Result<Response> {
     let topic = changeable_topic(cx).await?;

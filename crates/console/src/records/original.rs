@@ -29,7 +29,7 @@ pub(crate) fn parse_place(text: &str) -> Result<(i32, i64)> {
 
 /// The topic for a copy. Any producer can name one in a dead letter's headers, so it must not hold the cluster's state.
 pub(crate) async fn destination(cx: &Context, name: &str) -> Result<Arc<Topic>> {
-    if InternalTopic::named(name).is_some() || name == "_schemas" {
+    if InternalTopic::named(name).is_some() || name == milena_operations::SCHEMAS_TOPIC {
         return Err(PageError::invalid(format!("{name} is an internal topic.")));
     }
     let topic = cx.client().topic(name, false).await.map_err(PageError::from);

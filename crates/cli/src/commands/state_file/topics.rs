@@ -14,7 +14,8 @@ use super::yaml::{Node, Parsed, Problem, each};
 use crate::commands::topic::has_error_code;
 
 /// Their owners create them, and depend on their partition counts.
-const INTERNAL: [&str; 4] = ["__consumer_offsets", "__transaction_state", "__share_group_state", "_schemas"];
+const INTERNAL: [&str; 4] =
+    ["__consumer_offsets", "__transaction_state", "__share_group_state", milena_operations::SCHEMAS_TOPIC];
 /// Hosted clusters and their tools keep their own topics under these prefixes.
 const RESERVED_PREFIXES: [&str; 2] = ["__", "_confluent"];
 
