@@ -28,7 +28,7 @@ const ACCEPTED: [(&str, &str); 7] = [
 ];
 
 /// Values, and a part of their error.
-const REJECTED: [(&str, &str); 11] = [
+const REJECTED: [(&str, &str); 12] = [
     ("brokers.replica=5", "replica"),
     ("brokers.replicas=0", "replicas"),
     ("brokers.volumes.data.size=50", "size"),
@@ -38,6 +38,7 @@ const REJECTED: [(&str, &str); 11] = [
     ("tls.secret=a,tls.caSecret=b", "only one of"),
     ("auth.enabled=false,external.enabled=true", "full access"),
     ("external.enabled=true,external.hosts={a,b}", "one host for each broker"),
+    ("external.enabled=true,external.type=NodePort,external.loadBalancerSourceRanges={192.0.2.0/24}", "firewall"),
     ("external.enabled=true,tls.secret=a", "set external.domain"),
     ("console.ingress.enabled=true", "needs console.enabled"),
 ];

@@ -22,6 +22,9 @@
 {{- fail "everyone outside would have full access: set auth.enabled, or auth.allowAnonymousFromOutside" }}
 {{- end }}
 
+{{- if and $external.enabled $external.loadBalancerSourceRanges (eq $external.type "NodePort") }}
+{{- fail "a NodePort ignores external.loadBalancerSourceRanges: remove them, and restrict the ports in the nodes' firewall" }}
+{{- end }}
 {{- if and $external.domain $external.hosts }}
 {{- fail "set only one of external.domain and external.hosts" }}
 {{- end }}
