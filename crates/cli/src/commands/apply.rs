@@ -8,7 +8,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 
 use super::schema::compare::print_line;
-use super::state_file::plan::{Action, Change, Kind, MAX_PROBLEMS, Plan};
+use super::state_file::plan::{Action, Change, Kind, MAX_PROBLEMS, Plan, Target};
 use super::state_file::{Cluster, StateFile, find_registry, requests};
 use crate::connect::{self, Properties};
 use crate::failure::{self, Multiple};
@@ -159,6 +159,9 @@ fn show(output: Output, plan: &Plan) {
         format!("{} to {}", plan.changes.iter().filter(|change| change.action == action).count(), action.name())
     });
     output.note(&if plan.changes.is_empty() { "no changes".to_owned() } else { counts.join(", ") });
+    if plan.changes.iter().any(|it| it.action == Action::Delete && matches!(it.target, Target::Topic(_))) {
+        output.note("a deleted topic loses all its records and its groups' offsets");
+    }
     if plan.unlisted > 0 {
         let count = counted(plan.unlisted, "item is", "items are");
         output.note(&format!("{count} in the cluster but not in the file; --prune shows the deletions"));

@@ -15,7 +15,7 @@ use crate::output::{Format, print_data, yaml_file};
 /// Arguments of `milena export`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// The file to write, or - for standard output.
+    /// The file to write or replace, or - for standard output.
     #[arg(default_value = "-")]
     file: PathBuf,
     /// Exports only these parts of the cluster's state.

@@ -86,6 +86,10 @@ impl StateFile {
         file.quotas = section("quotas", Kind::Quotas).map(|node| quotas::parse(node, problems));
         file.schemas.subjects = section("schemas", Kind::Schemas).map(|node| schemas::parse(node, directory, problems));
         file.schemas.registry = section("registry", Kind::Schemas).map(schemas::parse_registry).transpose()?;
+        let has_any = !file.configs.is_empty() || file.topics.is_some() || file.acls.is_some() || file.quotas.is_some();
+        if !has_any && !file.has_schemas() && problems.is_empty() {
+            return Err(root.problem("--only selects no section of the file"));
+        }
         Ok(file)
     }
 

@@ -219,6 +219,8 @@ schemas:
         assert_contains(&apply(&server, file, "--execute --prune", 1), ", line 1: ");
     }
     apply(&server, "acls: []\nschemas: {}", "--execute --prune", 0);
+    assert_contains(&apply(&server, "topics: {}", "--check --only acls", 1), "selects no section");
+    assert_contains(&apply(&server, "topics: {}", "--prune", 0), "loses all its records");
     assert_output(&server, "export --only acls", 1, "nothing to export");
     assert_output(&server, "apply missing.yaml", 4, "missing.yaml");
 
