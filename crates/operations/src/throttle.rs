@@ -113,6 +113,11 @@ pub fn deletions(names: &[&str]) -> Vec<ConfigChange> {
     names.iter().map(|&name| ConfigChange::Delete(name.to_owned())).collect()
 }
 
+/// Parses positive bytes per second, such as `50000000`, `50MB` or `50MiB/s`.
+pub fn parse_rate(text: &str) -> Option<i64> {
+    crate::units::config_value(RATES[0], text.trim_end_matches("/s")).ok()?.parse().ok().filter(|&rate| rate > 0)
+}
+
 /// The config resource of a broker.
 pub fn broker(id: i32) -> ConfigResource {
     ConfigResource { kind: ResourceType::Broker, name: id.to_string() }

@@ -4,7 +4,7 @@ use askama::Template;
 use milena_client::admin::ConfigChange;
 use milena_http::{Response, StatusCode};
 use milena_operations::rebalance::{Goal, Measure, MoveError, Moves, PartitionChange};
-use milena_operations::{throttle, units};
+use milena_operations::throttle;
 
 use crate::context::{Context, PAGE_ROWS, redirect};
 use crate::error::{PageError, Result, single};
@@ -74,9 +74,7 @@ pub(crate) async fn cancel(cx: &Context) -> Result<Response> {
 }
 
 fn parse_rate(text: &str) -> Result<i64> {
-    let bytes = units::config_value(throttle::RATES[0], text.trim_end_matches("/s")).ok();
-    let rate = bytes.and_then(|bytes| bytes.parse().ok()).filter(|rate| *rate > 0);
-    rate.ok_or_else(|| {
+    throttle::parse_rate(text).ok_or_else(|| {
         PageError::invalid(format!("`{text}` is not a throttle. Enter bytes per second, such as 50MiB."))
     })
 }

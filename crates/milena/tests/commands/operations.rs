@@ -18,7 +18,8 @@ fn health_and_doctor_follow_the_loss_and_the_return_of_a_node() {
     await_output(&server, "doctor --can-stop 2", 0, "node 2 is safe to stop now");
     await_output(&server, "doctor --can-stop 3", 1, "1 would go offline: single-0");
     await_output(&server, "cluster rebalance -r 2", 0, "never removes replicas");
-    assert_output(&server, "cluster rebalance --throttle 50MB", 2, "without a unit");
+    run(&server, "cluster rebalance --throttle 50MB");
+    assert_output(&server, "cluster rebalance --throttle 50M", 2, "expected bytes per second");
     wait_until("the warning", || outcome(&server, "doctor").1.contains("with only one replica: single\n"));
     assert_output(&server, "doctor --can-stop 9", 4, "no node 9");
 

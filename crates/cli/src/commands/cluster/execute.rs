@@ -41,5 +41,5 @@ impl Execution {
 }
 
 fn parse_rate(text: &str) -> Result<i64, &'static str> {
-    text.parse().ok().filter(|&rate| rate > 0).ok_or("expected bytes per second without a unit, such as 50000000")
+    milena_operations::throttle::parse_rate(text).ok_or("expected bytes per second, such as 50000000 or 50MB")
 }
