@@ -86,7 +86,8 @@ impl Comparison {
         };
         let path = path.trim();
         let has_stray_quote = operand.starts_with('"') && string_length(&operand) != Some(operand.len());
-        if path.is_empty() || path.starts_with('(') || has_stray_quote {
+        let has_stray_start = ["(", "and ", "or "].iter().any(|it| path.to_lowercase().starts_with(it));
+        if path.is_empty() || has_stray_start || has_stray_quote {
             return Err(invalid());
         }
         let (source, path) = parse_path(path);
