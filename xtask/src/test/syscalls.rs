@@ -14,8 +14,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::turns::{self, Fixture, Turn};
 use super::{Outcome, Settings, or_skip};
 
-/// Number of measured turns.
-const TURNS: u64 = 400;
+/// Number of measured turns for each fixture. The cluster may still be syncing its 200 new partitions, which takes up to
+/// 600 calls of one kind. Their average must round to 0.
+const TURNS: [u64; 2] = [400, 1300];
 
 /// The system call limit per turn.
 fn limit(turn: &str) -> u64 {
@@ -43,25 +44,25 @@ fn limit(turn: &str) -> u64 {
 pub(super) fn run(settings: &Settings) -> Result<Outcome> {
     or_skip(system::need("strace", "strace"))?;
     let mut outcome = Outcome::default();
-    for start in turns::FIXTURES {
-        outcome.add(check(&start(settings.milena()?)?)?);
+    for (start, turns) in turns::FIXTURES.into_iter().zip(TURNS) {
+        outcome.add(check(&start(settings.milena()?)?, turns)?);
     }
     Ok(outcome)
 }
 
-fn check(fixture: &Fixture) -> Result<Outcome> {
+fn check(fixture: &Fixture, turns: u64) -> Result<Outcome> {
     let mut outcome = Outcome::default();
     for turn in &fixture.turns {
-        let calls = count(fixture.measured(), turn)?;
+        let calls = count(fixture.measured(), turn, turns)?;
         // Round each call's average, so that occasional calls of background threads do not count.
-        let each: u64 = calls.values().map(|calls| (calls + TURNS / 2) / TURNS).sum();
+        let each: u64 = calls.values().map(|calls| (calls + turns / 2) / turns).sum();
         let (name, limit) = (turn.name, limit(turn.name));
         println!("          {name}: {each} system calls");
         if each <= limit {
             outcome.passed += 1;
         } else {
             let text =
-                format!("{name}: {each} system calls per turn, the limit is {limit}; in {TURNS} turns {calls:?}");
+                format!("{name}: {each} system calls per turn, the limit is {limit}; in {turns} turns {calls:?}");
             outcome.failures.push(text);
         }
     }
@@ -69,7 +70,7 @@ fn check(fixture: &Fixture) -> Result<Outcome> {
 }
 
 /// All calls of the server during the turns, by name.
-fn count(server: &Server, turn: &Turn) -> Result<BTreeMap<String, u64>> {
+fn count(server: &Server, turn: &Turn, turns: u64) -> Result<BTreeMap<String, u64>> {
     let mut stream = turn.warmed_up()?;
     let table = server.dir().join("strace.txt");
     let pid = server.pid().context("the server is running")?.to_string();
@@ -80,7 +81,7 @@ fn count(server: &Server, turn: &Turn) -> Result<BTreeMap<String, u64>> {
     let mut line = String::new();
     stderr.read_line(&mut line)?;
     let attached = line.contains("attached");
-    let turned = if attached { turn.repeat(&mut stream, TURNS) } else { Ok(()) };
+    let turned = if attached { turn.repeat(&mut stream, turns) } else { Ok(()) };
     let _ = kill_process(Pid::from_child(&strace), Signal::INT);
     strace.wait()?;
     ensure!(attached, "strace: {}", line.trim());
