@@ -9,13 +9,6 @@ use crate::error::{PageError, Result};
 use crate::figures::Unit;
 
 const ENTITY_TYPES: [&str; 3] = ["user", "client-id", "ip"];
-const KEYS: [&str; 5] = [
-    "producer_byte_rate",
-    "consumer_byte_rate",
-    "request_percentage",
-    "controller_mutation_rate",
-    "connection_creation_rate",
-];
 
 #[derive(Template)]
 #[template(path = "quotas.html")]

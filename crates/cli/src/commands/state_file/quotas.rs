@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use milena_client::Admin;
 use milena_client::admin::QuotaEntity;
+use milena_operations::QUOTA_KEYS;
 use milena_operations::units::config_value;
 use serde_json::{Value, json};
 
@@ -14,19 +15,12 @@ use super::yaml::{Node, Parsed, Problem, each, scalar};
 /// Each entity type, the key of its name, and the key of its default.
 const PARTS: [(&str, &str, &str); 3] =
     [("user", "user", "default_user"), ("client-id", "client_id", "default_client_id"), ("ip", "ip", "default_ip")];
-const KEYS: [&str; 5] = [
-    "producer_byte_rate",
-    "consumer_byte_rate",
-    "request_percentage",
-    "controller_mutation_rate",
-    "connection_creation_rate",
-];
 
 /// The line and the quotas of each entity.
 pub(super) type Quotas = BTreeMap<QuotaEntity, (usize, Vec<Field>)>;
 
 pub(super) fn parse(section: &Node, problems: &mut Vec<Problem>) -> Quotas {
-    let known = Vec::from_iter(PARTS.iter().flat_map(|&(_, name, default)| [name, default]).chain(KEYS));
+    let known = Vec::from_iter(PARTS.iter().flat_map(|&(_, name, default)| [name, default]).chain(QUOTA_KEYS));
     let mut lines = BTreeMap::new();
     each(section.items(), problems, |node| {
         node.check_keys(&known)?;
@@ -34,7 +28,7 @@ pub(super) fn parse(section: &Node, problems: &mut Vec<Problem>) -> Quotas {
         if let Some(first) = lines.insert(entity.clone(), node.line) {
             return Err(node.problem(format!("duplicate entity, first on line {first}")));
         }
-        let fields = KEYS.iter().filter_map(|key| node.get(key)).map(parse_quota).collect::<Parsed<Vec<_>>>()?;
+        let fields = QUOTA_KEYS.iter().filter_map(|key| node.get(key)).map(parse_quota).collect::<Parsed<Vec<_>>>()?;
         Ok((entity, (node.line, fields)))
     })
 }
