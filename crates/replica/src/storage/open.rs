@@ -294,7 +294,7 @@ impl Storage {
             }
             let partition = self.create_empty(replica, true)?;
             if partition.directory().id != *directory && !directory.is_reserved() {
-                tracing::error!(%partition, %directory, "a partition's log directory is missing; the partition is recreated empty in another");
+                tracing::error!(%partition, %directory, "a partition's log directory is missing; the partition is recreated empty in another directory");
             }
             return Ok(OpenOutcome::Open(Arc::new(partition), Recovery::default()));
         };
