@@ -1,5 +1,6 @@
 //! The state machine of one replica: its inputs and effects, and the transitions between its roles.
 
+mod confirmations;
 mod detour;
 mod failover;
 mod follower;

@@ -76,6 +76,42 @@ fn an_emptied_voter_does_not_keep_a_leader_that_it_may_have_deposed() {
 }
 
 #[test]
+fn an_emptied_voter_is_served_only_after_another_has_confirmed_the_leader() {
+    for has_fetched in [true, false] {
+        let (mut cluster, mut leader) = running(1, 3, 0, true);
+        let emptied = (leader + 1) % 3;
+        cluster.crash(emptied, false);
+        if !has_fetched {
+            cluster.crash(leader, false);
+            cluster.start(leader);
+            cluster.commit(&topic("a2", uuid(2), 1));
+            leader = cluster.leader().unwrap();
+        }
+        // The third voter has fetched a moment ago, and could have joined a later epoch since.
+        cluster.isolate(3 - leader - emptied);
+        empty(&cluster.replicas[emptied]);
+        cluster.start(emptied);
+        cluster.run_for(LONG);
+        assert_eq!(cluster.log(emptied).end_offset().0, 0, "has fetched: {has_fetched}");
+        cluster.blocked.clear();
+        assert_whole(&mut cluster, if has_fetched { 1 } else { 2 });
+    }
+}
+
+#[test]
+fn an_emptied_voter_rejoins_without_an_election() {
+    let (mut cluster, leader) = running(1, 3, 0, true);
+    let (emptied, epoch) = ((leader + 1) % 3, cluster.log(leader).engine().epoch());
+    for _ in 0..2 {
+        cluster.crash(emptied, false);
+        empty(&cluster.replicas[emptied]);
+        cluster.start(emptied);
+        assert_whole(&mut cluster, 1);
+    }
+    assert_eq!(cluster.log(leader).engine().epoch(), epoch);
+}
+
+#[test]
 fn a_voter_that_has_lost_records_waits_for_the_voter_that_has_them() {
     for lose in LOSSES {
         assert_waits_for_the_last_copy(running(1, 3, 0, true), lose);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use milena_protocol::{ErrorCode, Uuid};
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 
+use super::confirmations::Confirmations;
 use super::incomplete::REPAIR_ID;
 use super::{Effect, Raft, RequestId, Role, Step};
 use crate::election::ElectionState;
@@ -55,6 +56,7 @@ pub(super) struct Leader {
     last_contact: BTreeMap<BrokerId, Duration>,
     /// When each voter last acknowledged BeginQuorumEpoch.
     last_announced: BTreeMap<BrokerId, Duration>,
+    confirmations: Confirmations,
     waiting: Vec<WaitingFetch>,
 }
 
@@ -104,6 +106,7 @@ impl Raft {
             replicas: BTreeMap::new(),
             last_contact: BTreeMap::new(),
             last_announced: BTreeMap::new(),
+            confirmations: Confirmations::default(),
             waiting: Vec::new(),
         };
         let election = ElectionState { epoch: self.epoch(), leader_id: Some(self.local.id), voted: None };
@@ -165,15 +168,21 @@ impl Raft {
         values.into_iter().nth_back(log.voters().majority() - 1).unwrap_or_default()
     }
 
-    /// Sends BeginQuorumEpoch to the voters that have been silent for half the fetch timeout.
+    /// Sends BeginQuorumEpoch to the voters that have been silent for half the fetch timeout, or must confirm the epoch.
     fn announce_epoch(&mut self, step: &mut Step<'_>) {
         for (voter, address) in self.peers(step.log) {
             let Role::Leader(leader) = &self.role else { return };
             let last = leader.last_contact.get(&voter.id).max(leader.last_announced.get(&voter.id)).copied();
-            if last.is_none_or(|last| self.is_due(last + self.config.fetch_timeout / 2, step.now)) {
+            if leader.confirmations.awaits(voter.id)
+                || last.is_none_or(|last| self.is_due(last + self.config.fetch_timeout / 2, step.now))
+            {
                 let (leader_id, endpoints) = (self.local.id, self.config.endpoints.clone());
                 let begin = BeginQuorumEpoch { leader_id, voter: Some(voter), epoch: self.epoch(), endpoints };
-                self.try_send(&address, Request::BeginQuorumEpoch(begin), step);
+                if self.try_send(&address, Request::BeginQuorumEpoch(begin), step)
+                    && let Role::Leader(leader) = &mut self.role
+                {
+                    leader.confirmations.on_sent(voter.id);
+                }
             }
         }
     }
@@ -181,6 +190,7 @@ impl Raft {
     pub(super) fn on_begin_epoch_acknowledged(&mut self, voter: Option<ReplicaKey>, step: &Step<'_>) {
         if let (Role::Leader(leader), Some(voter)) = (&mut self.role, voter) {
             leader.last_announced.insert(voter.id, step.now);
+            leader.confirmations.on_acknowledged(voter.id);
         }
     }
 
@@ -205,7 +215,7 @@ impl Raft {
             step.effects.push(Effect::RespondWithRecords { id, response, offset, max_bytes });
             return Ok(None);
         }
-        if offset == Offset::ZERO && self.may_have_deposed(fetch.replica, step) {
+        if self.may_have_deposed(fetch.replica, offset, step) {
             return Err(ErrorCode::REQUEST_TIMED_OUT);
         }
         let is_local = fetch.replica.id == self.local.id;
@@ -221,19 +231,22 @@ impl Raft {
         Ok(None)
     }
 
-    /// Whether a voter that returns `empty` may have elected another leader, together with the silent voters. It has
+    /// Whether a voter that fetches from `offset` has lost its log, and may have elected another leader before. It has
     /// forgotten that epoch, and would let this leader commit again.
-    fn may_have_deposed(&self, empty: ReplicaKey, step: &Step<'_>) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
-        let peers = Vec::from_iter(self.peers(step.log).into_iter().map(|(voter, _)| voter));
-        let had_records =
-            |voter: &ReplicaKey| leader.replicas.get(voter).is_some_and(|it| it.end_offset > Offset::ZERO);
-        let is_silent = |voter: &ReplicaKey| {
-            leader.last_contact.get(&voter.id).is_none_or(|at| step.now > *at + self.config.fetch_timeout / 2)
-        };
-        let electors = peers.iter().filter(|voter| voter.matches(empty) || is_silent(voter));
-        peers.iter().any(|voter| voter.matches(empty) && had_records(voter))
-            && electors.count() >= step.log.voters().majority()
+    fn may_have_deposed(&mut self, replica: ReplicaKey, offset: Offset, step: &Step<'_>) -> bool {
+        let (voters, committed) = (step.log.voters(), self.committed());
+        let Role::Leader(leader) = &mut self.role else { return false };
+        let Some(voter) = voters.iter().find(|voter| voter.key.matches(replica)) else { return false };
+        // Otherwise the cluster is being founded.
+        let may_have_had_records = leader.epoch_start_offset.min(committed) > Offset::ZERO
+            || leader.replicas.get(&voter.key).is_some_and(|it| it.end_offset > Offset::ZERO);
+        if offset > Offset::ZERO || !may_have_had_records {
+            leader.confirmations.forget(replica.id);
+            return false;
+        }
+        let round = leader.confirmations.round_for(replica);
+        let may_have_voted = |id: &BrokerId| *id == replica.id || !leader.confirmations.has_confirmed(*id, round);
+        voters.ids_except(self.local.id).into_iter().filter(may_have_voted).count() >= voters.majority()
     }
 
     pub(super) fn on_fetch_snapshot(
