@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use milena_log::ScrubCursor;
 use milena_metadata::{Image, PartitionId};
 use milena_metrics::{Collector, Exposition};
 use milena_runtime::{Shutdown, Task};
@@ -148,16 +147,7 @@ impl Queue<'_> {
             // A sole replica is not scrubbed, and loses nothing with the local copy of a remote segment.
             drop_local_copy(partition, &self.context.storage, offset + 1);
         }
-        let next_segment = partition.log().segment_base_offsets().find(|base| *base > offset);
-        let end = next_segment.unwrap_or(partition.log_end_offset());
-        let mut cursor = ScrubCursor::at(offset);
-        let mut bytes = 0;
-        while cursor.offset() < end && bytes <= max_bytes && !self.shutdown.is_requested() {
-            // The check starts at an index entry, which may lie far below the offset.
-            let counts = cursor.offset() > offset;
-            let Some(read) = partition.scrub(&mut cursor) else { break };
-            bytes += if counts { read } else { 0 };
-        }
+        partition.scrub_segment(offset, max_bytes, || self.shutdown.is_requested());
         self.checked.insert((partition.id(), suspicion), Instant::now() + RECHECK_DELAY.max(started.elapsed() * 10));
     }
 

@@ -99,6 +99,20 @@ impl Partition {
         Some(scrubbed.bytes)
     }
 
+    /// Checks the rest of a segment from `offset` on, but not much more than `max_bytes`.
+    pub(crate) fn scrub_segment(&self, offset: Offset, max_bytes: u64, is_cancelled: impl Fn() -> bool) {
+        let next_segment = self.log().segment_base_offsets().find(|base| *base > offset);
+        let end = next_segment.unwrap_or(self.log_end_offset());
+        let mut cursor = ScrubCursor::at(offset);
+        let mut bytes = 0;
+        while cursor.offset() < end && bytes <= max_bytes && !is_cancelled() {
+            // The check starts at an index entry, which may lie far below the offset.
+            let counts = cursor.offset() > offset;
+            let Some(read) = self.scrub(&mut cursor) else { break };
+            bytes += if counts { read } else { 0 };
+        }
+    }
+
     /// Checks the whole log, and returns whether it awaits a repair. Blocks on disk I/O.
     pub fn find_damage(&self) -> bool {
         let end = self.log_end_offset();

@@ -148,6 +148,9 @@ impl Partition {
     /// # Errors
     /// Those of both logs, already reported to the failed directory.
     pub fn copy_chunk(&self, future: &FutureReplica, now_ms: i64) -> Result<usize, LogError> {
+        // The copy verifies checksums, which cover neither a batch's offset nor its epoch.
+        let copied_to = future.log().log_end_offset();
+        self.scrub_segment(copied_to.max(self.local_log_start_offset()), CHUNK_BYTES as u64, || future.is_dropped());
         let found = {
             let log = self.log();
             self.check_online()?;

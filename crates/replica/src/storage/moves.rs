@@ -76,13 +76,16 @@ impl Storage {
         if !*prepared {
             // The future replica would otherwise inherit checkpoint lines of an earlier log of this partition in the
             // destination.
-            let written = Checkpoint::ALL.into_iter().try_for_each(|which| self.checkpoint(replicas, which));
-            written.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
+            self.checkpoint_all(replicas).map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
             *prepared = true;
         }
         self.create_future(partition, directory).map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
         ReplicaMove::of(partition).into_iter().for_each(|replica_move| self.mover.queue(replica_move));
         Ok(())
+    }
+
+    fn checkpoint_all(&self, replicas: &Replicas) -> Result<(), LogError> {
+        Checkpoint::ALL.into_iter().try_for_each(|which| self.checkpoint(replicas, which))
     }
 
     fn create_future(&self, partition: &Partition, directory: &Arc<Directory>) -> Result<(), LogError> {
@@ -211,8 +214,8 @@ impl Storage {
 
     /// Promotes caught-up future replicas. The controller has already recorded their directories.
     pub fn finish_moves(&self, replicas: &Replicas, caught_up: Vec<ReplicaMove>) {
-        // Otherwise deleted records could reappear after a crash.
-        if self.checkpoint(replicas, Checkpoint::LogStart).is_err() {
+        // Otherwise a crash could bring deleted records back, and recovery would take any damage for a torn tail.
+        if self.checkpoint_all(replicas).is_err() {
             self.mover.stall(caught_up);
             return;
         }

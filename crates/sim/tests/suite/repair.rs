@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use milena_client::admin::{CommittedOffset, NewTopic};
+use milena_client::admin::{CommittedOffset, NewTopic, ReplicaMove};
 use milena_client::{Record, TopicPartition};
 use milena_io::{Disk, Fault, FaultKind, FileExt, OpenMode, StepKind};
 use milena_records::Batch;
@@ -317,5 +317,45 @@ fn a_corrupt_batch_that_was_given_up_goes_once_another_replica_has_compacted_it(
         sim.run_for(Duration::from_secs(5));
         await_repairs(sim);
         assert_eq!(versions(sim, NODES[2], 2), [true]);
+    });
+}
+
+/// Moves the first broker's replica, and returns as soon as the copy has replaced it.
+fn move_to(sim: &mut Simulation, dir: &'static str) {
+    let request = ReplicaMove { partition: TopicPartition::new("t", 0), broker: 1, to: dir.to_owned() };
+    sim.block_on(async |clients| {
+        client(&clients).admin().alter_replica_log_dirs(vec![request]).await.unwrap().remove(0).1.unwrap();
+    });
+    sim.run_until("the move ends", |sim| sim.disk(NODES[0]).list(&Path::new(dir).join("t-0")).is_ok());
+}
+
+#[test]
+fn a_move_copies_no_damage() {
+    // The base offset and the epoch, inside a segment, at its end and at the log's end.
+    for (offset, byte) in [3, 5, 7, 15].into_iter().flat_map(|offset| [6, 7, 15].map(|byte| (offset, byte))) {
+        run(0, |sim| {
+            start(sim, &format!("{NO_SCRUBBER}log.dirs=/data,/second"), &[]);
+            let original = batches(sim, NODES[0]);
+            flip(sim, NODES[0], offset, byte);
+            move_to(sim, "/second");
+            assert!(batches(sim, NODES[0]) == original, "byte {byte} of offset {offset}");
+        });
+    }
+}
+
+#[test]
+fn damage_in_a_replica_that_has_just_moved_is_no_torn_tail() {
+    run(0, |sim| {
+        start(sim, "log.dirs=/second,/data", &[]);
+        move_to(sim, "/second");
+        let original = batches(sim, NODES[0]);
+        move_to(sim, "/data");
+        sim.disk(NODES[0]).sync_file_system(Path::new("/")).unwrap();
+        NODES.iter().for_each(|node| sim.crash_node_now(node, Crash::PowerLoss));
+        flip(sim, NODES[0], 3, RECORD);
+        sim.start_node(NODES[0]);
+        sim.await_running(NODES[0]);
+        let last = sim.disk(NODES[0]).read_durable(&segment(8));
+        assert_eq!(last, Some(original.range(8..).flat_map(|(_, batch)| batch.clone()).collect()));
     });
 }
