@@ -26,7 +26,9 @@ pub(super) struct EvidenceState {
     needs_review: bool,
     /// The replicas that have changed since the last review; `None` if any may have.
     changed: Option<BTreeSet<PartitionId>>,
-    /// The directories' cache ids in the previous run.
+    /// The directories' cache ids in this run.
+    cache_ids: BTreeMap<Uuid, String>,
+    /// Those in the previous run.
     previous_cache_ids: BTreeMap<Uuid, String>,
 }
 
@@ -66,7 +68,7 @@ impl Storage {
         *self.evidence.lock() = EvidenceState { current, previous_cache_ids, ..EvidenceState::default() };
         let opened = open()?;
         let cache_ids = self.online().filter_map(|it| Some((it.id, self.disk.cache_id(it.path())?))).collect();
-        self.evidence.lock().current.cache_ids = cache_ids;
+        self.evidence.lock().cache_ids = cache_ids;
         self.review_marks(replicas, image);
         self.retry_stale_checkpoints(replicas);
         Ok(opened)
@@ -190,13 +192,23 @@ impl Storage {
         }
         // Their partitions were removed, or have no other replica any more.
         before.into_keys().for_each(|id| _ = self.conditions().clear(id, Condition::Incomplete));
-        state.current.cache_ids.retain(|id, _| self.online().any(|directory| directory.id == *id));
+        state.current.cache_ids = self.trusted_cache_ids(&state);
         if state.saved.as_ref() != Some(&state.current) && self.replicated(image).next().is_some() {
             state.saved = self.save_evidence(&state.current).then(|| state.current.clone());
         }
         if self.leaderless.replace(leaderless) {
             self.health.changed.notify_one();
         }
+    }
+
+    /// Leaves out a failed directory, and one with a log that has yet to be recovered from a power loss.
+    fn trusted_cache_ids(&self, state: &EvidenceState) -> BTreeMap<Uuid, String> {
+        let trusted = |directory: &Arc<Directory>| {
+            let cache_id = state.cache_ids.get(&directory.id)?;
+            let is_same = state.previous_cache_ids.get(&directory.id) == Some(cache_id);
+            (is_same || !self.has_deferred_log(directory)).then(|| (directory.id, cache_id.clone()))
+        };
+        self.online().filter_map(trusted).collect()
     }
 
     fn read_evidence(&self) -> Option<Evidence> {
