@@ -209,6 +209,7 @@ impl Publisher {
                 (Some(Ok(partition)), None) => removed.push(Arc::clone(partition)),
                 (Some(Ok(partition)), Some(_)) if partition.log_mutex().try_lock_for(lock_timeout).is_none() => {
                     self.storage.add_missing(topic.id, index);
+                    continue;
                 }
                 (Some(Ok(partition)), Some(_)) => {
                     if let Err(error) = partition.apply_leadership(&leadership) {
@@ -220,6 +221,7 @@ impl Publisher {
                             partition.fail_if_poisoned(&partition.log());
                         }
                         self.storage.add_missing(topic.id, index);
+                        continue;
                     }
                 }
                 (Some(Err(ErrorCode::KAFKA_STORAGE_ERROR)), _) => {}
@@ -238,10 +240,12 @@ impl Publisher {
                                 tracing::error!(topic = %identity.name, index, %error, "a partition can't be created; it will be retried");
                             }
                             self.storage.add_missing(identity.id, index);
+                            continue;
                         }
                     }
                 }
             }
+            // Not before the role is applied, because a retry must still see that the leader is recovering.
             if registration.leader == Some(node_id)
                 && registration.leader_recovery_state == LeaderRecoveryState::Recovering
             {

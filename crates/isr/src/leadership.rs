@@ -17,4 +17,6 @@ pub struct Leadership {
     pub isr: Vec<BrokerId>,
     /// The replicas whose directory is LOST. They may fetch, but not join the ISR.
     pub lost: Vec<BrokerId>,
+    /// The leader was elected although it may lack committed records, and has yet to report that it has recovered.
+    pub is_recovering: bool,
 }

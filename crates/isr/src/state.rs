@@ -98,6 +98,7 @@ pub(crate) mod tests {
             replicas: BrokerId::list_from_wire(&[1, 2, 3]).to_vec(),
             isr: BrokerId::list_from_wire(isr).to_vec(),
             lost: Vec::new(),
+            is_recovering: false,
         }
     }
 

@@ -28,6 +28,8 @@ pub struct PartitionSettings {
     pub compaction: CompactionRules,
     /// `min.insync.replicas`.
     pub min_isr: usize,
+    /// `unclean.leader.election.enable`.
+    pub allows_unclean_election: bool,
     /// `leader.replication.throttled.replicas`.
     pub leader_throttled: ThrottledReplicas,
     /// `follower.replication.throttled.replicas`.
@@ -117,6 +119,7 @@ impl PartitionSettings {
                 delete_retention_ms: config.delete_retention_ms,
             },
             min_isr: usize::try_from(config.min_insync_replicas).unwrap_or(1),
+            allows_unclean_election: config.unclean_leader_election_enable,
             leader_throttled: config.leader_replication_throttled_replicas,
             follower_throttled: config.follower_replication_throttled_replicas,
         })

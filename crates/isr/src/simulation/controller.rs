@@ -25,8 +25,15 @@ impl Controller {
     pub(super) fn new() -> Self {
         let replicas: Vec<_> = (0..BROKERS).map(id).collect();
         let (leader, leader_epoch, partition_epoch) = (Some(id(0)), LeaderEpoch(0), PartitionEpoch(0));
-        let leadership =
-            Leadership { leader, leader_epoch, partition_epoch, isr: replicas.clone(), replicas, lost: Vec::new() };
+        let leadership = Leadership {
+            leader,
+            leader_epoch,
+            partition_epoch,
+            isr: replicas.clone(),
+            replicas,
+            lost: Vec::new(),
+            is_recovering: false,
+        };
         let (epochs, active) = ([BrokerEpoch(0); BROKERS], [true; BROKERS]);
         Self { versions: vec![Metadata { leadership, eligible: Vec::new(), epochs, active }] }
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use milena_isr::{CommitTicket, Leadership, Transition};
 use milena_log::{EpochEnd, Log, LogError};
-use milena_metadata::directory_lost;
+use milena_metadata::{LeaderRecoveryState, directory_lost};
 use milena_protocol::ErrorCode;
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 
@@ -25,6 +25,7 @@ pub fn leadership(metadata: &milena_metadata::Partition) -> Leadership {
             .copied()
             .filter(|id| metadata.directory_of(*id) == Some(directory_lost()))
             .collect(),
+        is_recovering: metadata.leader_recovery_state == LeaderRecoveryState::Recovering,
     }
 }
 
@@ -42,7 +43,7 @@ impl Partition {
 
     pub(super) fn apply_role(&self, log: &mut Log, leadership: &Leadership) -> Result<(), LogError> {
         let mut state = self.state.lock();
-        let leaderless = self.hold_leadership(log, &state, leadership);
+        let leaderless = self.hold_leadership(log, &state, leadership)?;
         let leadership = leaderless.as_ref().unwrap_or(leadership);
         let (transition, log_end) = (state.transition(leadership), log.log_end_offset());
         if transition == Transition::Leader {

@@ -33,6 +33,7 @@ pub fn led_by(leader: i32, epoch: i32, isr: &[i32]) -> Leadership {
         replicas: isr.clone(),
         isr,
         lost: Vec::new(),
+        is_recovering: false,
     }
 }
 

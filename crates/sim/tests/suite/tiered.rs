@@ -1,5 +1,6 @@
 //! Tiered topics in a simulated cluster, and the faults of their object store.
 
+mod behind;
 mod metadata;
 mod unclean;
 

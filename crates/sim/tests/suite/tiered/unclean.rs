@@ -109,18 +109,19 @@ fn inject_fault(sim: &mut Simulation, topology: Topology, down: Node, up: Node) 
     start(sim, up);
 }
 
-fn start(sim: &mut Simulation, node: Node) {
+pub(super) fn start(sim: &mut Simulation, node: Node) {
     if sim.is_down(node) {
         sim.start_node(node);
         sim.await_running(node);
     }
 }
 
-fn run_unclean(sim: &mut Simulation, replication_factor: usize) {
+/// Starts a cluster whose first brokers have the topic.
+pub(super) fn start_cluster(sim: &mut Simulation, replication_factor: usize, is_unclean: bool) -> Topology {
     let topology = Topology::new(4, 3, 1, Quorum::Static);
     topology.start(sim, &[crate::cluster::PROPERTIES, super::PROPERTIES, PROPERTIES].concat());
     let replicas = &topology.brokers[..replication_factor];
-    let configs = [("min.insync.replicas", "1"), ("unclean.leader.election.enable", "true")];
+    let configs = [("min.insync.replicas", "1"), ("unclean.leader.election.enable", &is_unclean.to_string())];
     let topic = NewTopic {
         assignments: vec![replicas.iter().copied().map(id).collect()],
         configs: configs.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
@@ -128,6 +129,12 @@ fn run_unclean(sim: &mut Simulation, replication_factor: usize) {
     };
     sim.block_on(async |clients| client(&clients).admin().create_topics(vec![topic], false).await).unwrap();
     enable(sim, &[TOPIC]);
+    topology
+}
+
+fn run_unclean(sim: &mut Simulation, replication_factor: usize) {
+    let topology = start_cluster(sim, replication_factor, true);
+    let replicas = &topology.brokers[..replication_factor];
     let watcher = Watcher::start(sim, topology.brokers);
     let mut writes = Writes::default();
     let remote = writes.write_remote(sim);
