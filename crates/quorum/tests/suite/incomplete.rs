@@ -99,16 +99,35 @@ fn an_emptied_voter_is_served_only_after_another_has_confirmed_the_leader() {
 }
 
 #[test]
-fn an_emptied_voter_rejoins_without_an_election() {
-    let (mut cluster, leader) = running(1, 3, 0, true);
-    let (emptied, epoch) = ((leader + 1) % 3, cluster.log(leader).engine().epoch());
-    for _ in 0..2 {
-        cluster.crash(emptied, false);
-        empty(&cluster.replicas[emptied]);
-        cluster.start(emptied);
-        assert_whole(&mut cluster, 1);
+fn emptied_voters_do_not_confirm_a_leader_for_each_other() {
+    let (mut cluster, leader) = running(1, 5, 0, true);
+    let [silent, emptied @ ..] = [1, 2, 3].map(|step| (leader + step) % 5);
+    cluster.isolate(silent);
+    for index in emptied {
+        cluster.crash(index, false);
+        empty(&cluster.replicas[index]);
+        cluster.start(index);
     }
-    assert_eq!(cluster.log(leader).engine().epoch(), epoch);
+    cluster.run_for(LONG);
+    assert_eq!(emptied.map(|index| cluster.log(index).end_offset().0), [0, 0]);
+    cluster.blocked.clear();
+    assert_whole(&mut cluster, 1);
+}
+
+#[test]
+fn an_emptied_voter_rejoins_without_an_election() {
+    for (voters, down) in [(3, None), (5, Some(2))] {
+        let (mut cluster, leader) = running(1, voters, 0, true);
+        let (emptied, epoch) = ((leader + 1) % voters, cluster.log(leader).engine().epoch());
+        down.into_iter().for_each(|step| cluster.crash((leader + step) % voters, false));
+        for _ in 0..2 {
+            cluster.crash(emptied, false);
+            empty(&cluster.replicas[emptied]);
+            cluster.start(emptied);
+            assert_whole(&mut cluster, 1);
+        }
+        assert_eq!(cluster.log(leader).engine().epoch(), epoch);
+    }
 }
 
 #[test]

@@ -19,11 +19,13 @@ pub(super) struct Confirmations {
     sent: BTreeMap<BrokerId, Round>,
     /// The round of the last request that each voter has acknowledged.
     confirmed: BTreeMap<BrokerId, Round>,
+    /// The round of the last fetch in which each voter had its log.
+    intact: BTreeMap<BrokerId, Round>,
 }
 
 impl Confirmations {
     /// The round that an empty voter waits for. Its first fetch from a new directory begins one.
-    pub(super) fn round_for(&mut self, voter: ReplicaKey) -> Round {
+    fn round_for(&mut self, voter: ReplicaKey) -> Round {
         if self.empty.get(&voter.id).is_none_or(|(known, _)| *known != voter) {
             self.round += 1;
             self.empty.insert(voter.id, (voter, self.round));
@@ -31,12 +33,23 @@ impl Confirmations {
         self.empty[&voter.id].1
     }
 
-    /// A voter needs no confirmation any more.
-    pub(super) fn forget(&mut self, voter: BrokerId) {
-        self.empty.remove(&voter);
+    /// Returns how many of the leader's `peers` may have elected another leader, now that one of them is `empty`.
+    pub(super) fn on_empty_fetch(&mut self, empty: ReplicaKey, peers: &[BrokerId]) -> usize {
+        self.intact.remove(&empty.id);
+        let round = self.round_for(empty);
+        if peers.iter().all(|id| *id == empty.id || self.has_confirmed(*id, round)) {
+            return 0;
+        }
+        // A voter that has confirmed the epoch may have been emptied too.
+        peers.iter().filter(|id| !self.has_confirmed(**id, round) || self.intact.get(id) < Some(&round)).count()
     }
 
-    pub(super) fn has_confirmed(&self, voter: BrokerId, round: Round) -> bool {
+    pub(super) fn on_intact_fetch(&mut self, voter: BrokerId) {
+        self.empty.remove(&voter);
+        self.intact.insert(voter, self.round);
+    }
+
+    fn has_confirmed(&self, voter: BrokerId, round: Round) -> bool {
         self.confirmed.get(&voter) >= Some(&round)
     }
 

@@ -241,12 +241,10 @@ impl Raft {
         let may_have_had_records = leader.epoch_start_offset.min(committed) > Offset::ZERO
             || leader.replicas.get(&voter.key).is_some_and(|it| it.end_offset > Offset::ZERO);
         if offset > Offset::ZERO || !may_have_had_records {
-            leader.confirmations.forget(replica.id);
+            leader.confirmations.on_intact_fetch(replica.id);
             return false;
         }
-        let round = leader.confirmations.round_for(replica);
-        let may_have_voted = |id: &BrokerId| *id == replica.id || !leader.confirmations.has_confirmed(*id, round);
-        voters.ids_except(self.local.id).into_iter().filter(may_have_voted).count() >= voters.majority()
+        leader.confirmations.on_empty_fetch(replica, &voters.ids_except(self.local.id)) >= voters.majority()
     }
 
     pub(super) fn on_fetch_snapshot(
