@@ -148,15 +148,17 @@ impl Partition {
     /// # Errors
     /// Those of both logs, already reported to the failed directory.
     pub fn copy_chunk(&self, future: &FutureReplica, now_ms: i64) -> Result<usize, LogError> {
-        // The copy verifies checksums, which cover neither a batch's offset nor its epoch.
-        let copied_to = future.log().log_end_offset();
-        self.scrub_segment(copied_to.max(self.local_log_start_offset()), CHUNK_BYTES as u64, || future.is_dropped());
-        let found = {
+        let find = || {
             let log = self.log();
             self.check_online()?;
-            future.find(&log).inspect_err(|error| self.note_error(error))?
+            future.find(&log).inspect_err(|error| self.note_error(error))
         };
-        found.map_or(Ok(0), |chunk| self.copy(future, &chunk, now_ms))
+        let Some(Chunk { slice, .. }) = find()? else { return Ok(0) };
+        // The copy verifies checksums, which cover neither a batch's offset nor its epoch.
+        let from = future.log().log_end_offset().max(slice.segment);
+        self.scrub_segment(from, slice.len as u64, || future.is_dropped());
+        // Again, because the log may now await a repair, or have had one.
+        find()?.map_or(Ok(0), |chunk| self.copy(future, &chunk, now_ms))
     }
 
     fn copy(

@@ -344,6 +344,22 @@ fn a_move_copies_no_damage() {
 }
 
 #[test]
+fn a_move_copies_no_damage_after_a_gap() {
+    // No two segments fit into one.
+    const CONFIGS: [(&str, &str); 3] = [COMPACTED[0], COMPACTED[2], ("internal.segment.bytes", "600")];
+    run(0, |sim| {
+        start(sim, &format!("{NO_SCRUBBER}log.dirs=/data,/second"), &CONFIGS);
+        write(sim, 16..25, |offset| (if offset == 16 { 7 } else { offset }, true));
+        sim.run_until("the first segment loses its last batch", |sim| !batches(sim, NODES[0]).contains_key(&7));
+        sim.run_for(Duration::from_secs(1));
+        let original = batches(sim, NODES[0]);
+        flip(sim, NODES[0], 11, 15);
+        move_to(sim, "/second");
+        assert!(batches(sim, NODES[0]) == original);
+    });
+}
+
+#[test]
 fn damage_in_a_replica_that_has_just_moved_is_no_torn_tail() {
     run(0, |sim| {
         start(sim, "log.dirs=/second,/data", &[]);
