@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_protocol::ErrorCode;
+use milena_replica::replicas::Replicas;
 use milena_replica::storage::Storage;
 use milena_runtime::Fatal;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -79,6 +80,7 @@ pub(crate) struct LifecycleDriver {
     pub channel: Arc<ControllerChannel>,
     pub metadata: Arc<MetadataCache>,
     pub storage: Arc<Storage>,
+    pub replicas: Arc<Replicas>,
     pub publisher: PublisherHandle,
     pub recovered: RecoveredLeaders,
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use milena_config::broker::DynamicConfig;
 use milena_config::{BrokerConfig, Overrides};
 use milena_coordinator::DeletedTopic;
-use milena_metadata::{ConfigResource, ConfigResourceType, Delta, Image, LeaderRecoveryState, Loaded, Topic, Update};
+use milena_metadata::{ConfigResource, ConfigResourceType, Delta, Image, Loaded, Topic, Update};
 use milena_net::Connections;
 use milena_protocol::ErrorCode;
 use milena_replica::fetcher::Fetchers;
@@ -205,6 +205,7 @@ impl Publisher {
         let (mut created, mut remote, mut removed) = (Vec::new(), Vec::new(), Vec::new());
         for (index, registration) in changed.iter().filter_map(|&index| Some((index, topic.partition(index)?))) {
             let leadership = leadership(registration);
+            let is_recovering_here = leadership.is_recovering && leadership.leader == Some(node_id);
             match (hosted.as_ref().map(|hosted| hosted.replica(index)), registration.directory_of(node_id)) {
                 (Some(Ok(partition)), None) => removed.push(Arc::clone(partition)),
                 (Some(Ok(partition)), Some(_)) if partition.log_mutex().try_lock_for(lock_timeout).is_none() => {
@@ -212,6 +213,10 @@ impl Publisher {
                     continue;
                 }
                 (Some(Ok(partition)), Some(_)) => {
+                    if is_recovering_here {
+                        // The same change may have allowed the unclean election.
+                        partition.set_settings(Arc::clone(&settings));
+                    }
                     if let Err(error) = partition.apply_leadership(&leadership) {
                         if !is_retry {
                             tracing::error!(%partition, %error, "a new leader epoch can't be recorded; it will be retried");
@@ -246,9 +251,7 @@ impl Publisher {
                 }
             }
             // Not before the role is applied, because a retry must still see that the leader is recovering.
-            if registration.leader == Some(node_id)
-                && registration.leader_recovery_state == LeaderRecoveryState::Recovering
-            {
+            if is_recovering_here {
                 self.recovered.lock().insert((topic.id, index), Arc::clone(registration));
             }
         }

@@ -192,6 +192,7 @@ impl Broker {
             channel: Arc::clone(&channel),
             metadata: Arc::clone(&metadata),
             storage: Arc::clone(&storage),
+            replicas: Arc::clone(&replicas),
             publisher: handle.clone(),
             recovered: Arc::clone(&recovered),
         };

@@ -27,7 +27,7 @@ impl LifecycleDriver {
             replicas.iter().for_each(|&(_, topic, index)| _ = pending.remove(&(topic, index)));
         }
         self.finish_moves().await;
-        let leaders: Vec<_> = std::mem::take(&mut *self.recovered.lock()).into_iter().collect();
+        let leaders: Vec<_> = self.recovered.lock().extract_if(.., |id, _| !self.awaits_remote_check(*id)).collect();
         for (number, chunk) in leaders.chunks(MAX_PARTITIONS).enumerate() {
             if let Err(error) = self.channel.report_recovered(chunk).await {
                 let mut queued = self.recovered.lock();
@@ -38,6 +38,12 @@ impl LifecycleDriver {
             }
         }
         Ok(())
+    }
+
+    /// Such a leader has not recovered yet, so its successor would have to be checked too.
+    fn awaits_remote_check(&self, (topic, index): (Uuid, i32)) -> bool {
+        let topics = self.replicas.topics();
+        topics.by_id(topic).and_then(|topic| topic.partition(index)).is_some_and(|it| it.awaits_remote_check())
     }
 
     /// Does nothing under a metadata version that stores no directories.

@@ -64,6 +64,7 @@ async fn a_broker_is_not_unfenced_while_a_replica_that_it_found_elsewhere_is_unr
         channel: ControllerChannel::new(Arc::new(FullDisk), NODE),
         metadata: MetadataCache::for_test(image([version.into()]), &[]),
         storage: Arc::new(storage),
+        replicas: Arc::default(),
         publisher: PublisherHandle::new().0,
         recovered: Arc::default(),
     };

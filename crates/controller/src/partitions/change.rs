@@ -232,7 +232,8 @@ impl<'a> PartitionChangeBuilder<'a> {
         let last_leader = self.last_known_leader(elr);
         let winner = if self.partition.replicas.len() == 1 { last_leader } else { comparison.winner(last_leader) };
         if winner.is_some() && comparison.awaited().is_empty() && comparison.has_intact_member() {
-            return Some((winner?, LeaderRecoveryState::Recovered));
+            // It takes over a recovery that its predecessor has not finished.
+            return Some((winner?, self.recovery_state));
         }
         let is_unclean = self.election == Some(Election::Unclean)
             || (allows_unclean_election(self.view, self.topic) && !comparison.expects_report());

@@ -35,36 +35,37 @@ impl Partition {
         self.held_leadership.load().is_some()
     }
 
+    /// Marks the log of a new leader that may lack committed records: the replicas that copied them may all be lost.
+    pub(super) fn mark_if_recovering(&self, log: &mut Log, leadership: &Leadership) -> Result<(), LogError> {
+        let needs_check = leadership.is_recovering
+            && leadership.replicas.len() > 1
+            && log.config().tiering.is_some()
+            && !self.settings().allows_unclean_election
+            && self.state.lock().transition(leadership) == Transition::Leader;
+        if needs_check { log.set_needs_remote_check(true) } else { Ok(()) }
+    }
+
     /// Returns the leadership to apply in place of one that has to wait.
     pub(super) fn hold_leadership(
         &self,
-        log: &mut Log,
+        log: &Log,
         state: &ReplicaState,
         leadership: &Leadership,
-    ) -> Result<Option<Leadership>, LogError> {
+    ) -> Option<Leadership> {
         let was_held = self.awaits_remote_check();
         let is_held = match state.transition(leadership) {
-            Transition::SameEpoch if leadership.leader_epoch < self.leader_epoch() => return Ok(None),
+            Transition::SameEpoch if leadership.leader_epoch < self.leader_epoch() => return None,
             Transition::SameEpoch => was_held,
-            Transition::Leader if log.config().tiering.is_some() => {
-                // The replicas that copied later segments may all be lost.
-                if leadership.is_recovering && leadership.replicas.len() > 1 && !self.settings().allows_unclean_election
-                {
-                    log.set_needs_remote_check(true)?;
-                }
-                log.needs_remote_check()
-            }
-            Transition::Leader | Transition::Follower => false,
+            Transition::Leader => log.needs_remote_check() && log.config().tiering.is_some(),
+            Transition::Follower => false,
         };
         if is_held && !was_held {
             tracing::info!(partition = %self, end = log.log_end_offset().0, "a log may lack records of tiered storage; it leads once they are compared");
         }
         if is_held || was_held {
-            // It is applied after the check, and must not start another.
-            let held = || Arc::new(Leadership { is_recovering: false, ..leadership.clone() });
-            self.held_leadership.store(is_held.then(held));
+            self.held_leadership.store(is_held.then(|| Arc::new(leadership.clone())));
         }
-        Ok(is_held.then(|| Leadership { leader: None, ..leadership.clone() }))
+        is_held.then(|| Leadership { leader: None, ..leadership.clone() })
     }
 
     /// Continues the log after the remote tier, and begins to lead. `checkpoint` writes the stale checkpoints. The log

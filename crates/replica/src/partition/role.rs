@@ -35,7 +35,10 @@ impl Partition {
     /// # Errors
     /// When a new leader epoch can't be recorded in the log. The role is unchanged then.
     pub fn apply_leadership(&self, leadership: &Leadership) -> Result<(), LogError> {
-        self.apply_role(&mut self.log.lock(), leadership)?;
+        let mut log = self.log.lock();
+        self.mark_if_recovering(&mut log, leadership)?;
+        self.apply_role(&mut log, leadership)?;
+        drop(log);
         self.waiters.wake();
         self.notify_commit_listeners();
         Ok(())
@@ -43,7 +46,7 @@ impl Partition {
 
     pub(super) fn apply_role(&self, log: &mut Log, leadership: &Leadership) -> Result<(), LogError> {
         let mut state = self.state.lock();
-        let leaderless = self.hold_leadership(log, &state, leadership)?;
+        let leaderless = self.hold_leadership(log, &state, leadership);
         let leadership = leaderless.as_ref().unwrap_or(leadership);
         let (transition, log_end) = (state.transition(leadership), log.log_end_offset());
         if transition == Transition::Leader {
