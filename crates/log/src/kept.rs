@@ -4,11 +4,11 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use milena_io::{Disk, FileExt, OpenMode};
+use milena_io::{Disk, File, FileExt, OpenMode};
 use milena_types::Offset;
 
 use crate::error::{IoContext, Result};
-use crate::names::{LOG, PartitionFiles, segment_name};
+use crate::names::{CLEANED, LOG, PartitionFiles, segment_name};
 use crate::scan::has_valid_batch_after;
 use crate::segment::Segment;
 
@@ -20,9 +20,48 @@ const CHUNK: u64 = 1 << 20;
 /// # Errors
 /// [`LogError::Io`](crate::LogError::Io).
 pub fn kept_bytes(disk: &dyn Disk, dir: &Path) -> Result<u64> {
+    kept_names(disk, dir)?.iter().map(|name| file_len(disk, &dir.join(name))).sum()
+}
+
+fn kept_names(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>> {
     let entries = disk.list(dir).context("listing", dir)?;
-    let kept = entries.iter().filter(|entry| entry.name.ends_with(".cut")).map(|entry| dir.join(&entry.name));
-    kept.map(|path| Ok(disk.metadata(&path).context("checking", &path)?.map_or(0, |file| file.len))).sum()
+    Ok(entries.into_iter().map(|entry| entry.name).filter(|name| name.ends_with(".cut")).collect())
+}
+
+/// 0 if the file does not exist.
+fn file_len(disk: &dyn Disk, path: &Path) -> Result<u64> {
+    Ok(disk.metadata(path).context("checking", path)?.map_or(0, |file| file.len))
+}
+
+/// The name of a `.cut` file that a move has yet to copy between these partition directories.
+///
+/// # Errors
+/// [`LogError::Io`](crate::LogError::Io).
+pub fn uncopied_kept_file(disk: &dyn Disk, from: &Path, to: &Path) -> Result<Option<String>> {
+    for name in kept_names(disk, from)? {
+        if file_len(disk, &from.join(&name))? != file_len(disk, &to.join(&name))? {
+            return Ok(Some(name));
+        }
+    }
+    Ok(None)
+}
+
+/// Durably copies one [uncopied](uncopied_kept_file) file. Returns its size; 0 if there is none.
+///
+/// # Errors
+/// [`LogError::Io`](crate::LogError::Io).
+pub fn copy_kept_file(disk: &dyn Disk, from: &Path, to: &Path) -> Result<u64> {
+    let Some(name) = uncopied_kept_file(disk, from, to)? else { return Ok(0) };
+    let path = from.join(&name);
+    let file = disk.open(&path, OpenMode::Read).context("opening", &path)?;
+    let len = file.len().context("checking", &path)?;
+    // Startup removes a partial copy. That of a failed attempt may still exist.
+    let partial = to.join(format!("{name}{CLEANED}"));
+    _ = disk.remove_file(&partial);
+    copy_bytes(disk, &*file, &path, 0..len, &partial)?;
+    disk.rename(&partial, &to.join(name)).context("renaming", &partial)?;
+    disk.sync_dir(to).context("syncing", to)?;
+    Ok(len)
 }
 
 /// An unused file name for data truncated from `offset` on.
@@ -74,25 +113,28 @@ pub(crate) fn keep_bytes(
     bytes: Range<u64>,
     offset: Offset,
 ) -> Result<PathBuf> {
-    let Range { start: from, end: len } = bytes;
-    let path = segment.path(files);
-    let file = segment.file(files)?;
     let to = free_name(files, offset)?;
-    let copy = files.disk.open(&to, OpenMode::CreateNew).context("creating", &to)?;
+    copy_bytes(&*files.disk, &**segment.file(files)?, &segment.path(files), bytes, &to)?;
+    files.disk.sync_dir(&files.dir).context("syncing", &files.dir)?;
+    Ok(to)
+}
+
+/// Writes bytes of `file`, which is at `path`, to a new file, and fsyncs that.
+fn copy_bytes(disk: &dyn Disk, file: &dyn File, path: &Path, bytes: Range<u64>, to: &Path) -> Result<()> {
+    let Range { start: from, end: len } = bytes;
+    let copy = disk.open(to, OpenMode::CreateNew).context("creating", to)?;
     let mut at = from;
     let mut chunk = vec![0; CHUNK.min(len - from) as usize];
     while at < len {
         let limit = CHUNK.min(len - at) as usize;
-        let read = file.read_at(&mut chunk[..limit], at).context("reading", &path)?;
+        let read = file.read_at(&mut chunk[..limit], at).context("reading", path)?;
         if read == 0 {
             break;
         }
         // On a full disk, each retry would otherwise leave another partial copy.
-        let written = copy.write_at(&chunk[..read], at - from).inspect_err(|_| _ = files.disk.remove_file(&to));
-        written.context("writing", &to)?;
+        let written = copy.write_at(&chunk[..read], at - from).inspect_err(|_| _ = disk.remove_file(to));
+        written.context("writing", to)?;
         at += read as u64;
     }
-    copy.sync_data().context("syncing", &to)?;
-    files.disk.sync_dir(&files.dir).context("syncing", &files.dir)?;
-    Ok(to)
+    copy.sync_data().context("syncing", to)
 }

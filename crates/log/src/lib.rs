@@ -61,7 +61,7 @@ pub use damage::{Damage, DamageKind};
 pub use directory::{Checkpoint, CheckpointOffsets, CleanMarker, LogDirectory, PartitionDir};
 pub use epochs::{EpochEnd, EpochEntry};
 pub use error::{LogError, Result};
-pub use kept::kept_bytes;
+pub use kept::{copy_kept_file, kept_bytes, uncopied_kept_file};
 pub use log::{Accepted, Patch, RepairHost, ReplicaParams, ScrubCursor, Scrubbed, replay_restored, scrub};
 pub use log::{
     Appended, Cleanable, CleaningLimits, DueSegments, FetchedBatches, Flush, Log, LogView, MissingRecords, Preparation,

@@ -151,7 +151,7 @@ impl Mover {
                 if copied == 0 || future.log().needs_flush() {
                     future.flush()?;
                 }
-                Ok(copied)
+                if copied == 0 { partition.copy_kept_file(future) } else { Ok(copied) }
             });
             match copied {
                 Ok(0) => {

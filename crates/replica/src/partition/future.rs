@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use milena_io::FileExt;
-use milena_log::{Log, LogError, Slice};
+use milena_log::{Log, LogError, Slice, copy_kept_file, uncopied_kept_file};
 use milena_records::any_batches;
 use milena_types::Offset;
 use parking_lot::{Mutex, MutexGuard};
@@ -161,6 +161,14 @@ impl Partition {
         find()?.map_or(Ok(0), |chunk| self.copy(future, &chunk, now_ms))
     }
 
+    /// Copies one of the log's `*.cut` files, which may hold the last copy of some records. Returns its size; 0 if the
+    /// future replica has them all.
+    pub(crate) fn copy_kept_file(&self, future: &FutureReplica) -> Result<usize, LogError> {
+        let from = self.log().dir().to_owned();
+        let to = future.log().dir().to_owned();
+        copy_kept_file(&**future.directory.files.disk(), &from, &to).map(|bytes| bytes as usize)
+    }
+
     fn copy(
         &self,
         future: &FutureReplica,
@@ -215,6 +223,9 @@ impl Partition {
             self.copy(future, &chunk, now_ms)?;
         }
         let mut copy = future.log();
+        if uncopied_kept_file(&**log.disk(), log.dir(), copy.dir())?.is_some() {
+            return Ok(None);
+        }
         if copy.log_end_offset() < log.log_end_offset() {
             // No batch holds the last offsets of the log. The next append closes the gap.
             let (offset, start, end) = (log.log_end_offset(), copy.log_start_offset(), copy.log_end_offset());

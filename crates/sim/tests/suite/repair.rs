@@ -360,6 +360,22 @@ fn a_move_copies_no_damage_after_a_gap() {
 }
 
 #[test]
+fn a_move_takes_the_cut_files_along() {
+    run(0, |sim| {
+        start(sim, "log.dirs=/data,/second", &[]);
+        let cut = |dir: &str, number: u8| Path::new(dir).join(format!("t-0/{:020}.log.{number}.cut", 0));
+        for number in 1..3 {
+            sim.disk(NODES[0]).open(&cut("/data", number), OpenMode::Create).unwrap().write_at(&[number], 0).unwrap();
+        }
+        move_to(sim, "/second");
+        sim.stop_node(NODES[0]);
+        (1..3).for_each(|number| {
+            assert_eq!(sim.disk(NODES[0]).read_durable(&cut("/second", number)), Some(vec![number]))
+        });
+    });
+}
+
+#[test]
 fn damage_in_a_replica_that_has_just_moved_is_no_torn_tail() {
     run(0, |sim| {
         start(sim, "log.dirs=/second,/data", &[]);
