@@ -217,6 +217,8 @@ impl Partition {
             }
         }
         future.flush()?;
+        // A truncation may have left one since the replica caught up.
+        while self.copy_kept_file(future)? > 0 {}
         let mut log = self.log.lock();
         self.check_online()?;
         while let Some(chunk) = future.find(&log)? {
