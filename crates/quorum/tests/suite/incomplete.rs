@@ -118,7 +118,8 @@ fn emptied_voters_do_not_confirm_a_leader_for_each_other() {
 fn an_emptied_voter_rejoins_without_an_election() {
     for (voters, down) in [(3, None), (5, Some(2))] {
         let (mut cluster, leader) = running(1, voters, 0, true);
-        let (emptied, epoch) = ((leader + 1) % voters, cluster.log(leader).engine().epoch());
+        let emptied = (leader + 1) % voters;
+        let epoch = cluster.log(leader).engine().epoch();
         down.into_iter().for_each(|step| cluster.crash((leader + step) % voters, false));
         for _ in 0..2 {
             cluster.crash(emptied, false);

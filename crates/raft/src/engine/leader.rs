@@ -234,7 +234,8 @@ impl Raft {
     /// Whether a voter that fetches from `offset` has lost its log, and may have elected another leader before. It has
     /// forgotten that epoch, and would let this leader commit again.
     fn may_have_deposed(&mut self, replica: ReplicaKey, offset: Offset, step: &Step<'_>) -> bool {
-        let (voters, committed) = (step.log.voters(), self.committed());
+        let voters = step.log.voters();
+        let committed = self.committed();
         let Role::Leader(leader) = &mut self.role else { return false };
         let Some(voter) = voters.iter().find(|voter| voter.key.matches(replica)) else { return false };
         // Otherwise the cluster is being founded.
