@@ -96,6 +96,11 @@ impl Identity {
         self.0.machine.lock().identity()
     }
 
+    /// The identity before a loss of partitions, until the consumer has applied that loss.
+    pub(crate) fn former(&self) -> Option<GroupMetadata> {
+        self.0.machine.lock().common().former_identity().cloned()
+    }
+
     /// How many times the member has lost its partitions, which other members may own by now.
     pub(crate) fn losses(&self) -> u64 {
         self.0.machine.lock().common().losses()

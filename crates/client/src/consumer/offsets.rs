@@ -63,6 +63,11 @@ impl CommitIdentity {
     fn losses(&self) -> u64 {
         self.member.as_ref().map_or(0, Identity::losses)
     }
+
+    /// Call it after [`metadata`](Self::metadata), because the member's task may lose the partitions in between.
+    fn former(&self) -> Option<GroupMetadata> {
+        self.member.as_ref()?.former()
+    }
 }
 
 /// A queued commit.
@@ -71,6 +76,8 @@ struct CommitJob {
     /// The member's identity and loss count at submission. Its partitions may have moved by the time the commit runs.
     group: GroupMetadata,
     losses: u64,
+    /// Whether the member had lost partitions that the consumer still held.
+    is_stale: bool,
     offsets: Offsets,
     ended: oneshot::Sender<Result<(), Error>>,
 }
@@ -136,8 +143,9 @@ impl GroupOffsets {
     pub(super) fn enqueue_as(&self, name: CommitIdentity, offsets: Offsets) -> Commit {
         let (ended, commit) = oneshot::channel();
         let (losses, group) = (name.losses(), name.metadata());
+        let is_stale = name.former().is_some();
         let mut jobs = self.jobs.lock();
-        jobs.waiting.push_back(CommitJob { name, group, losses, offsets, ended });
+        jobs.waiting.push_back(CommitJob { name, group, losses, is_stale, offsets, ended });
         if !jobs.is_running {
             jobs.is_running = true;
             let span = tracing::debug_span!("commit", group = &*self.group);
@@ -213,8 +221,9 @@ impl CommitJob {
     async fn run(&self, client: &Client) -> Result<(), Error> {
         let mut group = self.group.clone();
         for tries in 1.. {
-            // If the group is empty by now, it would accept this commit from a non-member.
-            if self.name.member.is_some() && group.generation < 0 && !self.offsets.is_empty() {
+            // The group would accept this commit from a member that has rejoined, or if it is empty from a non-member.
+            let is_fenced = self.is_stale || (self.name.member.is_some() && group.generation < 0);
+            if is_fenced && !self.offsets.is_empty() {
                 return Err(ErrorCode::UNKNOWN_MEMBER_ID.into());
             }
             let committed = commit::commit(client, &group, &self.offsets).await;
@@ -250,12 +259,16 @@ impl Consumer {
         self.group.as_ref().ok_or_else(none)
     }
 
-    /// The group id and member identity, for [`Transaction::send_offsets`](crate::Transaction::send_offsets).
+    /// The group id and member identity, for [`Transaction::send_offsets`](crate::Transaction::send_offsets). If the
+    /// group has removed the member since the last poll, this is its former identity, so that the coordinator rejects
+    /// the [positions](Self::positions) of partitions that another member may have read since.
     ///
     /// # Errors
     /// [`Error::Config`] without a `group.id`.
     pub fn group_metadata(&self) -> Result<GroupMetadata, Error> {
-        Ok(self.group()?.name().metadata())
+        let name = self.group()?.name();
+        let current = name.metadata();
+        Ok(name.former().unwrap_or(current))
     }
 
     /// The position of each partition that has one. [`commit_sync`](Self::commit_sync) commits these offsets.

@@ -9,8 +9,8 @@ use milena::testing::Broker;
 use milena_client::admin::MemberName;
 use milena_client::protocol::ErrorCode;
 use milena_client::{
-    Client, CommittedOffset, Consumer, ConsumerBuilder, IsolationLevel, OffsetReset, Producer, RebalanceListener,
-    Record, SeekTo, TopicPartition,
+    Client, CommittedOffset, Consumer, ConsumerBuilder, Error, IsolationLevel, OffsetReset, Producer,
+    RebalanceListener, Record, SeekTo, TopicPartition,
 };
 use milena_testkit::wait::wait_for_async;
 use tokio::sync::oneshot;
@@ -305,6 +305,30 @@ async fn a_stalled_member_loses_its_partitions_and_is_notified_at_its_next_poll(
         settle(&[&first, &again], 4).await;
         first.leave().await;
         again.leave().await;
+    }
+}
+
+#[tokio::test]
+async fn a_transaction_can_not_commit_the_positions_of_a_member_that_was_removed() {
+    let cluster = Cluster::start();
+    let client = cluster.client();
+    for group_config in [GROUP_CONFIGS[0], GROUP_CONFIGS[4]] {
+        let (topic, group) = (create_topic(&client, 1, &[]).await, unique("group"));
+        produce(&client, &topic, 1, 0..3).await;
+        let config = [group_config, &[("max.poll.interval.ms", "2000")]].concat();
+        let mut hanging = builder(&client, &group, &config).auto_commit(false).build().unwrap();
+        hanging.subscribe([topic.as_str()]).unwrap();
+        timeout(TIMEOUT, hanging.recv()).await.unwrap().unwrap();
+        let successor = join(&client, &group, &topic, group_config);
+        received(&[&successor], 3).await;
+
+        let producer = client.producer().transactional_id(unique("copy")).build().unwrap();
+        let transaction = producer.begin().await.unwrap();
+        assert_eq!(hanging.positions().len(), 1);
+        let sent = transaction.send_offsets(&hanging.positions(), &hanging.group_metadata().unwrap()).await;
+        assert!(matches!(sent, Err(Error::Transaction { fatal: false, .. })), "{group_config:?}: {sent:?}");
+        transaction.abort().await.unwrap();
+        successor.leave().await;
     }
 }
 

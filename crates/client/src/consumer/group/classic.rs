@@ -107,6 +107,7 @@ impl Classic {
 
     /// Resets the membership after the coordinator rejects the member id or generation.
     fn forget(&mut self, reset_member_id: bool) {
+        self.lose();
         if reset_member_id {
             self.member.clear();
         }
@@ -114,14 +115,11 @@ impl Classic {
         self.state = State::Out;
         self.leader_state.end();
         self.request_rejoin("the member is no longer in the group");
-        self.lose();
     }
 
     fn lose(&mut self) {
-        if !self.owned.is_empty() {
-            let lost = std::mem::take(&mut self.owned);
-            self.common.push_change(Change::Lost(lost.into_iter().collect()));
-        }
+        let lost = std::mem::take(&mut self.owned);
+        self.common.lose(lost.into_iter().collect(), self.identity());
     }
 
     /// Revokes the partitions that the member must not own during a rebalance.

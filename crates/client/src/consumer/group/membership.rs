@@ -145,6 +145,8 @@ pub(super) struct MemberCore {
     halted: bool,
     /// How many times the member has lost its partitions.
     losses: u64,
+    /// The identity before a loss, until the consumer has given up the partitions that it read under it.
+    former_identity: Option<GroupMetadata>,
     backoff: Backoff,
     pub(super) rng: Rng,
     failures: u32,
@@ -162,6 +164,7 @@ impl MemberCore {
             error: None,
             halted: false,
             losses: 0,
+            former_identity: None,
             backoff,
             rng,
             failures: 0,
@@ -187,8 +190,23 @@ impl MemberCore {
     }
 
     pub(super) fn push_change(&mut self, change: Change) {
-        self.losses += u64::from(matches!(change, Change::Lost(_)));
         self.changes.push_back(change);
+    }
+
+    /// Records that the member is no longer `identity`, and has lost the partitions that it `owned`. The consumer may
+    /// also hold others, whose revocation it has yet to apply.
+    pub(super) fn lose(&mut self, owned: Vec<TopicPartition>, identity: GroupMetadata) {
+        if !owned.is_empty() {
+            self.changes.push_back(Change::Lost(owned));
+        }
+        if !self.is_settled() {
+            self.losses += 1;
+            self.former_identity.get_or_insert(identity);
+        }
+    }
+
+    pub(super) fn former_identity(&self) -> Option<&GroupMetadata> {
+        self.former_identity.as_ref()
     }
 
     /// The next change for the consumer to apply.
@@ -233,6 +251,9 @@ impl MemberCore {
     /// Removes the change that the consumer has applied.
     pub(super) fn acknowledge(&mut self) {
         self.changes.pop_front();
+        if self.is_settled() {
+            self.former_identity = None;
+        }
     }
 
     /// Whether the consumer has applied all changes.

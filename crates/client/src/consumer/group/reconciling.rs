@@ -108,9 +108,7 @@ impl Reconciling {
         self.owned.clear();
         self.target.clear();
         self.report_owned = false;
-        if !lost.is_empty() {
-            self.common.push_change(Change::Lost(lost));
-        }
+        self.common.lose(lost, self.identity());
     }
 
     /// Rejoins after the coordinator rejects the member id or epoch.

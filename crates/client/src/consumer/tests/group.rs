@@ -189,6 +189,54 @@ async fn a_fenced_member_commits_nothing_until_it_has_rejoined() {
     assert_eq!(fake.0.lock().commits, [(2, vec![(0, 1)])]);
 }
 
+/// A member that has read partition 0 in generation 1, and has since been rejected with `codes`, last to first.
+async fn member_with_stale_positions(fake: &Fake, protocol: &str, codes: &[ErrorCode]) -> Consumer {
+    fake.0.lock().group.assigned = vec![0];
+    let mut consumer = member(fake, protocol, &[TOPIC]);
+    receive_all(fake, &mut consumer, 1).await;
+    fake.0.lock().group.codes = codes.to_vec();
+    fake.0.lock().group.epoch = 7;
+    tokio::time::sleep(20 * SECOND).await;
+    assert!(fake.0.lock().group.codes.is_empty());
+    assert_eq!(consumer.positions().len(), 1);
+    consumer
+}
+
+const LOSSES: [(&str, &[ErrorCode]); 5] = [
+    ("classic", &[ErrorCode::UNKNOWN_MEMBER_ID]),
+    ("classic", &[ErrorCode::ILLEGAL_GENERATION]),
+    // The partitions are being revoked when the member is removed.
+    ("classic", &[ErrorCode::UNKNOWN_MEMBER_ID, ErrorCode::REBALANCE_IN_PROGRESS]),
+    // This protocol rejoins without waiting for the consumer.
+    ("consumer", &[ErrorCode::FENCED_MEMBER_EPOCH]),
+    ("consumer", &[ErrorCode::UNKNOWN_MEMBER_ID]),
+];
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_gets_the_generation_in_which_the_positions_were_read() {
+    let mut identities = Vec::new();
+    for (protocol, codes) in LOSSES {
+        let fake = Fake::new(1, 0, 1, 3);
+        let mut consumer = member_with_stale_positions(&fake, protocol, codes).await;
+        let group = consumer.group_metadata().unwrap();
+        identities.push((group.generation, group.member.is_empty()));
+        consumer.recv().await.unwrap();
+        assert_eq!(consumer.group_metadata().unwrap().generation, 7);
+    }
+    assert_eq!(identities, [(1, false); LOSSES.len()]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_positions_of_lost_partitions_are_not_committed() {
+    for (protocol, codes) in LOSSES {
+        let fake = Fake::new(1, 0, 1, 3);
+        let mut consumer = member_with_stale_positions(&fake, protocol, codes).await;
+        let code = consumer.commit_sync().await.err().and_then(|error| error.code());
+        assert_eq!(code, Some(ErrorCode::UNKNOWN_MEMBER_ID), "{protocol} {codes:?}");
+        assert!(fake.0.lock().commits.is_empty());
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn leaving_does_not_wait_for_a_rebalance() {
     let fake = Fake::new(1, 0, 1, 3);
@@ -251,7 +299,8 @@ async fn a_member_closed_right_after_a_poll_timeout_leaves_with_its_member_id() 
     let mut consumer = member_with(builder, "classic", &[TOPIC]);
     receive_all(&fake, &mut consumer, 1).await;
     tokio::time::sleep(5 * SECOND).await;
-    assert!(consumer.group_metadata().unwrap().member.is_empty() && fake.0.lock().group.left.is_empty());
+    assert!(consumer.fetcher.member.as_ref().unwrap().metadata().member.is_empty());
+    assert!(fake.0.lock().group.left.is_empty());
     let closed = consumer.close(60 * SECOND).await;
     assert_eq!(closed.unwrap_err().code(), Some(ErrorCode::UNKNOWN_MEMBER_ID));
     assert!(fake.0.lock().commits.is_empty());
