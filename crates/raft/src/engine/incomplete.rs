@@ -80,7 +80,8 @@ impl Raft {
         match self.role {
             Role::Starting | Role::Resigned(_) => {}
             Role::Leader(_) => self.resign(step),
-            _ => self.follow_or_detach(self.election, self.current_leader().address, step),
+            // Not the address of a detour, which would then never end.
+            _ => self.follow_or_detach(self.election, self.reported_leader().address, step),
         }
     }
 

@@ -217,6 +217,18 @@ fn a_follower_uses_the_address_at_which_the_leader_responds_until_the_advertised
 }
 
 #[test]
+fn a_follower_that_loses_records_on_a_detour_returns_to_the_advertised_address() {
+    let mut replica = follower_of_2();
+    replica.raft.config.bootstrap_servers = vec![Address { host: String::new(), port: 9 }];
+    replica.respond(2, Err(ErrorCode::BROKER_NOT_AVAILABLE));
+    replica.poll();
+    replica.respond(9, Ok(Reply::Records { high_watermark: None, log_start_offset: Offset::ZERO }));
+    assert_eq!(replica.raft.current_leader().address.unwrap().port, 9);
+    replica.raft.on_records_lost(replica.now, &replica.log, &mut Vec::new());
+    assert_eq!(replica.raft.current_leader().address.unwrap().port, 2);
+}
+
+#[test]
 fn a_voter_that_knows_the_epoch_of_a_rebuilt_quorum_stands_only_with_its_log() {
     let epoch = rebuilt_epoch(LeaderEpoch(7)).unwrap();
     for (log_end, stands) in [(end(0, 0), false), (end(900, 5000), false), (end(900, epoch.0), true)] {
