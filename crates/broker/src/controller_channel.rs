@@ -120,6 +120,11 @@ impl ControllerChannel {
         self.transport.api_versions()
     }
 
+    /// Whether the controller that has last responded is on another node.
+    pub(crate) fn is_remote(&self) -> bool {
+        self.api_versions().is_some()
+    }
+
     /// Sends a request of the broker's own, in the highest version up to `max_version` that the controller supports.
     ///
     /// # Errors
@@ -143,7 +148,7 @@ impl ControllerChannel {
     /// Records a change of the broker's own. Milena's controller on another node does that itself, as for any direct client.
     fn audit(&self, response: &Response, encode: &dyn Fn(&mut Writer) -> Result<(), EncodeError>) {
         let Some(actor) = self.actor.get().filter(|_| is_audited(response.key)) else { return };
-        let is_remote_milena = self.api_versions().is_some() && self.compares_logs();
+        let is_remote_milena = self.is_remote() && self.compares_logs();
         let mut body = Writer::new();
         if !is_remote_milena && encode(&mut body).is_ok() {
             let audited = AuditedRequest::new(actor, (response.key, response.version), None, &body.into_bytes());

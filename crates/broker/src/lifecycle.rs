@@ -126,8 +126,8 @@ impl LifecycleDriver {
             let pause = lifecycle.next_deadline().map(|deadline| deadline.saturating_sub(env.monotonic()));
             response = tokio::select! {
                 biased;
-                event = heartbeat.response("this broker's registration or heartbeat") => Some(event),
-                event = report.response("a report on this broker's replicas") => Some(event),
+                event = heartbeat.response("this broker's registration or heartbeat") => Some(self.excuse(event)),
+                event = report.response("a report on this broker's replicas") => Some(self.excuse(event)),
                 // Later syncs would cause further reports, and keep the earlier ones waiting.
                 1.. = queue.recv_many(&mut commands, MAX_QUEUED_COMMANDS), if syncs.is_empty() => None,
                 () = self.metadata.published() => None,
@@ -142,6 +142,17 @@ impl LifecycleDriver {
                 }
             }
         }
+    }
+
+    /// Counts the failure of another node's controller as no response, because that one will be replaced or restarted.
+    fn excuse(&self, mut event: Event) -> Event {
+        if let Event::Registered(Err(error)) | Event::Heartbeat(Err(error)) | Event::Reported(Err(error)) = &mut event
+            && matches!(*error, ErrorCode::KAFKA_STORAGE_ERROR | ErrorCode::UNKNOWN_SERVER_ERROR)
+            && self.channel.is_remote()
+        {
+            *error = ErrorCode::NOT_CONTROLLER;
+        }
+        event
     }
 
     fn timeouts(&self) -> Timeouts {
@@ -228,6 +239,7 @@ pub(crate) fn explain(error: ErrorCode) -> String {
         }
         ErrorCode::INCONSISTENT_CLUSTER_ID => "; the log directories were formatted with another cluster's id",
         ErrorCode::UNSUPPORTED_VERSION => "; this version of Milena does not support the cluster's feature levels",
+        ErrorCode::KAFKA_STORAGE_ERROR => "; it can't write its metadata log, so check its disk",
         ErrorCode::INVALID_REGISTRATION => "; a log directory may be a copy of another broker's",
         ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED => {
             "; this broker was unregistered, or another one has taken its node.id"

@@ -262,3 +262,30 @@ fn topics_that_were_deleted_while_a_broker_was_down_leave_its_disk() {
         });
     }
 }
+
+fn fill_the_controllers_disk(sim: &mut Simulation) {
+    let path_contains = "__cluster_metadata".to_owned();
+    sim.fail_disk("node-4", Fault { kind: FaultKind::NoSpace, on: StepKind::Write, path_contains, times: u64::MAX });
+}
+
+#[test]
+fn a_broker_starts_once_the_controller_can_write_again() {
+    with_cluster("", |sim| {
+        sim.stop_node("node-1");
+        fill_the_controllers_disk(sim);
+        sim.start_node("node-1");
+        sim.run_for(5 * SECOND);
+        sim.disk("node-4").clear_faults();
+        sim.await_running("node-1");
+        assert_whole(sim, "t", 1);
+    });
+}
+
+#[test]
+fn a_broker_stops_cleanly_while_the_controller_can_not_write() {
+    with_cluster("", |sim| {
+        fill_the_controllers_disk(sim);
+        sim.stop_node("node-1");
+        assert!(sim.disk("node-1").read_durable(Path::new("/data/.kafka_cleanshutdown")).is_some());
+    });
+}
