@@ -191,8 +191,9 @@ impl Job<'_> {
 
     fn give_up(&self, damage: &Damage) -> Result<bool, LogError> {
         let partition = self.partition;
-        if damage.kind == DamageKind::Torn {
-            // Recovery would have truncated these bytes, so they must not stop readers.
+        // These bytes must not stop readers. Recovery would have truncated torn ones, and neither retention nor
+        // DeleteRecords can take a compacted log past them.
+        if damage.kind == DamageKind::Torn || partition.settings().log.compact {
             let mut patch =
                 self.begin_patch(&Damage { kind: DamageKind::Lost, ..damage.clone() }, damage.offsets.start);
             patch.skip_rest();

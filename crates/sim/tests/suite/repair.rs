@@ -185,6 +185,48 @@ fn only_a_batch_that_every_replica_lacks_is_lost() {
 }
 
 #[test]
+fn a_compacted_log_is_replicated_and_cleaned_past_a_batch_that_no_replica_has() {
+    for byte in [RECORD, LENGTH] {
+        run(0, |sim| {
+            let watcher = start(sim, "", &COMPACTED);
+            sim.run_for(Duration::from_secs(6));
+            let mut intact = batches(sim, NODES[0]);
+            let lost = intact.remove(&2).unwrap();
+            sim.stop_node(NODES[2]);
+            sim.disk(NODES[2]).remove_dir_all(Path::new("/data/t-0")).unwrap();
+            NODES[..2].iter().for_each(|node| flip(sim, node, 2, byte));
+            sim.start_node(NODES[2]);
+            sim.run_until("the loss", |sim| damage(sim, NODES[0]).as_deref() == Some("0\n1\n2 3 lost\n"));
+            watcher.await_full_isr(sim);
+            NODES.iter().for_each(|node| assert!(batches(sim, node) == intact, "{node}"));
+            let kept = sim.disk(NODES[0]).read_durable(Path::new(&format!("/data/t-0/{:020}.log.1.cut", 2)));
+            assert_eq!(kept.unwrap().len(), lost.len());
+            sim.run_until("the new copy awaits no repair", |sim| damage(sim, NODES[2]).is_none());
+            write(sim, 16..24, |offset| (offset - 16, false));
+            clean(sim, 24);
+            NODES.iter().for_each(|node| assert_eq!(versions(sim, node, 0), [false; 0], "{node}"));
+        });
+    }
+}
+
+#[test]
+fn a_coordinator_loads_the_offsets_around_a_batch_that_no_replica_has() {
+    run(0, |sim| {
+        start(sim, "offsets.topic.num.partitions=1\n", &[]);
+        commit_offsets(sim);
+        commit_offsets(sim);
+        for node in NODES {
+            sim.stop_node(node);
+            let stored = read(sim.disk(node), &("__consumer_offsets".to_owned(), 0)).batches;
+            let path = format!("/data/__consumer_offsets-0/{:020}.log", 0);
+            sim.disk(node).flip_bit(Path::new(&path), stored[&0].len() as u64 + RECORD, 0);
+        }
+        NODES.iter().for_each(|node| sim.start_node(node));
+        assert_committed_offsets(sim);
+    });
+}
+
+#[test]
 fn tombstones_stay_on_all_replicas_until_an_absent_one_is_back() {
     run(0, |sim| {
         let watcher = start(sim, NO_SCRUBBER, &COMPACTED);

@@ -155,7 +155,7 @@ impl Rewrite<'_> {
             return Ok(());
         }
         if overlap(&hole.offsets, &self.patch.offsets) {
-            if self.patch.damage.kind == DamageKind::Lost {
+            if self.patch.damage.kind == DamageKind::Lost && !hole.bytes.is_empty() {
                 keep_bytes(&self.view.files, &self.view.segment, hole.bytes, hole.offsets.start)?;
             }
             return Ok(());
