@@ -7,7 +7,7 @@ use milena_types::Offset;
 
 use super::Log;
 use super::flush::Shared;
-use crate::error::Result;
+use crate::error::{LogError, Result};
 use crate::fields::Writer;
 use crate::index::{OffsetEntry, TimeEntry};
 use crate::names::{PartitionFiles, RESUME_POINT};
@@ -41,7 +41,7 @@ impl PendingResumePoint {
     /// Fsyncs the segment's index files, which a flush skips while it is active. A sync of the file system does as well.
     ///
     /// # Errors
-    /// [`LogError::Io`](crate::LogError::Io). A failed fsync poisons the log.
+    /// [`LogError::Io`]. A failed fsync poisons the log.
     pub fn sync_indexes(&self) -> Result<()> {
         let files = &self.files;
         let indexes = self.segment.indexes(files)?;
@@ -53,15 +53,18 @@ impl PendingResumePoint {
         synced
     }
 
-    /// Stage *resume*. Does nothing if the log was truncated, repaired, renamed or closed meanwhile.
+    /// Stage *resume*. Does nothing if the log was truncated, compacted, repaired, renamed or closed meanwhile.
     ///
     /// # Errors
     /// The segment can't be read, or the file can't be written. The log is unaffected.
     pub fn write(self) -> Result<()> {
         let Self { files, shared, segment, .. } = &self;
-        let Some(last) = segment.last_header(files)?.filter(|last| last.last_offset + 1 == self.end_offset) else {
-            return Ok(());
+        let last = match segment.last_header(files) {
+            // A file that was closed meanwhile is reopened by its name, which may belong to a compacted copy by now.
+            Err(LogError::Corrupt { .. }) => None,
+            read => read?,
         };
+        let Some(last) = last.filter(|last| last.last_offset + 1 == self.end_offset) else { return Ok(()) };
         let cache_id = shared.cache_id.get_or_init(|| files.disk.cache_id(&files.dir).unwrap_or_default());
         let content = ResumePoint::format(files, segment, &last, &self.producers, cache_id)?;
         let gate = shared.gate.lock();
@@ -96,7 +99,7 @@ impl Log {
     /// [needs no new point](Self::bytes_since_resume_point).
     ///
     /// # Errors
-    /// [`LogError::Io`](crate::LogError::Io) if the indexes can't be loaded.
+    /// [`LogError::Io`] if the indexes can't be loaded.
     pub fn begin_resume_point(&self, min_bytes: u64) -> Result<Option<PendingResumePoint>> {
         // A close trims the file, which the old point would take for a foreign write.
         let is_due =

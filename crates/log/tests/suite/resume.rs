@@ -255,6 +255,16 @@ fn a_truncation_removes_the_point_and_cancels_a_pending_one() {
 }
 
 #[test]
+fn a_pending_point_whose_segment_has_shrunk_is_dropped_without_an_error() {
+    let (disk, log) = written(20, 30);
+    let earlier = disk.metadata(&dir().join(POINT)).unwrap().unwrap().len;
+    let pending = log.begin_resume_point(1).unwrap().unwrap();
+    disk.open(&path(".log"), OpenMode::Write).unwrap().truncate(2 * BATCH).unwrap();
+    pending.write().unwrap();
+    assert_eq!(disk.metadata(&dir().join(POINT)).unwrap().unwrap().len, earlier);
+}
+
+#[test]
 fn known_damage_is_scanned_and_its_repair_removes_the_point() {
     for crashes in [false, true] {
         let (disk, mut log) = written(20, 30);
