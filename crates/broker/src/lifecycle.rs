@@ -144,10 +144,10 @@ impl LifecycleDriver {
         }
     }
 
-    /// Counts the failure of another node's controller as no response, because that one will be replaced or restarted.
+    /// Counts a disk error of another node's controller as no response, because that one will be repaired or replaced.
     fn excuse(&self, mut event: Event) -> Event {
         if let Event::Registered(Err(error)) | Event::Heartbeat(Err(error)) | Event::Reported(Err(error)) = &mut event
-            && matches!(*error, ErrorCode::KAFKA_STORAGE_ERROR | ErrorCode::UNKNOWN_SERVER_ERROR)
+            && *error == ErrorCode::KAFKA_STORAGE_ERROR
             && self.channel.is_remote()
         {
             *error = ErrorCode::NOT_CONTROLLER;
