@@ -207,7 +207,6 @@ const LOSSES: [(&str, &[ErrorCode]); 5] = [
     ("classic", &[ErrorCode::ILLEGAL_GENERATION]),
     // The partitions are being revoked when the member is removed.
     ("classic", &[ErrorCode::UNKNOWN_MEMBER_ID, ErrorCode::REBALANCE_IN_PROGRESS]),
-    // This protocol rejoins without waiting for the consumer.
     ("consumer", &[ErrorCode::FENCED_MEMBER_EPOCH]),
     ("consumer", &[ErrorCode::UNKNOWN_MEMBER_ID]),
 ];
