@@ -62,7 +62,9 @@ pub use directory::{Checkpoint, CheckpointOffsets, CleanMarker, LogDirectory, Pa
 pub use epochs::{EpochEnd, EpochEntry};
 pub use error::{LogError, Result};
 pub use kept::{copy_kept_file, kept_bytes, uncopied_kept_file};
-pub use log::{Accepted, Patch, RepairHost, ReplicaParams, ScrubCursor, Scrubbed, replay_restored, scrub};
+pub use log::{
+    Accepted, Patch, RepairHost, ReplicaParams, ScrubCursor, Scrubbed, may_hold_marker, replay_restored, scrub,
+};
 pub use log::{
     Appended, Cleanable, CleaningLimits, DueSegments, FetchedBatches, Flush, Log, LogView, MissingRecords, Preparation,
     Recovery, Removal, Slice, TailBudget, TimestampOffset, TxnMarker, read_optimistically,

@@ -4,6 +4,7 @@
 //! [replays](replay_restored) the transactions. The damage checkpoint names the range until the last step is durable.
 
 mod indexes;
+mod markers;
 mod patch;
 mod replay;
 mod rewrite;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use milena_io::File;
 use milena_types::Offset;
 
+pub use markers::may_hold_marker;
 pub use patch::{Accepted, Patch};
 pub use replay::replay_restored;
 pub use rewrite::RepairHost;

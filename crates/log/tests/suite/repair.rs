@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use milena_io::{Disk, Fault, FaultKind, SimDisk, StepKind};
 use milena_log::{Accepted, DamageKind, Log, LogConfig, OpenParams, RepairHost, ReplicaParams, Result, ScrubCursor};
-use milena_log::{replay_restored, scrub};
+use milena_log::{may_hold_marker, replay_restored, scrub};
 use milena_records::{EndTransaction, batches};
 use milena_types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
@@ -309,4 +309,31 @@ fn a_removed_segment_is_noticed_after_a_corrupt_one() {
     write_file(&disk, &segments[0].replace(".log", ".index"), b"");
     disk.remove_file(&dir().join(&segments[1])).unwrap();
     assert_heals(&open_replica(&disk, &config(), true, END), "two faults");
+}
+
+#[test]
+fn a_lost_batch_matters_to_transactions_only_if_the_next_marker_would_decide_otherwise() {
+    // A plain batch, a transactional one, a commit and an abort. The capital letter is lost.
+    let harmless = ["pPp", "tcPtc", "tPc", "tPa", "tP", "tTc", "tTa", "pTa", "tCtc", "taPta"];
+    let harmful = ["tA", "tAtc", "tAta", "tC", "tCp", "tCt", "tCta"];
+    let holds_marker = |script: &str, config: &LogConfig| {
+        let disk = disk(1);
+        let (mut log, _) = open(&disk, config, true, 0);
+        for (offset, letter) in (0..).zip(script.to_lowercase().chars()) {
+            let bytes = match letter {
+                'p' => batch(1, 17, 0),
+                't' => transactional(sent_by(7, 0, offset as i32, batch(1, 17, 0))),
+                _ => EndTransaction { committed: letter == 'c', coordinator_epoch: 0 }.marker(7, 0, 0).build().unwrap(),
+            };
+            log.append_copy(&placed(offset, 0, bytes), 0).unwrap();
+        }
+        let lost = script.find(char::is_uppercase).unwrap() as i64;
+        let base = log.segment_base_offsets().take_while(|base| base.0 <= lost).last().unwrap();
+        disk.flip_bit(&dir().join(format!("{:020}.log", base.0)), (lost - base.0) as u64 * 78 + 70, 0);
+        may_hold_marker(&Mutex::new(log), &(Offset(lost)..Offset(lost + 1)), &Host).unwrap()
+    };
+    for config in [LogConfig::default(), LogConfig { segment_bytes: 100, ..LogConfig::default() }] {
+        let found = harmless.into_iter().chain(harmful).filter(|script| holds_marker(script, &config));
+        assert_eq!(Vec::from_iter(found), harmful);
+    }
 }

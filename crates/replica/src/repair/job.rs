@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use milena_log::{Checkpoint, Damage, DamageKind, LogError, Patch, RepairHost, replay_restored};
+use milena_log::{Checkpoint, Damage, DamageKind, LogError, Patch, RepairHost, may_hold_marker, replay_restored};
 use milena_runtime::Shutdown;
 use milena_types::{BrokerId, Offset};
 
@@ -191,20 +191,30 @@ impl Job<'_> {
 
     fn give_up(&self, damage: &Damage) -> Result<bool, LogError> {
         let partition = self.partition;
-        // These bytes must not stop readers. Recovery would have truncated torn ones, and neither retention nor
-        // DeleteRecords can take a compacted log past them.
-        if damage.kind == DamageKind::Torn || partition.settings().log.compact {
-            let mut patch =
-                self.begin_patch(&Damage { kind: DamageKind::Lost, ..damage.clone() }, damage.offsets.start);
-            patch.skip_rest();
-            self.apply(patch)?;
-            partition.check_kept_files();
+        let lost = Damage { kind: DamageKind::Lost, ..damage.clone() };
+        let config = &partition.settings().log;
+        if damage.kind == DamageKind::Torn {
+            // Recovery would have truncated these bytes, so they must not stop readers.
+            self.cut_out(&lost)?;
+        } else if config.compact && !config.delete && !may_hold_marker(partition.log_mutex(), &lost.offsets, self)? {
+            // Neither retention nor DeleteRecords can take this log past the range, so it becomes a gap like any other.
+            self.cut_out(&lost)?;
+            self.reclassify(&lost, None);
         } else if !self.reclassify(damage, Some(DamageKind::Lost)) {
             return Ok(false);
         }
         tracing::error!(%partition, "{damage} are damaged, and no replica has them");
         partition.set_condition(Condition::Lost, format!("no replica has {damage} intact"));
         Ok(true)
+    }
+
+    /// Moves the bytes of a lost range to a `*.cut` file.
+    fn cut_out(&self, lost: &Damage) -> Result<(), LogError> {
+        let mut patch = self.begin_patch(lost, lost.offsets.start);
+        patch.skip_rest();
+        self.apply(patch)?;
+        self.partition.check_kept_files();
+        Ok(())
     }
 
     /// Replaces stale records. A follower takes the leader's, because it fetches the rest of the log there.

@@ -196,17 +196,47 @@ fn a_compacted_log_is_replicated_and_cleaned_past_a_batch_that_no_replica_has() 
             sim.disk(NODES[2]).remove_dir_all(Path::new("/data/t-0")).unwrap();
             NODES[..2].iter().for_each(|node| flip(sim, node, 2, byte));
             sim.start_node(NODES[2]);
-            sim.run_until("the loss", |sim| damage(sim, NODES[0]).as_deref() == Some("0\n1\n2 3 lost\n"));
+            sim.run_until("the new replica passes the loss", |sim| {
+                sim.disk(NODES[2]).list(Path::new("/data/t-0")).is_ok() && batches(sim, NODES[2]).contains_key(&15)
+            });
+            await_repairs(sim);
             watcher.await_full_isr(sim);
             NODES.iter().for_each(|node| assert!(batches(sim, node) == intact, "{node}"));
-            let kept = sim.disk(NODES[0]).read_durable(Path::new(&format!("/data/t-0/{:020}.log.1.cut", 2)));
-            assert_eq!(kept.unwrap().len(), lost.len());
-            sim.run_until("the new copy awaits no repair", |sim| damage(sim, NODES[2]).is_none());
+            let cut = PathBuf::from(format!("/data/t-0/{:020}.log.1.cut", 2));
+            assert_eq!(NODES.iter().find_map(|node| sim.disk(node).read_durable(&cut)).unwrap().len(), lost.len());
             write(sim, 16..24, |offset| (offset - 16, false));
             clean(sim, 24);
             NODES.iter().for_each(|node| assert_eq!(versions(sim, node, 0), [false; 0], "{node}"));
         });
     }
+}
+
+#[test]
+fn a_lost_marker_does_not_become_a_gap_of_a_compacted_log() {
+    run(0, |sim| {
+        start(sim, "", &[COMPACTED[0], ("min.compaction.lag.ms", "9000000000000")]);
+        sim.block_on(async |clients| {
+            let producer = client(&clients).producer().transactional_id("p").build().unwrap();
+            for (key, commits) in [([50], false), ([51], true)] {
+                let transaction = producer.begin().await.unwrap();
+                let record = Record::to("t").timestamp(4000).key(&key).value("value");
+                transaction.send(&record).await.unwrap().await.unwrap();
+                if commits { transaction.commit().await } else { transaction.abort().await }.unwrap();
+            }
+        });
+        sim.run_for(Duration::from_secs(1));
+        for node in NODES {
+            let marker = batches(sim, node).remove(&17).unwrap();
+            assert!(Batch::parse(&marker).unwrap().is_control());
+            // Markers have the broker's time, so this one begins a segment.
+            sim.disk(node).flip_bit(&segment(17), RECORD, 0);
+        }
+        sim.run_for(Duration::from_secs(60));
+        for node in NODES {
+            assert_eq!(damage(sim, node).as_deref(), Some("0\n1\n17 18 lost\n"));
+            assert!(sim.disk(node).list(Path::new("/data/t-0")).unwrap().iter().all(|it| !it.name.ends_with(".cut")));
+        }
+    });
 }
 
 #[test]
