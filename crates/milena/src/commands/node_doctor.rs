@@ -139,7 +139,7 @@ fn directories(info: Info, has_file: bool, findings: &mut Findings) {
         if !cut.is_empty() {
             let message = format!("files with data truncated by recovery ({}): {}", cut.len(), abbreviate(cut));
             let advice = "They may hold the only copy of some records, which `milena log dump --print-data-log FILE` prints. \
-                          Check the partition with `milena log verify`, and delete them if no records are missing.";
+                          Save those that the partition lacks, and then delete the files. A batch with `isvalid: false` is corrupt.";
             findings.add(Level::Warning, "recovery", message, advice);
         }
     }

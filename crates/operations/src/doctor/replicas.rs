@@ -34,7 +34,8 @@ fn advice(kind: &str) -> &'static str {
         }
         "lost" => {
             "The log lacks these records, but a replica may keep them in *.cut files, which `milena log dump --print-data-log` \
-             prints. Produce them again from there or from their source. A broker reports this until it restarts."
+             prints. Produce them again from there, or from their source if it shows `isvalid: false`. In a compacted topic, \
+             skip the keys that have a newer value. A broker reports this until it restarts."
         }
         "kept" => {
             "The files hold records that were cut from the log. Save any that you need with \
