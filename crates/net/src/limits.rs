@@ -266,6 +266,12 @@ impl ReceiveMemory {
         false
     }
 
+    /// Updates the bytes that connection `id` has claimed, if it is waiting.
+    #[cold]
+    pub(crate) fn set_held(&self, id: u64, bytes: u64) {
+        lock(&self.waiting).entry(id).and_modify(|(_, held)| *held = bytes);
+    }
+
     /// Removes connection `id` from the waiters.
     pub(crate) fn cancel_wait(&self, id: u64) {
         lock(&self.waiting).remove(&id);

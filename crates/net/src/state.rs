@@ -109,6 +109,7 @@ pub(crate) enum Eviction {
 /// The reactor's record of a connection.
 #[derive(Default)]
 pub(crate) struct ConnectionEntry {
+    id: u64,
     /// When the connection last had traffic, in the reactor's time.
     last_active: Cell<Duration>,
     /// Bytes claimed from the receive memory, for received data and large replies.
@@ -187,7 +188,7 @@ impl ReactorState {
 
     /// Registers a connection.
     pub(crate) fn register(self: &Rc<Self>, id: u64, removal: Removal) -> (Rc<ConnectionEntry>, Registration) {
-        let entry = Rc::new(ConnectionEntry { removal: Some(removal), ..ConnectionEntry::default() });
+        let entry = Rc::new(ConnectionEntry { id, removal: Some(removal), ..ConnectionEntry::default() });
         entry.evict_if_listener_is_removed();
         self.touch(&entry);
         entry.unauthenticated_since.set(Some(self.now.get()));
@@ -213,6 +214,10 @@ impl ReactorState {
             self.begin_frame(entry);
         }
         if claimed != bytes {
+            // A wait begins within a turn, and the turn's buffer is claimed only at its end.
+            if entry.waits_for_memory.get() {
+                self.shared.memory.set_held(entry.id, bytes);
+            }
             self.shared.memory.change(claimed, bytes);
         }
     }
@@ -335,5 +340,30 @@ impl ReactorState {
         while !self.entries.borrow().is_empty() {
             self.empty.notified().await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_io::{SimClock, SimDisk};
+
+    use super::*;
+
+    #[test]
+    fn a_connection_that_arrives_with_a_buffer_at_the_memory_limit_is_closed_when_it_stalls() {
+        let env = Env::threaded(Arc::new(SimClock::new(0)), Arc::new(SimDisk::new(0)));
+        let config = NetConfig { max_receive_memory_bytes: 1 << 20, ..NetConfig::default() };
+        let reactor = ReactorState::new(Arc::new(ServerState::new(config, &env)), 0, None);
+        let memory = &reactor.shared.memory;
+        let entry = Rc::new(ConnectionEntry::default());
+        reactor.entries.borrow_mut().insert(0, Rc::clone(&entry));
+        // After a move, a connection begins to wait before its first turn has claimed its buffer.
+        memory.change(0, 1 << 20);
+        entry.waits_for_memory.set(true);
+        assert!(memory.wait(0, entry.claim.get(), Waker::noop()));
+        reactor.claim(&entry, 1 << 20);
+        memory.change(1 << 20, 0);
+        reactor.sweep(Duration::from_secs(11));
+        assert_eq!(entry.eviction(), Some(Eviction::Stalled));
     }
 }
