@@ -313,7 +313,8 @@ async fn a_transaction_can_not_commit_the_positions_of_a_member_that_was_removed
     let cluster = Cluster::start();
     let client = cluster.client();
     for group_config in [GROUP_CONFIGS[0], GROUP_CONFIGS[4]] {
-        let (topic, group) = (create_topic(&client, 1, &[]).await, unique("group"));
+        let topic = create_topic(&client, 1, &[]).await;
+        let group = unique("group");
         produce(&client, &topic, 1, 0..3).await;
         let config = [group_config, &[("max.poll.interval.ms", "2000")]].concat();
         let mut hanging = builder(&client, &group, &config).auto_commit(false).build().unwrap();
