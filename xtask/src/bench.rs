@@ -20,7 +20,6 @@ use milena_testkit::{cache, oracle};
 use serde_json::Value;
 
 use crate::cargo::{cargo, target_dir};
-use crate::optimize;
 use crate::rounds::median;
 use floor::Floor;
 
@@ -74,8 +73,8 @@ pub(crate) struct Args {
     /// Number of measured rounds
     #[arg(long, default_value_t = 5)]
     rounds: u32,
-    /// Comma-separated servers to compare; ratios are relative to the last one. `optimized` is the output of `cargo
-    /// xtask optimize`. A `+` after a name makes that server run checkpoints, retention and compaction continuously
+    /// Comma-separated servers to compare; ratios are relative to the last one. A `+` after a name makes that server
+    /// run checkpoints, retention and compaction continuously
     #[arg(long, default_value = "floor,milena,kafka", default_value_if("secure", "true", "milena,kafka"))]
     servers: String,
     /// Scale factor for the size of the topics that cells read, recover, copy or leave idle, for a quick run
@@ -180,8 +179,7 @@ fn server_options(args: &Args, name: &str, dir: &Path) -> Result<Options> {
     let kind = match name.trim_end_matches('+') {
         "kafka" => Kind::Kafka(oracle::ensure_jars()?),
         "milena" => milena(args)?,
-        "optimized" => Kind::Milena(optimize::built()?),
-        other => bail!("no server named {other}: milena, optimized, kafka and, without --secure, floor exist"),
+        other => bail!("no server named {other}: milena, kafka and, without --secure, floor exist"),
     };
     let options = Options::new(kind).dir(dir).cpu(args.server_cpu).production(1024, JVM);
     // Delete a topic's files right after its run, as the baseline server does, and not during a later run.

@@ -6,7 +6,6 @@ mod console;
 mod differential;
 mod dist;
 mod memory;
-mod optimize;
 mod oracle;
 mod registry;
 mod rounds;
@@ -65,8 +64,6 @@ enum Command {
     },
     /// Measures Milena's memory per connection, partition, session, member and byte in flight
     Memory,
-    /// Builds target/optimized/milena: the dist build, profile-guided by the benchmark loads
-    Optimize,
     /// Fetches Apache Kafka and runs it on free loopback ports until Ctrl-C
     Oracle(oracle::Args),
     /// Runs new cases against a server and prints them in the format of the recorded cases
@@ -119,7 +116,6 @@ fn run() -> Result<()> {
         Command::Dist => dist::run(),
         Command::Files { args, server } => parts::run(&parts::PARTS, &args.only, &server.options()?),
         Command::Memory => memory::run(),
-        Command::Optimize => optimize::run(),
         Command::Oracle(args) => oracle::run(&args),
         Command::Record(args) => differential::record(&args),
         Command::Registry(args) => registry::run(&args),
