@@ -8,6 +8,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use milena_system_tests::monitoring;
 use milena_system_tests::system;
 use milena_testkit::ports;
 use milena_testkit::requests::create_topic;
@@ -15,7 +16,7 @@ use milena_testkit::scrape::get;
 use milena_testkit::server::{Kind, Options, Server};
 use serde_json::{Value, json};
 
-use crate::{bench, scrape};
+use crate::bench;
 
 const VERSIONS_PER_SUBJECT: usize = 10;
 const ROUNDS: usize = 5;
@@ -89,7 +90,7 @@ fn record(index: usize) -> String {
 }
 
 fn load(binary: &Path, versions: usize) -> Result<Loaded> {
-    let (mut server, metrics) = scrape::start(Options::new(Kind::Milena(binary.into())).production(0, &[]))?;
+    let (mut server, metrics) = monitoring::start(Options::new(Kind::Milena(binary.into())).production(0, &[]))?;
     create_topic(&mut server.client()?, "_schemas", 1, &[("cleanup.policy", "compact")])?;
     let input = server.dir().join("records.txt");
     fs::write(&input, (0..versions).map(record).collect::<String>())?;

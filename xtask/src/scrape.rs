@@ -1,14 +1,12 @@
 //! `cargo xtask scrape`: the CPU time of a scrape of a broker with many partitions, and a group that has offsets in all.
 
 use std::path::{self, PathBuf};
-use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use milena_system_tests::system;
-use milena_testkit::ports;
+use milena_system_tests::monitoring::{milena, start};
 use milena_testkit::scrape::{get, sum};
-use milena_testkit::server::{Kind, Options, Server};
+use milena_testkit::server::{Kind, Options};
 
 use crate::bench;
 
@@ -25,18 +23,6 @@ pub(crate) struct Args {
     /// The number of topics, each with 100 partitions
     #[arg(long, default_value_t = 100)]
     topics: usize,
-}
-
-/// Starts a server, and returns it with the address of its metrics.
-pub(crate) fn start(options: Options) -> Result<(Server, String)> {
-    let address = format!("127.0.0.1:{}", ports::free());
-    Ok((options.set("milena.metrics.listener", &address).start()?, address))
-}
-
-/// Runs one of Milena's commands against its server.
-pub(crate) fn milena(server: &Server, line: &str) -> Result<()> {
-    let Kind::Milena(binary) = server.kind() else { unreachable!("only Milena has these metrics") };
-    system::run(Command::new(binary).args(line.split(' ')).args(["--timeout", "60", "-b", &server.addr().to_string()]))
 }
 
 /// Prints the figures. Fails above 100 ms.

@@ -3,12 +3,8 @@
 //! is unavailable, the step is skipped with the reason. With `CI=true` a skip is a failure.
 
 mod console;
-mod helm;
 mod install;
 mod instructions;
-mod kerberos;
-mod kubernetes;
-mod monitoring;
 mod rust;
 mod scheduler;
 mod security;
@@ -22,7 +18,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
-use milena_system_tests::Level;
+use milena_system_tests::{Level, helm, kerberos, kubernetes, monitoring};
 use milena_testkit::server::{Kind, Options};
 
 use crate::cargo::target_dir;
@@ -136,12 +132,14 @@ const STEPS: &[Step] = &[
     Step::new("objects", servers::object_stores).after(BUILD),
     Step::new("avro", servers::avro).after(BUILD),
     Step::new("hostile", servers::hostile).after(BINARY),
-    Step::new("kerberos", kerberos::run).after(BINARY),
-    Step::new("monitoring", monitoring::run).after(BINARY),
-    Step::new("kubernetes", kubernetes::run).after(BINARY).from(Level::Full),
-    Step::new("chart", helm::render),
+    Step::new("kerberos", |it| kerberos::run(&it.binary, it.level).map(Outcome::passed)).after(BINARY),
+    Step::new("monitoring", |it| monitoring::run(it.milena()?).map(Outcome::passed)).after(BINARY),
+    Step::new("kubernetes", |it| kubernetes::run(&it.binary).map(Outcome::passed)).after(BINARY).from(Level::Full),
+    Step::new("chart", |_| helm::render().map(Outcome::passed)),
     // The pods have their real ports, which some tests open on all addresses.
-    Step::new("helm", helm::install).after(&["binary", "tests"]).from(Level::Full),
+    Step::new("helm", |it| helm::install(&it.binary).map(Outcome::passed))
+        .after(&["binary", "tests"])
+        .from(Level::Full),
     Step::new("syscalls", syscalls::run).after(BINARY),
     Step::new("clippy", rust::clippy).after(BUILD),
     Step::new("previous", upgrade::build).after(&["release"]).in_background().from(Level::Full),

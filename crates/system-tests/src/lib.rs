@@ -2,6 +2,10 @@
 
 pub mod cluster;
 pub mod compat;
+pub mod helm;
+pub mod kerberos;
+pub mod kubernetes;
+pub mod monitoring;
 pub mod parts;
 pub mod security;
 mod small_disk;
@@ -9,6 +13,8 @@ mod storage;
 pub mod system;
 pub mod tiered;
 mod tools;
+
+use anyhow::{Result, ensure};
 
 /// How much a run tests. Each level includes the one before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,4 +25,11 @@ pub enum Level {
     Full,
     /// `MILENA_ROUNDS` above 1.
     Nightly,
+}
+
+/// The number of checks, or the errors of all that have failed.
+fn count_passed(results: Vec<Result<()>>) -> Result<usize> {
+    let errors: Vec<_> = results.iter().filter_map(|result| Some(format!("{:#}", result.as_ref().err()?))).collect();
+    ensure!(errors.is_empty(), "{}", errors.join("\n"));
+    Ok(results.len())
 }

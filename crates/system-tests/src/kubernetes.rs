@@ -1,16 +1,17 @@
 //! Strimzi's config providers against a real Kubernetes API server on loopback, with a service account and RBAC.
 
-pub(super) mod api_server;
-pub(super) mod kubelet;
-pub(super) mod pod;
+pub(crate) mod api_server;
+pub(crate) mod kubelet;
+pub(crate) mod pod;
 
+use std::path::Path;
+
+use crate::system;
 use anyhow::{Context, Result, ensure};
-use milena_system_tests::system;
 use milena_testkit::ports;
 use milena_testkit::server::CLUSTER_ID;
 use milena_testkit::wait::wait_for;
 
-use super::{Outcome, Settings};
 use api_server::ApiServer;
 
 /// The settings that the node and its client share.
@@ -23,7 +24,8 @@ const STORES: &str = "config.providers=secrets,maps
     ssl.truststore.type=PEM
     ssl.truststore.certificates=${secrets:trust:*.crt}";
 
-pub(super) fn run(settings: &Settings) -> Result<Outcome> {
+/// Returns the number of checks.
+pub fn run(binary: &Path) -> Result<usize> {
     let api = ApiServer::start()?;
     for line in [
         "create namespace kafka",
@@ -48,7 +50,7 @@ pub(super) fn run(settings: &Settings) -> Result<Outcome> {
     );
     api.write("node.properties", &node)?;
     api.write("client.properties", &format!("{STORES}\nsecurity.protocol=SSL"))?;
-    let milena = |line: &str| api.in_pod(settings.binary.clone(), line);
+    let milena = |line: &str| api.in_pod(binary.to_owned(), line);
     system::run(&mut milena(&format!("storage format -c node.properties -t {CLUSTER_ID}")))?;
     let _node = api.spawn(milena("start -c node.properties"))?;
     let describe = format!("cluster describe -b {broker} --command-config client.properties");
@@ -61,5 +63,5 @@ pub(super) fn run(settings: &Settings) -> Result<Outcome> {
         let outcome = system::run(&mut milena(&describe));
         ensure!(outcome.as_ref().is_err_and(|error| error.to_string().contains(cause)), "{path}: {outcome:?}");
     }
-    Ok(Outcome::passed(1 + failures.len()))
+    Ok(1 + failures.len())
 }

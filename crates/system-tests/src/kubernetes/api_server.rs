@@ -5,15 +5,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
+use crate::system;
 use anyhow::{Context, Result, ensure};
-use milena_system_tests::system;
 use milena_testkit::server::process::Process;
 use milena_testkit::wait::wait_for;
 use milena_testkit::{cache, ports};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-
-use crate::test::or_skip;
 
 const PROGRAMS: [&str; 4] = ["etcd", "kube-apiserver", "kube-controller-manager", "kubectl"];
 const CONDA_PACKAGES: [&str; 3] = ["etcd", "kubernetes-server", "kubernetes-client"];
@@ -47,7 +45,7 @@ pub(crate) struct ApiServer {
 
 impl ApiServer {
     pub(crate) fn start() -> Result<Self> {
-        let programs = or_skip(install("kubernetes", &PROGRAMS, &CONDA_PACKAGES))?;
+        let programs = install("kubernetes", &PROGRAMS, &CONDA_PACKAGES)?;
         let port = ports::free();
         let mut api = Self { processes: Vec::new(), programs, dir: TempDir::new()?, port };
         std::os::unix::fs::symlink(

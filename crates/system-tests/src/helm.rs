@@ -3,15 +3,14 @@
 mod release;
 mod scenarios;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Result, ensure};
-use milena_system_tests::system;
+use crate::system;
+use anyhow::{Context, Result, ensure};
 use milena_testkit::cache;
 
-use super::kubernetes::api_server;
-use super::{Outcome, Settings, or_skip};
+use crate::kubernetes::api_server;
 
 /// Values, and a part of their output.
 const ACCEPTED: [(&str, &str); 7] = [
@@ -48,11 +47,11 @@ fn chart() -> PathBuf {
 }
 
 fn program() -> Result<PathBuf> {
-    Ok(or_skip(api_server::install("helm", &["helm"], &["kubernetes-helm"]))?.join("helm"))
+    Ok(api_server::install("helm", &["helm"], &["kubernetes-helm"])?.join("helm"))
 }
 
-/// Lints and renders the chart, without a cluster.
-pub(super) fn render(_: &Settings) -> Result<Outcome> {
+/// Lints and renders the chart, without a cluster. Returns the number of checks.
+pub fn render() -> Result<usize> {
     let program = program()?;
     let helm = |line: String| {
         let mut command = Command::new(&program);
@@ -71,19 +70,18 @@ pub(super) fn render(_: &Settings) -> Result<Outcome> {
     for (values, cause) in REJECTED {
         expect_failure(helm(format!("template shop . --set {values}")), cause)?;
     }
-    Ok(Outcome::passed(files.len() + ACCEPTED.len() + REJECTED.len()))
+    Ok(files.len() + ACCEPTED.len() + REJECTED.len())
 }
 
-/// Runs each scenario with its own API server.
-pub(super) fn install(settings: &Settings) -> Result<Outcome> {
-    or_skip(system::run(Command::new("unshare").args(["-Urm", "true"])))?;
-    or_skip(system::need("curl", "curl"))?;
-    let mut outcome = Outcome::default();
+/// Runs each scenario with its own API server, and returns their number.
+pub fn install(binary: &Path) -> Result<usize> {
+    system::run(Command::new("unshare").args(["-Urm", "true"]))?;
+    system::need("curl", "curl")?;
+    let mut results = Vec::new();
     for (name, scenario) in scenarios::ALL {
-        let result = release::run(api_server::ApiServer::start()?, program()?, &settings.binary, scenario);
-        outcome.add(result.map_or_else(|error| Outcome::failed(format!("{name}: {error:#}")), |()| Outcome::passed(1)));
+        results.push(release::run(api_server::ApiServer::start()?, program()?, binary, scenario).context(name));
     }
-    Ok(outcome)
+    crate::count_passed(results)
 }
 
 /// Checks that a command has failed, and has printed the cause.

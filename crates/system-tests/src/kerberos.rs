@@ -3,18 +3,17 @@
 mod kdc;
 mod names;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::system;
 use anyhow::{Context, Result, ensure};
-use milena_system_tests::system;
 use milena_testkit::cluster::Cluster;
 use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options, Server};
 use milena_testkit::wait::poll;
 
-use super::servers::kafka_libs;
-use super::{Level, Outcome, Settings, or_skip};
+use crate::Level;
 use kdc::{Kdc, REALMS};
 
 const SERVICE: &str = "kafka/localhost";
@@ -24,22 +23,23 @@ const OAUTH: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLog
 const ENCRYPTION_TYPES: [&str; 4] = ["aes128-sha1", "aes128-sha2", "aes256-sha1", "aes256-sha2"];
 const CREATE: &str = "--create --max-life-time-period -1 --renewer-principal User:bob";
 
-pub(super) fn run(settings: &Settings) -> Result<Outcome> {
+/// Returns the number of checks.
+pub fn run(binary: &Path, level: Level) -> Result<usize> {
     for (program, package) in [("krb5kdc", "krb5-kdc"), ("kadmin.local", "krb5-admin-server"), ("kinit", "krb5-user")] {
-        or_skip(system::need(program, package))?;
+        system::need(program, package)?;
     }
-    let suite = Suite { libs: kafka_libs()?, kdc: Kdc::start()?, settings };
+    let suite = Suite { libs: oracle::ensure_jars()?, kdc: Kdc::start()?, binary };
     for (name, realm) in [(SERVICE, 0), ("alice", 0), ("carol", 1)] {
         suite.kdc.add(name, REALMS[realm])?;
     }
     let mut checks = vec![Suite::credentials, Suite::cluster, Suite::handover, Suite::mapping_rules];
-    if settings.level >= Level::Full {
-        or_skip(system::need("kcat", "kcat").and_then(|()| system::need_package("libsasl2-modules-gssapi-mit")))?;
-        or_skip(system::run(Command::new("unshare").args(["-Urm", "true"])).context("no user namespaces"))?;
+    if level >= Level::Full {
+        system::need("kcat", "kcat")?;
+        system::need_package("libsasl2-modules-gssapi-mit")?;
+        system::run(Command::new("unshare").args(["-Urm", "true"]))?;
         checks.extend([Suite::librdkafka, Suite::names]);
     }
-    let failures: Vec<_> = checks.iter().filter_map(|check| Some(format!("{:#}", check(&suite).err()?))).collect();
-    Ok(Outcome { passed: checks.len() - failures.len(), failures, ..Outcome::default() })
+    crate::count_passed(checks.iter().map(|check| check(&suite)).collect())
 }
 
 /// A mechanism and a JAAS entry.
@@ -73,7 +73,7 @@ impl Token {
 struct Suite<'a> {
     kdc: Kdc,
     libs: PathBuf,
-    settings: &'a Settings,
+    binary: &'a Path,
 }
 
 impl Suite<'_> {
@@ -103,7 +103,7 @@ impl Suite<'_> {
             // A hand-over then finds the tokens in a snapshot.
             ("metadata.log.max.record.bytes.between.snapshots", "1"),
         ];
-        let options = self.settings.milena()?.under(&["env", &java]);
+        let options = Options::new(Kind::Milena(self.binary.to_owned())).under(&["env", &java]);
         Ok(settings.into_iter().fold(options, |options, (key, value)| options.set(key, value)))
     }
 
@@ -147,7 +147,7 @@ impl Suite<'_> {
     }
 
     fn output(&self, server: &Server, login: &Login, line: &str) -> Result<String> {
-        let mut tool = Command::new(&self.settings.binary);
+        let mut tool = Command::new(self.binary);
         tool.args(line.starts_with('-').then_some("kafka-delegation-tokens")).args(line.split(' '));
         let output = self.connect(&mut tool, server, login)?.output()?;
         let text = String::from_utf8([output.stdout, output.stderr].concat())?;

@@ -3,8 +3,8 @@
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
+use crate::system;
 use anyhow::Result;
-use milena_system_tests::system;
 use milena_testkit::ports;
 use milena_testkit::wait::wait_for;
 use tempfile::TempDir;

@@ -4,25 +4,37 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use crate::system;
 use anyhow::{Context, Result, ensure};
-use milena_system_tests::system;
 use milena_testkit::scrape::get;
+use milena_testkit::server::{Kind, Options, Server};
 use milena_testkit::wait::wait_for;
 use milena_testkit::{cache, ports};
 use serde_json::{Value, json};
 
-use super::{Outcome, Settings, or_skip};
-use crate::scrape;
-
 /// The series that Strimzi's example dashboards and alerts take from Kafka and kafka_exporter, without the JVM's.
-const STRIMZI_SERIES: &str = include_str!("monitoring/strimzi.txt");
+const STRIMZI_SERIES: &str = include_str!("../data/strimzi_series.txt");
 
-pub(super) fn run(settings: &Settings) -> Result<Outcome> {
-    or_skip(system::need("prometheus", "prometheus").and_then(|()| system::need("promtool", "promtool")))?;
+/// Starts a server, and returns it with the address of its metrics.
+pub fn start(options: Options) -> Result<(Server, String)> {
+    let address = format!("127.0.0.1:{}", ports::free());
+    Ok((options.set("milena.metrics.listener", &address).start()?, address))
+}
+
+/// Runs one of Milena's commands against its server.
+pub fn milena(server: &Server, line: &str) -> Result<()> {
+    let Kind::Milena(binary) = server.kind() else { unreachable!("only Milena has these metrics") };
+    system::run(Command::new(binary).args(line.split(' ')).args(["--timeout", "60", "-b", &server.addr().to_string()]))
+}
+
+/// Returns the number of checks.
+pub fn run(options: Options) -> Result<usize> {
+    system::need("prometheus", "prometheus")?;
+    system::need("promtool", "promtool")?;
     let deploy = cache::repository().join("deploy");
     let store = tempfile::tempdir()?;
-    let options = settings.milena()?.set("milena.remote.storage.url", &format!("file://{}", store.path().display()));
-    let (mut server, address) = scrape::start(options)?;
+    let options = options.set("milena.remote.storage.url", &format!("file://{}", store.path().display()));
+    let (mut server, address) = start(options)?;
     let prometheus = Prometheus::start(server.dir(), &address, &deploy.join("alerts.yaml"))?;
     for line in [
         "topic create t -c remote.storage.enable=true",
@@ -32,9 +44,9 @@ pub(super) fn run(settings: &Settings) -> Result<Outcome> {
         // A label that needs escaping.
         "group reset g\"\\\n --topic t --to-earliest --execute",
     ] {
-        scrape::milena(&server, line)?;
+        milena(&server, line)?;
     }
-    ensure!(scrape::milena(&server, "topic create t").is_err(), "the dashboard needs an error");
+    ensure!(milena(&server, "topic create t").is_err(), "the dashboard needs an error");
     lint(server.dir(), &get(&address, "/metrics")?.1)?;
     let mut queries = queries(&deploy)?;
     queries.extend(STRIMZI_SERIES.lines().map(str::to_owned));
@@ -46,7 +58,7 @@ pub(super) fn run(settings: &Settings) -> Result<Outcome> {
     ensure!(alerts.is_empty(), "a healthy broker has alerts: {alerts:?}");
     server.kill()?;
     prometheus.await_result(r#"ALERTS{alertname="MilenaNodeDown"}"#)?;
-    Ok(Outcome::passed(queries.len() + 4))
+    Ok(queries.len() + 4)
 }
 
 /// The dashboard's queries, and those of the alerts without their thresholds.

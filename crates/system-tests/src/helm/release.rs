@@ -7,16 +7,16 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
+use crate::system;
 use anyhow::{Context, Result, ensure};
-use milena_system_tests::system;
 use milena_testkit::server::process::Process;
 use milena_testkit::wait::wait_for;
 use serde_json::{Value, json};
 
 use super::chart;
-use crate::test::kubernetes::api_server::ApiServer;
-use crate::test::kubernetes::kubelet::Kubelet;
-use crate::test::kubernetes::pod::{data, in_network};
+use crate::kubernetes::api_server::ApiServer;
+use crate::kubernetes::kubelet::Kubelet;
+use crate::kubernetes::pod::{data, in_network};
 
 const RECORD_INTERVAL: Duration = Duration::from_millis(10);
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::expect_failure;
 use super::release::{Release, Scenario};
-use crate::test::kubernetes::pod::{items, text};
+use crate::kubernetes::pod::{items, text};
 
 pub(super) const ALL: [(&str, Scenario); 3] =
     [("plaintext", plaintext), ("separate", separate), ("combined", combined)];

@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
+use crate::system;
 use anyhow::{Context, Result, ensure};
-use milena_system_tests::system;
 use milena_testkit::{cache, oracle};
 
 use super::{KERBEROS, REALMS, Suite};
@@ -41,7 +41,7 @@ impl Suite<'_> {
         let server = self.node_as("kafka/node1.main.test")?.under(&wrapper).start()?;
         let mut java = oracle::java(&self.libs, 128);
         java.arg("org.apache.kafka.tools.TopicCommand");
-        let mut milena = Command::new(&self.settings.binary);
+        let mut milena = Command::new(self.binary);
         milena.arg("kafka-topics");
         for (host, principal, setting, succeeds) in LOGINS {
             let settings = format!(
