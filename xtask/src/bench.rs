@@ -5,10 +5,17 @@
 mod chart;
 mod clients;
 mod cluster;
+mod console;
 mod crash;
 mod floor;
+mod memory;
+mod registry;
+mod rounds;
+mod scaling;
+mod scrape;
 mod secure;
 mod tiered;
+mod validation;
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -20,8 +27,8 @@ use milena_testkit::{cache, oracle};
 use serde_json::Value;
 
 use crate::cargo::{cargo, target_dir};
-use crate::rounds::median;
 use floor::Floor;
+use rounds::median;
 
 /// The JVM flags of Kafka's own start script, except for the heap size.
 const JVM: &[&str] = &[
@@ -40,7 +47,10 @@ const WARM_JIT_SHARE: f64 = 0.1;
 
 /// Options of `cargo xtask bench`.
 #[derive(clap::Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Args {
+    #[command(subcommand)]
+    cell: Option<Cell>,
     /// Compares Milena's client, librdkafka and the Java client against Milena, instead of servers
     #[arg(long, conflicts_with_all = ["servers", "fill_scale", "no_warm", "out", "compare"])]
     clients: bool,
@@ -105,6 +115,23 @@ pub(crate) struct Args {
     compare: Vec<String>,
 }
 
+/// The cells that measure Milena alone, each with its own options.
+#[derive(clap::Subcommand)]
+enum Cell {
+    /// Measures the web console's list pages with 10,000 topics
+    Console(console::Args),
+    /// Measures Milena's memory per connection, partition, session, member and byte in flight
+    Memory,
+    /// Measures the schema registry's time to load, its memory and the CPU time of a lookup
+    Registry(registry::Args),
+    /// Measures Milena's CPU time per request with one reactor and with several
+    Scaling(scaling::Args),
+    /// Measures Milena's CPU time for a scrape of /metrics with 10,000 partitions
+    Scrape(scrape::Args),
+    /// Measures the CPU time that checking schema ids adds to Produce
+    Validation(validation::Args),
+}
+
 /// Shorter background task intervals, for a server with a `+` after its name.
 const BUSY: &[(&str, &str)] = &[
     ("log.cleaner.backoff.ms", "250"),
@@ -134,6 +161,16 @@ impl Running {
 
 /// Builds, starts the servers, measures and prints the table.
 pub(crate) fn run(args: &Args) -> Result<()> {
+    if let Some(cell) = &args.cell {
+        return match cell {
+            Cell::Console(args) => console::run(args),
+            Cell::Memory => memory::run(),
+            Cell::Registry(args) => registry::run(args),
+            Cell::Scaling(args) => scaling::run(args),
+            Cell::Scrape(args) => scrape::run(args),
+            Cell::Validation(args) => validation::run(args),
+        };
+    }
     if !args.chart.is_empty() {
         return chart::run(&args.chart);
     }
@@ -221,7 +258,7 @@ fn kbench(args: &Args) -> Result<PathBuf> {
 }
 
 /// Starts kbench with these arguments against a running server. Its standard output is piped.
-pub(crate) fn load(kbench: &Path, arguments: &str, server: &Server) -> Result<Child> {
+fn load(kbench: &Path, arguments: &str, server: &Server) -> Result<Child> {
     let pid = server.pid().context("the server is running")?.to_string();
     let mut command = Command::new(kbench);
     command.args(arguments.split(' ')).args(["--addr", &server.addr().to_string(), "--pid", &pid]);
@@ -229,7 +266,7 @@ pub(crate) fn load(kbench: &Path, arguments: &str, server: &Server) -> Result<Ch
 }
 
 /// Waits for kbench to exit and parses its JSON result.
-pub(crate) fn figures(load: Child) -> Result<Value> {
+fn figures(load: Child) -> Result<Value> {
     let output = load.wait_with_output()?;
     if !output.status.success() {
         bail!("kbench failed");

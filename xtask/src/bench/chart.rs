@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::is_warm;
-use crate::rounds::median;
+use super::rounds::median;
 
 /// The values of a run's `per` that are CPU time.
 const CPU_FIGURES: [&str; 5] = ["us_per_record", "us_per_request", "cpu_s_per_gb", "server_cores", "cpu_without_jit"];

@@ -10,8 +10,8 @@ use milena_testkit::server::{Options, Server};
 use milena_testkit::{cache, oracle};
 use serde_json::json;
 
+use super::rounds::{median, range};
 use super::{Args, build_with, milena};
-use crate::rounds::{median, range};
 
 /// A client's name and its command line up to the subcommand.
 type Program = (&'static str, Vec<String>);

@@ -20,8 +20,8 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 
 use super::floor::Floor;
+use super::rounds::{digits, take_turns};
 use super::{Args, kbench, milena, named_cells, open_out, temp_dir};
-use crate::rounds::{digits, take_turns};
 use cells::{CELLS, Cell, Load};
 use operations::OPERATIONS;
 use recovery::COMPARISONS;

@@ -11,8 +11,8 @@ use milena_system_tests::system;
 use milena_testkit::server::{Kind, Server};
 use serde_json::{Value, json};
 
+use super::rounds::{digits, summary, take_turns};
 use super::{Args, field, figures, kbench, load, named_cells, open_out, server_options, temp_dir, thread_share};
-use crate::rounds::{digits, summary, take_turns};
 
 const START: &str = "crash-start";
 /// The cells that measure the flushes, with the arguments of `kbench produce`. One request creates at most 9,999 partitions.

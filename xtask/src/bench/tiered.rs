@@ -15,8 +15,8 @@ use milena_testkit::server::Server;
 use milena_testkit::wait::poll;
 use serde_json::Value;
 
+use super::rounds::summary;
 use super::{Args, figures, kbench};
-use crate::rounds::summary;
 
 /// Takes a new directory.
 type Cell = fn(&Bench<'_>, &Path) -> Result<()>;

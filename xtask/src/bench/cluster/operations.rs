@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::writers::{self, TOPIC};
 use super::{Bench, Side, start, table, wait_for_quiet};
-use crate::rounds::{digits, median, summary};
+use crate::bench::rounds::{digits, median, summary};
 
 /// How long the load runs on a healthy cluster before an operation.
 const LEAD_TIME: Duration = Duration::from_secs(2);

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::cells::CELLS;
 use super::{Bench, FILLED_TOPIC, LONG_TIMEOUT_S, MIB, milena, start};
-use crate::rounds::{summary, take_turns};
+use crate::bench::rounds::{summary, take_turns};
 
 type Comparison = fn(&Bench<'_>, &Path) -> Result<()>;
 

@@ -3,8 +3,8 @@
 use serde_json::Value;
 
 use super::cells::{Cell, Figure};
+use crate::bench::rounds::{digits, median, summary};
 use crate::bench::{field, is_warm, jit_share};
-use crate::rounds::{digits, median, summary};
 
 pub(super) const HEAD: &str = "\
     | cell | unit | records/s | rounds | Kafka | Milena | floor | Milena / Kafka | target | Milena / floor | target \

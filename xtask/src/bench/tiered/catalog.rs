@@ -14,7 +14,7 @@ use milena_testkit::wire;
 
 use super::{Bench, now_ms, pid};
 use crate::bench::milena;
-use crate::rounds::summary;
+use crate::bench::rounds::summary;
 
 const TOPIC: &str = "segments";
 const SEGMENTS_PER_BATCH: i64 = 1000;

@@ -11,8 +11,8 @@ use milena_testkit::wait::poll;
 use serde_json::{Value, json};
 
 use super::{Bench, Filled, pid, print_ratio};
+use crate::bench::rounds::{summary, take_turns};
 use crate::bench::{WARM_JIT_SHARE, field, jit_share, server_options};
-use crate::rounds::{summary, take_turns};
 
 const WARM_UP_LIMIT: Duration = Duration::from_secs(100);
 

@@ -12,8 +12,8 @@ use milena_testkit::proxy::{Mode, Proxy};
 use milena_testkit::server::{Options, Server};
 
 use super::{Bench, Filled, is_log, print_ratio};
+use crate::bench::rounds::{summary, take_turns};
 use crate::bench::{field, milena};
-use crate::rounds::{summary, take_turns};
 
 const DELAY: Duration = Duration::from_millis(30);
 /// The plain download has this many requests in flight, each for a range of this size.

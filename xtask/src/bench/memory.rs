@@ -1,4 +1,4 @@
-//! `cargo xtask memory`: Milena's memory use per connection, partition, session, group member and byte in flight. Each
+//! `cargo xtask bench memory`: Milena's memory use per connection, partition, session, group member and byte in flight. Each
 //! figure is the difference between two loads that differ only in that count, each on a freshly started server.
 
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use milena_testkit::server::{Kind, Options};
 
-use crate::bench::{build, figures, load};
+use super::{build, figures, load};
 
 /// A resource whose memory cost is measured.
 struct Resource {
@@ -54,7 +54,7 @@ const RESOURCES: &[Resource] = &[
 ];
 
 /// Builds, measures everything and prints the table.
-pub(crate) fn run() -> Result<()> {
+pub(super) fn run() -> Result<()> {
     let kbench = build("release", "kbench")?;
     let milena = build("release", "milena")?;
     println!("| what | few | MiB | many | MiB | bytes each |\n|---|--:|--:|--:|--:|--:|");

@@ -1,4 +1,4 @@
-//! `cargo xtask registry`: the schema registry's time to load, its memory, and the CPU time of a lookup by id.
+//! `cargo xtask bench registry`: the schema registry's time to load, its memory, and the CPU time of a lookup by id.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -22,9 +22,9 @@ const VERSIONS_PER_SUBJECT: usize = 10;
 const ROUNDS: usize = 5;
 const LOAD_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Options of `cargo xtask registry`.
+/// Options of `cargo xtask bench registry`.
 #[derive(clap::Args)]
-pub(crate) struct Args {
+pub(super) struct Args {
     /// The binary of Milena, instead of the release build
     #[arg(long)]
     binary: Option<PathBuf>,
@@ -45,7 +45,7 @@ struct Loaded {
 }
 
 /// Prints the figures. Fails if one misses its target.
-pub(crate) fn run(args: &Args) -> Result<()> {
+pub(super) fn run(args: &Args) -> Result<()> {
     ensure!(args.versions >= 100, "--versions must be at least 100");
     let binary = path::absolute(args.binary.clone().map_or_else(|| bench::build("release", "milena"), Ok)?)?;
     let base_bytes = load(&binary, 1)?.bytes;

@@ -1,4 +1,4 @@
-//! `cargo xtask scrape`: the CPU time of a scrape of a broker with many partitions, and a group that has offsets in all.
+//! `cargo xtask bench scrape`: the CPU time of a scrape of a broker with many partitions, and a group that has offsets in all.
 
 use std::path::{self, PathBuf};
 use std::time::Instant;
@@ -14,9 +14,9 @@ const PARTITIONS_PER_TOPIC: usize = 100;
 const SCRAPES: u32 = 20;
 const MAX_CPU_MS: f64 = 100.0;
 
-/// Options of `cargo xtask scrape`.
+/// Options of `cargo xtask bench scrape`.
 #[derive(clap::Args)]
-pub(crate) struct Args {
+pub(super) struct Args {
     /// The binary of Milena, instead of the release build
     #[arg(long)]
     binary: Option<PathBuf>,
@@ -26,7 +26,7 @@ pub(crate) struct Args {
 }
 
 /// Prints the figures. Fails above 100 ms.
-pub(crate) fn run(args: &Args) -> Result<()> {
+pub(super) fn run(args: &Args) -> Result<()> {
     let binary = args.binary.clone().map_or_else(|| bench::build("release", "milena"), Ok)?;
     let (server, address) = start(Options::new(Kind::Milena(path::absolute(binary)?)).production(0, &[]))?;
     for number in 0..args.topics {

@@ -1,4 +1,4 @@
-//! `cargo xtask console`: the response times of the console's pages with many topics.
+//! `cargo xtask bench console`: the response times of the console's pages with many topics.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -12,8 +12,8 @@ use milena_testkit::wait::wait_for;
 use milena_testkit::{ports, ready};
 use serde_json::{Value, json};
 
-use crate::bench::build;
-use crate::rounds::{median, range};
+use super::build;
+use super::rounds::{median, range};
 
 const PAGES: [&str; 6] =
     ["/topics", "/topics?page=100", "/topics?q=99", "/topics?sort=size", "/topics?sort=lag", "/groups"];
@@ -22,9 +22,9 @@ const TARGET_MS: f64 = 100.0;
 /// One group consumes the first of each run of this many topics.
 const TOPICS_PER_GROUP: usize = 100;
 
-/// Options of `cargo xtask console`.
+/// Options of `cargo xtask bench console`.
 #[derive(clap::Args)]
-pub(crate) struct Args {
+pub(super) struct Args {
     /// The binary of Milena, instead of a new release build
     #[arg(long)]
     binary: Option<PathBuf>,
@@ -34,7 +34,7 @@ pub(crate) struct Args {
 }
 
 /// Prints the table, and fails if a page misses the target.
-pub(crate) fn run(args: &Args) -> Result<()> {
+pub(super) fn run(args: &Args) -> Result<()> {
     let binary = std::path::absolute(args.binary.clone().map_or_else(|| build("release", "milena"), Ok)?)?;
     let address = format!("127.0.0.1:{}", ports::free());
     let server = Options::new(Kind::Milena(binary.clone()))

@@ -1,4 +1,4 @@
-//! `cargo xtask validation`: the CPU time that checking schema ids adds to producing 1 KiB records with lz4.
+//! `cargo xtask bench validation`: the CPU time that checking schema ids adds to producing 1 KiB records with lz4.
 
 use std::num::NonZero;
 use std::path::{self, PathBuf};
@@ -8,8 +8,8 @@ use milena_testkit::server::{Kind, Options};
 use milena_testkit::{ports, registry};
 use serde_json::json;
 
-use crate::bench::{build, figures, load};
-use crate::rounds::{median, range, take_turns};
+use super::rounds::{median, range, take_turns};
+use super::{build, figures, load};
 
 const LOAD: &str = "produce --topic t --connections 4 --depth 5 --idempotent --record-bytes 1024 --codec lz4 \
                     --payload framed --warmup 1 --duration 3 --max-mib 2048";
@@ -17,9 +17,9 @@ const LOAD: &str = "produce --topic t --connections 4 --depth 5 --idempotent --r
 const BATCH_SIZES: [u32; 3] = [1, 16, 256];
 const MAX_RATIO: f64 = 1.15;
 
-/// Options of `cargo xtask validation`.
+/// Options of `cargo xtask bench validation`.
 #[derive(clap::Args)]
-pub(crate) struct Args {
+pub(super) struct Args {
     /// The binary of Milena, instead of the release build
     #[arg(long)]
     binary: Option<PathBuf>,
@@ -32,7 +32,7 @@ pub(crate) struct Args {
 }
 
 /// Prints the table. Fails if validation adds more than 15 %.
-pub(crate) fn run(args: &Args) -> Result<()> {
+pub(super) fn run(args: &Args) -> Result<()> {
     let kbench = args.kbench.clone().map_or_else(|| build("release", "kbench"), Ok)?;
     let binary = args.binary.clone().map_or_else(|| build("release", "milena"), Ok)?;
     let options = Options::new(Kind::Milena(path::absolute(binary)?)).production(0, &[]);

@@ -1,4 +1,4 @@
-//! `cargo xtask scaling`: the cost of a request with one reactor under one load, and with N reactors under N loads. The
+//! `cargo xtask bench scaling`: the cost of a request with one reactor under one load, and with N reactors under N loads. The
 //! difference includes contention between reactors (locks, cache lines, wake-ups) and the cost of a busier machine. N
 //! single-reactor servers, which share only the machine, separate the two.
 
@@ -8,8 +8,8 @@ use std::path::Path;
 use anyhow::Result;
 use milena_testkit::server::{Kind, Options};
 
-use crate::bench::{build, figures, load};
-use crate::rounds::{median, range};
+use super::rounds::{median, range};
+use super::{build, figures, load};
 
 /// Loads, as kbench's arguments.
 const LOADS: &[(&str, &str)] = &[
@@ -23,9 +23,9 @@ const LOADS: &[(&str, &str)] = &[
     ("fanout-4", "mix --connections 1 --spread 12 --records 8 --rate 20000 --fanout 4"),
 ];
 
-/// Options of `cargo xtask scaling`.
+/// Options of `cargo xtask bench scaling`.
 #[derive(clap::Args)]
-pub(crate) struct Args {
+pub(super) struct Args {
     /// Reactors, and loads, of the larger run
     #[arg(long, default_value_t = 2)]
     reactors: usize,
@@ -35,7 +35,7 @@ pub(crate) struct Args {
 }
 
 /// Builds, measures everything and prints the table.
-pub(crate) fn run(args: &Args) -> Result<()> {
+pub(super) fn run(args: &Args) -> Result<()> {
     let kbench = build("release", "kbench")?;
     let milena = build("release", "milena")?;
     println!(
