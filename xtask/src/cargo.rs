@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::Result;
-use milena_system_tests::system;
 use milena_testkit::cache;
+use milena_testkit::system;
 
 /// The `nice` value of a build that may use only idle CPU time.
 pub(crate) const LOWEST_PRIORITY: u8 = 19;

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::Result;
-use milena_system_tests::system;
 use milena_testkit::cache;
+use milena_testkit::system;
 
 use crate::cargo::{cargo_at, host, target_dir};
 

@@ -13,13 +13,13 @@ mod syscalls;
 mod turns;
 mod upgrade;
 
-use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
 use milena_system_tests::{Level, helm, kerberos, kubernetes, monitoring};
 use milena_testkit::server::{Kind, Options};
+use milena_testkit::system::{self, Unavailable};
 
 use crate::cargo::target_dir;
 use scheduler::Step;
@@ -36,6 +36,9 @@ pub(crate) struct Args {
     /// Skip these comma-separated steps
     #[arg(long, value_delimiter = ',')]
     without: Vec<String>,
+    /// Install no system packages, even as root
+    #[arg(long)]
+    no_install: bool,
     /// The binary of Milena for the black-box steps, instead of the debug build
     #[arg(long)]
     binary: Option<PathBuf>,
@@ -84,23 +87,6 @@ impl Outcome {
         self.failures.extend(other.failures);
         self.skipped.extend(other.skipped);
     }
-}
-
-/// The error of a step that cannot run on this machine, with the reason.
-#[derive(Debug)]
-struct Skip(String);
-
-impl Display for Skip {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl std::error::Error for Skip {}
-
-/// Turns the error of a missing tool into a skip of the step.
-fn or_skip<T>(result: Result<T>) -> Result<T> {
-    result.map_err(|error| Skip(format!("{error:#}")).into())
 }
 
 const BINARY: &[&str] = &["binary"];
@@ -170,6 +156,9 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         (false, true) => Level::Full,
         (false, false) => Level::Quick,
     };
+    if args.no_install {
+        system::forbid_installing();
+    }
     let binary = std::path::absolute(args.binary.clone().unwrap_or_else(|| target_dir().join("debug/milena")))?;
     let settings = Settings { level, binary };
     let steps = select(level, &args.only, &args.without)?;
@@ -188,6 +177,9 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         total.repeats
     );
     println!("{} passed, {failed} failed", total.passed);
+    if skipped > 0 {
+        println!("{}", system::install_command(level > Level::Quick));
+    }
     ensure!(failed == 0, "{failed} failed");
     Ok(())
 }
@@ -211,8 +203,8 @@ fn select(level: Level, only: &[String], without: &[String]) -> Result<Vec<&'sta
 fn run_step(step: &Step, settings: &Settings) -> Outcome {
     let started = Instant::now();
     let result = std::panic::catch_unwind(|| (step.run)(settings)).unwrap_or_else(|_| bail!("the step panicked"));
-    let mut outcome = result.unwrap_or_else(|error| match error.downcast::<Skip>() {
-        Ok(Skip(reason)) => Outcome { skipped: vec![reason], ..Outcome::default() },
+    let mut outcome = result.unwrap_or_else(|error| match error.downcast::<Unavailable>() {
+        Ok(reason) => Outcome { skipped: vec![reason.to_string()], ..Outcome::default() },
         Err(error) => Outcome::failed(format!("{error:#}")),
     });
     if outcome.passed == 0 && outcome.failures.is_empty() && outcome.skipped.is_empty() {
@@ -274,7 +266,7 @@ mod tests {
             (outcome.failures.len(), outcome.skipped.len())
         };
         assert_eq!(counts(|_| Ok(Outcome::default())), (1, 0));
-        assert_eq!(counts(|_| or_skip(Err(anyhow::anyhow!("no tool")))), (0, 1));
+        assert_eq!(counts(|_| Err(Unavailable("a tool".to_owned()).into())), (0, 1));
         assert_eq!(counts(|_| panic!("a bug")), (1, 0));
     }
 }

@@ -23,7 +23,7 @@ use milena_testkit::{cache, oracle};
 use serde_json::json;
 
 use crate::Level;
-use crate::system;
+use crate::system::{self, Unavailable};
 use crate::tools::java::class_path;
 
 /// Options of `cargo xtask compat`.
@@ -288,7 +288,7 @@ fn install(name: &'static str) -> Result<Client> {
         "go" => go(dir)?,
         "node" => node(&dir)?,
         _ => {
-            system::need("kcat", "kcat")?;
+            system::need("kcat")?;
             (vec!["python3".to_owned(), dir.join("compat.py").display().to_string()], dir)
         }
     };
@@ -296,7 +296,6 @@ fn install(name: &'static str) -> Result<Client> {
 }
 
 fn java(dir: PathBuf) -> Result<(Vec<String>, PathBuf)> {
-    system::need("java", "openjdk-17-jdk-headless")?;
     let libs = oracle::ensure_jars()?;
     let class_path = class_path(&libs, "java", &["Compat", "Cases", "Migration", "Transactions"])?;
     let mut java = oracle::java(&libs, 256);
@@ -320,7 +319,7 @@ fn python_importing(modules: &str, package: &str) -> Result<String> {
     // Concurrent steps share the virtual environment.
     static PIP: Mutex<()> = Mutex::new(());
     let _pip = PIP.lock().unwrap_or_else(PoisonError::into_inner);
-    system::need("python3", "python3-venv")?;
+    system::need("python3-venv")?;
     let venv = cache::dir().join("venv");
     let python = venv.join("bin/python");
     if !python.exists() {
@@ -328,7 +327,8 @@ fn python_importing(modules: &str, package: &str) -> Result<String> {
     }
     let import = format!("import {modules}");
     if !Command::new(&python).args(["-c", &import]).output()?.status.success() {
-        system::run(Command::new(&python).args(["-m", "pip", "install", "-q", package]))?;
+        system::run(Command::new(&python).args(["-m", "pip", "install", "-q", package]))
+            .context(Unavailable(package.to_owned()))?;
     }
     Ok(python.display().to_string())
 }
@@ -345,7 +345,7 @@ pub(crate) fn lint_python(python: &str, program: &Path) -> Result<()> {
 }
 
 fn go(dir: PathBuf) -> Result<(Vec<String>, PathBuf)> {
-    system::need("go", "golang-go")?;
+    system::need("golang-go")?;
     let program = cache::dir().join("go").join("compat");
     system::run(Command::new("go").arg("build").arg("-o").arg(&program).arg(".").current_dir(&dir))?;
     Ok((vec![program.display().to_string()], dir))
@@ -359,8 +359,7 @@ fn node(dir: &Path) -> Result<(Vec<String>, PathBuf)> {
 /// Installs the packages of a folder. npm writes next to its package file, so that and the sources are copied into the
 /// cache first. Returns the copy.
 pub(crate) fn npm_install(dir: &Path, sources: &[&str]) -> Result<PathBuf> {
-    system::need("node", "nodejs")?;
-    system::need("npm", "npm")?;
+    system::need("npm")?;
     let copy = cache::dir().join(dir.file_name().context("the folder has a name")?);
     std::fs::create_dir_all(&copy)?;
     for file in ["package.json", "package-lock.json", ".npmrc"].iter().chain(sources) {

@@ -6,9 +6,9 @@ mod scenarios;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::system;
 use anyhow::{Context, Result, ensure};
 use milena_testkit::cache;
+use milena_testkit::system;
 
 use crate::kubernetes::api_server;
 
@@ -47,7 +47,7 @@ fn chart() -> PathBuf {
 }
 
 fn program() -> Result<PathBuf> {
-    Ok(api_server::install("helm", &["helm"], &["kubernetes-helm"])?.join("helm"))
+    Ok(system::need_conda("helm", &["helm"], "kubernetes-helm")?.join("helm"))
 }
 
 /// Lints and renders the chart, without a cluster. Returns the number of checks.
@@ -75,8 +75,8 @@ pub fn render() -> Result<usize> {
 
 /// Runs each scenario with its own API server, and returns their number.
 pub fn install(binary: &Path) -> Result<usize> {
-    system::run(Command::new("unshare").args(["-Urm", "true"]))?;
-    system::need("curl", "curl")?;
+    system::need_user_namespaces()?;
+    system::need("curl")?;
     let mut results = Vec::new();
     for (name, scenario) in scenarios::ALL {
         results.push(release::run(api_server::ApiServer::start()?, program()?, binary, scenario).context(name));

@@ -6,11 +6,11 @@ mod names;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::system;
 use anyhow::{Context, Result, ensure};
 use milena_testkit::cluster::Cluster;
 use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options, Server};
+use milena_testkit::system;
 use milena_testkit::wait::poll;
 
 use crate::Level;
@@ -25,18 +25,16 @@ const CREATE: &str = "--create --max-life-time-period -1 --renewer-principal Use
 
 /// Returns the number of checks.
 pub fn run(binary: &Path, level: Level) -> Result<usize> {
-    for (program, package) in [("krb5kdc", "krb5-kdc"), ("kadmin.local", "krb5-admin-server"), ("kinit", "krb5-user")] {
-        system::need(program, package)?;
-    }
+    ["krb5-kdc", "krb5-admin-server", "krb5-user"].into_iter().try_for_each(system::need)?;
     let suite = Suite { libs: oracle::ensure_jars()?, kdc: Kdc::start()?, binary };
     for (name, realm) in [(SERVICE, 0), ("alice", 0), ("carol", 1)] {
         suite.kdc.add(name, REALMS[realm])?;
     }
     let mut checks = vec![Suite::credentials, Suite::cluster, Suite::handover, Suite::mapping_rules];
     if level >= Level::Full {
-        system::need("kcat", "kcat")?;
-        system::need_package("libsasl2-modules-gssapi-mit")?;
-        system::run(Command::new("unshare").args(["-Urm", "true"]))?;
+        system::need("kcat")?;
+        system::need("libsasl2-modules-gssapi-mit")?;
+        system::need_user_namespaces()?;
         checks.extend([Suite::librdkafka, Suite::names]);
     }
     crate::count_passed(checks.iter().map(|check| check(&suite)).collect())

@@ -6,10 +6,10 @@ pub(crate) mod pod;
 
 use std::path::Path;
 
-use crate::system;
 use anyhow::{Context, Result, ensure};
 use milena_testkit::ports;
 use milena_testkit::server::CLUSTER_ID;
+use milena_testkit::system;
 use milena_testkit::wait::wait_for;
 
 use api_server::ApiServer;

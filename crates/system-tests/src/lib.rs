@@ -10,11 +10,11 @@ pub mod parts;
 pub mod security;
 mod small_disk;
 mod storage;
-pub mod system;
 pub mod tiered;
 mod tools;
 
 use anyhow::{Result, ensure};
+use milena_testkit::system;
 
 /// How much a run tests. Each level includes the one before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

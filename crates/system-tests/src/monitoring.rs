@@ -4,10 +4,10 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::system;
 use anyhow::{Context, Result, ensure};
 use milena_testkit::scrape::get;
 use milena_testkit::server::{Kind, Options, Server};
+use milena_testkit::system;
 use milena_testkit::wait::wait_for;
 use milena_testkit::{cache, ports};
 use serde_json::{Value, json};
@@ -29,8 +29,8 @@ pub fn milena(server: &Server, line: &str) -> Result<()> {
 
 /// Returns the number of checks.
 pub fn run(options: Options) -> Result<usize> {
-    system::need("prometheus", "prometheus")?;
-    system::need("promtool", "promtool")?;
+    system::need("prometheus")?;
+    system::need("promtool")?;
     let deploy = cache::repository().join("deploy");
     let store = tempfile::tempdir()?;
     let options = options.set("milena.remote.storage.url", &format!("file://{}", store.path().display()));

@@ -48,8 +48,8 @@ pub struct Suite {
 impl Suite {
     /// Installs the programs that the suite runs, besides Java.
     pub fn install() -> Result<()> {
-        system::need("openssl", "openssl")?;
-        system::need("kcat", "kcat")
+        system::need("openssl")?;
+        system::need("kcat")
     }
 
     /// Creates the keys, and starts the Java client.

@@ -19,6 +19,7 @@ pub mod registry;
 pub mod requests;
 pub mod scrape;
 pub mod server;
+pub mod system;
 pub mod wait;
 pub mod wire;
 

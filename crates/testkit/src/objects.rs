@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::server::process::Process;
 use crate::wait::poll;
-use crate::{cache, ports, scrape};
+use crate::{ports, scrape, system};
 
 /// The bucket or container that every server has.
 pub const BUCKET: &str = "milena";
@@ -32,13 +32,13 @@ const AZURITE_VERSION: &str = "3.35.0";
 const CREATE_CONTAINER: &str = "PUT /test/milena?restype=container HTTP/1.0\r\nHost: 127.0.0.1\r\n\
     x-ms-version: 2023-11-03\r\nAuthorization: SharedKey test:kqKkuAPNfxZlD5+lzcvLMBdf5eDoURcdJtyvBaf0T6I=\r\n\r\n";
 
-/// Installs MinIO from conda-forge unless it is cached, and returns the program.
+/// Installs MinIO from conda-forge unless it is cached or in `PATH`, and returns the program.
 ///
 /// # Errors
 /// When micromamba is missing or fails.
 pub fn ensure_minio() -> Result<PathBuf> {
-    let installer = format!("micromamba create -y -c conda-forge minio-server={MINIO_VERSION}");
-    Ok(install(&format!("minio-{MINIO_VERSION}"), &installer)?.join("bin/minio"))
+    let package = format!("minio-server={MINIO_VERSION}");
+    Ok(system::need_conda(&format!("minio-{MINIO_VERSION}"), &["minio"], &package)?.join("minio"))
 }
 
 /// Installs Azurite unless it is cached, and returns the program.
@@ -46,28 +46,10 @@ pub fn ensure_minio() -> Result<PathBuf> {
 /// # Errors
 /// When npm is missing or fails.
 pub fn ensure_azurite() -> Result<PathBuf> {
+    system::need("npm")?;
     let installer = format!("npm install --ignore-scripts --no-audit --no-fund azurite@{AZURITE_VERSION}");
-    Ok(install(&format!("azurite-{AZURITE_VERSION}"), &installer)?.join("node_modules/.bin/azurite-blob"))
-}
-
-/// Fills a directory of the cache with a command line that takes `--prefix`.
-fn install(name: &str, installer: &str) -> Result<PathBuf> {
-    let prefix = cache::dir().join(name);
-    fs::create_dir_all(cache::dir())?;
-    let lock = File::create(cache::dir().join(format!("{name}.lock")))?;
-    lock.lock()?;
-    if prefix.exists() {
-        return Ok(prefix);
-    }
-    // An interrupted installation must not look complete.
-    let temp = tempfile::tempdir_in(cache::dir())?;
-    let partial = temp.path().join(name);
-    let (program, args) = installer.split_once(' ').context("the installer has no arguments")?;
-    let output = Command::new(program).args(args.split(' ')).arg("--prefix").arg(&partial).output();
-    let output = output.with_context(|| format!("{program} cannot be run; install it, or {}", prefix.display()))?;
-    ensure!(output.status.success(), "{installer} failed: {}", String::from_utf8_lossy(&output.stderr));
-    fs::rename(partial, &prefix)?;
-    Ok(prefix)
+    Ok(system::install_in_cache(&format!("azurite-{AZURITE_VERSION}"), &installer)?
+        .join("node_modules/.bin/azurite-blob"))
 }
 
 /// A running server with an empty [`BUCKET`]. Dropping it kills the process and removes the objects.

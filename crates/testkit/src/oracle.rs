@@ -8,6 +8,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use anyhow::{Context, Result, bail};
 
 use crate::server::{Kind, Options};
+use crate::system::{self, JDK, Unavailable};
 
 /// The version that Milena is compared with.
 pub const VERSION: &str = "4.4.0";
@@ -83,28 +84,27 @@ pub fn ensure_avro_jars() -> Result<PathBuf> {
 
 /// Copies the dependencies of a project in `compat/` to `libs` with Maven, unless the jar `one` is already there.
 fn ensure(libs: PathBuf, project: &str, one: &str) -> Result<PathBuf> {
+    system::need(JDK)?;
     // Concurrent steps would download into the same temporary directory.
     static MAVEN: Mutex<()> = Mutex::new(());
     let _maven = MAVEN.lock().unwrap_or_else(PoisonError::into_inner);
     if libs.join(one).exists() {
         return Ok(libs);
     }
+    system::need("maven")?;
     let parent = libs.parent().context("the cache has no parent folder")?;
     std::fs::create_dir_all(parent)?;
     // Download under a temporary name, so that an interrupted download does not look complete.
     let partial = parent.join(format!("{project}.{}", std::process::id()));
     let pom = crate::cache::repository().join("compat").join(project).join("pom.xml");
-    let output = Command::new("mvn")
+    let mut maven = Command::new("mvn");
+    maven
         .args(["-q", "-B", "-ntp", "-Dstyle.color=never", "-f"])
         .arg(&pom)
         .env("MAVEN_OPTS", format!("{} {}", QUICK.join(" "), std::env::var("MAVEN_OPTS").unwrap_or_default()))
         .args(["dependency:copy-dependencies", "-DincludeScope=runtime"])
-        .arg(format!("-DoutputDirectory={}", partial.display()))
-        .output()
-        .context("mvn cannot be run; install Maven")?;
-    if !output.status.success() {
-        bail!("mvn could not fetch {one}: {}", String::from_utf8_lossy(&output.stdout));
-    }
+        .arg(format!("-DoutputDirectory={}", partial.display()));
+    system::run(&mut maven).context(Unavailable(one.to_owned()))?;
     if libs.exists() {
         std::fs::remove_dir_all(&libs)?;
     }

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
-use milena_system_tests::system;
 use milena_testkit::server::{Options, Server};
+use milena_testkit::system;
 use milena_testkit::{cache, oracle};
 use serde_json::json;
 
@@ -88,12 +88,10 @@ fn programs(repository: &Path) -> Result<Vec<Program>> {
         build_with("release", &["--package", "milena-client", "--example", "measure"])?.join("examples/measure");
     let sources = repository.join("bench/clients");
     let library = cache::dir().join("measure-librdkafka");
-    system::need("cc", "gcc")?;
-    system::need_header("librdkafka/rdkafka.h", "librdkafka-dev")?;
+    system::need("librdkafka-dev")?;
     system::run(
         Command::new("cc").arg("-O2").arg("-o").arg(&library).arg(sources.join("librdkafka.c")).arg("-lrdkafka"),
     )?;
-    system::need("java", "openjdk-17-jdk-headless")?;
     let class_path = format!("{}/*", oracle::ensure_jars()?.display());
     let java = ["java", "-Xms512m", "-Xmx512m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", &class_path];
     let java = java.iter().map(|text| (*text).to_owned()).chain([sources.join("Measure.java").display().to_string()]);

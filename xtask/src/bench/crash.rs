@@ -7,8 +7,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use milena_system_tests::system;
 use milena_testkit::server::{Kind, Server};
+use milena_testkit::system;
 use serde_json::{Value, json};
 
 use super::rounds::{digits, summary, take_turns};

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use milena_system_tests::monitoring;
-use milena_system_tests::system;
 use milena_testkit::ports;
 use milena_testkit::requests::create_topic;
 use milena_testkit::scrape::get;
 use milena_testkit::server::{Kind, Options, Server};
+use milena_testkit::system;
 use serde_json::{Value, json};
 
 use crate::bench;

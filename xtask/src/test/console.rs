@@ -2,20 +2,21 @@
 
 use std::process::Command;
 
-use anyhow::Result;
-use milena_system_tests::system;
+use anyhow::{Context, Result};
+use milena_testkit::system::{self, Unavailable};
 use milena_testkit::{cache, oracle};
 
 use super::rust::{cargo_test, count_tests, single};
-use super::{Level, Outcome, Settings, or_skip};
+use super::{Level, Outcome, Settings};
 
 /// Lints and type-checks the scripts.
 pub(super) fn scripts(_: &Settings) -> Result<Outcome> {
-    or_skip(system::need("node", "nodejs").and_then(|()| system::need("npm", "npm")))?;
+    system::need("npm")?;
     // npm writes next to its package file, so it works on a copy.
     let copy = tempfile::tempdir()?;
     system::run(Command::new("cp").arg("-R").arg(cache::repository().join("crates/console/.")).arg(copy.path()))?;
-    or_skip(system::run(Command::new("npm").args(["ci", "--ignore-scripts"]).current_dir(&copy)))?;
+    system::run(Command::new("npm").args(["ci", "--ignore-scripts"]).current_dir(&copy))
+        .context(Unavailable("ESLint and TypeScript".to_owned()))?;
     let mut outcome = Outcome::default();
     for tool in ["eslint", "tsc"] {
         outcome.add(single(Command::new(copy.path().join("node_modules/.bin").join(tool)).current_dir(&copy))?);
@@ -25,11 +26,11 @@ pub(super) fn scripts(_: &Settings) -> Result<Outcome> {
 
 /// The console in headless Chromium and behind nginx, and with `--full` against Apache Kafka.
 pub(super) fn run(settings: &Settings) -> Result<Outcome> {
-    or_skip(system::need("chromedriver", "chromium-driver"))?;
-    or_skip(system::need_package("nginx"))?;
+    system::need("chromium-driver")?;
+    system::need("nginx")?;
     let mut tests = vec!["the_console_works_in_chromium", "behind_nginx"];
     if settings.level > Level::Quick {
-        or_skip(oracle::ensure_jars())?;
+        oracle::ensure_jars()?;
         tests.push("the_console_works_with_apache_kafka");
     }
     count_tests(&mut cargo_test(&["--test", "commands", "--", "--ignored"]), &tests)

@@ -5,12 +5,12 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use milena_system_tests::system;
 use milena_testkit::cache;
 use milena_testkit::server::{Kind, Options};
+use milena_testkit::system::{self, Unavailable};
 
 use super::rust::single;
-use super::{Outcome, Settings, or_skip};
+use super::{Outcome, Settings};
 use crate::cargo::{LOWEST_PRIORITY, cargo_at, target_dir};
 use crate::dist;
 
@@ -30,7 +30,8 @@ pub(super) fn dist(_: &Settings) -> Result<Outcome> {
 
 /// Installs the last commit with `cargo install --git` and runs the binary.
 pub(super) fn from_git(_: &Settings) -> Result<Outcome> {
-    or_skip(system::run(Command::new("git").args(["rev-parse", "HEAD"]).current_dir(cache::repository())))?;
+    system::run(Command::new("git").args(["rev-parse", "HEAD"]).current_dir(cache::repository()))
+        .context(Unavailable("a git clone".to_owned()))?;
     let temp = tempfile::Builder::new().prefix("milena-install-").tempdir()?;
     let url = format!("file://{}", cache::repository().display());
     let mut command = cargo_at(LOWEST_PRIORITY, &["install", "--quiet", "--locked", "--git", &url, "milena"]);

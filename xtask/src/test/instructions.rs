@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use milena_system_tests::system;
 use milena_testkit::server::{Kind, Options, Server};
+use milena_testkit::system;
 
 use super::turns::{self, Fixture, LONG, Turn};
-use super::{Outcome, Settings, or_skip};
+use super::{Outcome, Settings};
 use crate::bench;
 
 /// Number of measured turns. They share the cost of the timers that fire while callgrind takes its two commands.
@@ -68,7 +68,7 @@ pub(super) fn dist(_: &Settings) -> Result<Outcome> {
 }
 
 fn check(profile: &str) -> Result<Outcome> {
-    or_skip(system::need("valgrind", "valgrind"))?;
+    system::need("valgrind")?;
     let options = Options::new(Kind::Milena(bench::build(profile, "milena")?));
     let mut outcome = Outcome::default();
     for start in turns::FIXTURES {

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use anyhow::{Result, ensure};
-use milena_system_tests::system;
 use milena_testkit::cache;
+use milena_testkit::system::{self, Unavailable};
 use serde_json::Value;
 
-use super::{Level, Outcome, Settings, Skip};
+use super::{Level, Outcome, Settings};
 use crate::cargo::{LOWEST_PRIORITY, cargo, cargo_at, target_dir};
 
 /// The `nice` value of the debug build. Most steps wait for it, so it goes before the other builds.
@@ -53,6 +53,7 @@ fn tail(text: &str, lines: usize) -> String {
 }
 
 pub(super) fn fmt(_: &Settings) -> Result<Outcome> {
+    system::need_component("rustfmt")?;
     single(&mut cargo(&["fmt", "--all", "--check"]))
 }
 
@@ -128,7 +129,7 @@ pub(super) fn macos(_: &Settings) -> Result<Outcome> {
     const AWS_LC: &str = "aws_lc_0_48_0";
     let libdir = system::output(Command::new("rustc").args(["--print", "target-libdir", "--target", TARGET]))?;
     if !Path::new(&libdir).exists() {
-        return Err(Skip(format!("the target is missing; run `rustup target add {TARGET}`")).into());
+        return Err(Unavailable(format!("`rustup target add {TARGET}`")).into());
     }
     // A target directory of its own, so that the check does not hold the lock of the debug build.
     let mut command = cargo_at(LOWEST_PRIORITY, &["check", "--quiet", "--locked", "--target", TARGET, "--target-dir"]);
@@ -147,8 +148,7 @@ pub(super) fn macos(_: &Settings) -> Result<Outcome> {
 
 /// The reason why the full-disk tests cannot run on this machine, if any.
 pub(super) fn full_disks_unavailable() -> Option<String> {
-    let mounted = system::run(Command::new("unshare").args(["-Urm", "mount", "-t", "tmpfs", "tmpfs", "/tmp"]));
-    mounted.err().map(|error| format!("full disks: {error:#}"))
+    system::need_user_namespaces().err().map(|error| format!("full disks: {error:#}"))
 }
 
 /// Runs a test command with these name filters appended, and counts its passed and failed tests. A filter that selects
@@ -189,7 +189,7 @@ pub(super) fn fuzz(_: &Settings) -> Result<Outcome> {
     };
     let targets = match fuzzer(&["list"]).output() {
         Ok(output) if output.status.success() => String::from_utf8_lossy(&output.stdout).into_owned(),
-        _ => return Err(Skip("cargo-fuzz or a nightly toolchain is missing".to_owned()).into()),
+        _ => return Err(Unavailable("cargo-fuzz and a nightly toolchain".to_owned()).into()),
     };
     let time = format!("-max_total_time={}", 10 * milena_testkit::rounds());
     let mut outcome = Outcome::default();

@@ -1,22 +1,19 @@
 //! The steps that test TLS, SASL, ACLs and quotas on running servers.
 
-use std::process::Command;
-
 use anyhow::Result;
 use milena_system_tests::cluster::{Implementations, secured};
 use milena_system_tests::security::clients::{self, Client};
 use milena_system_tests::security::{Suite, cases};
-use milena_system_tests::system;
 use milena_testkit::differential::runner;
+use milena_testkit::system;
 
 use super::rust::{cargo_test, count_tests};
-use super::servers::kafka_libs;
-use super::{Level, Outcome, Settings, or_skip};
+use super::{Level, Outcome, Settings};
 
 /// The recorded security cases, and real clients over SASL_SSL and mutual TLS.
 pub(super) fn single_node(settings: &Settings) -> Result<Outcome> {
-    kafka_libs()?;
-    or_skip(Suite::install())?;
+    system::need(system::JDK)?;
+    Suite::install()?;
     let suite = Suite::new(settings.milena()?)?;
     let results = cases::run(&suite, &[])?;
     println!("          security: {}", runner::summary(&results));
@@ -34,15 +31,14 @@ pub(super) fn single_node(settings: &Settings) -> Result<Outcome> {
 
 /// Compares the verdicts on generated certificates and host names with the JDK's.
 pub(super) fn certificates(_: &Settings) -> Result<Outcome> {
-    or_skip(system::output(Command::new("javac").arg("-version")))?;
+    system::need(system::JDK)?;
     count_tests(&mut cargo_test(&["--test", "suite", "--", "--ignored"]), &["the_jdk_has_the_same_verdicts"])
 }
 
 /// Secured clusters of Kafka and Milena nodes.
 pub(super) fn cluster(settings: &Settings) -> Result<Outcome> {
     settings.milena()?;
-    kafka_libs()?;
-    or_skip(Suite::install())?;
+    Suite::install()?;
     let kinds = Implementations::new(settings.binary.clone(), false)?;
     secured::VARIANTS.iter().try_for_each(|variant| secured::run(&kinds, variant))?;
     Ok(Outcome::passed(secured::VARIANTS.len()))

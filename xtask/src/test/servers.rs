@@ -1,18 +1,17 @@
 //! The steps that test running servers: Milena, Apache Kafka, or both.
 
-use std::path::PathBuf;
 use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use milena_system_tests::cluster::{self, Programs, Summary};
-use milena_system_tests::{compat, parts, system, tiered};
+use milena_system_tests::{compat, parts, tiered};
 use milena_testkit::differential::cases::{self, Case};
 use milena_testkit::differential::{requests, runner};
 use milena_testkit::server::{Kind, Options, Server};
-use milena_testkit::{hostile, objects, oracle};
+use milena_testkit::{hostile, objects, oracle, system};
 
 use super::rust::{cargo_test, count_tests, full_disks_unavailable};
-use super::{Level, Outcome, Settings, or_skip};
+use super::{Level, Outcome, Settings};
 
 /// A quick run replays one in this many recorded cases of each area against Apache Kafka.
 const QUICK_CASE_STRIDE: usize = 12;
@@ -21,16 +20,8 @@ const QUICK_TRANSCRIPTS: &str = "Produce,Fetch";
 /// The modules of the client's tests that a quick run sends to Apache Kafka.
 const QUICK_CLIENT_TESTS: [&str; 2] = ["cluster::", "consumer::"];
 
-/// The directory of Kafka's jars. The step is skipped if they are unavailable.
-pub(super) fn kafka_libs() -> Result<PathBuf> {
-    let libs = system::need("java", "openjdk-17-jdk-headless")
-        .and_then(|()| system::need("mvn", "maven"))
-        .and_then(|()| oracle::ensure_jars());
-    or_skip(libs.context("Apache Kafka is unavailable"))
-}
-
 fn kafka() -> Result<Options> {
-    Ok(Options::new(Kind::Kafka(kafka_libs()?)))
+    Ok(Options::new(Kind::Kafka(oracle::ensure_jars()?)))
 }
 
 /// The recorded cases against Milena.
@@ -76,7 +67,7 @@ pub(super) fn requests(settings: &Settings) -> Result<Outcome> {
 /// Replays the broker's transcripts against Apache Kafka byte for byte, and has Kafka read batches that Milena
 /// compressed.
 pub(super) fn transcripts(settings: &Settings) -> Result<Outcome> {
-    let libs = kafka_libs()?;
+    let libs = oracle::ensure_jars()?;
     let mut command = cargo_test(&["--tests", "--no-fail-fast", "--", "--ignored"]);
     if settings.level == Level::Quick {
         command.env("MILENA_APIS", QUICK_TRANSCRIPTS);
@@ -141,7 +132,7 @@ pub(super) fn cluster(settings: &Settings) -> Result<Outcome> {
 
 /// Builds the clients that put load on a cluster.
 pub(super) fn programs() -> Result<Programs> {
-    let programs = or_skip(Programs::install(kafka_libs()?))?;
+    let programs = Programs::install(oracle::ensure_jars()?)?;
     programs.build()?;
     Ok(programs)
 }
@@ -154,10 +145,10 @@ impl From<Summary> for Outcome {
 
 /// Apache Kafka's tools and broker on the files that Milena wrote, and Milena's on Kafka's.
 pub(super) fn files(settings: &Settings) -> Result<Outcome> {
-    let libs = kafka_libs()?;
+    let libs = oracle::ensure_jars()?;
     let mut parts: Vec<_> = parts::PARTS.iter().filter(|part| part.level <= settings.level).collect();
     let mut skipped = Vec::from_iter(full_disks_unavailable());
-    if let Err(error) = system::need("strace", "strace") {
+    if let Err(error) = system::need("strace") {
         skipped.extend(parts.extract_if(.., |part| part.needs_strace).map(|part| format!("{}: {error:#}", part.name)));
     }
     Ok(Outcome { passed: parts::check(&settings.milena()?, &libs, &parts)?, skipped, ..Outcome::default() })
@@ -165,28 +156,26 @@ pub(super) fn files(settings: &Settings) -> Result<Outcome> {
 
 /// Tiered storage beside Apache Kafka, and on object servers.
 pub(super) fn tiered(settings: &Settings) -> Result<Outcome> {
-    or_skip(install_object_servers(settings.level))?;
+    install_object_servers(settings.level)?;
     let parts: Vec<_> = tiered::PARTS.iter().filter(|part| part.level <= settings.level).collect();
-    Ok(Outcome::passed(parts::check(&settings.milena()?, &kafka_libs()?, &parts)?))
+    Ok(Outcome::passed(parts::check(&settings.milena()?, &oracle::ensure_jars()?, &parts)?))
 }
 
 /// The schema registry's Avro texts and verdicts against Apache Avro's Java library.
 pub(super) fn avro(_: &Settings) -> Result<Outcome> {
-    or_skip(system::need("javac", "openjdk-17-jdk-headless").and_then(|()| system::need("mvn", "maven")))?;
-    or_skip(oracle::ensure_avro_jars())?;
+    oracle::ensure_avro_jars()?;
     count_tests(&mut cargo_test(&["--test", "suite", "--", "--ignored"]), &["apache_avro_has_the_same"])
 }
 
 /// The tests of the object store's client that need a server.
 pub(super) fn object_stores(settings: &Settings) -> Result<Outcome> {
-    or_skip(install_object_servers(settings.level))?;
+    install_object_servers(settings.level)?;
     let filters: &[&str] = if settings.level == Level::Quick { &["on_minio"] } else { &["on_minio", "on_azurite"] };
     count_tests(&mut cargo_test(&["--tests", "--no-fail-fast", "--", "--ignored"]), filters)
 }
 
 fn install_object_servers(level: Level) -> Result<()> {
     if level > Level::Quick {
-        system::need("npm", "npm")?;
         objects::ensure_azurite()?;
     }
     objects::ensure_minio().map(drop)

@@ -7,12 +7,12 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
-use milena_system_tests::system;
 use milena_testkit::server::Server;
+use milena_testkit::system;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::turns::{self, Fixture, Turn};
-use super::{Outcome, Settings, or_skip};
+use super::{Outcome, Settings};
 
 /// Number of measured turns for each fixture. The cluster may still be syncing its 200 new partitions, which takes up to
 /// 600 calls of one kind. Their average must round to 0.
@@ -42,7 +42,7 @@ fn limit(turn: &str) -> u64 {
 
 /// Counts the calls of every turn.
 pub(super) fn run(settings: &Settings) -> Result<Outcome> {
-    or_skip(system::need("strace", "strace"))?;
+    system::need("strace")?;
     let mut outcome = Outcome::default();
     for (start, turns) in turns::FIXTURES.into_iter().zip(TURNS) {
         outcome.add(check(&start(settings.milena()?)?, turns)?);

@@ -4,12 +4,13 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use milena_system_tests::{cluster, system};
+use milena_system_tests::cluster;
 use milena_testkit::cache;
+use milena_testkit::system::{self, Unavailable};
 
 use super::rust::single;
 use super::servers::programs;
-use super::{Outcome, Settings, or_skip};
+use super::{Outcome, Settings};
 use crate::cargo::{LOWEST_PRIORITY, cargo_at, target_dir};
 
 /// Its controllers do not compare logs, and its brokers do not repair them.
@@ -33,7 +34,7 @@ pub(super) fn build(_: &Settings) -> Result<Outcome> {
     let archive = tempfile::NamedTempFile::new()?;
     let mut git = Command::new("git");
     git.args(["archive", COMMIT, "--output"]).arg(archive.path()).current_dir(cache::repository());
-    or_skip(system::run(&mut git))?;
+    system::run(&mut git).context(Unavailable(format!("commit {COMMIT}")))?;
     std::fs::create_dir_all(source_dir())?;
     system::run(Command::new("tar").arg("-xf").arg(archive.path()).current_dir(source_dir()))?;
     let arguments = ["build", "--quiet", "--locked", "--package", "milena", "--target-dir", "target"];
@@ -43,6 +44,6 @@ pub(super) fn build(_: &Settings) -> Result<Outcome> {
 /// Runs the clusters that change between the two builds.
 pub(super) fn run(settings: &Settings) -> Result<Outcome> {
     settings.milena()?;
-    let previous = or_skip(binary().canonicalize().context("the step `previous` has built no binary"))?;
+    let previous = binary().canonicalize().context(Unavailable("the binary of the step `previous`".to_owned()))?;
     Ok(cluster::run_upgrade(&settings.binary, &previous, &programs()?)?.into())
 }

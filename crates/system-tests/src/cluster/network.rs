@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use milena_testkit::server::Options;
 
 use super::Layout;
-use crate::system;
+use crate::system::{self, Unavailable};
 
 /// The host of the clients and of the test itself. The other hosts are numbered by their node ids.
 pub(super) const CLIENTS: i32 = 254;
@@ -22,11 +22,11 @@ pub(crate) struct Network {
 
 impl Network {
     pub(crate) fn create(layout: &Layout<'_>) -> Result<Self> {
-        system::need("ip", "iproute2")?;
+        system::need("iproute2")?;
         let mut network = Self { hosts: Vec::new() };
         for host in std::iter::once(CLIENTS).chain(layout.nodes().map(|(id, _)| id)) {
             let name = namespace(host);
-            system::run(Command::new("ip").args(["netns", "add", &name])).context("network namespaces need root")?;
+            system::run(Command::new("ip").args(["netns", "add", &name])).context(Unavailable("root".to_owned()))?;
             network.hosts.push(host);
             if host == CLIENTS {
                 ip(CLIENTS, "link add name eth0 type bridge")?;

@@ -117,7 +117,7 @@ fn run_all(runs: &[Run], binary: &Path, previous: Option<&Path>, programs: &Prog
     for &Run { layout, scenarios: only, is_oldest, has_namespaces, .. } in runs.iter().filter(|run| run.level <= level)
     {
         if only.contains(&"share")
-            && let Err(error) = system::need("go", "golang-go")
+            && let Err(error) = system::need("golang-go")
         {
             summary.skipped.push(format!("share: {error:#}"));
             continue;

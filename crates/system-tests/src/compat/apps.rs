@@ -64,13 +64,11 @@ pub(super) fn run(options: &Options, names: &[&str]) -> Result<Summary> {
 
 /// Kafka's jars, followed by the applications' jars.
 pub(super) fn class_path() -> Result<String> {
-    system::need("java", "openjdk-17-jdk-headless")?;
     let (libs, apps) = (oracle::ensure_jars()?, oracle::ensure_app_jars()?);
     Ok(format!("{}/*:{}/*", libs.display(), apps.display()))
 }
 
 fn connect_class_path() -> Result<String> {
-    system::need("java", "openjdk-17-jdk-headless")?;
     Ok(format!("{}/*", oracle::ensure_connect_jars()?.display()))
 }
 

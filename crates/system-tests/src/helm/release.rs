@@ -7,9 +7,9 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use crate::system;
 use anyhow::{Context, Result, ensure};
 use milena_testkit::server::process::Process;
+use milena_testkit::system;
 use milena_testkit::wait::wait_for;
 use serde_json::{Value, json};
 

@@ -3,9 +3,9 @@
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
-use crate::system;
 use anyhow::Result;
 use milena_testkit::ports;
+use milena_testkit::system;
 use milena_testkit::wait::wait_for;
 use tempfile::TempDir;
 
@@ -41,7 +41,7 @@ impl Kdc {
             kdc.run("kdb5_util", &format!("-r {realm} create -s -P master"))?;
             kdc.run("kadmin.local", &format!("-r {realm} addprinc -pw trust krbtgt/{main}@{partner}"))?;
         }
-        let mut command = Command::new("krb5kdc");
+        let mut command = system::command("krb5kdc");
         kdc.process =
             Some(kdc.configure(&mut command).args(["-n", "-r", main, "-r", partner]).stderr(Stdio::null()).spawn()?);
         wait_for("the KDC", || TcpStream::connect(&tcp).map_err(|error| anyhow::anyhow!("{error}: {}", kdc.log())))?;
@@ -64,7 +64,7 @@ impl Kdc {
     }
 
     pub(super) fn run(&self, program: &str, arguments: &str) -> Result<()> {
-        system::run(self.configure(&mut Command::new(program)).args(arguments.split(' ')))
+        system::run(self.configure(&mut system::command(program)).args(arguments.split(' ')))
     }
 
     /// Creates a principal that needs pre-authentication, with its keys in the file `keytab`.

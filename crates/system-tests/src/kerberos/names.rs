@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-use crate::system;
 use anyhow::{Context, Result, ensure};
+use milena_testkit::system;
 use milena_testkit::{cache, oracle};
 
 use super::{KERBEROS, REALMS, Suite};

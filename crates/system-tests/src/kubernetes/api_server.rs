@@ -3,37 +3,17 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 
-use crate::system;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use milena_testkit::server::process::Process;
+use milena_testkit::system;
 use milena_testkit::wait::wait_for;
 use milena_testkit::{cache, ports};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 const PROGRAMS: [&str; 4] = ["etcd", "kube-apiserver", "kube-controller-manager", "kubectl"];
-const CONDA_PACKAGES: [&str; 3] = ["etcd", "kubernetes-server", "kubernetes-client"];
-
-/// The directory of the programs, or an empty path if they are in `PATH`.
-pub(crate) fn install(name: &str, programs: &[&str], packages: &[&str]) -> Result<PathBuf> {
-    // Steps run concurrently.
-    static INSTALLING: Mutex<()> = Mutex::new(());
-    let _installing = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
-    if programs.iter().copied().all(system::exists) {
-        return Ok(PathBuf::new());
-    }
-    let prefix = cache::dir().join(name);
-    let directory = prefix.join("bin");
-    if !programs.iter().all(|program| directory.join(program).exists()) {
-        ensure!(system::exists("micromamba"), "install {}, or micromamba", programs.join(", "));
-        system::run(
-            Command::new("micromamba").args(["create", "-y", "-c", "conda-forge", "-p"]).arg(prefix).args(packages),
-        )?;
-    }
-    Ok(directory)
-}
+const CONDA_PACKAGES: &str = "etcd kubernetes-server kubernetes-client";
 
 /// Dropping it ends etcd and the API server.
 pub(crate) struct ApiServer {
@@ -45,7 +25,7 @@ pub(crate) struct ApiServer {
 
 impl ApiServer {
     pub(crate) fn start() -> Result<Self> {
-        let programs = install("kubernetes", &PROGRAMS, &CONDA_PACKAGES)?;
+        let programs = system::need_conda("kubernetes", &PROGRAMS, CONDA_PACKAGES)?;
         let port = ports::free();
         let mut api = Self { processes: Vec::new(), programs, dir: TempDir::new()?, port };
         std::os::unix::fs::symlink(

@@ -10,8 +10,8 @@ use std::process::Command;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use crate::system;
 use anyhow::{Result, ensure};
+use milena_testkit::system;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

@@ -43,7 +43,7 @@ impl Client {
             "python" => {
                 python_with("ruff").and(python_with("mypy")).and(python_with("confluent-kafka")).map(Self::Python)
             }
-            "go" => system::need("go", "golang-go").map(|()| Self::Go),
+            "go" => system::need("golang-go").map(|()| Self::Go),
             _ => npm_install(&source("security"), &["secure-client.mjs", "eslint.config.mjs"]).map(Self::Node),
         }
     }

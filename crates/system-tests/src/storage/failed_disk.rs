@@ -27,7 +27,7 @@ const KAFKA_STORAGE_ERROR: i64 = 56;
 
 /// Injects each kind of failure once. Returns the number of checks.
 pub(crate) fn run(options: &Options) -> Result<usize> {
-    system::need("strace", "strace")?;
+    system::need("strace")?;
     for calls in CALLS {
         let dir = tempfile::Builder::new().prefix("milena-failing-").tempdir()?;
         if let Err(error) = fail(options, dir.path(), calls) {

@@ -20,7 +20,7 @@ const CALLS: &str = "pwritev,pwrite64,fsync,fdatasync,syncfs,rename,ftruncate,un
 
 /// Runs the check and returns the number of traced calls.
 pub(crate) fn check(options: &Options) -> Result<usize> {
-    system::need("strace", "strace")?;
+    system::need("strace")?;
     let dir = tempfile::Builder::new().prefix("milena-order-").tempdir()?;
     let trace = dir.path().join("trace");
     let wrapper = dir.path().join("traced");

@@ -38,7 +38,7 @@ impl Process {
     fn start(command: &mut Command, is_group: bool) -> Result<Self> {
         let child = command.spawn().with_context(|| format!("{command:?}"))?;
         let sign = if is_group { "-" } else { "" };
-        let mut watchdog = Command::new("sh");
+        let mut watchdog = Command::new("/bin/sh");
         watchdog.args(["-c", &format!("trap '' INT TERM HUP; read _; kill -9 {sign}{}", child.id())]);
         let watchdog = watchdog.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
         Ok(Self { child, watchdog, is_group, is_paused: false })

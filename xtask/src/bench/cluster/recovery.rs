@@ -5,12 +5,12 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use milena_system_tests::system;
 use milena_testkit::batch::Batch;
 use milena_testkit::cluster::Cluster;
 use milena_testkit::ready;
 use milena_testkit::requests::Produce;
 use milena_testkit::server::{Kind, Options};
+use milena_testkit::system;
 use milena_testkit::wait::poll;
 use serde_json::{Value, json};
 

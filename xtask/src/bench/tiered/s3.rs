@@ -5,11 +5,11 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use milena_system_tests::system;
 use milena_system_tests::tiered::stores;
 use milena_testkit::objects::{BUCKET, ObjectServer, REGION, S3_KEY, S3_SECRET};
 use milena_testkit::proxy::{Mode, Proxy};
 use milena_testkit::server::{Options, Server};
+use milena_testkit::system;
 
 use super::{Bench, Filled, is_log, print_ratio};
 use crate::bench::rounds::{summary, take_turns};
@@ -26,7 +26,7 @@ fn start(bench: &Bench<'_>, dir: &Path, proxy: &Proxy) -> Result<Server> {
 
 /// One consumer against a plain download, and the downloads that ten consumers cause.
 pub(super) fn download(bench: &Bench<'_>, dir: &Path) -> Result<()> {
-    system::need("curl", "curl")?;
+    system::need("curl")?;
     let s3 = ObjectServer::s3()?;
     let proxy = Proxy::start(s3.addr(), DELAY)?;
     let mut server = start(bench, dir, &proxy)?;

@@ -68,7 +68,7 @@ fn fill_twice(stage: &mut Stage<'_>, disk: &SmallDisk, dir: &Path) -> Result<Led
 /// A write of the leader does not return while strace holds it.
 pub(super) fn hung_write(stage: &mut Stage<'_>) -> Result<String> {
     const CALLS: &str = "write,writev,pwrite64,pwritev,pwritev2";
-    system::need("strace", "strace")?;
+    system::need("strace")?;
     let ledger = Ledger::create(stage, &[ALL], &[MIN_ISR])?;
     let pid = stage.cluster.node(1).pid().context("node 1 runs")?;
     let dir = logs::partition_dir(stage.cluster.node(1), &ledger.topic, 0).context("no replica")?;

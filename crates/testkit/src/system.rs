@@ -1,0 +1,46 @@
+//! Finds, installs and runs the system's programs.
+
+mod install;
+
+use std::env;
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Context, Result, bail};
+
+pub(crate) use install::install_in_cache;
+pub use install::{
+    JDK, Unavailable, forbid_installing, install_command, need, need_component, need_conda, need_user_namespaces,
+};
+
+/// Whether [`command`] finds a program.
+#[must_use]
+pub fn exists(program: &str) -> bool {
+    find(program).is_some()
+}
+
+/// A command for a program in `PATH`, or for a server in `/usr/sbin`, which only root has in its `PATH`.
+#[must_use]
+pub fn command(program: &str) -> Command {
+    Command::new(find(program).unwrap_or_else(|| program.into()))
+}
+
+fn find(program: &str) -> Option<PathBuf> {
+    let path = env::var_os("PATH").unwrap_or_default();
+    env::split_paths(&path).chain(["/usr/sbin".into()]).map(|dir| dir.join(program)).find(|file| file.is_file())
+}
+
+/// Runs a command to completion with its output captured. The error includes the output.
+pub fn run(command: &mut Command) -> Result<()> {
+    output(command).map(drop)
+}
+
+/// As [`run`], and returns the trimmed standard output.
+pub fn output(command: &mut Command) -> Result<String> {
+    let output = command.output().with_context(|| format!("{command:?} cannot be run"))?;
+    if !output.status.success() {
+        let text = [output.stdout, output.stderr].concat();
+        bail!("{command:?} failed: {}", String::from_utf8_lossy(&text).trim());
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
