@@ -12,6 +12,7 @@ pub mod history;
 pub mod hostile;
 pub mod objects;
 pub mod oracle;
+pub mod parallel;
 pub mod ports;
 pub mod proxy;
 pub mod ready;
@@ -39,4 +40,9 @@ pub fn seeds(count: u64) -> impl Iterator<Item = u64> {
         Err(_) => (0..count * rounds()).collect(),
     };
     seeds.into_iter().inspect(|seed| println!("MILENA_SEED={seed}"))
+}
+
+/// Runs `test` for each of the [`seeds`], on all cores.
+pub fn each_seed<T: Send>(count: u64, test: impl Fn(u64) -> T + Sync) -> Vec<T> {
+    parallel::map(parallel::cores(), seeds(count), test)
 }

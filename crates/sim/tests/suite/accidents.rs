@@ -16,7 +16,7 @@ use std::panic::catch_unwind;
 use std::time::Duration;
 
 use milena_sim::{Simulation, run, run_traced};
-use milena_testkit::seeds;
+use milena_testkit::{each_seed, parallel, seeds};
 
 use crate::cluster::operations::await_voters;
 use crate::cluster::{LOG_DIRS, flush_lag_ms};
@@ -174,21 +174,20 @@ fn a_record_survives_accidents_in_either_tier() {
 
 fn run_seeds(seeds: &[u64], is_tiered: bool) {
     assert!(!seeds.is_empty(), "no seed is selected");
-    let mut failures = Vec::new();
-    for &seed in seeds {
-        if let Err(panic) = catch_unwind(|| run(seed, |sim| run_accidents(sim, seed, is_tiered))) {
-            let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-            let first_line = message.and_then(|message| message.lines().next()).unwrap_or_default();
-            failures.push(format!("seed {seed} ({}): {first_line}", DRILLS[seed as usize % DRILLS.len()].0));
-        }
-    }
+    let failures = parallel::map(parallel::cores(), seeds.iter(), |&seed| {
+        let panic = catch_unwind(|| run(seed, |sim| run_accidents(sim, seed, is_tiered))).err()?;
+        let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+        let first_line = message.and_then(|message| message.lines().next()).unwrap_or_default();
+        Some(format!("seed {seed} ({}): {first_line}", DRILLS[seed as usize % DRILLS.len()].0))
+    });
+    let failures = Vec::from_iter(failures.into_iter().flatten());
     assert!(failures.is_empty(), "{} of {} seeds fail:\n{}", failures.len(), seeds.len(), failures.join("\n"));
 }
 
 #[test]
 fn the_same_seed_gives_the_same_trace_of_a_recovery() {
-    for seed in seeds(3) {
+    each_seed(3, |seed| {
         let trace = || run_traced(seed, |sim| run_accidents(sim, seed, false));
         assert_eq!(trace().first_difference(&trace()), None, "two runs of seed {seed} differ");
-    }
+    });
 }

@@ -8,7 +8,7 @@ pub(crate) mod replicas;
 use std::fmt::Write;
 
 use milena_sim::{ClientHost, Crash, QuorumStatus, Simulation, run, run_traced};
-use milena_testkit::seeds;
+use milena_testkit::each_seed;
 
 use crate::history::{INVOICES, ORDERS, PAYMENTS};
 use crate::load::{Load, SETTINGS, pause};
@@ -184,14 +184,13 @@ fn run_with_faults(sim: &mut Simulation, seed: u64, faults: usize, tiered_topics
 
 #[test]
 fn a_cluster_loses_nothing_under_faults_and_its_replicas_are_identical() {
-    let mut quorums = Vec::new();
-    let mut cleaned = Vec::new();
-    for seed in seeds(32) {
-        run(seed, |sim| {
-            cleaned.extend(run_with_faults(sim, seed, 8, &[]));
-            quorums.push(sim.quorum());
-        });
-    }
+    let runs = each_seed(32, |seed| {
+        let mut result = None;
+        run(seed, |sim| result = Some((run_with_faults(sim, seed, 8, &[]), sim.quorum())));
+        result.unwrap()
+    });
+    let (cleaned, quorums): (Vec<_>, Vec<_>) = runs.into_iter().unzip();
+    let cleaned = cleaned.concat();
     let has_trimmed = |quorum: &QuorumStatus| quorum.log_start_offset.0 > 0 && quorum.fetched_snapshots > 0;
     assert!(quorums.len() == 1 || quorums.iter().any(has_trimmed), "no run has fetched a metadata snapshot");
     for topic in cleanup::TOPICS {
@@ -201,14 +200,14 @@ fn a_cluster_loses_nothing_under_faults_and_its_replicas_are_identical() {
 
 #[test]
 fn a_cluster_loses_nothing_under_faults_of_its_nodes_and_its_object_store() {
-    for seed in seeds(4) {
+    each_seed(4, |seed| {
         run(seed, |sim| drop(run_with_faults(sim, seed, 8, TIERED_TOPICS)));
-    }
+    });
 }
 
 #[test]
 fn the_schema_registry_gives_out_no_id_twice_and_no_stale_version_under_faults() {
-    for seed in seeds(4) {
+    each_seed(4, |seed| {
         run(seed, |sim| {
             let mut cluster = Cluster::start(sim, seed, &[]);
             let load = RegistryLoad::start(cluster.sim, cluster.topology.brokers);
@@ -219,17 +218,17 @@ fn the_schema_registry_gives_out_no_id_twice_and_no_stale_version_under_faults()
             cluster.await_full_isr();
             load.finish(cluster.sim);
         });
-    }
+    });
 }
 
 #[test]
 fn the_same_seed_gives_the_same_trace_of_a_cluster() {
-    for seed in seeds(4) {
+    each_seed(4, |seed| {
         let tiered_topics = if seed % 4 == 3 { TIERED_TOPICS } else { &[] };
         let [first, second] =
             [seed; 2].map(|seed| run_traced(seed, |sim| drop(run_with_faults(sim, seed, 4, tiered_topics))));
         if let Some(difference) = first.first_difference(&second) {
             panic!("two runs of seed {seed} differ:\n{difference}");
         }
-    }
+    });
 }

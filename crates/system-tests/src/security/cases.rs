@@ -21,12 +21,12 @@ mod tls;
 mod tokens;
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use milena_testkit::differential::cases::{self, Case};
 use milena_testkit::differential::runner::{self, CaseResult};
+use milena_testkit::parallel;
 use serde_json::Value;
 
 use super::node::Node;
@@ -34,8 +34,8 @@ use super::responses::text;
 use super::{Suite, data};
 use context::Context;
 
-/// The number of nodes that run at a time. Most wait for a session or a throttle to end.
-const PARALLEL_NODES: usize = 4;
+/// Most nodes wait for a session or a throttle to end.
+const NODES_PER_CORE: usize = 2;
 
 /// Procedures by name. Each returns the outcome of a case.
 type Procedures = &'static [(&'static str, fn(&mut Context<'_>) -> Result<Value>)];
@@ -53,14 +53,8 @@ pub fn run(suite: &Suite, only: &[String]) -> Result<Vec<CaseResult>> {
         let own_node = (case.data["alone"] == true).then(|| case.id.clone());
         by_node.entry((text(&case.data["server"]).to_owned(), own_node)).or_default().push(case);
     }
-    let queue = Mutex::new(by_node);
-    let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).pop_first();
-    let work =
-        || std::iter::from_fn(next).flat_map(|((sections, _), cases)| run_on_node(suite, &sections, cases)).collect();
-    std::thread::scope(|scope| {
-        let workers = [(); PARALLEL_NODES].map(|()| scope.spawn::<_, Vec<_>>(work));
-        Ok(workers.into_iter().flat_map(|worker| worker.join().expect("a case does not panic")).collect())
-    })
+    let run = |((sections, _), cases): ((String, _), _)| run_on_node(suite, &sections, cases);
+    Ok(parallel::map(NODES_PER_CORE * parallel::cores(), by_node.into_iter(), run).concat())
 }
 
 fn run_on_node(suite: &Suite, sections: &str, cases: Vec<Case>) -> Vec<CaseResult> {

@@ -8,7 +8,7 @@ use milena_client::admin::NewTopic;
 use milena_client::{OffsetReset, Record, SeekTo, TopicPartition};
 use milena_io::Disk;
 use milena_sim::{ClientFactory, Crash, Simulation, run};
-use milena_testkit::seeds;
+use milena_testkit::each_seed;
 use tokio::time::timeout;
 
 use super::{await_remote, check_deletion, disturb_store, enable, repair_store};
@@ -166,7 +166,7 @@ fn run_unclean(sim: &mut Simulation, replication_factor: usize) {
 
 #[test]
 fn every_offset_stays_readable_after_unclean_elections_and_lost_disks() {
-    for seed in seeds(6) {
+    each_seed(6, |seed| {
         run(seed, |sim| run_unclean(sim, [2, 2, 1][seed as usize % 3]));
-    }
+    });
 }
