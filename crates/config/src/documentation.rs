@@ -171,7 +171,8 @@ mod tests {
 
     #[test]
     fn the_committed_page_is_current() {
-        let committed = include_str!("../../../docs/configuration.md");
+        let committed =
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md")).unwrap();
         assert!(committed == page(), "run: cargo run -p milena-config --example configuration_md");
     }
 }
