@@ -68,18 +68,32 @@ fn the_client_commands_do_not_depend_on_the_server() {
     assert_independent(&["cli", "kafka-tools"], &server);
 }
 
-/// The packages that a user of `package` builds with `default-features = false`.
-fn packages_without_features(package: &str) -> BTreeSet<String> {
-    let arguments = "tree --locked --no-default-features --edges no-dev --prefix none --package".split(' ');
+/// The lines of `cargo tree`: each package with its version and features.
+fn tree(arguments: &str) -> BTreeSet<String> {
     let mut cargo = Command::new(env!("CARGO"));
     // With `workspace`, every package would get the features of all members.
     cargo.env("CARGO_RESOLVER_FEATURE_UNIFICATION", "selected");
-    let output = cargo.args(arguments).arg(package).output().expect("cargo runs");
+    cargo.args(["tree", "--locked", "--prefix", "none", "--format", "{p} {f}"]).args(arguments.split(' '));
+    let output = cargo.output().expect("cargo runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8_lossy(&output.stdout)
-        .lines()
-        .filter_map(|line| Some(line.split_once(' ')?.0.to_owned()))
-        .collect()
+    String::from_utf8_lossy(&output.stdout).lines().map(|line| line.replace(" (*)", "")).collect()
+}
+
+#[test]
+fn the_tests_of_one_crate_have_the_features_of_the_workspace() {
+    let whole = tree("--workspace");
+    for manifest in members().values() {
+        let name = manifest["package"]["name"].as_str().expect("a package has a name");
+        let single = tree(&format!("--package {name} --package milena-test-features"));
+        let other = Vec::from_iter(single.difference(&whole));
+        assert!(other.is_empty(), "{name} would rebuild {other:?}; add their other features to crates/test-features");
+    }
+}
+
+/// The packages that a user of `package` builds with `default-features = false`.
+fn packages_without_features(package: &str) -> BTreeSet<String> {
+    let lines = tree(&format!("--no-default-features --edges no-dev --package {package}"));
+    lines.iter().filter_map(|line| Some(line.split_once(' ')?.0.to_owned())).collect()
 }
 
 #[test]

@@ -1,0 +1,3 @@
+//! Cargo rejects a package without a target. See its manifest.
+
+fn main() {}
