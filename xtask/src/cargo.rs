@@ -1,6 +1,6 @@
 //! Helpers for running Cargo.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -18,9 +18,17 @@ pub(crate) fn cargo(args: &[&str]) -> Command {
 
 /// As [`cargo`], with this `nice` value.
 pub(crate) fn cargo_at(priority: u8, args: &[&str]) -> Command {
+    in_repository(at_priority(priority, program()), args)
+}
+
+/// A command with this `nice` value, where the system has that program.
+pub(crate) fn at_priority(priority: u8, program: impl AsRef<OsStr>) -> Command {
+    if !system::exists("nice") {
+        return Command::new(program);
+    }
     let mut command = Command::new("nice");
-    command.args(["-n", &priority.to_string()]).arg(program());
-    in_repository(command, args)
+    command.args(["-n", &priority.to_string()]).arg(program);
+    command
 }
 
 fn program() -> OsString {

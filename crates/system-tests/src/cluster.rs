@@ -22,7 +22,7 @@ use milena_testkit::server::{Kind, Options};
 
 use crate::Level;
 use network::Network;
-pub use runs::{run_level, run_upgrade};
+pub use runs::{RUNS, Run, UPGRADES};
 use scenarios::Plan;
 pub use scenarios::Summary;
 pub use workload::Programs;
@@ -151,8 +151,14 @@ pub fn run(args: &Args, binary: PathBuf) -> Result<()> {
         programs.build()?;
     }
     let level = if args.full { Level::Full } else { Level::Quick };
-    let summary =
-        scenarios::run(&Plan { kinds: &kinds, layout, network: network.as_ref(), programs: &programs, only, level })?;
+    let summary = scenarios::run(&Plan {
+        kinds: &kinds,
+        layout,
+        network: network.as_ref(),
+        programs: Some(&programs),
+        only,
+        level,
+    })?;
     ensure!(summary.failures.is_empty(), "{}", summary.failures.join("\n"));
     println!("{} passed, {} repeated after a stall", summary.passed, summary.repeats);
     Ok(())

@@ -30,12 +30,12 @@ pub fn run(binary: &Path, level: Level) -> Result<usize> {
     for (name, realm) in [(SERVICE, 0), ("alice", 0), ("carol", 1)] {
         suite.kdc.add(name, REALMS[realm])?;
     }
-    let mut checks = vec![Suite::credentials, Suite::cluster, Suite::handover, Suite::mapping_rules];
+    let mut checks = vec![Suite::credentials, Suite::cluster, Suite::mapping_rules];
     if level >= Level::Full {
         system::need("kcat")?;
         system::need("libsasl2-modules-gssapi-mit")?;
         system::need_user_namespaces()?;
-        checks.extend([Suite::librdkafka, Suite::names]);
+        checks.extend([Suite::handover, Suite::librdkafka, Suite::names]);
     }
     crate::count_passed(checks.iter().map(|check| check(&suite)).collect())
 }

@@ -19,15 +19,21 @@ pub fn exists(program: &str) -> bool {
     find(program).is_some()
 }
 
-/// A command for a program in `PATH`, or for a server in `/usr/sbin`, which only root has in its `PATH`.
+/// A command for a program that may be installed outside `PATH`.
 #[must_use]
 pub fn command(program: &str) -> Command {
     Command::new(find(program).unwrap_or_else(|| program.into()))
 }
 
 fn find(program: &str) -> Option<PathBuf> {
+    dirs().iter().map(|dir| dir.join(program)).find(|file| file.is_file())
+}
+
+/// Only root has Debian's servers in its `PATH`, and micromamba's installer does not add its directory.
+fn dirs() -> Vec<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
-    env::split_paths(&path).chain(["/usr/sbin".into()]).map(|dir| dir.join(program)).find(|file| file.is_file())
+    let own = env::home_dir().map(|home| home.join(".local/bin"));
+    env::split_paths(&path).chain(["/usr/sbin".into()]).chain(own).collect()
 }
 
 /// Runs a command to completion with its output captured. The error includes the output.

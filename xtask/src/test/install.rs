@@ -9,7 +9,7 @@ use milena_testkit::cache;
 use milena_testkit::server::{Kind, Options};
 use milena_testkit::system::{self, Unavailable};
 
-use super::rust::single;
+use super::tools::single;
 use super::{Outcome, Settings};
 use crate::cargo::{LOWEST_PRIORITY, cargo_at, target_dir};
 use crate::dist;

@@ -1,95 +1,90 @@
-//! Runs steps concurrently. Most steps spend much of their time waiting for servers and timeouts. Builds run beside them
-//! at a low priority, so that they use the idle CPU time and do not delay a server under test.
+//! Runs jobs concurrently, as far as their order and their lanes allow.
 
 use std::sync::mpsc;
 use std::thread;
 
-use anyhow::Result;
+use super::job::{Job, Lane};
 
-use super::{Level, Outcome, Settings};
-
-/// Maximum number of steps that run at normal priority at the same time.
-const MAX_FOREGROUND_STEPS: usize = 2;
-
-/// A named part of the test run.
-pub(super) struct Step {
-    pub(super) name: &'static str,
-    pub(super) run: fn(&Settings) -> Result<Outcome>,
-    /// The steps that must finish first, if they are selected.
-    pub(super) after: &'static [&'static str],
-    /// The lowest level that includes the step.
-    pub(super) level: Level,
-    is_background: bool,
-}
-
-impl Step {
-    pub(super) const fn new(name: &'static str, run: fn(&Settings) -> Result<Outcome>) -> Self {
-        Self { name, run, after: &[], level: Level::Quick, is_background: false }
-    }
-
-    pub(super) const fn after(self, after: &'static [&'static str]) -> Self {
-        Self { after, ..self }
-    }
-
-    pub(super) const fn from(self, level: Level) -> Self {
-        Self { level, ..self }
-    }
-
-    /// Marks a step that mostly compiles at a low priority. It does not count towards the limit on concurrent steps.
-    pub(super) const fn in_background(self) -> Self {
-        Self { is_background: true, ..self }
-    }
-}
-
-/// Calls `execute` for each step on a thread of its own. Returns the results in the order of completion. `execute`
-/// must not panic.
-pub(super) fn run<T: Send>(steps: &[&Step], execute: impl Fn(&Step) -> T + Sync) -> Vec<T> {
-    let (mut pending, mut running, mut results) = (steps.to_vec(), Vec::new(), Vec::new());
-    let (sender, finished) = mpsc::channel();
+/// Calls `execute` for each job on a thread of its own, with at most `slots` jobs in the foreground. `execute` must not
+/// panic, and returns whether the job has passed. Returns the jobs that did not start, because their build did not pass.
+pub(super) fn run<'a>(jobs: &[&'a Job], slots: usize, execute: impl Fn(&'a Job) -> bool + Sync) -> Vec<&'a Job> {
+    let mut pending = jobs.to_vec();
+    let mut running = Vec::new();
+    let mut dropped: Vec<&Job> = Vec::new();
+    let (sender, ended) = mpsc::channel();
+    let execute = &execute;
     thread::scope(|scope| {
-        while results.len() < steps.len() {
-            while let Some(index) = next(&pending, &running) {
-                let (step, sender, execute) = (pending.remove(index), sender.clone(), &execute);
-                running.push(step);
-                scope.spawn(move || sender.send((step.name, execute(step))).expect("the scheduler is waiting"));
+        while !pending.is_empty() || !running.is_empty() {
+            while let Some(index) = next(&pending, &running, slots) {
+                let job = pending.remove(index);
+                let sender = sender.clone();
+                running.push(job);
+                scope.spawn(move || sender.send((job, execute(job))).expect("the scheduler is waiting"));
             }
-            assert!(!running.is_empty(), "the steps depend on each other in a cycle");
-            let (name, result) = finished.recv().expect("the scheduler holds a sender");
-            running.retain(|step| step.name != name);
-            results.push(result);
+            assert!(!running.is_empty(), "the jobs depend on each other in a cycle");
+            let (job, has_passed) = ended.recv().expect("the scheduler holds a sender");
+            running.retain(|it| it.name != job.name);
+            pending.retain(|&it| {
+                let lacks_build = (!has_passed && it.uses(job)) || dropped.iter().any(|build| it.uses(build));
+                dropped.extend(lacks_build.then_some(it));
+                !lacks_build
+            });
         }
     });
-    results
+    dropped
 }
 
-/// The index of the first pending step that can start.
-fn next(pending: &[&Step], running: &[&Step]) -> Option<usize> {
-    let has_free_slot = running.iter().filter(|step| !step.is_background).count() < MAX_FOREGROUND_STEPS;
-    let is_blocked = |step: &Step| pending.iter().chain(running).any(|other| step.after.contains(&other.name));
-    pending.iter().position(|step| (step.is_background || has_free_slot) && !is_blocked(step))
+/// The index of the first pending job that can start.
+fn next(pending: &[&Job], running: &[&Job], slots: usize) -> Option<usize> {
+    let count = |lane| running.iter().filter(|job| job.lane == lane).count();
+    let fits = |job: &Job| match job.lane {
+        Lane::Foreground => count(Lane::Alone) == 0 && count(Lane::Foreground) < slots,
+        Lane::Background => count(Lane::Alone) == 0,
+        Lane::Alone => running.is_empty(),
+    };
+    let is_blocked = |job: &Job| {
+        pending.iter().chain(running).any(|other| job.uses(other) || job.after.iter().any(|name| other.is(name)))
+    };
+    pending.iter().position(|job| fits(job) && !is_blocked(job))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::test::job::tests::job;
 
-    fn step(name: &'static str) -> Step {
-        Step::new(name, |_| Ok(Outcome::default()))
+    #[test]
+    fn a_job_waits_only_for_selected_dependencies() {
+        for tests in [job("tests").after(&["build"]), job("tests").on("build")] {
+            assert_eq!(next(&[&tests, &job("fmt")], &[&job("build")], 2), Some(1));
+            assert_eq!(next(&[&tests, &job("fmt")], &[], 2), Some(0));
+        }
     }
 
     #[test]
-    fn a_step_waits_only_for_selected_dependencies() {
-        let (build, tests, fmt) = (step("build"), step("tests").after(&["build"]), step("fmt"));
-        assert_eq!(next(&[&tests, &fmt], &[&build]), Some(1));
-        assert_eq!(next(&[&tests, &fmt], &[]), Some(0));
-        assert_eq!(run(&[&tests, &build], |step| step.name), ["build", "tests"]);
+    fn only_foreground_jobs_take_a_slot() {
+        let test = job("test");
+        let build = job("build").lane(Lane::Background);
+        assert_eq!(next(&[&test, &build], &[&test; 2], 2), Some(1));
+        assert_eq!(next(&[&test], &[&test; 2], 2), None);
+        assert_eq!(next(&[&test], &[&test; 2], 3), Some(0));
+        assert_eq!(next(&[&test], &[&build; 2], 2), Some(0));
     }
 
     #[test]
-    fn background_steps_are_exempt_from_the_limit() {
-        let (test, build) = (step("test"), step("build").in_background());
-        assert_eq!(next(&[&test, &build], &[&test; MAX_FOREGROUND_STEPS]), Some(1));
-        assert_eq!(next(&[&test], &[&test; MAX_FOREGROUND_STEPS]), None);
-        assert_eq!(next(&[&test], &[&build; MAX_FOREGROUND_STEPS]), Some(0));
+    fn a_job_can_have_the_machine_to_itself() {
+        let counts = job("counts").lane(Lane::Alone);
+        let build = job("build").lane(Lane::Background);
+        assert_eq!(next(&[&counts], &[&build], 2), None);
+        assert_eq!(next(&[&counts], &[], 2), Some(0));
+        assert_eq!(next(&[&job("test"), &build], &[&counts], 2), None);
+    }
+
+    #[test]
+    fn a_failed_build_drops_only_the_jobs_that_use_it() {
+        let jobs = [job("binary"), job("build").on("binary"), job("tests").on("build"), job("fmt").after(&["build"])];
+        let dropped = run(&jobs.each_ref(), 2, |job| job.name != "binary");
+        assert_eq!(Vec::from_iter(dropped.iter().map(|job| &job.name)), ["build", "tests"]);
+        assert!(run(&jobs.each_ref(), 2, |_| true).is_empty());
     }
 }

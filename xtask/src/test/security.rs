@@ -7,14 +7,13 @@ use milena_system_tests::security::{Suite, cases};
 use milena_testkit::differential::runner;
 use milena_testkit::system;
 
-use super::rust::{cargo_test, count_tests};
 use super::{Level, Outcome, Settings};
 
 /// The recorded security cases, and real clients over SASL_SSL and mutual TLS.
 pub(super) fn single_node(settings: &Settings) -> Result<Outcome> {
     system::need(system::JDK)?;
     Suite::install()?;
-    let suite = Suite::new(settings.milena()?)?;
+    let suite = Suite::new(settings.milena())?;
     let results = cases::run(&suite, &[])?;
     println!("          security: {}", runner::summary(&results));
     let failures: Vec<_> = results.iter().filter(|result| result.is_bad()).map(ToString::to_string).collect();
@@ -29,15 +28,8 @@ pub(super) fn single_node(settings: &Settings) -> Result<Outcome> {
     Ok(outcome)
 }
 
-/// Compares the verdicts on generated certificates and host names with the JDK's.
-pub(super) fn certificates(_: &Settings) -> Result<Outcome> {
-    system::need(system::JDK)?;
-    count_tests(&mut cargo_test(&["--test", "suite", "--", "--ignored"]), &["the_jdk_has_the_same_verdicts"])
-}
-
 /// Secured clusters of Kafka and Milena nodes.
 pub(super) fn cluster(settings: &Settings) -> Result<Outcome> {
-    settings.milena()?;
     Suite::install()?;
     let kinds = Implementations::new(settings.binary.clone(), false)?;
     secured::VARIANTS.iter().try_for_each(|variant| secured::run(&kinds, variant))?;

@@ -45,7 +45,7 @@ pub(super) fn run(settings: &Settings) -> Result<Outcome> {
     system::need("strace")?;
     let mut outcome = Outcome::default();
     for (start, turns) in turns::FIXTURES.into_iter().zip(TURNS) {
-        outcome.add(check(&start(settings.milena()?)?, turns)?);
+        outcome.add(check(&start(settings.milena())?, turns)?);
     }
     Ok(outcome)
 }

@@ -153,13 +153,17 @@ pub(crate) struct Plan<'a> {
     pub(crate) layout: Layout<'a>,
     /// The nodes' namespaces. Without them, the nodes run on loopback.
     pub(crate) network: Option<&'a Network>,
-    pub(crate) programs: &'a Programs,
+    pub(crate) programs: Option<&'a Programs>,
     /// The names of the scenarios; if empty, all that fit the cluster, except for the accidents.
     pub(crate) only: &'a [&'a str],
     pub(crate) level: Level,
 }
 
-impl Plan<'_> {
+impl<'a> Plan<'a> {
+    fn programs(&self) -> Result<&'a Programs> {
+        self.programs.context("the scenario needs real clients")
+    }
+
     /// The number of controller-only nodes and of brokers.
     fn shape(&self) -> (usize, usize) {
         (self.layout.controllers.len(), self.layout.brokers.len())
@@ -175,8 +179,6 @@ pub struct Summary {
     pub repeats: usize,
     /// One message per failure.
     pub failures: Vec<String>,
-    /// The scenarios that cannot run on this machine, with reasons.
-    pub skipped: Vec<String>,
 }
 
 /// Starts a cluster and runs the scenarios on it.

@@ -77,7 +77,7 @@ const COMPONENTS: &[(&str, Probe)] =
 
 const APT_INSTALL: [&str; 3] = ["install", "-y", "--no-install-recommends"];
 /// Debian 12 has no package of micromamba. This is its makers' installer, which is only printed.
-const MICROMAMBA_INSTALL: &str = "curl -fsSL https://micro.mamba.pm/install.sh | bash";
+const MICROMAMBA_INSTALL: &str = "bash <(curl -L https://micro.mamba.pm/install.sh)";
 
 static MAY_INSTALL: AtomicBool = AtomicBool::new(true);
 
@@ -130,13 +130,13 @@ pub fn need_user_namespaces() -> Result<()> {
         .context(Unavailable("user namespaces".to_owned()))
 }
 
-/// The directory of programs that conda-forge has in these packages, or an empty path if they are in `PATH`.
+/// The directory of these programs. Unless the system has them, their packages come from conda-forge.
 ///
 /// # Errors
 /// With [`Unavailable`], when micromamba is missing or fails.
 pub fn need_conda(name: &str, programs: &[&str], packages: &str) -> Result<PathBuf> {
-    if programs.iter().copied().all(exists) {
-        return Ok(PathBuf::new());
+    if let Some(dir) = super::dirs().into_iter().find(|dir| programs.iter().all(|it| dir.join(it).is_file())) {
+        return Ok(dir);
     }
     Ok(install_in_cache(name, &format!("micromamba create -y -c conda-forge {packages}"))?.join("bin"))
 }
@@ -161,14 +161,14 @@ pub(crate) fn install_in_cache(name: &str, installer: &str) -> Result<PathBuf> {
     Ok(prefix)
 }
 
-/// The shell command that installs all missing tools of the default run, or of `--full`. It is empty if none is missing.
+/// The shell command that installs all missing tools of the default run, or of `--full`.
 #[must_use]
-pub fn install_command(is_full: bool) -> String {
+pub fn install_command(is_full: bool) -> Option<String> {
     let mut packages = missing(PACKAGES);
     if is_full {
         packages.extend(missing(FULL_PACKAGES));
     }
-    command_line(packages, &missing(COMPONENTS), !exists("micromamba"), is_root())
+    Some(command_line(packages, &missing(COMPONENTS), !exists("micromamba"), is_root())).filter(|line| !line.is_empty())
 }
 
 fn command_line(mut packages: Vec<&str>, components: &[&str], lacks_micromamba: bool, is_root: bool) -> String {

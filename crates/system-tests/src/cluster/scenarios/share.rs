@@ -42,7 +42,7 @@ pub(super) fn run(stage: &mut Stage<'_>) -> Result<String> {
     let configs = [("share.auto.offset.reset", Some("earliest")), ("share.delivery.count.limit", Some("10"))];
     stage.cluster.alter_configs(Resource::Group(&topic), &configs)?;
     stage.create_topic(&topic, &[&[1, 2, 3], &[2, 1, 3], &[3, 2, 1]], &[("min.insync.replicas", "2")])?;
-    let mut members = Members::start(&stage.cluster, stage.plan.programs, &topic)?;
+    let mut members = Members::start(&stage.cluster, stage.plan.programs()?, &topic)?;
     members.wait_for_progress(&stage.cluster, "at the start")?;
     for round in &ROUNDS {
         run_round(stage, &mut members, round).with_context(|| format!("{round:?}"))?;

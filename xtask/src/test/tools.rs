@@ -1,0 +1,89 @@
+//! The steps that each run a tool: formatters, linters, further builds and fuzzers.
+
+use std::path::Path;
+use std::process::{Command, Output};
+
+use anyhow::{Context, Result};
+use milena_testkit::cache;
+use milena_testkit::system::{self, Unavailable};
+
+use super::libtest::tail;
+use super::{Outcome, Settings};
+use crate::cargo::{LOWEST_PRIORITY, cargo, cargo_at, target_dir};
+
+/// Runs a command that passes or fails as a whole.
+pub(super) fn single(command: &mut Command) -> Result<Outcome> {
+    let Output { status, stdout, stderr } = command.output()?;
+    let text = String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned();
+    Ok(if status.success() { Outcome::passed(1) } else { Outcome::failed(tail(&text, 60)) })
+}
+
+pub(super) fn fmt(_: &Settings) -> Result<Outcome> {
+    system::need_component("rustfmt")?;
+    single(&mut cargo(&["fmt", "--all", "--check"]))
+}
+
+/// Lints and type-checks the web console's scripts.
+pub(super) fn scripts(_: &Settings) -> Result<Outcome> {
+    system::need("npm")?;
+    // npm writes next to its package file, so it works on a copy.
+    let copy = tempfile::tempdir()?;
+    system::run(Command::new("cp").arg("-R").arg(cache::repository().join("crates/console/.")).arg(copy.path()))?;
+    system::run(Command::new("npm").args(["ci", "--ignore-scripts"]).current_dir(&copy))
+        .context(Unavailable("ESLint and TypeScript".to_owned()))?;
+    let mut outcome = Outcome::default();
+    for tool in ["eslint", "tsc"] {
+        outcome.add(single(Command::new(copy.path().join("node_modules/.bin").join(tool)).current_dir(&copy))?);
+    }
+    Ok(outcome)
+}
+
+/// The build of the README's first command, whose instructions are counted.
+pub(super) fn release(_: &Settings) -> Result<Outcome> {
+    single(&mut cargo_at(LOWEST_PRIORITY, &["build", "--quiet", "--release", "--locked"]))
+}
+
+/// Type-checks Milena for macOS, which needs that target's standard library but no linker or SDK.
+pub(super) fn macos(_: &Settings) -> Result<Outcome> {
+    const TARGET: &str = "aarch64-apple-darwin";
+    /// The `links` name of aws-lc-sys. Its build script also selects the bindings, and tells aws-lc-rs of the headers.
+    const AWS_LC: &str = "aws_lc_0_48_0";
+    let libdir = system::output(Command::new("rustc").args(["--print", "target-libdir", "--target", TARGET]))?;
+    if !Path::new(&libdir).exists() {
+        return Err(Unavailable(format!("`rustup target add {TARGET}`")).into());
+    }
+    // A target directory of its own, so that the check does not hold the lock of the debug build.
+    let mut command = cargo_at(LOWEST_PRIORITY, &["check", "--quiet", "--locked", "--target", TARGET, "--target-dir"]);
+    command.arg(target_dir().join("macos"));
+    // These overrides replace the build scripts that compile C.
+    for library in ["zstd", "lz4", AWS_LC] {
+        command.args(["--config", &format!("target.{TARGET}.{library}.rustc-link-lib=[]")]);
+    }
+    command.args([
+        "--config",
+        &format!("target.{TARGET}.{AWS_LC}.rustc-cfg=['universal', 'aws_lc_has_native_private_seed']"),
+    ]);
+    command.args(["--config", &format!("target.{TARGET}.{AWS_LC}.include=''")]);
+    single(&mut command)
+}
+
+/// Runs each fuzz target for ten seconds per round.
+pub(super) fn fuzz(_: &Settings) -> Result<Outcome> {
+    let fuzzer = |args: &[&str]| {
+        let mut command = Command::new("nice");
+        command.args(["cargo", "+nightly", "fuzz"]).args(args).current_dir(cache::repository());
+        command
+    };
+    let targets = match fuzzer(&["list"]).output() {
+        Ok(output) if output.status.success() => String::from_utf8_lossy(&output.stdout).into_owned(),
+        _ => return Err(Unavailable("cargo-fuzz and a nightly toolchain".to_owned()).into()),
+    };
+    let time = format!("-max_total_time={}", 10 * milena_testkit::rounds());
+    let mut outcome = Outcome::default();
+    for target in targets.lines() {
+        let mut result = single(&mut fuzzer(&["run", target, "--", &time, "-rss_limit_mb=1024"]))?;
+        result.failures.iter_mut().for_each(|failure| *failure = format!("{target}\n{failure}"));
+        outcome.add(result);
+    }
+    Ok(outcome)
+}
