@@ -10,7 +10,6 @@ mod coordinators;
 mod forwarder;
 mod guarded;
 mod handlers;
-mod handover;
 mod isr_changes;
 mod lifecycle;
 mod listeners;
@@ -29,6 +28,7 @@ mod server;
 mod settings;
 mod share;
 mod telemetry;
+mod withdrawal;
 
 pub use controller_channel::{ControllerTransport, TransportFuture};
 pub use handlers::{api_versions_response, apis, check_api_versions, shared};

@@ -110,7 +110,7 @@ impl LifecycleDriver {
                         heartbeat.start(async { Event::Heartbeat(reply.await) });
                     }
                     Effect::Report => report.start(self.report(&assignments, lifecycle.state())),
-                    Effect::HandoverAbandoned => {
+                    Effect::ControlledShutdownAbandoned => {
                         tracing::warn!("the controller has not moved this broker's leaderships; shutting down anyway");
                     }
                     Effect::Failed(error) => return state.send_modify(|state| *state = Err(error)),

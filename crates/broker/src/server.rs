@@ -1,6 +1,6 @@
 //! Starts and stops a broker.
 //!
-//! Startup: register, catch up with the metadata, open the logs, get unfenced, serve. Shutdown: hand over the leaderships,
+//! Startup: register, catch up with the metadata, open the logs, get unfenced, serve. Shutdown: move the leaderships away,
 //! stop serving, stop the background work, close the logs. The only active broker of a cluster has no successor, and
 //! gives up its leaderships after it has stopped serving.
 
@@ -34,7 +34,6 @@ use crate::coordinators::Coordinators;
 use crate::forwarder::Forwarder;
 use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedReplicas};
 use crate::handlers::{self, Checkpoints, Readers, Schemas, Services};
-use crate::handover::Handover;
 use crate::isr_changes::IsrChanges;
 use crate::lifecycle::{LifecycleDriver, LifecycleHandle, Registration, explain};
 use crate::listeners::Listeners;
@@ -48,6 +47,7 @@ use crate::schema_lookup::SchemaLookup;
 use crate::schemas_topic::SchemasTopic;
 use crate::share::{ShareContext, ShareSessions};
 use crate::telemetry::Telemetry;
+use crate::withdrawal::Withdrawal;
 
 /// How long shutdown waits for in-flight requests.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -201,7 +201,7 @@ impl Broker {
         let prefetcher = producer_ids.clone();
         let creator = (Arc::clone(&auto_topics), Arc::clone(&channel), Arc::clone(&metadata), handle.clone());
         storage.note_deleted_topics(setup.progress.take_deleted_topics());
-        let handover = Handover {
+        let withdrawal = Withdrawal {
             channel: Arc::clone(&channel),
             metadata: Arc::clone(&metadata),
             progress: Arc::clone(&setup.progress),
@@ -212,7 +212,7 @@ impl Broker {
             let (auto_topics, channel, metadata, publisher) = &creator;
             let create_topics = auto_topics.run(channel, metadata, publisher);
             let all =
-                async { tokio::join!(biased; run_lifecycle(), create_topics, prefetcher.prefetch(), handover.run()) };
+                async { tokio::join!(biased; run_lifecycle(), create_topics, prefetcher.prefetch(), withdrawal.run()) };
             shutdown.unless_requested(all).await;
         })?;
         let (live, registered) = (Arc::clone(metadata.live_config()), Arc::clone(&channel));
@@ -284,12 +284,12 @@ impl Broker {
         components.monitor.set_state(BrokerState::PendingControlledShutdown);
         if components.has_active_peer() {
             // The outcome stays, and is checked below.
-            _ = components.hand_over().await;
+            _ = components.controlled_shutdown().await;
         }
         components.monitor.set_state(BrokerState::ShuttingDown);
         server.shutdown(STOP_TIMEOUT).await;
         components.stop_log_work().await;
-        let shut_down = components.hand_over().await;
+        let shut_down = components.controlled_shutdown().await;
         components.stop_cluster_tasks().await;
         shut_down.map_err(|error| BrokerError::Controller { step: "shut down", error })?;
         let epoch = components.channel.broker_epoch().expect("a running broker is registered");
@@ -452,7 +452,7 @@ impl Components {
     }
 
     /// Has the controller move the leaderships away. Returns at once if that is disabled or has happened.
-    async fn hand_over(&self) -> Result<(), ErrorCode> {
+    async fn controlled_shutdown(&self) -> Result<(), ErrorCode> {
         let is_enabled = self.metadata.config().controlled_shutdown_enable();
         if is_enabled { self.lifecycle.shut_down().await } else { Ok(()) }
     }

@@ -99,7 +99,7 @@ pub(super) enum Effect {
     /// Send the reports on replicas, if there are any.
     Report,
     /// The broker shuts down without the controller's consent.
-    HandoverAbandoned,
+    ControlledShutdownAbandoned,
     /// Startup or controlled shutdown has failed. No request follows.
     Failed(ErrorCode),
     /// The controller has not learned of a failed log directory within `log.dir.failure.timeout.ms`.
@@ -260,12 +260,12 @@ impl Lifecycle {
             is_unanswered(error) || matches!(error, E::NETWORK_EXCEPTION | E::DUPLICATE_BROKER_REGISTRATION);
         let is_late = self.registered_in.is_none() && now - self.began >= self.timeouts.registration;
         match self.state {
-            // An unregistered broker has no leadership to hand over.
+            // An unregistered broker has no leadership to move.
             BrokerState::PendingControlledShutdown if is_unregistered => self.state = BrokerState::ShuttingDown,
             BrokerState::PendingControlledShutdown if is_unanswered(error) => {
                 // A controller that runs has fenced the broker by now.
                 if now - self.accepted_at >= self.timeouts.session {
-                    self.abandon_handover(effects);
+                    self.abandon_controlled_shutdown(effects);
                 }
             }
             BrokerState::Running | BrokerState::ShuttingDown => {}
@@ -292,14 +292,14 @@ impl Lifecycle {
         effects.push(Effect::Failed(error));
     }
 
-    fn abandon_handover(&mut self, effects: &mut Vec<Effect>) {
+    fn abandon_controlled_shutdown(&mut self, effects: &mut Vec<Effect>) {
         self.state = BrokerState::ShuttingDown;
-        effects.push(Effect::HandoverAbandoned);
+        effects.push(Effect::ControlledShutdownAbandoned);
     }
 
     fn check_timeouts(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         if self.state == BrokerState::PendingControlledShutdown && now - self.began >= CONTROLLED_SHUTDOWN_TIMEOUT {
-            self.abandon_handover(effects);
+            self.abandon_controlled_shutdown(effects);
         }
         let reported = self.accepted.as_ref().map_or(&[][..], |accepted| &accepted.offline_dirs);
         let timeout = self.timeouts.log_dir_failure;

@@ -220,7 +220,10 @@ fn a_controlled_shutdown_without_a_controller_ends_with_the_session() {
         assert_eq!(fail(&mut broker), []);
         assert!(heartbeat(broker.wait(SECOND)).want_shut_down);
     }
-    assert_eq!((fail(&mut broker), broker.lifecycle.state()), (vec![Effect::HandoverAbandoned], ShuttingDown));
+    assert_eq!(
+        (fail(&mut broker), broker.lifecycle.state()),
+        (vec![Effect::ControlledShutdownAbandoned], ShuttingDown)
+    );
 }
 
 #[test]
@@ -228,6 +231,6 @@ fn a_controlled_shutdown_that_is_never_granted_ends_too() {
     let mut broker = Broker::running();
     broker.change(|facts| facts.shutdown_requested = true);
     broker.reply(true, false, false);
-    assert_eq!(broker.wait(CONTROLLED_SHUTDOWN_TIMEOUT), [Effect::HandoverAbandoned]);
+    assert_eq!(broker.wait(CONTROLLED_SHUTDOWN_TIMEOUT), [Effect::ControlledShutdownAbandoned]);
     assert_eq!(broker.lifecycle.state(), ShuttingDown);
 }

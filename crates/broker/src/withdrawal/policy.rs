@@ -5,7 +5,7 @@ use std::time::Duration;
 use milena_metadata::{Cluster, Partition, directory_lost};
 use milena_types::{BrokerId, LeaderEpoch, PartitionEpoch};
 
-/// The time between two handovers of a partition for the same cause. It doubles up to the maximum, because the
+/// The time between two withdrawals from a partition for the same cause. It doubles up to the maximum, because the
 /// successors may have the same fault.
 const MIN_BACKOFF: Duration = Duration::from_secs(5);
 const MAX_BACKOFF: Duration = Duration::from_secs(600);
@@ -76,7 +76,7 @@ impl Replica<'_> {
 pub(super) struct History {
     /// The last accepted report: the partition epoch that it was based on, and whether it was LOST.
     pub reported: Option<(PartitionEpoch, bool)>,
-    /// The cause of the last handover, and the backoff after it.
+    /// The cause of the last withdrawal, and the backoff after it.
     backoff: Option<(Cause, Duration)>,
     backoff_ends: Duration,
     /// The leader epoch and the time of the eligible replicas' last fetch, and when the two were first seen.
@@ -86,11 +86,11 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) fn may_hand_over(&self, cause: Cause, now: Duration) -> bool {
+    pub(super) fn may_withdraw(&self, cause: Cause, now: Duration) -> bool {
         now >= self.backoff_ends || self.backoff.is_none_or(|(last, _)| last != cause)
     }
 
-    pub(super) fn handed_over(&mut self, cause: Cause, now: Duration) {
+    pub(super) fn withdrew(&mut self, cause: Cause, now: Duration) {
         let last = self.backoff.filter(|(last, _)| *last == cause);
         let backoff = last.map_or(MIN_BACKOFF, |(_, backoff)| MAX_BACKOFF.min(backoff * 2));
         self.backoff = Some((cause, backoff));

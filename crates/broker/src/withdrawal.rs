@@ -36,8 +36,8 @@ const MAX_INTERVAL: Duration = Duration::from_secs(1);
 /// A stall is seen in at least this many samples, so that a busy lock is not taken for one.
 const MIN_SAMPLES: u32 = 20;
 
-/// The components that a handover involves.
-pub(crate) struct Handover {
+/// The components that a withdrawal involves.
+pub(crate) struct Withdrawal {
     pub channel: Arc<ControllerChannel>,
     pub metadata: Arc<MetadataCache>,
     pub progress: Arc<LogProgress>,
@@ -63,7 +63,7 @@ struct State {
     wants_election: bool,
 }
 
-impl Handover {
+impl Withdrawal {
     /// Runs until it is dropped. The watchdog goes on while a report waits for the controller.
     pub(crate) async fn run(&self) {
         let state = RefCell::<State>::default();
@@ -142,7 +142,7 @@ impl Handover {
                 continue;
             }
             let lost_for = cause.filter(|&cause| {
-                let may_leave = !replica.leads() || history.may_hand_over(cause, now);
+                let may_leave = !replica.leads() || history.may_withdraw(cause, now);
                 may_leave && replica.should_be_lost(cause, self.min_isr(image, topic, index))
             });
             if lost_for.is_some() != replica.is_lost()
@@ -212,7 +212,7 @@ impl Handover {
         };
         tracing::warn!(topic = %topic.name, index, ?cause, "this broker gives up a partition");
         if replica.leads() {
-            history.handed_over(cause, state.watchdog.now);
+            history.withdrew(cause, state.watchdog.now);
         }
         if let Ok(partition) = self.replica((topic.id, index)) {
             partition.resign(replica.partition.leader_epoch);

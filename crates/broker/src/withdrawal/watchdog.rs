@@ -8,7 +8,7 @@ use milena_metadata::PartitionId;
 use milena_replica::conditions::Condition;
 use milena_replica::partition::Partition;
 
-use super::Handover;
+use super::Withdrawal;
 
 /// Something that is busy, with a measure of its progress. It is stalled if every sample of a timeout finds the same.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +38,7 @@ pub(super) struct Watchdog {
 
 impl Watchdog {
     /// Takes a sample, `interval` after the previous one.
-    pub(super) fn sample(&mut self, broker: &Handover, interval: Duration) {
+    pub(super) fn sample(&mut self, broker: &Withdrawal, interval: Duration) {
         self.now += interval;
         let first_seen = |activity| (activity, self.since.get(&activity).copied().unwrap_or(self.now));
         self.since = activities(broker).into_iter().map(first_seen).collect();
@@ -74,7 +74,7 @@ impl Watchdog {
     }
 }
 
-fn activities(broker: &Handover) -> Vec<Activity> {
+fn activities(broker: &Withdrawal) -> Vec<Activity> {
     let topics = broker.replicas.topics();
     let locked = topics.partitions().filter(|partition| partition.log_mutex().is_locked());
     let mut found: Vec<_> = locked.map(|it| Activity::Log(it.id(), it.log_end_offset().0)).collect();
@@ -88,7 +88,7 @@ fn activities(broker: &Handover) -> Vec<Activity> {
 }
 
 impl Activity {
-    fn blocks_all(self, broker: &Handover) -> bool {
+    fn blocks_all(self, broker: &Withdrawal) -> bool {
         match self {
             // The reactors take a leader's lock.
             Self::Log(id, _) => broker.replica(id).is_ok_and(|partition| partition.is_leader()),
@@ -109,7 +109,7 @@ impl Activity {
         !matches!(self, Self::Directory(index, _) if index != partition.directory().index())
     }
 
-    fn describe(self, broker: &Handover) -> String {
+    fn describe(self, broker: &Withdrawal) -> String {
         let place = match self {
             Self::Log(id, _) => broker.replica(id).map_or_else(|_| "a removed log".to_owned(), |it| it.to_string()),
             Self::Directory(index, _) => broker.storage.directories()[index].path().display().to_string(),

@@ -12,7 +12,7 @@ use crate::controller_channel::testing::Scripted;
 
 /// Broker 1, which leads three partitions under Kafka's controller. The last has no other replica.
 struct Node {
-    handover: Handover,
+    withdrawal: Withdrawal,
     state: State,
 }
 
@@ -21,16 +21,16 @@ impl Node {
         let env = Env::threaded(Arc::new(SimClock::new(0)), Arc::new(SimDisk::new(0)));
         let storage = Storage::lock(&env, NODE, vec![("/d".into(), Ok(id(101)))], Path::new("/d")).unwrap();
         let image = image((1..=3).map(|id| broker(id, false)).chain(topic("t", 1, &[&[1, 2, 3], &[1, 2, 3], &[1]])));
-        let handover = Handover {
+        let withdrawal = Withdrawal {
             channel: ControllerChannel::new(Scripted::new(|_| Ok(AssignReplicasToDirsResponse::default())), NODE),
             metadata: MetadataCache::for_test(image.clone(), &[]),
             progress: Arc::default(),
             replicas: Arc::new(partitions::topic(&[&[], &[], &[]])),
             storage: Arc::new(storage),
         };
-        handover.channel.set_broker_epoch(BrokerEpoch(5));
-        handover.progress.set_image(image);
-        let node = Self { handover, state: State::default() };
+        withdrawal.channel.set_broker_epoch(BrokerEpoch(5));
+        withdrawal.progress.set_image(image);
+        let node = Self { withdrawal, state: State::default() };
         (0..=EPOCH).for_each(|_| node.change(1, &[1, 2, 3], &[], id(101)));
         node
     }
@@ -46,18 +46,18 @@ impl Node {
             directories: Some(vec![directory, id(102), id(103)].into()),
             ..Default::default()
         };
-        let progress = &self.handover.progress;
+        let progress = &self.withdrawal.progress;
         progress.set_image(progress.image().apply(&[record.into()]).unwrap().0);
     }
 
     /// The partitions and directories that are reported within this time.
     fn run(&mut self, seconds: u32) -> Vec<(i32, Uuid)> {
-        let image = self.handover.progress.image();
+        let image = self.withdrawal.progress.image();
         let mut reported = Vec::new();
         for _ in 0..seconds {
-            self.state.watchdog.sample(&self.handover, MAX_INTERVAL);
-            for report in self.handover.plan(&image, &mut self.state) {
-                self.handover.accepted(&report, &mut self.state);
+            self.state.watchdog.sample(&self.withdrawal, MAX_INTERVAL);
+            for report in self.withdrawal.plan(&image, &mut self.state) {
+                self.withdrawal.accepted(&report, &mut self.state);
                 reported.push((report.index, report.directory));
             }
         }
@@ -65,7 +65,7 @@ impl Node {
     }
 
     fn partition(&self, index: i32) -> Arc<Partition> {
-        self.handover.replica((id(1), index)).unwrap()
+        self.withdrawal.replica((id(1), index)).unwrap()
     }
 }
 
@@ -99,16 +99,16 @@ fn a_log_that_is_always_locked_but_grows_is_not_stalled() {
 #[tokio::test]
 async fn a_hung_metadata_log_does_not_fence_a_broker_that_has_a_sole_replica() {
     let mut node = Node::new();
-    let progress = Arc::clone(&node.handover.progress);
+    let progress = Arc::clone(&node.withdrawal.progress);
     progress.watch(async { assert_eq!(node.run(31).len(), 2) }).await;
-    assert!(!node.handover.wants_fence(&progress.image(), &node.state));
-    assert!(node.handover.wants_fence(&image([]), &node.state));
+    assert!(!node.withdrawal.wants_fence(&progress.image(), &node.state));
+    assert!(node.withdrawal.wants_fence(&image([]), &node.state));
 }
 
 #[test]
 fn a_lost_replica_of_a_leaderless_partition_returns_and_requests_one_election() {
     let mut node = Node::new();
-    node.handover.storage.conditions().set(&node.partition(0).topic, 0, Condition::DiskFull, String::new());
+    node.withdrawal.storage.conditions().set(&node.partition(0).topic, 0, Condition::DiskFull, String::new());
     node.change(-1, &[], &[1, 2], directory_lost());
     assert_eq!(node.run(10), [(0, id(101))]);
     node.change(-1, &[], &[1, 2], id(101));
@@ -134,8 +134,8 @@ fn a_replica_that_still_replicates_does_not_stay_away_from_an_isr_that_needs_it(
     let node = Node::new();
     let causes = |leader, isr: &[i32]| {
         node.change(leader, isr, &[], id(101));
-        let image = node.handover.progress.image();
-        let (.., replica) = node.handover.assigned(&image).next().unwrap();
+        let image = node.withdrawal.progress.image();
+        let (.., replica) = node.withdrawal.assigned(&image).next().unwrap();
         assert_eq!(replica.partition.leader, BrokerId::from_wire(leader));
         Vec::from_iter([Blocked, DiskFull, Damaged, Slow].into_iter().filter(|it| replica.should_be_lost(*it, 2)))
     };
