@@ -46,22 +46,21 @@ use milena_protocol::ErrorCode;
 use milena_replica::replicas::{Replicas, Topics};
 use milena_runtime::{Env, Shutdown, Task};
 
-pub(crate) use coordinator::{Coordinator, CoordinatorEngine};
-pub(crate) use groups::GroupProtocol;
-pub(crate) use markers::MarkerWriter;
-pub(crate) use persister::{Persister, PersisterResponse};
-pub(crate) use response::CoordinatorResponse;
-pub(crate) use verify::{TransactionSupportedOperation, Verification, VerificationRequest, partition_errors};
-
 use crate::metadata_cache::MetadataCache;
 use crate::peers::end_offsets::EndOffsets;
 use crate::peers::produce::PendingProduce;
 use crate::peers::sender::BrokerQueues;
 use crate::producer_ids::ProducerIds;
 use alarm::Alarm;
+pub(crate) use coordinator::{Coordinator, CoordinatorEngine};
+pub(crate) use groups::GroupProtocol;
+pub(crate) use markers::MarkerWriter;
+pub(crate) use persister::{Persister, PersisterResponse};
+pub(crate) use response::CoordinatorResponse;
 use topic_changes::TopicChanges;
 use transactions::PendingAborts;
-use verify::RemoteVerification;
+use verify::PeerVerification;
+pub(crate) use verify::{TransactionSupportedOperation, Verification, VerificationRequest, partition_errors};
 
 /// The topic of the group coordinator.
 pub(crate) const GROUPS_TOPIC: &str = Groups::TOPIC;
@@ -113,7 +112,7 @@ pub(crate) struct Coordinators {
     groups: Arc<Coordinator<Groups>>,
     markers: Arc<MarkerWriter>,
     transactions: Coordinator<Transactions>,
-    verifications: BrokerQueues<RemoteVerification>,
+    verifications: BrokerQueues<PeerVerification>,
     aborts: Arc<PendingAborts>,
     persister: Arc<Persister>,
     end_offsets: EndOffsets,

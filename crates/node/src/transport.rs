@@ -1,7 +1,7 @@
 //! How this node's broker reaches the active controller: within the process if this node is the one, and otherwise over
 //! the network.
 
-mod remote;
+mod peer;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::controller_apis::InProcess;
 use crate::quorum::{Leader, LeaderHandle};
-use remote::RemoteController;
+use peer::PeerController;
 
 /// How long a request waits for the quorum to have a leader, before its caller decides whether to try again.
 const MAX_LEADER_WAIT: Duration = Duration::from_secs(2);
@@ -26,12 +26,12 @@ pub(crate) struct ActiveController {
     node_id: BrokerId,
     leader: LeaderHandle,
     local: InProcess,
-    remote: RemoteController,
+    peer: PeerController,
 }
 
 impl ActiveController {
     pub(crate) fn new(env: &Env, config: &BrokerConfig, leader: LeaderHandle, local: InProcess) -> Self {
-        Self { node_id: config.node_id(), leader, local, remote: RemoteController::new(env, config) }
+        Self { node_id: config.node_id(), leader, local, peer: PeerController::new(env, config) }
     }
 
     /// Waits for a leader for which `accepts` holds.
@@ -56,7 +56,7 @@ impl ControllerTransport for ActiveController {
             }
             tokio::select! {
                 biased;
-                response = self.remote.send(&leader.host, leader.port, frame) => response,
+                response = self.peer.send(&leader.host, leader.port, frame) => response,
                 // A deposed controller may be silent until the timeout.
                 _ = self.await_leader(|next| next.id != leader.id) => Err(ErrorCode::NOT_CONTROLLER),
             }
@@ -65,6 +65,6 @@ impl ControllerTransport for ActiveController {
 
     fn api_versions(&self) -> Option<Arc<NodeApiVersions>> {
         let is_local = self.leader.current().is_some_and(|leader| leader.id == self.node_id);
-        self.remote.api_versions().filter(|_| !is_local)
+        self.peer.api_versions().filter(|_| !is_local)
     }
 }

@@ -1,7 +1,7 @@
 //! Writes transaction markers. The thread that ends a transaction appends them to the partitions that this broker
 //! leads, and queues the others for their leaders. Each partition's result goes to the coordinator, which does the retries.
 
-mod remote;
+mod peer;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +20,7 @@ use super::coordinator::{Coordinator, CoordinatorEngine};
 use super::shard::Shard;
 use super::{Shared, marker_error};
 use crate::peers::sender::BrokerQueues;
-use remote::RemoteMarkers;
+use peer::PeerMarkers;
 
 /// Writes the markers that end transactions.
 pub(crate) struct MarkerWriter {
@@ -28,7 +28,7 @@ pub(crate) struct MarkerWriter {
     replicas: Arc<Replicas>,
     groups: Arc<Coordinator<Groups>>,
     /// The markers for other brokers.
-    pub(super) queues: BrokerQueues<RemoteMarkers>,
+    pub(super) queues: BrokerQueues<PeerMarkers>,
 }
 
 /// What became of a partition's marker at present.
@@ -36,7 +36,7 @@ enum Dispatch {
     /// It is committed, has failed, or is not needed.
     Finished(ErrorCode),
     Uncommitted(Arc<Partition>, CommitTicket),
-    Remote(BrokerId),
+    Peer(BrokerId),
 }
 
 impl MarkerWriter {
@@ -86,11 +86,11 @@ impl MarkerWriter {
                 }
                 Dispatch::Finished(error) => finished.push((topic.into(), index, error)),
                 Dispatch::Uncommitted(partition, ticket) => MarkerWait::start(transaction.clone(), &partition, ticket),
-                Dispatch::Remote(leader) => remote.entry(leader).or_default().push((topic, index)),
+                Dispatch::Peer(leader) => remote.entry(leader).or_default().push((topic, index)),
             }
         }
         for (leader, partitions) in remote {
-            self.queues.push(leader, RemoteMarkers { transaction: transaction.clone(), partitions });
+            self.queues.push(leader, PeerMarkers { transaction: transaction.clone(), partitions });
         }
         transaction.report(finished);
     }
@@ -109,7 +109,7 @@ impl MarkerWriter {
         match image.topics().get(topic).and_then(|topic| topic.partition(index)).map(|partition| partition.leader) {
             // The topic was deleted.
             None if error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => Dispatch::Finished(ErrorCode::NONE),
-            Some(Some(leader)) if leader != self.shared.metadata.node.id => Dispatch::Remote(leader),
+            Some(Some(leader)) if leader != self.shared.metadata.node.id => Dispatch::Peer(leader),
             _ => Dispatch::Finished(error),
         }
     }

@@ -1,7 +1,7 @@
 //! Takes operations on the state of share partitions to their share coordinators, on this or another broker, and
 //! retries them.
 
-mod remote;
+mod peer;
 
 use std::pin::Pin;
 use std::sync::{Arc, Weak};

@@ -1,7 +1,7 @@
 //! Verifies that a transaction may write to partitions (KIP-890): its coordinator, on this or another broker, must
 //! already have them in the transaction, or adds them now.
 
-mod remote;
+mod peer;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::transactions::busy_wait;
 use super::{CoordinatorResponse, Coordinators};
-pub(super) use remote::RemoteVerification;
+pub(super) use peer::PeerVerification;
 
 /// The transaction features that a client's version supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,7 +120,7 @@ impl Coordinators {
         };
         let (response, receive) = oneshot::channel();
         let partitions = partitions.iter().map(|(topic, index)| (topic.to_string(), *index)).collect();
-        let entry = RemoteVerification { id: id.to_owned(), producer, verify_only, partitions, response };
+        let entry = PeerVerification { id: id.to_owned(), producer, verify_only, partitions, response };
         self.verifications.push(coordinator, entry);
         CoordinatorResponse::Later(receive)
     }

@@ -60,18 +60,18 @@ async fn respond(mut stream: DuplexStream, is_silent: bool, code: Option<i16>) -
     }
 }
 
-fn remote() -> RemoteController {
+fn peer() -> PeerController {
     let env = Env::simulated(Arc::new(SimClock::new(0)), Arc::new(SimDisk::new(0)), 0);
-    RemoteController::new(&env.with_connector(Arc::new(Controllers)), &BrokerConfig::load(&Settings::new()).unwrap())
+    PeerController::new(&env.with_connector(Arc::new(Controllers)), &BrokerConfig::load(&Settings::new()).unwrap())
 }
 
 /// The outcome of a request, and the time that it took.
-async fn send(remote: &RemoteController, host: &str, key: ApiKey, version: i16) -> (Response, Duration) {
+async fn send(peer: &PeerController, host: &str, key: ApiKey, version: i16) -> (Response, Duration) {
     let header =
         RequestHeader { request_api_key: key.0, request_api_version: version, correlation_id: 7, client_id: None };
     let (mut frame, start) = (Writer::new(), Instant::now());
     header.encode(&mut frame, request_header_version(key, version).unwrap()).unwrap();
-    (remote.send(host, 1, frame.into_bytes()).await, start.elapsed())
+    (peer.send(host, 1, frame.into_bytes()).await, start.elapsed())
 }
 
 fn at_once() -> (Response, Duration) {
@@ -81,14 +81,14 @@ fn at_once() -> (Response, Duration) {
 #[tokio::test(start_paused = true)]
 async fn a_request_without_a_response_delays_no_other_kind_and_times_out() {
     let test = async {
-        let remote = remote();
+        let peer = peer();
         for stuck in APIS {
             let others = async {
                 for key in APIS.into_iter().filter(|key| *key != stuck) {
-                    assert_eq!(send(&remote, "up", key, oldest(key)).await, at_once(), "{key} beside {stuck}");
+                    assert_eq!(send(&peer, "up", key, oldest(key)).await, at_once(), "{key} beside {stuck}");
                 }
             };
-            let (outcome, ()) = tokio::join!(biased; send(&remote, "silent", stuck, oldest(stuck)), others);
+            let (outcome, ()) = tokio::join!(biased; send(&peer, "silent", stuck, oldest(stuck)), others);
             let limit = Duration::from_millis(if stuck == ApiKey::BROKER_HEARTBEAT { 4_500 } else { 30_000 });
             assert_eq!(outcome, (Err(ErrorCode::NOT_CONTROLLER), limit), "{stuck}");
         }
@@ -99,10 +99,10 @@ async fn a_request_without_a_response_delays_no_other_kind_and_times_out() {
 #[tokio::test(start_paused = true)]
 async fn a_cancelled_request_frees_its_connection_for_the_next_controller() {
     let test = async {
-        let remote = remote();
-        assert!(timeout(Duration::from_secs(1), send(&remote, "silent", ApiKey::ENVELOPE, 0)).await.is_err());
-        assert_eq!(send(&remote, "down", ApiKey::ENVELOPE, 0).await.0, Err(ErrorCode::NOT_CONTROLLER));
-        assert_eq!(send(&remote, "up", ApiKey::ENVELOPE, 0).await, at_once());
+        let peer = peer();
+        assert!(timeout(Duration::from_secs(1), send(&peer, "silent", ApiKey::ENVELOPE, 0)).await.is_err());
+        assert_eq!(send(&peer, "down", ApiKey::ENVELOPE, 0).await.0, Err(ErrorCode::NOT_CONTROLLER));
+        assert_eq!(send(&peer, "up", ApiKey::ENVELOPE, 0).await, at_once());
     };
     LocalSet::new().run_until(test).await;
 }
@@ -110,10 +110,10 @@ async fn a_cancelled_request_frees_its_connection_for_the_next_controller() {
 #[tokio::test(start_paused = true)]
 async fn a_version_that_the_controller_lacks_is_not_sent_and_its_versions_are_learned() {
     let test = async {
-        let (remote, key) = (remote(), ApiKey::BROKER_HEARTBEAT);
-        assert!(remote.api_versions().is_none());
-        assert_eq!(send(&remote, "up", key, 2).await.0, Err(ErrorCode::UNSUPPORTED_VERSION));
-        assert_eq!(remote.api_versions().unwrap().highest(key, &(0..=2)).unwrap(), 0);
+        let (peer, key) = (peer(), ApiKey::BROKER_HEARTBEAT);
+        assert!(peer.api_versions().is_none());
+        assert_eq!(send(&peer, "up", key, 2).await.0, Err(ErrorCode::UNSUPPORTED_VERSION));
+        assert_eq!(peer.api_versions().unwrap().highest(key, &(0..=2)).unwrap(), 0);
     };
     LocalSet::new().run_until(test).await;
 }
@@ -122,12 +122,12 @@ async fn a_version_that_the_controller_lacks_is_not_sent_and_its_versions_are_le
 async fn only_a_connection_on_which_errors_persist_is_replaced() {
     let test = async {
         for (code, expected) in [(ErrorCode::NONE, 1), (ErrorCode::NOT_CONTROLLER, 2)] {
-            let remote = remote();
+            let peer = peer();
             // Each connection has its own copy of the versions.
             let mut connections = Vec::new();
             for _ in 0..6 {
-                send(&remote, &code.0.to_string(), ApiKey::BROKER_HEARTBEAT, 0).await.0.unwrap();
-                connections.push(remote.api_versions().unwrap());
+                send(&peer, &code.0.to_string(), ApiKey::BROKER_HEARTBEAT, 0).await.0.unwrap();
+                connections.push(peer.api_versions().unwrap());
                 tokio::time::sleep(Duration::from_millis(400)).await;
             }
             connections.dedup_by(|next, last| Arc::ptr_eq(next, last));

@@ -59,7 +59,7 @@ struct Request {
 type Queued = (Request, oneshot::Sender<Response>);
 
 /// Sends requests to controllers. Dropping it closes the connections.
-pub(super) struct RemoteController {
+pub(super) struct PeerController {
     env: Env,
     node_id: BrokerId,
     request_timeout: Duration,
@@ -74,7 +74,7 @@ struct Connections {
     _task: Task,
 }
 
-impl RemoteController {
+impl PeerController {
     pub(super) fn new(env: &Env, config: &BrokerConfig) -> Self {
         let request_timeout = config.controller_socket_timeout();
         // After a lost heartbeat there must be time for another before the session expires.

@@ -15,12 +15,12 @@ use crate::peers::sender::{BrokerLink, RequestEntry, by_topic};
 const MAX_VERSION: i16 = 2;
 
 /// One transaction's markers for the partitions that one broker leads.
-pub(in crate::coordinators) struct RemoteMarkers {
+pub(in crate::coordinators) struct PeerMarkers {
     pub(super) transaction: EndingTransaction,
     pub(super) partitions: Vec<(String, i32)>,
 }
 
-impl RemoteMarkers {
+impl PeerMarkers {
     fn to_wire(&self) -> WritableTxnMarker<'_> {
         let marker = self.transaction.marker;
         let topics = by_topic(&self.partitions).into_iter();
@@ -42,7 +42,7 @@ impl RemoteMarkers {
     }
 }
 
-impl RequestEntry for RemoteMarkers {
+impl RequestEntry for PeerMarkers {
     const PURPOSE: &'static str = "txn-marker";
 
     async fn send(batch: &mut Vec<Self>, link: &mut BrokerLink) -> Result<(), RpcError> {

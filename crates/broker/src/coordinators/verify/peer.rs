@@ -16,7 +16,7 @@ use crate::peers::sender::{BrokerLink, RequestEntry, by_topic};
 const MAX_VERSION: i16 = 5;
 
 /// One transaction's partitions, to verify or add.
-pub(in crate::coordinators) struct RemoteVerification {
+pub(in crate::coordinators) struct PeerVerification {
     pub(super) id: String,
     pub(super) producer: Producer,
     pub(super) verify_only: bool,
@@ -24,7 +24,7 @@ pub(in crate::coordinators) struct RemoteVerification {
     pub(super) response: oneshot::Sender<Result<Reply, ErrorCode>>,
 }
 
-impl RemoteVerification {
+impl PeerVerification {
     fn to_wire(&self) -> AddPartitionsToTxnTransaction<'_> {
         let topics = by_topic(&self.partitions).into_iter();
         AddPartitionsToTxnTransaction {
@@ -44,7 +44,7 @@ impl RemoteVerification {
     }
 }
 
-impl RequestEntry for RemoteVerification {
+impl RequestEntry for PeerVerification {
     const PURPOSE: &'static str = "txn-verification";
 
     /// A request has each transactional id once. Further entries of an id stay for the next request.
