@@ -8,12 +8,11 @@ use std::sync::Arc;
 
 use milena_metadata::PartitionSet;
 use milena_metrics::{Collector, Exposition, Labels};
-use milena_replica::conditions::Condition;
 use milena_replica::metrics::{collect_purgatory, lock_deadline};
 use milena_replica::partition::{DelayedOperation, Partition};
 use milena_replica::replicas::Replicas;
 use milena_replica::storage::Storage;
-use milena_types::Offset;
+use milena_types::{Condition, Offset};
 use parking_lot::Mutex;
 
 use crate::coordinators::Coordinators;

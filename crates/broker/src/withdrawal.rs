@@ -17,11 +17,11 @@ use std::time::Duration;
 
 use milena_metadata::{Image, PartitionId, PartitionSet, Topic, directory_lost, directory_unassigned};
 use milena_protocol::{ErrorCode, Uuid};
-use milena_replica::conditions::Condition;
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Replicas;
 use milena_replica::settings::PartitionSettings;
 use milena_replica::storage::Storage;
+use milena_types::Condition;
 use tokio::sync::Notify;
 
 use crate::controller_channel::ControllerChannel;

@@ -8,6 +8,7 @@ use milena_client::admin::{PartitionDescription, TopicDescription};
 use milena_client::{Admin, Error, Target, TopicPartition, check};
 use milena_protocol::ErrorCode;
 use milena_protocol::extended::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use milena_types::Condition;
 
 use crate::abbreviate;
 use crate::cluster_state::partitions;
@@ -40,13 +41,24 @@ pub struct ReplicaCondition {
 }
 
 impl ReplicaCondition {
+    /// The kind, unless only a newer broker knows it.
+    pub fn condition(&self) -> Option<Condition> {
+        Condition::from_name(&self.kind)
+    }
+
     /// Classifies the kind.
     pub fn impact(&self) -> Impact {
-        match &*self.kind {
-            "lost" => Impact::Loss,
-            "incomplete" | "damaged" | "stalled" | "disk-full" | "unreachable" => Impact::Unhealthy,
-            "kept" | "repaired" => Impact::Harmless,
-            _ => Impact::Unknown,
+        match self.condition() {
+            Some(Condition::Lost) => Impact::Loss,
+            Some(
+                Condition::Incomplete
+                | Condition::Damaged
+                | Condition::Stalled
+                | Condition::DiskFull
+                | Condition::Unreachable,
+            ) => Impact::Unhealthy,
+            Some(Condition::Kept | Condition::Repaired) => Impact::Harmless,
+            None => Impact::Unknown,
         }
     }
 }
@@ -141,12 +153,13 @@ impl Reports {
     /// For each kind, its first condition and a line about all of them.
     pub fn summaries(&self) -> impl Iterator<Item = (&ReplicaCondition, String)> {
         self.conditions.chunk_by(|one, other| one.kind == other.kind).map(|all| {
-            let label = match &*all[0].kind {
-                "lost" => "COMMITTED RECORDS WERE LOST".to_owned(),
-                "kept" => "replicas with *.cut files".to_owned(),
-                "disk-full" => "replicas on a full disk".to_owned(),
-                kind if all[0].impact() == Impact::Unknown => format!("replicas in the unknown condition {kind}"),
-                kind => format!("{kind} replicas"),
+            let kind = &all[0].kind;
+            let label = match all[0].condition() {
+                Some(Condition::Lost) => "COMMITTED RECORDS WERE LOST".to_owned(),
+                Some(Condition::Kept) => "replicas with *.cut files".to_owned(),
+                Some(Condition::DiskFull) => "replicas on a full disk".to_owned(),
+                None => format!("replicas in the unknown condition {kind}"),
+                Some(_) => format!("{kind} replicas"),
             };
             (&all[0], format!("{label}: {}", abbreviate(all)))
         })
@@ -165,8 +178,12 @@ impl Reports {
 
     /// A line about the damaged partitions that have replicas on `fenced` or unresponsive brokers, if there are any.
     pub fn repair_summary(&self, topics: &[TopicDescription], fenced: &[i32]) -> Option<String> {
-        let damaged: BTreeSet<_> =
-            self.conditions.iter().filter(|it| it.kind == "damaged").map(|it| &it.partition).collect();
+        let damaged: BTreeSet<_> = self
+            .conditions
+            .iter()
+            .filter(|it| it.condition() == Some(Condition::Damaged))
+            .map(|it| &it.partition)
+            .collect();
         let list =
             abbreviate(partitions(topics).filter(|(name, _)| damaged.contains(name)).filter_map(|(name, it)| {
                 let absent: Vec<_> =
@@ -179,7 +196,10 @@ impl Reports {
     /// A test of whether the replicas on the given brokers may have the only intact copy of some records: another replica
     /// is damaged, incomplete or unresponsive, and no intact one is in sync.
     pub fn last_copy(&self) -> impl Fn(&TopicPartition, &PartitionDescription, &[i32]) -> bool {
-        let lacking = self.conditions.iter().filter(|it| matches!(&*it.kind, "damaged" | "incomplete"));
+        let lacking = self
+            .conditions
+            .iter()
+            .filter(|it| matches!(it.condition(), Some(Condition::Damaged | Condition::Incomplete)));
         let lacking: BTreeSet<_> = lacking.map(|it| (it.partition.clone(), it.broker)).collect();
         move |name, partition, leaving| {
             let may_lack = |id: &i32| self.unresponsive.contains(id) || lacking.contains(&(name.clone(), *id));
@@ -192,7 +212,7 @@ impl Reports {
 
     /// The brokers with a hung disk. A request that locks their logs would hang too.
     pub fn stalled(&self) -> Vec<i32> {
-        let stalled = self.conditions.iter().filter(|it| it.kind == "stalled");
+        let stalled = self.conditions.iter().filter(|it| it.condition() == Some(Condition::Stalled));
         Vec::from_iter(stalled.map(|it| it.broker).collect::<BTreeSet<_>>())
     }
 

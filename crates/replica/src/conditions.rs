@@ -4,58 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use milena_metadata::PartitionId;
+use milena_types::Condition;
 use parking_lot::Mutex;
 
 use crate::topic::TopicIdentity;
-
-/// A state of a replica that an operator should know of.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Condition {
-    /// The log has lost its end, and has not caught up with a leader since.
-    Incomplete,
-    /// Records inside the log are corrupt or missing, and are not repaired yet.
-    Damaged,
-    /// A write or an fsync that the replica depends on does not return.
-    Stalled,
-    /// The replica can't be created or appended to for lack of space.
-    DiskFull,
-    /// It leads below `min.insync.replicas`, and live eligible replicas do not fetch from it.
-    Unreachable,
-    /// Committed records were found on no replica, since the broker started.
-    Lost,
-    /// Its directory has `*.cut` files.
-    Kept,
-    /// Records were restored from another replica, since the broker started.
-    Repaired,
-}
-
-impl Condition {
-    /// All conditions.
-    pub const ALL: [Self; 8] = [
-        Self::Incomplete,
-        Self::Damaged,
-        Self::Stalled,
-        Self::DiskFull,
-        Self::Unreachable,
-        Self::Lost,
-        Self::Kept,
-        Self::Repaired,
-    ];
-
-    /// The name in responses and metrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Incomplete => "incomplete",
-            Self::Damaged => "damaged",
-            Self::Stalled => "stalled",
-            Self::DiskFull => "disk-full",
-            Self::Unreachable => "unreachable",
-            Self::Lost => "lost",
-            Self::Kept => "kept",
-            Self::Repaired => "repaired",
-        }
-    }
-}
 
 /// One condition of one replica.
 #[derive(Debug, Clone)]

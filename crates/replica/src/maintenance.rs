@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use milena_log::Checkpoint;
 use milena_runtime::{Shutdown, Task};
+use milena_types::Condition;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::conditions::Condition;
 use crate::replicas::Replicas;
 use crate::retention;
 use crate::settings::LiveConfig;
@@ -237,14 +237,13 @@ impl Scheduler {
 
 #[cfg(test)]
 mod tests {
-    use milena_types::Offset;
-
     use std::path::Path;
 
     use arc_swap::ArcSwap;
     use milena_config::{BrokerConfig, Settings};
     use milena_io::{Disk, SimClock, SimDisk};
     use milena_runtime::Env;
+    use milena_types::Offset;
 
     use super::*;
     use crate::testing::image::id;

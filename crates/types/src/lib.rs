@@ -1,7 +1,9 @@
-//! Offsets, epochs and broker ids as distinct types, so that one cannot be passed for another.
+//! Offsets, epochs and broker ids as distinct types, so that one cannot be passed for another; the conditions of replicas.
 //!
 //! The wire and disk formats hold plain integers, with -1 for "none". Convert at that boundary, with `from_wire` and
 //! `to_wire` where the value may be absent.
+
+mod condition;
 
 use std::fmt;
 use std::num::ParseIntError;
@@ -10,6 +12,8 @@ use std::str::FromStr;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytemuck::TransparentWrapper;
+
+pub use condition::Condition;
 
 macro_rules! newtype {
     ($(#[$doc:meta])* $name:ident($int:ty)) => {

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use milena_metadata::PartitionId;
-use milena_replica::conditions::Condition;
 use milena_replica::partition::Partition;
+use milena_types::Condition;
 
 use super::Withdrawal;
 

@@ -1,5 +1,7 @@
 //! Explains what the brokers report about their replicas.
 
+use milena_types::Condition;
+
 use super::{Findings, Level};
 use crate::recovery::{Impact, Reports};
 
@@ -15,34 +17,38 @@ pub(super) fn check(reports: &Reports, findings: &mut Findings) {
             Impact::Unknown => Level::Warning,
             Impact::Harmless => Level::Note,
         };
-        findings.add(level, "replicas", message, advice(&condition.kind));
+        findings.add(level, "replicas", message, advice(condition.condition()));
     }
 }
 
-fn advice(kind: &str) -> &'static str {
-    match kind {
-        "incomplete" => {
+fn advice(condition: Option<Condition>) -> &'static str {
+    match condition {
+        Some(Condition::Incomplete) => {
             "They catch up by themselves once their partitions have a leader. Keep the other replicas running."
         }
-        "damaged" => {
+        Some(Condition::Damaged) => {
             "They are repaired from another replica that has these records, so start any that is down. Check the disk."
         }
-        "stalled" => "A write or an fsync does not return. Check the disk. They return by themselves when it responds.",
-        "disk-full" => "Free space on that broker's disk. They then return by themselves.",
-        "unreachable" => {
+        Some(Condition::Stalled) => {
+            "A write or an fsync does not return. Check the disk. They return by themselves when it responds."
+        }
+        Some(Condition::DiskFull) => "Free space on that broker's disk. They then return by themselves.",
+        Some(Condition::Unreachable) => {
             "Their followers do not fetch. Check that the other brokers can connect to this broker's inter-broker listener."
         }
-        "lost" => {
+        Some(Condition::Lost) => {
             "The log lacks these records, but a replica may keep them in *.cut files, which `milena log dump --print-data-log` \
              prints. Produce them again from there, or from their source if it shows `isvalid: false`. In a compacted topic, \
              skip the keys that have a newer value. A broker reports this until it restarts."
         }
-        "kept" => {
+        Some(Condition::Kept) => {
             "The files hold records that were cut from the log. Save any that you need with \
              `milena log dump --print-data-log FILE`, and then delete the files."
         }
-        "repaired" => "Their records were restored from another replica. If this recurs, replace the disk.",
-        _ => "Run the `milena doctor` of that broker's release.",
+        Some(Condition::Repaired) => {
+            "Their records were restored from another replica. If this recurs, replace the disk."
+        }
+        None => "Run the `milena doctor` of that broker's release.",
     }
 }
 

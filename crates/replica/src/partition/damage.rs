@@ -3,10 +3,9 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use milena_log::{Checkpoint, Damage, DamageKind, Log, LogError, ScrubCursor, scrub};
-use milena_types::{BrokerId, Offset};
+use milena_types::{BrokerId, Condition, Offset};
 
 use super::{Isolation, Leadership, Partition};
-use crate::conditions::Condition;
 use crate::suspects::Suspicion;
 
 /// The repair state that is read without the log's lock.

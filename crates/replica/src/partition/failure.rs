@@ -4,10 +4,9 @@
 use std::sync::atomic::Ordering;
 
 use milena_log::{Log, LogError};
-use milena_types::Offset;
+use milena_types::{Condition, Offset};
 
 use super::Partition;
-use crate::conditions::Condition;
 
 /// For how long a failed append is reported, ms. Producers retry sooner while the cause lasts.
 const RECENT_FAILURE_MS: i64 = 30_000;

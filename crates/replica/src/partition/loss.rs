@@ -4,10 +4,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use milena_log::{counted, kept_bytes};
-use milena_types::Offset;
+use milena_types::{Condition, Offset};
 
 use super::Partition;
-use crate::conditions::Condition;
 
 impl Partition {
     /// Call when a leader was elected without these committed offsets.

@@ -7,11 +7,10 @@ use std::sync::atomic::Ordering;
 
 use milena_log::{Checkpoint, Damage, DamageKind, LogError, Patch, RepairHost, may_hold_marker, replay_restored};
 use milena_runtime::Shutdown;
-use milena_types::{BrokerId, Offset};
+use milena_types::{BrokerId, Condition, Offset};
 
 use super::Context;
 use super::sources::{Shortfall, Sources};
-use crate::conditions::Condition;
 use crate::partition::Partition;
 use crate::retention::tiered::drop_local_copy;
 

@@ -2,10 +2,10 @@
 //! that applies metadata retries them.
 
 use milena_io::{FileExt, OpenMode};
+use milena_types::Condition;
 
 use super::open::FoundLog;
 use super::*;
-use crate::conditions::Condition;
 
 /// A log is recovered again only once a file of this size can be written, because recovery reads whole segments.
 const PROBE_BYTES: usize = 256 << 10;

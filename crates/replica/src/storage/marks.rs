@@ -4,11 +4,11 @@
 use milena_log::{Recovery, read_file, replace_file};
 use milena_metadata::{Delta, Partition as Registration, PartitionId, PartitionSet, Topic};
 use milena_protocol::extended::broker_heartbeat_request::{EpochStart, LogReport};
+use milena_types::Condition;
 
 use super::checkpoints::Lines;
 use super::open::FoundLog;
 use super::*;
-use crate::conditions::Condition;
 use crate::evidence::{Departure, EVIDENCE_FILE, Evidence, Marks};
 use crate::leaderless::LeaderlessLog;
 

@@ -9,6 +9,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use milena_api::{Access, ListenerKind, Operation};
+use milena_api::{Api, Handler, HandlerFuture};
+use milena_api::{Call, OwnedRequest, RequestError};
 use milena_api::{frame, run_on};
 use milena_log::Log;
 use milena_net::Outgoing;
@@ -19,19 +22,15 @@ use milena_protocol::extended::describe_log_dirs_response::{
 };
 use milena_protocol::{ApiKey, ErrorCode};
 use milena_remote::manager::RemoteLogManager;
-use milena_types::BrokerId;
-use rustc_hash::FxHashSet;
-
-use crate::handlers::services::Readers;
-use crate::log_progress::LogProgress;
-use milena_api::{Access, ListenerKind, Operation};
-use milena_api::{Api, Handler, HandlerFuture};
-use milena_api::{Call, OwnedRequest, RequestError};
-use milena_replica::conditions::Condition;
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Replicas;
 use milena_replica::replicas::Topics;
 use milena_replica::storage::Storage;
+use milena_types::{BrokerId, Condition};
+use rustc_hash::FxHashSet;
+
+use crate::handlers::services::Readers;
+use crate::log_progress::LogProgress;
 
 type State = (Arc<Replicas>, Arc<Storage>, Arc<LogProgress>, Readers, Option<Arc<RemoteLogManager>>);
 

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use milena_log::RemoteState;
 use milena_metadata::Image;
+use milena_types::Condition;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::conditions::Condition;
 use crate::fetcher::{RemoteStateFuture, RemoteTier};
 use crate::partition::Partition;
 
