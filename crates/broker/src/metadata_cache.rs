@@ -3,7 +3,6 @@
 mod published;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use arc_swap::{ArcSwap, Guard};
 use milena_config::BrokerConfig;
@@ -26,10 +25,6 @@ pub(crate) struct NodeIdentity {
 pub(crate) struct MetadataCache {
     /// This node.
     pub node: NodeIdentity,
-    /// Whether this node serves the schema registry.
-    pub serves_registry: AtomicBool,
-    /// Whether that registry has schemas and has had a request, or `_schemas` has records of Milena's.
-    pub is_registry_used: AtomicBool,
     image: ArcSwap<Published>,
     config: LiveConfig,
     published: Notify,
@@ -39,16 +34,9 @@ pub(crate) struct MetadataCache {
 
 impl MetadataCache {
     pub(crate) fn new(node: NodeIdentity, image: Published, config: BrokerConfig) -> Arc<Self> {
-        let (image, config) = (ArcSwap::from_pointee(image), Arc::new(ArcSwap::from_pointee(config)));
-        Arc::new(Self {
-            node,
-            serves_registry: false.into(),
-            is_registry_used: false.into(),
-            image,
-            config,
-            published: Notify::new(),
-            waiters: Notify::new(),
-        })
+        let image = ArcSwap::from_pointee(image);
+        let config = Arc::new(ArcSwap::from_pointee(config));
+        Arc::new(Self { node, image, config, published: Notify::new(), waiters: Notify::new() })
     }
 
     /// The cluster's metadata.

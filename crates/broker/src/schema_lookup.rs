@@ -1,4 +1,4 @@
-//! The schema registry as Produce needs it. The node implements it, so that the broker does not depend on the registry.
+//! The schema registry as handlers need it. The node implements it, so that the broker does not depend on the registry.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -35,4 +35,7 @@ pub trait SchemaLookup: Send + Sync {
 
     /// Replays all writes that any node has acknowledged so far. Returns false after a timeout.
     fn catch_up(&self) -> Pin<Box<dyn Future<Output = bool> + '_>>;
+
+    /// Whether requests that would destroy `_schemas` are rejected. It `is_own` if it has the registry's configs.
+    fn protects_topic(&self, is_own: bool) -> bool;
 }

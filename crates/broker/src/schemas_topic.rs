@@ -8,7 +8,6 @@ mod end;
 mod records;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use milena_coordinator::group::{Reply, Request as GroupRequest};
 use milena_coordinator::partition_for;
@@ -50,13 +49,6 @@ impl SchemasTopic {
     /// Returns once the topic exists.
     pub async fn created(&self) {
         self.metadata.wait_until(|image| image.topics().get(SCHEMAS_TOPIC).is_some()).await;
-    }
-
-    /// From now on, this broker rejects requests that would destroy the schemas. Unless the registry `is_used`, that
-    /// holds only for a topic with the configs that the registry gives it.
-    pub fn protect(&self, is_used: bool) {
-        self.metadata.serves_registry.store(true, Ordering::Relaxed);
-        self.metadata.is_registry_used.fetch_or(is_used, Ordering::Relaxed);
     }
 
     /// Whether a classic group has members.

@@ -34,10 +34,6 @@ impl Topic for BrokerTopic {
         self.0.is_compacted()
     }
 
-    fn protect(&self, is_used: bool) {
-        self.0.protect(is_used);
-    }
-
     fn end(&self) -> LocalBoxFuture<'_, Result<Option<LogEnd>, RpcError>> {
         Box::pin(async { Ok(self.0.end().await?.map(log_end)) })
     }

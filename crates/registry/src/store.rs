@@ -75,6 +75,13 @@ impl Store {
         self.start();
     }
 
+    /// Whether requests that would destroy the topic must be rejected. Until the registry is used, that holds only for a
+    /// topic that `is_own`: one with the configs that the registry gives it.
+    pub fn protects_topic(&self, is_own: bool) -> bool {
+        self.shared.is_served.load(Ordering::Relaxed)
+            && (is_own || self.shared.has_claimed_topic.load(Ordering::Relaxed))
+    }
+
     /// Ends the threads. Waiting requests fail.
     pub async fn stop(&self) {
         let driver = std::mem::replace(&mut *self.driver.lock(), Driver { writer: None, task: None });

@@ -1,7 +1,6 @@
 //! The cluster's metadata. Handlers get a `Topic` only here, so code that takes one needs no further proof.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use arc_swap::Guard;
 use milena_acl::{Authorized, Caller, Operation, ResourceType, kind};
@@ -14,6 +13,7 @@ use milena_types::BrokerId;
 
 use crate::coordinators::{GROUPS_TOPIC, SHARE_TOPIC, TRANSACTIONS_TOPIC};
 use crate::metadata_cache::{MetadataCache, NodeIdentity, Published};
+use crate::schema_lookup::SchemaLookup;
 
 /// The cluster's metadata and the broker's settings.
 #[derive(Clone)]
@@ -40,17 +40,21 @@ impl GuardedMetadata {
 
     /// The id of `_schemas` if it belongs to the registry on this node. A client without the right to `operation` is left
     /// to the controller's check.
-    pub(crate) fn protected_topic(&self, caller: &Caller, operation: Operation) -> Option<Uuid> {
-        if !self.0.serves_registry.load(Ordering::Relaxed) {
-            return None;
-        }
+    pub(crate) fn protected_topic(
+        &self,
+        registry: Option<&dyn SchemaLookup>,
+        caller: &Caller,
+        operation: Operation,
+    ) -> Option<Uuid> {
+        // Without a registry that protects even its own topic, no right is checked and no denial logged.
+        let registry = registry.filter(|it| it.protects_topic(true))?;
         let image = self.0.image();
         let topic = image.topics().get(SCHEMAS_TOPIC).filter(|topic| topic.partitions.len() == 1)?;
         // The registry creates it with this config, which a broker sees before it has read the first record.
         let is_own = image.configs().topic(SCHEMAS_TOPIC).is_some_and(|it| it.contains_key("flush.messages"));
         let is_allowed = caller.may(operation, ResourceType::Topic, SCHEMAS_TOPIC)
             || (operation == Operation::Delete && caller.may_on_cluster(operation));
-        (is_allowed && (is_own || self.0.is_registry_used.load(Ordering::Relaxed))).then_some(topic.id)
+        (is_allowed && registry.protects_topic(is_own)).then_some(topic.id)
     }
 
     /// Waits until a topic that the controller has created is visible. The zero id matches any. This returns nothing

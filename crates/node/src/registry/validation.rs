@@ -41,6 +41,10 @@ impl SchemaLookup for Validation {
         self.decide(rule, id, may_parse).unwrap_or(SchemaStatus::Undecided)
     }
 
+    fn protects_topic(&self, is_own: bool) -> bool {
+        self.store.protects_topic(is_own)
+    }
+
     fn catch_up(&self) -> LocalBoxFuture<'_, bool> {
         Box::pin(async { self.store.sync().await.is_ok() })
     }

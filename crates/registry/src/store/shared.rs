@@ -28,6 +28,8 @@ pub(super) struct Shared {
     pub round_completed: Notify,
     pub is_served: AtomicBool,
     is_used: AtomicBool,
+    /// Whether the registry has had schemas and a request, or the topic records of Milena's.
+    pub has_claimed_topic: AtomicBool,
     pub writes: Counter,
     pub conflicts: Counter,
 }
@@ -59,6 +61,7 @@ impl Shared {
             round_completed: Notify::new(),
             is_served: AtomicBool::new(false),
             is_used: AtomicBool::new(false),
+            has_claimed_topic: AtomicBool::new(false),
             writes: Counter::default(),
             conflicts: Counter::default(),
         }
@@ -112,10 +115,10 @@ impl Shared {
     }
 
     pub(super) fn protect_topic(&self) {
-        if let Some(topic) = self.topic.get().filter(|_| self.is_served.load(Ordering::Relaxed)) {
+        if self.is_served.load(Ordering::Relaxed) {
             let replay = self.replay.read();
             let is_used = self.is_used.load(Ordering::Relaxed) || replay.sequence.is_some();
-            topic.protect(is_used && replay.is_registry_topic());
+            self.has_claimed_topic.fetch_or(is_used && replay.is_registry_topic(), Ordering::Relaxed);
         }
     }
 

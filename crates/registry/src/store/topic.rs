@@ -27,9 +27,6 @@ pub trait Topic: Send + Sync {
     /// Whether its cleanup policy is only `compact`.
     fn is_compacted(&self) -> bool;
 
-    /// Rejects its deletion from now on, if the registry has created it or `is_used`.
-    fn protect(&self, is_used: bool);
-
     /// An end above every record that was committed before the call. `None` if there is no topic.
     fn end(&self) -> LocalBoxFuture<'_, Result<Option<LogEnd>, RpcError>>;
 

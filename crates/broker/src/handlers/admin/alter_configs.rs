@@ -21,10 +21,10 @@ use milena_types::BrokerId;
 
 use crate::forwarder::{Forwarder, RequestKind};
 use crate::guarded::{GuardedEnv, GuardedImage, GuardedMetadata};
-use crate::handlers::services::Readers;
+use crate::handlers::services::{Readers, Schemas};
 use check::{Alteration, Outcomes, RawEdit};
 
-type State = (GuardedMetadata, Arc<Forwarder>, Readers, GuardedEnv);
+type State = (GuardedMetadata, Arc<Forwarder>, Readers, GuardedEnv, Schemas);
 
 /// Replaces the configs of resources.
 pub(in crate::handlers) const API: Api<State> = Api::forwarded(ApiKey::ALTER_CONFIGS, 0..=2, Handler::Later(serve));
@@ -69,11 +69,12 @@ pub fn merge_config_results(
 
 /// The checks run on a reader thread, because a value may refer to a file.
 fn serve(request: OwnedRequest, state: State) -> HandlerFuture {
-    let (metadata, forwarder, Readers(readers), env) = state;
+    let (metadata, forwarder, Readers(readers), env, Schemas(registry)) = state;
     Box::pin(async move {
         let caller = request.call().session.caller.clone();
-        let decide =
-            move |all: &[Alteration<'_>], validate_only| check::check_all(all, &caller, &metadata, &env, validate_only);
+        let decide = move |all: &[Alteration<'_>], validate_only| {
+            check::check_all(all, &caller, &metadata, &env, registry.as_deref(), validate_only)
+        };
         let checked = readers.call(move || (split(&request.call(), decide), request));
         let (checked, request) = checked.await.ok_or(RequestError::Abandoned)?;
         let (outcomes, remaining) = checked?;

@@ -15,8 +15,9 @@ use milena_protocol::{ApiKey, ErrorCode, Message, Reader, Writer};
 use super::forwarded::relay;
 use crate::forwarder::{Forwarder, RequestKind};
 use crate::guarded::GuardedMetadata;
+use crate::handlers::services::Schemas;
 
-type State = (Arc<Forwarder>, GuardedMetadata);
+type State = (Arc<Forwarder>, GuardedMetadata, Schemas);
 
 pub(in crate::handlers) const DELETE_TOPICS: Api<State> =
     Api::forwarded(ApiKey::DELETE_TOPICS, 1..=6, Handler::Later(delete_topics));
@@ -28,10 +29,10 @@ pub(in crate::handlers) const CREATE_PARTITIONS: Api<State> =
 pub(super) const MESSAGE: &str = "The schema registry needs _schemas, with one partition and cleanup.policy=compact. \
     To delete or change the topic, restart the brokers without the registry.";
 
-fn delete_topics(request: OwnedRequest, (forwarder, metadata): State) -> HandlerFuture {
+fn delete_topics(request: OwnedRequest, (forwarder, metadata, Schemas(registry)): State) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
-        if let Some(topic_id) = metadata.protected_topic(&call.session.caller, Operation::Delete) {
+        if let Some(topic_id) = metadata.protected_topic(registry.as_deref(), &call.session.caller, Operation::Delete) {
             let mut rest: DeleteTopicsRequest<'_> = call.request()?;
             let requested = rest.topics.len() + rest.topic_names.len();
             rest.topics.retain(|topic| topic.topic_id != topic_id && topic.name.as_deref() != Some(SCHEMAS_TOPIC));
@@ -52,10 +53,10 @@ fn delete_topics(request: OwnedRequest, (forwarder, metadata): State) -> Handler
     })
 }
 
-fn create_partitions(request: OwnedRequest, (forwarder, metadata): State) -> HandlerFuture {
+fn create_partitions(request: OwnedRequest, (forwarder, metadata, Schemas(registry)): State) -> HandlerFuture {
     Box::pin(async move {
         let call = request.call();
-        if metadata.protected_topic(&call.session.caller, Operation::Alter).is_some() {
+        if metadata.protected_topic(registry.as_deref(), &call.session.caller, Operation::Alter).is_some() {
             let mut rest: CreatePartitionsRequest<'_> = call.request()?;
             if rest.topics.extract_if(.., |topic| topic.name == SCHEMAS_TOPIC).count() > 0 {
                 let body = forward(&forwarder, &request, &rest).await?;

@@ -14,6 +14,7 @@ use milena_types::BrokerId;
 use crate::guarded::{GuardedEnv, GuardedImage, GuardedMetadata};
 use crate::handlers::admin::protected_topic;
 use crate::log_levels;
+use crate::schema_lookup::SchemaLookup;
 
 /// The controller's limit on a value, in bytes.
 const MAX_VALUE_BYTES: usize = 32_767;
@@ -45,6 +46,7 @@ pub(super) fn check_all(
     caller: &Caller,
     metadata: &GuardedMetadata,
     env: &GuardedEnv,
+    registry: Option<&dyn SchemaLookup>,
     validate_only: bool,
 ) -> Outcomes {
     let check_broker = |alteration: &Alteration<'_>, edits: &[Edit<'_>]| {
@@ -55,7 +57,7 @@ pub(super) fn check_all(
         check_operations(alteration, "Unknown operations type")?;
         check_dynamic(alteration, edits, &stored(alteration, &metadata.image(caller))?, &metadata.config(), env)
     };
-    let is_protected = || metadata.protected_topic(caller, milena_acl::Operation::AlterConfigs).is_some();
+    let is_protected = || metadata.protected_topic(registry, caller, milena_acl::Operation::AlterConfigs).is_some();
     check_each(alterations, |alteration| {
         if may_expire_schemas(alteration) && is_protected() {
             return Err(ApiError::new(ErrorCode::POLICY_VIOLATION, protected_topic::MESSAGE));

@@ -22,6 +22,10 @@ impl SchemaLookup for OneSchema {
         }
     }
 
+    fn protects_topic(&self, _: bool) -> bool {
+        false
+    }
+
     fn catch_up(&self) -> Pin<Box<dyn Future<Output = bool> + '_>> {
         Box::pin(async { true })
     }

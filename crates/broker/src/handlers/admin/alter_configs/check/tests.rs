@@ -28,6 +28,7 @@ fn outcomes(alterations: &[Alteration<'_>]) -> Vec<Option<(i16, String)>> {
         &Caller::UNRESTRICTED,
         &GuardedMetadata::new(MetadataCache::for_test(image([stored.into()]), &[])),
         &GuardedEnv::new(milena_runtime::Env::real()),
+        None,
         true,
     );
     let text = |error: ApiError| (error.code.0, error.message.unwrap_or_default().into_owned());
