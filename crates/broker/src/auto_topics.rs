@@ -12,6 +12,8 @@ use milena_acl::{Authorized, kind};
 use milena_api::{Call, Guarded, Header, Session};
 use milena_audit::AuditedRequest;
 use milena_config::BrokerConfig;
+use milena_peers::controller_channel::{CREATE_TIMEOUT_MS, ControllerChannel, Response};
+use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::messages::create_topics_request::CreatableTopic;
 use milena_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use milena_protocol::{ApiKey, ErrorCode, Message, Writer};
@@ -19,8 +21,6 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::controller_channel::{ControllerChannel, Response};
-use crate::metadata_cache::MetadataCache;
 use crate::publisher::PublisherHandle;
 use streams::StreamsTopics;
 
@@ -30,11 +30,8 @@ const MAX_RECORDS: usize = 10_000;
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// Limit on remembered errors, because clients can name any number of topics.
 const MAX_LOGGED_ERRORS: usize = 100;
-/// The last version whose response does not list every topic's configs.
-const CREATE_TOPICS_VERSION: i16 = 4;
 /// The first version that fails when the mutation quota is exceeded.
 const STRICT_QUOTA_VERSION: i16 = 6;
-const CREATE_TIMEOUT_MS: i32 = 30_000;
 
 /// The distinct topics that clients have asked for since the last CreateTopics request.
 #[derive(Default)]
@@ -124,16 +121,6 @@ impl AutoTopics {
     }
 }
 
-/// Creates a topic with the broker's own rights. An existing one is no error.
-pub(crate) async fn create_topic(topic: CreatableTopic<'_>, channel: &ControllerChannel) -> Result<(), ErrorCode> {
-    let response = send(vec![topic], None, channel).await?;
-    let code = response.decode().ok().and_then(|it: CreateTopicsResponse<'_>| Some(it.topics.first()?.error_code));
-    match code.map_or(ErrorCode::UNKNOWN_SERVER_ERROR, ErrorCode) {
-        ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS => Ok(()),
-        code => Err(code),
-    }
-}
-
 async fn send(
     topics: Vec<CreatableTopic<'_>>,
     requester: Option<&Requester>,
@@ -141,7 +128,7 @@ async fn send(
 ) -> Result<Response, ErrorCode> {
     let request = CreateTopicsRequest { topics, timeout_ms: CREATE_TIMEOUT_MS, validate_only: false };
     let Some(Requester { session, client_id }) = requester else {
-        return channel.call(CREATE_TOPICS_VERSION, request).await;
+        return channel.create_topics(request).await;
     };
     let mut body = Writer::new();
     request.encode(&mut body, STRICT_QUOTA_VERSION).map_err(|_| ErrorCode::INVALID_REQUEST)?;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_metadata::{Image, SCHEMAS_TOPIC, Topic};
+use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::Uuid;
 use milena_remote::backup::{Backup, BackupId, Backups, RegistryBackup};
 use milena_remote::catalog::EndOffset;
@@ -19,7 +20,6 @@ use milena_remote::ownership::{Ownership, incarnation};
 use milena_runtime::{Env, Task};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::metadata_cache::MetadataCache;
 use crate::schemas_topic::SchemasTopic;
 
 /// The interval between checks for changed metadata.

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use milena_api::{Call, RequestError};
 use milena_metadata::error_response;
+use milena_peers::controller_channel::ControllerChannel;
 use milena_protocol::{ErrorCode, framing};
 use milena_rpc::NodeApiVersions;
 
-use crate::controller_channel::ControllerChannel;
 use crate::lifecycle::LifecycleHandle;
 use crate::publisher::PublisherHandle;
 
@@ -79,13 +79,13 @@ async fn exchange(channel: &ControllerChannel, call: &Call<'_>) -> Result<Vec<u8
 mod tests {
     use milena_api::{Access, OwnedRequest, Principal, Session};
     use milena_net::Peer;
+    use milena_peers::controller_channel::testing::Scripted;
     use milena_protocol::messages::create_topics_request::CreatableTopic;
     use milena_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, EnvelopeResponse};
     use milena_protocol::{Message, Reader, Writer};
     use milena_types::BrokerId;
 
     use super::*;
-    use crate::controller_channel::testing::Scripted;
 
     #[tokio::test(start_paused = true)]
     async fn a_request_times_out_while_no_controller_is_active() {

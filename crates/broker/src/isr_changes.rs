@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use milena_isr::{AlterPartitionOutcome, IsrProposal};
 use milena_metadata::LeaderRecoveryState;
+use milena_peers::controller_channel::{ControllerChannel, check};
+use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use milena_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse, alter_partition_response};
 use milena_protocol::{ErrorCode, Uuid};
@@ -17,9 +19,6 @@ use milena_types::{BrokerEpoch, BrokerId, PartitionEpoch};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
-
-use crate::controller_channel::{ControllerChannel, check};
-use crate::metadata_cache::MetadataCache;
 
 /// Limit on the partitions in one request, each of which takes a metadata record.
 const MAX_PARTITIONS: usize = 5_000;
@@ -204,12 +203,12 @@ fn complete(
 
 #[cfg(test)]
 mod tests {
+    use milena_peers::controller_channel::testing::Scripted;
     use milena_protocol::{Message, framing};
     use milena_replica::partition::Leadership;
     use milena_replica::testing::partitions::{EPOCH, follower_fetch, led_by, topic};
 
     use super::*;
-    use crate::controller_channel::testing::Scripted;
 
     /// Proposes to add broker 2, and has the controller return these errors in turn. Returns whether the proposal is
     /// still pending, and whether the follower is in the ISR.

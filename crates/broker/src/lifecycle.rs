@@ -13,17 +13,17 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_peers::controller_channel::ControllerChannel;
+use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::ErrorCode;
 use milena_replica::replicas::Replicas;
 use milena_replica::storage::Storage;
 use milena_runtime::Fatal;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::controller_channel::ControllerChannel;
-use crate::metadata_cache::MetadataCache;
 use crate::publisher::{PublisherHandle, RecoveredLeaders};
 use reports::PendingAssignments;
-pub(crate) use requests::{MAX_PARTITIONS, Registration};
+pub(crate) use requests::{MAX_PARTITIONS, Registration, assign_directories};
 pub(crate) use state::BrokerState;
 use state::{BrokerFacts, Effect, Event, Lifecycle, Timeouts, is_unanswered};
 
@@ -106,7 +106,7 @@ impl LifecycleDriver {
                 match effect {
                     Effect::Register => heartbeat.start(self.register()),
                     Effect::Heartbeat(request) => {
-                        let reply = self.channel.heartbeat(request, self.storage.leaderless());
+                        let reply = requests::heartbeat(&self.channel, request, self.storage.leaderless());
                         heartbeat.start(async { Event::Heartbeat(reply.await) });
                     }
                     Effect::Report => report.start(self.report(&assignments, lifecycle.state())),
@@ -186,7 +186,7 @@ impl LifecycleDriver {
 
     async fn register(&self) -> Event {
         let log_dirs = self.storage.online().map(|directory| directory.id).collect();
-        Event::Registered(self.channel.register(&self.registration, log_dirs).await)
+        Event::Registered(requests::register(&self.channel, &self.registration, log_dirs).await)
     }
 
     async fn report(&self, assignments: &Cell<PendingAssignments>, state: BrokerState) -> Event {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use milena_metadata::PartitionSet;
 use milena_metrics::{Collector, Exposition, Labels};
+use milena_peers::metadata_cache::MetadataCache;
 use milena_replica::metrics::{collect_purgatory, lock_deadline};
 use milena_replica::partition::{DelayedOperation, Partition};
 use milena_replica::replicas::Replicas;
@@ -16,7 +17,6 @@ use milena_types::{Condition, Offset};
 use parking_lot::Mutex;
 
 use crate::coordinators::Coordinators;
-use crate::metadata_cache::MetadataCache;
 
 /// The values are those of Kafka's BrokerState.
 #[derive(Clone, Copy)]

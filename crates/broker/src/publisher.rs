@@ -14,6 +14,7 @@ use milena_config::{BrokerConfig, Overrides};
 use milena_coordinator::DeletedTopic;
 use milena_metadata::{ConfigResource, ConfigResourceType, Delta, Image, Loaded, Topic, Update};
 use milena_net::Connections;
+use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::ErrorCode;
 use milena_replica::fetcher::Fetchers;
 use milena_replica::partition::{Partition, TopicIdentity, leadership};
@@ -25,7 +26,6 @@ use milena_types::BrokerId;
 
 use crate::coordinators::Coordinators;
 use crate::listeners::Listeners;
-use crate::metadata_cache::MetadataCache;
 use crate::settings::{changes_connection_limits, connection_limits};
 pub(crate) use task::{PublisherHandle, PublisherQueue, RecoveredLeaders};
 

@@ -9,6 +9,10 @@ use std::io;
 use std::sync::Arc;
 
 use milena_metadata::Image;
+use milena_peers::controller_channel::ControllerChannel;
+use milena_peers::metadata_cache::MetadataCache;
+use milena_peers::producer_ids::ProducerIds;
+use milena_peers::quorum::QuorumClient;
 use milena_remote::catalog::Catalog;
 use milena_remote::manager::{Host, RemoteLogManager};
 use milena_remote::settings::{Settings, SettingsError};
@@ -18,10 +22,6 @@ use milena_runtime::Task;
 use tokio::sync::{SetOnce, watch};
 
 use crate::backup::BackupWriter;
-use crate::controller_channel::ControllerChannel;
-use crate::metadata_cache::MetadataCache;
-use crate::peers::quorum::QuorumClient;
-use crate::producer_ids::ProducerIds;
 use crate::schemas_topic::SchemasTopic;
 use client::TopicClient;
 use consumer::Consumer;

@@ -12,6 +12,9 @@ use std::sync::Arc;
 use milena_coordinator::group::{Reply, Request as GroupRequest};
 use milena_coordinator::partition_for;
 use milena_metadata::{SCHEMAS_TOPIC, Topic};
+use milena_peers::controller_channel::{ControllerChannel, check};
+use milena_peers::metadata_cache::MetadataCache;
+use milena_peers::sender::BrokerLink;
 use milena_protocol::messages::DescribeGroupsRequest;
 use milena_protocol::{ErrorCode, Request, Uuid};
 use milena_replica::partition::Partition;
@@ -21,10 +24,7 @@ use milena_runtime::Env;
 use milena_types::{BrokerId, LeaderEpoch};
 use parking_lot::Mutex;
 
-use crate::controller_channel::{ControllerChannel, check};
 use crate::coordinators::{Coordinators, GROUPS_TOPIC};
-use crate::metadata_cache::MetadataCache;
-use crate::peers::sender::BrokerLink;
 
 /// The last version in which an unknown group is no error.
 const DESCRIBE_GROUPS_VERSION: i16 = 5;

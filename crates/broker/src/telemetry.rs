@@ -11,13 +11,13 @@ use milena_api::{Call, Guarded};
 use milena_config::BrokerConfig;
 use milena_io::Rng;
 use milena_metrics::{Collector, Counter, Exposition, Labels};
+use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::messages::{GetTelemetrySubscriptionsResponse, PushTelemetryRequest};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_records::{Compression, CompressionError, Decompressor};
 use milena_runtime::{Env, ThreadPool};
 use parking_lot::Mutex;
 
-use crate::metadata_cache::MetadataCache;
 use instances::Instances;
 use subscriptions::{Subscription, Subscriptions};
 

@@ -16,6 +16,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use milena_metadata::{Image, PartitionId, PartitionSet, Topic, directory_lost, directory_unassigned};
+use milena_peers::controller_channel::ControllerChannel;
+use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::{ErrorCode, Uuid};
 use milena_replica::partition::Partition;
 use milena_replica::replicas::Replicas;
@@ -24,10 +26,8 @@ use milena_replica::storage::Storage;
 use milena_types::Condition;
 use tokio::sync::Notify;
 
-use crate::controller_channel::ControllerChannel;
-use crate::lifecycle::MAX_PARTITIONS;
+use crate::lifecycle::{MAX_PARTITIONS, assign_directories};
 use crate::log_progress::LogProgress;
-use crate::metadata_cache::MetadataCache;
 use policy::{Cause, History, Replica};
 use watchdog::Watchdog;
 
@@ -93,7 +93,7 @@ impl Withdrawal {
         self.channel.wants_fence.store(self.wants_fence(&image, &state.borrow()), Ordering::Relaxed);
         for reports in reports.chunks(MAX_PARTITIONS) {
             let replicas: Vec<_> = reports.iter().map(|it| (it.directory, it.topic.id, it.index)).collect();
-            self.channel.assign_directories(&replicas).await?;
+            assign_directories(&self.channel, &replicas).await?;
             reports.iter().for_each(|report| self.accepted(report, &mut state.borrow_mut()));
         }
         Ok(())

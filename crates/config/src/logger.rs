@@ -10,7 +10,7 @@ const LEVELS: [&str; 6] = ["DEBUG", "ERROR", "FATAL", "INFO", "TRACE", "WARN"];
 /// The name of the root logger.
 pub const ROOT: &str = "root";
 
-const SERVER: &[&str] = &["milena_broker", "milena_node", "milena_replica", "milena_runtime"];
+const SERVER: &[&str] = &["milena_broker", "milena_node", "milena_peers", "milena_replica", "milena_runtime"];
 const HANDLERS: &[&str] = &["milena_api", "milena_broker::handlers", "milena_broker::auto_topics"];
 const CONTROLLER: &[&str] = &["milena_controller", "milena_node::controller"];
 const GROUPS: &[&str] = &["milena_coordinator::group"];
@@ -44,7 +44,7 @@ pub const LOGGERS: &[(&str, &[&str])] = &[
     ("org.apache.kafka.controller.QuorumController", CONTROLLER),
     (
         "org.apache.kafka.coordinator.common.runtime.CoordinatorRuntime",
-        &["milena_broker::coordinators", "milena_broker::peers"],
+        &["milena_broker::coordinators", "milena_peers::sender"],
     ),
     ("org.apache.kafka.coordinator.group.GroupMetadataManager", GROUPS),
     ("org.apache.kafka.raft.KafkaRaftClient", &["milena_raft", "milena_quorum"]),

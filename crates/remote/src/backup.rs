@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use futures_util::TryStreamExt;
 use milena_io::objects::{Body, ObjectStore};
+pub use milena_peers::producer_ids::PRODUCER_ID_STEP;
 use milena_protocol::Uuid;
 use milena_types::BrokerId;
 
@@ -17,10 +18,6 @@ use crate::document;
 
 /// The backups that a cluster keeps, in case the newest is damaged.
 const KEPT: usize = 5;
-
-/// A restore raises the next producer id to a multiple of this, which is above the ids that the old cluster allocated
-/// after its last backup. Brokers then discard the ids that they hold.
-pub const PRODUCER_ID_STEP: i64 = 1 << 32;
 
 /// Names one backup of a cluster. The greatest is the newest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

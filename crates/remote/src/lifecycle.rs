@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use futures_util::future::LocalBoxFuture;
 use milena_metadata::Image;
+use milena_peers::quorum::QuorumClient;
 use milena_protocol::ErrorCode;
 use milena_replica::replicas::Replicas;
 use milena_replica::settings::LiveConfig;
@@ -30,6 +31,12 @@ use crate::ownership::Ownership;
 pub trait Quorum: Send {
     /// The broker's metadata, once it has applied all records that were committed before this call.
     fn current_image(&self) -> LocalBoxFuture<'_, Result<Image, ErrorCode>>;
+}
+
+impl Quorum for QuorumClient {
+    fn current_image(&self) -> LocalBoxFuture<'_, Result<Image, ErrorCode>> {
+        Self::current_image(self)
+    }
 }
 
 /// The parts that copying and deletion work with.

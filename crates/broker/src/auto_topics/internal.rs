@@ -79,8 +79,9 @@ pub(super) fn topic(name: &str, broker: &BrokerConfig) -> Option<CreatableTopic<
 
 #[cfg(test)]
 mod tests {
+    use milena_peers::metadata_cache::MetadataCache;
+
     use super::*;
-    use crate::metadata_cache::MetadataCache;
 
     #[test]
     fn a_coordinators_topic_has_its_settings() {

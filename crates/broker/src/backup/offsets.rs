@@ -10,6 +10,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use milena_coordinator::partition_for;
 use milena_metadata::Image;
+use milena_peers::controller_channel::check;
+use milena_peers::metadata_cache::MetadataCache;
+use milena_peers::sender::BrokerLink;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -22,10 +25,6 @@ use milena_rpc::RpcError;
 use milena_runtime::Env;
 use milena_types::BrokerId;
 use tokio::time::timeout;
-
-use crate::controller_channel::check;
-use crate::metadata_cache::MetadataCache;
-use crate::peers::sender::BrokerLink;
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 const EARLIEST_TIMESTAMP: i64 = -2;

@@ -10,13 +10,13 @@ use milena_coordinator::DeletedTopic;
 use milena_coordinator::group::{GroupSettings, Groups, Metadata, Migration, Request, TopicInfo};
 use milena_coordinator::share::ShareKey;
 use milena_metadata::{ConfigResource, Image, Partition, Topic};
+use milena_peers::metadata_cache::Published;
 use milena_protocol::{ErrorCode, Uuid};
 use milena_records::Compression;
 use milena_types::BrokerId;
 
 use super::coordinator::{CommitTimeout, CoordinatorEngine, Perform};
 use super::{Coordinators, Persister, Shared, TopicChanges};
-use crate::metadata_cache::Published;
 
 impl CoordinatorEngine for Groups {
     const TOPIC: &'static str = "__consumer_offsets";

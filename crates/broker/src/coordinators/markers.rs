@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use milena_coordinator::group::Groups;
 use milena_coordinator::transaction::{Ended, Producer, Request, Transactions};
 use milena_log::TxnMarker;
+use milena_peers::sender::BrokerQueues;
 use milena_protocol::{ErrorCode, Str};
 use milena_records::{EndTransaction, TimestampType};
 use milena_replica::partition::{CommitListener, CommitTicket, Partition};
@@ -19,7 +20,6 @@ use milena_types::BrokerId;
 use super::coordinator::{Coordinator, CoordinatorEngine};
 use super::shard::Shard;
 use super::{Shared, marker_error};
-use crate::peers::sender::BrokerQueues;
 use peer::PeerMarkers;
 
 /// Writes the markers that end transactions.

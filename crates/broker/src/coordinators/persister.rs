@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 
 use milena_coordinator::partition_for;
 use milena_coordinator::share::{ShareKey, ShareStates, StateOperation, StateRequest, StateResult};
+use milena_peers::sender::BrokerQueues;
 use milena_protocol::ErrorCode;
 use milena_replica::millis::millis;
 use parking_lot::Mutex;
@@ -16,7 +17,6 @@ use tokio::task::JoinSet;
 
 use super::coordinator::CoordinatorEngine;
 use super::{Coordinator, CoordinatorResponse, GROUPS_TOPIC, Shared, share_states};
-use crate::peers::sender::BrokerQueues;
 
 /// For how long an operation is retried: half of a client's default request timeout.
 const RETRY_TIMEOUT_MS: i64 = 15_000;

@@ -6,14 +6,17 @@
 //! | `__transaction_state` | 1 (ids `b`, `d`, `f`); 2 and 1 (ids `a`, `c`) |
 //! | `__consumer_offsets` | 1 |
 
-mod peers;
-
 use std::sync::Arc;
 use std::time::Duration;
 
 use milena_coordinator::transaction::{End, Init, Producer, Reply, Request};
-use milena_io::{Clock, SimDisk};
+use milena_io::SimDisk;
 use milena_metadata::{Image, ImageBuilder, Provenance};
+use milena_peers::controller_channel::{ControllerChannel, ControllerTransport, TransportFuture};
+use milena_peers::metadata_cache::MetadataCache;
+use milena_peers::producer_ids::ProducerIds;
+pub(crate) use milena_peers::testing::ReceivedRequest;
+use milena_peers::testing::{PausedClock, Peers};
 use milena_protocol::messages::{FeatureLevelRecord, PartitionChangeRecord};
 use milena_protocol::{ErrorCode, MetadataRecord, Str};
 use milena_replica::partition::{Leadership, Partition, TopicIdentity, leadership};
@@ -27,29 +30,11 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Coordinators;
-use crate::controller_channel::{ControllerChannel, ControllerTransport, TransportFuture};
-use crate::metadata_cache::MetadataCache;
-use crate::producer_ids::ProducerIds;
-use peers::Peers;
-pub(crate) use peers::ReceivedRequest;
 
 /// The last bytes of the topic ids.
 pub(crate) const T: u8 = 1;
 pub(crate) const TRANSACTIONS: u8 = 2;
 pub(crate) const OFFSETS: u8 = 3;
-
-#[derive(Debug)]
-struct PausedClock(Instant);
-
-impl Clock for PausedClock {
-    fn now_ms(&self) -> i64 {
-        i64::try_from(self.monotonic().as_millis()).unwrap()
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.0.elapsed()
-    }
-}
 
 struct NoController;
 

@@ -8,11 +8,11 @@ use milena_api::Guarded;
 use milena_config::BrokerConfig;
 use milena_coordinator::partition_for;
 use milena_metadata::{Cluster, ConfigMap, ConfigResource, DelegationToken, Features, Image, SCHEMAS_TOPIC, Topic};
+use milena_peers::metadata_cache::{MetadataCache, NodeIdentity, Published};
 use milena_protocol::{EncodeError, ErrorCode, Uuid};
 use milena_types::BrokerId;
 
 use crate::coordinators::{GROUPS_TOPIC, SHARE_TOPIC, TRANSACTIONS_TOPIC};
-use crate::metadata_cache::{MetadataCache, NodeIdentity, Published};
 use crate::schema_lookup::SchemaLookup;
 
 /// The cluster's metadata and the broker's settings.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use milena_api::{ApiSpec, FromServices, Guarded};
+use milena_peers::metadata_cache::MetadataCache;
 use milena_remote::manager::RemoteLogManager;
 use milena_replica::maintenance::Maintenance;
 use milena_replica::replicas::Replicas;
@@ -15,7 +16,6 @@ use crate::forwarder::Forwarder;
 use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedReplicas};
 use crate::isr_changes::IsrChanges;
 use crate::log_progress::LogProgress;
-use crate::metadata_cache::MetadataCache;
 use crate::publisher::PublisherHandle;
 use crate::schema_lookup::SchemaLookup;
 use crate::share::ShareSessions;

@@ -6,7 +6,7 @@ use milena_protocol::{ErrorCode, Uuid};
 use milena_replica::storage::DirectoryAssignment;
 
 use super::LifecycleDriver;
-use super::requests::MAX_PARTITIONS;
+use super::requests::{self, MAX_PARTITIONS};
 
 /// The directories that the controller has not recorded yet, by topic id and partition.
 pub(super) type PendingAssignments = BTreeMap<(Uuid, i32), DirectoryAssignment>;
@@ -29,7 +29,7 @@ impl LifecycleDriver {
         self.finish_moves().await;
         let leaders: Vec<_> = self.recovered.lock().extract_if(.., |id, _| !self.awaits_remote_check(*id)).collect();
         for (number, chunk) in leaders.chunks(MAX_PARTITIONS).enumerate() {
-            if let Err(error) = self.channel.report_recovered(chunk).await {
+            if let Err(error) = requests::report_recovered(&self.channel, chunk).await {
                 let mut queued = self.recovered.lock();
                 for (key, partition) in leaders.into_iter().skip(number * MAX_PARTITIONS) {
                     queued.entry(key).or_insert(partition);
@@ -51,7 +51,7 @@ impl LifecycleDriver {
         if !self.metadata.image().features().metadata_version().supports_directories() {
             return Ok(());
         }
-        self.channel.assign_directories(replicas).await
+        requests::assign_directories(&self.channel, replicas).await
     }
 
     /// Has the controller record the directories of caught-up future replicas, and then has them promoted. The mover

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use milena_metadata::{LeaderRecoveryState, Partition, features};
+use milena_peers::controller_channel::{ControllerChannel, check};
 use milena_protocol::extended::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use milena_protocol::messages::{
     AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsRequest, AssignReplicasToDirsResponse,
@@ -16,7 +17,6 @@ use milena_replica::leaderless::LeaderlessLogs;
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 
 use super::state::{Heartbeat, HeartbeatReply};
-use crate::controller_channel::{ControllerChannel, check};
 use crate::listeners::Advertised;
 
 /// Limit on the partitions in one request, each of which may take a metadata record.
@@ -41,114 +41,117 @@ pub(crate) struct Registration {
     pub previous_epoch: Option<BrokerEpoch>,
 }
 
-impl ControllerChannel {
-    /// BrokerRegistration. The new broker epoch is used for all later requests.
-    pub(super) async fn register(&self, registration: &Registration, log_dirs: Vec<Uuid>) -> Result<(), ErrorCode> {
-        let advertised = registration.listeners.load_full();
-        let listeners = advertised.iter().map(|endpoint| broker_registration_request::Listener {
-            name: endpoint.name.as_str().into(),
-            host: endpoint.host.as_str().into(),
-            port: endpoint.port,
-            security_protocol: endpoint.security_protocol,
-        });
-        let features = features().iter().map(|feature| broker_registration_request::Feature {
-            name: feature.name.into(),
-            min_supported_version: feature.min,
-            max_supported_version: feature.max,
-        });
-        let request = |version| BrokerRegistrationRequest {
-            broker_id: self.broker_id.0,
-            cluster_id: registration.cluster_id.as_str().into(),
-            incarnation_id: registration.incarnation_id,
-            listeners: listeners.clone().collect(),
-            features: features
-                .clone()
-                .filter(|it| it.min_supported_version > 0 || version >= FIRST_LEVEL_0_VERSION)
-                .collect(),
-            rack: registration.rack.as_deref().map(Into::into),
-            is_migrating_zk_broker: false,
-            log_dirs: log_dirs.as_slice().into(),
-            previous_broker_epoch: BrokerEpoch::to_wire(registration.previous_epoch),
-        };
-        let response: BrokerRegistrationResponse = self.call_once(4, request).await?.decode()?;
-        check(response.error_code)?;
-        self.set_broker_epoch(BrokerEpoch(response.broker_epoch));
-        Ok(())
-    }
+/// BrokerRegistration. The new broker epoch is used for all later requests.
+pub(super) async fn register(
+    channel: &ControllerChannel,
+    registration: &Registration,
+    log_dirs: Vec<Uuid>,
+) -> Result<(), ErrorCode> {
+    let advertised = registration.listeners.load_full();
+    let listeners = advertised.iter().map(|endpoint| broker_registration_request::Listener {
+        name: endpoint.name.as_str().into(),
+        host: endpoint.host.as_str().into(),
+        port: endpoint.port,
+        security_protocol: endpoint.security_protocol,
+    });
+    let features = features().iter().map(|feature| broker_registration_request::Feature {
+        name: feature.name.into(),
+        min_supported_version: feature.min,
+        max_supported_version: feature.max,
+    });
+    let request = |version| BrokerRegistrationRequest {
+        broker_id: channel.broker_id.0,
+        cluster_id: registration.cluster_id.as_str().into(),
+        incarnation_id: registration.incarnation_id,
+        listeners: listeners.clone().collect(),
+        features: features
+            .clone()
+            .filter(|it| it.min_supported_version > 0 || version >= FIRST_LEVEL_0_VERSION)
+            .collect(),
+        rack: registration.rack.as_deref().map(Into::into),
+        is_migrating_zk_broker: false,
+        log_dirs: log_dirs.as_slice().into(),
+        previous_broker_epoch: BrokerEpoch::to_wire(registration.previous_epoch),
+    };
+    let response: BrokerRegistrationResponse = channel.call_once(4, request).await?.decode()?;
+    check(response.error_code)?;
+    channel.set_broker_epoch(BrokerEpoch(response.broker_epoch));
+    Ok(())
+}
 
-    /// BrokerHeartbeat. Once the broker is ready to lead, it carries the logs that wait for an election.
-    pub(super) async fn heartbeat(
-        &self,
-        heartbeat: Heartbeat,
-        leaderless: &LeaderlessLogs,
-    ) -> Result<HeartbeatReply, ErrorCode> {
-        let logs =
-            if heartbeat.want_fence || heartbeat.want_shut_down { Vec::new() } else { leaderless.next_reports() };
-        let request = |version| BrokerHeartbeatRequest {
-            broker_id: self.broker_id.0,
-            broker_epoch: BrokerEpoch::to_wire(self.broker_epoch()),
-            current_metadata_offset: Offset::to_wire(heartbeat.metadata_offset),
-            want_fence: heartbeat.want_fence || self.wants_fence.load(Ordering::Relaxed),
-            want_shut_down: heartbeat.want_shut_down,
-            offline_log_dirs: if version >= FIRST_OFFLINE_VERSION { &heartbeat.offline_dirs[..] } else { &[] }.into(),
-            cordoned_log_dirs: heartbeat
-                .cordoned_dirs
-                .as_deref()
-                .filter(|_| version >= FIRST_CORDONED_VERSION)
-                .map(Into::into),
-            logs: Some(logs.clone()),
-        };
-        let response = self.call_once(2, request).await?;
-        let BrokerHeartbeatResponse { error_code, is_caught_up, is_fenced, should_shut_down, elections, .. } =
-            response.decode()?;
-        check(error_code)?;
-        self.set_compares_logs(elections.is_some());
-        leaderless.set_elections(&elections.unwrap_or_default());
-        Ok(HeartbeatReply { is_caught_up, is_fenced, should_shut_down })
-    }
+/// BrokerHeartbeat. Once the broker is ready to lead, it carries the logs that wait for an election.
+pub(super) async fn heartbeat(
+    channel: &ControllerChannel,
+    heartbeat: Heartbeat,
+    leaderless: &LeaderlessLogs,
+) -> Result<HeartbeatReply, ErrorCode> {
+    let logs = if heartbeat.want_fence || heartbeat.want_shut_down { Vec::new() } else { leaderless.next_reports() };
+    let request = |version| BrokerHeartbeatRequest {
+        broker_id: channel.broker_id.0,
+        broker_epoch: BrokerEpoch::to_wire(channel.broker_epoch()),
+        current_metadata_offset: Offset::to_wire(heartbeat.metadata_offset),
+        want_fence: heartbeat.want_fence || channel.wants_fence.load(Ordering::Relaxed),
+        want_shut_down: heartbeat.want_shut_down,
+        offline_log_dirs: if version >= FIRST_OFFLINE_VERSION { &heartbeat.offline_dirs[..] } else { &[] }.into(),
+        cordoned_log_dirs: heartbeat
+            .cordoned_dirs
+            .as_deref()
+            .filter(|_| version >= FIRST_CORDONED_VERSION)
+            .map(Into::into),
+        logs: Some(logs.clone()),
+    };
+    let response = channel.call_once(2, request).await?;
+    let BrokerHeartbeatResponse { error_code, is_caught_up, is_fenced, should_shut_down, elections, .. } =
+        response.decode()?;
+    check(error_code)?;
+    channel.set_compares_logs(elections.is_some());
+    leaderless.set_elections(&elections.unwrap_or_default());
+    Ok(HeartbeatReply { is_caught_up, is_fenced, should_shut_down })
+}
 
-    /// AssignReplicasToDirs, for replicas as directory id, topic id and partition. The error of a single partition
-    /// means that it is no longer this broker's, and is ignored.
-    pub(crate) async fn assign_directories(&self, replicas: &[(Uuid, Uuid, i32)]) -> Result<(), ErrorCode> {
-        let mut directories: BTreeMap<Uuid, BTreeMap<Uuid, Vec<assign::PartitionData>>> = BTreeMap::new();
-        for &(directory, topic, partition_index) in replicas {
-            directories
-                .entry(directory)
-                .or_default()
-                .entry(topic)
-                .or_default()
-                .push(assign::PartitionData { partition_index });
-        }
-        let directories = directories.into_iter().map(|(id, topics)| assign::DirectoryData {
-            id,
-            topics: topics
-                .into_iter()
-                .map(|(topic_id, partitions)| assign::TopicData { topic_id, partitions })
-                .collect(),
-        });
-        let (broker_id, broker_epoch) = (self.broker_id.0, BrokerEpoch::to_wire(self.broker_epoch()));
-        let request = AssignReplicasToDirsRequest { broker_id, broker_epoch, directories: directories.collect() };
-        let response: AssignReplicasToDirsResponse = self.call_once(0, |_| request.clone()).await?.decode()?;
-        check(response.error_code)
+/// AssignReplicasToDirs, for replicas as directory id, topic id and partition. The error of a single partition
+/// means that it is no longer this broker's, and is ignored.
+pub(crate) async fn assign_directories(
+    channel: &ControllerChannel,
+    replicas: &[(Uuid, Uuid, i32)],
+) -> Result<(), ErrorCode> {
+    let mut directories: BTreeMap<Uuid, BTreeMap<Uuid, Vec<assign::PartitionData>>> = BTreeMap::new();
+    for &(directory, topic, partition_index) in replicas {
+        directories
+            .entry(directory)
+            .or_default()
+            .entry(topic)
+            .or_default()
+            .push(assign::PartitionData { partition_index });
     }
+    let directories = directories.into_iter().map(|(id, topics)| assign::DirectoryData {
+        id,
+        topics: topics.into_iter().map(|(topic_id, partitions)| assign::TopicData { topic_id, partitions }).collect(),
+    });
+    let (broker_id, broker_epoch) = (channel.broker_id.0, BrokerEpoch::to_wire(channel.broker_epoch()));
+    let request = AssignReplicasToDirsRequest { broker_id, broker_epoch, directories: directories.collect() };
+    let response: AssignReplicasToDirsResponse = channel.call_once(0, |_| request.clone()).await?.decode()?;
+    check(response.error_code)
+}
 
-    /// AlterPartition with an unchanged ISR, to report that uncleanly elected leaders have recovered. A partition that
-    /// has changed in the meantime is rejected, and queued again when that change is published.
-    pub(super) async fn report_recovered(&self, leaders: &[((Uuid, i32), Arc<Partition>)]) -> Result<(), ErrorCode> {
-        let topics = leaders.chunk_by(|((one, _), _), ((next, _), _)| one == next).map(|leaders| {
-            let partitions = leaders.iter().map(|((_, index), partition)| alter_partition_request::PartitionData {
-                partition_index: *index,
-                leader_epoch: partition.leader_epoch.0,
-                partition_epoch: partition.partition_epoch.0,
-                new_isr: BrokerId::list_to_wire(&partition.isr).into(),
-                leader_recovery_state: LeaderRecoveryState::Recovered.value(),
-                ..Default::default()
-            });
-            alter_partition_request::TopicData { topic_id: leaders[0].0.0, partitions: partitions.collect() }
+/// AlterPartition with an unchanged ISR, to report that uncleanly elected leaders have recovered. A partition that
+/// has changed in the meantime is rejected, and queued again when that change is published.
+pub(super) async fn report_recovered(
+    channel: &ControllerChannel,
+    leaders: &[((Uuid, i32), Arc<Partition>)],
+) -> Result<(), ErrorCode> {
+    let topics = leaders.chunk_by(|((one, _), _), ((next, _), _)| one == next).map(|leaders| {
+        let partitions = leaders.iter().map(|((_, index), partition)| alter_partition_request::PartitionData {
+            partition_index: *index,
+            leader_epoch: partition.leader_epoch.0,
+            partition_epoch: partition.partition_epoch.0,
+            new_isr: BrokerId::list_to_wire(&partition.isr).into(),
+            leader_recovery_state: LeaderRecoveryState::Recovered.value(),
+            ..Default::default()
         });
-        let (broker_id, broker_epoch) = (self.broker_id.0, BrokerEpoch::to_wire(self.broker_epoch()));
-        let response =
-            self.call(2, AlterPartitionRequest { broker_id, broker_epoch, topics: topics.collect() }).await?;
-        check(response.decode::<AlterPartitionResponse<'_>>()?.error_code)
-    }
+        alter_partition_request::TopicData { topic_id: leaders[0].0.0, partitions: partitions.collect() }
+    });
+    let (broker_id, broker_epoch) = (channel.broker_id.0, BrokerEpoch::to_wire(channel.broker_epoch()));
+    let response = channel.call(2, AlterPartitionRequest { broker_id, broker_epoch, topics: topics.collect() }).await?;
+    check(response.decode::<AlterPartitionResponse<'_>>()?.error_code)
 }

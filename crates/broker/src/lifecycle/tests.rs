@@ -1,6 +1,7 @@
 use std::path::Path;
 
 use milena_io::{SimClock, SimDisk};
+use milena_peers::controller_channel::{ControllerTransport, TransportFuture};
 use milena_protocol::messages::{
     AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationResponse,
     FeatureLevelRecord,
@@ -13,7 +14,6 @@ use milena_replica::testing::partitions::{NODE, led_by, settings};
 use milena_runtime::Env;
 
 use super::*;
-use crate::controller_channel::{ControllerTransport, TransportFuture};
 
 /// A controller that grants everything but directory assignments.
 struct FullDisk;

@@ -3,9 +3,8 @@
 
 use milena_metadata::{Image, Partition, PartitionSet};
 use milena_metrics::{Exposition, Labels};
+use milena_peers::metadata_cache::MetadataCache;
 use milena_types::BrokerId;
-
-use crate::metadata_cache::MetadataCache;
 
 type Value = fn(&Partition) -> i64;
 

@@ -2,18 +2,17 @@ use std::path::{Path, PathBuf};
 
 use milena_io::{Disk, Fault, FaultKind, SimClock, SimDisk, StepKind};
 use milena_log::Checkpoint;
+use milena_peers::controller_channel::{ControllerChannel, ControllerTransport, TransportFuture};
+use milena_peers::producer_ids::ProducerIds;
 use milena_protocol::MetadataRecord;
 use milena_protocol::messages::{PartitionChangeRecord, RemoveTopicRecord};
 use milena_records::BatchBuilder;
-
+use milena_replica::testing::image::{id, image, topic};
 use milena_replica::testing::partitions::{NODE, led_by};
 use milena_runtime::Env;
 use milena_types::{BrokerEpoch, Offset};
 
 use super::*;
-use crate::controller_channel::{ControllerChannel, ControllerTransport, TransportFuture};
-use crate::producer_ids::ProducerIds;
-use milena_replica::testing::image::{id, image, topic};
 
 const DIR: &str = "/data";
 

@@ -6,19 +6,18 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use milena_metadata::Topic;
+use milena_peers::controller_channel::check;
+use milena_peers::end_offsets::{OffsetSpec, PendingEndOffset};
+use milena_peers::metadata_cache::MetadataCache;
+use milena_peers::produce::PendingProduce;
+use milena_peers::producer_ids::ProducerIds;
+use milena_peers::sender::BrokerQueues;
 use milena_protocol::ErrorCode;
 use milena_records::{BatchBuilder, add_sequence};
 use milena_remote::catalog::{EndOffset, MetadataLog, TOPIC};
 use milena_runtime::Env;
 use milena_types::Offset;
 use parking_lot::Mutex;
-
-use crate::controller_channel::check;
-use crate::metadata_cache::MetadataCache;
-use crate::peers::end_offsets::{OffsetSpec, PendingEndOffset};
-use crate::peers::produce::PendingProduce;
-use crate::peers::sender::BrokerQueues;
-use crate::producer_ids::ProducerIds;
 
 pub(super) const PURPOSE: &str = "remote-metadata";
 /// How long an error must last to be reported. Those of an election or of a cluster's start end sooner.

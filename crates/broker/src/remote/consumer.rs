@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use milena_metadata::{Endpoint, Image};
+use milena_peers::controller_channel::check;
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use milena_protocol::messages::fetch_response::PartitionData;
 use milena_protocol::{ErrorCode, Uuid};
@@ -15,7 +16,6 @@ use milena_types::{BrokerId, LeaderEpoch};
 use tokio::time::{Instant, sleep_until};
 
 use super::client::{PURPOSE, TopicClient};
-use crate::controller_channel::check;
 
 /// The first version with topic ids.
 const FETCH_VERSION: i16 = 13;

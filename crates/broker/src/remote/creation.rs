@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use milena_config::{BrokerConfig, Overrides, TopicConfig};
 use milena_metadata::Image;
+use milena_peers::controller_channel::ControllerChannel;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use milena_remote::catalog::{CatalogError, TOPIC};
 use milena_remote::settings::MetadataSettings;
 
 use super::client::TopicClient;
-use crate::auto_topics::create_topic;
-use crate::controller_channel::ControllerChannel;
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
 
@@ -45,7 +44,7 @@ async fn create(client: &TopicClient, channel: &ControllerChannel, settings: &Me
             client.metadata.wait_until(has_enough_brokers).await;
         }
         let topic = topic(settings, &client.metadata.config());
-        if let Err(code) = create_topic(topic, channel).await {
+        if let Err(code) = channel.create_topic(topic).await {
             client.note_failure(None, &CatalogError::Unavailable(code));
         }
         tokio::time::sleep(RETRY_BACKOFF).await;

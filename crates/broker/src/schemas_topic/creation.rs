@@ -2,14 +2,13 @@
 
 use milena_config::{Overrides, TopicConfig};
 use milena_metadata::{ConfigResourceType, Image, SCHEMAS_TOPIC};
+use milena_peers::controller_channel::check;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use milena_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use milena_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 use super::SchemasTopic;
-use crate::auto_topics::create_topic;
-use crate::controller_channel::check;
 
 /// The default of Confluent's `kafkastore.topic.replication.factor`.
 const REPLICATION_FACTOR: i16 = 3;
@@ -67,7 +66,7 @@ impl SchemasTopic {
             assignments: Vec::new(),
             configs: configs.into(),
         };
-        create_topic(topic, &self.channel).await?;
+        self.channel.create_topic(topic).await?;
         if replication_factor < configured {
             tracing::warn!(replication_factor, "{SCHEMAS_TOPIC} has few replicas; add some when more brokers run");
         }

@@ -8,18 +8,17 @@ use futures_util::StreamExt;
 use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use milena_metadata::{SCHEMAS_TOPIC, Topic};
+use milena_peers::controller_channel::check;
+use milena_peers::end_offsets::OffsetSpec;
+use milena_peers::quorum::QuorumClient;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use milena_remote::catalog::EndOffset;
-use milena_remote::lifecycle::Quorum;
 use milena_replica::partition::Partition;
 use milena_rpc::RpcError;
 use milena_types::{BrokerId, LeaderEpoch, Offset};
 
 use super::{Leader, SchemasTopic};
-use crate::controller_channel::check;
-use crate::peers::end_offsets::OffsetSpec;
-use crate::peers::quorum::QuorumClient;
 
 const LIST_OFFSETS_VERSION: i16 = 7;
 /// How long the first followers have to confirm a leader epoch before the others are asked too.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use milena_io::FileExt;
 use milena_metadata::SCHEMAS_TOPIC;
+use milena_peers::controller_channel::check;
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use milena_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use milena_protocol::{ErrorCode, Records};
@@ -15,7 +16,6 @@ use milena_rpc::RpcError;
 use milena_types::{LeaderEpoch, Offset};
 
 use super::{Leader, SchemasTopic};
-use crate::controller_channel::check;
 use crate::purgatory::Waiting;
 
 /// The first version of both Fetch and Produce with topic ids.

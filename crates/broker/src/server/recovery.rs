@@ -6,6 +6,7 @@ use std::sync::Arc;
 use milena_config::BrokerConfig;
 use milena_log::LogError;
 use milena_metadata::{Image, Update};
+use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::ErrorCode;
 use milena_replica::partition::{TopicIdentity, leadership};
 use milena_replica::replicas::Replicas;
@@ -14,7 +15,6 @@ use milena_replica::storage::{AssignedReplica, OpenReport, Storage};
 use tokio::sync::mpsc;
 
 use crate::lifecycle::{BrokerState, LifecycleHandle};
-use crate::metadata_cache::MetadataCache;
 use crate::publisher::{dynamic_config, with_dynamic};
 
 /// Finds the replicas that have lost records, before the broker registers.

@@ -7,14 +7,14 @@ use milena_config::group_key::{self, GroupKey};
 use milena_config::{BrokerConfig, Overrides};
 use milena_coordinator::share::DeliveryRules;
 use milena_metadata::ConfigResource;
+use milena_peers::controller_channel::ControllerChannel;
+use milena_peers::metadata_cache::MetadataCache;
 use milena_remote::read::Reader;
 use milena_replica::partition::{Isolation, Partition};
 use milena_runtime::{Env, ThreadPool};
 use milena_types::Offset;
 
-use crate::controller_channel::ControllerChannel;
 use crate::coordinators::Coordinators;
-use crate::metadata_cache::MetadataCache;
 
 /// The level of `share.version` that has dead-letter queues.
 const DEAD_LETTER_VERSION: i16 = 2;

@@ -114,7 +114,7 @@ async fn create_topic(context: &ShareContext, name: &str) -> Result<(), ShareErr
         configs.map(|(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) }).into();
     let topic =
         CreatableTopic { name: name.into(), num_partitions: -1, replication_factor: -1, configs, ..Default::default() };
-    Ok(crate::auto_topics::create_topic(topic, &context.channel).await?)
+    Ok(context.channel.create_topic(topic).await?)
 }
 
 type RemoteBatch = Result<Option<FetchedSlice>, ReadError>;

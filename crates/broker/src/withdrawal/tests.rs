@@ -1,6 +1,7 @@
 use std::path::Path;
 
 use milena_io::{SimClock, SimDisk};
+use milena_peers::controller_channel::testing::Scripted;
 use milena_protocol::messages::{AssignReplicasToDirsResponse, PartitionChangeRecord};
 use milena_replica::testing::image::{broker, id, image, topic};
 use milena_replica::testing::partitions::{self, EPOCH, NODE};
@@ -8,7 +9,6 @@ use milena_runtime::Env;
 use milena_types::{BrokerEpoch, BrokerId};
 
 use super::*;
-use crate::controller_channel::testing::Scripted;
 
 /// Broker 1, which leads three partitions under Kafka's controller. The last has no other replica.
 struct Node {

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use milena_peers::sender::{BrokerLink, RequestEntry, by_topic};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use milena_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use milena_rpc::{RpcError, decode_response};
 
 use super::EndingTransaction;
-use crate::peers::sender::{BrokerLink, RequestEntry, by_topic};
 
 /// Every supported `metadata.version` allows version 1. Version 2 only adds the transaction version, with which the
 /// leader detects a late marker (KIP-1228), and is used with the brokers that have it.

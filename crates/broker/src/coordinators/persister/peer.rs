@@ -5,6 +5,7 @@ use std::mem::discriminant;
 
 use milena_coordinator::share::{ShareError, ShareState, StateBatch, StateOperation, StateResult};
 use milena_coordinator::{convert_state_batches, partition_for};
+use milena_peers::sender::{BrokerLink, RequestEntry};
 use milena_protocol::messages::{
     delete_share_group_state_request as delete, initialize_share_group_state_request as initialize,
     read_share_group_state_request as read, read_share_group_state_summary_request as summary,
@@ -14,7 +15,6 @@ use milena_protocol::{ErrorCode, Uuid};
 use milena_rpc::RpcError;
 
 use super::PendingOperation;
-use crate::peers::sender::{BrokerLink, RequestEntry};
 
 /// The connections to one broker. A request has one group and waits for a commit, so groups are spread over several.
 const LANES: i32 = 16;

@@ -5,20 +5,20 @@ use std::time::Duration;
 use milena_coordinator::DeletedTopic;
 use milena_coordinator::group::{Groups, Join, Reply, Request};
 use milena_io::{Fault, FaultKind, SimClock, SimDisk, StepKind};
+use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::Uuid;
 use milena_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use milena_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use milena_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use milena_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use milena_protocol::messages::{JoinGroupRequest, JoinGroupResponse, OffsetCommitRequest, SyncGroupRequest};
+use milena_replica::testing::image::{id, image, topic};
+use milena_replica::testing::partitions::{EPOCH, led_by, settings, topic_on};
 use milena_runtime::Env;
+use milena_types::Offset;
 
 use super::{Arc, CoordinatorEngine, CoordinatorResponse, ErrorCode, Perform, Shard, Shared};
 use crate::coordinators::load::load;
-use crate::metadata_cache::MetadataCache;
-use milena_replica::testing::image::{id, image, topic};
-use milena_replica::testing::partitions::{EPOCH, led_by, settings, topic_on};
-use milena_types::Offset;
 
 /// An engine on a simulated disk and clock, in a cluster whose topic `t` has the id 1.
 struct World<E: CoordinatorEngine> {

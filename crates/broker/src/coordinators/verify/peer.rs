@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_coordinator::transaction::{Producer, Reply};
+use milena_peers::sender::{BrokerLink, RequestEntry, by_topic};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -10,8 +11,6 @@ use milena_protocol::messages::add_partitions_to_txn_request::{
 use milena_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 use milena_rpc::{RpcError, decode_response};
 use tokio::sync::oneshot;
-
-use crate::peers::sender::{BrokerLink, RequestEntry, by_topic};
 
 const MAX_VERSION: i16 = 5;
 

@@ -1,4 +1,5 @@
 use milena_log::VerificationStart;
+use milena_peers::sender::MAX_QUEUED;
 use milena_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
@@ -9,7 +10,6 @@ use milena_replica::testing::partitions::settings;
 use super::TransactionSupportedOperation::{Abortable, Implicit, Plain};
 use super::*;
 use crate::coordinators::testing::{ReceivedRequest, T, TRANSACTIONS, TestCluster, elect, of_t, producer, set_isr};
-use crate::peers::sender::MAX_QUEUED;
 
 const NONE: ErrorCode = ErrorCode::NONE;
 const CONCURRENT: ErrorCode = ErrorCode::CONCURRENT_TRANSACTIONS;

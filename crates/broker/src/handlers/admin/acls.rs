@@ -9,6 +9,7 @@ use milena_api::{
 use milena_config::BrokerConfig;
 use milena_metadata::Image;
 use milena_net::Outgoing;
+use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource, DescribeAclsResponse};
 use milena_protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest,
@@ -18,7 +19,6 @@ use milena_protocol::{ApiKey, ErrorCode};
 use super::forwarded::relay;
 use crate::forwarder::{Forwarder, RequestKind};
 use crate::handlers::services::Readers;
-use crate::metadata_cache::MetadataCache;
 
 /// Runs off the reactor, because it scans all ACLs.
 pub(in crate::handlers) const DESCRIBE: Api<(Arc<MetadataCache>, Readers)> = Api::new(

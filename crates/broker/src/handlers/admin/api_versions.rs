@@ -4,22 +4,22 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use milena_api::{Access, ListenerKind};
+use milena_api::{Api, ApiSpec, Handler};
+use milena_api::{Call, RequestError};
 use milena_metadata::{Image, KRAFT_VERSION, features};
 use milena_net::Outgoing;
+use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::messages::ApiVersionsRequest;
 use milena_protocol::messages::api_versions_response::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 use milena_protocol::{ApiKey, ErrorCode, Message, Writer};
-
-use crate::forwarder::Forwarder;
-use crate::metadata_cache::MetadataCache;
-use crate::telemetry::is_exported;
-use milena_api::{Access, ListenerKind};
-use milena_api::{Api, ApiSpec, Handler};
-use milena_api::{Call, RequestError};
 use milena_rpc::NodeApiVersions;
 use milena_types::{BrokerId, Offset};
+
+use crate::forwarder::Forwarder;
+use crate::telemetry::is_exported;
 
 type State = (Arc<MetadataCache>, Arc<Forwarder>, Arc<[ApiSpec]>);
 

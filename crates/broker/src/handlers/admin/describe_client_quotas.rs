@@ -5,13 +5,12 @@ use std::sync::Arc;
 use milena_api::{Access, Api, Call, Handler, ListenerKind, Operation, RequestError};
 use milena_metadata::{ApiError, QuotaEntity};
 use milena_net::Outgoing;
+use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::messages::describe_client_quotas_request::{ComponentData, DescribeClientQuotasRequest};
 use milena_protocol::messages::describe_client_quotas_response::{
     DescribeClientQuotasResponse, EntityData, EntryData, ValueData,
 };
 use milena_protocol::{ApiKey, ErrorCode};
-
-use crate::metadata_cache::MetadataCache;
 
 /// Returns the quotas of the entities that match a filter.
 pub(in crate::handlers) const API: Api<Arc<MetadataCache>> = Api::new(

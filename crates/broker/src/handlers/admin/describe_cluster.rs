@@ -2,18 +2,18 @@
 
 use std::borrow::Cow;
 
-use milena_net::Outgoing;
-use milena_protocol::messages::DescribeClusterRequest;
-use milena_protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
-use milena_protocol::{ApiKey, ErrorCode};
-
-use crate::cluster_view::ClusterView;
-use crate::guarded::{GuardedImage, GuardedMetadata};
-use crate::metadata_cache::NodeIdentity;
 use milena_api::ListenerKind;
 use milena_api::{Api, Handler};
 use milena_api::{Call, RequestError};
+use milena_net::Outgoing;
+use milena_peers::metadata_cache::NodeIdentity;
+use milena_protocol::messages::DescribeClusterRequest;
+use milena_protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
+use milena_protocol::{ApiKey, ErrorCode};
 use milena_types::BrokerId;
+
+use crate::cluster_view::ClusterView;
+use crate::guarded::{GuardedImage, GuardedMetadata};
 
 /// Returns the cluster id, the controller id and the brokers.
 pub(in crate::handlers) const API: Api<GuardedMetadata> =
@@ -71,8 +71,9 @@ fn rejected(error: ErrorCode, message: String) -> DescribeClusterResponse<'stati
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use milena_replica::testing::image::{LISTENER, broker, image};
+
+    use super::*;
 
     fn send(endpoint_type: i8, include_fenced_brokers: bool) -> (i16, i32, Vec<(i32, bool)>) {
         let image = image([broker(1, false), broker(2, true)]);

@@ -6,13 +6,12 @@ use std::sync::Arc;
 use milena_api::{Access, Api, Call, Handler, ListenerKind, Operation, RequestError, ResponseBudget};
 use milena_metadata::{ApiError, Image};
 use milena_net::Outgoing;
+use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
 use milena_protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
 use milena_protocol::{ApiKey, ErrorCode};
-
-use crate::metadata_cache::MetadataCache;
 
 /// Returns the mechanisms and iteration counts of users, and never their keys.
 pub(in crate::handlers) const API: Api<Arc<MetadataCache>> = Api::new(

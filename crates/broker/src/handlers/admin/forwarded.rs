@@ -95,13 +95,13 @@ pub(super) fn relay<'r, M: Message<'r>>(call: &Call<'_>, body: &'r [u8]) -> Resu
 #[cfg(test)]
 mod tests {
     use milena_metadata::Image;
+    use milena_peers::metadata_cache::MetadataCache;
     use milena_protocol::messages::TopicRecord;
     use milena_protocol::messages::create_topics_response::CreatableTopicResult;
+    use milena_protocol::{Uuid, Writer};
     use tokio::time::{Instant, sleep};
 
     use super::*;
-    use crate::metadata_cache::MetadataCache;
-    use milena_protocol::{Uuid, Writer};
 
     #[tokio::test(start_paused = true)]
     async fn a_response_waits_a_limited_time_for_the_created_topic() {

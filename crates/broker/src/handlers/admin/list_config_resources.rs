@@ -3,16 +3,15 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use milena_metadata::{ConfigResourceType, Image};
-use milena_net::Outgoing;
-use milena_protocol::messages::ListConfigResourcesRequest;
-use milena_protocol::messages::list_config_resources_response::{ConfigResource, ListConfigResourcesResponse};
-use milena_protocol::{ApiKey, ErrorCode};
-
-use crate::metadata_cache::MetadataCache;
 use milena_api::{Access, ListenerKind, Operation};
 use milena_api::{Api, Handler};
 use milena_api::{Call, RequestError};
+use milena_metadata::{ConfigResourceType, Image};
+use milena_net::Outgoing;
+use milena_peers::metadata_cache::MetadataCache;
+use milena_protocol::messages::ListConfigResourcesRequest;
+use milena_protocol::messages::list_config_resources_response::{ConfigResource, ListConfigResourcesResponse};
+use milena_protocol::{ApiKey, ErrorCode};
 
 /// Lists the resources that have configs.
 pub(in crate::handlers) const API: Api<Arc<MetadataCache>> = Api::new(
@@ -72,9 +71,9 @@ fn names(image: &Image, kind: ConfigResourceType) -> Vec<Cow<'_, str>> {
 #[cfg(test)]
 mod tests {
     use milena_protocol::messages::ConfigRecord;
+    use milena_replica::testing::image::{broker, image, topic};
 
     use super::*;
-    use milena_replica::testing::image::{broker, image, topic};
 
     /// Error and resources as `type:name`.
     fn send(requested: &[i8], version: i16) -> (i16, String) {

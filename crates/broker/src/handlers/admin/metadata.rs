@@ -10,23 +10,23 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use milena_acl::{Authorized, Caller, Operation, ResourceType, kind};
+use milena_api::ListenerKind;
+use milena_api::{Api, Handler};
+use milena_api::{Call, RequestError};
 use milena_metadata::{Partition, Topic};
 use milena_metadata::{is_internal, validate_topic_name};
 use milena_net::Outgoing;
+use milena_peers::metadata_cache::NodeIdentity;
 use milena_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use milena_protocol::messages::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use milena_protocol::{ApiKey, EncodeError, ErrorCode, Structs, Uuid};
+use milena_types::BrokerId;
 
 use crate::auto_topics::AutoTopics;
 use crate::cluster_view::ClusterView;
 use crate::guarded::{GuardedImage, GuardedMetadata};
-use crate::metadata_cache::NodeIdentity;
-use milena_api::ListenerKind;
-use milena_api::{Api, Handler};
-use milena_api::{Call, RequestError};
-use milena_types::BrokerId;
 
 type State = (GuardedMetadata, Arc<AutoTopics>);
 

@@ -7,6 +7,7 @@ use milena_api::Session;
 use milena_config::effect::RACK_AWARE_SELECTOR;
 use milena_io::{SimClock, SimDisk};
 use milena_isr::Leadership;
+use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use milena_protocol::messages::fetch_response::FetchResponse;
 use milena_protocol::{ErrorCode, Message, MetadataRecord, Reader, Request, Writer};
@@ -18,7 +19,6 @@ use milena_runtime::Env;
 use milena_types::{BrokerId, Offset};
 
 use super::*;
-use crate::metadata_cache::MetadataCache;
 
 const VERSION: i16 = 17;
 /// The epoch of every broker in the image.

@@ -1,6 +1,7 @@
 //! Produce to a partition that has followers.
 
 use milena_acl::Caller;
+use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use milena_protocol::messages::produce_response::ProduceResponse;
 use milena_protocol::{ErrorCode, Message, Reader, Records, Request, Writer};
@@ -12,7 +13,6 @@ use milena_replica::testing::partitions::{EPOCH, follower_fetch, led_by, setting
 use milena_types::{BrokerId, Offset};
 
 use super::*;
-use crate::metadata_cache::MetadataCache;
 
 const VERSION: i16 = 10;
 

@@ -1,8 +1,8 @@
+use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::messages::ConfigRecord;
 use milena_replica::testing::image::image;
 
 use super::*;
-use crate::metadata_cache::MetadataCache;
 
 /// Edits as `(key, operation, value)`.
 type Edits<'e> = &'e [(&'e str, i8, Option<&'e str>)];

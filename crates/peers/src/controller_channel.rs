@@ -1,8 +1,8 @@
 //! The broker's only way to the controller. It carries encoded Kafka requests, so a node that is also the controller runs
 //! the same code as one that is not.
 
-#[cfg(test)]
-pub(crate) mod testing;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -10,9 +10,13 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use milena_api::{Call, Principal};
 use milena_audit::{Actor, AuditedRequest, is_audited};
-use milena_protocol::messages::{DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse, RequestHeader};
+use milena_protocol::messages::create_topics_request::CreatableTopic;
+use milena_protocol::messages::{
+    CreateTopicsRequest, CreateTopicsResponse, DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse, RequestHeader,
+};
 use milena_protocol::{
     ApiKey, EncodeError, ErrorCode, Message, Reader, Request, Writer, framing, request_header_version,
 };
@@ -23,6 +27,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// How long a request is retried while there is no active controller, as in Kafka.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+/// The last version whose response does not list every topic's configs.
+const CREATE_TOPICS_VERSION: i16 = 4;
+/// The timeout in the CreateTopics requests that a broker builds.
+pub const CREATE_TIMEOUT_MS: i32 = 30_000;
 
 /// The response frame to a request, or the reason why there is none.
 pub type TransportFuture<'t> = Pin<Box<dyn Future<Output = Result<Vec<u8>, ErrorCode>> + 't>>;
@@ -43,7 +51,7 @@ pub trait ControllerTransport: Send + Sync {
 }
 
 /// Sends this broker's requests to the controller.
-pub(crate) struct ControllerChannel {
+pub struct ControllerChannel {
     transport: Arc<dyn ControllerTransport>,
     /// This broker's id.
     pub broker_id: BrokerId,
@@ -57,7 +65,7 @@ pub(crate) struct ControllerChannel {
 }
 
 /// An encoded response of the controller.
-pub(crate) struct Response {
+pub struct Response {
     bytes: Vec<u8>,
     key: ApiKey,
     version: i16,
@@ -65,7 +73,7 @@ pub(crate) struct Response {
 
 impl Response {
     /// The header and the body.
-    pub(crate) fn frame(&self) -> &[u8] {
+    pub fn frame(&self) -> &[u8] {
         &self.bytes
     }
 
@@ -73,19 +81,21 @@ impl Response {
     ///
     /// # Errors
     /// CORRUPT_MESSAGE.
-    pub(crate) fn decode<'r, M: Message<'r>>(&'r self) -> Result<M, ErrorCode> {
+    pub fn decode<'r, M: Message<'r>>(&'r self) -> Result<M, ErrorCode> {
         let body = framing::decode_response_header(self.frame(), self.key, self.version).map(|(_, body)| body);
         body.and_then(|mut body: Reader<'r>| M::decode(&mut body, self.version)).map_err(|_| ErrorCode::CORRUPT_MESSAGE)
     }
 }
 
 /// Turns the top-level error code of a response into a result.
-pub(crate) fn check(error_code: i16) -> Result<(), ErrorCode> {
+#[inline]
+pub fn check(error_code: i16) -> Result<(), ErrorCode> {
     if error_code == ErrorCode::NONE.0 { Ok(()) } else { Err(ErrorCode(error_code)) }
 }
 
 impl ControllerChannel {
-    pub(crate) fn new(transport: Arc<dyn ControllerTransport>, broker_id: BrokerId) -> Arc<Self> {
+    /// The channel of a broker that is not registered yet.
+    pub fn new(transport: Arc<dyn ControllerTransport>, broker_id: BrokerId) -> Arc<Self> {
         Arc::new(Self {
             transport,
             broker_id,
@@ -98,38 +108,40 @@ impl ControllerChannel {
     }
 
     /// Whether the controller of the last heartbeat compares logs. Only such a one holds an election when a LOST replica returns.
-    pub(crate) fn compares_logs(&self) -> bool {
+    pub fn compares_logs(&self) -> bool {
         self.compares_logs.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_compares_logs(&self, compares_logs: bool) {
+    /// Records that from a heartbeat.
+    pub fn set_compares_logs(&self, compares_logs: bool) {
         self.compares_logs.store(compares_logs, Ordering::Relaxed);
     }
 
     /// The epoch of this broker's registration, once it has one.
-    pub(crate) fn broker_epoch(&self) -> Option<BrokerEpoch> {
+    pub fn broker_epoch(&self) -> Option<BrokerEpoch> {
         BrokerEpoch::from_wire(self.broker_epoch.load(Ordering::Acquire))
     }
 
-    pub(crate) fn set_broker_epoch(&self, epoch: BrokerEpoch) {
+    /// Records a registration.
+    pub fn set_broker_epoch(&self, epoch: BrokerEpoch) {
         self.broker_epoch.store(epoch.0, Ordering::Release);
     }
 
     /// See [`ControllerTransport::api_versions`].
-    pub(crate) fn api_versions(&self) -> Option<Arc<NodeApiVersions>> {
+    pub fn api_versions(&self) -> Option<Arc<NodeApiVersions>> {
         self.transport.api_versions()
     }
 
     /// Whether the controller that has last responded is on another node.
-    pub(crate) fn is_remote(&self) -> bool {
+    pub fn is_remote(&self) -> bool {
         self.api_versions().is_some()
     }
 
     /// Sends a request of the broker's own, in the highest version up to `max_version` that the controller supports.
     ///
     /// # Errors
-    /// REQUEST_TIMED_OUT if no active controller responds within [`RETRY_TIMEOUT`], and those of the transport.
-    pub(crate) async fn call<'r, M>(&self, max_version: i16, request: M) -> Result<Response, ErrorCode>
+    /// REQUEST_TIMED_OUT if no active controller responds within 60 s, and those of the transport.
+    pub async fn call<'r, M>(&self, max_version: i16, request: M) -> Result<Response, ErrorCode>
     where
         M: Message<'r> + Request,
     {
@@ -160,22 +172,41 @@ impl ControllerChannel {
     ///
     /// # Errors
     /// Those of the transport.
-    pub(crate) async fn call_once<'r, M>(
-        &self,
-        max_version: i16,
-        request: impl Fn(i16) -> M,
-    ) -> Result<Response, ErrorCode>
+    pub async fn call_once<'r, M>(&self, max_version: i16, request: impl Fn(i16) -> M) -> Result<Response, ErrorCode>
     where
         M: Message<'r> + Request,
     {
         self.exchange(M::KEY, max_version, |frame, version| request(version).encode(frame, version)).await
     }
 
+    /// Creates topics with the broker's own rights.
+    pub fn create_topics<'a>(
+        &'a self,
+        request: CreateTopicsRequest<'a>,
+    ) -> LocalBoxFuture<'a, Result<Response, ErrorCode>> {
+        Box::pin(self.call(CREATE_TOPICS_VERSION, request))
+    }
+
+    /// Creates a topic with the broker's own rights. An existing one is no error.
+    pub async fn create_topic(&self, topic: CreatableTopic<'_>) -> Result<(), ErrorCode> {
+        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: CREATE_TIMEOUT_MS, validate_only: false };
+        let response = self.create_topics(request).await?;
+        let code = response.decode().ok().and_then(|it: CreateTopicsResponse<'_>| Some(it.topics.first()?.error_code));
+        match code.map_or(ErrorCode::UNKNOWN_SERVER_ERROR, ErrorCode) {
+            ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS => Ok(()),
+            code => Err(code),
+        }
+    }
+
     /// Sends a client's request in an Envelope (KIP-590), with the client's principal and address.
     ///
     /// # Errors
     /// Those of [`call`](Self::call), or the Envelope's error code.
-    pub(crate) async fn forward(&self, call: &Call<'_>) -> Result<Response, ErrorCode> {
+    pub fn forward<'a>(&'a self, call: &'a Call<'_>) -> LocalBoxFuture<'a, Result<Response, ErrorCode>> {
+        Box::pin(self.send_envelope(call))
+    }
+
+    async fn send_envelope(&self, call: &Call<'_>) -> Result<Response, ErrorCode> {
         let (key, version) = (call.header.key, call.header.version);
         let header = header(key, version, call.header.correlation_id, call.header.client_id.as_deref())?.into_bytes();
         let address = match call.session.peer.remote.ip() {

@@ -18,18 +18,18 @@ const CONSUMER_REPLICA_ID: i32 = -1;
 
 /// An end of a log, with its timestamp in ListOffsets.
 #[derive(Clone, Copy)]
-pub(crate) enum OffsetSpec {
+pub enum OffsetSpec {
     Earliest = -2,
     Latest = -1,
 }
 
-pub(crate) struct EndOffsets {
-    pub(crate) local: BrokerId,
-    pub(crate) replicas: Arc<Replicas>,
-    pub(crate) queues: BrokerQueues<PendingEndOffset>,
+pub struct EndOffsets {
+    pub local: BrokerId,
+    pub replicas: Arc<Replicas>,
+    pub queues: BrokerQueues<PendingEndOffset>,
 }
 
-pub(crate) struct PendingEndOffset {
+pub struct PendingEndOffset {
     topic: Arc<Topic>,
     index: i32,
     spec: OffsetSpec,
@@ -39,7 +39,7 @@ pub(crate) struct PendingEndOffset {
 
 impl EndOffsets {
     /// Starts to get a partition's high watermark from its leader.
-    pub(crate) fn get(&self, topic: &Arc<Topic>, index: i32) -> oneshot::Receiver<Result<i64, ErrorCode>> {
+    pub fn get(&self, topic: &Arc<Topic>, index: i32) -> oneshot::Receiver<Result<i64, ErrorCode>> {
         let (response, receiver) = oneshot::channel();
         let pending = PendingEndOffset {
             topic: Arc::clone(topic),
@@ -63,7 +63,7 @@ impl EndOffsets {
 
 impl BrokerQueues<PendingEndOffset> {
     /// Gets an offset from the leader that `topic` names, and returns it with that leader's epoch.
-    pub(crate) async fn list(
+    pub async fn list(
         &self,
         topic: Arc<Topic>,
         index: i32,

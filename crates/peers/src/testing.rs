@@ -1,5 +1,8 @@
 //! Other brokers, played by the test over in-memory streams. Broker 3 has the API versions of Kafka 3.9.
 
+use std::time::Duration;
+
+use milena_io::Clock;
 use milena_protocol::framing::{decode_request_header, encode_response};
 use milena_protocol::messages::ApiVersionsResponse;
 use milena_protocol::messages::api_versions_response::ApiVersion;
@@ -7,30 +10,48 @@ use milena_protocol::{ApiKey, Message, Writer};
 use milena_rpc::{Connecting, Connector, plain_transport};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+/// The time of tokio's paused clock since this instant.
+#[derive(Debug)]
+pub struct PausedClock(pub Instant);
+
+impl Clock for PausedClock {
+    fn now_ms(&self) -> i64 {
+        i64::try_from(self.monotonic().as_millis()).unwrap()
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.0.elapsed()
+    }
+}
 
 /// Passes the requests for the brokers 2 and 3 to the test.
 #[derive(Debug)]
-pub(super) struct Peers(pub(super) [mpsc::UnboundedSender<ReceivedRequest>; 2]);
+pub struct Peers(pub [mpsc::UnboundedSender<ReceivedRequest>; 2]);
 
 /// A request to another broker. Dropping it closes the connection.
 #[derive(Debug)]
-pub(crate) struct ReceivedRequest {
+pub struct ReceivedRequest {
     frame: Vec<u8>,
     response: oneshot::Sender<Vec<u8>>,
 }
 
 impl ReceivedRequest {
-    pub(crate) fn version(&self) -> i16 {
+    /// Its API version.
+    pub fn version(&self) -> i16 {
         decode_request_header(&self.frame).unwrap().0.request_api_version
     }
 
-    pub(crate) fn decode<'r, M: Message<'r>>(&'r self) -> M {
+    /// Its body.
+    pub fn decode<'r, M: Message<'r>>(&'r self) -> M {
         let (header, mut body) = decode_request_header(&self.frame).unwrap();
         assert_eq!(Some(header.request_api_key), M::API_KEY);
         M::decode(&mut body, header.request_api_version).unwrap()
     }
 
-    pub(crate) fn respond<'r>(self, response: &impl Message<'r>) {
+    /// Sends the response.
+    pub fn respond<'r>(self, response: &impl Message<'r>) {
         self.response.send(encode(&self.frame, response)).unwrap();
     }
 }

@@ -5,15 +5,18 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
-use milena_remote::backup::PRODUCER_ID_STEP;
 use milena_types::BrokerEpoch;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::controller_channel::{ControllerChannel, check};
 
+/// A restore raises the next producer id to a multiple of this, which is above the ids that the old cluster allocated
+/// after its last backup. Brokers then discard the ids that they hold.
+pub const PRODUCER_ID_STEP: i64 = 1 << 32;
 /// The next block is fetched when this many ids are left: a tenth of a block, as in Kafka.
 const PREFETCH_AT: i64 = 100;
 /// How long a caller waits for a block. It is below a client's default request timeout.
@@ -21,7 +24,7 @@ const MAX_WAIT: Duration = Duration::from_secs(20);
 
 /// The ids this broker may give out. Clones share them.
 #[derive(Clone)]
-pub(crate) struct ProducerIds(Arc<Shared>);
+pub struct ProducerIds(Arc<Shared>);
 
 struct Shared {
     channel: Arc<ControllerChannel>,
@@ -45,7 +48,8 @@ impl Blocks {
 }
 
 impl ProducerIds {
-    pub(crate) fn new(channel: Arc<ControllerChannel>) -> Self {
+    /// Starts without a block.
+    pub fn new(channel: Arc<ControllerChannel>) -> Self {
         let (blocks, allocating, running_out) = Default::default();
         Self(Arc::new(Shared { channel, blocks, allocating, running_out }))
     }
@@ -54,21 +58,21 @@ impl ProducerIds {
     ///
     /// # Errors
     /// COORDINATOR_LOAD_IN_PROGRESS, which clients retry, when a new block can't be allocated.
-    pub(crate) async fn next(&self) -> Result<i64, ErrorCode> {
+    pub async fn next(&self) -> Result<i64, ErrorCode> {
         if let Some(id) = self.take() {
             return Ok(id);
         }
-        _ = tokio::time::timeout(MAX_WAIT, self.refill()).await;
+        _ = tokio::time::timeout(MAX_WAIT, self.boxed_refill()).await;
         self.take().ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
     }
 
     /// Like [`next`](Self::next), but fails instead of waiting for a block.
-    pub(crate) fn try_next(&self) -> Result<i64, ErrorCode> {
+    pub fn try_next(&self) -> Result<i64, ErrorCode> {
         self.take().ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS).inspect_err(|_| self.0.running_out.notify_one())
     }
 
     /// Discards the blocks from before a restore, whose ids may be in the restored logs.
-    pub(crate) fn discard_outdated(&self, first_unallocated: i64) {
+    pub fn discard_outdated(&self, first_unallocated: i64) {
         let Blocks { current, next } = &mut *self.0.blocks.lock();
         for block in [current, next] {
             if block.end / PRODUCER_ID_STEP < first_unallocated / PRODUCER_ID_STEP {
@@ -78,7 +82,7 @@ impl ProducerIds {
     }
 
     /// Fetches blocks ahead of their use, for ever.
-    pub(crate) async fn prefetch(&self) {
+    pub async fn prefetch(&self) {
         loop {
             self.0.running_out.notified().await;
             self.refill().await;
@@ -95,6 +99,10 @@ impl ProducerIds {
             self.0.running_out.notify_one();
         }
         Some(id)
+    }
+
+    fn boxed_refill(&self) -> LocalBoxFuture<'_, ()> {
+        Box::pin(self.refill())
     }
 
     /// Requests the next block, unless another caller has done so. After a failure the next id causes another attempt.

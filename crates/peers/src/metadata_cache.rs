@@ -11,10 +11,10 @@ use milena_replica::settings::LiveConfig;
 use milena_types::BrokerId;
 use tokio::sync::Notify;
 
-pub(crate) use published::Published;
+pub use published::Published;
 
 /// Identity of this node.
-pub(crate) struct NodeIdentity {
+pub struct NodeIdentity {
     /// `node.id`.
     pub id: BrokerId,
     /// The cluster's id.
@@ -22,7 +22,7 @@ pub(crate) struct NodeIdentity {
 }
 
 /// State that changes while requests run. Each request loads one snapshot.
-pub(crate) struct MetadataCache {
+pub struct MetadataCache {
     /// This node.
     pub node: NodeIdentity,
     image: ArcSwap<Published>,
@@ -33,34 +33,38 @@ pub(crate) struct MetadataCache {
 }
 
 impl MetadataCache {
-    pub(crate) fn new(node: NodeIdentity, image: Published, config: BrokerConfig) -> Arc<Self> {
+    /// A cache with its first image and the static settings.
+    pub fn new(node: NodeIdentity, image: Published, config: BrokerConfig) -> Arc<Self> {
         let image = ArcSwap::from_pointee(image);
         let config = Arc::new(ArcSwap::from_pointee(config));
         Arc::new(Self { node, image, config, published: Notify::new(), waiters: Notify::new() })
     }
 
     /// The cluster's metadata.
-    pub(crate) fn image(&self) -> Guard<Arc<Published>> {
+    #[inline]
+    pub fn image(&self) -> Guard<Arc<Published>> {
         self.image.load()
     }
 
     /// The broker's settings, dynamic ones included.
-    pub(crate) fn config(&self) -> Guard<Arc<BrokerConfig>> {
+    #[inline]
+    pub fn config(&self) -> Guard<Arc<BrokerConfig>> {
         self.config.load()
     }
 
     /// The cell that holds the settings.
-    pub(crate) fn live_config(&self) -> &LiveConfig {
+    #[inline]
+    pub fn live_config(&self) -> &LiveConfig {
         &self.config
     }
 
     /// The address at which brokers reach the broker `id`; `None` if it is not registered with the inter-broker listener.
-    pub(crate) fn inter_broker_endpoint(&self, id: BrokerId) -> Option<Endpoint> {
+    pub fn inter_broker_endpoint(&self, id: BrokerId) -> Option<Endpoint> {
         self.image().cluster().broker(id)?.listener(self.config().inter_broker_listener_name()).cloned()
     }
 
     /// Makes a newer image visible.
-    pub(crate) fn publish(&self, image: Image, kraft_version: i16) {
+    pub fn publish(&self, image: Image, kraft_version: i16) {
         let (before, after) = (self.image().provenance(), image.provenance());
         assert!(
             before.last_contained_offset <= after.last_contained_offset,
@@ -72,7 +76,7 @@ impl MetadataCache {
     }
 
     /// Returns once the visible image meets a condition.
-    pub(crate) async fn wait_until(&self, condition: impl Fn(&Image) -> bool) {
+    pub async fn wait_until(&self, condition: impl Fn(&Image) -> bool) {
         loop {
             let next = self.waiters.notified();
             if condition(&self.image()) {
@@ -83,13 +87,13 @@ impl MetadataCache {
     }
 
     /// Returns when there is a new image. For one caller.
-    pub(crate) async fn published(&self) {
+    pub async fn published(&self) {
         self.published.notified().await;
     }
 
     /// The cache of node 1 in the cluster `c`, with these `key=value` settings.
-    #[cfg(test)]
-    pub(crate) fn for_test(image: Image, overrides: &[&str]) -> Arc<Self> {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn for_test(image: Image, overrides: &[&str]) -> Arc<Self> {
         let mut settings = milena_config::Settings::new();
         overrides.iter().for_each(|text| settings.override_flag(text).unwrap());
         let node = NodeIdentity { id: BrokerId(1), cluster_id: "c".into() };

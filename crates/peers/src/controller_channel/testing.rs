@@ -7,10 +7,11 @@ use milena_protocol::{ErrorCode, Message, Writer, framing};
 use super::{ControllerTransport, TransportFuture};
 
 /// Responds with what a function returns for the request frame.
-pub(crate) struct Scripted<F>(F);
+pub struct Scripted<F>(F);
 
 impl<M: Message<'static>, F: Fn(&[u8]) -> Result<M, ErrorCode> + Send + Sync> Scripted<F> {
-    pub(crate) fn new(respond: F) -> Arc<Self> {
+    /// A controller with this function.
+    pub fn new(respond: F) -> Arc<Self> {
         Arc::new(Self(respond))
     }
 }

@@ -7,14 +7,16 @@ use milena_metadata::Image;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use milena_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
-use milena_remote::lifecycle::Quorum;
 use milena_types::Offset;
 
 use crate::controller_channel::{ControllerChannel, check};
 use crate::metadata_cache::MetadataCache;
 
-pub(crate) struct QuorumClient {
+/// A client of the quorum's leader.
+pub struct QuorumClient {
+    /// The way to that leader.
     pub channel: Arc<ControllerChannel>,
+    /// This broker's metadata.
     pub metadata: Arc<MetadataCache>,
 }
 
@@ -31,10 +33,9 @@ impl QuorumClient {
         // A new leader has none until it has committed a record.
         Offset::from_wire(partition.high_watermark).ok_or(ErrorCode::LEADER_NOT_AVAILABLE)
     }
-}
 
-impl Quorum for QuorumClient {
-    fn current_image(&self) -> LocalBoxFuture<'_, Result<Image, ErrorCode>> {
+    /// The broker's metadata, once it has applied all records that were committed before this call.
+    pub fn current_image(&self) -> LocalBoxFuture<'_, Result<Image, ErrorCode>> {
         Box::pin(async {
             let committed = self.high_watermark().await?;
             self.metadata.wait_until(|image| image.provenance().end_offset() >= committed).await;

@@ -17,7 +17,7 @@ const MAX_VERSION: i16 = 12;
 const TIMEOUT_MS: i32 = 10_000;
 
 /// One batch for one partition.
-pub(crate) struct PendingProduce {
+pub struct PendingProduce {
     topic: String,
     index: i32,
     batch: Arc<[u8]>,
@@ -56,7 +56,7 @@ impl RequestEntry for PendingProduce {
 
 impl BrokerQueues<PendingProduce> {
     /// Sends a batch to a partition's leader once, with acks=all, and returns the error code.
-    pub(crate) async fn produce(&self, leader: BrokerId, topic: &str, index: i32, batch: Arc<[u8]>) -> ErrorCode {
+    pub async fn produce(&self, leader: BrokerId, topic: &str, index: i32, batch: Arc<[u8]>) -> ErrorCode {
         let (response, receive) = oneshot::channel();
         self.push(leader, PendingProduce { topic: topic.to_owned(), index, batch, response });
         receive.await.unwrap_or(ErrorCode::NETWORK_EXCEPTION)

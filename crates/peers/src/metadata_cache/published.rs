@@ -15,7 +15,7 @@ const MAX_ENCODED_BYTES: usize = 8 << 20;
 
 /// An image that requests see.
 #[derive(Default)]
-pub(crate) struct Published {
+pub struct Published {
     image: Image,
     /// The level of `kraft.version`, which is not part of the image.
     pub kraft_version: i16,
@@ -35,7 +35,8 @@ struct Encoded {
 type AtListener = (Arc<str>, Arc<[u8]>);
 
 impl Published {
-    pub(crate) fn new(image: Image, kraft_version: i16) -> Self {
+    /// An image without cached responses.
+    pub fn new(image: Image, kraft_version: i16) -> Self {
         Self { image, kraft_version, ..Self::default() }
     }
 
@@ -43,7 +44,7 @@ impl Published {
     ///
     /// # Errors
     /// Those of `encode`.
-    pub(crate) fn encoded_partitions(
+    pub fn encoded_partitions(
         &self,
         topic: &Topic,
         listener: &Arc<str>,
@@ -71,7 +72,7 @@ impl Published {
     ///
     /// # Errors
     /// Those of `encode`.
-    pub(crate) fn encoded_api_versions(
+    pub fn encoded_api_versions(
         &self,
         version: i16,
         encode: impl FnOnce() -> Result<Box<[u8]>, EncodeError>,
@@ -87,6 +88,7 @@ impl Published {
 impl Deref for Published {
     type Target = Image;
 
+    #[inline]
     fn deref(&self) -> &Image {
         &self.image
     }

@@ -18,7 +18,7 @@ use tokio::time::{Interval, MissedTickBehavior};
 use crate::metadata_cache::MetadataCache;
 
 /// Limit on the entries queued for one broker. Further ones fail with a retriable error.
-pub(crate) const MAX_QUEUED: usize = 10_000;
+pub const MAX_QUEUED: usize = 10_000;
 /// Limit on the entries of one request.
 const MAX_BATCH: usize = 500;
 /// Backoff after a failed request: Kafka's default `reconnect.backoff.ms`.
@@ -27,7 +27,7 @@ const RECONNECT_BACKOFF: Duration = Duration::from_millis(50);
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// One transaction's or partition's part of a request.
-pub(crate) trait RequestEntry: Send + Sized + 'static {
+pub trait RequestEntry: Send + Sized + 'static {
     /// The default purpose of the requests, for the client id and the log.
     const PURPOSE: &'static str;
 
@@ -40,14 +40,14 @@ pub(crate) trait RequestEntry: Send + Sized + 'static {
     ///
     /// # Errors
     /// When there is no valid response. The entries that are left then fail.
-    async fn send(batch: &mut Vec<Self>, link: &mut BrokerLink) -> Result<(), RpcError>;
+    fn send(batch: &mut Vec<Self>, link: &mut BrokerLink) -> impl Future<Output = Result<(), RpcError>>;
 
     /// Completes the entry with a retriable error.
     fn fail(self);
 }
 
 /// The queues of one kind of request.
-pub(crate) struct BrokerQueues<T> {
+pub struct BrokerQueues<T> {
     purpose: &'static str,
     queues: Mutex<Queues<T>>,
     queue_added: Notify,
@@ -62,17 +62,17 @@ struct Queues<T> {
 }
 
 impl<T: RequestEntry> BrokerQueues<T> {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         Self::with_purpose(T::PURPOSE)
     }
 
-    pub(crate) fn with_purpose(purpose: &'static str) -> Self {
+    pub fn with_purpose(purpose: &'static str) -> Self {
         let queues = Mutex::new(Queues { by_broker: BTreeMap::new(), unserved: Vec::new() });
         Self { purpose, queues, queue_added: Notify::new(), used: SetOnce::new() }
     }
 
     /// Queues an entry for a broker, or fails it if the queue is full.
-    pub(crate) fn push(&self, broker: BrokerId, entry: T) {
+    pub fn push(&self, broker: BrokerId, entry: T) {
         let mut queues = self.queues.lock();
         let Queues { by_broker, unserved } = &mut *queues;
         let queue = by_broker.entry((broker, entry.lane())).or_insert_with(|| {
@@ -91,12 +91,12 @@ impl<T: RequestEntry> BrokerQueues<T> {
     }
 
     /// Returns once there has been an entry.
-    pub(crate) async fn used(&self) {
+    pub async fn used(&self) {
         self.used.wait().await;
     }
 
     /// Sends the entries of all queues. Needs a runtime with sockets.
-    pub(crate) async fn serve(&self, env: &Env, metadata: &Arc<MetadataCache>) {
+    pub async fn serve(&self, env: &Env, metadata: &Arc<MetadataCache>) {
         let mut tasks = JoinSet::new();
         loop {
             let unserved = std::mem::take(&mut self.queues.lock().unserved);
@@ -136,7 +136,7 @@ async fn send_all<T: RequestEntry>(mut queue: mpsc::Receiver<T>, mut link: Broke
 }
 
 /// The connection to one broker.
-pub(crate) struct BrokerLink {
+pub struct BrokerLink {
     metadata: Arc<MetadataCache>,
     broker: BrokerId,
     peer: Peer,
@@ -144,7 +144,7 @@ pub(crate) struct BrokerLink {
 }
 
 impl BrokerLink {
-    pub(crate) fn new(env: &Env, metadata: Arc<MetadataCache>, broker: BrokerId, purpose: &str) -> Self {
+    pub fn new(env: &Env, metadata: Arc<MetadataCache>, broker: BrokerId, purpose: &str) -> Self {
         let client_id = format!("broker-{}-{purpose}", metadata.node.id);
         let timeout = metadata.config().request_timeout();
         let peer = Peer::new(env.broker_connector(Default::default()), client_id, timeout);
@@ -157,7 +157,7 @@ impl BrokerLink {
     ///
     /// # Errors
     /// When there is no response. The call ends early if the broker is fenced, because its partitions have new leaders.
-    pub(crate) async fn call<R: Request>(&mut self, request: &R, max_version: i16) -> Result<Response<R>, RpcError> {
+    pub async fn call<R: Request>(&mut self, request: &R, max_version: i16) -> Result<Response<R>, RpcError> {
         let Self { metadata, broker, peer, liveness } = self;
         let endpoint = live_endpoint(metadata, *broker).ok_or(ErrorCode::BROKER_NOT_AVAILABLE)?;
         let gone = async {
@@ -174,7 +174,7 @@ impl BrokerLink {
     }
 
     /// Must follow each call, so that a connection to the wrong broker is [closed](Peer::note_outcome).
-    pub(crate) fn note_response<'r>(&mut self, response: &impl Message<'r>) {
+    pub fn note_response<'r>(&mut self, response: &impl Message<'r>) {
         self.peer.note_response(response);
     }
 }
@@ -185,7 +185,7 @@ fn live_endpoint(metadata: &MetadataCache, id: BrokerId) -> Option<Endpoint> {
 }
 
 /// Groups partitions by topic. A request has each topic once per transaction.
-pub(crate) fn by_topic(partitions: &[(String, i32)]) -> BTreeMap<&str, Vec<i32>> {
+pub fn by_topic(partitions: &[(String, i32)]) -> BTreeMap<&str, Vec<i32>> {
     let mut topics = BTreeMap::<_, Vec<_>>::new();
     partitions.iter().for_each(|(topic, index)| topics.entry(topic.as_str()).or_default().push(*index));
     topics

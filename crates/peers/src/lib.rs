@@ -1,0 +1,14 @@
+//! A broker as a client of its own cluster: its view of the metadata, and its requests to the controller and to brokers.
+//!
+//! A future is compiled in the crate that polls it. Those that `broker` awaits off the request path are boxed, because
+//! that crate is optimized for speed, which is slow.
+
+pub mod controller_channel;
+pub mod end_offsets;
+pub mod metadata_cache;
+pub mod produce;
+pub mod producer_ids;
+pub mod quorum;
+pub mod sender;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
