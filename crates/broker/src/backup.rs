@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use milena_metadata::{Image, SCHEMAS_TOPIC, Topic};
 use milena_peers::metadata_cache::MetadataCache;
+use milena_peers::single_partition::SinglePartition;
 use milena_protocol::Uuid;
 use milena_remote::backup::{Backup, BackupId, Backups, RegistryBackup};
 use milena_remote::catalog::EndOffset;
@@ -19,8 +20,6 @@ use milena_remote::layout::{Layout, SegmentStore};
 use milena_remote::ownership::{Ownership, incarnation};
 use milena_runtime::{Env, Task};
 use tokio::time::{Instant, sleep, timeout};
-
-use crate::schemas_topic::SchemasTopic;
 
 /// The interval between checks for changed metadata.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,7 +31,7 @@ pub(crate) struct BackupWriter {
     metadata: Arc<MetadataCache>,
     store: SegmentStore,
     ownership: Ownership,
-    schemas: SchemasTopic,
+    schemas: SinglePartition,
     interval: Duration,
     /// The newest backup, and when this broker first saw it.
     newest: Option<(BackupId, Instant)>,
@@ -47,7 +46,7 @@ impl BackupWriter {
         env: &Env,
         metadata: &Arc<MetadataCache>,
         store: &SegmentStore,
-        schemas: SchemasTopic,
+        schemas: SinglePartition,
         interval: Duration,
     ) -> io::Result<Task> {
         let writer = Self {
@@ -136,7 +135,7 @@ impl BackupWriter {
 
     /// `None` if `_schemas` is absent or unavailable.
     async fn schemas_end(&self) -> Option<EndOffset> {
-        let topic = self.metadata.image().topics().get(SCHEMAS_TOPIC).cloned()?;
+        let topic = self.schemas.topic()?;
         timeout(CHECK_INTERVAL * 2, self.schemas.leader_end(&topic)).await.ok()?.ok()
     }
 

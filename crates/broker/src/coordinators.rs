@@ -42,14 +42,14 @@ use milena_coordinator::share::ShareStates;
 use milena_coordinator::transaction::{Request, Transactions};
 use milena_log::ProducerAppendError;
 use milena_metadata::{Delta, Image, Topic};
-use milena_peers::end_offsets::EndOffsets;
 use milena_peers::metadata_cache::MetadataCache;
-use milena_peers::produce::PendingProduce;
 use milena_peers::producer_ids::ProducerIds;
 use milena_peers::sender::BrokerQueues;
+use milena_peers::topic_client::{OffsetSpec, PartitionRef, Route, TopicClient};
 use milena_protocol::ErrorCode;
 use milena_replica::replicas::{Replicas, Topics};
 use milena_runtime::{Env, Shutdown, Task};
+use milena_types::Offset;
 
 use alarm::Alarm;
 pub(crate) use coordinator::{Coordinator, CoordinatorEngine};
@@ -115,8 +115,8 @@ pub(crate) struct Coordinators {
     verifications: BrokerQueues<PeerVerification>,
     aborts: Arc<PendingAborts>,
     persister: Arc<Persister>,
-    end_offsets: EndOffsets,
-    produces: BrokerQueues<PendingProduce>,
+    share_lag: TopicClient,
+    dead_letters: TopicClient,
     producer_ids: ProducerIds,
 }
 
@@ -132,8 +132,8 @@ impl Coordinators {
         let shared = Shared::new(metadata, env.clone());
         let persister = Persister::new(Arc::clone(&shared), create_topic);
         let groups = Arc::new(Coordinator::new(Arc::clone(&shared), groups::perform(Arc::clone(&persister))));
-        let end_offsets =
-            EndOffsets { local: shared.metadata.node.id, replicas: Arc::clone(&replicas), queues: BrokerQueues::new() };
+        let share_lag = TopicClient::new(env, &shared.metadata, "share-lag", Route::Direct(Arc::clone(&replicas)));
+        let dead_letters = TopicClient::new(env, &shared.metadata, "dead-letter", Route::Listener);
         let markers = Arc::new(MarkerWriter::new(Arc::clone(&shared), replicas, Arc::clone(&groups)));
         let aborts = Arc::<PendingAborts>::default();
         let perform = transactions::perform(Arc::clone(&markers), Arc::clone(&aborts));
@@ -143,11 +143,11 @@ impl Coordinators {
             groups,
             markers,
             transactions,
-            verifications: BrokerQueues::new(),
+            verifications: BrokerQueues::new("txn-verification"),
             aborts,
             persister,
-            end_offsets,
-            produces: BrokerQueues::new(),
+            share_lag,
+            dead_letters,
             producer_ids,
         })
     }
@@ -191,14 +191,18 @@ impl Coordinators {
         &self.persister
     }
 
-    /// The queues of the broker's own Produce requests.
-    pub(crate) fn producer(&self) -> &BrokerQueues<PendingProduce> {
-        &self.produces
+    /// The client that writes dead-letter queues.
+    pub(crate) fn dead_letters(&self) -> &TopicClient {
+        &self.dead_letters
     }
 
-    /// See [`EndOffsets::get`].
-    pub(crate) fn end_offset(&self, topic: &Arc<Topic>, index: i32) -> CoordinatorResponse<i64> {
-        CoordinatorResponse::Later(self.end_offsets.get(topic, index))
+    /// Starts to get a partition's high watermark from its leader.
+    pub(crate) fn end_offset(&self, topic: &Topic, index: i32) -> CoordinatorResponse<Offset> {
+        let Some(leader) = topic.partition(index).and_then(|partition| partition.leader) else {
+            return CoordinatorResponse::Now(Err(ErrorCode::LEADER_NOT_AVAILABLE));
+        };
+        let partition = PartitionRef::of(topic, index, None);
+        CoordinatorResponse::Later(self.share_lag.queue_offset(leader, OffsetSpec::Latest, partition))
     }
 
     /// The level of `share.version`. Share groups are disabled at 0.
@@ -234,7 +238,8 @@ impl Coordinators {
     pub(crate) fn start(self: &Arc<Self>) -> std::io::Result<Task> {
         let coordinators = Arc::clone(self);
         self.shared.env.spawn("coordinator", |shutdown| async move {
-            let (timers, aborts) = (coordinators.fire_timers(), coordinators.abort_with_new_ids());
+            let timers = coordinators.fire_timers();
+            let aborts = coordinators.abort_with_new_ids();
             let all = async { tokio::join!(biased; timers, aborts, coordinators.persister.run_tasks()) };
             tokio::join!(biased; shutdown.unless_requested(all), coordinators.host_sender(&shutdown));
         })
@@ -254,14 +259,14 @@ impl Coordinators {
             () = self.markers.queues.used() => {}
             () = self.verifications.used() => {}
             () = self.persister.queues.used() => {}
-            () = self.produces.used() => {}
-            () = self.end_offsets.queues.used() => {}
+            () = self.dead_letters.used() => {}
+            () = self.share_lag.used() => {}
         }
         let mut has_failed = false;
         loop {
             let coordinators = Arc::clone(self);
             let started = self.shared.env.spawn_networked("txn-sender", |shutdown| async move {
-                let Self { shared, markers, verifications, persister, produces, end_offsets, .. } = &*coordinators;
+                let Self { shared, markers, verifications, persister, dead_letters, share_lag, .. } = &*coordinators;
                 let Shared { env, metadata, .. } = &**shared;
                 let all = async {
                     tokio::join!(
@@ -269,8 +274,8 @@ impl Coordinators {
                         markers.queues.serve(env, metadata),
                         verifications.serve(env, metadata),
                         persister.queues.serve(env, metadata),
-                        produces.serve(env, metadata),
-                        end_offsets.queues.serve(env, metadata),
+                        dead_letters.serve(),
+                        share_lag.serve(),
                     )
                 };
                 shutdown.unless_requested(all).await;

@@ -13,6 +13,7 @@ use milena_peers::controller_channel::ControllerChannel;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_peers::producer_ids::ProducerIds;
 use milena_peers::quorum::QuorumClient;
+use milena_peers::single_partition::SinglePartition;
 use milena_remote::catalog::Catalog;
 use milena_remote::manager::{Host, RemoteLogManager};
 use milena_remote::settings::{Settings, SettingsError};
@@ -22,15 +23,14 @@ use milena_runtime::Task;
 use tokio::sync::{SetOnce, watch};
 
 use crate::backup::BackupWriter;
-use crate::schemas_topic::SchemasTopic;
-use client::TopicClient;
+use client::MetadataTopic;
 use consumer::Consumer;
 use snapshots::Snapshots;
 
 /// The tiered storage of a broker that has a store.
 pub(crate) struct Tiering {
     pub manager: Arc<RemoteLogManager>,
-    client: Arc<TopicClient>,
+    client: Arc<MetadataTopic>,
     channel: Arc<ControllerChannel>,
     images: watch::Sender<Image>,
     listening: Arc<SetOnce<()>>,
@@ -47,7 +47,7 @@ impl Tiering {
         producer_ids: &ProducerIds,
     ) -> Result<Option<Self>, SettingsError> {
         let Some(settings) = Settings::from_config(&metadata.config())? else { return Ok(None) };
-        let client = Arc::new(TopicClient::new(storage.env().clone(), Arc::clone(metadata), producer_ids.clone()));
+        let client = Arc::new(MetadataTopic::new(storage.env().clone(), Arc::clone(metadata), producer_ids.clone()));
         let catalog = Catalog::new(client.clone(), settings.metadata.consume_wait);
         let images = watch::Sender::new(Image::clone(&metadata.image()));
         let host = Host {
@@ -68,7 +68,7 @@ impl Tiering {
     }
 
     /// Starts the tasks. It waits for neither the store nor the metadata topic.
-    pub(crate) fn start(&mut self, schemas: SchemasTopic) -> io::Result<()> {
+    pub(crate) fn start(&mut self, schemas: SinglePartition) -> io::Result<()> {
         self.images.send_replace(Image::clone(&self.client.metadata.image()));
         self.tasks.push(self.manager.reader().start()?);
         self.tasks.push(self.start_catalog()?);

@@ -15,11 +15,13 @@ use milena_api::{Dispatch, ListenerKind, Policies};
 use milena_audit::{Actor, Via};
 use milena_config::BrokerConfig;
 use milena_log::LogError;
-use milena_metadata::{Image, Update};
+use milena_metadata::{Image, SCHEMAS_TOPIC, Update};
 use milena_net::{BoundServer, NetError, Server};
 use milena_peers::controller_channel::{ControllerChannel, ControllerTransport};
 use milena_peers::metadata_cache::{MetadataCache, NodeIdentity, Published};
 use milena_peers::producer_ids::ProducerIds;
+use milena_peers::single_partition::SinglePartition;
+use milena_peers::topic_client::{Route, TopicClient};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_remote::settings::SettingsError;
 use milena_replica::cleaner::LogCleaner;
@@ -401,7 +403,7 @@ impl Components {
         let dispatch = dispatch.on_disconnect(move |peer| services.share_sessions.disconnected(peer.id));
         self.env.metrics().register(Arc::clone(&self.coordinators));
         bound.report_load();
-        let schemas = self.schemas_topic();
+        let schemas = self.schemas_log();
         self.tiering.as_mut().map_or(Ok(()), |tiering| tiering.start(schemas))?;
         let server = dispatch.listen(bound)?;
         self.tiering.iter().for_each(Tiering::on_listening);
@@ -411,13 +413,16 @@ impl Components {
 
     fn schemas_topic(&self) -> SchemasTopic {
         SchemasTopic {
-            env: self.env.clone(),
+            log: self.schemas_log(),
             metadata: Arc::clone(&self.metadata),
-            replicas: Arc::clone(&self.replicas),
             coordinators: Arc::clone(&self.coordinators),
             channel: Arc::clone(&self.channel),
-            idle_links: Default::default(),
         }
+    }
+
+    fn schemas_log(&self) -> SinglePartition {
+        let client = TopicClient::new(&self.env, &self.metadata, "schemas", Route::Direct(Arc::clone(&self.replicas)));
+        SinglePartition { client, name: SCHEMAS_TOPIC }
     }
 
     fn share_sessions(&self) -> Arc<ShareSessions> {

@@ -31,7 +31,7 @@ impl Topic for BrokerTopic {
     }
 
     fn is_compacted(&self) -> bool {
-        self.0.is_compacted()
+        self.0.log.is_compacted()
     }
 
     fn end(&self) -> LocalBoxFuture<'_, Result<Option<LogEnd>, RpcError>> {
@@ -43,7 +43,7 @@ impl Topic for BrokerTopic {
     }
 
     fn start(&self, end: LogEnd) -> LocalBoxFuture<'_, Result<Offset, RpcError>> {
-        Box::pin(self.0.start(end_offset(end)))
+        Box::pin(self.0.log.start(end_offset(end)))
     }
 
     fn read(
@@ -52,11 +52,11 @@ impl Topic for BrokerTopic {
         offset: Offset,
         last_epoch: Option<LeaderEpoch>,
     ) -> LocalBoxFuture<'_, Result<Vec<u8>, RpcError>> {
-        Box::pin(self.0.read(end_offset(end), offset, last_epoch))
+        Box::pin(self.0.log.read(end_offset(end), offset, last_epoch))
     }
 
     fn append<'a>(&'a self, end: LogEnd, batch: &'a [u8]) -> LocalBoxFuture<'a, Result<(), RpcError>> {
-        Box::pin(self.0.append(end_offset(end), batch))
+        Box::pin(self.0.log.append(end_offset(end), batch))
     }
 
     fn has_members<'a>(&'a self, group: &'a str) -> LocalBoxFuture<'a, Result<bool, RpcError>> {

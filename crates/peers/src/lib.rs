@@ -4,11 +4,11 @@
 //! that crate is optimized for speed, which is slow.
 
 pub mod controller_channel;
-pub mod end_offsets;
 pub mod metadata_cache;
-pub mod produce;
 pub mod producer_ids;
 pub mod quorum;
 pub mod sender;
+pub mod single_partition;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod topic_client;

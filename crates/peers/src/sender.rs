@@ -28,9 +28,6 @@ const LIVENESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// One transaction's or partition's part of a request.
 pub trait RequestEntry: Send + Sized + 'static {
-    /// The default purpose of the requests, for the client id and the log.
-    const PURPOSE: &'static str;
-
     /// Each lane has its own queue and connection to a broker, which serves a connection's requests one at a time.
     fn lane(&self) -> i32 {
         0
@@ -62,11 +59,8 @@ struct Queues<T> {
 }
 
 impl<T: RequestEntry> BrokerQueues<T> {
-    pub fn new() -> Self {
-        Self::with_purpose(T::PURPOSE)
-    }
-
-    pub fn with_purpose(purpose: &'static str) -> Self {
+    /// `purpose` names the requests in the client id and the log.
+    pub fn new(purpose: &'static str) -> Self {
         let queues = Mutex::new(Queues { by_broker: BTreeMap::new(), unserved: Vec::new() });
         Self { purpose, queues, queue_added: Notify::new(), used: SetOnce::new() }
     }
@@ -144,7 +138,7 @@ pub struct BrokerLink {
 }
 
 impl BrokerLink {
-    pub fn new(env: &Env, metadata: Arc<MetadataCache>, broker: BrokerId, purpose: &str) -> Self {
+    pub(crate) fn new(env: &Env, metadata: Arc<MetadataCache>, broker: BrokerId, purpose: &str) -> Self {
         let client_id = format!("broker-{}-{purpose}", metadata.node.id);
         let timeout = metadata.config().request_timeout();
         let peer = Peer::new(env.broker_connector(Default::default()), client_id, timeout);

@@ -64,28 +64,27 @@ fn encode<'r>(request: &[u8], response: &impl Message<'r>) -> Vec<u8> {
 
 impl Connector for Peers {
     fn connect<'a>(&'a self, host: &'a str, _: u16) -> Connecting<'a> {
-        let (requests, max_marker_version) = match host {
-            "broker2" => (self.0[0].clone(), 2),
-            "broker3" => (self.0[1].clone(), 1),
+        let (requests, is_old) = match host {
+            "broker2" => (self.0[0].clone(), false),
+            "broker3" => (self.0[1].clone(), true),
             _ => panic!("a connection to {host}"),
         };
         let (ours, theirs) = duplex(1 << 16);
-        tokio::spawn(serve(theirs, requests, max_marker_version));
+        tokio::spawn(serve(theirs, requests, is_old));
         Box::pin(async { Ok(plain_transport(ours)) })
     }
 }
 
-async fn serve(
-    mut stream: DuplexStream,
-    requests: mpsc::UnboundedSender<ReceivedRequest>,
-    max_marker_version: i16,
-) -> Option<()> {
+async fn serve(mut stream: DuplexStream, requests: mpsc::UnboundedSender<ReceivedRequest>, is_old: bool) -> Option<()> {
     loop {
         let mut frame = vec![0; stream.read_u32().await.ok()? as usize];
         stream.read_exact(&mut frame).await.ok()?;
         let response = if decode_request_header(&frame).unwrap().0.request_api_key == ApiKey::API_VERSIONS.0 {
             let apis = [
-                (ApiKey::WRITE_TXN_MARKERS, max_marker_version),
+                (ApiKey::WRITE_TXN_MARKERS, if is_old { 1 } else { 2 }),
+                (ApiKey::PRODUCE, if is_old { 11 } else { 13 }),
+                (ApiKey::FETCH, 17),
+                (ApiKey::LIST_OFFSETS, 9),
                 (ApiKey::ADD_PARTITIONS_TO_TXN, 5),
                 (ApiKey::DELETE_SHARE_GROUP_STATE, 0),
             ];

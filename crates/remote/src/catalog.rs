@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+pub use milena_peers::topic_client::EndOffset;
 use milena_protocol::ErrorCode;
 use parking_lot::RwLock;
 use tokio::sync::Notify;
@@ -26,7 +27,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::segment::{RemoteSegment, SegmentState, TopicIdPartition};
 pub use record::{encode, metadata_partition};
 pub use segments::Segments;
-pub use state::{EndOffset, Position};
+pub use state::Position;
 use state::{Shard, State};
 
 /// The name of the metadata topic.

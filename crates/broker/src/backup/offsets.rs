@@ -12,14 +12,11 @@ use milena_coordinator::partition_for;
 use milena_metadata::Image;
 use milena_peers::controller_channel::check;
 use milena_peers::metadata_cache::MetadataCache;
-use milena_peers::sender::BrokerLink;
+use milena_peers::topic_client::{OffsetSpec, PartitionRef, Requester, Route, TopicClient};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
-use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use milena_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use milena_protocol::messages::{
-    DescribeShareGroupOffsetsRequest, ListGroupsRequest, ListOffsetsRequest, OffsetFetchRequest,
-};
+use milena_protocol::messages::{DescribeShareGroupOffsetsRequest, ListGroupsRequest, OffsetFetchRequest};
 use milena_remote::backup::{Backup, GroupKind, GroupOffsets};
 use milena_rpc::RpcError;
 use milena_runtime::Env;
@@ -27,7 +24,6 @@ use milena_types::BrokerId;
 use tokio::time::timeout;
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
-const EARLIEST_TIMESTAMP: i64 = -2;
 /// The last version of OffsetFetch with topic names.
 const OFFSET_FETCH_VERSION: i16 = 9;
 const GROUPS_PER_REQUEST: usize = 100;
@@ -36,8 +32,8 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The subjects of the requests to one broker.
 #[derive(Default)]
-struct Query<'a> {
-    partitions: BTreeMap<&'a str, Vec<i32>>,
+struct Query {
+    partitions: Vec<PartitionRef>,
     groups: BTreeMap<GroupKind, BTreeSet<String>>,
 }
 
@@ -58,13 +54,13 @@ pub(super) async fn update(
     image: &Image,
     backup: &mut Backup,
 ) -> Result<(), RpcError> {
+    let client = TopicClient::new(env, metadata, "backup", Route::Listener);
     let reports = queries(image, backup).into_iter().map(async |(leader, query)| {
         let mut report = Report::default();
         let read = async {
             let leader = leader.ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
-            let mut link = BrokerLink::new(env, Arc::clone(metadata), leader, "backup");
-            report.read_groups(&mut link, query.groups).await?;
-            report.read_log_starts(&mut link, metadata.node.id, query.partitions).await
+            report.read_groups(&client, leader, query.groups).await?;
+            report.read_log_starts(&client, leader, query.partitions).await
         };
         if let Err(error) = timeout(BROKER_TIMEOUT, read).await.unwrap_or(Err(ErrorCode::REQUEST_TIMED_OUT.into())) {
             report.error = Some(error);
@@ -79,11 +75,11 @@ pub(super) async fn update(
 }
 
 /// By leader.
-fn queries<'a>(image: &'a Image, backup: &Backup) -> BTreeMap<Option<BrokerId>, Query<'a>> {
-    let mut queries = BTreeMap::<_, Query<'a>>::new();
+fn queries(image: &Image, backup: &Backup) -> BTreeMap<Option<BrokerId>, Query> {
+    let mut queries = BTreeMap::<_, Query>::new();
     for topic in image.topics().iter().filter(|topic| backup.topics.get(&*topic.name).is_some_and(|it| it.is_tiered)) {
         for (index, partition) in (0..).zip(&topic.partitions) {
-            queries.entry(partition.leader).or_default().partitions.entry(&topic.name).or_default().push(index);
+            queries.entry(partition.leader).or_default().partitions.push(PartitionRef::of(topic, index, None));
         }
     }
     let Some(offsets_topic) = image.topics().get(OFFSETS_TOPIC).filter(|_| !queries.is_empty()) else { return queries };
@@ -102,26 +98,16 @@ impl Report {
     /// Asks as a replica, because a leader that was started without the store gives consumers its local start offset.
     async fn read_log_starts(
         &mut self,
-        link: &mut BrokerLink,
-        node_id: BrokerId,
-        topics: BTreeMap<&str, Vec<i32>>,
+        client: &TopicClient,
+        broker: BrokerId,
+        partitions: Vec<PartitionRef>,
     ) -> Result<(), RpcError> {
-        let earliest = |partition_index| ListOffsetsPartition {
-            partition_index,
-            timestamp: EARLIEST_TIMESTAMP,
-            ..Default::default()
-        };
-        let topics = topics.into_iter().map(|(name, indexes)| ListOffsetsTopic {
-            name: name.into(),
-            partitions: indexes.into_iter().map(earliest).collect(),
-        });
-        let request = ListOffsetsRequest { replica_id: node_id.0, topics: topics.collect(), ..Default::default() };
-        let response = link.call(&request, 7).await?;
-        for topic in response.decode()?.topics {
-            for partition in topic.partitions {
-                if self.is_ok(partition.error_code) {
-                    self.log_starts.push((topic.name.to_string(), partition.partition_index, partition.offset));
-                }
+        let requester = Requester::Replica(client.metadata().node.id);
+        let offsets = client.offsets(broker, requester, OffsetSpec::Earliest, &partitions).await?;
+        for (partition, offset) in partitions.into_iter().zip(offsets) {
+            match offset {
+                Ok(offset) => self.log_starts.push((partition.topic.to_string(), partition.index, offset.0)),
+                Err(code) => self.error = Some(code.into()),
             }
         }
         Ok(())
@@ -129,10 +115,11 @@ impl Report {
 
     async fn read_groups(
         &mut self,
-        link: &mut BrokerLink,
+        client: &TopicClient,
+        broker: BrokerId,
         mut groups: BTreeMap<GroupKind, BTreeSet<String>>,
     ) -> Result<(), RpcError> {
-        let response = link.call(&ListGroupsRequest::default(), 5).await?;
+        let response = client.call(broker, &ListGroupsRequest::default(), 5).await?;
         let listed = response.decode()?;
         self.is_ok(listed.error_code);
         for group in listed.groups {
@@ -143,19 +130,24 @@ impl Report {
         for (kind, ids) in groups {
             for ids in Vec::from_iter(ids).chunks(GROUPS_PER_REQUEST) {
                 match kind {
-                    GroupKind::Consumer => self.read_committed_offsets(link, ids).await?,
-                    GroupKind::Share => self.read_start_offsets(link, ids).await?,
+                    GroupKind::Consumer => self.read_committed_offsets(client, broker, ids).await?,
+                    GroupKind::Share => self.read_start_offsets(client, broker, ids).await?,
                 }
             }
         }
         Ok(())
     }
 
-    async fn read_committed_offsets(&mut self, link: &mut BrokerLink, ids: &[String]) -> Result<(), RpcError> {
+    async fn read_committed_offsets(
+        &mut self,
+        client: &TopicClient,
+        broker: BrokerId,
+        ids: &[String],
+    ) -> Result<(), RpcError> {
         let groups =
             ids.iter().map(|id| OffsetFetchRequestGroup { group_id: id.into(), topics: None, ..Default::default() });
         let request = OffsetFetchRequest { groups: groups.collect(), ..Default::default() };
-        let response = link.call(&request, OFFSET_FETCH_VERSION).await?;
+        let response = client.call(broker, &request, OFFSET_FETCH_VERSION).await?;
         for group in response.decode()?.groups {
             let topics = group.topics.iter().map(|topic| {
                 let offsets = topic.partitions.iter().map(|it| {
@@ -173,9 +165,14 @@ impl Report {
         Ok(())
     }
 
-    async fn read_start_offsets(&mut self, link: &mut BrokerLink, ids: &[String]) -> Result<(), RpcError> {
+    async fn read_start_offsets(
+        &mut self,
+        client: &TopicClient,
+        broker: BrokerId,
+        ids: &[String],
+    ) -> Result<(), RpcError> {
         let groups = ids.iter().map(|id| DescribeShareGroupOffsetsRequestGroup { group_id: id.into(), topics: None });
-        let response = link.call(&DescribeShareGroupOffsetsRequest { groups: groups.collect() }, 0).await?;
+        let response = client.call(broker, &DescribeShareGroupOffsetsRequest { groups: groups.collect() }, 0).await?;
         for group in response.decode()?.groups {
             let topics = group.topics.iter().map(|topic| {
                 let offsets = topic
@@ -206,7 +203,7 @@ impl Report {
         for (name, index, offset) in self.log_starts {
             let topic = backup.topics.get_mut(&name);
             if let Some(start) = topic.and_then(|it| it.log_start_offsets.get_mut(usize::try_from(index).ok()?)) {
-                *start = offset.max(0);
+                *start = offset;
             }
         }
         for (kind, groups) in self.groups {

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use milena_peers::single_partition::SinglePartition;
 use milena_records::{Decompressor, batches};
 use milena_remote::backup::SchemaRecord;
 use milena_remote::catalog::EndOffset;
 use milena_rpc::RpcError;
 use milena_types::Offset;
-
-use crate::schemas_topic::SchemasTopic;
 
 /// Every key of a registry has this field.
 const KEY_FIELD: &str = r#""keytype""#;
@@ -16,9 +15,9 @@ const KEY_FIELD: &str = r#""keytype""#;
 const MAX_FOREIGN_BYTES: usize = 16 << 20;
 
 /// The last record of each key of a registry, in the order of the log.
-pub(super) async fn read(topic: &SchemasTopic, end: EndOffset) -> Result<Vec<SchemaRecord>, RpcError> {
+pub(super) async fn read(topic: &SinglePartition, end: EndOffset) -> Result<Vec<SchemaRecord>, RpcError> {
     let mut latest = BTreeMap::new();
-    let mut decompressor = Decompressor::new(SchemasTopic::MAX_BATCH_BYTES);
+    let mut decompressor = Decompressor::new(SinglePartition::MAX_BATCH_BYTES);
     let mut offset = topic.start(end).await?;
     let mut read_bytes = 0;
     while offset < end.offset && (read_bytes < MAX_FOREIGN_BYTES || !latest.is_empty()) {

@@ -41,7 +41,7 @@ enum Dispatch {
 
 impl MarkerWriter {
     pub(super) fn new(shared: Arc<Shared>, replicas: Arc<Replicas>, groups: Arc<Coordinator<Groups>>) -> Self {
-        Self { shared, replicas, groups, queues: BrokerQueues::new() }
+        Self { shared, replicas, groups, queues: BrokerQueues::new("txn-marker") }
     }
 
     /// Appends the marker that ends a transaction to a partition that this broker leads.

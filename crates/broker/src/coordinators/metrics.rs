@@ -8,15 +8,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use milena_coordinator::share::ShareKey;
 use milena_metrics::{Collector, Exposition, Labels};
+use milena_peers::topic_client::{OffsetSpec, PartitionRef, Requester, Route, TopicClient};
 use milena_protocol::Uuid;
-use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use milena_replica::metrics::lock_deadline;
 use milena_replica::replicas::Replicas;
-use milena_rpc::Peer;
 use milena_types::BrokerId;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
-use super::Coordinators;
+use super::{Coordinators, Shared};
 
 /// Limit on the label bytes of the reported groups and offsets, because clients choose how many there are.
 const MAX_LABEL_BYTES: usize = 16 << 20;
@@ -26,8 +25,6 @@ const PARTITION_LABEL_BYTES: usize = 16;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Limit on the share partitions that are looked up at a time.
 const MAX_IN_FLIGHT: usize = 500;
-/// The timestamp in ListOffsets that stands for the high watermark.
-const LATEST: i64 = -1;
 
 /// The states that are reported even if no group has them.
 const STATES: [(&str, &[&str]); 4] = [
@@ -72,14 +69,15 @@ struct Committed {
 }
 
 /// High watermarks by topic and partition.
-type Ends<'t> = BTreeMap<&'t str, BTreeMap<i32, i64>>;
+type Ends = BTreeMap<Arc<str>, BTreeMap<i32, i64>>;
 
 impl Coordinators {
     fn collect_groups(&self, out: &mut Exposition) {
         const PREFIX: &str = "kafka_server_group_coordinator_metrics";
         const LEGACY: &str = "kafka_coordinator_group_groupmetadatamanager";
         let zeros = STATES.map(|(protocol, states)| (protocol, states.iter().map(|state| (*state, 0)).collect()));
-        let (mut counts, mut offsets) = (BTreeMap::<_, BTreeMap<_, usize>>::from(zeros), 0);
+        let mut counts = BTreeMap::<_, BTreeMap<_, usize>>::from(zeros);
+        let mut offsets = 0;
         let shards = self.groups.inspect(lock_deadline(out), &mut |groups| {
             offsets += groups.committed_keys();
             groups.summaries().for_each(|it| *counts.entry(it.protocol).or_default().entry(it.state).or_default() += 1);
@@ -101,12 +99,14 @@ impl Coordinators {
     }
 
     /// Writes the members, offsets and lag of each group, under kafka_exporter's names.
-    pub(crate) async fn collect_lag(&self, replicas: &Replicas, out: &mut Exposition) {
+    pub(crate) async fn collect_lag(&self, replicas: &Arc<Replicas>, out: &mut Exposition) {
         let mut committed = self.collect_members(out);
         self.read_share_offsets(&mut committed, lock_deadline(out).into()).await;
         let ends = self.high_watermarks(replicas, &committed).await;
         for Committed { labels, topic, offsets, .. } in &committed {
-            let (ends, mut offset_sum, mut lag_sum) = (ends.get(topic.as_str()), 0_i64, None::<i64>);
+            let ends = ends.get(topic.as_str());
+            let mut offset_sum = 0_i64;
+            let mut lag_sum = None::<i64>;
             for &(index, offset) in offsets.iter().filter(|(_, offset)| *offset >= 0) {
                 let labels = labels.with("partition", index);
                 out.gauge("kafka_consumergroup_current_offset", "Committed offset.").sample(&labels, offset);
@@ -126,7 +126,9 @@ impl Coordinators {
 
     /// Writes the number of members of each group, and returns the groups' offsets.
     fn collect_members(&self, out: &mut Exposition) -> Vec<Committed> {
-        let (mut committed, mut budget, mut omitted) = (Vec::new(), MAX_LABEL_BYTES, 0);
+        let mut committed = Vec::new();
+        let mut budget = MAX_LABEL_BYTES;
+        let mut omitted = 0;
         let deadline = lock_deadline(out);
         let image = self.shared.metadata.image().clone();
         let mut members = out.gauge("kafka_consumergroup_members", "Members of a group.");
@@ -185,48 +187,33 @@ impl Coordinators {
     }
 
     /// Leaves out the partitions whose leader does not respond.
-    async fn high_watermarks<'c>(&self, replicas: &Replicas, committed: &'c [Committed]) -> Ends<'c> {
-        let (image, hosted) = (self.shared.metadata.image().clone(), replicas.topics().clone());
-        let (mut ends, mut remote) = (Ends::new(), BTreeMap::<BrokerId, Ends<'_>>::new());
+    async fn high_watermarks(&self, replicas: &Arc<Replicas>, committed: &[Committed]) -> Ends {
+        let Shared { env, metadata, .. } = &*self.shared;
+        let client = TopicClient::new(env, metadata, "metrics", Route::Direct(Arc::clone(replicas)));
+        let image = metadata.image().clone();
+        let mut ends = Ends::new();
+        let mut by_leader = BTreeMap::<BrokerId, Vec<_>>::new();
         for Committed { topic, offsets, .. } in committed {
-            let (known, hosted, ends) =
-                (image.topics().get(topic), hosted.by_name(topic), ends.entry(topic).or_default());
+            let Some(topic) = image.topics().get(topic) else { continue };
             for &(index, _) in offsets {
-                if let Some(partition) = hosted.and_then(|topic| topic.leader(index).ok()) {
-                    ends.insert(index, partition.high_watermark().0);
-                } else if let Some(leader) = known.and_then(|topic| topic.partition(index)?.leader) {
-                    remote.entry(leader).or_default().entry(topic).or_default().insert(index, LATEST);
+                let partition = PartitionRef::of(topic, index, None);
+                if let Some(end) = client.local_high_watermark(&partition) {
+                    ends.entry(partition.topic).or_default().insert(index, end.0);
+                } else if let Some(leader) = topic.partition(index).and_then(|it| it.leader) {
+                    by_leader.entry(leader).or_default().push(partition);
                 }
             }
         }
-        let responses = join_all(remote.iter().map(|(leader, wanted)| self.list_offsets(*leader, wanted))).await;
-        for (topic, offsets) in responses.into_iter().flatten().flatten() {
-            ends.entry(topic).or_default().extend(offsets);
+        let responses = by_leader.into_iter().map(async |(leader, partitions)| {
+            let request = client.offsets(leader, Requester::Consumer, OffsetSpec::Latest, &partitions);
+            let offsets = timeout(LEADER_TIMEOUT, request).await.ok()?;
+            let offsets =
+                offsets.inspect_err(|error| tracing::debug!(%leader, %error, "no offsets for the lag metrics"));
+            Some(partitions.into_iter().zip(offsets.ok()?))
+        });
+        for (partition, end) in join_all(responses).await.into_iter().flatten().flatten() {
+            ends.entry(partition.topic).or_default().extend(end.map(|end| (partition.index, end.0)));
         }
         ends
-    }
-
-    /// `wanted` has a timestamp for each partition.
-    async fn list_offsets<'t>(&self, leader: BrokerId, wanted: &Ends<'t>) -> Option<Ends<'t>> {
-        let partition =
-            |(&partition_index, &timestamp)| ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
-        let topics = wanted.iter().map(|(name, it)| ListOffsetsTopic {
-            name: (*name).into(),
-            partitions: it.iter().map(partition).collect(),
-        });
-        let request = ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
-        let (metadata, connector) = (&self.shared.metadata, self.shared.env.broker_connector(Default::default()));
-        let endpoint = metadata.inter_broker_endpoint(leader)?;
-        let mut peer = Peer::new(connector, format!("broker-{}-metrics", metadata.node.id), LEADER_TIMEOUT);
-        let response =
-            tokio::time::timeout(LEADER_TIMEOUT, peer.call(&endpoint.host, endpoint.port, &request, 7)).await.ok()?;
-        let response =
-            response.inspect_err(|error| tracing::debug!(%leader, %error, "no offsets for the lag metrics")).ok()?;
-        let topics = response.decode().ok()?.topics.into_iter().filter_map(|topic| {
-            let found =
-                topic.partitions.iter().filter(|it| it.error_code == 0).map(|it| (it.partition_index, it.offset));
-            Some((*wanted.get_key_value(&*topic.name)?.0, found.collect()))
-        });
-        Some(topics.collect())
     }
 }

@@ -112,7 +112,7 @@ impl Persister {
     pub(super) fn new(shared: Arc<Shared>, create_topic: CreateInternalTopic) -> Arc<Self> {
         let local = Coordinator::new(Arc::clone(&shared), Arc::new(share_states::prune));
         let (tasks, unstarted) = mpsc::unbounded_channel();
-        let (queues, unstarted) = (BrokerQueues::new(), Mutex::new(Some(unstarted)));
+        let (queues, unstarted) = (BrokerQueues::new("share-state"), Mutex::new(Some(unstarted)));
         Arc::new(Self { shared, create_topic, local, queues, tasks, unstarted })
     }
 

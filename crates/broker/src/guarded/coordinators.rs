@@ -14,6 +14,7 @@ use milena_metadata::Topic;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::JoinGroupRequest;
 use milena_replica::partition::Partition;
+use milena_types::Offset;
 
 use super::GuardedMetadata;
 use super::rules::AccessRules;
@@ -122,7 +123,7 @@ impl GuardedCoordinators {
     }
 
     /// See [`Coordinators::end_offset`].
-    pub(crate) fn end_offset(&self, topic: &Arc<Topic>, index: i32) -> CoordinatorResponse<i64> {
+    pub(crate) fn end_offset(&self, topic: &Topic, index: i32) -> CoordinatorResponse<Offset> {
         self.all.end_offset(topic, index)
     }
 }

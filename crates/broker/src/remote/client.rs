@@ -6,12 +6,9 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use milena_metadata::Topic;
-use milena_peers::controller_channel::check;
-use milena_peers::end_offsets::{OffsetSpec, PendingEndOffset};
 use milena_peers::metadata_cache::MetadataCache;
-use milena_peers::produce::PendingProduce;
 use milena_peers::producer_ids::ProducerIds;
-use milena_peers::sender::BrokerQueues;
+use milena_peers::topic_client::{OffsetSpec, PartitionRef, Route, TopicClient};
 use milena_protocol::ErrorCode;
 use milena_records::{BatchBuilder, add_sequence};
 use milena_remote::catalog::{EndOffset, MetadataLog, TOPIC};
@@ -23,14 +20,13 @@ pub(super) const PURPOSE: &str = "remote-metadata";
 /// How long an error must last to be reported. Those of an election or of a cluster's start end sooner.
 const REPORT_DELAY: Duration = Duration::from_secs(10);
 
-pub(super) struct TopicClient {
+pub(super) struct MetadataTopic {
     pub env: Env,
     pub metadata: Arc<MetadataCache>,
     producer_ids: ProducerIds,
     /// By partition. Each has one batch in flight.
     producers: Mutex<BTreeMap<i32, SharedProducer>>,
-    produces: BrokerQueues<PendingProduce>,
-    offsets: BrokerQueues<PendingEndOffset>,
+    client: TopicClient,
     /// By partition, or `None` for the creation of the topic.
     failures: Mutex<BTreeMap<Option<i32>, Failure>>,
 }
@@ -50,23 +46,21 @@ struct Failure {
     message: String,
 }
 
-impl TopicClient {
+impl MetadataTopic {
     pub(super) fn new(env: Env, metadata: Arc<MetadataCache>, producer_ids: ProducerIds) -> Self {
         Self {
+            client: TopicClient::new(&env, &metadata, PURPOSE, Route::Listener),
             env,
             metadata,
             producer_ids,
             producers: Mutex::default(),
-            produces: BrokerQueues::with_purpose(PURPOSE),
-            offsets: BrokerQueues::with_purpose(PURPOSE),
             failures: Mutex::default(),
         }
     }
 
     /// Sends the requests and logs lasting errors, for ever.
     pub(super) async fn serve(&self) {
-        let Self { env, metadata, produces, offsets, .. } = self;
-        tokio::join!(biased; produces.serve(env, metadata), offsets.serve(env, metadata), self.log_errors());
+        tokio::join!(biased; self.client.serve(), self.log_errors());
     }
 
     async fn log_errors(&self) {
@@ -105,7 +99,17 @@ impl TopicClient {
     }
 
     pub(super) async fn log_start_offset(&self, index: i32) -> Result<Offset, ErrorCode> {
-        Ok(self.offsets.list(self.topic()?, index, OffsetSpec::Earliest).await?.0)
+        Ok(self.list(index, OffsetSpec::Earliest).await?.offset)
+    }
+
+    async fn list(&self, index: i32, spec: OffsetSpec) -> Result<EndOffset, ErrorCode> {
+        let topic = self.topic()?;
+        let partition = topic.partition(index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+        let leader = partition.leader.ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
+        let leader_epoch = partition.leader_epoch;
+        let response = self.client.queue_offset(leader, spec, PartitionRef::of(&topic, index, Some(leader_epoch)));
+        let offset = response.await.unwrap_or(Err(ErrorCode::NETWORK_EXCEPTION))?;
+        Ok(EndOffset { topic_id: topic.id, leader_epoch, offset })
     }
 
     async fn produce(&self, index: i32, values: &[Vec<u8>]) -> Result<(), ErrorCode> {
@@ -123,24 +127,19 @@ impl TopicClient {
         let batch = builder.build().map_err(|_| ErrorCode::MESSAGE_TOO_LARGE)?;
         // Unless this batch is acknowledged, the next one fences it. A late arrival could revive a deleted segment.
         *next = Some(Producer { id, epoch: epoch + 1, sequence: 0 });
-        check(self.produces.produce(leader, TOPIC, index, batch.into()).await.0)?;
+        self.client.queue_append(leader, PartitionRef::named(TOPIC, index), batch).await?;
         *next = Some(Producer { id, epoch, sequence: add_sequence(sequence, values.len() as i32) });
         Ok(())
     }
 }
 
-impl MetadataLog for TopicClient {
+impl MetadataLog for MetadataTopic {
     fn append<'a>(&'a self, index: i32, values: &'a [Vec<u8>]) -> BoxFuture<'a, Result<(), ErrorCode>> {
         Box::pin(self.produce(index, values))
     }
 
     fn end_offset(&self, index: i32) -> BoxFuture<'_, Result<EndOffset, ErrorCode>> {
-        Box::pin(async move {
-            let topic = self.topic()?;
-            let topic_id = topic.id;
-            let (offset, leader_epoch) = self.offsets.list(topic, index, OffsetSpec::Latest).await?;
-            Ok(EndOffset { topic_id, leader_epoch, offset })
-        })
+        Box::pin(self.list(index, OffsetSpec::Latest))
     }
 
     fn error(&self) -> Option<String> {

@@ -5,22 +5,20 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use milena_metadata::{Endpoint, Image};
-use milena_peers::controller_channel::check;
-use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
-use milena_protocol::messages::fetch_response::PartitionData;
+use milena_peers::topic_client::{Fetch, FetchPosition, Fetched, Route, TopicClient};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_records::BatchError;
 use milena_remote::catalog::{Catalog, CatalogError, EndOffset, MetadataLog, TOPIC};
-use milena_rpc::{Peer, RpcError};
+use milena_rpc::RpcError;
 use milena_types::{BrokerId, LeaderEpoch};
 use tokio::time::{Instant, sleep_until};
 
-use super::client::{PURPOSE, TopicClient};
+use super::client::{MetadataTopic, PURPOSE};
 
-/// The first version with topic ids.
-const FETCH_VERSION: i16 = 13;
 /// A consumer's default. A leader that stops waits for its long polls, even for those of closed connections.
 const MAX_WAIT: Duration = Duration::from_millis(500);
+/// Not zero, so that a leader without records for us causes no busy loop.
+const MIN_WAIT: Duration = Duration::from_millis(10);
 const MAX_BYTES: i32 = 4 << 20;
 /// The catalog is locked while one partition's records are applied.
 const MAX_PARTITION_BYTES: i32 = 256 << 10;
@@ -28,7 +26,7 @@ const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 pub(super) struct Consumer<'a> {
-    pub client: &'a TopicClient,
+    pub client: &'a MetadataTopic,
     pub catalog: &'a Catalog,
 }
 
@@ -41,6 +39,7 @@ struct Assignment {
 
 #[derive(PartialEq)]
 struct Leader {
+    id: Option<BrokerId>,
     endpoint: Option<Endpoint>,
     partitions: Vec<(i32, LeaderEpoch)>,
 }
@@ -61,7 +60,7 @@ enum FetchError {
     #[error("{}", CatalogError::Unavailable(*.0))]
     Code(ErrorCode),
     #[error("{TOPIC} is unavailable: {0}")]
-    Rpc(#[from] RpcError),
+    Rpc(RpcError),
     #[error("{TOPIC} has a corrupt batch: {0}")]
     Corrupt(#[from] BatchError),
 }
@@ -69,6 +68,12 @@ enum FetchError {
 impl From<ErrorCode> for FetchError {
     fn from(code: ErrorCode) -> Self {
         Self::Code(code)
+    }
+}
+
+impl From<RpcError> for FetchError {
+    fn from(error: RpcError) -> Self {
+        if let RpcError::Code(code) = error { Self::Code(code) } else { Self::Rpc(error) }
     }
 }
 
@@ -97,6 +102,7 @@ impl Consumer<'_> {
         let mut leaders = BTreeMap::new();
         for (index, partition) in (0..).zip(&topic.partitions) {
             let leader = leaders.entry(partition.leader).or_insert_with(|| Leader {
+                id: partition.leader,
                 endpoint: partition.leader.and_then(|id| self.client.metadata.inter_broker_endpoint(id)),
                 partitions: Vec::new(),
             });
@@ -107,10 +113,10 @@ impl Consumer<'_> {
 
     /// Fetches from one leader, for ever. A partition that fails is left out for its own backoff.
     async fn follow(&self, topic_id: Uuid, leader: &Leader) {
-        let TopicClient { env, metadata, .. } = self.client;
+        let MetadataTopic { env, metadata, .. } = self.client;
         let timeout = metadata.config().request_timeout();
-        let client_id = format!("broker-{}-{PURPOSE}", metadata.node.id);
-        let mut peer = Peer::new(env.broker_connector(Default::default()), client_id, timeout);
+        // Its connection closes with the assignment.
+        let client = TopicClient::new(env, metadata, PURPOSE, Route::Listener);
         let retry_at = Instant::now();
         let followed = |&(index, leader_epoch)| Followed { index, leader_epoch, end: None, may_wait: false, retry_at };
         let mut partitions: Vec<_> = leader.partitions.iter().map(followed).collect();
@@ -124,7 +130,7 @@ impl Consumer<'_> {
                 continue;
             }
             let request = self.request(topic_id, &due, deadline - now);
-            if let Err(error) = self.fetch(&mut peer, leader, &request, &mut due).await {
+            if let Err(error) = self.fetch(&client, leader, &request, &mut due).await {
                 due.into_iter().for_each(|partition| self.delay(partition, &error));
             }
         }
@@ -146,59 +152,51 @@ impl Consumer<'_> {
         partition.end = None;
     }
 
-    fn request(&self, topic_id: Uuid, due: &[&mut Followed], max_wait: Duration) -> FetchRequest<'static> {
-        let partitions = due.iter().map(|partition| {
+    fn request(&self, topic_id: Uuid, due: &[&mut Followed], max_wait: Duration) -> Fetch {
+        let positions = due.iter().map(|partition| {
             let position = self.catalog.position(partition.index);
-            FetchPartition {
-                partition: partition.index,
-                current_leader_epoch: partition.leader_epoch.0,
-                fetch_offset: position.offset.0,
-                last_fetched_epoch: LeaderEpoch::to_wire(position.last_epoch),
-                partition_max_bytes: MAX_PARTITION_BYTES,
-                ..FetchPartition::default()
+            FetchPosition {
+                index: partition.index,
+                leader_epoch: partition.leader_epoch,
+                offset: position.offset,
+                last_epoch: position.last_epoch,
+                end: None,
             }
         });
-        // Never zero, so that a leader without records for us causes no busy loop.
         let wait = if due.iter().all(|partition| partition.may_wait) { max_wait } else { Duration::ZERO };
-        FetchRequest {
-            max_wait_ms: wait.as_millis().max(10) as i32,
-            min_bytes: 1,
+        Fetch {
+            topic_id,
+            positions: positions.collect(),
+            max_wait: wait.max(MIN_WAIT),
             max_bytes: MAX_BYTES,
-            topics: vec![FetchTopic { topic_id, partitions: partitions.collect(), ..FetchTopic::default() }],
-            ..FetchRequest::default()
+            max_partition_bytes: MAX_PARTITION_BYTES,
         }
     }
 
     async fn fetch(
         &self,
-        peer: &mut Peer,
+        client: &TopicClient,
         leader: &Leader,
-        request: &FetchRequest<'_>,
+        request: &Fetch,
         due: &mut [&mut Followed],
     ) -> Result<(), FetchError> {
-        let Endpoint { host, port, .. } = leader.endpoint.as_ref().ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
-        let response = peer.call(host, *port, request, FETCH_VERSION).await?;
-        let response = response.decode()?;
-        peer.note_response(&response);
-        check(response.error_code)?;
-        for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
-            let Ok(found) = due.binary_search_by_key(&data.partition_index, |it| it.index) else { continue };
-            match self.apply(due[found], data).await {
-                Ok(()) => self.client.note_success(data.partition_index),
+        let leader = leader.endpoint.as_ref().and(leader.id).ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
+        for Fetched { index, records } in client.fetch(leader, request).await? {
+            let Ok(found) = due.binary_search_by_key(&index, |it| it.index) else { continue };
+            match self.apply(due[found], records.as_deref().map_err(|code| *code)).await {
+                Ok(()) => self.client.note_success(index),
                 Err(error) => self.delay(due[found], &error),
             }
         }
         Ok(())
     }
 
-    async fn apply(&self, partition: &mut Followed, data: &PartitionData<'_>) -> Result<(), FetchError> {
+    async fn apply(&self, partition: &mut Followed, records: Result<&[u8], ErrorCode>) -> Result<(), FetchError> {
         let Followed { index, leader_epoch, end, .. } = *partition;
-        if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE.0 || data.diverging_epoch.end_offset >= 0 {
+        if records == Err(ErrorCode::OFFSET_OUT_OF_RANGE) {
             self.catalog.restart_at(index, self.client.log_start_offset(index).await?);
-            return Err(ErrorCode::OFFSET_OUT_OF_RANGE.into());
         }
-        check(data.error_code)?;
-        self.catalog.replay(index, leader_epoch, data.records.map_or(&[], |records| records.bytes()), end)?;
+        self.catalog.replay(index, leader_epoch, records?, end)?;
         partition.may_wait = self.catalog.position(index).is_ready;
         Ok(())
     }

@@ -10,12 +10,12 @@ use milena_protocol::messages::create_topics_request::{CreatableTopic, Creatable
 use milena_remote::catalog::{CatalogError, TOPIC};
 use milena_remote::settings::MetadataSettings;
 
-use super::client::TopicClient;
+use super::client::MetadataTopic;
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
 
 /// Creates the topic whenever it is missing, for ever.
-pub(super) async fn maintain(client: &TopicClient, channel: &ControllerChannel, settings: &MetadataSettings) {
+pub(super) async fn maintain(client: &MetadataTopic, channel: &ControllerChannel, settings: &MetadataSettings) {
     let metadata = &client.metadata;
     loop {
         tokio::select! {
@@ -36,7 +36,7 @@ pub(super) async fn maintain(client: &TopicClient, channel: &ControllerChannel, 
 }
 
 /// Requests the topic until it is cancelled.
-async fn create(client: &TopicClient, channel: &ControllerChannel, settings: &MetadataSettings) {
+async fn create(client: &MetadataTopic, channel: &ControllerChannel, settings: &MetadataSettings) {
     let has_enough_brokers = |image: &Image| image.cluster().brokers().count() >= settings.replication_factor as usize;
     loop {
         if !has_enough_brokers(&client.metadata.image()) {

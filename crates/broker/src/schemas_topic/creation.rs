@@ -1,7 +1,6 @@
 //! Creates the topic, or makes an existing one fit for the registry.
 
-use milena_config::{Overrides, TopicConfig};
-use milena_metadata::{ConfigResourceType, Image, SCHEMAS_TOPIC};
+use milena_metadata::{ConfigResourceType, SCHEMAS_TOPIC};
 use milena_peers::controller_channel::check;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -19,31 +18,19 @@ impl SchemasTopic {
     /// # Errors
     /// INVALID_PARTITIONS if it has several partitions, or the controller's.
     pub async fn prepare(&self) -> Result<(), ErrorCode> {
-        if self.topic().is_none() {
+        if self.log.topic().is_none() {
             self.create().await?;
             self.created().await;
         }
-        if self.topic().is_some_and(|topic| topic.partitions.len() > 1) {
+        if self.log.topic().is_some_and(|topic| topic.partitions.len() > 1) {
             return Err(ErrorCode::INVALID_PARTITIONS);
         }
-        if !self.is_compacted() {
+        if !self.log.is_compacted() {
             self.set_cleanup_policy().await?;
-            self.metadata.wait_until(|image| self.is_compacted_in(image)).await;
+            self.metadata.wait_until(|image| self.log.is_compacted_in(image)).await;
             tracing::info!("set cleanup.policy=compact for {SCHEMAS_TOPIC}, so that retention removes no schema");
         }
         Ok(())
-    }
-
-    /// Whether its cleanup policy is only `compact`.
-    pub fn is_compacted(&self) -> bool {
-        self.is_compacted_in(&self.metadata.image())
-    }
-
-    fn is_compacted_in(&self, image: &Image) -> bool {
-        let none = Overrides::new();
-        let overrides = image.configs().topic(SCHEMAS_TOPIC).map_or(&none, |overrides| &**overrides);
-        let policy = TopicConfig::new(&self.metadata.config(), overrides).cleanup_policy;
-        policy.compact && !policy.delete
     }
 
     async fn create(&self) -> Result<(), ErrorCode> {

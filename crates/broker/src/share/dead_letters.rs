@@ -9,6 +9,7 @@ use milena_config::{Overrides, TopicConfig, group_key};
 use milena_coordinator::share::{DeadLetter, ShareError, SharePartition};
 use milena_io::FileExt;
 use milena_metadata::ConfigResource;
+use milena_peers::topic_client::PartitionRef;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use milena_records::{AnyBatch, BATCH_OVERHEAD, Batch, BatchBuilder, Decompressor};
@@ -49,8 +50,10 @@ pub(super) async fn serve(share: &Arc<HostedShare>) {
                 Ok(count) => break count,
                 Err(error) if error.code.is_retriable() && Instant::now() < deadline => sleep(RETRY_BACKOFF).await,
                 Err(error) => {
-                    let (group, partition, count, offset) =
-                        (&share.key.group, &share.partition, letters.len(), letters[0].offset);
+                    let group = &share.key.group;
+                    let partition = &share.partition;
+                    let count = letters.len();
+                    let offset = letters[0].offset;
                     tracing::error!(?group, %partition, %offset, count, %error, "records are archived without reaching the dead-letter queue");
                     break count;
                 }
@@ -97,11 +100,10 @@ async fn write(share: &Arc<HostedShare>, letters: &[DeadLetter]) -> Result<usize
     let copies = group.get(group_key::ERRORS_DEADLETTERQUEUE_COPY_RECORD_ENABLE);
     // The pool ends with the broker. The error is retriable, so the letters stay for the next leader.
     let builder = batch.fill(copies).await.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-    let (count, batch) = (builder.count() as usize, builder.build().map_err(|_| ErrorCode::MESSAGE_TOO_LARGE)?);
-    match context.coordinators.producer().produce(leader, &name, index, batch.into()).await {
-        ErrorCode::NONE => Ok(count),
-        code => Err(code.into()),
-    }
+    let count = builder.count() as usize;
+    let batch = builder.build().map_err(|_| ErrorCode::MESSAGE_TOO_LARGE)?;
+    context.coordinators.dead_letters().queue_append(leader, PartitionRef::named(&name, index), batch).await?;
+    Ok(count)
 }
 
 async fn create_topic(context: &ShareContext, name: &str) -> Result<(), ShareError> {

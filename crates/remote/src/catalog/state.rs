@@ -8,6 +8,7 @@ use milena_records::{Batch, BatchError, Decompressor, batches};
 use milena_replica::settings::MAX_DECOMPRESSED_BYTES;
 use milena_types::{LeaderEpoch, Offset};
 
+use super::EndOffset;
 use super::record::{self, Event, InvalidRecord, metadata_partition};
 use super::{Segments, TOPIC};
 use crate::segment::{SegmentState, TopicIdPartition};
@@ -21,17 +22,6 @@ pub struct Position {
     pub last_epoch: Option<LeaderEpoch>,
     /// Whether the replay has reached the end since the start of the broker or the last reset.
     pub is_ready: bool,
-}
-
-/// A high watermark of a partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct EndOffset {
-    /// The id of the topic.
-    pub topic_id: Uuid,
-    /// The epoch of the leader that reported it.
-    pub leader_epoch: LeaderEpoch,
-    /// The offset.
-    pub offset: Offset,
 }
 
 #[derive(Default, Clone)]

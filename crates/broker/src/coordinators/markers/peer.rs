@@ -43,8 +43,6 @@ impl PeerMarkers {
 }
 
 impl RequestEntry for PeerMarkers {
-    const PURPOSE: &'static str = "txn-marker";
-
     async fn send(batch: &mut Vec<Self>, link: &mut BrokerLink) -> Result<(), RpcError> {
         batch.retain(|markers| markers.transaction.is_current());
         if batch.is_empty() {

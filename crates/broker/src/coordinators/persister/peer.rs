@@ -20,8 +20,6 @@ use super::PendingOperation;
 const LANES: i32 = 16;
 
 impl RequestEntry for PendingOperation {
-    const PURPOSE: &'static str = "share-state";
-
     fn lane(&self) -> i32 {
         partition_for(&self.key.group, LANES)
     }

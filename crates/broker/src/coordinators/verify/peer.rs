@@ -44,8 +44,6 @@ impl PeerVerification {
 }
 
 impl RequestEntry for PeerVerification {
-    const PURPOSE: &'static str = "txn-verification";
-
     /// A request has each transactional id once. Further entries of an id stay for the next request.
     async fn send(batch: &mut Vec<Self>, link: &mut BrokerLink) -> Result<(), RpcError> {
         let mut ids = BTreeSet::new();

@@ -140,7 +140,7 @@ async fn fill(
     }
     for (end, done, result) in ends {
         match end.get().await {
-            Ok(end) => result.lag = end.saturating_sub(done),
+            Ok(end) => result.lag = end.0.saturating_sub(done),
             Err(error) => fail(result, error),
         }
     }
