@@ -3,7 +3,6 @@
 
 pub mod api_table;
 mod auto_topics;
-mod backup;
 mod cluster_view;
 mod coordinators;
 mod forwarder;
@@ -17,7 +16,6 @@ mod log_progress;
 mod monitor;
 mod publisher;
 mod purgatory;
-mod remote;
 mod schema_lookup;
 mod schemas_topic;
 mod server;

@@ -10,7 +10,15 @@ const LEVELS: [&str; 6] = ["DEBUG", "ERROR", "FATAL", "INFO", "TRACE", "WARN"];
 /// The name of the root logger.
 pub const ROOT: &str = "root";
 
-const SERVER: &[&str] = &["milena_broker", "milena_node", "milena_peers", "milena_replica", "milena_runtime"];
+const SERVER: &[&str] = &[
+    "milena_broker",
+    "milena_node",
+    "milena_peers",
+    "milena_remote::backup_writer",
+    "milena_remote::tiering",
+    "milena_replica",
+    "milena_runtime",
+];
 const HANDLERS: &[&str] = &["milena_api", "milena_broker::handlers", "milena_broker::auto_topics"];
 const CONTROLLER: &[&str] = &["milena_controller", "milena_node::controller"];
 const GROUPS: &[&str] = &["milena_coordinator::group"];

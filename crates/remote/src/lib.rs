@@ -1,6 +1,7 @@
 //! Tiered storage (KIP-405): which segments are in the object store, and how they are copied, read and expired.
 
 pub mod backup;
+mod backup_writer;
 pub mod catalog;
 mod document;
 pub mod layout;
@@ -14,4 +15,5 @@ pub mod read;
 pub mod rebuild;
 pub mod segment;
 pub mod settings;
+pub mod tiering;
 pub mod verify;

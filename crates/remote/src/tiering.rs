@@ -14,21 +14,22 @@ use milena_peers::metadata_cache::MetadataCache;
 use milena_peers::producer_ids::ProducerIds;
 use milena_peers::quorum::QuorumClient;
 use milena_peers::single_partition::SinglePartition;
-use milena_remote::catalog::Catalog;
-use milena_remote::manager::{Host, RemoteLogManager};
-use milena_remote::settings::{Settings, SettingsError};
 use milena_replica::replicas::Replicas;
 use milena_replica::storage::Storage;
 use milena_runtime::Task;
 use tokio::sync::{SetOnce, watch};
 
-use crate::backup::BackupWriter;
+use crate::backup_writer::BackupWriter;
+use crate::catalog::Catalog;
+use crate::manager::{Host, RemoteLogManager};
+use crate::settings::{Settings, SettingsError};
 use client::MetadataTopic;
 use consumer::Consumer;
 use snapshots::Snapshots;
 
 /// The tiered storage of a broker that has a store.
-pub(crate) struct Tiering {
+pub struct Tiering {
+    /// The parts that handlers and replica fetchers use.
     pub manager: Arc<RemoteLogManager>,
     client: Arc<MetadataTopic>,
     channel: Arc<ControllerChannel>,
@@ -39,7 +40,7 @@ pub(crate) struct Tiering {
 
 impl Tiering {
     /// Creates the parts, or returns `None` if tiering is off.
-    pub(crate) fn open(
+    pub fn open(
         metadata: &Arc<MetadataCache>,
         storage: &Arc<Storage>,
         replicas: &Arc<Replicas>,
@@ -68,7 +69,7 @@ impl Tiering {
     }
 
     /// Starts the tasks. It waits for neither the store nor the metadata topic.
-    pub(crate) fn start(&mut self, schemas: SinglePartition) -> io::Result<()> {
+    pub fn start(&mut self, schemas: SinglePartition) -> io::Result<()> {
         self.images.send_replace(Image::clone(&self.client.metadata.image()));
         self.tasks.push(self.manager.reader().start()?);
         self.tasks.push(self.start_catalog()?);
@@ -86,12 +87,12 @@ impl Tiering {
     }
 
     /// Allows requests for the metadata topic, which this broker may have to serve itself.
-    pub(crate) fn on_listening(&self) {
+    pub fn on_listening(&self) {
         _ = self.listening.set(());
     }
 
     /// Cancels all requests to the store, and writes the catalog's snapshot.
-    pub(crate) async fn stop(self) {
+    pub async fn stop(self) {
         for task in self.tasks.into_iter().rev() {
             task.stop().await;
         }

@@ -11,10 +11,11 @@ use milena_peers::producer_ids::ProducerIds;
 use milena_peers::topic_client::{OffsetSpec, PartitionRef, Route, TopicClient};
 use milena_protocol::ErrorCode;
 use milena_records::{BatchBuilder, add_sequence};
-use milena_remote::catalog::{EndOffset, MetadataLog, TOPIC};
 use milena_runtime::Env;
 use milena_types::Offset;
 use parking_lot::Mutex;
+
+use crate::catalog::{EndOffset, MetadataLog, TOPIC};
 
 pub(super) const PURPOSE: &str = "remote-metadata";
 /// How long an error must last to be reported. Those of an election or of a cluster's start end sooner.

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_peers::metadata_cache::MetadataCache;
-use milena_remote::catalog::{Catalog, TOPIC};
 use milena_replica::storage::Storage;
 use milena_runtime::ThreadPool;
 use milena_types::Offset;
+
+use crate::catalog::{Catalog, TOPIC};
 
 const INTERVAL: Duration = Duration::from_secs(30);
 /// A snapshot is due after one new record for this many segments, which keeps its cost per record constant.

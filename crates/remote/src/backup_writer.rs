@@ -14,12 +14,13 @@ use milena_metadata::{Image, SCHEMAS_TOPIC, Topic};
 use milena_peers::metadata_cache::MetadataCache;
 use milena_peers::single_partition::SinglePartition;
 use milena_protocol::Uuid;
-use milena_remote::backup::{Backup, BackupId, Backups, RegistryBackup};
-use milena_remote::catalog::EndOffset;
-use milena_remote::layout::{Layout, SegmentStore};
-use milena_remote::ownership::{Ownership, incarnation};
 use milena_runtime::{Env, Task};
 use tokio::time::{Instant, sleep, timeout};
+
+use crate::backup::{Backup, BackupId, Backups, RegistryBackup};
+use crate::catalog::EndOffset;
+use crate::layout::{Layout, SegmentStore};
+use crate::ownership::{Ownership, incarnation};
 
 /// The interval between checks for changed metadata.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -17,11 +17,12 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use milena_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use milena_protocol::messages::{DescribeShareGroupOffsetsRequest, ListGroupsRequest, OffsetFetchRequest};
-use milena_remote::backup::{Backup, GroupKind, GroupOffsets};
 use milena_rpc::RpcError;
 use milena_runtime::Env;
 use milena_types::BrokerId;
 use tokio::time::timeout;
+
+use crate::backup::{Backup, GroupKind, GroupOffsets};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The last version of OffsetFetch with topic names.

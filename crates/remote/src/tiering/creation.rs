@@ -7,10 +7,10 @@ use milena_metadata::Image;
 use milena_peers::controller_channel::ControllerChannel;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use milena_remote::catalog::{CatalogError, TOPIC};
-use milena_remote::settings::MetadataSettings;
 
 use super::client::MetadataTopic;
+use crate::catalog::{CatalogError, TOPIC};
+use crate::settings::MetadataSettings;
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(2);
 

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use milena_peers::single_partition::SinglePartition;
 use milena_records::{Decompressor, batches};
-use milena_remote::backup::SchemaRecord;
-use milena_remote::catalog::EndOffset;
 use milena_rpc::RpcError;
 use milena_types::Offset;
+
+use crate::backup::SchemaRecord;
+use crate::catalog::EndOffset;
 
 /// Every key of a registry has this field.
 const KEY_FIELD: &str = r#""keytype""#;

@@ -8,12 +8,12 @@ use milena_metadata::{Endpoint, Image};
 use milena_peers::topic_client::{Fetch, FetchPosition, Fetched, Route, TopicClient};
 use milena_protocol::{ErrorCode, Uuid};
 use milena_records::BatchError;
-use milena_remote::catalog::{Catalog, CatalogError, EndOffset, MetadataLog, TOPIC};
 use milena_rpc::RpcError;
 use milena_types::{BrokerId, LeaderEpoch};
 use tokio::time::{Instant, sleep_until};
 
 use super::client::{MetadataTopic, PURPOSE};
+use crate::catalog::{Catalog, CatalogError, EndOffset, MetadataLog, TOPIC};
 
 /// A consumer's default. A leader that stops waits for its long polls, even for those of closed connections.
 const MAX_WAIT: Duration = Duration::from_millis(500);
