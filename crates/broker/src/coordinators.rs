@@ -37,7 +37,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_coordinator::DeletedTopic;
-use milena_coordinator::group::Groups;
+use milena_coordinator::group::{self, Groups};
 use milena_coordinator::share::ShareStates;
 use milena_coordinator::transaction::{Request, Transactions};
 use milena_log::ProducerAppendError;
@@ -184,6 +184,12 @@ impl Coordinators {
     /// The group coordinator, which also stores committed offsets.
     pub(crate) fn groups(&self) -> &Coordinator<Groups> {
         &self.groups
+    }
+
+    /// Whether a classic group has members.
+    pub(crate) fn has_members(&self, id: &str) -> impl Future<Output = Result<bool, ErrorCode>> + use<> {
+        let response = self.groups.request(id, group::Request::Describe(id));
+        async { Ok(matches!(response.get().await?, group::Reply::Describe(it) if !it.members.is_empty())) }
     }
 
     /// The way to the share coordinators.

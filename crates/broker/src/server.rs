@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use milena_api::{Dispatch, ListenerKind, Policies};
 use milena_audit::{Actor, Via};
 use milena_config::BrokerConfig;
@@ -46,7 +47,6 @@ use crate::log_progress::LogProgress;
 use crate::monitor::{BrokerMonitor, BrokerState};
 use crate::publisher::{Publisher, PublisherHandle, PublisherQueue, RecoveredLeaders};
 use crate::schema_lookup::SchemaLookup;
-use crate::schemas_topic::SchemasTopic;
 use crate::share::{ShareContext, ShareSessions};
 use crate::telemetry::Telemetry;
 use crate::withdrawal::Withdrawal;
@@ -187,8 +187,10 @@ impl Broker {
         }
         let node = NodeIdentity { id: config.node_id(), cluster_id };
         let metadata = MetadataCache::new(node, Published::new(setup.image, setup.kraft_version), config);
-        let (replicas, auto_topics) = (Arc::<Replicas>::default(), Arc::<AutoTopics>::default());
-        let ((handle, queue), recovered) = (PublisherHandle::new(), RecoveredLeaders::default());
+        let replicas = Arc::<Replicas>::default();
+        let auto_topics = Arc::<AutoTopics>::default();
+        let (handle, queue) = PublisherHandle::new();
+        let recovered = RecoveredLeaders::default();
         let driver = LifecycleDriver {
             registration,
             channel: Arc::clone(&channel),
@@ -217,7 +219,8 @@ impl Broker {
                 async { tokio::join!(biased; run_lifecycle(), create_topics, prefetcher.prefetch(), withdrawal.run()) };
             shutdown.unless_requested(all).await;
         })?;
-        let (live, registered) = (Arc::clone(metadata.live_config()), Arc::clone(&channel));
+        let live = Arc::clone(metadata.live_config());
+        let registered = Arc::clone(&channel);
         let fetchers =
             Fetchers::new(Arc::clone(&storage), Arc::clone(&replicas), live, move || registered.broker_epoch());
         let creates = Arc::clone(&auto_topics);
@@ -268,8 +271,19 @@ impl Broker {
     }
 
     /// A new handle on the topic of the schema registry.
-    pub fn schemas_topic(&self) -> SchemasTopic {
-        self.components.schemas_topic()
+    pub fn schemas_log(&self) -> SinglePartition {
+        self.components.schemas_log()
+    }
+
+    /// The channel to the controller, with the broker's own rights.
+    pub fn controller(&self) -> Arc<ControllerChannel> {
+        Arc::clone(&self.components.channel)
+    }
+
+    /// A test of whether a classic group that this broker coordinates has members.
+    pub fn member_check(&self) -> impl Fn(&str) -> LocalBoxFuture<'static, Result<bool, ErrorCode>> + use<> {
+        let coordinators = Arc::clone(&self.components.coordinators);
+        move |group| Box::pin(coordinators.has_members(group))
     }
 
     /// What opening the logs found.
@@ -338,7 +352,9 @@ impl Components {
         self.monitor.set_state(BrokerState::Recovery);
         let opened = recovery::open_logs(&self.metadata, &self.storage, &self.replicas)?;
         self.env.fatal().check()?;
-        let (config, storage, replicas) = (Arc::clone(&self.metadata.config()), &self.storage, &self.replicas);
+        let config = Arc::clone(&self.metadata.config());
+        let storage = &self.storage;
+        let replicas = &self.replicas;
         let publisher = Publisher {
             metadata: Arc::clone(&self.metadata),
             replicas: Arc::clone(replicas),
@@ -354,8 +370,7 @@ impl Components {
         self.coordinators.follow(&replicas.topics(), &self.metadata.image());
         self.cluster_tasks.push(self.env.spawn("metadata", |shutdown| publisher.run(updates, queue, shutdown))?);
         self.lifecycle.unfence().await.map_err(|error| BrokerError::Controller { step: "be unfenced", error })?;
-        let (channel, lifecycle) = (Arc::clone(&self.channel), self.lifecycle.clone());
-        let forwarder = Arc::new(Forwarder::new(channel, handle.clone(), lifecycle));
+        let forwarder = Arc::new(Forwarder::new(Arc::clone(&self.channel), handle.clone(), self.lifecycle.clone()));
         forwarder.await_metadata().await;
         self.env.fatal().check()?;
 
@@ -397,7 +412,8 @@ impl Components {
             workers: self.workers.clone(),
             env: GuardedEnv::new(self.env.clone()),
         };
-        let (unstable, fatal) = (config.unstable_api_versions_enable(), self.env.fatal().clone());
+        let unstable = config.unstable_api_versions_enable();
+        let fatal = self.env.fatal().clone();
         let dispatch =
             Dispatch::new(ListenerKind::Broker, routes, &services, policies, unstable, self.workers.clone(), fatal);
         let dispatch = dispatch.on_disconnect(move |peer| services.share_sessions.disconnected(peer.id));
@@ -409,15 +425,6 @@ impl Components {
         self.tiering.iter().for_each(Tiering::on_listening);
         self.monitor.set_state(BrokerState::Running);
         Ok((server, opened))
-    }
-
-    fn schemas_topic(&self) -> SchemasTopic {
-        SchemasTopic {
-            log: self.schemas_log(),
-            metadata: Arc::clone(&self.metadata),
-            coordinators: Arc::clone(&self.coordinators),
-            channel: Arc::clone(&self.channel),
-        }
     }
 
     fn schemas_log(&self) -> SinglePartition {

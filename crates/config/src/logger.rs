@@ -14,6 +14,7 @@ const SERVER: &[&str] = &[
     "milena_broker",
     "milena_node",
     "milena_peers",
+    "milena_registry::topic",
     "milena_remote::backup_writer",
     "milena_remote::tiering",
     "milena_replica",

@@ -17,7 +17,7 @@ use milena_log::LogDirectory;
 use milena_metadata::Update;
 use milena_net::BoundServer;
 use milena_quorum::{MetadataLog, MetadataLogOptions};
-use milena_registry::Store;
+use milena_registry::{SchemasTopic, Store};
 use milena_replica::storage::{OpenReport, Storage};
 use milena_runtime::{Env, Fatal, block_on};
 use milena_types::BrokerId;
@@ -27,7 +27,7 @@ use crate::controller_apis::{ControllerListener, InProcess};
 use crate::error::NodeError;
 use crate::quorum::{FormerCluster, metadata_options};
 use crate::quorum_member::QuorumMember;
-use crate::registry::{self, BrokerTopic, RegistryAccess, Validation};
+use crate::registry::{self, RegistryAccess, Validation};
 use crate::transport::ActiveController;
 use crate::{directories, supported};
 
@@ -124,7 +124,8 @@ impl Node {
         };
         match start_broker.await {
             Ok(broker) => {
-                registry.attach(Box::new(BrokerTopic(broker.schemas_topic())));
+                let has_members = Box::new(broker.member_check());
+                registry.attach(SchemasTopic::new(broker.schemas_log(), broker.controller(), has_members));
                 let clean = storage.clean_shutdown_epoch().is_some();
                 let report = StartReport { formatted, found: broker.opened(), clean };
                 Ok(Self {

@@ -17,6 +17,7 @@ mod settings;
 mod state;
 mod store;
 mod subject;
+mod topic;
 
 pub use api::{Response, handle};
 pub use change::Change;
@@ -27,8 +28,9 @@ pub use rights::{Action, AllRights, Rights};
 pub use schema::{Guid, Schema};
 pub use serve::{respond, write};
 pub use state::State;
-pub use store::{LogEnd, Store, StoreError, Topic};
+pub use store::{Store, StoreError};
 pub use subject::split_subject;
+pub use topic::{HasMembers, SchemasTopic};
 
 /// The topic that holds the registry.
 pub const TOPIC: &str = "_schemas";

@@ -9,7 +9,6 @@ mod error;
 mod follower;
 mod replay;
 mod shared;
-mod topic;
 mod writer;
 
 use std::sync::Arc;
@@ -24,10 +23,10 @@ use tokio::time::timeout;
 
 pub use self::error::StoreError;
 use self::shared::Shared;
-pub use self::topic::{LogEnd, Topic};
 use self::writer::{Decide, Write, Writer};
 use crate::record::Record;
 use crate::state::State;
+use crate::topic::SchemasTopic;
 
 const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longer than a failover after a broker's session has expired.
@@ -64,7 +63,7 @@ impl Store {
     ///
     /// # Panics
     /// On a second call.
-    pub fn attach(&self, topic: Box<dyn Topic>) {
+    pub fn attach(&self, topic: SchemasTopic) {
         assert!(self.shared.topic.set(topic).is_ok(), "the store has a topic");
     }
 
@@ -169,7 +168,7 @@ impl Store {
         let shared = Arc::clone(&self.shared);
         let spawned = self.shared.env.spawn_networked("registry", |shutdown| async move {
             let run = async {
-                let topic = &**shared.topic.wait().await;
+                let topic = shared.topic.wait().await;
                 tokio::join!(biased; follower::run(&shared, topic), writer.run(topic))
             };
             shutdown.unless_requested(run).await;

@@ -10,8 +10,20 @@ use milena_config::effect::CLASS_KEYS;
 use regex_lite::Regex;
 
 /// The crates that act on settings. `config` itself also reads keys that it only validates.
-const SERVER_CRATES: [&str; 11] =
-    ["api", "audit", "broker", "controller", "coordinator", "log", "milena", "node", "peers", "remote", "replica"];
+const SERVER_CRATES: [&str; 12] = [
+    "api",
+    "audit",
+    "broker",
+    "controller",
+    "coordinator",
+    "log",
+    "milena",
+    "node",
+    "peers",
+    "registry",
+    "remote",
+    "replica",
+];
 
 /// The sources that read keys by name, and the kind of those keys.
 const BY_NAME: [(&str, &str); 6] = [

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_peers::topic_client::EndOffset;
 use milena_protocol::ErrorCode;
 use milena_rpc::RpcError;
 use parking_lot::RwLock;
@@ -10,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::replay::{Position, Replay};
 use super::shared::{Shared, back_off};
-use super::topic::{LogEnd, Topic};
+use crate::topic::SchemasTopic;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Limit on finding the end. The next round may know another leader or ISR.
@@ -21,13 +22,13 @@ const OUT_OF_RANGE: ErrorCode = ErrorCode::OFFSET_OUT_OF_RANGE;
 
 struct Follower<'a> {
     shared: &'a Shared,
-    topic: &'a dyn Topic,
+    topic: &'a SchemasTopic,
     /// The replay that is extended: the served one, or one that replaces it when it reaches the end.
     replay: Arc<RwLock<Replay>>,
 }
 
 /// Runs rounds for ever.
-pub(super) async fn run(shared: &Shared, topic: &dyn Topic) {
+pub(super) async fn run(shared: &Shared, topic: &SchemasTopic) {
     let mut follower = Follower { shared, topic, replay: Arc::default() };
     loop {
         let poll = async { if shared.end().is_some() { sleep(POLL_INTERVAL).await } else { topic.created().await } };
@@ -76,7 +77,7 @@ impl Follower<'_> {
         self.replay.read().position
     }
 
-    async fn catch_up(&mut self, end: Option<LogEnd>) -> Result<(), RpcError> {
+    async fn catch_up(&mut self, end: Option<EndOffset>) -> Result<(), RpcError> {
         match end {
             Some(end) => self.read_to(end).await.inspect_err(|error| {
                 if matches!(error, RpcError::Code(OUT_OF_RANGE)) {
@@ -94,15 +95,15 @@ impl Follower<'_> {
     }
 
     /// Reads at least once, so that a new leader compares its log with the position.
-    async fn read_to(&mut self, end: LogEnd) -> Result<(), RpcError> {
+    async fn read_to(&mut self, end: EndOffset) -> Result<(), RpcError> {
         if self.position().topic_id != end.topic_id {
-            let offset = self.topic.start(end).await?;
+            let offset = self.topic.log.start(end).await?;
             self.replay = Arc::default();
             self.replay.write().position = Position { topic_id: end.topic_id, offset, last_epoch: None };
         }
         loop {
             let Position { offset, last_epoch, .. } = self.position();
-            let bytes = self.topic.read(end, offset, last_epoch).await?;
+            let bytes = self.topic.log.read(end, offset, last_epoch).await?;
             let replay = Arc::clone(&self.replay);
             let own_id = self.shared.node_id;
             let now = self.shared.env.monotonic();

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use milena_metrics::{Collector, Counter, Exposition};
+use milena_peers::topic_client::EndOffset;
 use milena_rpc::RpcError;
 use milena_runtime::{Env, ThreadPool};
 use milena_types::BrokerId;
@@ -13,14 +14,14 @@ use tokio::sync::{Notify, SetOnce};
 
 use super::error::StoreError;
 use super::replay::Replay;
-use super::topic::{LogEnd, Topic};
+use crate::topic::SchemasTopic;
 
 const MAX_BACKOFF: Duration = Duration::from_millis(200);
 
 pub(super) struct Shared {
     pub env: Env,
     pub node_id: BrokerId,
-    pub topic: SetOnce<Box<dyn Topic>>,
+    pub topic: SetOnce<SchemasTopic>,
     pool: OnceLock<ThreadPool>,
     pub replay: Arc<RwLock<Replay>>,
     pub progress: Mutex<Progress>,
@@ -40,7 +41,7 @@ pub(super) struct Progress {
     pub started_round: u64,
     pub completed_round: u64,
     /// The end that the last completed round has found.
-    pub end: Option<LogEnd>,
+    pub end: Option<EndOffset>,
     /// The error of the last round.
     pub read_error: Option<RpcError>,
     /// The error of the last attempt to write.
@@ -77,7 +78,7 @@ impl Shared {
         end.is_some() && end == self.end()
     }
 
-    pub(super) fn end(&self) -> Option<LogEnd> {
+    pub(super) fn end(&self) -> Option<EndOffset> {
         self.progress.lock().end
     }
 

@@ -14,9 +14,9 @@ use tokio::time::{Instant, sleep};
 use super::batch::{self, Marker, Sequence};
 use super::error::StoreError;
 use super::shared::{Shared, back_off};
-use super::topic::Topic;
 use crate::record::Record;
 use crate::state::State;
+use crate::topic::SchemasTopic;
 
 /// After this many conflicts in a row, the node claims the next turn.
 const CONFLICTS_TO_CLAIM: u32 = 3;
@@ -58,7 +58,7 @@ struct Decision {
 }
 
 impl Writer {
-    pub(super) async fn run(mut self, topic: &dyn Topic) {
+    pub(super) async fn run(mut self, topic: &SchemasTopic) {
         while let Some(Write { decide, mut response }) = self.queue.recv().await {
             tokio::select! {
                 biased;
@@ -68,7 +68,7 @@ impl Writer {
         }
     }
 
-    async fn write(&self, topic: &dyn Topic, decide: &Decide) -> Result<(), StoreError> {
+    async fn write(&self, topic: &SchemasTopic, decide: &Decide) -> Result<(), StoreError> {
         let shared = &*self.shared;
         let mut conflicts = 0;
         loop {
@@ -124,8 +124,8 @@ impl Writer {
     }
 
     /// Checks that neither an application nor Confluent's registry owns the topic, and then makes it fit for a write.
-    async fn prepare(&self, topic: &dyn Topic) -> Result<(), StoreError> {
-        if self.shared.replay.read().is_foreign() && !topic.is_compacted() {
+    async fn prepare(&self, topic: &SchemasTopic) -> Result<(), StoreError> {
+        if self.shared.replay.read().is_foreign() && !topic.log.is_compacted() {
             return Err(StoreError::ForeignTopic);
         }
         let group = &self.confluent_group;
@@ -146,7 +146,7 @@ impl Writer {
     }
 
     /// Appends the batch until the state changes. Returns whether the batch was the first change.
-    async fn commit(&self, topic: &dyn Topic, decision: &Decision) -> Result<bool, StoreError> {
+    async fn commit(&self, topic: &SchemasTopic, decision: &Decision) -> Result<bool, StoreError> {
         let shared = &*self.shared;
         let is_open = || shared.replay.read().revision == decision.revision;
         let mut drops = 0_i16;
@@ -168,16 +168,16 @@ impl Writer {
     }
 
     /// Starts the sequences again in a new producer epoch. That append has no condition, so it carries no decision.
-    async fn fence(&self, topic: &dyn Topic, epoch: i16) -> Result<bool, StoreError> {
+    async fn fence(&self, topic: &SchemasTopic, epoch: i16) -> Result<bool, StoreError> {
         let marker = Marker::Write { node: NO_NODE, nonce: 0 };
         let batch = batch::build(&[], marker, Some(Sequence { epoch, base: 0 }), self.shared.env.now_ms())?;
         self.append(topic, &batch).await
     }
 
     /// Returns whether the leader has either written or dropped the batch.
-    async fn append(&self, topic: &dyn Topic, batch: &[u8]) -> Result<bool, StoreError> {
+    async fn append(&self, topic: &SchemasTopic, batch: &[u8]) -> Result<bool, StoreError> {
         let Some(end) = self.shared.end() else { return Ok(false) };
-        self.has_succeeded(topic.append(end, batch).await)
+        self.has_succeeded(topic.log.append(end, batch).await)
     }
 
     /// Fails for an error that a retry does not end.

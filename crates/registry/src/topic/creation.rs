@@ -17,7 +17,7 @@ impl SchemasTopic {
     ///
     /// # Errors
     /// INVALID_PARTITIONS if it has several partitions, or the controller's.
-    pub async fn prepare(&self) -> Result<(), ErrorCode> {
+    pub(crate) async fn prepare(&self) -> Result<(), ErrorCode> {
         if self.log.topic().is_none() {
             self.create().await?;
             self.created().await;

@@ -1,4 +1,4 @@
-//! Reads and writes `_schemas-0` for the schema registry and the backup.
+//! The store's view of the cluster: `_schemas`, and the group of Confluent's registry.
 //!
 //! A partition or group on this broker is used directly, because a single node may be unable to reach its advertised
 //! address or to authenticate there. Other brokers get a client's requests, which Kafka serves too.
@@ -8,7 +8,7 @@ mod end;
 
 use std::sync::Arc;
 
-use milena_coordinator::group::{Reply, Request as GroupRequest};
+use futures_util::future::LocalBoxFuture;
 use milena_coordinator::partition_for;
 use milena_metadata::SCHEMAS_TOPIC;
 use milena_peers::controller_channel::{ControllerChannel, check};
@@ -18,35 +18,40 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::DescribeGroupsRequest;
 use milena_rpc::RpcError;
 
-use crate::coordinators::{Coordinators, GROUPS_TOPIC};
-
+const GROUPS_TOPIC: &str = "__consumer_offsets";
 /// The last version in which an unknown group is no error.
 const DESCRIBE_GROUPS_VERSION: i16 = 5;
 
 /// The topic of the schema registry. Its connections belong to one runtime, so one thread must await all its methods.
 /// None of them retries.
 pub struct SchemasTopic {
-    /// Its records.
-    pub log: SinglePartition,
-    pub(crate) metadata: Arc<MetadataCache>,
-    pub(crate) coordinators: Arc<Coordinators>,
-    pub(crate) channel: Arc<ControllerChannel>,
+    pub(crate) log: SinglePartition,
+    metadata: Arc<MetadataCache>,
+    channel: Arc<ControllerChannel>,
+    has_local_members: HasMembers,
 }
 
+/// Returns whether a classic group that this broker coordinates has members.
+pub type HasMembers = Box<dyn Fn(&str) -> LocalBoxFuture<'static, Result<bool, ErrorCode>> + Send + Sync>;
+
 impl SchemasTopic {
+    /// Takes the parts of a running broker.
+    pub fn new(log: SinglePartition, channel: Arc<ControllerChannel>, has_local_members: HasMembers) -> Self {
+        Self { metadata: Arc::clone(log.client.metadata()), log, channel, has_local_members }
+    }
+
     /// Returns once the topic exists.
-    pub async fn created(&self) {
+    pub(crate) async fn created(&self) {
         self.metadata.wait_until(|image| image.topics().get(SCHEMAS_TOPIC).is_some()).await;
     }
 
     /// Whether a classic group has members.
-    pub async fn has_members(&self, group: &str) -> Result<bool, RpcError> {
+    pub(crate) async fn has_members(&self, group: &str) -> Result<bool, RpcError> {
         let Some(topic) = self.metadata.image().topics().get(GROUPS_TOPIC).cloned() else { return Ok(false) };
         let partition = topic.partition(partition_for(group, topic.partitions.len().max(1) as i32));
         let coordinator = partition.and_then(|it| it.leader).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
         if coordinator == self.metadata.node.id {
-            let reply = self.coordinators.groups().request(group, GroupRequest::Describe(group)).get().await?;
-            return Ok(matches!(reply, Reply::Describe(it) if !it.members.is_empty()));
+            return Ok((self.has_local_members)(group).await?);
         }
         let request = DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() };
         let response = self.log.client.call(coordinator, &request, DESCRIBE_GROUPS_VERSION).await?;

@@ -21,7 +21,7 @@ const HEDGE_DELAY: Duration = Duration::from_millis(50);
 
 impl SchemasTopic {
     /// The result of [`end`](Self::end) if this broker has the only replica. Any thread may call it.
-    pub fn local_end(&self) -> Option<EndOffset> {
+    pub(crate) fn local_end(&self) -> Option<EndOffset> {
         let image = self.metadata.image();
         let topic = image.topics().get(SCHEMAS_TOPIC)?;
         let leader_epoch = topic.partition(0).filter(|it| it.replicas.len() == 1)?.leader_epoch;
@@ -30,7 +30,7 @@ impl SchemasTopic {
     }
 
     /// An offset above every record that was committed before the call. `None` if there is no topic.
-    pub async fn end(&self) -> Result<Option<EndOffset>, RpcError> {
+    pub(crate) async fn end(&self) -> Result<Option<EndOffset>, RpcError> {
         let topic = self.log.topic();
         let (end, is_certain) = match &topic {
             Some(topic) => (Some(self.log.leader_end(topic).await?), self.confirm_leader(topic).await?),
