@@ -20,7 +20,6 @@ mod schema_lookup;
 mod server;
 mod settings;
 mod share;
-mod telemetry;
 mod withdrawal;
 
 pub use handlers::{api_versions_response, apis, check_api_versions, shared};

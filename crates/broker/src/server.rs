@@ -32,6 +32,7 @@ use milena_replica::maintenance::Maintenance;
 use milena_replica::replicas::Replicas;
 use milena_replica::storage::{OpenReport, Storage};
 use milena_runtime::{Env, Fatal, Task, ThreadPool};
+use milena_telemetry::Telemetry;
 use milena_types::BrokerEpoch;
 use tokio::sync::mpsc;
 
@@ -39,7 +40,7 @@ use crate::auto_topics::AutoTopics;
 use crate::coordinators::Coordinators;
 use crate::forwarder::Forwarder;
 use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedReplicas};
-use crate::handlers::{self, Checkpoints, Readers, Schemas, Services};
+use crate::handlers::{self, Checkpoints, ClientMetrics, Readers, Schemas, Services};
 use crate::isr_changes::IsrChanges;
 use crate::lifecycle::{LifecycleDriver, LifecycleHandle, Registration, explain};
 use crate::listeners::Listeners;
@@ -48,7 +49,6 @@ use crate::monitor::{BrokerMonitor, BrokerState};
 use crate::publisher::{Publisher, PublisherHandle, PublisherQueue, RecoveredLeaders};
 use crate::schema_lookup::SchemaLookup;
 use crate::share::{ShareContext, ShareSessions};
-use crate::telemetry::Telemetry;
 use crate::withdrawal::Withdrawal;
 
 /// How long shutdown waits for in-flight requests.
@@ -408,7 +408,7 @@ impl Components {
             schemas: self.schemas.clone(),
             readers: Readers(self.readers.clone()),
             remote: self.tiering.as_ref().map(|tiering| Arc::clone(&tiering.manager)),
-            telemetry: Telemetry::new(&self.env, Arc::clone(&self.metadata)),
+            telemetry: ClientMetrics(Telemetry::new(&self.env, Arc::clone(&self.metadata))),
             workers: self.workers.clone(),
             env: GuardedEnv::new(self.env.clone()),
         };

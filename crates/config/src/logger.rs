@@ -19,6 +19,7 @@ const SERVER: &[&str] = &[
     "milena_remote::tiering",
     "milena_replica",
     "milena_runtime",
+    "milena_telemetry",
 ];
 const HANDLERS: &[&str] = &["milena_api", "milena_broker::handlers", "milena_broker::auto_topics"];
 const CONTROLLER: &[&str] = &["milena_controller", "milena_node::controller"];

@@ -9,6 +9,7 @@ use milena_replica::maintenance::Maintenance;
 use milena_replica::replicas::Replicas;
 use milena_replica::storage::Storage;
 use milena_runtime::ThreadPool;
+use milena_telemetry::Telemetry;
 
 use crate::auto_topics::AutoTopics;
 use crate::coordinators::Coordinators;
@@ -19,7 +20,6 @@ use crate::log_progress::LogProgress;
 use crate::publisher::PublisherHandle;
 use crate::schema_lookup::SchemaLookup;
 use crate::share::ShareSessions;
-use crate::telemetry::Telemetry;
 
 /// Threads for disk reads that must not block a reactor.
 #[derive(Clone)]
@@ -44,6 +44,12 @@ impl FromServices<Services> for RemoteReader {
 pub(crate) struct Schemas(pub Option<Arc<dyn SchemaLookup>>);
 
 impl Guarded for Schemas {}
+
+/// Client telemetry, which needs no rights.
+#[derive(Clone)]
+pub(crate) struct ClientMetrics(pub Arc<Telemetry>);
+
+impl Guarded for ClientMetrics {}
 
 /// Writes the checkpoint files.
 #[derive(Clone)]
@@ -85,7 +91,7 @@ services! {
     remote: Option<Arc<RemoteLogManager>>,
     // Threads for computations that would stall a reactor's other connections.
     workers: ThreadPool,
-    telemetry: Arc<Telemetry>,
+    telemetry: ClientMetrics,
     env: GuardedEnv,
     apis: Arc<[ApiSpec]>,
 }

@@ -10,7 +10,7 @@ use milena_config::effect::CLASS_KEYS;
 use regex_lite::Regex;
 
 /// The crates that act on settings. `config` itself also reads keys that it only validates.
-const SERVER_CRATES: [&str; 12] = [
+const SERVER_CRATES: [&str; 13] = [
     "api",
     "audit",
     "broker",
@@ -23,6 +23,7 @@ const SERVER_CRATES: [&str; 12] = [
     "registry",
     "remote",
     "replica",
+    "telemetry",
 ];
 
 /// The sources that read keys by name, and the kind of those keys.
@@ -31,7 +32,7 @@ const BY_NAME: [(&str, &str); 6] = [
     ("broker", "config/src/broker/listeners.rs"),
     ("broker", "config/src/providers.rs"),
     ("broker", "security/src"),
-    ("client_metrics", "broker/src/telemetry/subscriptions.rs"),
+    ("client_metrics", "telemetry/src/subscriptions.rs"),
     ("topic", "controller/src/partitions/change.rs"),
 ];
 

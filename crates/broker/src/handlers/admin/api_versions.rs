@@ -16,10 +16,10 @@ use milena_protocol::messages::api_versions_response::{
 };
 use milena_protocol::{ApiKey, ErrorCode, Message, Writer};
 use milena_rpc::NodeApiVersions;
+use milena_telemetry::is_exported;
 use milena_types::{BrokerId, Offset};
 
 use crate::forwarder::Forwarder;
-use crate::telemetry::is_exported;
 
 type State = (Arc<MetadataCache>, Arc<Forwarder>, Arc<[ApiSpec]>);
 

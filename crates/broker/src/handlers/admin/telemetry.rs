@@ -1,24 +1,22 @@
 //! GetTelemetrySubscriptions and PushTelemetry (KIP-714), each with one version. Any authenticated client may use them.
 
-use std::sync::Arc;
-
 use milena_api::{Api, Handler, HandlerFuture, ListenerKind, OwnedRequest, run_on};
 use milena_protocol::ApiKey;
 use milena_protocol::messages::{
     GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse, PushTelemetryResponse,
 };
 
-use crate::telemetry::Telemetry;
+use crate::handlers::services::ClientMetrics;
 
 /// Returns the metrics that a client should push, and how often.
-pub(in crate::handlers) const GET_SUBSCRIPTIONS: Api<Arc<Telemetry>> =
+pub(in crate::handlers) const GET_SUBSCRIPTIONS: Api<ClientMetrics> =
     Api::per_resource(ApiKey::GET_TELEMETRY_SUBSCRIPTIONS, 0..=0, ListenerKind::Broker, Handler::Later(subscribe));
 
 /// Replaces a client's metrics.
-pub(in crate::handlers) const PUSH: Api<Arc<Telemetry>> =
+pub(in crate::handlers) const PUSH: Api<ClientMetrics> =
     Api::per_resource(ApiKey::PUSH_TELEMETRY, 0..=0, ListenerKind::Broker, Handler::Later(push));
 
-fn subscribe(request: OwnedRequest, telemetry: Arc<Telemetry>) -> HandlerFuture {
+fn subscribe(request: OwnedRequest, ClientMetrics(telemetry): ClientMetrics) -> HandlerFuture {
     run_on(&telemetry.thread, request, &telemetry, |call, telemetry, out| {
         let response =
             telemetry.subscribe(call.request::<GetTelemetrySubscriptionsRequest>()?.client_instance_id, call);
@@ -32,7 +30,7 @@ fn subscribe(request: OwnedRequest, telemetry: Arc<Telemetry>) -> HandlerFuture 
     })
 }
 
-fn push(request: OwnedRequest, telemetry: Arc<Telemetry>) -> HandlerFuture {
+fn push(request: OwnedRequest, ClientMetrics(telemetry): ClientMetrics) -> HandlerFuture {
     run_on(&telemetry.thread, request, &telemetry, |call, telemetry, out| {
         let error_code = telemetry.push(&call.request()?, call).err().map_or(0, |error| error.0);
         call.respond(out, &PushTelemetryResponse { error_code, ..Default::default() })

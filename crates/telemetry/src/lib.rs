@@ -7,7 +7,7 @@ mod subscriptions;
 
 use std::sync::Arc;
 
-use milena_api::{Call, Guarded};
+use milena_api::Call;
 use milena_config::BrokerConfig;
 use milena_io::Rng;
 use milena_metrics::{Collector, Counter, Exposition, Labels};
@@ -25,12 +25,12 @@ use subscriptions::{Subscription, Subscriptions};
 const CODECS: [Compression; 4] = [Compression::Zstd, Compression::Lz4, Compression::Gzip, Compression::Snappy];
 
 /// Whether the node serves its metrics.
-pub(crate) fn is_exported(config: &BrokerConfig) -> bool {
+pub fn is_exported(config: &BrokerConfig) -> bool {
     config.milena_metrics_listener().is_some_and(|address| !address.is_empty())
 }
 
 /// The subscriptions and the clients that use them.
-pub(crate) struct Telemetry {
+pub struct Telemetry {
     /// Serves the requests one at a time, which bounds the CPU and the memory for decoding.
     pub thread: ThreadPool,
     env: Env,
@@ -41,10 +41,9 @@ pub(crate) struct Telemetry {
     dropped: Counter,
 }
 
-impl Guarded for Telemetry {}
-
 impl Telemetry {
-    pub(crate) fn new(env: &Env, metadata: Arc<MetadataCache>) -> Arc<Self> {
+    /// Registers it as a collector of metrics.
+    pub fn new(env: &Env, metadata: Arc<MetadataCache>) -> Arc<Self> {
         let max_bytes = metadata.config().telemetry_max_bytes();
         let (thread, (subscriptions, instances, dropped)) = (env.pool("telemetry", 1), Default::default());
         let telemetry = Self { thread, env: env.clone(), metadata, max_bytes, subscriptions, instances, dropped };
@@ -56,7 +55,7 @@ impl Telemetry {
     }
 
     /// A client without an instance id gets a new one.
-    pub(crate) fn subscribe(
+    pub fn subscribe(
         &self,
         id: Uuid,
         call: &Call<'_>,
@@ -78,7 +77,7 @@ impl Telemetry {
     }
 
     /// Checks a push, and keeps the metrics that the subscription covers.
-    pub(crate) fn push(&self, request: &PushTelemetryRequest<'_>, call: &Call<'_>) -> Result<(), ErrorCode> {
+    pub fn push(&self, request: &PushTelemetryRequest<'_>, call: &Call<'_>) -> Result<(), ErrorCode> {
         let id = request.client_instance_id;
         if [0, 1].contains(&u128::from_be_bytes(id.to_bytes())) {
             return Err(ErrorCode::INVALID_REQUEST);

@@ -69,7 +69,7 @@ struct Point {
 
 /// The samples of one push.
 #[derive(Default)]
-pub(super) struct Pushed {
+pub(crate) struct Pushed {
     pub samples: BTreeMap<(String, Labels), f64>,
     /// Their memory.
     pub bytes: usize,
@@ -107,7 +107,7 @@ impl Pushed {
     }
 
     /// The name decides the type, so that clients cannot disagree on it. KIP-714 names counters `*.total`.
-    pub(super) fn collect(&self, out: &mut Exposition) {
+    pub(crate) fn collect(&self, out: &mut Exposition) {
         for ((name, labels), value) in &self.samples {
             let family = if name.ends_with("_total") { Exposition::counter } else { Exposition::gauge };
             // `Debug` uses an exponent where `Display` would print hundreds of digits.
@@ -117,7 +117,7 @@ impl Pushed {
 }
 
 /// Decodes the wanted metrics, up to `max_bytes` of samples. Returns `None` if the payload is malformed.
-pub(super) fn decode(
+pub(crate) fn decode(
     payload: &[u8],
     client: &Labels,
     is_wanted: &dyn Fn(&str) -> bool,

@@ -14,10 +14,10 @@ const RESERVED_LABELS: [&str; 8] =
 /// Limit on the attributes of a resource, of a scope, and of a data point.
 const MAX_ATTRIBUTES: usize = 16;
 /// Limit on a name or a label's value.
-pub(super) const MAX_TEXT_BYTES: usize = 256;
+pub(crate) const MAX_TEXT_BYTES: usize = 256;
 
 #[derive(Message)]
-pub(super) struct Scope {
+pub(crate) struct Scope {
     #[prost(string, tag = "1")]
     name: String,
     #[prost(string, tag = "2")]
@@ -27,7 +27,7 @@ pub(super) struct Scope {
 }
 
 #[derive(Message)]
-pub(super) struct KeyValue {
+pub(crate) struct KeyValue {
     #[prost(string, tag = "1")]
     key: String,
     #[prost(message, required, tag = "2")]
@@ -35,7 +35,7 @@ pub(super) struct KeyValue {
 }
 
 impl KeyValue {
-    pub(super) fn text(key: &str, text: &str) -> Self {
+    pub(crate) fn text(key: &str, text: &str) -> Self {
         Self { key: key.to_owned(), value: AnyValue { value: Some(Value::Text(text.to_owned())) } }
     }
 }
@@ -102,11 +102,11 @@ impl AnyValue {
 }
 
 /// Values as text, by key.
-pub(super) struct Attributes(BTreeMap<String, String>);
+pub(crate) struct Attributes(BTreeMap<String, String>);
 
 impl Attributes {
     /// Returns `None` if they exceed a limit.
-    pub(super) fn new(list: &[KeyValue]) -> Option<Self> {
+    pub(crate) fn new(list: &[KeyValue]) -> Option<Self> {
         if list.len() > MAX_ATTRIBUTES {
             return None;
         }
@@ -117,14 +117,14 @@ impl Attributes {
     }
 
     /// Like [`new`](Self::new), with the scope's name and version.
-    pub(super) fn of_scope(scope: &Scope) -> Option<Self> {
+    pub(crate) fn of_scope(scope: &Scope) -> Option<Self> {
         let mut all = Self::new(&scope.attributes)?;
         all.0.extend(Self::new(&[KeyValue::text("name", &scope.name), KeyValue::text("version", &scope.version)])?.0);
         Some(all)
     }
 
     /// The labels of a data point with these attributes. The values of keys that result in the same name are joined.
-    pub(super) fn labels(&self, client: &Labels, resource: &Self, scope: &Self) -> Labels {
+    pub(crate) fn labels(&self, client: &Labels, resource: &Self, scope: &Self) -> Labels {
         let mut all: BTreeSet<_> = self.0.iter().map(|(key, value)| (key.clone(), value)).collect();
         all.extend(scope.0.iter().map(|(key, value)| (format!("otel.scope.{key}"), value)));
         for (key, value) in &resource.0 {
@@ -147,6 +147,6 @@ fn label_name(key: &str) -> String {
     }
 }
 
-pub(super) fn sanitize(name: &str) -> String {
+pub(crate) fn sanitize(name: &str) -> String {
     name.replace(|c: char| !c.is_ascii_alphanumeric(), "_")
 }

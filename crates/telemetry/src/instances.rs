@@ -22,7 +22,7 @@ const MIN_LIFETIME: Duration = Duration::from_secs(60);
 
 /// The protocol state of an instance under one subscription.
 #[derive(Default)]
-pub(super) struct Schedule {
+pub(crate) struct Schedule {
     subscription_id: i32,
     /// The last request that was on time.
     last_request: Option<Duration>,
@@ -38,7 +38,7 @@ impl Schedule {
         self.last_request.is_some_and(|last| now < last + interval)
     }
 
-    pub(super) fn on_subscribe(&mut self, interval: Duration, now: Duration) -> Result<(), ErrorCode> {
+    pub(crate) fn on_subscribe(&mut self, interval: Duration, now: Duration) -> Result<(), ErrorCode> {
         if !std::mem::take(&mut self.must_subscribe) && self.is_early(interval, now) {
             return Err(ErrorCode::THROTTLING_QUOTA_EXCEEDED);
         }
@@ -47,7 +47,7 @@ impl Schedule {
     }
 
     /// Returns the codec of an acceptable push.
-    pub(super) fn on_push(
+    pub(crate) fn on_push(
         &mut self,
         push: &PushTelemetryRequest<'_>,
         interval: Duration,
@@ -77,7 +77,7 @@ struct Instance {
 }
 
 #[derive(Default)]
-pub(super) struct Instances {
+pub(crate) struct Instances {
     by_id: BTreeMap<Uuid, Instance>,
     by_expiry: BTreeSet<(Duration, Uuid)>,
     bytes: usize,
@@ -85,7 +85,7 @@ pub(super) struct Instances {
 
 impl Instances {
     /// Extends the life of an instance. It starts anew if it is unknown or its subscription has changed.
-    pub(super) fn touch(&mut self, id: Uuid, subscription: &Subscription, now: Duration) -> &mut Schedule {
+    pub(crate) fn touch(&mut self, id: Uuid, subscription: &Subscription, now: Duration) -> &mut Schedule {
         let mut instance =
             self.remove(id).filter(|it| it.schedule.subscription_id == subscription.id).unwrap_or_default();
         self.expire(now, MAX_INSTANCES - 1);
@@ -97,19 +97,19 @@ impl Instances {
     }
 
     /// The memory that the next samples of an instance may take.
-    pub(super) fn budget(&self, id: Uuid) -> usize {
+    pub(crate) fn budget(&self, id: Uuid) -> usize {
         let replaced = self.by_id.get(&id).map_or(0, |instance| instance.pushed.bytes);
         MAX_INSTANCE_BYTES.min((MAX_BYTES + replaced).saturating_sub(self.bytes))
     }
 
-    pub(super) fn store(&mut self, id: Uuid, pushed: Pushed) {
+    pub(crate) fn store(&mut self, id: Uuid, pushed: Pushed) {
         if let Some(instance) = self.by_id.get_mut(&id) {
             self.bytes = self.bytes + pushed.bytes - instance.pushed.bytes;
             instance.pushed = pushed;
         }
     }
 
-    pub(super) fn collect(&mut self, now: Duration, out: &mut Exposition) {
+    pub(crate) fn collect(&mut self, now: Duration, out: &mut Exposition) {
         self.expire(now, MAX_INSTANCES);
         out.gauge("kafka_server_client_metrics_instance_count", "Clients that use telemetry.").value(self.by_id.len());
         self.by_id.values().for_each(|instance| instance.pushed.collect(out));

@@ -20,7 +20,7 @@ const ALL: &str = "*";
 type Pattern = Box<dyn Fn(&str) -> bool + Send>;
 
 /// The union of the subscriptions that match a client.
-pub(super) struct Subscription {
+pub(crate) struct Subscription {
     /// A checksum of the other fields and the instance id, so it is the same on all brokers.
     pub id: i32,
     pub interval_ms: i32,
@@ -28,11 +28,11 @@ pub(super) struct Subscription {
 }
 
 impl Subscription {
-    pub(super) fn interval(&self) -> Duration {
+    pub(crate) fn interval(&self) -> Duration {
         millis(self.interval_ms)
     }
 
-    pub(super) fn covers(&self, metric: &str) -> bool {
+    pub(crate) fn covers(&self, metric: &str) -> bool {
         self.prefixes.iter().any(|prefix| prefix == ALL || metric.starts_with(prefix))
     }
 }
@@ -64,10 +64,10 @@ impl Compiled {
 
 /// The subscriptions as of the last request.
 #[derive(Default)]
-pub(super) struct Subscriptions(Vec<Compiled>);
+pub(crate) struct Subscriptions(Vec<Compiled>);
 
 impl Subscriptions {
-    pub(super) fn of_client(&mut self, image: &Image, id: Uuid, call: &Call<'_>) -> Subscription {
+    pub(crate) fn of_client(&mut self, image: &Image, id: Uuid, call: &Call<'_>) -> Subscription {
         let current = || image.configs().of_kind(ConfigResourceType::CLIENT_METRICS);
         if !current().eq(self.0.iter().map(|compiled| &compiled.config)) {
             self.0 = current().map(Compiled::new).collect();
