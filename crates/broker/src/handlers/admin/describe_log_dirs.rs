@@ -58,7 +58,7 @@ fn serve(request: OwnedRequest, state: State) -> HandlerFuture {
         return Box::pin(remote::serve(request, state.0, remote));
     }
     if for_recovery {
-        let remote = remote.as_deref().map(remote::status);
+        let remote = remote.as_deref().map(milena_remote::report::status);
         let conditions = Some(conditions(storage, progress));
         let response =
             DescribeLogDirsResponse { conditions, leaderless: leaderless_logs(storage), remote, ..Default::default() };
