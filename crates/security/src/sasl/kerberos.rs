@@ -4,6 +4,7 @@ mod acceptor;
 mod config;
 mod crypto;
 mod der;
+mod derivation;
 mod files;
 mod gss;
 mod initiator;

@@ -4,8 +4,9 @@ use aes::{Aes128, Aes256};
 use aws_lc_rs::hmac::{self, HMAC_SHA1_FOR_LEGACY_USE_ONLY as HMAC_SHA1, HMAC_SHA256, HMAC_SHA384};
 use aws_lc_rs::rand;
 use cts::{CbcCs3, Decrypt, Encrypt, KeyIvInit};
-use picky_krb::crypto::aes::{AesSize, derive_key};
 use subtle::ConstantTimeEq;
+
+use super::derivation::derive_key;
 
 const BLOCK_BYTES: usize = 16;
 const IV: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
@@ -80,7 +81,8 @@ impl Key {
 
     pub(super) fn encrypt(&self, usage: Usage, message: &[u8]) -> Vec<u8> {
         let plain = [&random::<BLOCK_BYTES>(), message].concat();
-        let (key, mut cipher) = (self.derive(usage, Purpose::Encryption), plain.clone());
+        let key = self.derive(usage, Purpose::Encryption);
+        let mut cipher = plain.clone();
         let encrypted = CbcCs3::<Aes128>::new_from_slices(&key, &IV)
             .map(|mode| mode.encrypt(&mut cipher))
             .or_else(|_| CbcCs3::<Aes256>::new_from_slices(&key, &IV).map(|mode| mode.encrypt(&mut cipher)));
@@ -92,7 +94,8 @@ impl Key {
     /// `None` if the message was changed, or is for another key.
     pub(super) fn decrypt(&self, usage: Usage, message: &[u8]) -> Option<Vec<u8>> {
         let (cipher, tag) = message.split_at(message.len().checked_sub(self.kind.mac_bytes)?);
-        let (key, mut plain) = (self.derive(usage, Purpose::Encryption), cipher.to_vec());
+        let key = self.derive(usage, Purpose::Encryption);
+        let mut plain = cipher.to_vec();
         let decrypted = CbcCs3::<Aes128>::new_from_slices(&key, &IV)
             .map(|mode| mode.decrypt(&mut plain))
             .or_else(|_| CbcCs3::<Aes256>::new_from_slices(&key, &IV).map(|mode| mode.decrypt(&mut plain)));
@@ -112,8 +115,7 @@ impl Key {
     fn derive(&self, usage: Usage, purpose: Purpose) -> Vec<u8> {
         let label = [0, 0, 0, usage as u8, purpose as u8];
         if *self.kind.hmac == HMAC_SHA1 {
-            let size = if self.kind.key_bytes == 16 { AesSize::Aes128 } else { AesSize::Aes256 };
-            return derive_key(&self.bytes, &label, &size).expect("the key has its type's length");
+            return derive_key(&self.bytes, &label);
         }
         let length = if purpose == Purpose::Encryption { self.kind.key_bytes } else { self.kind.mac_bytes };
         let input = [&1_u32.to_be_bytes()[..], &label, &[0], &(8 * length as u32).to_be_bytes()].concat();
