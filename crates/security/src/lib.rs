@@ -8,8 +8,9 @@ mod dns;
 pub mod http;
 mod jvm;
 mod listener;
+#[cfg(test)]
+mod mapping_table;
 mod node;
-mod pattern;
 mod properties;
 pub mod sasl;
 #[cfg(test)]
@@ -22,6 +23,5 @@ pub use client::ClientSecurity;
 pub use dns::canonical_names;
 pub use listener::{CertificateProblem, ListenerSpec, SecuredListener, Severity, Target};
 pub use node::NodeSecurity;
-pub use pattern::{PatternError, translate_pattern};
 pub use properties::{Properties, Protocol, SecurityError};
 pub use tls::{PrincipalError, ServerTls, explain, for_host};

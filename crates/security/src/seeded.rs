@@ -1,4 +1,4 @@
-//! Seeded mutations of valid input, for the unit tests and the integration tests.
+//! Seeded mutations of valid input, for the unit tests, the integration tests and those of `milena-pattern`.
 
 use fastrand::Rng;
 

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use fancy_regex::{Expr, Regex, RegexBuilder};
-use milena_security::{PatternError, translate_pattern};
+use milena_pattern::{PatternError, translate_pattern};
 use parking_lot::Mutex;
 
 use crate::{Result, SchemaError};

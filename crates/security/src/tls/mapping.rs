@@ -1,8 +1,7 @@
 //! `ssl.principal.mapping.rules` (KIP-371): from a certificate's subject to a user name.
 
+use milena_pattern::{Pattern, PatternError};
 use regex_lite::Regex;
-
-use crate::pattern::{Pattern, PatternError};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RuleError {
@@ -73,7 +72,7 @@ fn escape_missing_group(replacement: &str, groups: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pattern::tests::assert_table;
+    use crate::mapping_table::assert_table;
 
     #[test]
     fn rules_give_the_same_users_as_in_kafka() {

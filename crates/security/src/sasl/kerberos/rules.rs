@@ -1,9 +1,9 @@
 //! `sasl.kerberos.principal.to.local.rules`: from a principal to a user name.
 
+use milena_pattern::{Pattern, PatternError};
 use regex_lite::Regex;
 
 use super::Name;
-use crate::pattern::{Pattern, PatternError};
 use crate::properties::{Properties, SecurityError};
 use crate::tls::mapping::letter_case;
 

@@ -13,7 +13,7 @@ use super::rules::Rules;
 use super::ticket::Ticket;
 use super::*;
 use crate::dns::tests::HOSTS;
-use crate::pattern::tests::assert_table;
+use crate::mapping_table::assert_table;
 use crate::properties::Properties;
 use crate::sasl::SaslError;
 use crate::seeded::{assert_mixed, mutate, rounds};

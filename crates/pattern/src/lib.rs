@@ -2,6 +2,9 @@
 //! must never become a [`Pattern`].
 
 mod classes;
+#[cfg(test)]
+#[path = "../../security/src/seeded.rs"]
+mod seeded;
 mod translate;
 
 use std::sync::OnceLock;
@@ -37,7 +40,8 @@ pub fn translate_pattern(java: &str, has_line_breaks: bool) -> Result<String, Pa
     Ok(translate(java, has_line_breaks)?.text)
 }
 
-pub(crate) struct Pattern {
+/// A compiled pattern.
+pub struct Pattern {
     /// For a text without line breaks. `$` then needs no look-around, so most patterns match in linear time.
     single_line: Variant,
     multi_line: Variant,
@@ -70,14 +74,15 @@ impl Variant {
 }
 
 impl Pattern {
-    pub(crate) fn new(java: &str) -> Result<Self, PatternError> {
+    /// Compiles a pattern in Java's syntax.
+    pub fn new(java: &str) -> Result<Self, PatternError> {
         let single_line = Variant::new(translate(java, false)?);
         single_line.regex(true)?;
         Ok(Self { single_line, multi_line: Variant::new(translate(java, true)?) })
     }
 
     /// Rejects a replacement whose result could differ from Java's, where a last, empty repetition clears a group.
-    pub(crate) fn check_replacement(&self, replacement: &str) -> Result<(), PatternError> {
+    pub fn check_replacement(&self, replacement: &str) -> Result<(), PatternError> {
         let mut outcome = Ok(());
         self.expand(replacement, |group| {
             if self.single_line.translation.ambiguous_groups.contains(&group) {
@@ -89,17 +94,17 @@ impl Pattern {
     }
 
     /// The number of capturing groups.
-    pub(crate) fn group_count(&self) -> usize {
+    pub fn group_count(&self) -> usize {
         self.single_line.translation.groups.len()
     }
 
     /// Whether the whole text matches.
-    pub(crate) fn matches(&self, text: &str) -> Result<bool, PatternError> {
+    pub fn matches(&self, text: &str) -> Result<bool, PatternError> {
         Ok(self.variant(text).regex(true)?.is_match(text)?)
     }
 
     /// Replaces the first `limit` matches. As in Java, an empty match may directly follow another match.
-    pub(crate) fn replace(&self, text: &str, replacement: &str, limit: usize) -> Result<String, PatternError> {
+    pub fn replace(&self, text: &str, replacement: &str, limit: usize) -> Result<String, PatternError> {
         let regex = self.variant(text).regex(false)?;
         let mut result = String::new();
         let mut copied = 0;
@@ -147,30 +152,9 @@ impl Pattern {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
-    use percent_encoding::percent_decode_str;
-
+mod tests {
     use super::*;
     use crate::seeded::{assert_mixed, mutate, rounds};
-
-    /// Checks a table of Kafka's results, whose format `compat/security/MappingRules.java` describes.
-    pub(crate) fn assert_table<R>(table: &str, parse: fn(&str) -> Option<R>, apply: fn(&R, &str) -> Option<String>) {
-        assert!(table.lines().count() > 20);
-        let mut differences = Vec::new();
-        for line in table.lines() {
-            let cells: Vec<_> = line.split('\t').map(|cell| percent_decode_str(cell).decode_utf8_lossy()).collect();
-            let rules = parse(&cells[0]);
-            for case in cells[1..].chunks(2) {
-                let result = match rules.as_ref().map(|rules| apply(rules, &case[0])) {
-                    None => "invalid".to_owned(),
-                    Some(None) => "rejected".to_owned(),
-                    Some(Some(user)) => format!("<{user}>"),
-                };
-                differences.extend((result != case[1]).then(|| format!("{} {case:?}: {result:?}", cells[0])));
-            }
-        }
-        assert!(differences.is_empty(), "{}", differences.join("\n"));
-    }
 
     #[test]
     fn syntax_without_a_translation_is_named() {
