@@ -5,7 +5,6 @@ pub mod apply;
 pub mod cluster;
 pub mod completion;
 pub mod config;
-pub mod console;
 pub mod consume;
 pub mod doctor;
 pub mod export;

@@ -247,7 +247,7 @@ impl Arguments {
     }
 
     /// The connection of one profile among several. The environment's servers must not get its credentials.
-    pub(crate) fn profile_connection(&self, name: &str) -> Result<Connection> {
+    pub fn profile_connection(&self, name: &str) -> Result<Connection> {
         let connection = Self { profile: Some(name.to_owned()), ..self.clone() }.connection(Properties::new())?;
         if connection.property(SERVERS_KEY).is_none() {
             return Err(usage!("profile {name} has no {SERVERS_KEY}"));

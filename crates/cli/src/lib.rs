@@ -15,7 +15,7 @@ pub mod java_text;
 pub mod output;
 mod patterns;
 pub mod perf;
-mod profiles;
+pub mod profiles;
 pub mod record_writer;
 pub mod registry;
 mod schemas;

@@ -34,7 +34,7 @@ pub(crate) fn find(name: &str) -> Result<PathBuf> {
 }
 
 /// The names of all profiles, sorted.
-pub(crate) fn names() -> Result<Vec<String>> {
+pub fn names() -> Result<Vec<String>> {
     let directory = directory()?;
     let entries = match fs::read_dir(&directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),

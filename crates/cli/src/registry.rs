@@ -14,7 +14,7 @@ const LISTENER: &str = "milena.registry.listener";
 const TLS_PREFIX: &str = "schema.registry.ssl.";
 
 /// A client of the command's registry.
-pub(crate) fn client(connection: &Connection) -> Result<RegistryClient> {
+pub fn client(connection: &Connection) -> Result<RegistryClient> {
     open(&settings(connection)?)
 }
 

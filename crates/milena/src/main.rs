@@ -3,6 +3,7 @@
 #![allow(unreachable_pub)] // Nothing is exported; `pub` marks what a module offers to other modules.
 
 mod commands {
+    pub mod console;
     pub mod install_aliases;
     pub mod log;
     pub mod node_doctor;
@@ -21,12 +22,12 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use milena_cli::commands::{
-    acl, apply, cluster, completion, config, console, consume, doctor, export, group, offsets, perf, produce, profile,
-    quota, schema, top, topic, txn, user,
+    acl, apply, cluster, completion, config, consume, doctor, export, group, offsets, perf, produce, profile, quota,
+    schema, top, topic, txn, user,
 };
 use milena_cli::{command_line, failure, output};
 
-use crate::commands::{install_aliases, log, node_doctor, pod, restore, start, storage};
+use crate::commands::{console, install_aliases, log, node_doctor, pod, restore, start, storage};
 
 const NOTES: &str = "\
 Kafka's tools are included: run `milena kafka-topics …`, or create links to them with `milena install-aliases`.

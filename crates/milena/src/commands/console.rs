@@ -7,15 +7,14 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use milena_cli::connect::{self, Connection, Properties};
+use milena_cli::failure::usage;
+use milena_cli::output::{print, print_error, warn};
+use milena_cli::profiles;
+use milena_cli::signal::{Signal, Signals};
 use milena_console::{Connect, Console, Options, PathPrefix};
 use milena_http::Server;
 use milena_schema::{Codec, RegistryClient};
-
-use crate::connect::{self, Connection, Properties};
-use crate::failure::usage;
-use crate::output::{print, print_error, warn};
-use crate::profiles;
-use crate::signal::{Signal, Signals};
 
 /// Tried in a login when the client configs name no mechanism.
 const PASSWORD_MECHANISMS: [&str; 3] = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
@@ -111,7 +110,7 @@ fn connected(mut options: Options, connection: &Connection) -> Result<Options, m
     if options.login.is_empty() {
         // Reports a wrong address or wrong credentials at once, and not after a page's retries.
         connect::run_client(connection, async |_| Ok::<_, milena_client::Error>(()))?;
-        options.registry = options.registry.or_else(|| crate::registry::client(connection).ok().map(Arc::new));
+        options.registry = options.registry.or_else(|| milena_cli::registry::client(connection).ok().map(Arc::new));
     }
     Ok(options)
 }
