@@ -19,6 +19,7 @@ pub mod profiles;
 pub mod record_writer;
 pub mod registry;
 mod schemas;
+pub mod settings;
 pub mod signal;
 mod tiers;
 mod verbose;

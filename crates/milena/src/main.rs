@@ -5,17 +5,13 @@
 mod commands {
     pub mod console;
     pub mod install_aliases;
-    pub mod log;
     pub mod node_doctor;
     pub mod pod;
-    pub mod restore;
     pub mod start;
     pub mod storage;
 }
-mod holder;
 mod kubernetes;
 mod node_failure;
-mod settings;
 mod tools;
 
 use std::process::ExitCode;
@@ -26,8 +22,9 @@ use milena_cli::commands::{
     schema, top, topic, txn, user,
 };
 use milena_cli::{command_line, failure, output};
+use milena_storage_tools::{log, restore};
 
-use crate::commands::{console, install_aliases, log, node_doctor, pod, restore, start, storage};
+use crate::commands::{console, install_aliases, node_doctor, pod, start, storage};
 
 const NOTES: &str = "\
 Kafka's tools are included: run `milena kafka-topics …`, or create links to them with `milena install-aliases`.

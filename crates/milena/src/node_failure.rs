@@ -5,8 +5,7 @@ use milena_cli::output::escape;
 use milena_format::DirectoryError;
 use milena_log::LogError;
 use milena_node::NodeError;
-
-use crate::holder;
+use milena_storage_tools::holder;
 
 /// As [`failure::text`], with the suggested fixes for a node's errors.
 pub fn text(error: &anyhow::Error) -> String {

@@ -1,6 +1,5 @@
 //! Selects one of Kafka's tools by the program name, with or without `.sh`, or by the first argument.
 
-mod metadata_shell;
 mod server_start;
 mod server_stop;
 
@@ -11,6 +10,7 @@ use clap::Parser;
 use clap::error::ErrorKind;
 use milena_cli::output::{print, print_error};
 use milena_kafka_tools::{TOOLS, Tool, VERSION};
+use milena_storage_tools::metadata_shell;
 
 /// The tools that work on this machine's files and processes. Failures use Kafka's exit code.
 const LOCAL_TOOLS: &[Tool] = &[

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use milena::local_cluster::{node_count, node_dir};
 use milena_cli::commands::doctor::Node;
+use milena_cli::settings;
 use milena_config::BrokerConfig;
 use milena_format::Info;
 use milena_io::{Disk, RealDisk};
@@ -17,11 +18,9 @@ use milena_node::check_supported;
 use milena_operations::abbreviate;
 use milena_operations::doctor::{Findings, Level, check_disk_space};
 use milena_remote::settings::Settings;
+use milena_storage_tools::holder::holder;
 use rustix::fs::{Access, access, statvfs};
 use rustix::process::{Resource, getrlimit};
-
-use crate::holder::holder;
-use crate::settings;
 
 /// Open file limit below which a warning is reported. Each partition needs several files.
 const MIN_OPEN_FILES: u64 = 65_536;

@@ -27,13 +27,13 @@ use milena::services::{REGISTRY, bind, set_registry};
 use milena_broker::BrokerError;
 use milena_cli::failure::usage;
 use milena_cli::output::{escape, warn};
+use milena_cli::settings;
 use milena_cli::signal::{Signal, Signals};
 use milena_config::{BrokerConfig, Settings};
 use milena_node::{Monitor, Node, NodeError, check_supported};
 use milena_runtime::Env;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::settings;
 use http::{DefaultListeners, HttpServers};
 use member::Controllers;
 use peer_tls::PeerTls;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use anyhow::{Error, Result};
 use milena_cli::output::{print, warn};
+use milena_cli::settings;
 use milena_config::BrokerConfig;
 use milena_format::{FormatOptions, QuorumArguments, QuorumMode};
 use milena_io::{Clock, Disk, RealClock, RealDisk, RealRng, Rng};
@@ -15,8 +16,6 @@ use milena_kafka_tools::feature_tables;
 use milena_metadata::MetadataVersion;
 use milena_protocol::Uuid;
 use milena_protocol::messages::UserScramCredentialRecord;
-
-use crate::settings;
 
 /// Subcommands of `milena storage`.
 #[derive(clap::Subcommand)]

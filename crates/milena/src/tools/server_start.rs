@@ -7,9 +7,8 @@ use std::process::{Command, ExitCode, Stdio};
 
 use anyhow::{Context, Result};
 use milena_cli::output::print;
+use milena_cli::settings;
 use milena_kafka_tools::VERSION;
-
-use crate::settings;
 
 pub(super) const NAME: &str = "kafka-server-start";
 const USAGE: &str = "kafka-server-start [-daemon] server.properties [--override property=value]*";

@@ -8,13 +8,13 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, ensure};
 use clap::{ArgMatches, Args, FromArgMatches};
 use milena_cli::output::{print, warn};
+use milena_cli::settings;
 use milena_config::{Settings, properties};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::server_start;
 use crate::commands::start;
-use crate::settings;
 
 const SIGNALS: [(&str, Signal); 7] = [
     ("TERM", Signal::TERM),

@@ -8,10 +8,10 @@ use std::time::Instant;
 use anyhow::Result;
 use milena::local_cluster::{Layout, LocalCluster, set_defaults};
 use milena_cli::output::warn;
+use milena_cli::settings;
 
 use super::http::{DefaultListeners, HttpServers};
 use super::{INTERRUPTED, STOPPED, host_and_port, listen_for_signals, print_line, report_signal, secure, systemd};
-use crate::settings;
 
 /// Not the directory of a single node, so that both can be tried from one place.
 const DEFAULT_DIR: &str = "./milena-cluster";

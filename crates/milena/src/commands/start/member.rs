@@ -9,6 +9,7 @@ use milena::local_cluster::{format, is_empty, replication_defaults, set_defaults
 use milena_cli::connect::{self, Connection};
 use milena_cli::failure::{client_error_code, usage};
 use milena_cli::output::warn;
+use milena_cli::settings;
 use milena_client::Error;
 use milena_client::admin::QuorumDescription;
 use milena_config::settings::Origin;
@@ -23,7 +24,6 @@ use milena_protocol::{ErrorCode, Uuid};
 use super::founding::NewNode;
 use super::peer_tls::PeerTls;
 use super::{host_and_port, print_line};
-use crate::settings;
 
 /// The timeout of one request to the controllers.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

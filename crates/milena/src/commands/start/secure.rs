@@ -12,13 +12,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use milena::local_cluster::{Layout, LocalCluster, is_empty, node_count, replication_defaults};
 use milena_cli::failure::usage;
+use milena_cli::settings;
 use milena_config::{BrokerConfig, Settings};
 use milena_node::check_supported;
 
 use super::member::{self, Controllers};
 use super::peer_tls::PeerTls;
 use super::{Arguments, bind, host_and_port, print_line};
-use crate::settings;
 use directory::{ADMIN_FILE, Credentials, SERVER_FILE, absolute, security_settings};
 use secret::JoinSecret;
 pub(super) use secret::SecretArguments;

@@ -12,9 +12,8 @@ use milena_io::{Clock, Disk, RealClock, RealDisk};
 use milena_log::LogError;
 use milena_metadata::Image;
 use milena_raft::{Address, VoterEndpoint};
+use milena_storage_tools::holder::holder;
 use serde_json::json;
-
-use crate::holder::holder;
 
 const NOTES: &str = "\
 Use it only if no majority of the voters can be restarted on its data. Stop all surviving nodes, brokers too, and run it as

@@ -58,7 +58,7 @@ fn text_or_json(output: clap::Arg) -> clap::Arg {
 }
 
 /// Verifies the given paths and topics.
-pub fn run(arguments: &Arguments) -> Result<ExitCode> {
+pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
     let started = Instant::now();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new());
     let targets = arguments.paths.iter().map(|path| Target::new(path)).collect::<Result<Vec<_>>>()?;

@@ -9,7 +9,7 @@ use milena_remote::rebuild;
 use milena_remote::segment::TopicIdPartition;
 
 #[derive(Default)]
-pub struct Extent {
+pub(crate) struct Extent {
     pub offsets: Range<i64>,
     /// The offsets within them that no segment has.
     pub gaps: Vec<Range<i64>>,
@@ -25,7 +25,7 @@ pub struct Extent {
 
 impl Extent {
     /// Follows the lineage of the newest segment, as the partition's leader will.
-    pub async fn read(store: &SegmentStore, partition: TopicIdPartition, log_start: i64) -> io::Result<Self> {
+    pub(crate) async fn read(store: &SegmentStore, partition: TopicIdPartition, log_start: i64) -> io::Result<Self> {
         let segments = rebuild::segments(store, &partition).await?;
         let mut extent = Self { offsets: log_start..log_start, ..Self::default() };
         let Some(newest) = newest(&segments) else { return Ok(extent) };
@@ -53,12 +53,12 @@ impl Extent {
         Ok(extent)
     }
 
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.segments.iter().map(|(size, _)| u64::from(*size)).sum()
     }
 
     /// The number of segments that retention deletes.
-    pub fn expired(&self, before_ms: Option<i64>, retention_bytes: Option<u64>) -> usize {
+    pub(crate) fn expired(&self, before_ms: Option<i64>, retention_bytes: Option<u64>) -> usize {
         let mut left = self.bytes();
         let expired = self.segments.iter().take_while(|(size, timestamp_ms)| {
             left -= u64::from(*size);

@@ -36,7 +36,7 @@ pub struct Arguments {
 }
 
 /// Rebuilds the indexes in the given directory.
-pub fn run(arguments: &Arguments) -> Result<ExitCode> {
+pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
     let dir = std::path::absolute(&arguments.dir)?;
     dir.metadata().with_context(|| dir.display().to_string())?;
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new());

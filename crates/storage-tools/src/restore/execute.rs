@@ -27,7 +27,7 @@ const LASTING_ERRORS: [ErrorCode; 3] =
     [ErrorCode::GROUP_ID_NOT_FOUND, ErrorCode::UNSUPPORTED_VERSION, ErrorCode::OFFSET_METADATA_TOO_LARGE];
 
 /// Records failures in the plan. One topic's failure does not stop the others.
-pub async fn run(plan: &mut Plan<'_>, bucket: &Bucket, target: &Target<'_>, output: Output) {
+pub(crate) async fn run(plan: &mut Plan<'_>, bucket: &Bucket, target: &Target<'_>, output: Output) {
     let mut progress = Progress::new(plan.topics.len() as u64, "topics created");
     for topic in plan.topics.iter_mut().filter(|topic| topic.error.is_none()) {
         create(topic, plan.overrides, bucket, target).await.unwrap_or_else(|error| topic.fail(&error));

@@ -21,7 +21,7 @@ use super::schemas::Schemas;
 use super::settings::Missing;
 use super::target::Target;
 
-pub const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
+pub(crate) const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 const MIN_ISR: &str = "min.insync.replicas";
 /// The partitions that are examined at a time.
 const CONCURRENCY: usize = 8;
@@ -31,7 +31,7 @@ const MAX_PARTITIONS: usize = 10_000;
 const DEFAULT_REPLICAS: usize = 3;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub enum Action {
+pub(crate) enum Action {
     /// Claim and create a tiered topic.
     Restore,
     /// Complete the restore of a topic that exists.
@@ -44,7 +44,7 @@ pub enum Action {
 }
 
 #[derive(Default)]
-pub struct TopicPlan {
+pub(crate) struct TopicPlan {
     pub name: String,
     /// As it will be created.
     pub topic: TopicBackup,
@@ -60,22 +60,22 @@ pub struct TopicPlan {
 
 impl TopicPlan {
     /// Whether this run restores its records.
-    pub fn is_restoring(&self) -> bool {
+    pub(crate) fn is_restoring(&self) -> bool {
         self.error.is_none() && matches!(self.action, Action::Restore | Action::Resume)
     }
 
     /// Whether it is the registry's topic, and gets its records from the backup.
-    pub fn takes_schemas(&self) -> bool {
+    pub(crate) fn takes_schemas(&self) -> bool {
         self.name == SCHEMAS_TOPIC && self.error.is_none() && !self.topic.is_tiered
     }
 
-    pub fn fail(&mut self, error: &anyhow::Error) {
+    pub(crate) fn fail(&mut self, error: &anyhow::Error) {
         self.error.get_or_insert_with(|| failure::message(error));
     }
 }
 
 #[derive(Default)]
-pub struct Plan<'a> {
+pub(crate) struct Plan<'a> {
     pub source: Option<&'a Backup>,
     pub topics: Vec<TopicPlan>,
     /// The configs of `--set`, which may differ from those of an interrupted run.
@@ -91,7 +91,7 @@ pub struct Plan<'a> {
     pub errors: Vec<String>,
 }
 
-pub struct Planner<'a> {
+pub(crate) struct Planner<'a> {
     pub arguments: &'a Arguments,
     pub overrides: &'a [(String, String)],
     pub bucket: &'a Bucket,
@@ -100,7 +100,7 @@ pub struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    pub async fn plan(&self) -> Result<Plan<'a>> {
+    pub(crate) async fn plan(&self) -> Result<Plan<'a>> {
         let mut plan = self.choose_topics().await?;
         if let Some(source) = self.source.filter(|_| self.arguments.topics.is_empty()) {
             plan.settings = Missing::all(source, self.bucket, self.target.admin).await?;

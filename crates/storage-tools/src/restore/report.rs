@@ -15,7 +15,7 @@ use super::bucket::describe;
 use super::extent::Extent;
 use super::plan::{Action, Plan, TopicPlan};
 
-pub fn print_plan(plan: &Plan<'_>, output: Output) {
+pub(crate) fn print_plan(plan: &Plan<'_>, output: Output) {
     if !output.is_table() {
         return;
     }
@@ -40,7 +40,7 @@ pub fn print_plan(plan: &Plan<'_>, output: Output) {
 }
 
 /// Prints the result. Errors fail the command only with `--execute`.
-pub fn finish(plan: &Plan<'_>, is_requested: bool, is_executed: bool, output: Output) -> Result<ExitCode> {
+pub(crate) fn finish(plan: &Plan<'_>, is_requested: bool, is_executed: bool, output: Output) -> Result<ExitCode> {
     let of_topics = plan.topics.iter().filter_map(|it| Some(format!("topic {}: {}", it.name, it.error.as_ref()?)));
     let mut errors: Vec<_> = of_topics.chain(plan.errors.iter().chain(&plan.refusals).cloned()).collect();
     if !output.is_table() {

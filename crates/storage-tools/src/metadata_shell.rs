@@ -20,7 +20,7 @@ use shell::{PROMPT, Shell};
 /// Browses the cluster's metadata as a tree of files.
 #[derive(clap::Parser)]
 #[command(name = "kafka-metadata-shell", no_binary_name = true)]
-pub(super) struct Arguments {
+pub struct Arguments {
     /// A metadata snapshot, the first segment of the metadata log, or the directory __cluster_metadata-0.
     #[arg(long, short)]
     snapshot: PathBuf,
@@ -28,7 +28,8 @@ pub(super) struct Arguments {
     command: Vec<String>,
 }
 
-pub(super) fn run(Arguments { snapshot, command }: Arguments) -> Result<ExitCode> {
+/// Runs the given command, or else those on standard input.
+pub fn run(Arguments { snapshot, command }: Arguments) -> Result<ExitCode> {
     let root = image::root(&load(&snapshot)?);
     let mut shell = Shell::new(&root, command.is_empty());
     if !command.is_empty() {

@@ -22,13 +22,13 @@ const PRODUCER: [(&str, &str); 2] = [("compression.type", "gzip"), ("max.request
 
 /// The records that the new cluster lacks.
 #[derive(Default)]
-pub struct Schemas {
+pub(crate) struct Schemas {
     source: Uuid,
     records: Vec<SchemaRecord>,
 }
 
 impl Schemas {
-    pub async fn plan(source: &Backup, bucket: &Bucket, target: &Target<'_>) -> Result<Self> {
+    pub(crate) async fn plan(source: &Backup, bucket: &Bucket, target: &Target<'_>) -> Result<Self> {
         if bucket.backups.is_restored(bucket.own.incarnation, source.incarnation, PART).await? {
             return Ok(Self::default());
         }
@@ -42,11 +42,11 @@ impl Schemas {
     }
 
     /// Including the soft-deleted ones.
-    pub fn versions(&self) -> usize {
+    pub(crate) fn versions(&self) -> usize {
         self.records.iter().filter(|(key, value, ..)| value.is_some() && is_version(key.as_bytes())).count()
     }
 
-    pub async fn apply(&self, bucket: &Bucket, admin: &Admin) -> Result<()> {
+    pub(crate) async fn apply(&self, bucket: &Bucket, admin: &Admin) -> Result<()> {
         if self.records.is_empty() {
             return Ok(());
         }

@@ -4,10 +4,11 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use milena_cli::failure::Multiple;
-use milena_cli::output::warn;
 use milena_config::broker::UnreachableReplicas;
 use milena_config::{BrokerConfig, Settings, properties};
+
+use crate::failure::Multiple;
+use crate::output::warn;
 
 /// The variable that the image's entry point sets to 1.
 const IN_IMAGE: &str = "MILENA_IN_IMAGE";

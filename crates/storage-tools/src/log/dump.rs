@@ -80,7 +80,7 @@ impl Arguments {
 }
 
 /// Prints the files, then the inconsistencies found in them.
-pub fn run(arguments: &Arguments) -> Result<ExitCode> {
+pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
     let mut out = BufWriter::with_capacity(64 << 10, io::stdout().lock());
     let mut findings = Findings::default();
     let dumped = arguments.all_files().into_iter().try_for_each(|file| dump(file, arguments, &mut out, &mut findings));

@@ -23,7 +23,7 @@ use super::target::POLL_INTERVAL;
 const MISSED_BACKUPS: i64 = 3;
 const MIN_SILENCE_MS: i64 = 10_000;
 
-pub struct Bucket {
+pub(crate) struct Bucket {
     pub store: SegmentStore,
     pub backups: Backups,
     pub ownership: Ownership,
@@ -41,7 +41,7 @@ pub struct Bucket {
 
 impl Bucket {
     /// Waits for a backup of `target`, which shows that it uses this store.
-    pub async fn read(settings: &Settings, target: Uuid, timeout: Duration) -> Result<Self> {
+    pub(crate) async fn read(settings: &Settings, target: Uuid, timeout: Duration) -> Result<Self> {
         let env = Env::real();
         let objects = settings.open()?;
         let store = SegmentStore::new(&env, Arc::clone(&objects), settings.layout.clone());
@@ -81,7 +81,7 @@ impl Bucket {
     }
 
     /// The backup with this id, or else the only one that is current for any of `topics`.
-    pub fn source(&self, id: Option<&str>, topics: &[String]) -> Result<Option<&Backup>> {
+    pub(crate) fn source(&self, id: Option<&str>, topics: &[String]) -> Result<Option<&Backup>> {
         let is_candidate = |backup: &&Backup| match id {
             Some(id) => backup.cluster_id == id || backup.incarnation.to_string() == id,
             None => self.is_current(backup, topics),
@@ -125,7 +125,7 @@ impl Bucket {
     }
 
     /// The incarnation whose backup is the newest of a topic that was restored before.
-    pub fn holder(&self, topic_id: Uuid) -> Option<Uuid> {
+    pub(crate) fn holder(&self, topic_id: Uuid) -> Option<Uuid> {
         let claim = self.claims.get(&topic_id)?;
         let is_backed_up =
             |owner: &Backup| owner.time_ms > claim.time_ms || owner.topics.values().any(|topic| topic.id == topic_id);
@@ -134,7 +134,7 @@ impl Bucket {
     }
 
     /// Why a cluster must not lose its topics without `--force`.
-    pub fn refusal(&self, owner: Uuid) -> Option<String> {
+    pub(crate) fn refusal(&self, owner: Uuid) -> Option<String> {
         let Some(backup) = self.others.get(&owner) else {
             return (owner != self.own.incarnation).then(|| {
                 "without a backup, it is unknown whether the old cluster is running; stop it, and pass --force"
@@ -154,7 +154,7 @@ impl Bucket {
     }
 
     /// The name and the highest partition of each topic that has objects.
-    pub async fn stored_topics(&self) -> Result<BTreeMap<Uuid, (Arc<str>, i32)>> {
+    pub(crate) async fn stored_topics(&self) -> Result<BTreeMap<Uuid, (Arc<str>, i32)>> {
         let mut topics = BTreeMap::new();
         let mut listing = self.store.objects().list(self.store.directory());
         while let Some(object) = listing.try_next().await? {
@@ -167,11 +167,11 @@ impl Bucket {
 }
 
 /// Whether an argument of `--topic` names this topic.
-pub fn is_named(name: &str, topic: &TopicBackup, wanted: &str) -> bool {
+pub(crate) fn is_named(name: &str, topic: &TopicBackup, wanted: &str) -> bool {
     name == wanted || topic.id.to_string() == wanted
 }
 
-pub fn describe(backup: &Backup) -> String {
+pub(crate) fn describe(backup: &Backup) -> String {
     let time = Timestamp::from_millisecond(backup.time_ms).unwrap_or_default();
     format!("backup {} of cluster {}, written at {time:.0}", backup.incarnation, backup.cluster_id)
 }

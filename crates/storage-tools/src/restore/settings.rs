@@ -21,7 +21,7 @@ const ACLS_PER_REQUEST: usize = 5000;
 
 /// The settings of a backup that the new cluster lacks.
 #[derive(Default)]
-pub struct Missing {
+pub(crate) struct Missing {
     pub acls: Vec<Acl>,
     pub quotas: Vec<(QuotaEntity, Quotas)>,
     pub group_configs: Vec<(ConfigResource, Vec<ConfigChange>)>,
@@ -34,7 +34,7 @@ pub struct Missing {
 }
 
 impl Missing {
-    pub async fn all(source: &Backup, bucket: &Bucket, admin: &Admin) -> Result<Self> {
+    pub(crate) async fn all(source: &Backup, bucket: &Bucket, admin: &Admin) -> Result<Self> {
         let is_restored = |part| bucket.backups.is_restored(bucket.own.incarnation, source.incarnation, part);
         let mut missing = Self { were_restored: is_restored(SETTINGS).await?, ..Self::default() };
         if !is_restored(ACLS).await? && missing.add_acls(source.acls.iter().map(acl).collect(), admin).await? {
@@ -49,7 +49,12 @@ impl Missing {
     }
 
     /// The ACLs that name one of these topics. Any other setting would affect the cluster's own topics and clients.
-    pub async fn of_topics(source: &Backup, topics: Vec<(&str, Uuid)>, bucket: &Bucket, admin: &Admin) -> Result<Self> {
+    pub(crate) async fn of_topics(
+        source: &Backup,
+        topics: Vec<(&str, Uuid)>,
+        bucket: &Bucket,
+        admin: &Admin,
+    ) -> Result<Self> {
         let omitted = vec!["with --topic: quotas, group configs, and ACLs that do not name a chosen topic in full"];
         let mut missing = Self { omitted, ..Self::default() };
         let is_restored =
@@ -119,7 +124,7 @@ impl Missing {
     }
 
     /// Returns the failures. The ACLs come last, because they may take away this client's rights.
-    pub async fn apply(&self, admin: &Admin) -> Vec<anyhow::Error> {
+    pub(crate) async fn apply(&self, admin: &Admin) -> Vec<anyhow::Error> {
         let mut results = Vec::new();
         for changes in &self.group_configs {
             let outcomes = admin.alter_configs(vec![changes.clone()], false).await;
@@ -142,7 +147,7 @@ impl Missing {
     }
 
     /// Records that later runs leave these settings alone.
-    pub async fn mark_restored(&self, bucket: &Bucket, source: Uuid) -> Result<()> {
+    pub(crate) async fn mark_restored(&self, bucket: &Bucket, source: Uuid) -> Result<()> {
         for part in &self.parts {
             bucket.backups.mark_restored(bucket.own.incarnation, source, part).await?;
         }

@@ -13,9 +13,9 @@ use milena_protocol::extended::{CreateTopicsRequest, DescribeLogDirsRequest};
 use milena_remote::backup::TopicBackup;
 use milena_remote::catalog;
 
-pub const POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-pub struct Target<'a> {
+pub(crate) struct Target<'a> {
     pub admin: &'a Admin,
     pub incarnation: Uuid,
     /// The number of running brokers.
@@ -27,7 +27,7 @@ pub struct Target<'a> {
 
 impl<'a> Target<'a> {
     /// Waits for a cluster that has just started.
-    pub async fn read(admin: &'a Admin, timeout: Duration) -> Result<Self> {
+    pub(crate) async fn read(admin: &'a Admin, timeout: Duration) -> Result<Self> {
         let brokers = admin.describe_cluster().await?.brokers;
         check_stores(admin, &brokers).await?;
         let groups = admin.list_groups(&[], &[]).await.context("listing the groups")?;
@@ -49,7 +49,7 @@ impl<'a> Target<'a> {
     }
 
     /// Creates a topic. A tiered one gets its id and leader epoch.
-    pub async fn create(
+    pub(crate) async fn create(
         &self,
         name: &str,
         topic: &TopicBackup,

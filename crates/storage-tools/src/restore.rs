@@ -51,6 +51,7 @@ fn store_settings(arguments: &Arguments) -> Result<Settings> {
     if let Some(url) = &arguments.remote_storage {
         return Settings::from_url(url).map_err(|error| usage!("--remote-storage: {error}"));
     }
-    let (_, config) = crate::settings::Arguments { config: arguments.config.clone(), ..Default::default() }.load()?;
+    let (_, config) =
+        milena_cli::settings::Arguments { config: arguments.config.clone(), ..Default::default() }.load()?;
     Settings::from_config(&config)?.context("--config: the file does not enable tiered storage")
 }
