@@ -12,6 +12,7 @@ pub mod internal_records;
 pub mod json_text;
 pub mod numbers;
 pub mod offsets;
+pub mod quotas;
 pub mod rebalance;
 pub mod record_json;
 pub mod recovery;
@@ -29,15 +30,6 @@ pub struct ParseError(pub String);
 
 /// The topic of a schema registry. It is not marked as internal, but nothing else may change it.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
-
-/// The keys of all client quotas.
-pub const QUOTA_KEYS: [&str; 5] = [
-    "producer_byte_rate",
-    "consumer_byte_rate",
-    "request_percentage",
-    "controller_mutation_rate",
-    "connection_creation_rate",
-];
 
 /// Whether lists hide a topic and deletions spare it. Brokers do not mark the metadata of tiered storage as internal.
 pub fn is_internal(topic: &str, is_marked: bool) -> bool {

@@ -70,12 +70,11 @@ struct Entity {
 impl Entity {
     fn given(&self) -> QuotaEntity {
         let parts = [
-            ("user", &self.user, self.default_user),
-            ("client-id", &self.client_id, self.default_client_id),
-            ("ip", &self.ip, self.default_ip),
+            (self.user.as_deref(), self.default_user),
+            (self.client_id.as_deref(), self.default_client_id),
+            (self.ip.as_deref(), self.default_ip),
         ];
-        let given = parts.into_iter().filter(|(_, name, is_default)| name.is_some() || *is_default);
-        given.map(|(kind, name, _)| (kind.to_owned(), name.clone())).collect()
+        milena_operations::quotas::entity(parts).expect("the flags of a name and of its default conflict")
     }
 
     fn required(&self) -> Result<QuotaEntity> {

@@ -3,12 +3,11 @@
 use askama::Template;
 use milena_client::admin::QuotaEntity;
 use milena_http::Response;
+use milena_operations::quotas::{self, ENTITY_TYPES};
 
 use crate::context::{Context, Pager, redirect};
 use crate::error::{PageError, Result};
 use crate::figures::Unit;
-
-const ENTITY_TYPES: [&str; 3] = ["user", "client-id", "ip"];
 
 #[derive(Template)]
 #[template(path = "quotas.html")]
@@ -31,7 +30,8 @@ impl QuotaRow<'_> {
 }
 
 pub(crate) async fn list(cx: &Context) -> Result<Response> {
-    let (quotas, matches) = (cx.admin().describe_client_quotas(&QuotaEntity::new()).await?, cx.search());
+    let quotas = cx.admin().describe_client_quotas(&QuotaEntity::new()).await?;
+    let matches = cx.search();
     let mut rows = Vec::new();
     for (entity, values) in &quotas {
         if entity.values().any(|name| matches(name.as_deref().unwrap_or("default"))) {
@@ -52,16 +52,10 @@ pub(crate) async fn delete(cx: &Context) -> Result<Response> {
 }
 
 async fn alter(cx: &Context, value: Option<f64>, done: &str) -> Result<Response> {
-    let mut entity = QuotaEntity::new();
-    for kind in ENTITY_TYPES {
-        match (cx.params.get(kind), cx.params.is("default", kind)) {
-            (Some(_), true) => {
-                return Err(PageError::invalid(format!("Give either a name or the default for `{kind}`.")));
-            }
-            (None, false) => {}
-            (name, _) => drop(entity.insert(kind.to_owned(), name.map(str::to_owned))),
-        }
-    }
+    let entity = quotas::entity(ENTITY_TYPES.map(|kind| (cx.params.get(kind), cx.params.is("default", kind))))
+        .map_err(|index| {
+            PageError::invalid(format!("Give either a name or the default for `{}`.", ENTITY_TYPES[index]))
+        })?;
     if entity.is_empty() {
         return Err(PageError::invalid("Give a user, a client id or an IP address."));
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use milena_client::Admin;
 use milena_client::admin::QuotaEntity;
-use milena_operations::QUOTA_KEYS;
+use milena_operations::quotas::{self, QUOTA_KEYS};
 use milena_operations::units::config_value;
 use serde_json::{Value, json};
 
@@ -34,14 +34,14 @@ pub(super) fn parse(section: &Node, problems: &mut Vec<Problem>) -> Quotas {
 }
 
 fn parse_entity(node: &Node) -> Parsed<QuotaEntity> {
-    let mut entity = QuotaEntity::new();
-    for (kind, key, default) in PARTS {
-        match (node.get(key), node.flag(default)?) {
-            (None, false) => {}
-            (Some(name), true) => return Err(name.problem(format!("conflicts with {default}"))),
-            (name, _) => drop(entity.insert(kind.to_owned(), name.map(Node::string).transpose()?)),
-        }
-    }
+    let [user, client_id, ip] = PARTS.map(|(_, key, default)| -> Parsed<_> {
+        let name = node.get(key).map(|name| name.check_length(name.text()?)).transpose()?;
+        Ok((name, node.flag(default)?))
+    });
+    let entity = quotas::entity([user?, client_id?, ip?]).map_err(|index| {
+        let (_, key, default) = PARTS[index];
+        node.get(key).unwrap_or(node).problem(format!("conflicts with {default}"))
+    })?;
     if entity.is_empty() {
         return Err(node.problem("expected user, client_id, ip, or a default such as `default_user: true`"));
     }
