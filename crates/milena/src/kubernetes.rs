@@ -8,8 +8,9 @@ use anyhow::{Context, Result, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use milena_config::providers::kubernetes::{self, Kind, Object};
+use milena_http_client::{Backoff, StatusCode};
 use milena_security::Properties;
-use milena_security::http::{Backoff, Client, Options, StatusCode};
+use milena_security::http::{self, Options};
 use serde_json::Value;
 
 /// Where a pod has the files of its service account.
@@ -42,7 +43,7 @@ pub fn get(namespace: Option<&str>, resource: &str, name: &str) -> Result<Value>
     let url = format!("{server}/api/v1{scope}/{resource}/{name}");
     let authority = account_file("ca.crt", "KUBERNETES_CERTS_CA_FILE");
     let trust = Properties::from_iter([("ssl.truststore.type", "PEM"), ("ssl.truststore.location", &authority)]);
-    let client = Client::new(&url, &trust, Options { uses_proxy: false, ..Options::default() })
+    let client = http::client(&url, &trust, Options { uses_proxy: false, ..Options::default() })
         .context("reading the API server's authority (KUBERNETES_CERTS_CA_FILE)")?;
     let authorization = format!("Bearer {token}");
     let mut status = None;

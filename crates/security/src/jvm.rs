@@ -42,7 +42,7 @@ pub(crate) fn include_server_options() {
 
 /// The value of `-Dname=value`, or of a property that the JVM sets itself. It may be empty, and may be a password.
 /// Each call reads the environment, and the option files that it names.
-pub(crate) fn system_property(name: &str) -> Option<String> {
+pub fn system_property(name: &str) -> Option<String> {
     let variable = |name: &str| Some(std::env::var_os(name)?.to_string_lossy().into_owned());
     defined(name, &variable, IS_SERVER.load(Ordering::Relaxed)).or_else(|| built_in(name, &variable))
 }

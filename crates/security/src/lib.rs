@@ -21,6 +21,7 @@ mod tls;
 pub use certificate::Certificate;
 pub use client::ClientSecurity;
 pub use dns::canonical_names;
+pub use jvm::system_property;
 pub use listener::{CertificateProblem, ListenerSpec, SecuredListener, Severity, Target};
 pub use node::NodeSecurity;
 pub use properties::{Properties, Protocol, SecurityError};

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use milena_security::http::{Backoff, Client, HttpError, Options, Response, Uri};
+use milena_http_client::{Backoff, BlockingClient, HttpError, Limits, Response, Uri};
+use milena_security::http::{self, Options};
 use milena_security::{ClientSecurity, Protocol};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
@@ -56,7 +57,7 @@ impl From<RequestError> for SchemaError {
 
 #[derive(Clone)]
 pub(super) struct Http {
-    client: Arc<Client>,
+    client: Arc<BlockingClient>,
     pub(super) inherits_login: bool,
     pub(super) stamp: Option<String>,
     servers: Vec<Server>,
@@ -141,11 +142,9 @@ impl Http {
             servers.ok_or_else(|| SchemaError::Config(format!("{URL}: expected http:// or https:// URLs")))?;
         let settings = properties.iter().filter_map(|(key, value)| Some((key.strip_prefix(PREFIX)?, value))).collect();
         let strictest = servers.iter().find(|server| server.url.starts_with("https:")).unwrap_or(&servers[0]);
-        let client = Client::new(
-            &strictest.url,
-            &settings,
-            Options { max_body_bytes: MAX_RESPONSE_BYTES, uses_jvm_key_store: true, ..Options::default() },
-        );
+        let limits = Limits { max_body_bytes: MAX_RESPONSE_BYTES, ..Limits::default() };
+        let client =
+            http::client(&strictest.url, &settings, Options { limits, uses_jvm_key_store: true, ..Options::default() });
         let client = client.map_err(|error| SchemaError::Config(format!("{PREFIX}{error}")))?;
         Ok(Some(Self { client: Arc::new(client), inherits_login, stamp: None, servers }))
     }

@@ -2,7 +2,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use milena_security::http::{self, Client};
+use milena_http_client::Limits;
+use milena_security::http;
 
 use super::*;
 
@@ -46,9 +47,9 @@ impl Secured {
             None if login.is_empty() => {}
             None => headers.push(("Authorization", if login.contains(':') { &basic } else { login })),
         }
-        let options =
-            http::Options { timeout: TIMEOUT, read_timeout: TIMEOUT, uses_proxy: false, ..Default::default() };
-        let client = Client::new(&self.url, &settings.into_iter().collect(), options).unwrap();
+        let limits = Limits { timeout: TIMEOUT, read_timeout: TIMEOUT, ..Limits::default() };
+        let options = http::Options { limits, uses_proxy: false, ..Default::default() };
+        let client = http::client(&self.url, &settings.into_iter().collect(), options).unwrap();
         let parts: Vec<_> = request.splitn(3, ' ').collect();
         match client.request(parts[0], &format!("{}{}", self.url, parts[1]), &headers, parts.get(2).copied()) {
             Ok(response) => (response.status.as_u16(), String::from_utf8(response.body).unwrap()),

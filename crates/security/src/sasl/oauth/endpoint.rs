@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use milena_http_client::{BlockingClient, HttpError, Limits, Response};
 use percent_encoding::percent_decode_str;
 
 use super::allowed;
-use crate::http::{Client, HttpError, Options, Response};
+use crate::http::{self, Options};
 use crate::properties::{Properties, SecurityError};
 
 const MAX_BODY_BYTES: usize = 1 << 20;
@@ -16,7 +17,7 @@ pub(super) enum Endpoint {
 }
 
 pub(super) struct Provider {
-    client: Client,
+    client: Box<BlockingClient>,
     url: String,
 }
 
@@ -38,17 +39,11 @@ impl Endpoint {
                 // Kafka always checks a provider's host name.
                 let options = options.with_keys_of(&Properties::default(), &["ssl.endpoint.identification.algorithm"]);
                 let timeout = connect_timeout + 2 * read_timeout;
-                let limits = Options {
-                    connect_timeout,
-                    read_timeout,
-                    timeout,
-                    max_body_bytes: MAX_BODY_BYTES,
-                    ..Options::default()
-                };
-                let client = Client::new(url, &options, limits);
+                let limits = Limits { connect_timeout, read_timeout, timeout, max_body_bytes: MAX_BODY_BYTES };
+                let client = http::client(url, &options, Options { limits, ..Options::default() });
                 let client =
                     client.map_err(|error| properties.error(key, format!("with the JAAS options: {error}")))?;
-                Ok(Self::Http(Provider { client, url: url.to_owned() }))
+                Ok(Self::Http(Provider { client: Box::new(client), url: url.to_owned() }))
             }
             _ => Err(properties.error(key, "OAUTHBEARER needs a file:, http: or https: URL here")),
         }
@@ -58,6 +53,7 @@ impl Endpoint {
 impl Provider {
     /// It blocks.
     pub(super) fn call(&self, headers: &[(&str, &str)], form: Option<&str>) -> Result<Response, HttpError> {
-        self.client.call(&self.url, &[headers, &[("Cache-Control", "no-cache")]].concat(), form)
+        let method = if form.is_some() { "POST" } else { "GET" };
+        self.client.request(method, &self.url, &[headers, &[("Cache-Control", "no-cache")]].concat(), form)
     }
 }

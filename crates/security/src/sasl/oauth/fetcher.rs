@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use milena_http_client::{Backoff, HttpError};
 use parking_lot::{Condvar, Mutex, MutexGuard};
-
-use crate::http::{Backoff, HttpError};
 
 type Attempt<T> = Box<dyn Fn() -> Result<T, HttpError> + Send + Sync>;
 

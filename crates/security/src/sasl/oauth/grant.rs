@@ -5,11 +5,11 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use milena_http_client::HttpError;
 use serde_json::Value;
 
 use super::assertion;
 use super::endpoint::Provider;
-use crate::http::HttpError;
 use crate::properties::{Properties, SecurityError};
 
 const ID: &str = "sasl.oauthbearer.client.credentials.client.id";

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use milena_http_client::{Backoff, HttpError};
+
 use super::endpoint::Endpoint;
 use super::fetcher::Fetcher;
 use super::keys::{self, Key};
-use crate::http::{Backoff, HttpError};
 use crate::properties::{Properties, SecurityError, read_file};
 
 pub(super) const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";

@@ -5,11 +5,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use milena_http_client::{Backoff, HttpError};
+
 use super::endpoint::Endpoint;
 use super::fetcher::{Fetcher, State};
 use super::grant::{self, Grant};
 use super::{assertion, client_message, extensions};
-use crate::http::{Backoff, HttpError};
 use crate::properties::{Properties, SecurityError, kafka_class, read_file};
 use crate::sasl::TokenError;
 

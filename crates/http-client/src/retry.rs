@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::response::HttpError;
+use crate::response::HttpError;
 
 /// The schedule of retries. The default is that of `sasl.login.retry.backoff.*`.
 #[derive(Debug, Clone, Copy)]
@@ -40,7 +40,7 @@ impl Backoff {
         }
     }
 
-    pub(super) fn delay(self, retries: u32, elapsed: Duration) -> Option<Duration> {
+    pub(crate) fn delay(self, retries: u32, elapsed: Duration) -> Option<Duration> {
         let delay = self.initial.saturating_mul(2_u32.saturating_pow(retries)).min(self.total.saturating_sub(elapsed));
         (!delay.is_zero() || retries < self.min_retries).then_some(delay)
     }

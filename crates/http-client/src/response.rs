@@ -2,8 +2,8 @@
 
 use std::fmt::Display;
 
+use hyper::StatusCode;
 use serde_json::Value;
-use ureq::http::StatusCode;
 
 const MAX_REASON_CHARS: usize = 600;
 /// The fields of an error in RFC 6749, then those of Okta, and that of most other servers.
@@ -15,7 +15,7 @@ pub struct Response {
     pub status: StatusCode,
     /// The content.
     pub body: Vec<u8>,
-    pub(super) location: Option<String>,
+    pub(crate) location: Option<String>,
 }
 
 /// A request has failed.
@@ -29,29 +29,14 @@ pub struct HttpError {
 }
 
 impl HttpError {
-    pub(crate) fn permanent(reason: impl Display) -> Self {
+    /// An error that another attempt would repeat.
+    pub fn permanent(reason: impl Display) -> Self {
         Self { is_retriable: false, reason: reason.to_string() }
     }
 
-    pub(crate) fn retriable(reason: impl Display) -> Self {
+    /// An error that may pass.
+    pub fn retriable(reason: impl Display) -> Self {
         Self { is_retriable: true, reason: reason.to_string() }
-    }
-
-    pub(super) fn failed(error: &ureq::Error, proxy: Option<String>) -> Self {
-        let route = proxy.map(|proxy| format!(" (through the proxy {proxy})")).unwrap_or_default();
-        match error {
-            ureq::Error::Io(error) => match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-                Some(cause @ rustls::Error::InvalidCertificate(_)) => {
-                    Self::permanent(crate::tls::explain(cause) + &route)
-                }
-                _ => Self::retriable(format!("{error}{route}")),
-            },
-            ureq::Error::BadUri(_) => Self::permanent("invalid URL"),
-            ureq::Error::Http(_) | ureq::Error::InvalidProxyUrl | ureq::Error::BodyExceedsLimit(_) => {
-                Self::permanent(error)
-            }
-            _ => Self::retriable(format!("{error}{route}")),
-        }
     }
 }
 

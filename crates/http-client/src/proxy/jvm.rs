@@ -1,8 +1,8 @@
 //! Selects a proxy from the JVM's system properties. As in Java, variables such as `HTTPS_PROXY` have no effect.
 
-use ureq::http::Uri;
+use hyper::Uri;
 
-use super::response::HttpError;
+use crate::response::HttpError;
 
 /// Java adds these to `http.nonProxyHosts`, unless that is empty.
 const LOOPBACK: &str = "localhost|127.*|[::1]|0.0.0.0|[::0]";

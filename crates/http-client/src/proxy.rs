@@ -1,4 +1,6 @@
-//! HTTP proxies, from the JVM's properties or else from the variables that the providers' own clients read.
+//! The choice of an HTTP proxy, and tunnels through it.
+
+mod jvm;
 
 use std::io;
 use std::net::IpAddr;
@@ -8,34 +10,61 @@ use hyper::Uri;
 use percent_encoding::percent_decode_str;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::variables::Variables;
-
 const MAX_HEAD_BYTES: usize = 16 << 10;
 
-#[derive(Clone)]
-pub(super) struct Proxy {
-    /// `host:port`.
-    pub(super) address: String,
-    pub(super) authorization: Option<String>,
+/// Looks up a system property of the JVM.
+pub type Properties = fn(&str) -> Option<String>;
+/// Looks up an environment variable.
+pub type Variables = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
+
+/// The rule that selects the proxy of a request.
+pub enum Proxies {
+    /// Every connection is direct.
+    None,
+    /// As in Java: `https.proxyHost` and the related properties.
+    Jvm(Properties),
+    /// Those, or else the variables that the clients of cloud providers read. Local hosts are always reached directly.
+    JvmOrVariables(Properties, Variables),
 }
 
-pub(super) fn select(url: &Uri, variables: &Variables) -> io::Result<Option<Proxy>> {
-    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-    if is_local(host) {
-        return Ok(None);
+pub(crate) struct Proxy {
+    /// `host:port`.
+    pub(crate) address: String,
+    pub(crate) authorization: Option<String>,
+}
+
+impl Proxies {
+    pub(crate) fn select(&self, url: &Uri) -> io::Result<Option<Proxy>> {
+        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+        match self {
+            Self::None => Ok(None),
+            Self::Jvm(properties) => from_properties(url, *properties),
+            Self::JvmOrVariables(..) if is_local(host) => Ok(None),
+            Self::JvmOrVariables(properties, variables) => match from_properties(url, *properties)? {
+                None => from_variables(url, host, variables),
+                proxy => Ok(proxy),
+            },
+        }
     }
-    if let Some(address) = milena_security::http::jvm_proxy(url).map_err(io::Error::other)? {
-        return Ok(Some(Proxy { address, authorization: None }));
-    }
-    let is_exempt = variables.first(&["no_proxy", "NO_PROXY"]).unwrap_or_default().split(',').any(|entry| {
+}
+
+fn from_properties(url: &Uri, properties: Properties) -> io::Result<Option<Proxy>> {
+    let address = jvm::select(url, &properties).map_err(io::Error::other)?;
+    Ok(address.map(|address| Proxy { address, authorization: None }))
+}
+
+fn from_variables(url: &Uri, host: &str, variables: &Variables) -> io::Result<Option<Proxy>> {
+    let variable = |name: &str| variables(&name.to_lowercase()).or_else(|| variables(name));
+    let is_exempt = variable("NO_PROXY").unwrap_or_default().split(',').any(|entry| {
         let domain = entry.trim().trim_start_matches(['*', '.']).to_ascii_lowercase();
         entry.trim() == "*"
             || format!(".{host}").ends_with(&format!(".{domain}"))
             || url.authority().is_some_and(|it| *it == domain)
     });
     let name = if url.scheme_str() == Some("https") { "HTTPS_PROXY" } else { "HTTP_PROXY" };
-    let text = variables.first(&[&name.to_lowercase(), name]).filter(|_| !is_exempt);
-    text.map(|text| parse(text).ok_or_else(|| io::Error::other(format!("{name} must be http://HOST:PORT")))).transpose()
+    let text = variable(name).filter(|_| !is_exempt);
+    text.map(|text| parse(&text).ok_or_else(|| io::Error::other(format!("{name} must be http://HOST:PORT"))))
+        .transpose()
 }
 
 /// Whether the host means another machine to a proxy. A proxy's instance credentials must never be used.
@@ -58,7 +87,7 @@ fn parse(text: &str) -> Option<Proxy> {
 
 impl Proxy {
     /// Turns a connection to the proxy into one to `target`.
-    pub(super) async fn tunnel(
+    pub(crate) async fn tunnel(
         &self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
         target: &str,
@@ -79,12 +108,36 @@ impl Proxy {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
 
     #[test]
+    fn the_proxy_is_selected_as_in_java() {
+        for (url, properties, expected) in [
+            ("https://a.test", "http.proxyHost=p", Some("")),
+            ("https://a.test", "https.proxyHost=p", Some("p:443")),
+            ("http://a.test", "proxyHost=::1 http.proxyPort=8", Some("[::1]:8")),
+            ("http://A.test", "proxyHost=p http.nonProxyHosts=b|*.TEST", Some("")),
+            ("http://127.0.0.1", "proxyHost=p http.nonProxyHosts=b", Some("")),
+            ("http://127.0.0.1", "proxyHost=p http.nonProxyHosts=", Some("p:80")),
+            ("http://a.test", "proxyHost=user:password@p", None),
+            ("http://a.test", "socksProxyHost=p", None),
+        ] {
+            let property = |name: &str| {
+                properties.split(' ').find_map(|it| it.strip_prefix(&format!("{name}="))).map(String::from)
+            };
+            let selected = jvm::select(&url.parse().unwrap(), &property).map(Option::unwrap_or_default);
+            assert_eq!(selected.ok().as_deref(), expected, "{properties}");
+        }
+    }
+
+    #[test]
     fn a_proxy_is_chosen_by_scheme_except_for_local_and_exempt_hosts() {
-        let variables = Variables::from_iter([("HTTPS_PROXY", "127.0.0.1:1"), ("no_proxy", "a.test, .b.test")]);
-        let is_proxied = |url: &str| select(&url.parse().unwrap(), &variables).unwrap().is_some();
+        let variables = BTreeMap::from([("HTTPS_PROXY", "127.0.0.1:1"), ("no_proxy", "a.test, .b.test")]);
+        let proxies =
+            Proxies::JvmOrVariables(|_| None, Box::new(move |name| variables.get(name).map(ToString::to_string)));
+        let is_proxied = |url: &str| proxies.select(&url.parse().unwrap()).unwrap().is_some();
         assert!(is_proxied("https://aa.test"));
         for url in ["http://aa.test", "https://a.test:9", "https://x.b.test", "https://localhost", "https://[::1]"] {
             assert!(!is_proxied(url), "{url}");
