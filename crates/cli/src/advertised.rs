@@ -18,7 +18,7 @@ pub(crate) fn remember(builder: &ClientBuilder) {
 }
 
 /// Names the brokers that cannot be reached, with a suggested fix. The first call blocks while it checks them.
-pub(crate) fn diagnosis() -> Option<String> {
+pub fn diagnosis() -> Option<String> {
     static FOUND: OnceLock<Option<String>> = OnceLock::new();
     let builder = CLUSTER.get()?;
     let run = || tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?.block_on(check(builder));

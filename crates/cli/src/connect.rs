@@ -21,7 +21,7 @@ pub(crate) const SERVERS_VARIABLE: &str = "MILENA_BOOTSTRAP_SERVERS";
 /// The environment variable for the profile, used if the flag is absent.
 const PROFILE_VARIABLE: &str = "MILENA_PROFILE";
 /// The config for the bootstrap servers.
-pub(crate) const SERVERS_KEY: &str = "bootstrap.servers";
+pub const SERVERS_KEY: &str = "bootstrap.servers";
 /// The config for the schema registry.
 pub(crate) const REGISTRY_KEY: &str = "schema.registry.url";
 /// Ignored in a profile, which may be a copy of an application's file. They would move its offsets or fence it.
@@ -182,7 +182,7 @@ impl Arguments {
 
     /// The time for all requests of a check, which leaves some of `--timeout` to connect and to print. A `--timeout` below
     /// the default limits only each request, because watching the voters takes seconds.
-    pub(crate) fn budget(&self) -> Result<Duration> {
+    pub fn budget(&self) -> Result<Duration> {
         Ok(self.timeout()?.max(DEFAULT_TIMEOUT) / 5 * 4)
     }
 
@@ -195,7 +195,7 @@ impl Arguments {
     }
 
     /// As [`connection`](Self::connection), but a profile that names a schema registry needs no servers.
-    pub(crate) fn registry_connection(&self, overrides: Properties) -> Result<Connection> {
+    pub fn registry_connection(&self, overrides: Properties) -> Result<Connection> {
         self.load(overrides, true)
     }
 
@@ -256,7 +256,7 @@ impl Arguments {
     }
 
     /// As [`connection`](Self::connection), without logs and warnings.
-    pub(crate) fn quiet_connection(self) -> Result<Connection> {
+    pub fn quiet_connection(self) -> Result<Connection> {
         Ok(Self { verbose: false, ..self }.connection(Properties::new())?.without_warnings())
     }
 
@@ -303,7 +303,7 @@ pub fn properties_in(path: &Path) -> Result<Properties> {
 ///
 /// # Errors
 /// A unit does not fit its config.
-pub(crate) fn without_units(mut properties: Properties) -> Result<Properties> {
+pub fn without_units(mut properties: Properties) -> Result<Properties> {
     for (key, value) in &mut properties {
         *value = config_value(key, value).map_err(|error| usage!("{error}"))?;
     }

@@ -54,7 +54,7 @@ const NOT_FOUND_CODES: [ErrorCode; 7] = [
 ];
 
 /// The error codes for a missing ACL.
-pub(crate) const DENIAL_CODES: [ErrorCode; 4] = [
+pub const DENIAL_CODES: [ErrorCode; 4] = [
     E::TOPIC_AUTHORIZATION_FAILED,
     E::GROUP_AUTHORIZATION_FAILED,
     E::CLUSTER_AUTHORIZATION_FAILED,
@@ -130,7 +130,7 @@ fn registry_advice(error: &anyhow::Error) -> Option<&'static str> {
 }
 
 /// A suggested fix, if a registry's message is about an undefined type, import or `$ref`.
-pub(crate) fn reference_advice(message: &str) -> Option<&'static str> {
+pub fn reference_advice(message: &str) -> Option<&'static str> {
     let is_missing =
         ["or its references", "and the import ", "the schema's references"].iter().any(|it| message.contains(it));
     is_missing.then_some("If another file defines it, register that first and pass --reference NAME=SUBJECT.")

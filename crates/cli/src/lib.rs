@@ -1,10 +1,10 @@
-//! The commands of `milena` that talk to a cluster, and the input, output and error handling of all commands. This is not
+//! The commands of `milena` that move records, and the input, output and error handling of all commands. This is not
 //! a stable API.
 //!
 //! Generic and async functions are compiled in the crate that calls them, so a command's `run` is neither.
 
 pub mod acl_resources;
-mod advertised;
+pub mod advertised;
 pub mod command_line;
 pub mod commands;
 pub mod connect;
@@ -13,7 +13,7 @@ pub mod failure;
 pub mod input;
 pub mod java_text;
 pub mod output;
-mod patterns;
+pub mod patterns;
 pub mod perf;
 pub mod profiles;
 pub mod record_writer;
@@ -21,5 +21,4 @@ pub mod registry;
 mod schemas;
 pub mod settings;
 pub mod signal;
-mod tiers;
 mod verbose;

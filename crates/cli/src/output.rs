@@ -17,7 +17,7 @@ use self::escape::escape_except_layout;
 pub use self::escape::{Cell, column_width, escape};
 pub use self::progress::Progress;
 use self::yaml::yaml;
-pub(crate) use self::yaml::yaml_file;
+pub use self::yaml::yaml_file;
 
 /// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
@@ -199,7 +199,7 @@ pub fn print_data(text: &str) {
 }
 
 /// Text that is already escaped. A closed pipe is ignored; any other write error ends the process.
-pub(crate) fn print_raw(text: &str) {
+pub fn print_raw(text: &str) {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
@@ -221,7 +221,7 @@ pub fn warn(message: &str) {
 }
 
 /// A count with its singular or plural noun.
-pub(crate) fn counted(count: u64, one: &str, many: &str) -> String {
+pub fn counted(count: u64, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }
 

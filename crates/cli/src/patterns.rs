@@ -10,7 +10,7 @@ use regex_lite::Regex;
 use crate::failure::{NotFound, usage};
 
 /// Whether an argument is a pattern rather than a name.
-pub(crate) fn is_pattern(text: &str) -> bool {
+pub fn is_pattern(text: &str) -> bool {
     text.starts_with('^') || text.contains(['*', '?'])
 }
 
@@ -25,7 +25,7 @@ pub(crate) fn regex(texts: &[String]) -> Result<Regex> {
 }
 
 /// The topics that match, or all without `texts`, sorted. Internal topics need `internal` or their exact name.
-pub(crate) async fn list(admin: &Admin, texts: &[String], internal: bool) -> Result<Vec<TopicListing>> {
+pub async fn list(admin: &Admin, texts: &[String], internal: bool) -> Result<Vec<TopicListing>> {
     let regex = regex(texts)?;
     let mut topics = admin.list_topics().await.context("listing topics")?;
     topics.retain(|it| {
@@ -40,12 +40,12 @@ pub(crate) async fn list(admin: &Admin, texts: &[String], internal: bool) -> Res
 ///
 /// # Errors
 /// A pattern is invalid or matches nothing.
-pub(crate) async fn expand(admin: &Admin, texts: &[String]) -> Result<Vec<String>> {
+pub async fn expand(admin: &Admin, texts: &[String]) -> Result<Vec<String>> {
     expand_or_skip(admin, texts, false).await
 }
 
 /// As [`expand`]. With `skip_unmatched`, a pattern may match nothing.
-pub(crate) async fn expand_or_skip(admin: &Admin, texts: &[String], skip_unmatched: bool) -> Result<Vec<String>> {
+pub async fn expand_or_skip(admin: &Admin, texts: &[String], skip_unmatched: bool) -> Result<Vec<String>> {
     let mut names = Vec::new();
     for text in texts {
         if !is_pattern(text) {

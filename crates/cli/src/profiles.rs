@@ -20,7 +20,7 @@ fn directory() -> Result<PathBuf> {
 }
 
 /// The file of a profile that may not exist yet.
-pub(crate) fn path(name: &str) -> Result<PathBuf> {
+pub fn path(name: &str) -> Result<PathBuf> {
     if !name.starts_with(char::is_alphanumeric) || !name.chars().all(|c| c.is_alphanumeric() || "._-".contains(c)) {
         return Err(usage!("profile `{name}`: expected a name of letters, digits, `.`, `_` and `-`, such as prod-eu"));
     }
@@ -28,7 +28,7 @@ pub(crate) fn path(name: &str) -> Result<PathBuf> {
 }
 
 /// The file of a profile that must exist.
-pub(crate) fn find(name: &str) -> Result<PathBuf> {
+pub fn find(name: &str) -> Result<PathBuf> {
     let missing = || NotFound(format!("there is no profile {name}; `milena profile list` shows the profiles")).into();
     Some(path(name)?).filter(|path| !matches!(path.try_exists(), Ok(false))).ok_or_else(missing)
 }
@@ -47,23 +47,23 @@ pub fn names() -> Result<Vec<String>> {
 }
 
 /// The name of the default profile.
-pub(crate) fn current() -> Result<Option<String>> {
+pub fn current() -> Result<Option<String>> {
     let Some(path) = directory().ok().map(|it| it.join(CURRENT)).filter(|path| path.exists()) else { return Ok(None) };
     Ok(Some(read(&path)?.trim().to_owned()).filter(|name| !name.is_empty()))
 }
 
 /// Sets or clears the default profile.
-pub(crate) fn set_current(name: Option<&str>) -> Result<()> {
+pub fn set_current(name: Option<&str>) -> Result<()> {
     write(&directory()?.join(CURRENT), name.unwrap_or_default())
 }
 
 /// The text of a properties file.
-pub(crate) fn read(path: &Path) -> Result<String> {
+pub fn read(path: &Path) -> Result<String> {
     properties::read_text(path).with_context(|| format!("reading {}", path.display()))
 }
 
 /// Replaces a file atomically. Only the user can read it.
-pub(crate) fn write(path: &Path, text: &str) -> Result<()> {
+pub fn write(path: &Path, text: &str) -> Result<()> {
     // A link stays a link.
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let directory = path.parent().unwrap_or(&path);
@@ -77,7 +77,7 @@ pub(crate) fn write(path: &Path, text: &str) -> Result<()> {
 }
 
 /// Sets or removes a key in the text of a properties file. Other lines and comments stay.
-pub(crate) fn edit(text: &str, key: &str, value: Option<&str>) -> Result<String> {
+pub fn edit(text: &str, key: &str, value: Option<&str>) -> Result<String> {
     let old = properties::parse(text)?;
     let (mut edited, mut is_continuation) = (String::new(), false);
     for (number, line) in (1..).zip(text.replace("\r\n", "\n").split_terminator(['\n', '\r'])) {

@@ -17,11 +17,12 @@ mod tools;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use milena_cli::commands::{
-    acl, apply, cluster, completion, config, consume, doctor, export, group, offsets, perf, produce, profile, quota,
-    schema, top, topic, txn, user,
-};
+use milena_cli::commands::{consume, perf, produce};
 use milena_cli::{command_line, failure, output};
+use milena_cli_admin::{
+    acl, apply, cluster, completion, config, doctor, export, group, offsets, profile, quota, schema, top, topic, txn,
+    user,
+};
 use milena_storage_tools::{log, restore};
 
 use crate::commands::{console, install_aliases, node_doctor, pod, start, storage};

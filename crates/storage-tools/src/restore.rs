@@ -13,7 +13,7 @@ mod target;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
-use milena_cli::commands::cluster::restore::Arguments;
+use milena_cli::commands::restore::Arguments;
 use milena_cli::connect;
 use milena_cli::failure::usage;
 use milena_cli::output::{Format, Output};

@@ -19,7 +19,7 @@ const CHUNK: usize = 256 << 10;
 const SAMPLE: usize = 512;
 
 /// Whether the path is `-`, which stands for standard input.
-pub(crate) fn is_stdin(path: &Path) -> bool {
+pub fn is_stdin(path: &Path) -> bool {
     path.as_os_str() == "-"
 }
 

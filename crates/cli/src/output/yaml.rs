@@ -12,7 +12,7 @@ pub(crate) fn yaml(value: &Value) -> String {
 }
 
 /// As [`yaml`], for a file that people edit: text of several lines keeps them.
-pub(crate) fn yaml_file(value: &Value) -> String {
+pub fn yaml_file(value: &Value) -> String {
     document(&Quoted { value, has_blocks: true })
 }
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use milena::local_cluster::{node_count, node_dir};
-use milena_cli::commands::doctor::Node;
 use milena_cli::settings;
+use milena_cli_admin::doctor::Node;
 use milena_config::BrokerConfig;
 use milena_format::Info;
 use milena_io::{Disk, RealDisk};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, bail, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use milena_cli::commands::cluster::restore::Arguments;
+use milena_cli::commands::restore::Arguments;
 use milena_cli::failure::{self, NotFound};
 use milena_cli::output::Progress;
 use milena_log::counted;

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::Result;
-use milena_cli::commands::cluster::DRY_RUN;
+use milena_cli::commands::DRY_RUN;
 use milena_cli::failure::Multiple;
 use milena_cli::output::{Output, Table};
 use milena_log::counted;

@@ -1,0 +1,41 @@
+//! Carries out a plan with a progress bar, until it is complete or a signal arrives.
+
+use anyhow::{Context, Result, anyhow};
+use milena_cli::output::{Progress, warn};
+use milena_cli::signal::Signal;
+use milena_client::Admin;
+use milena_operations::rebalance::{Event, Moves, execute};
+
+/// The flags of the commands that move partitions.
+#[derive(clap::Args)]
+pub(crate) struct Execution {
+    /// Applies the plan and waits until it is complete. Without it, nothing is changed.
+    #[arg(long)]
+    pub execute: bool,
+    /// Limits the bytes per second that each broker sends and receives for the moves.
+    #[arg(long, value_name = "BYTES", value_parser = parse_rate)]
+    throttle: Option<i64>,
+}
+
+impl Execution {
+    /// Moves the partitions, removes the throttles and elects the preferred leaders.
+    pub(crate) async fn run(&self, admin: &Admin, moves: &Moves) -> Result<()> {
+        let mut progress = Progress::new((moves.in_progress.len() + moves.target.len()) as u64, "partitions");
+        let mut report = |event| match event {
+            Event::Moved(count) => progress.add(count as u64),
+            Event::LeaderKept(name) => {
+                progress.end();
+                warn(&format!("{name} keeps its leader, because the preferred one is not in sync"));
+            }
+        };
+        let outcome = tokio::select! {
+            outcome = execute(admin, moves, self.throttle, &mut report) => outcome.map_err(Into::into),
+            signal = Signal::shutdown_requested() => Err(anyhow!("{} received", signal.name())),
+        };
+        outcome.context("started moves continue and keep their throttle; run the command again to finish")
+    }
+}
+
+fn parse_rate(text: &str) -> Result<i64, &'static str> {
+    milena_operations::throttle::parse_rate(text).ok_or("expected bytes per second, such as 50000000 or 50MB")
+}

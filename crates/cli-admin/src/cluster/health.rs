@@ -1,0 +1,233 @@
+//! `milena cluster health`.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use milena_cli::output::Output;
+use milena_cli::{connect, failure};
+use milena_client::Admin;
+use milena_client::admin::{Reassignment, TopicPartition};
+use milena_operations::abbreviate;
+use milena_operations::cluster_state::{ClusterState, GRANT_DESCRIBE, NEEDS_DESCRIBE, is_denied};
+use milena_operations::recovery::{Impact, Reports};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::POLL_INTERVAL;
+
+/// Arguments of `milena cluster health`.
+#[derive(clap::Args)]
+#[group(skip)]
+pub(crate) struct Arguments {
+    /// Keeps checking for this long until the cluster is reachable and healthy.
+    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    wait: u64,
+    /// Requires at least this many active brokers.
+    #[arg(long, value_name = "COUNT", default_value_t = 1)]
+    brokers: usize,
+    /// Requires at least this many voters.
+    #[arg(long, value_name = "COUNT", default_value_t = 1)]
+    voters: usize,
+}
+
+/// The report. The field names are the JSON keys.
+#[derive(Default, Serialize)]
+struct Health {
+    healthy: bool,
+    cluster_id: String,
+    controller: Option<i32>,
+    voters: Vec<i32>,
+    lagging_voters: Vec<i32>,
+    brokers: Vec<i32>,
+    fenced_brokers: Vec<i32>,
+    partitions: usize,
+    reassigning: usize,
+    offline: Vec<String>,
+    under_replicated: Vec<String>,
+    problems: Vec<String>,
+    /// No majority confirms the brokers and partitions above.
+    stale: bool,
+    records_lost: bool,
+    unresponsive_brokers: Vec<i32>,
+    conditions: Vec<Value>,
+    waiting_elections: Vec<Value>,
+    /// Unlike problems, these do not change the exit code.
+    notices: Vec<String>,
+}
+
+/// Prints the cluster's health. The exit code is 1 if it has a problem.
+pub(crate) fn run(arguments: &Arguments, at: &connect::Arguments) -> Result<ExitCode> {
+    let started = Instant::now();
+    let budget = at.budget()?;
+    loop {
+        let health = at.with_admin(async |admin| check(admin, budget, arguments).await.context("checking the cluster"));
+        let may_improve = health.as_ref().map_or_else(|error| failure::code(error) == 3, |health| !health.healthy);
+        if !may_improve || started.elapsed() >= Duration::from_secs(arguments.wait) {
+            let health = health?;
+            health.print(at.output());
+            return Ok(if health.healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+async fn check(admin: &Admin, budget: Duration, required: &Arguments) -> Result<Health> {
+    let admin = &admin.within(budget);
+    let state = ClusterState::read_within(admin, budget).await?;
+    let reports = Reports::read(&admin.within(budget / 3), &state.active_brokers()).await;
+    let admin = admin.skipping(&reports.unresponsive).within(budget / 3);
+    let moving = if state.quorum.is_ok() { admin.list_reassignments().await } else { Ok(Vec::new()) };
+    let mut health = Health::of(&state, moving.as_deref().unwrap_or_default());
+    health.add_reports(&reports);
+    health.problems.extend(reports.repair_summary(&state.topics, &health.fenced_brokers));
+    health.problems.extend(moving.err().map(|error| format!("the reassignments cannot be listed: {error}")));
+    match &state.quorum {
+        Err(_) if is_denied(&state.quorum) => {
+            health.problems.push(NEEDS_DESCRIBE.to_owned());
+            health.notices.push(GRANT_DESCRIBE.to_owned());
+        }
+        Err(error) => health.problems.push(format!("the quorum cannot be described, so this may be stale: {error}")),
+        Ok(_) => health.require("voters", health.voters.len(), required.voters),
+    }
+    health.require("active brokers", health.brokers.len(), required.brokers);
+    health.healthy = health.problems.is_empty();
+    Ok(health)
+}
+
+impl Health {
+    fn of(state: &ClusterState, moving: &[Reassignment]) -> Self {
+        let sorted = |mut ids: Vec<i32>| {
+            ids.sort_unstable();
+            ids
+        };
+        let (voters, healthy) = (sorted(state.voters().iter().map(|voter| voter.id).collect()), state.healthy_voters());
+        let mut health = Self {
+            cluster_id: state.id.clone(),
+            controller: state.quorum.as_ref().ok().map(|quorum| quorum.leader),
+            lagging_voters: voters.iter().copied().filter(|id| !healthy.contains(id)).collect(),
+            voters,
+            brokers: sorted(state.active_brokers()),
+            fenced_brokers: sorted(state.brokers.iter().filter(|it| it.fenced).map(|it| it.id).collect()),
+            reassigning: moving.len(),
+            ..Self::default()
+        };
+        let adding: BTreeMap<_, _> =
+            moving.iter().map(|it| (TopicPartition::new(&*it.topic, it.partition), &it.adding)).collect();
+        for (name, partition) in state.partitions() {
+            health.partitions += 1;
+            let is_adding = |id| adding.get(&name).is_some_and(|ids| ids.contains(id));
+            if partition.leader.is_none() {
+                health.offline.push(name.to_string());
+            } else if partition.replicas.iter().any(|id| !is_adding(id) && !partition.in_sync.contains(id)) {
+                health.under_replicated.push(name.to_string());
+            }
+        }
+        let lists = [
+            ("voters that are down or lagging", abbreviate(&health.lagging_voters)),
+            ("fenced brokers", abbreviate(&health.fenced_brokers)),
+            ("offline partitions", abbreviate(&health.offline)),
+            ("under-replicated partitions", abbreviate(&health.under_replicated)),
+        ];
+        let problems = lists.iter().filter(|(_, list)| !list.is_empty());
+        health.problems = problems.map(|(label, list)| format!("{label}: {list}")).collect();
+        health
+    }
+
+    fn add_reports(&mut self, reports: &Reports) {
+        if !reports.unresponsive.is_empty() {
+            self.problems.push(format!("brokers that do not respond: {}", abbreviate(&reports.unresponsive)));
+        }
+        self.problems.extend(reports.waiting_summary());
+        for (condition, summary) in reports.summaries() {
+            self.records_lost |= condition.impact() == Impact::Loss;
+            match condition.impact() {
+                Impact::Unhealthy => self.problems.push(summary),
+                Impact::Loss => self.notices.push(summary),
+                Impact::Unknown => self.notices.push(format!("warning: {summary}")),
+                Impact::Harmless => self.notices.push(format!("note: {summary}")),
+            }
+        }
+        let working =
+            self.voters.iter().filter(|id| !self.lagging_voters.contains(id) && !reports.unresponsive.contains(id));
+        self.stale = working.count() <= self.voters.len() / 2;
+        self.unresponsive_brokers.clone_from(&reports.unresponsive);
+        self.conditions.extend(reports.conditions.iter().map(|it| {
+            let TopicPartition { topic, partition } = &it.partition;
+            json!({ "topic": &**topic, "partition": partition, "broker": it.broker, "kind": it.kind, "detail": it.detail })
+        }));
+        for (name, awaited) in reports.waiting() {
+            self.waiting_elections
+                .push(json!({ "topic": &*name.topic, "partition": name.partition, "awaited": awaited }));
+        }
+    }
+
+    fn status(&self) -> &'static str {
+        match (self.healthy, self.records_lost) {
+            (true, false) => "healthy",
+            (true, true) => "available, but RECORDS WERE LOST",
+            (false, false) if self.problems == [NEEDS_DESCRIBE] => "unknown",
+            (false, false) => "unhealthy",
+            (false, true) => "unhealthy, and RECORDS WERE LOST",
+        }
+    }
+
+    fn require(&mut self, label: &str, found: usize, required: usize) {
+        if found < required {
+            self.problems.push(format!("number of {label}: {found}, expected at least {required}"));
+        }
+    }
+
+    fn print(&self, output: Output) {
+        if !output.is_table() {
+            return output.value(&json!(self));
+        }
+        let (offline, under_replicated) = (self.offline.len(), self.under_replicated.len());
+        let states = if self.stale {
+            "state unknown".to_owned()
+        } else {
+            format!("{offline} offline, {under_replicated} under-replicated, {} reassigning", self.reassigning)
+        };
+        output.value(&json!({
+            "cluster": self.cluster_id,
+            "controller": self.controller,
+            "voters": self.voters,
+            "brokers": if self.stale { json!("unknown") } else { json!(self.brokers) },
+            "partitions": format!("{}: {states}", self.partitions),
+            "status": self.status(),
+        }));
+        self.problems.iter().chain(&self.notices).for_each(|line| output.note(&format!("  {line}")));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_operations::fixtures::{cluster, reports, topic};
+
+    use super::*;
+
+    #[test]
+    fn every_condition_is_shown_and_only_those_that_end_block_a_restart() {
+        let shown = |kind| {
+            let mut health = Health::default();
+            health.add_reports(&reports(kind));
+            assert_eq!(health.problems.len() + health.notices.len(), 1, "{kind}");
+            Health { healthy: health.problems.is_empty(), ..health }.status()
+        };
+        assert_eq!(["incomplete", "damaged", "stalled", "disk-full", "unreachable"].map(shown), ["unhealthy"; 5]);
+        assert_eq!(["kept", "repaired", "novel"].map(shown), ["healthy"; 3]);
+        assert_eq!(shown("lost"), "available, but RECORDS WERE LOST");
+    }
+
+    #[test]
+    fn a_new_replica_in_the_isr_does_not_hide_an_old_one_outside_it() {
+        let moving =
+            [Reassignment { topic: "t".into(), partition: 0, replicas: vec![1, 2], adding: vec![2], removing: vec![] }];
+        let count = |id| {
+            let state = ClusterState { topics: vec![topic("t", Some(id), &[id])], ..cluster(&[0]) };
+            Health::of(&state, &moving).under_replicated.len()
+        };
+        assert_eq!([count(1), count(2)], [0, 1]);
+    }
+}

@@ -1,0 +1,340 @@
+//! YAML as a tree with line numbers. A scalar stays the text that was written, so `no`, `010` and `1e3` are ordinary names.
+
+use std::collections::{HashMap, HashSet};
+use std::fmt::Display;
+use std::rc::Rc;
+use std::str::{Chars, FromStr};
+
+use milena_cli::input::text::{MAX_BYTES, line_at};
+use milena_config::suggest::nearest;
+use serde_json::{Value, json};
+use yaml_rust2::parser::{Event, Parser};
+use yaml_rust2::scanner::TScalarStyle;
+
+const MAX_DEPTH: usize = 32;
+/// The size of a node without its text, which counts towards [`MAX_BYTES`].
+const NODE_BYTES: usize = 32;
+/// The longest string of Kafka's protocol.
+const MAX_STRING_BYTES: usize = i16::MAX as usize;
+
+/// A reason why the file cannot be applied. A deletion has no line.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Problem {
+    pub(crate) line: Option<usize>,
+    pub(crate) message: String,
+}
+
+impl Problem {
+    pub(super) fn at(line: usize, message: impl Display) -> Self {
+        Self { line: Some(line), message: message.to_string() }
+    }
+}
+
+pub(super) type Parsed<T> = Result<T, Problem>;
+
+/// A value. In a mapping, it has its key, and the line of that key.
+#[derive(Clone)]
+pub(super) struct Node {
+    pub(super) key: Rc<str>,
+    pub(super) line: usize,
+    content: Content,
+}
+
+#[derive(Clone)]
+enum Content {
+    Scalar { text: Rc<str>, is_plain: bool },
+    List(Rc<[Node]>),
+    Mapping(Rc<[Node]>),
+}
+
+impl Node {
+    pub(super) fn problem(&self, cause: impl Display) -> Problem {
+        match &*self.key {
+            "" => Problem::at(self.line, cause),
+            key => Problem::at(self.line, format!("{key:.250}: {cause}")),
+        }
+    }
+
+    pub(super) fn is_null(&self) -> bool {
+        matches!(&self.content, Content::Scalar { text, is_plain: true } if ["", "~", "null", "Null", "NULL"].contains(&&**text))
+    }
+
+    /// Never quotes the value, which may be a secret.
+    fn expected(&self, form: &str) -> Problem {
+        let found = match self.content {
+            _ if self.is_null() => "no value",
+            Content::Scalar { .. } => "text",
+            Content::List(_) => "a list",
+            Content::Mapping(_) => "a mapping",
+        };
+        self.problem(format!("expected {form}, found {found}"))
+    }
+
+    pub(super) fn text(&self) -> Parsed<&str> {
+        match &self.content {
+            Content::Scalar { text, .. } if !self.is_null() => Ok(text),
+            _ => Err(self.expected("a single value (quote it if it is text)")),
+        }
+    }
+
+    /// Text that fits in a request.
+    pub(super) fn string(&self) -> Parsed<String> {
+        self.check_length(self.text()?).map(str::to_owned)
+    }
+
+    pub(super) fn check_length<'t>(&self, text: &'t str) -> Parsed<&'t str> {
+        (text.len() <= MAX_STRING_BYTES)
+            .then_some(text)
+            .ok_or_else(|| self.problem(format!("longer than {MAX_STRING_BYTES} bytes")))
+    }
+
+    pub(super) fn positive<T: FromStr + Default + PartialOrd>(&self) -> Parsed<T> {
+        let number = self.text().ok().and_then(|text| text.parse().ok()).filter(|number| *number > T::default());
+        number.ok_or_else(|| self.problem("expected a positive whole number that is not too large"))
+    }
+
+    pub(super) fn boolean(&self) -> Parsed<bool> {
+        let value = self.text().ok().and_then(|text| text.to_ascii_lowercase().parse().ok());
+        value.ok_or_else(|| self.problem("expected true or false"))
+    }
+
+    pub(super) fn items(&self) -> Parsed<&[Node]> {
+        if let Content::List(items) = &self.content {
+            Ok(items)
+        } else {
+            Err(self.expected("a list of `- ` items or []"))
+        }
+    }
+
+    pub(super) fn entries(&self) -> Parsed<&[Node]> {
+        if let Content::Mapping(entries) = &self.content {
+            Ok(entries)
+        } else {
+            Err(self.expected("`name: value` pairs or {}"))
+        }
+    }
+
+    /// The items of a list, or else the node itself.
+    pub(super) fn one_or_many(&self) -> &[Node] {
+        self.items().unwrap_or(std::slice::from_ref(self))
+    }
+
+    pub(super) fn get(&self, key: &str) -> Option<&Node> {
+        self.entries().ok()?.iter().find(|entry| &*entry.key == key)
+    }
+
+    pub(super) fn required(&self, key: &str) -> Parsed<&Node> {
+        self.get(key).ok_or_else(|| self.problem(format!("`{key}` is missing")))
+    }
+
+    /// An entry that is false by default.
+    pub(super) fn flag(&self, key: &str) -> Parsed<bool> {
+        self.get(key).map_or(Ok(false), Self::boolean)
+    }
+
+    pub(super) fn check_key(&self, known: &[&str]) -> Parsed<()> {
+        if known.contains(&&*self.key) {
+            return Ok(());
+        }
+        let advice = suggestion(&self.key, known.iter().copied());
+        Err(self
+            .problem(format!("unknown key{}", advice.unwrap_or_else(|| format!("; expected {}", known.join(", "))))))
+    }
+
+    /// Checks that this is a mapping with no other keys.
+    pub(super) fn check_keys(&self, known: &[&str]) -> Parsed<()> {
+        self.entries()?.iter().try_for_each(|entry| entry.check_key(known))
+    }
+}
+
+/// The end of a message about a misspelled name.
+pub(super) fn suggestion<'k>(name: &str, known: impl Iterator<Item = &'k str>) -> Option<String> {
+    nearest(name, known).filter(|near| *near != name).map(|near| format!("; did you mean {near}?"))
+}
+
+/// Parses each node, so that one run reports the problems of all.
+pub(super) fn each<T, C: FromIterator<T>>(
+    nodes: Parsed<&[Node]>,
+    problems: &mut Vec<Problem>,
+    parse: impl FnMut(&Node) -> Parsed<T>,
+) -> C {
+    let nodes = nodes.map_err(|problem| problems.push(problem)).unwrap_or_default();
+    nodes.iter().map(parse).filter_map(|parsed| parsed.map_err(|problem| problems.push(problem)).ok()).collect()
+}
+
+/// Text as a value to export: a whole number or a boolean if that is written the same way, so that it needs no quotes.
+pub(super) fn scalar(text: &str) -> Value {
+    let number = text.parse::<i64>().ok().filter(|number| number.to_string() == text).map(Value::from);
+    number.or_else(|| text.parse().ok().map(Value::Bool)).unwrap_or_else(|| json!(text))
+}
+
+/// Parses one document, and resolves its aliases and merge keys.
+pub(super) fn parse(text: &str) -> Parsed<Node> {
+    // The parser takes it for the end, and `--prune` would delete everything after it.
+    if let Some(offset) = text.find('\0') {
+        return Err(Problem::at(line_at(text.as_bytes(), offset) as usize, "a NUL character; the file may be damaged"));
+    }
+    let mut reader = Reader { text, parser: Parser::new_from_str(text), anchors: HashMap::new(), bytes: 0 };
+    let mut root = None;
+    while let Some(document) = reader.node(0)? {
+        let line = document.line;
+        if !document.is_null() && root.replace(document).is_some() {
+            return Err(Problem::at(line, "a second document; remove the `---` before it"));
+        }
+    }
+    root.ok_or_else(|| Problem::at(1, "the file is empty"))
+}
+
+struct Reader<'t> {
+    text: &'t str,
+    parser: Parser<Chars<'t>>,
+    /// The content of each anchor, and its size.
+    anchors: HashMap<usize, (Content, usize)>,
+    /// The size of the document with its aliases written out.
+    bytes: usize,
+}
+
+impl Reader<'_> {
+    fn event(&mut self) -> Parsed<(Event, usize)> {
+        loop {
+            match self.parser.next_token() {
+                Ok((Event::StreamStart | Event::DocumentStart | Event::DocumentEnd, _)) => {}
+                Ok((event, marker)) => return Ok((event, marker.line())),
+                Err(error) => return Err(self.syntax_error(error.marker().line(), error.info())),
+            }
+        }
+    }
+
+    fn syntax_error(&self, line: usize, cause: &str) -> Problem {
+        // The parser may point at the value before a tab.
+        let mut near = self.text.lines().skip(line.saturating_sub(1)).take(2);
+        match near.position(|text| text.trim_start_matches(' ').starts_with('\t')) {
+            Some(distance) => Problem::at(line + distance, "a tab in the indentation; YAML needs spaces"),
+            None if cause.contains("anchor") => {
+                Problem::at(line, format!("{cause}; quote text that begins with * or &"))
+            }
+            None => Problem::at(line, format!("invalid YAML: {cause}")),
+        }
+    }
+
+    /// The next node, or `None` at the end of a list, a mapping or the file.
+    fn node(&mut self, depth: usize) -> Parsed<Option<Node>> {
+        let (event, line) = self.event()?;
+        if depth > MAX_DEPTH {
+            return Err(Problem::at(line, format!("nested more than {MAX_DEPTH} levels deep")));
+        }
+        let start = self.bytes;
+        self.bytes += NODE_BYTES;
+        let (content, anchor, tag) = match event {
+            Event::Scalar(text, style, anchor, tag) => {
+                self.bytes += text.len();
+                let is_plain = style == TScalarStyle::Plain && tag.is_none();
+                (Content::Scalar { text: text.into(), is_plain }, anchor, tag)
+            }
+            Event::SequenceStart(anchor, tag) => (Content::List(self.children(depth)?.into()), anchor, tag),
+            Event::MappingStart(anchor, tag) => {
+                (Content::Mapping(entries(&self.children(depth)?)?.into()), anchor, tag)
+            }
+            Event::Alias(anchor) => {
+                let (content, bytes) =
+                    self.anchors.get(&anchor).ok_or_else(|| Problem::at(line, "an alias inside its own anchor"))?;
+                self.bytes += bytes;
+                (content.clone(), 0, None)
+            }
+            _ => return Ok(None),
+        };
+        if tag.is_some_and(|tag| !["str", "int", "float", "bool", "seq", "map"].contains(&&*tag.suffix)) {
+            return Err(Problem::at(line, "an unknown tag; quote text that begins with !"));
+        }
+        if self.bytes > MAX_BYTES {
+            return Err(Problem::at(
+                line,
+                format!("the file with its aliases expands to more than {} MiB", MAX_BYTES >> 20),
+            ));
+        }
+        if anchor != 0 {
+            self.anchors.insert(anchor, (content.clone(), self.bytes - start));
+        }
+        Ok(Some(Node { key: Rc::default(), line, content }))
+    }
+
+    fn children(&mut self, depth: usize) -> Parsed<Vec<Node>> {
+        std::iter::from_fn(|| self.node(depth + 1).transpose()).collect()
+    }
+}
+
+/// Pairs keys and values. A mapping's own keys override merged ones, and an earlier merge overrides a later one.
+fn entries(children: &[Node]) -> Parsed<Vec<Node>> {
+    let mut lines = HashMap::new();
+    let mut entries = Vec::new();
+    let mut merged = Vec::new();
+    for [key, value] in children.as_chunks().0 {
+        let Content::Scalar { text, is_plain } = &key.content else { return Err(key.expected("a name as the key")) };
+        let entry = Node { key: key.check_length(text)?.into(), line: key.line, content: value.content.clone() };
+        if let Some(first) = lines.insert(text, key.line) {
+            return Err(entry.problem(format!("duplicate key, first on line {first}")));
+        }
+        if *is_plain && &**text == "<<" {
+            for source in entry.one_or_many() {
+                merged.extend_from_slice(source.entries()?);
+            }
+        } else {
+            entries.push(entry);
+        }
+    }
+    let mut seen = HashSet::new();
+    Ok(entries.into_iter().chain(merged).filter(|entry| seen.insert(entry.key.clone())).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use milena_cli::output::yaml_file;
+
+    #[test]
+    fn every_exported_key_and_value_is_read_back() {
+        let words =
+            ["no", "010", "1e3", "-0", "+1", "1", "true", "~", "null", "<<", "*", "", " a ", "a: #", "---", "😀"];
+        let blocks = ["a\n", "a\n\n", "a\n\n  b \n", " a\nb\n", "\n", "a\r\nb\n", "a\n---\n", "a\n \n", "a\nb"];
+        let characters = ('\0'..='\u{a0}').chain("\u{2028}\u{202e}\u{feff}\u{ffff}".chars());
+        let generated = characters.flat_map(|c| [format!("{c}"), format!("a{c}"), format!("{c} a\n")]);
+        for text in words.into_iter().chain(blocks).map(str::to_owned).chain(generated).chain(["a b".repeat(1000)]) {
+            let document = yaml_file(&json!({ "section": { &text: { "list": [{ "value": scalar(&text) }] } } }));
+            let root = parse(&document).expect(&document);
+            let list = root.get("section").unwrap().get(&text).expect(&document).get("list").unwrap();
+            assert_eq!(list.items().unwrap()[0].get("value").unwrap().text(), Ok(&*text), "{document}");
+        }
+    }
+
+    #[test]
+    fn own_keys_override_merged_ones_and_all_keep_their_lines() {
+        let root = parse("---\na: &a {x: 1, y: 1}\nb: &b {y: 2, z: 2}\nc:\n  <<: [*a, *b]\n  x: 3\n---\n").unwrap();
+        let entries = root.get("c").unwrap().entries().unwrap().iter();
+        let found = Vec::from_iter(entries.map(|it| (&*it.key, it.text().unwrap(), it.line)));
+        assert_eq!(found, [("x", "3", 6), ("y", "1", 2), ("z", "2", 3)]);
+    }
+
+    #[test]
+    fn malformed_yaml_gets_its_line_and_cause() {
+        let levels = (1..20).map(|level| format!("k{level}: &{level} [{}]\n", format!("*{}, ", level - 1).repeat(10)));
+        let bomb = format!("k: &0 x\n{}", String::from_iter(levels));
+        for (text, line, cause) in [
+            ("# nothing\n---\n", 1, "empty"),
+            ("a: 1\nb: 1\n'a': 2\n", 3, "duplicate key, first on line 1"),
+            ("a:\n\tb: 1\n", 2, "tab"),
+            ("a:\n  b: 1\n\tc: 1\n", 3, "tab"),
+            ("a: 1\n---\nb: 1\n", 3, "second document"),
+            ("a: 1\n\0b: 1\n", 2, "NUL"),
+            ("a:\n  b: *\n", 2, "quote"),
+            ("a: &a [*a]\n", 1, "its own anchor"),
+            ("a: !include b\n", 1, "tag"),
+            ("a: 1\nb: \"c\n", 2, "invalid YAML"),
+            ("a: {{ b }}\n", 1, "a name as the key"),
+            (&"- ".repeat(100_000), 1, "nested"),
+            (&bomb, 8, "expands"),
+        ] {
+            let problem = parse(text).err().expect(text);
+            assert!(problem.line == Some(line) && problem.message.contains(cause), "{text:.50}: {problem:?}");
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Rates from the offsets and log sizes at two points in time, which any Kafka cluster reports.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use anyhow::{Context, Result};
+use milena_cli::output::Table;
+use milena_cli::patterns;
+use milena_client::admin::{GroupListing, OffsetSpec};
+use milena_client::{Admin, TopicPartition};
+use milena_operations::groups::{self, PartitionLag};
+use milena_operations::{offsets, time};
+use serde_json::json;
+
+type Counters = BTreeMap<TopicPartition, i64>;
+
+/// The state of the selected topics and their groups.
+pub(crate) struct Sample {
+    /// Milliseconds since the epoch.
+    pub timestamp: i64,
+    taken: Instant,
+    /// Sorted.
+    partitions: Vec<TopicPartition>,
+    ends: Counters,
+    sizes: Counters,
+    groups: BTreeMap<String, Group>,
+}
+
+struct Group {
+    listing: GroupListing,
+    lag: Option<i64>,
+    consumed: Counters,
+}
+
+impl Group {
+    fn new(listing: GroupListing, lags: &[PartitionLag]) -> Self {
+        let lag = lags.iter().any(|it| it.lag.is_some()).then(|| groups::total_lag(lags));
+        Self {
+            listing,
+            lag,
+            consumed: lags.iter().filter_map(|it| Some((it.partition.clone(), it.committed?))).collect(),
+        }
+    }
+}
+
+impl Sample {
+    /// Reads the topics that match `filter`, or all.
+    pub(crate) async fn read(admin: &Admin, filter: &[String]) -> Result<Self> {
+        let partitions = offsets::partitions_of(&patterns::list(admin, filter, false).await?);
+        let listings = admin.list_groups(&[], &[]).await.context("listing groups")?;
+        let (timestamp, taken) = (time::now_ms(), Instant::now());
+        let ends = offsets::list(admin, partitions.clone(), OffsetSpec::Latest);
+        let (ends, sizes, lags) = tokio::join!(ends, offsets::sizes(admin), groups::lags(admin, &listings));
+        let sizes = sizes.into_iter().flatten().map(|(partition, size)| (partition, size.bytes)).collect();
+        let mut groups = BTreeMap::new();
+        for (listing, mut lags) in listings.into_iter().zip(lags.into_iter().map(Result::unwrap_or_default)) {
+            lags.retain(|it| filter.is_empty() || partitions.binary_search(&it.partition).is_ok());
+            if filter.is_empty() || !lags.is_empty() {
+                groups.insert(listing.id.clone(), Group::new(listing, &lags));
+            }
+        }
+        Ok(Self { timestamp, taken, partitions, ends, sizes, groups })
+    }
+
+    /// The topics, the busiest first.
+    pub(crate) fn topic_table(&self, before: &Self) -> Table {
+        let columns = ["topic", "partitions", "records_per_second", "bytes_per_second", "size"];
+        let mut table = Table::new(columns).with_byte_columns(&["bytes_per_second", "size"]);
+        for topic in self.partitions.chunk_by(|one, other| one.topic == other.topic) {
+            let records = self.rate(before, growth(topic, &before.ends, &self.ends));
+            let bytes = self.rate(before, growth(topic, &before.sizes, &self.sizes)).map(|rate| rate as u64);
+            let size: Option<i64> = topic.iter().map(|partition| self.sizes.get(partition)).sum();
+            table.row([json!(&*topic[0].topic), json!(topic.len()), json!(records), json!(bytes), json!(size)]);
+        }
+        table.sorted_descending("records_per_second")
+    }
+
+    /// The groups, the one with the highest lag first.
+    pub(crate) fn group_table(&self, before: &Self) -> Table {
+        let mut table = Table::new(["group", "type", "state", "records_per_second", "lag", "lag_change"]);
+        for (id, Group { listing, lag, consumed }) in &self.groups {
+            let old = before.groups.get(id);
+            let rate = self.rate(before, old.and_then(|old| growth(consumed.keys(), &old.consumed, consumed)));
+            let change = old.and_then(|old| Some((*lag)? - old.lag?));
+            table.row([json!(id), json!(listing.kind), json!(listing.state), json!(rate), json!(lag), json!(change)]);
+        }
+        table.sorted_descending("lag")
+    }
+
+    /// Per second, rounded to one decimal.
+    fn rate(&self, before: &Self, growth: Option<i64>) -> Option<f64> {
+        let seconds = (self.taken - before.taken).as_secs_f64();
+        growth.filter(|_| seconds > 0.0).map(|growth| (growth as f64 / seconds * 10.0).round() / 10.0)
+    }
+}
+
+/// The total increase of the partitions that are in both samples. A decrease, as by retention or a reset, counts as zero.
+fn growth<'p>(partitions: impl IntoIterator<Item = &'p TopicPartition>, old: &Counters, new: &Counters) -> Option<i64> {
+    let increases = partitions.into_iter().filter_map(|it| Some(new.get(it)?.saturating_sub(*old.get(it)?).max(0)));
+    increases.reduce(i64::saturating_add)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn rates_ignore_decreases_and_new_partitions_and_the_busiest_topic_is_first() {
+        let partitions = [("a", 0), ("b", 0), ("b", 1), ("b", 2), ("c", 0)].map(|(it, at)| TopicPartition::new(it, at));
+        let start = Instant::now();
+        let sample = |seconds, ends: &[i64]| Sample {
+            timestamp: 0,
+            taken: start + Duration::from_secs(seconds),
+            partitions: partitions.to_vec(),
+            ends: partitions.iter().cloned().zip(ends.iter().copied()).collect(),
+            sizes: Counters::new(),
+            groups: BTreeMap::new(),
+        };
+        let table = sample(2, &[1, 30, 0, 900, 900]).topic_table(&sample(0, &[0, 10, 50]));
+        assert_eq!(Vec::from_iter(table.column("records_per_second")), [&json!(10.0), &json!(0.5), &json!(null)]);
+    }
+}

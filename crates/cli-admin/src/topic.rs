@@ -1,0 +1,344 @@
+//! `milena topic`.
+
+use std::process::ExitCode;
+
+use anyhow::{Context, Result, bail};
+use milena_cli::commands;
+use milena_cli::failure::usage;
+use milena_cli::output::{Output, Table, counted};
+use milena_cli::{connect, patterns};
+use milena_client::Admin;
+use milena_client::admin::{
+    ConfigEntry, ConfigResource, ConfigSource, CreatedTopic, NewPartitions, NewTopic, TopicDescription, TopicListing,
+    TopicPartition,
+};
+use milena_operations::{is_internal, throttle};
+use milena_protocol::ErrorCode;
+use serde_json::{Map, Value, json};
+
+use super::ItemResults;
+use crate::tiers::{self, Tiers, is_tiered};
+
+/// Arguments of `milena topic`.
+#[derive(clap::Args)]
+pub struct Arguments {
+    #[command(flatten)]
+    at: connect::Arguments,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(clap::Subcommand)]
+enum Command {
+    /// Lists topics.
+    #[command(visible_alias = "ls")]
+    List {
+        /// Only these names or patterns, such as 'orders-*' or '^(orders|returns)'.
+        topics: Vec<String>,
+        /// Includes internal topics.
+        #[arg(long)]
+        internal: bool,
+    },
+    /// Shows partitions, leaders, replicas and configurations.
+    Describe {
+        /// Topic names or patterns; defaults to all topics.
+        topics: Vec<String>,
+    },
+    /// Creates topics.
+    Create(Create),
+    /// Adds partitions to a topic.
+    Alter {
+        /// The topic.
+        topic: String,
+        /// New total number of partitions.
+        #[arg(long, short)]
+        partitions: i32,
+        /// Validates the change without applying it.
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Deletes topics with all their records.
+    #[command(visible_alias = "rm")]
+    Delete(Delete),
+    /// Deletes the records at the beginning of partitions.
+    DeleteRecords {
+        /// Deletes the records before the offset in topic:partition:offset; -1 deletes all.
+        #[arg(required = true, value_name = "TOPIC:PARTITION:OFFSET")]
+        before: Vec<String>,
+    },
+}
+
+#[derive(clap::Args)]
+struct Create {
+    /// Topic names.
+    #[arg(required = true)]
+    topics: Vec<String>,
+    /// Partitions per topic; uses the cluster's default if omitted.
+    #[arg(long, short)]
+    partitions: Option<i32>,
+    /// Replicas per partition; uses the cluster's default if omitted.
+    #[arg(long, short)]
+    replication_factor: Option<i16>,
+    /// A topic config, such as retention.ms=7d; can be repeated.
+    #[arg(long, short, value_name = "NAME=VALUE")]
+    config: Vec<String>,
+    /// Takes the partition count, replication factor and configs of this topic. The other options override them.
+    #[arg(long, value_name = "TOPIC")]
+    like: Option<String>,
+    /// Ignores topics that already exist.
+    #[arg(long)]
+    if_not_exists: bool,
+    /// Validates the request without creating topics.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(clap::Args)]
+struct Delete {
+    /// Topic names or patterns.
+    #[arg(required = true)]
+    topics: Vec<String>,
+    /// Ignores topics that do not exist.
+    #[arg(long)]
+    if_exists: bool,
+    /// Allows deleting internal topics, which loses all groups, transactions or remote metadata.
+    #[arg(long)]
+    internal: bool,
+    /// Confirms a deletion by pattern, which otherwise only lists the topics.
+    #[arg(long)]
+    execute: bool,
+}
+
+/// Runs one of the topic commands.
+pub fn run(arguments: &Arguments) -> Result<ExitCode> {
+    let output = arguments.at.output();
+    arguments.at.with_admin(async |admin| match &arguments.command {
+        Command::List { topics, internal } => {
+            print_list(output, &patterns::list(admin, topics, *internal).await?);
+            Ok(ExitCode::SUCCESS)
+        }
+        Command::Describe { topics } => describe(admin, output, topics).await.context("describing topics"),
+        Command::Create(create) => create.run(admin, output).await.context("creating topics"),
+        Command::Alter { topic, partitions, dry_run } => {
+            let new = NewPartitions { count: *partitions, assignments: None };
+            let mut results = ItemResults::new(if *dry_run { "can be altered" } else { "altered" });
+            for (name, altered) in admin.create_partitions(vec![(topic.clone(), new)], *dry_run).await? {
+                results.add(output, &format!("topic {name}"), altered.map(drop));
+            }
+            Ok(results.end(output))
+        }
+        Command::Delete(delete) => delete.run(admin, output).await,
+        Command::DeleteRecords { before } => delete_records(admin, output, before).await,
+    })
+}
+
+pub(super) fn has_error_code<T>(outcome: &Result<T, milena_client::Error>, code: ErrorCode) -> bool {
+    outcome.as_ref().is_err_and(|error| error.code() == Some(code))
+}
+
+fn print_list(output: Output, topics: &[TopicListing]) {
+    let mut table = Table::new(["topic", "partitions", "replication_factor"]).with_hidden_columns(&["id", "internal"]);
+    for topic in topics {
+        table.row([
+            json!(topic.name),
+            json!(topic.partitions),
+            json!(topic.replication_factor),
+            json!(topic.id.to_string()),
+            json!(topic.internal),
+        ]);
+    }
+    output.table(&table);
+}
+
+async fn describe(admin: &Admin, output: Output, names: &[String]) -> Result<ExitCode> {
+    let mut names = patterns::expand(admin, names).await?;
+    if names.is_empty() {
+        let listed = admin.list_topics().await?;
+        names = listed
+            .into_iter()
+            .filter(|topic| !is_internal(&topic.name, topic.internal))
+            .map(|topic| topic.name)
+            .collect();
+        names.sort();
+    }
+    let mut results = ItemResults::new("described");
+    let mut topics = Vec::new();
+    for (name, topic) in admin.describe_topics(&names).await? {
+        match topic {
+            Ok(topic) => topics.push(topic),
+            Err(error) => results.add(output, &format!("topic {name}"), Err(error)),
+        }
+    }
+    let resources = topics.iter().map(|topic| ConfigResource::topic(&topic.name)).collect();
+    let configs = admin.describe_configs(resources, false).await?;
+    let tiered = topics.iter().zip(&configs).filter(|(_, (_, configs))| configs.as_deref().is_ok_and(is_tiered));
+    let tiers = Tiers::read(admin, tiered.map(|(topic, _)| topic)).await;
+    let mut values = Vec::new();
+    for (topic, (_, configs)) in topics.iter().zip(configs) {
+        let mut configs = configs.with_context(|| format!("the configs of topic {}", topic.name))?;
+        let partitions = partitions(topic, is_tiered(&configs).then_some(&tiers));
+        configs.retain(|entry| !entry.is_default());
+        if output.is_table() {
+            show(output, topic, &configs, &partitions);
+        }
+        values.push(value(topic, &configs, &partitions));
+    }
+    if !output.is_table() {
+        output.value(&Value::Array(values));
+    }
+    Ok(results.code())
+}
+
+fn partitions(topic: &TopicDescription, tiers: Option<&Tiers>) -> Table {
+    let columns = ["partition", "leader", "replicas", "in_sync"];
+    let table = match tiers {
+        None => Table::new(columns),
+        Some(_) => Table::new([&columns[..], &tiers::COLUMNS].concat())
+            .with_hidden_columns(&tiers::HIDDEN_COLUMNS)
+            .with_byte_columns(&["remote_size", "copy_lag"]),
+    };
+    let mut table = table.with_hidden_columns(&["leader_epoch", "offline", "eligible_leaders", "last_known_eligible"]);
+    for it in &topic.partitions {
+        let mut row = vec![json!(it.partition), json!(it.leader), json!(it.replicas), json!(it.in_sync)];
+        row.extend(tiers.iter().flat_map(|tiers| tiers.values(&TopicPartition::new(&*topic.name, it.partition))));
+        row.extend([
+            json!(it.leader_epoch),
+            json!(it.offline),
+            json!(it.eligible_leaders),
+            json!(it.last_known_eligible),
+        ]);
+        table.row(row);
+    }
+    table
+}
+
+fn show(output: Output, topic: &TopicDescription, configs: &[ConfigEntry], partitions: &Table) {
+    let count = counted(topic.partitions.len() as u64, "partition", "partitions");
+    output.note(&format!("topic {} ({}): {count}", topic.name, topic.id));
+    for entry in configs {
+        output.note(&format!("  {}={}", entry.name, entry.value.as_deref().unwrap_or("(secret)")));
+    }
+    output.table(partitions);
+    if let Some(error) = partitions.column("remote_error").find_map(Value::as_str) {
+        output.note(&format!("tiered storage fails: {error}"));
+    }
+    output.note("");
+}
+
+fn value(topic: &TopicDescription, configs: &[ConfigEntry], partitions: &Table) -> Value {
+    let configs: Map<String, Value> = configs.iter().map(|entry| (entry.name.clone(), json!(entry.value))).collect();
+    json!({
+        "topic": topic.name,
+        "id": topic.id.to_string(),
+        "internal": topic.internal,
+        "partitions": partitions.value(),
+        "configs": configs,
+    })
+}
+
+impl Create {
+    async fn run(&self, admin: &Admin, output: Output) -> Result<ExitCode> {
+        let configs = connect::without_units(commands::assignments(&self.config)?)?;
+        let mut topic = NewTopic {
+            name: String::new(),
+            partitions: self.partitions,
+            replication_factor: self.replication_factor,
+            assignments: Vec::new(),
+            configs,
+        };
+        if let Some(model) = &self.like {
+            fill_from(admin, model, &mut topic).await.with_context(|| format!("topic {model}"))?;
+        }
+        let topics = self.topics.iter().map(|name| NewTopic { name: name.clone(), ..topic.clone() }).collect();
+        let mut results = ItemResults::new(if self.dry_run { "can be created" } else { "created" });
+        for (name, created) in admin.create_topics(topics, self.dry_run).await? {
+            let item = match &created {
+                Ok(created) if created.partitions >= 0 => {
+                    let CreatedTopic { partitions, replication_factor, .. } = created;
+                    format!("topic {name} (partitions: {partitions}, replication factor: {replication_factor})")
+                }
+                _ => format!("topic {name}"),
+            };
+            if self.if_not_exists && has_error_code(&created, ErrorCode::TOPIC_ALREADY_EXISTS) {
+                output.note(&format!("topic {name} already exists"));
+            } else {
+                results.add(output, &item, created.map(drop));
+            }
+        }
+        Ok(results.end(output))
+    }
+}
+
+/// Takes what `topic` leaves open from the topic `model`, without the extra replicas and throttles of a reassignment.
+async fn fill_from(admin: &Admin, model: &str, topic: &mut NewTopic) -> Result<()> {
+    for (_, described) in admin.describe_topics(&[model.to_owned()]).await? {
+        let partitions = described?.partitions;
+        // A client that may not list reassignments still gets the smallest replica count.
+        let moves = admin.list_reassignments().await.unwrap_or_default();
+        let moved =
+            moves.iter().filter(|it| it.topic == model).map(|it| it.replicas.len().saturating_sub(it.removing.len()));
+        let replicas = partitions.iter().map(|it| it.replicas.len()).chain(moved).min();
+        topic.partitions = topic.partitions.or(partitions.len().try_into().ok());
+        topic.replication_factor = topic.replication_factor.or(replicas.and_then(|count| count.try_into().ok()));
+    }
+    for (_, entries) in admin.describe_configs(vec![ConfigResource::topic(model)], false).await? {
+        for ConfigEntry { name, value, source, .. } in entries? {
+            let is_own = source == ConfigSource::DynamicTopic && !throttle::REPLICAS.contains(&name.as_str());
+            if is_own && topic.configs.iter().all(|(given, _)| *given != name) {
+                let value = value.with_context(|| format!("the cluster hides {name}; pass it with --config"))?;
+                topic.configs.push((name, value));
+            }
+        }
+    }
+    Ok(())
+}
+
+impl Delete {
+    async fn run(&self, admin: &Admin, output: Output) -> Result<ExitCode> {
+        let topics = patterns::expand_or_skip(admin, &self.topics, self.if_exists).await?;
+        let listed = admin.list_topics().await.context("listing topics")?;
+        if !self.internal
+            && let Some(found) =
+                listed.iter().find(|topic| is_internal(&topic.name, topic.internal) && topics.contains(&topic.name))
+        {
+            bail!(
+                "topic {}: stores the cluster's groups, transactions or remote metadata; pass --internal to delete it with them",
+                found.name
+            );
+        }
+        if !self.execute && self.topics.iter().any(|text| patterns::is_pattern(text)) {
+            print_list(output, &patterns::list(admin, &self.topics, false).await?);
+            output.note("nothing was changed; pass --execute to delete these topics");
+            return Ok(ExitCode::SUCCESS);
+        }
+        let mut results = ItemResults::new("deleted");
+        for (name, deleted) in admin.delete_topics(&topics).await.context("deleting topics")? {
+            let ignored = self.if_exists && has_error_code(&deleted, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+            results.add(output, &format!("topic {name}"), if ignored { Ok(()) } else { deleted });
+        }
+        Ok(results.end(output))
+    }
+}
+
+async fn delete_records(admin: &Admin, output: Output, before: &[String]) -> Result<ExitCode> {
+    let mut offsets = Vec::new();
+    for text in before {
+        let parsed = text
+            .rsplit_once(':')
+            .and_then(|(partition, offset)| Some((commands::partition(partition).ok()?, offset.parse().ok()?)));
+        let Some(parsed): Option<(TopicPartition, i64)> = parsed else {
+            return Err(usage!("`{text}`: expected topic:partition:offset, such as orders:0:1000"));
+        };
+        offsets.push(parsed);
+    }
+    let mut table = Table::new(["topic", "partition", "start_offset"]);
+    let mut results = ItemResults::new("truncated");
+    for (partition, deleted) in admin.delete_records(offsets).await {
+        match deleted {
+            Ok(start) => table.row([json!(&*partition.topic), json!(partition.partition), json!(start)]),
+            Err(error) => results.add(output, &format!("partition {partition}"), Err(error)),
+        }
+    }
+    output.table(&table);
+    Ok(results.code())
+}

@@ -1,0 +1,52 @@
+//! The command line of `milena cluster restore`. `milena-storage-tools` implements it, because it reads the server's formats.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::Result;
+
+use crate::commands::assignments;
+use crate::connect;
+
+/// The implementation.
+pub type Run = fn(&Arguments, &connect::Arguments) -> Result<ExitCode>;
+
+/// Arguments of `milena cluster restore`.
+#[derive(clap::Args)]
+#[group(skip)]
+pub struct Arguments {
+    /// The store of the old and the new cluster, such as s3://bucket/prefix.
+    #[arg(long, value_name = "URL", required_unless_present = "config", conflicts_with = "config")]
+    pub remote_storage: Option<String>,
+    /// Takes the store from a broker's properties file.
+    #[arg(long, short, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Only this topic, by name or id; can be repeated.
+    #[arg(long = "topic", short, value_name = "TOPIC", value_delimiter = ',')]
+    pub topics: Vec<String>,
+    /// The id of the old cluster or of its backup, if the store has several.
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    pub source: Option<String>,
+    /// Overrides a config of the restored tiered topics, such as retention.ms=-1; can be repeated.
+    #[arg(long, value_name = "KEY=VALUE")]
+    set: Vec<String>,
+    /// Takes the topics from a cluster that may still be running.
+    #[arg(long)]
+    pub force: bool,
+    /// Applies the plan.
+    #[arg(long)]
+    pub execute: bool,
+    /// Short for --output json.
+    #[arg(long)]
+    pub json: bool,
+}
+
+impl Arguments {
+    /// The configs of `--set`.
+    ///
+    /// # Errors
+    /// One is malformed.
+    pub fn overrides(&self) -> Result<Vec<(String, String)>> {
+        assignments(&self.set)
+    }
+}
