@@ -1,5 +1,7 @@
 //! Emulates Java behaviour: exception classes and messages, topic patterns and formatting.
 
+#![allow(missing_docs)] // The names of the classes describe the constants.
+
 use std::process::ExitCode;
 
 use milena_cli::output::print_error;
@@ -10,34 +12,34 @@ use regex_lite::Regex;
 
 use super::{JavaException, ToolError};
 
-pub(crate) const ADMIN_COMMAND_FAILED: &str = "org.apache.kafka.server.common.AdminCommandFailedException";
-pub(crate) const ADMIN_OPERATION: &str = "org.apache.kafka.server.common.AdminOperationException";
+pub const ADMIN_COMMAND_FAILED: &str = "org.apache.kafka.server.common.AdminCommandFailedException";
+pub const ADMIN_OPERATION: &str = "org.apache.kafka.server.common.AdminOperationException";
 pub(crate) const EXECUTION_EXCEPTION: &str = "java.util.concurrent.ExecutionException";
-pub(crate) const ILLEGAL_ARGUMENT: &str = "java.lang.IllegalArgumentException";
-pub(crate) const INVALID_CONFIG: &str = "org.apache.kafka.common.errors.InvalidConfigurationException";
-pub(crate) const IO_EXCEPTION: &str = "java.io.IOException";
-pub(crate) const KAFKA_EXCEPTION: &str = "org.apache.kafka.common.KafkaException";
-pub(crate) const LEADER_NOT_AVAILABLE: &str = "org.apache.kafka.common.errors.LeaderNotAvailableException";
+pub const ILLEGAL_ARGUMENT: &str = "java.lang.IllegalArgumentException";
+pub const INVALID_CONFIG: &str = "org.apache.kafka.common.errors.InvalidConfigurationException";
+pub const IO_EXCEPTION: &str = "java.io.IOException";
+pub const KAFKA_EXCEPTION: &str = "org.apache.kafka.common.KafkaException";
+pub const LEADER_NOT_AVAILABLE: &str = "org.apache.kafka.common.errors.LeaderNotAvailableException";
 pub(crate) const NO_SUCH_FILE: &str = "java.nio.file.NoSuchFileException";
-pub(crate) const NUMBER_FORMAT: &str = "java.lang.NumberFormatException";
+pub const NUMBER_FORMAT: &str = "java.lang.NumberFormatException";
 /// The package of the exceptions of jopt-simple, the command-line parser.
-pub(crate) const OPTIONS: &str = "joptsimple.";
-pub(crate) const JSON_MAPPING: &str = "com.fasterxml.jackson.databind.JsonMappingException";
-pub(crate) const PARSE_EXCEPTION: &str = "java.text.ParseException";
-pub(crate) const RUNTIME: &str = "java.lang.RuntimeException";
+pub const OPTIONS: &str = "joptsimple.";
+pub const JSON_MAPPING: &str = "com.fasterxml.jackson.databind.JsonMappingException";
+pub const PARSE_EXCEPTION: &str = "java.text.ParseException";
+pub const RUNTIME: &str = "java.lang.RuntimeException";
 /// The tools' own exceptions, distinct from the server's exceptions with the same names.
-pub(crate) const TOOL_COMMAND_FAILED: &str = "org.apache.kafka.tools.AdminCommandFailedException";
-pub(crate) const TOOL_OPERATION: &str = "org.apache.kafka.tools.AdminOperationException";
+pub const TOOL_COMMAND_FAILED: &str = "org.apache.kafka.tools.AdminCommandFailedException";
+pub const TOOL_OPERATION: &str = "org.apache.kafka.tools.AdminOperationException";
 pub(crate) const TIMEOUT: &str = "org.apache.kafka.common.errors.TimeoutException";
-pub(crate) const UNKNOWN_TOPIC: &str = "org.apache.kafka.common.errors.UnknownTopicOrPartitionException";
-pub(crate) const UNSUPPORTED_VERSION: &str = "org.apache.kafka.common.errors.UnsupportedVersionException";
+pub const UNKNOWN_TOPIC: &str = "org.apache.kafka.common.errors.UnknownTopicOrPartitionException";
+pub const UNSUPPORTED_VERSION: &str = "org.apache.kafka.common.errors.UnsupportedVersionException";
 
 /// The states of a consumer group.
-pub(crate) const CONSUMER_GROUP_STATES: [&str; 8] =
+pub const CONSUMER_GROUP_STATES: [&str; 8] =
     ["Unknown", "PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty", "Assigning", "Reconciling"];
 
 /// The exception class of an error code.
-pub(crate) fn class(code: ErrorCode) -> String {
+pub fn class(code: ErrorCode) -> String {
     match code.exception() {
         whole if whole.contains('.') => whole.to_owned(),
         name => format!("org.apache.kafka.common.errors.{name}"),
@@ -45,7 +47,7 @@ pub(crate) fn class(code: ErrorCode) -> String {
 }
 
 /// The exception that an admin client's future throws.
-pub(crate) fn exception(error: &Error) -> JavaException {
+pub fn exception(error: &Error) -> JavaException {
     let exception = match error {
         Error::Broker { code, message } => JavaException::new(class(*code), message.as_deref().unwrap_or(code.text())),
         Error::Timeout { what, .. } => {
@@ -93,7 +95,7 @@ fn call(api: &str) -> String {
 }
 
 /// Sorts items into the iteration order of a Java `HashMap` keyed by `name`.
-pub(crate) fn hash_order<T>(items: &mut [T], name: impl Fn(&T) -> &str) {
+pub fn hash_order<T>(items: &mut [T], name: impl Fn(&T) -> &str) {
     let buckets = (items.len() * 4).div_ceil(3).next_power_of_two().max(16) as u32;
     let bucket = |item: &T| {
         let hash = name(item).encode_utf16().fold(0u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
@@ -103,7 +105,7 @@ pub(crate) fn hash_order<T>(items: &mut [T], name: impl Fn(&T) -> &str) {
 }
 
 /// Handles an uncaught exception or a signal like the JVM, and returns the exit code.
-pub(crate) fn uncaught(error: ToolError) -> ExitCode {
+pub fn uncaught(error: ToolError) -> ExitCode {
     match error {
         ToolError::Exception(exception) => {
             print_error(&format!("Exception in thread \"main\" {}\n", exception.caught().1))
@@ -115,7 +117,7 @@ pub(crate) fn uncaught(error: ToolError) -> ExitCode {
 }
 
 /// `Uuid.randomUuid()`.
-pub(crate) fn random_uuid() -> Uuid {
+pub fn random_uuid() -> Uuid {
     Uuid::random(|bytes| getrandom::fill(bytes).expect("every supported system provides random numbers"))
 }
 
@@ -129,12 +131,12 @@ pub(crate) fn fixed(value: f64, digits: usize) -> String {
 }
 
 /// The exception for an invalid client configuration.
-pub(crate) fn config(error: &anyhow::Error) -> JavaException {
+pub fn config(error: &anyhow::Error) -> JavaException {
     JavaException::new(KAFKA_EXCEPTION, format!("{error:#}"))
 }
 
 /// Compiles a topic filter: a regular expression that must match the whole name, in which a comma means `|`.
-pub(crate) fn topic_filter(text: &str) -> Result<Regex, JavaException> {
+pub fn topic_filter(text: &str) -> Result<Regex, JavaException> {
     let text = text.trim().replace(',', "|").replace(' ', "");
     let text = text.trim_matches(['"', '\'']);
     Regex::new(&format!("^(?:{text})$"))
@@ -142,13 +144,13 @@ pub(crate) fn topic_filter(text: &str) -> Result<Regex, JavaException> {
 }
 
 /// Capitalizes a group type for printing, as in `Classic`.
-pub(crate) fn group_type(kind: &str) -> String {
+pub fn group_type(kind: &str) -> String {
     let mut letters = kind.chars();
     letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect()
 }
 
 /// The output of `--validate-regex`.
-pub(crate) fn validate_regex(text: &str) -> String {
+pub fn validate_regex(text: &str) -> String {
     match Regex::new(text) {
         Ok(_) => format!("The regular expression `{text}` is valid.\n"),
         Err(error) => format!("The regular expression `{text}` is invalid: {error}.\n"),
@@ -156,7 +158,7 @@ pub(crate) fn validate_regex(text: &str) -> String {
 }
 
 /// The time of `--to-datetime`, in ms since the epoch. Without a zone, it is in UTC.
-pub(crate) fn datetime(text: &str) -> Result<i64, ParseError> {
+pub fn datetime(text: &str) -> Result<i64, ParseError> {
     time::datetime(&format!("{text}Z")).or_else(|_| time::datetime(text))
 }
 

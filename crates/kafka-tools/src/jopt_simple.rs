@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 /// An option of a tool.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Flag {
+pub struct Flag {
     /// The name without dashes.
     pub name: &'static str,
     /// A one-letter alias; empty if there is none.
@@ -19,7 +19,7 @@ pub(crate) struct Flag {
 
 /// The kind of value that an option takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ValueKind {
+pub enum ValueKind {
     /// No value.
     None,
     /// A required value.
@@ -32,36 +32,36 @@ pub(crate) enum ValueKind {
 
 impl Flag {
     /// An option without a value.
-    pub(crate) const fn switch(name: &'static str, help: &'static str) -> Self {
+    pub const fn switch(name: &'static str, help: &'static str) -> Self {
         Self { name, short: "", value_kind: ValueKind::None, help }
     }
 
     /// An option with a required value.
-    pub(crate) const fn value(name: &'static str, help: &'static str) -> Self {
+    pub const fn value(name: &'static str, help: &'static str) -> Self {
         Self { name, short: "", value_kind: ValueKind::Required, help }
     }
 
     /// An option with an optional value.
-    pub(crate) const fn optional(name: &'static str, help: &'static str) -> Self {
+    pub const fn optional(name: &'static str, help: &'static str) -> Self {
         Self { name, short: "", value_kind: ValueKind::Optional, help }
     }
 
     /// An option with comma-separated values.
-    pub(crate) const fn list(name: &'static str, help: &'static str) -> Self {
+    pub const fn list(name: &'static str, help: &'static str) -> Self {
         Self { name, short: "", value_kind: ValueKind::List, help }
     }
 }
 
 impl Flag {
     /// Adds a one-letter alias.
-    pub(crate) const fn short(self, short: &'static str) -> Self {
+    pub const fn short(self, short: &'static str) -> Self {
         Self { short, ..self }
     }
 }
 
 /// A command-line error with jopt-simple's wording.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct OptionError {
+pub struct OptionError {
     /// The jopt-simple exception class.
     pub class: &'static str,
     /// The exception message.
@@ -74,7 +74,7 @@ impl OptionError {
     }
 
     /// The error for an option that is not allowed with the other options.
-    pub(crate) fn unavailable(option: &str) -> Self {
+    pub fn unavailable(option: &str) -> Self {
         let message = format!("Option(s) [{option}] are unavailable given other options on the command line");
         Self::new("joptsimple.UnavailableOptionException", message)
     }
@@ -82,7 +82,7 @@ impl OptionError {
 
 /// The parsed options.
 #[derive(Debug, Default)]
-pub(crate) struct Options {
+pub struct Options {
     given: Vec<(&'static str, Option<String>)>,
 }
 
@@ -91,7 +91,7 @@ impl Options {
     ///
     /// # Errors
     /// An option is unknown or lacks its value.
-    pub(crate) fn parse(flags: &'static [Flag], arguments: &[String]) -> Result<Self, OptionError> {
+    pub fn parse(flags: &'static [Flag], arguments: &[String]) -> Result<Self, OptionError> {
         let mut options = Self::default();
         let mut rest = arguments;
         while !rest.is_empty() {
@@ -109,7 +109,7 @@ impl Options {
     ///
     /// # Errors
     /// As [`Options::parse`].
-    pub(crate) fn parse_front<'a>(
+    pub fn parse_front<'a>(
         flags: &'static [Flag],
         arguments: &'a [String],
     ) -> Result<(Self, &'a [String]), OptionError> {
@@ -147,23 +147,23 @@ impl Options {
     }
 
     /// Appends other options.
-    pub(crate) fn and(mut self, others: Self) -> Self {
+    pub fn and(mut self, others: Self) -> Self {
         self.given.extend(others.given);
         self
     }
 
     /// Whether the option was given.
-    pub(crate) fn has(&self, name: &str) -> bool {
+    pub fn has(&self, name: &str) -> bool {
         self.given.iter().any(|(given, _)| *given == name)
     }
 
     /// All values of an option, in order.
-    pub(crate) fn values<'o>(&'o self, name: &str) -> Vec<&'o str> {
+    pub fn values<'o>(&'o self, name: &str) -> Vec<&'o str> {
         self.given.iter().filter(|(given, _)| *given == name).filter_map(|(_, value)| value.as_deref()).collect()
     }
 
     /// The names of the options, in the order in which they were given.
-    pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> {
+    pub fn names(&self) -> impl Iterator<Item = &'static str> {
         self.given.iter().map(|(name, _)| *name)
     }
 
@@ -171,7 +171,7 @@ impl Options {
     ///
     /// # Errors
     /// The option has several values.
-    pub(crate) fn value<'o>(&'o self, name: &str) -> Result<Option<&'o str>, OptionError> {
+    pub fn value<'o>(&'o self, name: &str) -> Result<Option<&'o str>, OptionError> {
         match self.values(name)[..] {
             [] => Ok(None),
             [value] => Ok(Some(value)),
@@ -186,7 +186,7 @@ impl Options {
     ///
     /// # Errors
     /// The value is not a number, or there are several values.
-    pub(crate) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, OptionError> {
+    pub fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, OptionError> {
         let parse = |text: &str| {
             let message = || format!("Cannot parse argument '{text}' of option {name}");
             text.parse().map_err(|_| OptionError::new("joptsimple.OptionArgumentConversionException", message()))
@@ -216,7 +216,7 @@ fn unrecognized(argument: &str, name: &str) -> OptionError {
 }
 
 /// The usage text, with one option per line.
-pub(crate) fn usage(flags: &[Flag]) -> String {
+pub fn usage(flags: &[Flag]) -> String {
     let left = |flag: &Flag| match flag.value_kind {
         ValueKind::None => format!("--{}", flag.name),
         ValueKind::Required => format!("--{} <value>", flag.name),

@@ -2,46 +2,20 @@
 //! This is not a stable API.
 //!
 //! Each tool has its own file. This module holds the tool list, the conversion of errors to Java exceptions, and exit
-//! handling.
+//! handling. The tools that administer a cluster are in `milena-kafka-admin-tools`.
 
-mod acls;
-mod api_versions;
 mod argparse4j;
-mod client_metrics;
-mod cluster;
-mod configs;
 mod console_consumer;
 mod console_producer;
-mod consumer_groups;
 mod consumer_perf;
-mod delegation_tokens;
-mod delete_records;
 mod e2e_latency;
-pub mod feature_tables;
-mod features;
-mod get_offsets;
-mod group_tools;
-mod groups;
-mod java;
-mod jopt_simple;
-mod json;
-mod leader_election;
+pub mod java;
+pub mod jopt_simple;
 mod line_reader;
-mod log_dirs;
-mod metadata_quorum;
 mod metrics;
 mod producer_perf;
 mod random;
-mod reassign_partitions;
 mod replica_verification;
-mod share_groups;
-mod streams_groups;
-mod streams_reset;
-mod streams_topics;
-mod subcommands;
-mod table;
-mod topics;
-mod transactions;
 mod verifiable;
 
 use std::borrow::Cow;
@@ -49,11 +23,12 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::process::ExitCode;
 
-use milena_cli::connect::{self, Connection, Properties, properties_in};
+use milena_cli::connect::{Properties, properties_in};
 use milena_cli::output::{escape, print, print_error};
 use milena_cli::signal::Signal;
-use milena_client::{Admin, Error};
+use milena_client::Error;
 use milena_config::secrets::{hide_stray_lines, redact};
+use milena_operations::reset::PlanError;
 
 use self::jopt_simple::{Flag, OptionError, Options};
 
@@ -68,36 +43,16 @@ pub struct Tool {
     pub run: fn(&[String]) -> ExitCode,
 }
 
-/// The tools that talk to a cluster, by name.
+/// The tools that move records, by name.
 pub const TOOLS: &[Tool] = &[
-    Tool { name: "kafka-acls", run: acls::run },
-    Tool { name: "kafka-broker-api-versions", run: api_versions::run },
-    Tool { name: "kafka-client-metrics", run: client_metrics::run },
-    Tool { name: "kafka-cluster", run: cluster::run },
-    Tool { name: "kafka-configs", run: configs::run },
     Tool { name: "kafka-console-consumer", run: console_consumer::run },
     Tool { name: "kafka-console-producer", run: console_producer::run },
     Tool { name: "kafka-console-share-consumer", run: console_consumer::share::run },
-    Tool { name: "kafka-consumer-groups", run: consumer_groups::run },
     Tool { name: "kafka-consumer-perf-test", run: consumer_perf::run },
-    Tool { name: "kafka-delegation-tokens", run: delegation_tokens::run },
-    Tool { name: "kafka-delete-records", run: delete_records::run },
     Tool { name: "kafka-e2e-latency", run: e2e_latency::run },
-    Tool { name: "kafka-features", run: features::run },
-    Tool { name: "kafka-get-offsets", run: get_offsets::run },
-    Tool { name: "kafka-groups", run: groups::run },
-    Tool { name: "kafka-leader-election", run: leader_election::run },
-    Tool { name: "kafka-log-dirs", run: log_dirs::run },
-    Tool { name: "kafka-metadata-quorum", run: metadata_quorum::run },
     Tool { name: "kafka-producer-perf-test", run: producer_perf::run },
-    Tool { name: "kafka-reassign-partitions", run: reassign_partitions::run },
     Tool { name: "kafka-replica-verification", run: replica_verification::run },
     Tool { name: "kafka-share-consumer-perf-test", run: consumer_perf::share::run },
-    Tool { name: "kafka-share-groups", run: share_groups::run },
-    Tool { name: "kafka-streams-application-reset", run: streams_reset::run },
-    Tool { name: "kafka-streams-groups", run: streams_groups::run },
-    Tool { name: "kafka-topics", run: topics::run },
-    Tool { name: "kafka-transactions", run: transactions::run },
     Tool { name: "kafka-verifiable-consumer", run: verifiable::consumer::run },
     Tool { name: "kafka-verifiable-producer", run: verifiable::producer::run },
     Tool { name: "kafka-verifiable-share-consumer", run: verifiable::share_consumer::run },
@@ -105,7 +60,7 @@ pub const TOOLS: &[Tool] = &[
 
 /// Why a tool exits early.
 #[derive(Debug)]
-enum ToolError {
+pub enum ToolError {
     /// A usage error. The message and the option list are printed to standard error.
     Usage(String),
     /// Exit code 1 without an exception. The message is printed to standard error, unless it is empty.
@@ -120,18 +75,20 @@ enum ToolError {
 
 /// An exception: its class and message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct JavaException {
-    class: Cow<'static, str>,
-    message: String,
+pub struct JavaException {
+    /// The class with its package.
+    pub class: Cow<'static, str>,
+    /// The result of `getMessage`.
+    pub message: String,
     /// Whether an admin client future threw it, wrapped in an `ExecutionException`.
-    from_future: bool,
+    pub from_future: bool,
     /// The input file and line that caused it.
-    location: Option<String>,
+    pub location: Option<String>,
 }
 
 impl JavaException {
     /// Escapes and redacts the message, which may quote names and values. Some tools print it on standard output.
-    fn new(class: impl Into<Cow<'static, str>>, message: impl Into<String>) -> Self {
+    pub fn new(class: impl Into<Cow<'static, str>>, message: impl Into<String>) -> Self {
         Self {
             class: class.into(),
             message: escape(&redact(&message.into())).into_owned(),
@@ -141,36 +98,37 @@ impl JavaException {
     }
 
     /// Does not escape the message, so its line feeds and tabs are kept.
-    fn with_layout(class: &'static str, message: String) -> Self {
+    pub fn with_layout(class: &'static str, message: String) -> Self {
         Self { message, ..Self::new(class, "") }
     }
 
-    fn at(self, location: String) -> Self {
+    /// Adds the input file and line.
+    pub fn at(self, location: String) -> Self {
         Self { location: Some(location), ..self }
     }
 
     /// Wraps the exception in a `RuntimeException`.
-    fn wrapped(self) -> Self {
+    pub fn wrapped(self) -> Self {
         Self { message: self.text(), class: java::RUNTIME.into(), ..self }
     }
 
     /// Wraps the exception that the tool catches in a `RuntimeException`.
-    fn rethrown(self) -> Self {
+    pub fn rethrown(self) -> Self {
         Self { message: self.caught().1, class: java::RUNTIME.into(), from_future: false, ..self }
     }
 
     /// An `IllegalArgumentException`.
-    fn argument(message: impl Into<String>) -> Self {
+    pub fn argument(message: impl Into<String>) -> Self {
         Self::new(java::ILLEGAL_ARGUMENT, message)
     }
 
     /// As Java's `toString`.
-    fn text(&self) -> String {
+    pub fn text(&self) -> String {
         format!("{}: {}", self.class, self.message)
     }
 
     /// The `getMessage` and `toString` of the exception that the tool catches.
-    fn caught(&self) -> (String, String) {
+    pub fn caught(&self) -> (String, String) {
         if self.from_future {
             (self.text(), format!("{}: {}", java::EXECUTION_EXCEPTION, self.text()))
         } else {
@@ -197,8 +155,19 @@ impl From<Error> for ToolError {
     }
 }
 
+impl From<PlanError> for ToolError {
+    fn from(error: PlanError) -> Self {
+        match error {
+            PlanError::NeverCommitted(partition) => Self::from(JavaException::argument(format!(
+                "Cannot shift offset for partition {partition} since there is no current committed offset"
+            ))),
+            PlanError::Client(error) => error.into(),
+        }
+    }
+}
+
 /// Parses the options. No arguments, `--help` and `--version` end the tool early.
-fn read(flags: &'static [Flag], about: &str, arguments: &[String]) -> Result<Options, ToolError> {
+pub fn read(flags: &'static [Flag], about: &str, arguments: &[String]) -> Result<Options, ToolError> {
     let options = Options::parse(flags, arguments)?;
     if arguments.is_empty() || options.has("help") {
         return Err(ToolError::Usage(about.to_owned()));
@@ -210,7 +179,7 @@ fn read(flags: &'static [Flag], about: &str, arguments: &[String]) -> Result<Opt
 }
 
 /// Like [`read`], but also checks the `required` options and prints the usage with every error.
-fn read_with(
+pub fn read_with(
     required: &[&str],
     flags: &'static [Flag],
     about: &str,
@@ -251,7 +220,7 @@ fn properties(options: &Options, files: &[&str], values: &[&str]) -> Result<Prop
 }
 
 /// Reads a properties file that is not a client config, without resolving config provider references.
-fn literal_properties(path: &str) -> Result<Properties, JavaException> {
+pub fn literal_properties(path: &str) -> Result<Properties, JavaException> {
     let entries = milena_config::properties::read(Path::new(path)).map_err(|error| match error.kind() {
         ErrorKind::NotFound => JavaException::new(java::NO_SUCH_FILE, path),
         _ => JavaException::new(java::IO_EXCEPTION, format!("{path}: {error}")),
@@ -269,7 +238,7 @@ fn pairs(texts: &[&str]) -> Properties {
 }
 
 /// Fails if any of these options is missing.
-fn require(options: &Options, names: &[&str]) -> Result<(), ToolError> {
+pub fn require(options: &Options, names: &[&str]) -> Result<(), ToolError> {
     match names.iter().find(|name| !options.has(name)) {
         Some(name) => Err(ToolError::Usage(format!("Missing required argument \"[{name}]\""))),
         None => Ok(()),
@@ -287,7 +256,7 @@ fn one_of(options: &Options, [one, other]: [&str; 2]) -> Result<(), ToolError> {
 }
 
 /// Rejects `used` in combination with any of `others`.
-fn reject_combination(options: &Options, used: &str, others: &[&str]) -> Result<(), ToolError> {
+pub fn reject_combination(options: &Options, used: &str, others: &[&str]) -> Result<(), ToolError> {
     match others.iter().find(|other| options.has(used) && options.has(other)) {
         Some(other) => Err(ToolError::Usage(format!("Option \"[{used}]\" can't be used with option \"[{other}]\""))),
         None => Ok(()),
@@ -295,7 +264,7 @@ fn reject_combination(options: &Options, used: &str, others: &[&str]) -> Result<
 }
 
 /// Converts a tool's outcome to an exit code. `report` prints an exception in the tool's format and returns its code.
-fn end(outcome: Result<(), ToolError>, flags: &[Flag], report: impl FnOnce(JavaException) -> u8) -> ExitCode {
+pub fn end(outcome: Result<(), ToolError>, flags: &[Flag], report: impl FnOnce(JavaException) -> u8) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(ToolError::Usage(message)) => {
@@ -326,28 +295,12 @@ fn end(outcome: Result<(), ToolError>, flags: &[Flag], report: impl FnOnce(JavaE
 }
 
 /// A `report` for [`end`] that prints only the exception's message.
-fn report_message(exception: JavaException) -> u8 {
+pub fn report_message(exception: JavaException) -> u8 {
     print_error(&format!("{}\n", exception.message));
     1
 }
 
 /// The system time in milliseconds since the epoch.
-fn now_ms() -> i64 {
+pub fn now_ms() -> i64 {
     jiff::Timestamp::now().as_millisecond()
-}
-
-/// Runs `work` with an admin client configured by `--bootstrap-server` or `--bootstrap-controller`, and
-/// `--command-config`.
-fn with_admin<T>(options: &Options, work: impl AsyncFnOnce(&Admin) -> Result<T, ToolError>) -> Result<T, ToolError> {
-    let file = options.value("command-config")?.or(options.value("admin.config")?);
-    connect::run(&connection(options, file)?, work)
-}
-
-/// Builds the connection config from the bootstrap options and `file`.
-fn connection(options: &Options, file: Option<&str>) -> Result<Connection, ToolError> {
-    let bootstrap = match options.value("bootstrap-controller")? {
-        Some(controllers) => ("bootstrap.controllers", controllers),
-        None => ("bootstrap.servers", options.value("bootstrap-server")?.unwrap_or_default()),
-    };
-    Ok(Connection::for_tool(bootstrap, file.map(Path::new)).map_err(|error| java::config(&error))?)
 }

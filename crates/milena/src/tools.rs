@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use clap::error::ErrorKind;
 use milena_cli::output::{print, print_error};
+use milena_kafka_admin_tools::TOOLS as ADMIN_TOOLS;
 use milena_kafka_tools::{TOOLS, Tool, VERSION};
 use milena_storage_tools::metadata_shell;
 
@@ -23,7 +24,9 @@ const LOCAL_TOOLS: &[Tool] = &[
 
 /// All tools.
 pub fn all() -> impl Iterator<Item = &'static Tool> {
-    TOOLS.iter().chain(LOCAL_TOOLS)
+    let mut tools = Vec::from_iter(TOOLS.iter().chain(ADMIN_TOOLS));
+    tools.sort_by_key(|tool| tool.name);
+    tools.into_iter().chain(LOCAL_TOOLS)
 }
 
 /// Runs the tool named in a full command line, program name included. Returns `None` if it names no tool.
@@ -100,6 +103,7 @@ mod tests {
     #[test]
     fn tools_have_the_names_of_kafkas_scripts_in_order() {
         assert!(TOOLS.is_sorted_by_key(|tool| tool.name));
+        assert!(ADMIN_TOOLS.is_sorted_by_key(|tool| tool.name));
         assert!(all().all(|tool| tool.name.starts_with("kafka-")));
     }
 

@@ -12,7 +12,7 @@ use milena_cli::settings;
 use milena_config::BrokerConfig;
 use milena_format::{FormatOptions, QuorumArguments, QuorumMode};
 use milena_io::{Clock, Disk, RealClock, RealDisk, RealRng, Rng};
-use milena_kafka_tools::feature_tables;
+use milena_kafka_admin_tools::feature_tables;
 use milena_metadata::MetadataVersion;
 use milena_protocol::Uuid;
 use milena_protocol::messages::UserScramCredentialRecord;
