@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use anyhow::{Context, Error, Result, bail, ensure};
-use futures_util::future::{join_all, select_all};
+use futures_util::future::{LocalBoxFuture, join_all, select_all};
 use milena_config::settings::{Origin, Warning};
 use milena_config::{BrokerConfig, Settings};
 use milena_format::{FormatOptions, QuorumMode};
 use milena_io::{Clock, Disk, RealClock, RealDisk, RealRng, Rng};
-use milena_node::{Monitor, Node, check_supported};
+use milena_node::{Monitor, Node, NodeError, check_supported};
 use milena_protocol::Uuid;
 use milena_protocol::messages::UserScramCredentialRecord;
 use milena_runtime::Env;
@@ -198,7 +198,7 @@ impl LocalCluster {
         let stopped = self.members.iter_mut().filter(|member| member.node.is_none());
         let starts = join_all(stopped.map(async |member| {
             let abort = async { _ = aborted.wait().await };
-            match Node::start_unless(member.config.clone(), member.monitor.attach(Env::real()), false, abort).await {
+            match start_node(member.config.clone(), &member.monitor, false, Box::pin(abort)).await {
                 Ok(node) => member.node = Some(node),
                 Err(error) => {
                     _ = aborted.set(Err(Error::new(error).context(format!("node {}", member.config.node_id()))))
@@ -387,4 +387,14 @@ pub fn format(
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new());
     milena_format::format(&disk, &options, &mut RealRng, RealClock::new().now_ms())?;
     Ok(())
+}
+
+/// [`Node::start_unless`] on this machine. The futures are boxed, so that the startup is compiled once for all callers.
+pub fn start_node<'a>(
+    config: BrokerConfig,
+    monitor: &Monitor,
+    may_format: bool,
+    interrupt: LocalBoxFuture<'a, ()>,
+) -> LocalBoxFuture<'a, Result<Node, NodeError>> {
+    Box::pin(Node::start_unless(config, monitor.attach(Env::real()), may_format, interrupt))
 }

@@ -10,6 +10,8 @@ use std::{fmt, io};
 use anyhow::{Context, Result, ensure};
 use milena_config::{BrokerConfig, Settings};
 use milena_http::{Handler, Options, Server};
+use milena_metrics::{Exposition, Labels};
+use milena_node::Monitor;
 
 pub use self::audit::TlsAudit;
 pub use self::registry::RegistryService;
@@ -23,6 +25,23 @@ pub const REGISTRY: &str = "milena.registry.listener";
 /// The setting of each service, and its value on a node without a configuration file.
 pub const SERVICES: [(&str, &str); 3] =
     [(CONSOLE, "127.0.0.1:9080"), (METRICS, "127.0.0.1:9080"), (REGISTRY, "127.0.0.1:8081")];
+
+/// Adds the metrics of a process's nodes to `out`. It blocks.
+///
+/// # Errors
+/// No runtime can be started.
+pub fn collect_metrics(monitors: &[Monitor], out: &mut Exposition) -> io::Result<()> {
+    // The server's runtime may shut down during a scrape.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    for monitor in monitors {
+        if monitors.len() > 1 {
+            out.common = Labels::new("node", monitor.node_id());
+        }
+        runtime.block_on(monitor.collect(out));
+    }
+    runtime.shutdown_background();
+    Ok(())
+}
 
 /// The value of a listener's setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

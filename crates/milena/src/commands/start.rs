@@ -22,6 +22,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
+use milena::local_cluster::start_node;
 use milena::local_cluster::{node_count, stored_cluster_id};
 use milena::services::{REGISTRY, bind, set_registry};
 use milena_broker::BrokerError;
@@ -31,7 +32,6 @@ use milena_cli::settings;
 use milena_cli::signal::{Signal, Signals};
 use milena_config::{BrokerConfig, Settings};
 use milena_node::{Monitor, Node, NodeError, check_supported};
-use milena_runtime::Env;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use http::{DefaultListeners, HttpServers};
@@ -146,7 +146,7 @@ fn run_node(
     let data_dirs = config.log_dirs().join(", ");
     let node = signals.block_on(async |signal| {
         let interrupt = async { report_signal(signal.await) };
-        Node::start_unless(config.clone(), monitor.attach(Env::real()), may_format, interrupt).await
+        start_node(config.clone(), &monitor, may_format, Box::pin(interrupt)).await
     });
     let mut node = match node {
         Err(NodeError::Broker(BrokerError::Interrupted)) => {

@@ -5,8 +5,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use bytes::Bytes;
+use milena::services::collect_metrics;
 use milena_http::{Handler, Method, Request, Response, StatusCode, header, response, text};
-use milena_metrics::{CONTENT_TYPE, Exposition, Labels};
+use milena_metrics::{CONTENT_TYPE, Exposition};
 use milena_node::Monitor;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -101,15 +102,7 @@ impl Routes {
     fn collect(&self) -> io::Result<String> {
         let mut out = Exposition::new(Instant::now());
         process::collect(self.started, &mut out);
-        // The server's runtime may shut down during a scrape.
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        for monitor in &self.monitors {
-            if self.monitors.len() > 1 {
-                out.common = Labels::new("node", monitor.node_id());
-            }
-            runtime.block_on(monitor.collect(&mut out));
-        }
-        runtime.shutdown_background();
+        collect_metrics(&self.monitors, &mut out)?;
         out.add_aliases(strimzi::aliases);
         Ok(out.finish())
     }
