@@ -11,17 +11,15 @@ use std::path::Path;
 use std::process::Stdio;
 use std::sync::LazyLock;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use milena_testkit::server::{Kind, Options, Server};
 use regex_lite::Regex;
-use serde_json::json;
 
 use java::{ToolOutput, Tools};
 
 /// The runs, one per line: the tool's class and its arguments. `{at}` is the bootstrap server option, which is appended
 /// unless it or the address `{server}` appears. `{dir}` is a directory with the files below, and `<` names the standard
-/// input. A leading `~` ignores numbers, `?` compares only the exit code, and `+` ignores unsupported APIs. A number in
-/// brackets is an API key that the run requires.
+/// input. A leading `~` ignores numbers, `?` compares only the exit code, and `+` ignores unsupported APIs.
 const RUNS: &str = include_str!("../data/tools.txt");
 
 /// Number of retries for a consumer that may have timed out before its records arrived.
@@ -55,8 +53,7 @@ pub(crate) fn compare(options: &Options, libs: &Path) -> Result<usize> {
     }
     let mut tools = Tools::start(libs)?;
     let ours = options.clone().start()?;
-    let served = served(&ours)?;
-    let runs: Vec<Run> = RUNS.lines().filter_map(|line| Run::parse(line, &served)).collect();
+    let runs: Vec<Run> = RUNS.lines().filter_map(Run::parse).collect();
     let kafka = Options::new(Kind::Kafka(libs.to_owned())).start()?;
     let mut differing = Vec::new();
     [&ours, &kafka].into_iter().try_for_each(hanging::leave)?;
@@ -90,13 +87,9 @@ struct Run {
 }
 
 impl Run {
-    /// `None` for a comment, and for a run that needs an API that is not `served`.
-    fn parse(line: &'static str, served: &[i64]) -> Option<Run> {
-        let mut text = line.split('#').next()?.trim();
-        if let Some((api, rest)) = text.strip_prefix('[').and_then(|text| text.split_once(']')) {
-            served.contains(&api.parse().ok()?).then_some(())?;
-            text = rest.trim();
-        }
+    /// `None` for a comment.
+    fn parse(line: &'static str) -> Option<Run> {
+        let text = line.split('#').next()?.trim();
         let flag = text.chars().next().filter(|first| "~?+".contains(*first));
         let text = text.trim_start_matches(['~', '?', '+', ' ']);
         let (text, input) =
@@ -178,13 +171,6 @@ fn controller(server: &Server) -> String {
     let settings = fs::read_to_string(server.dir().join("server.properties")).unwrap_or_default();
     let voters = settings.lines().find_map(|line| line.strip_prefix("controller.quorum.voters=1@"));
     voters.unwrap_or_default().to_owned()
-}
-
-/// The API keys that a server advertises.
-fn served(server: &Server) -> Result<Vec<i64>> {
-    let response = server.client()?.call("ApiVersions", 0, &json!({}))?;
-    let keys = response["apiKeys"].as_array().context("no APIs")?;
-    Ok(keys.iter().filter_map(|api| api["apiKey"].as_i64()).collect())
 }
 
 /// The lines of an API list, without those that `ours` marks as unsupported.

@@ -138,7 +138,7 @@ fn compare_on(
     let (one, other) = (options.clone().start()?, options.clone().start()?);
     [&one, &other].into_iter().try_for_each(prepare)?;
     let (mut compared, mut differing) = (0, Vec::new());
-    for run in runs.filter_map(|line| Run::parse(line.trim_start_matches('='), &[])) {
+    for run in runs.filter_map(|line| Run::parse(line.trim_start_matches('='))) {
         let alias = ALIASES.iter().find(|(class, _)| *class == run.tool);
         let name = alias.map_or(run.tool, |(_, name)| name);
         let mut run_on = || -> Result<(ToolOutput, ToolOutput)> {
