@@ -54,7 +54,7 @@ pub const PARTS: [Part; 18] = [
     Part::new("consumer-tools", Level::Full, aliases::compare_consumer_tools),
     Part::new("handover", Level::Full, |options, libs| handover::run(binary(options)?, libs)),
     Part::new("aliases-kafka", Level::Full, aliases::compare_on_kafka),
-    Part::new("damaged", Level::Full, corrupt_files::compare),
+    Part::new("corrupt-files", Level::Full, corrupt_files::compare),
     Part::new("aliases", Level::Quick, aliases::compare),
     Part::new("dump", Level::Full, |options, libs| dump::compare(binary(options)?, libs)),
     Part::new("tools", Level::Full, tools::compare),
@@ -66,8 +66,8 @@ pub const PARTS: [Part; 18] = [
     Part::new("kafka-reads", Level::Quick, kafka_reads),
     Part::new("resumed", Level::Full, resumed::run),
     Part::new("killed", Level::Quick, |options, _| killed::run(options)),
-    Part::new("broken", Level::Quick, |options, _| corrupt_metadata::starts(options)),
-    Part::new("failing", Level::Quick, |options, _| failed_disk::run(options)).with_strace(),
+    Part::new("corrupt-metadata", Level::Quick, |options, _| corrupt_metadata::starts(options)),
+    Part::new("failed-disk", Level::Quick, |options, _| failed_disk::run(options)).with_strace(),
     Part::new("order", Level::Quick, |options, _| order::check(options)).with_strace(),
 ];
 
