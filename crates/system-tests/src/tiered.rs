@@ -27,7 +27,7 @@ pub const PARTS: [Part; 9] = [
     Part::new("switched-off-cluster", Level::Full, switched_off::cluster),
     Part::new("outage", Level::Quick, |options, _| outage::run(options)),
     Part::new("compared", Level::Quick, compared::run),
-    Part::new("handover", Level::Quick, handover::run),
+    Part::new("handover", Level::Full, handover::run),
     Part::new("switched-off", Level::Quick, switched_off::single_node),
     Part::new("azure", Level::Full, |options, _| servers::azure(options)),
     Part::new("aiven", Level::Quick, |options, _| servers::aiven(options)),
