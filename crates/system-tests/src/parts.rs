@@ -1,12 +1,10 @@
 //! `cargo xtask files`: the tests of the storage and of Kafka's tools, in parts that run concurrently.
 
-use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 use std::{iter, thread};
 
 use anyhow::{Context, Result, ensure};
-use milena_testkit::oracle;
 use milena_testkit::server::Options;
 
 use crate::Level;
@@ -30,19 +28,13 @@ pub struct Part {
     pub name: &'static str,
     /// The lowest level of `cargo xtask test` that includes the part.
     pub level: Level,
-    /// Whether it traces the server.
-    pub needs_strace: bool,
-    /// Takes the server under test and the directory of Kafka's jars. Returns the number of checks.
-    run: fn(&Options, &Path) -> Result<usize>,
+    /// Takes the server under test. Returns the number of checks.
+    run: fn(&Options) -> Result<usize>,
 }
 
 impl Part {
-    pub(crate) const fn new(name: &'static str, level: Level, run: fn(&Options, &Path) -> Result<usize>) -> Self {
-        Self { name, level, needs_strace: false, run }
-    }
-
-    const fn with_strace(self) -> Self {
-        Self { needs_strace: true, ..self }
+    pub(crate) const fn new(name: &'static str, level: Level, run: fn(&Options) -> Result<usize>) -> Self {
+        Self { name, level, run }
     }
 }
 
@@ -52,41 +44,41 @@ const CONCURRENT_PARTS: usize = 2;
 /// All parts, the longest first.
 pub const PARTS: [Part; 18] = [
     Part::new("consumer-tools", Level::Full, aliases::compare_consumer_tools),
-    Part::new("handover", Level::Full, |options, libs| handover::run(binary(options)?, libs)),
+    Part::new("handover", Level::Full, |options| handover::run(binary(options)?)),
     Part::new("aliases-kafka", Level::Full, aliases::compare_on_kafka),
     Part::new("corrupt-files", Level::Full, corrupt_files::compare),
     Part::new("aliases", Level::Quick, aliases::compare),
-    Part::new("dump", Level::Full, |options, libs| dump::compare(binary(options)?, libs)),
+    Part::new("dump", Level::Full, |options| dump::compare(binary(options)?)),
     Part::new("tools", Level::Full, tools::compare),
     Part::new("running-tools", Level::Full, tools::running::compare),
     Part::new("compacted", Level::Full, compacted::compare),
     Part::new("group-tools-kafka", Level::Full, aliases::compare_group_tools_on_kafka),
     Part::new("group-tools", Level::Quick, aliases::compare_group_tools),
-    Part::new("many", Level::Full, |options, _| many::starts(options)),
+    Part::new("many", Level::Full, many::starts),
     Part::new("kafka-reads", Level::Quick, kafka_reads),
     Part::new("resumed", Level::Full, resumed::run),
-    Part::new("killed", Level::Quick, |options, _| killed::run(options)),
-    Part::new("corrupt-metadata", Level::Quick, |options, _| corrupt_metadata::starts(options)),
-    Part::new("failed-disk", Level::Quick, |options, _| failed_disk::run(options)).with_strace(),
-    Part::new("order", Level::Quick, |options, _| order::check(options)).with_strace(),
+    Part::new("killed", Level::Quick, killed::run),
+    Part::new("corrupt-metadata", Level::Quick, corrupt_metadata::starts),
+    Part::new("failed-disk", Level::Quick, failed_disk::run),
+    Part::new("order", Level::Quick, order::check),
 ];
 
 /// Runs the named parts, or else all, and prints the number of checks.
 pub fn run(all: &[Part], only: &[String], options: &Options) -> Result<()> {
     let is_selected = |part: &&Part| only.is_empty() || only.iter().any(|name| name == part.name);
     let parts: Vec<_> = all.iter().filter(is_selected).collect();
-    let checked = check(options, &oracle::ensure_jars()?, &parts)?;
+    let checked = check(options, &parts)?;
     println!("{checked} checks passed");
     Ok(())
 }
 
 /// Runs the parts and returns the number of checks. A part that fails does not keep the others from running.
-pub fn check(options: &Options, libs: &Path, parts: &[&Part]) -> Result<usize> {
+pub fn check(options: &Options, parts: &[&Part]) -> Result<usize> {
     ensure!(!parts.is_empty(), "no part is selected");
     let next = AtomicUsize::new(0);
     let run_part = |part: &&Part| -> Result<usize> {
         let started = Instant::now();
-        let count = (part.run)(options, libs).context(part.name)?;
+        let count = (part.run)(options).context(part.name)?;
         ensure!(count > 0, "{}: nothing was checked", part.name);
         println!("          {}: {count} checks, {:.1} s", part.name, started.elapsed().as_secs_f64());
         Ok(count)

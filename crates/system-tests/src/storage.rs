@@ -20,10 +20,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, bail, ensure};
 use milena_testkit::batch::{Batch, Codec, Stored};
 use milena_testkit::client::RawClient;
-use milena_testkit::ready;
 use milena_testkit::requests::{Fetch, Produce, create_topic};
 use milena_testkit::rounds;
 use milena_testkit::server::{Kind, Options, Server};
+use milena_testkit::{oracle, ready};
 use serde_json::json;
 
 use crate::tools::java::Tools;
@@ -39,7 +39,8 @@ pub(crate) fn binary(options: &Options) -> Result<&Path> {
 }
 
 /// Fills a directory and lets Apache Kafka read it, once after a clean shutdown and once after a kill.
-pub(crate) fn kafka_reads(options: &Options, libs: &Path) -> Result<usize> {
+pub(crate) fn kafka_reads(options: &Options) -> Result<usize> {
+    let libs = &oracle::ensure_jars()?;
     let mut checked = 0;
     let mut tools = Tools::start(libs)?;
     for kill in [false, true] {

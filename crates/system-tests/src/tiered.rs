@@ -25,11 +25,11 @@ pub struct Args {
 pub const PARTS: [Part; 9] = [
     Part::new("mixed", Level::Full, mixed::run),
     Part::new("switched-off-cluster", Level::Full, switched_off::cluster),
-    Part::new("outage", Level::Quick, |options, _| outage::run(options)),
+    Part::new("outage", Level::Quick, outage::run),
     Part::new("compared", Level::Quick, compared::run),
     Part::new("handover", Level::Full, handover::run),
     Part::new("switched-off", Level::Quick, switched_off::single_node),
-    Part::new("azure", Level::Full, |options, _| servers::azure(options)),
-    Part::new("aiven", Level::Quick, |options, _| servers::aiven(options)),
-    Part::new("one-flag", Level::Quick, |options, _| servers::one_flag(options)),
+    Part::new("azure", Level::Full, servers::azure),
+    Part::new("aiven", Level::Quick, servers::aiven),
+    Part::new("one-flag", Level::Quick, servers::one_flag),
 ];

@@ -12,6 +12,7 @@ use std::process::Stdio;
 use std::sync::LazyLock;
 
 use anyhow::{Result, bail};
+use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options, Server};
 use regex_lite::Regex;
 
@@ -33,7 +34,8 @@ static TIMED_OUT: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 /// Runs all tools against both servers. Returns the number of runs.
-pub(crate) fn compare(options: &Options, libs: &Path) -> Result<usize> {
+pub(crate) fn compare(options: &Options) -> Result<usize> {
+    let libs = &oracle::ensure_jars()?;
     let dir = tempfile::Builder::new().prefix("milena-tools-").tempdir()?;
     let files = [
         ("lines", "one\ntwo\nthree\n"),

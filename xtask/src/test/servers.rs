@@ -82,5 +82,5 @@ impl From<Summary> for Outcome {
 }
 
 pub(super) fn part(settings: &Settings, part: &Part) -> Result<Outcome> {
-    parts::check(&settings.milena(), &oracle::ensure_jars()?, &[part]).map(Outcome::passed)
+    parts::check(&settings.milena(), &[part]).map(Outcome::passed)
 }

@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use milena_testkit::batch::Stored;
-use milena_testkit::ready;
 use milena_testkit::server::{Kind, Options};
 use milena_testkit::wait::wait_for;
+use milena_testkit::{oracle, ready};
 use serde_json::{Value, json};
 
 use crate::tools::java::Tools;
@@ -26,7 +26,8 @@ const EXPECTED_WARNINGS: [&str; 4] =
     ["Non-consecutive offsets in", " is followed by ", "Found timestamp mismatch in", "log timestamp: -1"];
 
 /// Runs the comparisons and returns their number.
-pub(crate) fn compare(options: &Options, libs: &Path) -> Result<usize> {
+pub(crate) fn compare(options: &Options) -> Result<usize> {
+    let libs = &oracle::ensure_jars()?;
     let (milena, kafka) = (options.kind(), &Kind::Kafka(libs.to_owned()));
     let mut checked = 0;
     for seed in 0..super::rounds() {

@@ -15,7 +15,7 @@ use milena_testkit::client::RawClient;
 use milena_testkit::requests::{Produce, create_topic};
 use milena_testkit::server::{Kind, Options};
 use milena_testkit::wait::poll;
-use milena_testkit::{cache, ready};
+use milena_testkit::{cache, oracle, ready};
 use serde_json::json;
 
 use inspect::{Intact, RECORDS};
@@ -36,7 +36,8 @@ const UNTOUCHED: &str = "untouched";
 const STRIDE: usize = 4;
 
 /// Checks or updates the table. Returns the number of comparisons.
-pub(crate) fn compare(options: &Options, libs: &Path) -> Result<usize> {
+pub(crate) fn compare(options: &Options) -> Result<usize> {
+    let libs = &oracle::ensure_jars()?;
     let path = cache::repository().join(TABLE);
     let mut known = rows::all(&fs::read_to_string(&path)?)?;
     let bases = Bases { full: Base::fill(options, &known)?, lean: Base::fill(options, &[])? };

@@ -8,8 +8,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 use milena_testkit::batch::{Batch, Codec, Record};
-use milena_testkit::cache;
 use milena_testkit::server::{Kind, Options};
+use milena_testkit::{cache, oracle};
 use serde_json::Value;
 
 use crate::tools::java::{self, ToolOutput, Tools};
@@ -18,7 +18,8 @@ use crate::tools::java::{self, ToolOutput, Tools};
 const DAMAGES: u64 = 60;
 
 /// Runs the comparisons and returns their number.
-pub(crate) fn compare(milena: &Path, libs: &Path) -> Result<usize> {
+pub(crate) fn compare(milena: &Path) -> Result<usize> {
+    let libs = &oracle::ensure_jars()?;
     let mut both = DumpTools::start(milena, libs)?;
     let dir = tempfile::Builder::new().prefix("milena-dump-").tempdir()?;
     both.all_records(&dir.path().join("records"))?;

@@ -7,6 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 use milena_testkit::batch::Batch;
+use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options, Server};
 use milena_testkit::wait::poll;
 
@@ -22,7 +23,8 @@ const SNAPSHOT_ENTRY: usize = 46;
 const DIRECTORIES: [&str; 2] = ["data", "data-b"];
 
 /// Runs the handovers twice, so that each server is stopped in one pass and killed in the other.
-pub(crate) fn run(milena: &Path, libs: &Path) -> Result<usize> {
+pub(crate) fn run(milena: &Path) -> Result<usize> {
+    let libs = &oracle::ensure_jars()?;
     let mut both = DumpTools::start(milena, libs)?;
     let mut checked = 0;
     for first_is_killed in [false, true] {

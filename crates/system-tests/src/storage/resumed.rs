@@ -1,9 +1,8 @@
 //! Milena and Apache Kafka take turns on a log with a resume point, and each is killed.
 
-use std::path::Path;
-
 use anyhow::{Context, Result, ensure};
 use milena_testkit::batch::Batch;
+use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options, Server};
 use milena_testkit::wait::poll;
 
@@ -14,7 +13,8 @@ const RECORDS: i32 = 1000;
 const MIN_BYTES: u64 = 1 << 20;
 
 /// Returns the number of starts after a kill.
-pub(crate) fn run(options: &Options, libs: &Path) -> Result<usize> {
+pub(crate) fn run(options: &Options) -> Result<usize> {
+    let libs = &oracle::ensure_jars()?;
     let mut server = options.clone().set("milena.log.flush.lag.ms", "1").start()?;
     create(&mut server.client()?, TOPIC, 1)?;
     let dir = server.data_dir().join(format!("{TOPIC}-0"));

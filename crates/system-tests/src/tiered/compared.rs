@@ -8,7 +8,7 @@ use milena_testkit::batch::Stored;
 use milena_testkit::client::RawClient;
 use milena_testkit::server::{Kind, Options};
 use milena_testkit::wait::poll;
-use milena_testkit::{ports, ready};
+use milena_testkit::{oracle, ports, ready};
 use serde_json::{Value, json};
 
 use super::metric_names;
@@ -24,7 +24,8 @@ struct Side<'a> {
     observed: Vec<String>,
 }
 
-pub(super) fn run(milena: &Options, libs: &Path) -> Result<usize> {
+pub(super) fn run(milena: &Options) -> Result<usize> {
+    let libs = &oracle::ensure_jars()?;
     let (ours, our_metrics) = observe(milena.clone())?;
     let (theirs, their_metrics) = observe(Options::new(Kind::Kafka(libs.to_owned())))?;
     let differing = theirs.iter().zip(&ours).filter(|(theirs, ours)| theirs != ours);

@@ -1,9 +1,9 @@
 //! Apache Kafka and Milena take turns on the same directories, and read and expire each other's remote segments.
 
-use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
+use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options, Server};
 use serde_json::Value;
 
@@ -12,7 +12,8 @@ use super::topic::{EARLIEST_LOCAL, Topic};
 use crate::storage::binary;
 use crate::system;
 
-pub(super) fn run(milena: &Options, libs: &Path) -> Result<usize> {
+pub(super) fn run(milena: &Options) -> Result<usize> {
+    let libs = &oracle::ensure_jars()?;
     let temp = tempfile::tempdir()?;
     let store = temp.path();
     let kafka = Kind::Kafka(libs.to_owned());

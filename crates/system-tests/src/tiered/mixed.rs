@@ -7,6 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use milena_testkit::cluster::{Cluster, Resource};
 use milena_testkit::history::{self, Entry, Event};
+use milena_testkit::oracle;
 use milena_testkit::requests::fetch_all;
 use milena_testkit::server::{Kind, Options};
 use milena_testkit::wait::{poll, wait_for};
@@ -21,7 +22,8 @@ use crate::system;
 const TOPIC: &str = "mixed";
 const KAFKA: i32 = 1;
 
-pub(super) fn run(milena: &Options, libs: &Path) -> Result<usize> {
+pub(super) fn run(milena: &Options) -> Result<usize> {
+    let libs = &oracle::ensure_jars()?;
     let programs = Programs::install(libs.to_owned())?;
     programs.build()?;
     let program = binary(milena)?;

@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use milena_testkit::batch::{Batch, Stored};
 use milena_testkit::cluster::Cluster;
+use milena_testkit::oracle;
 use milena_testkit::requests::{Fetch, Produce, create_topic, fetch_all};
 use milena_testkit::server::{Kind, Options, Server};
 use milena_testkit::wait::wait_for;
@@ -22,7 +23,8 @@ const TOPIC_CONFIGS: [(&str, &str); 3] =
 const BATCHES: i64 = 4;
 
 /// One node is handed to Milena and back, once with a clean shutdown and once with a kill.
-pub(super) fn single_node(milena: &Options, libs: &Path) -> Result<usize> {
+pub(super) fn single_node(milena: &Options) -> Result<usize> {
+    let libs = &oracle::ensure_jars()?;
     let store = tempfile::tempdir()?;
     let kafka = kafka(libs, store.path(), 1)?;
     let mut server = kafka.clone().log_dirs(2).start()?;
@@ -49,7 +51,8 @@ pub(super) fn single_node(milena: &Options, libs: &Path) -> Result<usize> {
 }
 
 /// Milena follows and leads a Kafka broker, which also rebuilds its replica from the remote tier under that leader.
-pub(super) fn cluster(milena: &Options, libs: &Path) -> Result<usize> {
+pub(super) fn cluster(milena: &Options) -> Result<usize> {
+    let libs = &oracle::ensure_jars()?;
     let store = tempfile::tempdir()?;
     let kafka = kafka(libs, store.path(), 2)?;
     let mut cluster = Cluster::start(kafka.clone(), vec![kafka.clone(); 2])?;

@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options, Server};
 
 use super::java::{ToolOutput, Tools, run_output};
@@ -63,29 +64,34 @@ pub(super) const ALIASES: &[(&str, &str)] = &[
 ];
 
 /// Runs all tools against two Milenas. Returns the number of comparisons.
-pub(crate) fn compare(options: &Options, libs: &Path) -> Result<usize> {
+pub(crate) fn compare(options: &Options) -> Result<usize> {
+    let libs = &oracle::ensure_jars()?;
     compare_on(options, binary(options)?, libs, hanging::leave, RUNS.lines())
 }
 
 /// The same against two Kafkas.
-pub(crate) fn compare_on_kafka(options: &Options, libs: &Path) -> Result<usize> {
+pub(crate) fn compare_on_kafka(options: &Options) -> Result<usize> {
+    let libs = &oracle::ensure_jars()?;
     let runs = RUNS.lines().filter(|line| !line.starts_with('=')).chain(RUNS_OF_KAFKA.lines());
     compare_on(&Options::new(Kind::Kafka(libs.to_owned())), binary(options)?, libs, hanging::leave, runs)
 }
 
 /// Runs the tools for share groups, Streams groups and client metrics against two Milenas.
-pub(crate) fn compare_group_tools(options: &Options, libs: &Path) -> Result<usize> {
+pub(crate) fn compare_group_tools(options: &Options) -> Result<usize> {
+    let libs = &oracle::ensure_jars()?;
     groups::check_resets_keep_data(options, binary(options)?)?;
     compare_group_tools_on(options.clone(), binary(options)?, libs)
 }
 
 /// The same against two Kafkas.
-pub(crate) fn compare_group_tools_on_kafka(options: &Options, libs: &Path) -> Result<usize> {
+pub(crate) fn compare_group_tools_on_kafka(options: &Options) -> Result<usize> {
+    let libs = &oracle::ensure_jars()?;
     compare_group_tools_on(Options::new(Kind::Kafka(libs.to_owned())), binary(options)?, libs)
 }
 
 /// Runs the tools of [`CONSUMER_RUNS`] against two Milenas, and then against two Kafkas.
-pub(crate) fn compare_consumer_tools(options: &Options, libs: &Path) -> Result<usize> {
+pub(crate) fn compare_consumer_tools(options: &Options) -> Result<usize> {
+    let libs = &oracle::ensure_jars()?;
     let servers = [options.clone(), Options::new(Kind::Kafka(libs.to_owned()))].map(groups::configure);
     servers
         .iter()

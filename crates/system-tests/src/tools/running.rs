@@ -7,11 +7,11 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use milena_testkit::batch::Batch;
 use milena_testkit::cluster::Cluster;
-use milena_testkit::ready;
 use milena_testkit::requests::Produce;
 use milena_testkit::server::process::Process;
 use milena_testkit::server::{Kind, Options};
 use milena_testkit::wait::poll;
+use milena_testkit::{oracle, ready};
 use regex_lite::Regex;
 use rustix::process::Signal;
 use tempfile::NamedTempFile;
@@ -26,7 +26,8 @@ const TIME: i64 = 1_700_000_000_000;
 const TERMINATED: i32 = 143;
 
 /// Returns the number of comparisons.
-pub(crate) fn compare(options: &Options, libs: &Path) -> Result<usize> {
+pub(crate) fn compare(options: &Options) -> Result<usize> {
+    let libs = &oracle::ensure_jars()?;
     let tools = BothTools { libs, binary: binary(options)? };
     Ok(stop_consumers(&tools, options)? + verify_replicas(&tools, options)?)
 }
