@@ -16,6 +16,7 @@ pub mod parallel;
 pub mod ports;
 pub mod proxy;
 pub mod ready;
+pub mod recording;
 pub mod registry;
 pub mod requests;
 pub mod scrape;
