@@ -2,11 +2,10 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use milena_testkit::differential::runner::{self, CaseResult};
 use milena_testkit::differential::{cases, requests};
-use milena_testkit::oracle;
-use milena_testkit::server::{Kind, Options};
+use milena_testkit::server::Kind;
 
 /// Options of `cargo xtask differential`.
 #[derive(clap::Args)]
@@ -51,11 +50,15 @@ pub(crate) fn record(args: &RecordArgs) -> Result<()> {
     })
 }
 
-/// Sends the table of requests to Apache Kafka and a server, and prints the differences.
+/// Sends the table of requests to a server, and prints the differences from the recording.
 pub(crate) fn requests(args: &RequestArgs) -> Result<()> {
-    let theirs = Options::new(Kind::Kafka(oracle::ensure_jars()?)).start()?;
-    let ours = args.server.options()?.start()?;
-    let all = requests::compare(&theirs, &ours, &args.only)?;
+    let server = args.server.options()?.start()?;
+    if matches!(server.kind(), Kind::Kafka(_)) {
+        ensure!(args.only.is_empty(), "Kafka is checked against the whole recording; name no request");
+        println!("{} responses are as recorded", requests::check_recording(&server)?);
+        return Ok(());
+    }
+    let all = requests::replay(&server, &args.only)?;
     let bad: Vec<_> = all.iter().filter(|c| c.is_bad()).collect();
     for compared in &bad {
         println!("{compared}");

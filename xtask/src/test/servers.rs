@@ -41,7 +41,7 @@ fn keep_if_failed(server: &mut Server, mut outcome: Outcome) -> Outcome {
 
 /// The table of requests against both servers.
 pub(super) fn requests(settings: &Settings) -> Result<Outcome> {
-    let compared = requests::compare(&kafka()?.start()?, &settings.milena().start()?, &[])?;
+    let compared = requests::replay(&settings.milena().start()?, &[])?;
     let failures = compared.iter().filter(|c| c.is_bad()).map(ToString::to_string).collect::<Vec<_>>();
     Ok(Outcome { passed: compared.len() - failures.len(), failures, ..Outcome::default() })
 }

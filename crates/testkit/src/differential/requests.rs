@@ -1,6 +1,6 @@
-//! Single requests, sent to both servers in the same state and in every version. The tables are `data/requests.jsonl`
-//! and `data/transactions.jsonl`, one entry per line. The APIs in `MALFORMED` also get an empty, a truncated, a default
-//! and an overlong body in every version.
+//! Single requests in every version, whose responses are compared with those recorded from Apache Kafka. The tables are
+//! `data/requests.jsonl` and `data/transactions.jsonl`, one entry per line. The APIs in `MALFORMED` also get an empty, a
+//! truncated, a default and an overlong body in every version.
 //!
 //! In a body, `$id:TOPIC` is the topic's id, `$version` is the request version, and `$batch:N`, `$badcrc` and `$large`
 //! are batches. `$pid:ID` and `$epoch:ID` are the producer id and epoch last returned for a transactional id, and
@@ -10,6 +10,7 @@
 mod producers;
 
 use std::fmt;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
@@ -19,13 +20,16 @@ use super::differences::{self, Difference};
 use super::normalise::Names;
 use crate::batch::{Batch, Record};
 use crate::client::{Event, RawClient};
+use crate::recording::Recording;
 use crate::requests::Produce;
-use crate::server::Server;
+use crate::server::{Kind, Server};
 use crate::wait::poll;
 use crate::{ready, wire};
 use producers::Producers;
 
 const TABLE: &str = concat!(include_str!("../../data/requests.jsonl"), include_str!("../../data/transactions.jsonl"));
+const RECORDING: Recording =
+    Recording { path: "crates/testkit/data/recorded/requests.txt", command: "cargo xtask requests --server kafka" };
 const T0: i64 = 1_700_000_000_000;
 /// Fields that hold timestamps.
 const TIMES: [&str; 2] = ["transactionStartTimeMs", "lastTimestamp"];
@@ -107,44 +111,60 @@ impl fmt::Display for Compared {
     }
 }
 
-/// Sends both servers the same requests in the same order: all of them, or those whose id starts with one of `only`.
+/// Compares a new server's responses with the recorded ones: all, or those whose id starts with one of `only`. Every
+/// request is sent in either case, because a response depends on the requests before it.
 ///
 /// # Errors
-/// When a server cannot be prepared, the table is corrupt, or a prefix selects no request.
-pub fn compare(theirs: &Server, ours: &Server, only: &[String]) -> Result<Vec<Compared>> {
-    let mut sides = [Side::prepare(theirs)?, Side::prepare(ours)?];
+/// When the server cannot be prepared, the recording has other requests than the table, or a prefix selects no request.
+pub fn replay(server: &Server, only: &[String]) -> Result<Vec<Compared>> {
+    let responses = responses(server)?;
+    let recorded = RECORDING.outcomes(responses.iter().map(|(id, _)| id))?;
     let mut all = Vec::new();
-    let mut send = |id: String, request: &mut dyn FnMut(&mut Side) -> Result<Value>| -> Result<()> {
-        if only.is_empty() || only.iter().any(|o| id.starts_with(o.as_str())) {
-            let [theirs, ours] = [request(&mut sides[0])?, request(&mut sides[1])?];
+    for ((id, ours), theirs) in responses.into_iter().zip(recorded) {
+        if only.is_empty() || only.iter().any(|prefix| id.starts_with(prefix)) {
+            let theirs = serde_json::from_str(&theirs).with_context(|| format!("the recording of {id}"))?;
             all.push(Compared { known: differences::of(&id), id, theirs, ours });
         }
-        Ok(())
-    };
+    }
+    super::runner::ensure_selected(only, all.iter().map(|compared| &compared.id))?;
+    Ok(all)
+}
+
+/// Checks the recording against a new Kafka broker, and returns the number of requests.
+///
+/// # Errors
+/// When the broker cannot be prepared, or as [`Recording::check`].
+pub fn check_recording(kafka: &Server) -> Result<usize> {
+    let live: Vec<_> = responses(kafka)?.into_iter().map(|(id, response)| (id, response.to_string())).collect();
+    RECORDING.check(&live)
+}
+
+/// Sends all requests, and returns their ids and responses.
+fn responses(server: &Server) -> Result<Vec<(String, Value)>> {
+    let mut side = Side::prepare(server)?;
+    let mut all = Vec::new();
     for line in TABLE.lines().filter(|line| !line.is_empty()) {
         let entry: Value = serde_json::from_str(line).with_context(|| line.to_owned())?;
         let text = |key: &str| entry[key].as_str().with_context(|| format!("{key} in {line}"));
-        let (id, api) = (text("id")?, text("api")?);
+        let id = text("id")?;
+        let api = text("api")?;
         for version in versions(api, entry["versions"].as_str())? {
-            send(format!("{id}.v{version}"), &mut |side| {
-                if entry["readsChanges"] == true {
-                    side.create(&format!("before-{id}-{version}"), 1, &json!([]))?;
-                }
-                side.send(api, version, &entry["body"])
-            })?;
+            if entry["readsChanges"] == true {
+                side.create(&format!("before-{id}-{version}"), 1, &json!([]))?;
+            }
+            all.push((format!("{id}.v{version}"), side.send(api, version, &entry["body"])?));
         }
     }
     // An unstable version, which neither server advertises.
     let unfinished = wire::request("InitProducerId", 6, 5, Some("x"), &json!({"transactionalId": "x"}))?;
-    send("txn.init.unfinished.v6".to_owned(), &mut |side| side.after(&wire::framed(&unfinished), "InitProducerId"))?;
+    all.push(("txn.init.unfinished.v6".to_owned(), side.after(&wire::framed(&unfinished), "InitProducerId")?));
     for api in MALFORMED {
         for version in versions(api, None)? {
             for (what, bytes) in malformed(api, version)? {
-                send(format!("malformed.{api}.{what}.v{version}"), &mut |side| side.after(&bytes, api))?;
+                all.push((format!("malformed.{api}.{what}.v{version}"), side.after(&bytes, api)?));
             }
         }
     }
-    super::runner::ensure_selected(only, all.iter().map(|compared| &compared.id))?;
     Ok(all)
 }
 
@@ -240,7 +260,7 @@ impl<'a> Side<'a> {
                 self.client.send(api, version, body)?
             }
         };
-        Ok(match self.client.next_event(SILENCE * 4)? {
+        Ok(match self.client.next_event(self.timeout(SILENCE * 4))? {
             Event::Silent => {
                 self.client = self.server.client()?;
                 "silent".into()
@@ -264,6 +284,11 @@ impl<'a> Side<'a> {
         })
     }
 
+    /// Kafka never responds to some requests, so it gets only `silence`. Milena responds to all, but may be slow.
+    fn timeout(&self, silence: Duration) -> Duration {
+        if matches!(self.server.kind(), Kind::Kafka(_)) { silence } else { self.client.timeout }
+    }
+
     /// Records the topic ids and names in a response.
     fn remember(&mut self, body: &Value) {
         for topic in body["topics"].as_array().into_iter().flatten() {
@@ -283,7 +308,7 @@ impl<'a> Side<'a> {
             // It may have acks=0.
             "Produce" => client.reaction()?,
             // One without transactions may block the connection.
-            "AddPartitionsToTxn" => client.next_event(SILENCE * 2)?,
+            "AddPartitionsToTxn" => client.next_event(self.timeout(SILENCE * 2))?,
             _ => client.next_event(client.timeout)?,
         };
         Ok(match event {
