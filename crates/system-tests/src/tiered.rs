@@ -22,11 +22,12 @@ pub struct Args {
 }
 
 /// All parts, the longest first.
-pub const PARTS: [Part; 9] = [
+pub const PARTS: [Part; 10] = [
     Part::new("mixed", Level::Full, mixed::run),
     Part::new("switched-off-cluster", Level::Full, switched_off::cluster),
     Part::new("outage", Level::Quick, outage::run),
-    Part::new("compared", Level::Quick, compared::run),
+    Part::new("compared-recording", Level::Full, compared::check_recording),
+    Part::new("compared", Level::Quick, compared::replay),
     Part::new("handover", Level::Full, handover::run),
     Part::new("switched-off", Level::Quick, switched_off::single_node),
     Part::new("azure", Level::Full, servers::azure),

@@ -1,4 +1,4 @@
-//! The same scenarios on Apache Kafka and on Milena. Both must reach each state, and respond alike in it.
+//! Scenarios recorded from Apache Kafka. Milena must reach each state, and respond alike in it.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use milena_testkit::batch::Stored;
 use milena_testkit::client::RawClient;
+use milena_testkit::recording::{Entry, Recording};
 use milena_testkit::server::{Kind, Options};
 use milena_testkit::wait::poll;
 use milena_testkit::{oracle, ports, ready};
@@ -15,29 +16,39 @@ use super::metric_names;
 use super::stores::{self, await_segments, with_server};
 use super::topic::{EARLIEST, EARLIEST_LOCAL, FIRST_TIMESTAMP, LAST_TIERED, Topic, fetch, records};
 
+const RECORDING: Recording = Recording {
+    path: "crates/system-tests/data/recorded/tiered.txt",
+    command: "cargo xtask tiered --only compared-recording --server kafka",
+};
+/// The id of the last case, which lists the names of the metrics.
+const METRICS: &str = "metrics";
 const GROUP: &str = "workers";
 
 /// One server, and the responses observed on it.
 struct Side<'a> {
     broker: SocketAddr,
     store: &'a Path,
-    observed: Vec<String>,
+    observed: Vec<Entry>,
 }
 
-pub(super) fn run(milena: &Options) -> Result<usize> {
-    let libs = &oracle::ensure_jars()?;
-    let (ours, our_metrics) = observe(milena.clone())?;
-    let (theirs, their_metrics) = observe(Options::new(Kind::Kafka(libs.to_owned())))?;
-    let differing = theirs.iter().zip(&ours).filter(|(theirs, ours)| theirs != ours);
-    let mut differences: Vec<_> = differing.map(|(theirs, ours)| format!("Kafka:  {theirs}\nMilena: {ours}")).collect();
-    let missing = their_metrics.iter().filter(|name| !our_metrics.contains(name));
-    differences.extend(missing.map(|name| format!("Milena lacks {name}")));
-    ensure!(differences.is_empty(), "\n{}", differences.join("\n"));
-    Ok(theirs.len() + their_metrics.len())
+pub(super) fn replay(milena: &Options) -> Result<usize> {
+    let (mut observed, metrics) = observe(milena.clone())?;
+    let ids = observed.iter().map(|(id, _)| id.as_str()).chain([METRICS]);
+    let recorded = RECORDING.outcomes(ids)?.pop().unwrap_or_default();
+    // Milena has further metrics.
+    let shared: Vec<_> = recorded.lines().filter(|name| metrics.iter().any(|ours| ours == name)).collect();
+    observed.push((METRICS.to_owned(), shared.join("\n")));
+    RECORDING.compare(&observed)
+}
+
+pub(super) fn check_recording(_: &Options) -> Result<usize> {
+    let (mut observed, metrics) = observe(Options::new(Kind::Kafka(oracle::ensure_jars()?)))?;
+    observed.push((METRICS.to_owned(), metrics.join("\n")));
+    RECORDING.check(&observed)
 }
 
 /// Returns the responses and the names of the metrics.
-fn observe(options: Options) -> Result<(Vec<String>, Vec<String>)> {
+fn observe(options: Options) -> Result<(Vec<Entry>, Vec<String>)> {
     let store = tempfile::tempdir()?;
     let metrics_port = ports::free();
     let options = stores::directory(metric_names::expose(options, metrics_port), store.path(), 1)?
@@ -186,7 +197,8 @@ impl Side<'_> {
 
     fn list_offsets_for(&mut self, topic: &Topic, state: &str, timestamps: &[i64]) -> Result<()> {
         for timestamp in timestamps {
-            self.observed.push(format!("{state}, ListOffsets {timestamp}: {}", topic.list_offset(*timestamp)?));
+            let response = topic.list_offset(*timestamp)?;
+            self.observed.push((format!("{state}, ListOffsets {timestamp}"), response.to_string()));
         }
         Ok(())
     }
@@ -201,7 +213,7 @@ impl Side<'_> {
                 // The writers of the metadata topic also take producer ids.
                 aborted.iter_mut().for_each(|abort| *abort = abort["firstOffset"].take());
             }
-            self.observed.push(format!("{}, Fetch {offset}: {response}", topic.name));
+            self.observed.push((format!("{}, Fetch {offset}", topic.name), response.to_string()));
         }
         Ok(())
     }

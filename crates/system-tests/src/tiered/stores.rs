@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use milena_testkit::objects::{BUCKET, REGION, S3_KEY, S3_SECRET};
 use milena_testkit::oracle;
-use milena_testkit::server::{Options, Server};
+use milena_testkit::server::{Kind, Options, Server};
 use milena_testkit::wait::poll;
 
 use crate::storage::listed;
@@ -23,8 +23,13 @@ pub(super) const SHORT_INTERVALS: [(&str, &str); 3] = [
 
 /// Kafka's `LocalTieredStorage` in `dir`, for a cluster of this many brokers.
 pub fn directory(options: Options, dir: &Path, brokers: usize) -> Result<Options> {
+    let jars = match options.kind() {
+        Kind::Kafka(_) => oracle::ensure_tiered_jars()?,
+        // Milena accepts the setting, but loads no jar.
+        Kind::Milena(_) => PathBuf::from("/opt/tiered-storage"),
+    };
     Ok(plugin(options, "org.apache.kafka.server.log.remote.storage.LocalTieredStorage", brokers)
-        .set("remote.log.storage.manager.class.path", &format!("{}/*", oracle::ensure_tiered_jars()?.display()))
+        .set("remote.log.storage.manager.class.path", &format!("{}/*", jars.display()))
         .set("rsm.config.dir", &dir.display().to_string()))
 }
 
