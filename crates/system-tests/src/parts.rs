@@ -12,7 +12,7 @@ use crate::storage::{
     binary, compacted, corrupt_files, corrupt_metadata, dump, failed_disk, handover, kafka_reads, killed, many, order,
     resumed,
 };
-use crate::tools::{self, aliases};
+use crate::tools::{self, aliases, recorded};
 
 /// Options of `cargo xtask files`.
 #[derive(clap::Args)]
@@ -42,22 +42,24 @@ impl Part {
 const CONCURRENT_PARTS: usize = 2;
 
 /// All parts, the longest first.
-pub const PARTS: [Part; 18] = [
+pub const PARTS: [Part; 20] = [
     Part::new("consumer-tools", Level::Full, aliases::compare_consumer_tools),
     Part::new("handover", Level::Full, |options| handover::run(binary(options)?)),
     Part::new("aliases-kafka", Level::Full, aliases::compare_on_kafka),
     Part::new("corrupt-files", Level::Full, corrupt_files::compare),
-    Part::new("aliases", Level::Quick, aliases::compare),
+    Part::new("aliases-recording", Level::Full, |options| recorded::ALIASES.check_recording(options)),
     Part::new("dump", Level::Full, |options| dump::compare(binary(options)?)),
     Part::new("tools", Level::Full, tools::compare),
     Part::new("running-tools", Level::Full, tools::running::compare),
     Part::new("compacted", Level::Full, compacted::compare),
     Part::new("group-tools-kafka", Level::Full, aliases::compare_group_tools_on_kafka),
-    Part::new("group-tools", Level::Quick, aliases::compare_group_tools),
+    Part::new("group-tools-recording", Level::Full, |options| recorded::GROUP_TOOLS.check_recording(options)),
+    Part::new("aliases", Level::Quick, |options| recorded::ALIASES.replay(options)),
     Part::new("many", Level::Full, many::starts),
     Part::new("kafka-reads", Level::Quick, kafka_reads),
     Part::new("resumed", Level::Full, resumed::run),
     Part::new("killed", Level::Quick, killed::run),
+    Part::new("group-tools", Level::Quick, recorded::group_tools),
     Part::new("corrupt-metadata", Level::Quick, corrupt_metadata::starts),
     Part::new("failed-disk", Level::Quick, failed_disk::run),
     Part::new("order", Level::Quick, order::check),

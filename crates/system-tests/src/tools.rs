@@ -4,12 +4,13 @@ pub(crate) mod aliases;
 mod groups;
 mod hanging;
 pub(crate) mod java;
+pub(crate) mod recorded;
 pub(crate) mod running;
 
-use std::fs;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::LazyLock;
+use std::{fmt, fs};
 
 use anyhow::{Result, bail};
 use milena_testkit::oracle;
@@ -74,7 +75,7 @@ pub(crate) fn compare(options: &Options) -> Result<usize> {
             theirs = run.run_on(&mut tools, &kafka, dir.path())?;
         }
         if !run.alike(&theirs, &ours) {
-            differing.push(format!("{} {}\n{}", run.tool, run.args, difference(&theirs, &ours)));
+            differing.push(format!("{run}\n{}", difference(&theirs, &ours)));
         }
     }
     if differing.is_empty() { Ok(runs.len()) } else { bail!("{}", differing.join("\n")) }
@@ -84,7 +85,7 @@ pub(crate) fn compare(options: &Options) -> Result<usize> {
 struct Run {
     flag: Option<char>,
     tool: &'static str,
-    args: &'static str,
+    args: String,
     input: Option<&'static str>,
 }
 
@@ -97,7 +98,7 @@ impl Run {
         let (text, input) =
             text.split_once('<').map_or((text, None), |(text, input)| (text.trim(), Some(input.trim())));
         let (tool, args) = text.split_once(' ').unwrap_or((text, ""));
-        (!tool.is_empty()).then_some(Run { flag, tool, args, input })
+        (!tool.is_empty()).then_some(Run { flag, tool, args: args.to_owned(), input })
     }
 
     /// Whether the run is read-only.
@@ -106,18 +107,21 @@ impl Run {
             || ["--describe", "--list", "describe"].iter().any(|word| self.args.contains(word))
     }
 
-    /// Returns both outcomes. A single-partition consumer commits nothing and ends on a timeout, so it is retried while
-    /// the two are not `alike` and one output is a prefix of the other.
+    /// Whether the run is a single-partition consumer, which commits nothing and ends on a timeout.
+    fn is_timed(&self) -> bool {
+        self.args.contains("--timeout-ms") && self.args.contains("--partition")
+    }
+
+    /// Returns both outcomes. A timed run is retried while they are not `alike` and one is a prefix of the other.
     fn in_time(
         &self,
         mut both: impl FnMut() -> Result<(ToolOutput, ToolOutput)>,
         alike: impl Fn(&ToolOutput, &ToolOutput) -> bool,
     ) -> Result<(ToolOutput, ToolOutput)> {
-        let is_timed = self.args.contains("--timeout-ms") && self.args.contains("--partition");
         for _ in 0..MAX_RETRIES {
             let (one, other) = both()?;
             let may_be_late = one.out.starts_with(&other.out) || other.out.starts_with(&one.out);
-            if !(is_timed && may_be_late) || alike(&one, &other) {
+            if !(self.is_timed() && may_be_late) || alike(&one, &other) {
                 return Ok((one, other));
             }
         }
@@ -148,12 +152,13 @@ impl Run {
     fn run_on(&self, tools: &mut Tools, server: &Server, dir: &Path) -> Result<ToolOutput> {
         let input = self.input.map_or(String::new(), |name| dir.join(name).display().to_string());
         let run_output = tools.run(self.tool, &input, &self.arguments(server, dir))?;
-        Ok(self.without_difference(run_output, server))
+        Ok(self.without_difference(run_output, server, dir))
     }
 
     /// Removes server-specific values from the output.
-    fn without_difference(&self, mut run_output: ToolOutput, server: &Server) -> ToolOutput {
+    fn without_difference(&self, mut run_output: ToolOutput, server: &Server, dir: &Path) -> ToolOutput {
         for text in [&mut run_output.out, &mut run_output.err] {
+            *text = text.replace(&dir.display().to_string(), "{dir}");
             *text = plain(text, server.dir(), server.addr().port(), self.flag == Some('~'));
         }
         run_output
@@ -165,6 +170,14 @@ impl Run {
             Some('+') => served_ones(&theirs.out, &ours.out) == served_ones(&ours.out, &ours.out),
             _ => theirs == ours,
         }
+    }
+}
+
+impl fmt::Display for Run {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let flag = self.flag.unwrap_or(' ');
+        let input = self.input.map(|name| format!("< {name}")).unwrap_or_default();
+        f.write_str(format!("{flag} {} {} {input}", self.tool, self.args).trim())
     }
 }
 
@@ -211,6 +224,7 @@ fn plain(text: &str, dir: &Path, port: u16, numberless: bool) -> String {
 
 fn plain_word(word: &str, numberless: bool) -> String {
     let is_number = |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_digit() || c == '.');
+    let is_date = |text: &str| text.split('-').map(str::len).eq([4, 2, 2]) && text.split('-').all(is_number);
     let is_id = |text: &str| {
         text.len() == 22 && !text.contains('.') && text.chars().any(|c| c.is_ascii_digit() || c.is_ascii_uppercase())
     };
@@ -223,6 +237,7 @@ fn plain_word(word: &str, numberless: bool) -> String {
         .map(|part| match part {
             part if is_id(part) => "ID".to_owned(),
             part if is_number(part) && part.len() == 13 => "TIME".to_owned(),
+            part if is_date(part) && numberless => "DATE".to_owned(),
             // A rate over zero elapsed time prints as `Infinity`.
             part if (is_number(part) || part == "Infinity") && numberless => "N".to_owned(),
             part => part.to_owned(),

@@ -6,31 +6,31 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use milena_testkit::oracle;
 use milena_testkit::server::{Kind, Options, Server};
+use tempfile::TempDir;
 
 use super::java::{ToolOutput, Tools, run_output};
 use super::{Run, difference, groups, hanging};
 use crate::storage::binary;
 
-/// The runs, in the format that `tools.rs` describes. After a `?` only the exit code is compared. A tool that Milena
-/// lacks runs as the same Java program on both sides, which checks that the earlier runs had the same effects.
-const RUNS: &str = include_str!("../../data/aliases.txt");
+/// The runs, in the format that `tools.rs` describes. After a `?` only the exit code is compared.
+pub(super) const RUNS: &str = include_str!("../../data/aliases.txt");
 
 /// Runs against two Kafkas. They follow those of [`RUNS`] that are not marked as only for Milena's server (`=`).
 /// `{controller}` is the controller's address.
 const RUNS_OF_KAFKA: &str = include_str!("../../data/aliases_kafka.txt");
 
 /// Runs on the fixtures of [`groups`].
-const GROUP_RUNS: &str = include_str!("../../data/group_tools.txt");
+pub(super) const GROUP_RUNS: &str = include_str!("../../data/group_tools.txt");
 const CONSUMER_RUNS: &str = include_str!("../../data/consumer_tools.txt");
 
 /// Number of retries while Kafka's broker catches up with a change.
 const MAX_RETRIES: u32 = 50;
 
 /// The tools in Milena's binary, by Kafka's class name.
-pub(super) const ALIASES: &[(&str, &str)] = &[
+const ALIASES: &[(&str, &str)] = &[
     ("AclCommand", "kafka-acls"),
     ("BrokerApiVersionsCommand", "kafka-broker-api-versions"),
     ("ClientMetricsCommand", "kafka-client-metrics"),
@@ -63,30 +63,18 @@ pub(super) const ALIASES: &[(&str, &str)] = &[
     ("streams.StreamsGroupCommand", "kafka-streams-groups"),
 ];
 
-/// Runs all tools against two Milenas. Returns the number of comparisons.
-pub(crate) fn compare(options: &Options) -> Result<usize> {
-    let libs = &oracle::ensure_jars()?;
-    compare_on(options, binary(options)?, libs, hanging::leave, RUNS.lines())
-}
-
-/// The same against two Kafkas.
+/// Runs all tools against two Kafkas. Returns the number of comparisons.
 pub(crate) fn compare_on_kafka(options: &Options) -> Result<usize> {
     let libs = &oracle::ensure_jars()?;
     let runs = RUNS.lines().filter(|line| !line.starts_with('=')).chain(RUNS_OF_KAFKA.lines());
     compare_on(&Options::new(Kind::Kafka(libs.to_owned())), binary(options)?, libs, hanging::leave, runs)
 }
 
-/// Runs the tools for share groups, Streams groups and client metrics against two Milenas.
-pub(crate) fn compare_group_tools(options: &Options) -> Result<usize> {
-    let libs = &oracle::ensure_jars()?;
-    groups::check_resets_keep_data(options, binary(options)?)?;
-    compare_group_tools_on(options.clone(), binary(options)?, libs)
-}
-
-/// The same against two Kafkas.
+/// Runs the tools for share groups, Streams groups and client metrics against two Kafkas.
 pub(crate) fn compare_group_tools_on_kafka(options: &Options) -> Result<usize> {
     let libs = &oracle::ensure_jars()?;
-    compare_group_tools_on(Options::new(Kind::Kafka(libs.to_owned())), binary(options)?, libs)
+    let kafka = groups::configure(Options::new(Kind::Kafka(libs.to_owned())));
+    compare_on(&kafka, binary(options)?, libs, groups::prepare, GROUP_RUNS.lines())
 }
 
 /// Runs the tools of [`CONSUMER_RUNS`] against two Milenas, and then against two Kafkas.
@@ -99,10 +87,6 @@ pub(crate) fn compare_consumer_tools(options: &Options) -> Result<usize> {
         .sum()
 }
 
-fn compare_group_tools_on(options: Options, binary: &Path, libs: &Path) -> Result<usize> {
-    compare_on(&groups::configure(options), binary, libs, groups::prepare, GROUP_RUNS.lines())
-}
-
 fn compare_on(
     options: &Options,
     binary: &Path,
@@ -110,6 +94,52 @@ fn compare_on(
     prepare: fn(&Server) -> Result<()>,
     runs: impl Iterator<Item = &'static str>,
 ) -> Result<usize> {
+    let dir = input_files()?;
+    let mut tools = Tools::start(libs)?;
+    let one = options.clone().start()?;
+    let other = options.clone().start()?;
+    [&one, &other].into_iter().try_for_each(prepare)?;
+    let runs = parse(runs);
+    let mut differing = Vec::new();
+    for run in &runs {
+        let mut run_on =
+            || Ok((run.run_on(&mut tools, &one, dir.path())?, run_alias(run, binary, &other, dir.path())?));
+        let (mut theirs, mut ours) = run.in_time(&mut run_on, |theirs, ours| alike(run.flag, theirs, ours))?;
+        // Kafka's broker applies changes with a short delay.
+        let retries = if matches!(options.kind(), Kind::Kafka(_)) && run.is_read_only() { MAX_RETRIES } else { 0 };
+        for _ in 0..retries {
+            if alike(run.flag, &theirs, &ours) {
+                break;
+            }
+            std::thread::sleep(Duration::from_millis(100));
+            (theirs, ours) = run_on()?;
+        }
+        if !alike(run.flag, &theirs, &ours) {
+            differing.push(format!("{run}\n{}", difference(&theirs, &ours)));
+        }
+    }
+    if differing.is_empty() { Ok(runs.len()) } else { bail!("{}", differing.join("\n")) }
+}
+
+pub(super) fn parse(lines: impl Iterator<Item = &'static str>) -> Vec<Run> {
+    lines.filter_map(|line| Run::parse(line.trim_start_matches('='))).collect()
+}
+
+/// Runs Milena's tool against a server and normalises the output.
+pub(super) fn run_alias(run: &Run, binary: &Path, server: &Server, dir: &Path) -> Result<ToolOutput> {
+    let mut command = Command::new(binary);
+    command.arg(alias(run.tool)?).args(run.arguments(server, dir)).stdin(run.input(dir)?);
+    Ok(run.without_difference(run_output(&mut command)?, server, dir))
+}
+
+/// Milena's command for one of Kafka's classes.
+pub(super) fn alias(class: &str) -> Result<&'static str> {
+    let found = ALIASES.iter().find(|(known, _)| *known == class);
+    found.map(|(_, name)| *name).with_context(|| format!("Milena lacks {class}"))
+}
+
+/// Creates the directory `{dir}`.
+pub(super) fn input_files() -> Result<TempDir> {
     let dir = tempfile::Builder::new().prefix("milena-aliases-").tempdir()?;
     let files = [
         ("lines", "one\ntwo\nthree\n"),
@@ -140,41 +170,16 @@ fn compare_on(
     for (name, text) in files {
         fs::write(dir.path().join(name), text)?;
     }
-    let mut tools = Tools::start(libs)?;
-    let (one, other) = (options.clone().start()?, options.clone().start()?);
-    [&one, &other].into_iter().try_for_each(prepare)?;
-    let (mut compared, mut differing) = (0, Vec::new());
-    for run in runs.filter_map(|line| Run::parse(line.trim_start_matches('='))) {
-        let alias = ALIASES.iter().find(|(class, _)| *class == run.tool);
-        let name = alias.map_or(run.tool, |(_, name)| name);
-        let mut run_on = || -> Result<(ToolOutput, ToolOutput)> {
-            let theirs = run.run_on(&mut tools, &one, dir.path())?;
-            let Some((_, name)) = alias else { return Ok((theirs, run.run_on(&mut tools, &other, dir.path())?)) };
-            let mut command = Command::new(binary);
-            command.arg(name).args(run.arguments(&other, dir.path())).stdin(run.input(dir.path())?);
-            Ok((theirs, run.without_difference(run_output(&mut command)?, &other)))
-        };
-        let (mut theirs, mut ours) = run.in_time(&mut run_on, |theirs, ours| alike(run.flag, theirs, ours))?;
-        // Kafka's broker applies changes with a short delay.
-        let retries = if matches!(options.kind(), Kind::Kafka(_)) && run.is_read_only() { MAX_RETRIES } else { 0 };
-        for _ in 0..retries {
-            if alike(run.flag, &theirs, &ours) {
-                break;
-            }
-            std::thread::sleep(Duration::from_millis(100));
-            (theirs, ours) = run_on()?;
-        }
-        compared += 1;
-        if !alike(run.flag, &theirs, &ours) {
-            differing.push(format!("{name} {}\n{}", run.args, difference(&theirs, &ours)));
-        }
-    }
-    if differing.is_empty() { Ok(compared) } else { bail!("{}", differing.join("\n")) }
+    Ok(dir)
 }
 
-/// Whether the output lines, in any order, and the exit code match. Only the first line of standard error is compared,
-/// because usage text and stack traces follow it.
 pub(super) fn alike(flag: Option<char>, theirs: &ToolOutput, ours: &ToolOutput) -> bool {
+    outcome(flag, theirs) == outcome(flag, ours)
+}
+
+/// The compared part of an output: the exit code, the sorted lines after `>`, and the first line of standard error after
+/// `!`. Usage text and stack traces follow that line.
+pub(super) fn outcome(flag: Option<char>, output: &ToolOutput) -> String {
     let sorted = |text: &str| {
         // Two tools catch the error by which the tool runner ends them.
         let text = text.replace("\nError: Executing streams group command failed due to null\n", "");
@@ -196,7 +201,10 @@ pub(super) fn alike(flag: Option<char>, theirs: &ToolOutput, ours: &ToolOutput) 
     };
     // Ignore output of the tool runner itself, and error log lines, which the runner suppresses for Kafka's tools.
     let is_message = |line: &&str| !["", "null", "Tools$Ended"].contains(line) && !line.starts_with("ERROR ");
-    let first = |text: &str| text.lines().find(is_message).map(str::to_owned);
-    let same_lines = sorted(&theirs.out) == sorted(&ours.out) && first(&theirs.err) == first(&ours.err);
-    theirs.code == ours.code && (flag == Some('?') || same_lines)
+    let mut text = format!("exit {}", output.code);
+    if flag != Some('?') {
+        text.extend(sorted(&output.out).iter().map(|line| format!("\n>{line}")));
+        text.extend(output.err.lines().find(is_message).map(|line| format!("\n!{line}")));
+    }
+    text
 }

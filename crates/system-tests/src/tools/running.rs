@@ -16,7 +16,7 @@ use regex_lite::Regex;
 use rustix::process::Signal;
 use tempfile::NamedTempFile;
 
-use super::aliases::{ALIASES, alike};
+use super::aliases::{alias, alike};
 use super::java::{ToolOutput, java};
 use super::{difference, groups};
 use crate::storage::binary;
@@ -97,7 +97,7 @@ struct BothTools<'t> {
 impl BothTools<'_> {
     /// Runs both tools until they print `last`. `{side}` in the arguments differs between them.
     fn compare(&self, class: &str, arguments: &str, last: &str, code: i32) -> Result<()> {
-        let (_, name) = ALIASES.iter().find(|(known, _)| *known == class).context("an unknown tool")?;
+        let name = alias(class)?;
         let run = |command: &mut Command, side: &str, signal: Option<Signal>| {
             let command = command.args(arguments.replace("{side}", side).split(' '));
             run_until(command, last, signal).with_context(|| format!("{side}: {name} {arguments}"))
