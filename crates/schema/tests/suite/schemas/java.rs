@@ -3,9 +3,40 @@
 use std::process::Command;
 
 use milena_schema::{Direction, Format, ParsedSchema, Policy};
+use milena_testkit::recording::Recording;
 use milena_testkit::{cache, oracle, rounds};
+use twox_hash::XxHash32;
 
 use super::{avro, generate, quoted, rows};
+
+/// A case's id is the digest of its pair.
+const RECORDING: Recording = Recording {
+    path: "crates/schema/tests/data/avro_verdicts.txt",
+    command: "cargo test -p milena-schema --test suite -- --ignored apache_avro_has_the_same",
+};
+const RECORDED_SEEDS: u64 = 5000;
+
+/// The pairs of the tables, followed by generated ones.
+fn pairs(seeds: u64) -> Vec<[String; 2]> {
+    let changes = rows(avro::CHANGES).map(|[old, new, _, _]| [old, new]);
+    let tables = changes.chain(rows(avro::TEXTS)).chain(rows(avro::INVALID).map(|[text, _]| [text; 2]));
+    let tables = tables.map(|pair| pair.map(|text| quoted(&avro::expand(text))));
+    tables.chain((0..seeds).map(|seed| generate::pair(Format::Avro, seed))).collect()
+}
+
+fn digest(text: &str) -> String {
+    format!("{:08x}", XxHash32::oneshot(0, text.as_bytes()))
+}
+
+fn id(pair: &[String; 2]) -> String {
+    digest(&pair.join("\n"))
+}
+
+/// An outcome with digests in place of the schemas' texts.
+fn abridged(outcome: &str) -> String {
+    let cell = |cell: &str| if ["invalid", "true", "false"].contains(&cell) { cell.to_owned() } else { digest(cell) };
+    outcome.split('\t').map(cell).collect::<Vec<_>>().join("\t")
+}
 
 /// The line that `AvroVerdicts.java` prints for a pair.
 fn outcome(pair: &[String; 2]) -> String {
@@ -19,7 +50,7 @@ fn outcome(pair: &[String; 2]) -> String {
     cells.join("\t")
 }
 
-fn java_outcomes(pairs: &[[String; 2]]) -> String {
+fn java_outcomes(pairs: &[[String; 2]]) -> Vec<String> {
     let dir = tempfile::tempdir().unwrap();
     let classes = format!("{}/*:.", oracle::ensure_avro_jars().unwrap().display());
     let run = |program: &str, args: &[&str]| {
@@ -30,30 +61,43 @@ fn java_outcomes(pairs: &[[String; 2]]) -> String {
     let source = cache::repository().join("compat/avro/AvroVerdicts.java");
     std::fs::write(dir.path().join("pairs"), pairs.as_flattened().join("\n")).unwrap();
     run("javac", &["-J-XX:TieredStopAtLevel=1", "-Xlint:all", "-Werror", "-d", ".", source.to_str().unwrap()]);
-    run("java", &["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "AvroVerdicts", "pairs"])
+    let printed = run("java", &["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "AvroVerdicts", "pairs"]);
+    printed.lines().map(str::to_owned).collect()
 }
 
-#[test]
-#[ignore = "needs Java and Maven"]
-fn apache_avro_has_the_same_texts_and_verdicts() {
-    let mut pairs: Vec<_> = (0..5000 * rounds()).map(|seed| generate::pair(Format::Avro, seed)).collect();
-    let changes = rows(avro::CHANGES).map(|[old, new, _, _]| [old, new]);
-    let tables = changes.chain(rows(avro::TEXTS)).chain(rows(avro::INVALID).map(|[text, _]| [text; 2]));
-    pairs.extend(tables.map(|pair| pair.map(|text| quoted(&avro::expand(text)))));
-    let java = java_outcomes(&pairs);
-    assert_eq!(java.lines().count(), pairs.len());
+/// `form` converts an outcome to the form of those in `java`.
+fn assert_same_outcomes(pairs: &[[String; 2]], java: &[String], form: fn(&str) -> String) {
+    assert_eq!(java.len(), pairs.len());
     let mut differences = Vec::new();
-    for (pair, expected) in pairs.iter().zip(java.lines()) {
-        let actual = outcome(pair);
-        differences
-            .extend((actual != expected).then(|| format!("{}\nJava:   {expected}\nMilena: {actual}", pair.join("\n"))));
+    for (pair, expected) in pairs.iter().zip(java) {
+        let actual = form(&outcome(pair));
+        if actual != *expected {
+            differences.push(format!("{}\nJava:   {expected}\nMilena: {actual}", pair.join("\n")));
+        }
     }
     differences.sort_by_key(String::len);
     let count = differences.len();
     assert!(count == 0, "{count} differences:\n{}", differences[..count.min(5)].join("\n\n"));
     for ending in ["true\ttrue", "true\tfalse", "false\ttrue", "false\tfalse", "invalid"] {
-        let count = java.lines().filter(|line| line.ends_with(ending)).count();
+        let count = java.iter().filter(|line| line.ends_with(ending)).count();
         println!("{ending}: {count}");
         assert!(count > pairs.len() / 50);
     }
+}
+
+#[test]
+fn avro_texts_and_verdicts_are_the_recorded_ones() {
+    let pairs = pairs(RECORDED_SEEDS);
+    assert_same_outcomes(&pairs, &RECORDING.outcomes(pairs.iter().map(id)).unwrap(), abridged);
+}
+
+/// Checks the recording. Also compares the whole texts, and the pairs of further rounds.
+#[test]
+#[ignore = "needs Java and Maven"]
+fn apache_avro_has_the_same_texts_and_verdicts() {
+    let all = pairs(RECORDED_SEEDS * rounds());
+    let java = java_outcomes(&all);
+    let live: Vec<_> = pairs(RECORDED_SEEDS).iter().zip(&java).map(|(pair, line)| (id(pair), abridged(line))).collect();
+    RECORDING.check(&live).unwrap();
+    assert_same_outcomes(&all, &java, str::to_owned);
 }
