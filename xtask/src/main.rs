@@ -57,7 +57,7 @@ enum Command {
     Oracle(oracle::Args),
     /// Runs new cases against a server and prints them in the format of the recorded cases
     Record(differential::RecordArgs),
-    /// Sends Apache Kafka and a server the same requests in every version and compares the responses
+    /// Sends a server requests in every version and compares its responses with Apache Kafka's recorded ones
     Requests(differential::RequestArgs),
     /// Tests TLS, SASL, ACLs and quotas: recorded cases, real clients, or a cluster with Apache Kafka
     Security {

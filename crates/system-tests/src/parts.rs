@@ -1,10 +1,9 @@
 //! `cargo xtask files`: the tests of the storage and of Kafka's tools, in parts that run concurrently.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
-use std::{iter, thread};
 
 use anyhow::{Context, Result, ensure};
+use milena_testkit::parallel;
 use milena_testkit::server::Options;
 
 use crate::Level;
@@ -29,7 +28,7 @@ pub struct Part {
     /// The lowest level of `cargo xtask test` that includes the part.
     pub level: Level,
     /// Takes the server under test. Returns the number of checks.
-    run: fn(&Options) -> Result<usize>,
+    pub run: fn(&Options) -> Result<usize>,
 }
 
 impl Part {
@@ -37,9 +36,6 @@ impl Part {
         Self { name, level, run }
     }
 }
-
-/// Number of parts that run at the same time.
-const CONCURRENT_PARTS: usize = 2;
 
 /// All parts, the longest first.
 pub const PARTS: [Part; 20] = [
@@ -65,32 +61,16 @@ pub const PARTS: [Part; 20] = [
     Part::new("order", Level::Quick, order::check),
 ];
 
-/// Runs the named parts, or else all, and prints the number of checks.
+/// Runs the named parts, or else all. A part that fails does not keep the others from running.
 pub fn run(all: &[Part], only: &[String], options: &Options) -> Result<()> {
     let is_selected = |part: &&Part| only.is_empty() || only.iter().any(|name| name == part.name);
-    let parts: Vec<_> = all.iter().filter(is_selected).collect();
-    let checked = check(options, &parts)?;
-    println!("{checked} checks passed");
-    Ok(())
-}
-
-/// Runs the parts and returns the number of checks. A part that fails does not keep the others from running.
-pub fn check(options: &Options, parts: &[&Part]) -> Result<usize> {
-    ensure!(!parts.is_empty(), "no part is selected");
-    let next = AtomicUsize::new(0);
-    let run_part = |part: &&Part| -> Result<usize> {
+    let results = parallel::map(parallel::cores(), all.iter().filter(is_selected), |part| {
         let started = Instant::now();
         let count = (part.run)(options).context(part.name)?;
         ensure!(count > 0, "{}: nothing was checked", part.name);
-        println!("          {}: {count} checks, {:.1} s", part.name, started.elapsed().as_secs_f64());
-        Ok(count)
-    };
-    let worker = || Vec::from_iter(iter::from_fn(|| parts.get(next.fetch_add(1, Ordering::Relaxed))).map(run_part));
-    let results: Vec<Result<usize>> = thread::scope(|scope| {
-        let workers = [(); CONCURRENT_PARTS].map(|()| scope.spawn(worker));
-        workers.into_iter().flat_map(|worker| worker.join().expect("a part's thread panicked")).collect()
+        println!("{}: {count} checks, {:.1} s", part.name, started.elapsed().as_secs_f64());
+        Ok(())
     });
-    let errors: Vec<_> = results.iter().filter_map(|result| Some(format!("{:#}", result.as_ref().err()?))).collect();
-    ensure!(errors.is_empty(), "{}", errors.join("\n"));
-    Ok(results.into_iter().flatten().sum())
+    println!("{} parts passed", crate::count_passed(results)?);
+    Ok(())
 }

@@ -5,7 +5,6 @@ use std::time::Instant;
 use anyhow::Result;
 use milena_system_tests::cluster::Summary;
 use milena_system_tests::compat;
-use milena_system_tests::parts::{self, Part};
 use milena_testkit::differential::{cases, requests, runner};
 use milena_testkit::server::{Kind, Options, Server};
 use milena_testkit::{hostile, oracle};
@@ -39,7 +38,7 @@ fn keep_if_failed(server: &mut Server, mut outcome: Outcome) -> Outcome {
     outcome
 }
 
-/// The table of requests against both servers.
+/// The table of requests against Kafka's recorded responses.
 pub(super) fn requests(settings: &Settings) -> Result<Outcome> {
     let compared = requests::replay(&settings.milena().start()?, &[])?;
     let failures = compared.iter().filter(|c| c.is_bad()).map(ToString::to_string).collect::<Vec<_>>();
@@ -79,8 +78,4 @@ impl From<Summary> for Outcome {
     fn from(Summary { passed, repeats, failures }: Summary) -> Self {
         Self { passed, repeats, failures, ..Self::default() }
     }
-}
-
-pub(super) fn part(settings: &Settings, part: &Part) -> Result<Outcome> {
-    parts::check(&settings.milena(), &[part]).map(Outcome::passed)
 }

@@ -3,6 +3,7 @@
 use anyhow::Result;
 use milena_system_tests::parts::Part;
 use milena_system_tests::{cluster, helm, kerberos, kubernetes, monitoring, parts, tiered};
+use milena_testkit::differential::requests::check_recording;
 
 use super::Level::{Full, Nightly};
 use super::changes::{EVERYTHING, git_files, is_within};
@@ -61,7 +62,9 @@ fn debug_builds() -> [Job; 5] {
 fn black_box(workspace: &Workspace) -> Vec<Job> {
     let of = |crates: &str| workspace.sources(crates);
     let part = |step: &str, part: &'static Part| {
-        Job::new(format!("{step}/{}", part.name), |it| servers::part(it, part)).from(part.level).reads(["compat"])
+        Job::new(format!("{step}/{}", part.name), |it| (part.run)(&it.milena()).map(Outcome::passed))
+            .from(part.level)
+            .reads(["compat"])
     };
     let mut jobs = vec![
         Job::new("compat", servers::compat).reads(of(APIS)).reads(of("registry schema")).reads(["compat"]),
@@ -109,7 +112,9 @@ fn black_box(workspace: &Workspace) -> Vec<Job> {
 fn recordings() -> Vec<Job> {
     let cases = (1..=servers::CASE_SHARDS)
         .map(|shard| Job::new(format!("oracle/{shard}"), move |_| servers::cases(servers::kafka()?, shard)));
-    cases.map(|job| job.from(Full).reads(["compat/oracle"])).collect()
+    let requests =
+        Job::new("requests/recording", |_| check_recording(&servers::kafka()?.start()?).map(Outcome::passed));
+    cases.chain([requests]).map(|job| job.from(Full).reads(["compat/oracle"])).collect()
 }
 
 /// The builds in other profiles, and their tests.
