@@ -21,12 +21,12 @@ pub(super) const BUILD: &str = "build";
 
 /// The crates that the black-box jobs exercise. Any crate can break any of these jobs, so this is a choice of the likely
 /// ones for `--changed`, and the default run stays the gate.
-const APIS: &str = "api broker config controller coordinator metadata protocol records";
-const REPLICATION: &str = "broker controller isr node quorum raft replica rpc runtime";
+const APIS: &str = "api broker config controller coordinator metadata peers protocol records telemetry";
+const REPLICATION: &str = "broker controller isr node peers quorum raft replica rpc runtime";
 const STORAGE: &str = "format io log quorum records replica types";
-const TOOLS: &str = "cli client kafka-tools milena operations";
-const SECURITY: &str = "acl api audit net rpc security";
-const TIERS: &str = "objects remote";
+const TOOLS: &str = "cli cli-admin client kafka-admin-tools kafka-tools milena operations storage-tools";
+const SECURITY: &str = "acl api audit http-client net pattern rpc security";
+const TIERS: &str = "http-client objects peers remote";
 
 /// All jobs. The black-box ones wait for the debug binary if they test it.
 pub(super) fn all(workspace: &Workspace, tests_debug_binary: bool) -> Vec<Job> {

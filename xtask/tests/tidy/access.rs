@@ -2,7 +2,17 @@
 
 use crate::sources;
 
-const HANDLER_CRATES: [&str; 5] = ["api/src/", "broker/src/", "controller/src/", "coordinator/src/", "node/src/"];
+const HANDLER_CRATES: [&str; 9] = [
+    "api/src/",
+    "broker/src/",
+    "controller/src/",
+    "coordinator/src/",
+    "node/src/",
+    "peers/src/",
+    "registry/src/",
+    "remote/src/",
+    "telemetry/src/",
+];
 
 /// Each expression, and the path prefixes under `crates/` that may use it outside tests.
 const EXEMPTIONS: &[(&str, &[&str])] = &[
@@ -23,7 +33,6 @@ const EXEMPTIONS: &[(&str, &[&str])] = &[
             "broker/src/handlers/services.rs",
             "broker/src/isr_changes.rs",
             "broker/src/share/sessions.rs",
-            "broker/src/telemetry.rs",
             "node/src/controller_apis/guarded.rs",
         ],
     ),

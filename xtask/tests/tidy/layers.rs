@@ -65,7 +65,7 @@ fn broker_and_replica_do_not_depend_on_the_controller_side() {
 #[test]
 fn the_client_commands_do_not_depend_on_the_server() {
     let server = ["node", "broker", "replica", "controller", "coordinator", "isr", "raft", "log", "io"];
-    assert_independent(&["cli", "kafka-tools"], &server);
+    assert_independent(&["cli", "cli-admin", "kafka-tools", "kafka-admin-tools"], &server);
 }
 
 /// The lines of `cargo tree`: each package with its version and features.
