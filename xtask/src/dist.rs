@@ -11,7 +11,8 @@ use milena_testkit::system;
 use crate::cargo::{cargo_at, host, target_dir};
 
 /// The files and directories of the repository that go into the archive, beside the binary.
-pub(crate) const CONTENTS: [&str; 6] = ["LICENSE", "README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "deploy", "docs"];
+pub(crate) const CONTENTS: [&str; 7] =
+    ["LICENSE", "README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "deploy", "docs"];
 
 /// A release archive.
 pub(crate) struct Archive {

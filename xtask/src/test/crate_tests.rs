@@ -26,7 +26,7 @@ const OTHER_INPUTS: [(&str, &[&str]); 5] = [
     ("xtask/xtask", &["crates"]),
 ];
 
-const DOCS: [&str; 4] = ["docs", "README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"];
+const DOCS: [&str; 5] = ["docs", "README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"];
 /// The tests that read the docs. They also run with their binaries.
 const DOCS_TESTS: [&str; 9] = [
     "a_state_file_is_applied_exported_and_pruned",

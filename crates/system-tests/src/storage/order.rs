@@ -1,5 +1,5 @@
 //! Checks with `strace` the order of writes, fsyncs and renames during segment rolls, record deletion, checkpoints and
-//! shutdown. The ordering rules in `docs/storage.md` must hold within each thread, independently of the others.
+//! shutdown. The ordering rules in `docs/internals/storage.md` must hold within each thread, independently of the others.
 
 use std::collections::BTreeMap;
 use std::fs;
