@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn the_cli_page_lists_every_tool() {
-        let page = include_str!("../../../docs/cli.md");
+        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/cli.md")).unwrap();
         for Tool { name, .. } in all() {
             assert!(page.contains(&format!("`{name}`")), "{name}");
         }
