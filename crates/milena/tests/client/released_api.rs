@@ -3,7 +3,7 @@
 //!
 //! `client`, `records`, `protocol` and `testing` list every documented item of that release, with its signature and
 //! traits. `protocol` has only a sample of the generated messages, and leaves out the `catalog` feature. `program` runs.
-//! `second` does the same for commit 7897e2d3.
+//! `second` and `third` do the same for commits 7897e2d3 and 5100c318.
 
 // The declarations only need to compile, and they copy the released signatures.
 #![allow(
@@ -22,3 +22,4 @@ mod protocol;
 mod records;
 mod second;
 mod testing;
+mod third;
