@@ -88,14 +88,14 @@ impl Machines {
 #[test]
 fn a_released_directory_without_a_configuration_grows_to_three_nodes() {
     let machines = Machines::new();
-    copy_fixture("stopped", &machines.dir.path().join("1"));
+    copy_fixture("format-1/stopped", &machines.dir.path().join("1"));
     machines.grow_and_lose(machines.spawn(1, "--node-id 1").ready());
 }
 
 #[test]
 fn a_released_directory_with_a_static_quorum_grows_to_three_nodes_after_an_upgrade() {
     let machines = Machines::new();
-    copy_fixture("static", &machines.dir.path().join("1"));
+    copy_fixture("format-1/static", &machines.dir.path().join("1"));
     let first = machines.start_configured("voters=1@");
     machines.join(2).exits(1, "the quorum is static");
     run(&at(&machines.address(1)), "kafka-features {at} upgrade --feature kraft.version=1");

@@ -2,6 +2,7 @@
 //! shutdown, `killed` as a copy of the running broker's files, and `static` with `controller.quorum.voters`.
 //! Never regenerate them; add directories for later releases.
 
+mod format_3;
 mod secured;
 
 use std::path::Path;
@@ -9,12 +10,12 @@ use std::path::Path;
 use super::*;
 
 pub(super) fn copy_fixture(name: &str, to: &Path) {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/format-1").join(name);
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(name);
     assert!(Command::new("cp").arg("-R").arg(source).arg(to).status().unwrap().success());
 }
 
 fn server_on_copy_of(name: &str, dir: &Path) -> Server {
-    copy_fixture(name, &dir.join("data"));
+    copy_fixture(&format!("format-1/{name}"), &dir.join("data"));
     let options = Options::new(Kind::Milena(env!("CARGO_BIN_EXE_milena").into())).dir(dir);
     // Keep the fixture's committed offset from expiring as it ages.
     options.set("offsets.retention.minutes", "2000000000").start().unwrap()

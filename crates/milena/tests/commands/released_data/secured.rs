@@ -23,7 +23,7 @@ impl Fixture {
     fn new() -> Self {
         let temp = TempDir::new().unwrap();
         let dir = temp.path().join("copy");
-        copy_fixture("secured", &dir);
+        copy_fixture("format-1/secured", &dir);
         let ports = [(); 9].map(|()| milena_testkit::ports::free());
         let folders = ["single", "cluster", "config/milena/profiles"].map(|name| dir.join(name).read_dir().unwrap());
         let paths = folders.into_iter().flatten().map(|entry| entry.unwrap().path());
