@@ -1,6 +1,7 @@
 //! The Helm chart: rendered in the default run, and installed with `--full`.
 
 mod release;
+mod released;
 mod scenarios;
 
 use std::path::{Path, PathBuf};
@@ -70,7 +71,8 @@ pub fn render() -> Result<usize> {
     for (values, cause) in REJECTED {
         expect_failure(helm(format!("template shop . --set {values}")), cause)?;
     }
-    Ok(files.len() + ACCEPTED.len() + REJECTED.len())
+    let released = released::check(&|line| helm(line.to_owned()))?;
+    Ok(files.len() + ACCEPTED.len() + REJECTED.len() + released)
 }
 
 /// Runs each scenario with its own API server, and returns their number.

@@ -1,0 +1,137 @@
+# docs/deployment.md explains these values. Those marked "fixed" cannot change in an upgrade.
+
+image:
+  repository: milena
+  tag: ""                 # by default the chart's appVersion; TAG@sha256:DIGEST pins it
+  pullPolicy: IfNotPresent
+  pullSecrets: []         # names of Secrets
+
+brokers:
+  replicas: 3             # change it with `helm upgrade`, never with `kubectl scale`
+  # Each volume is a log directory, and `data` also has the metadata log. Fixed.
+  volumes:
+    data:
+      size: 50Gi
+      storageClass: ""    # empty for the cluster's default
+  # Most of the memory is for the page cache.
+  resources:
+    requests: {cpu: 500m, memory: 1Gi}
+  podAnnotations: {}
+  podLabels: {}
+  nodeSelector: {}
+  affinity: {}
+  tolerations: []
+  topologySpreadConstraints: []   # by default over hosts and zones
+  priorityClassName: ""
+
+controllers:
+  replicas: 3             # the voters of the quorum
+  separate: false         # with false, the first brokers are also the controllers. Fixed
+  # Only for separate controllers, which also take the brokers' keys from podAnnotations on.
+  volumes:
+    data:
+      size: 5Gi
+      storageClass: ""
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+
+# Settings of all nodes, such as `num.partitions: 6`. They are visible in the pods' arguments, so put secrets in extraEnv.
+config: {}
+
+# Without caSecret, secret and certManager, the chart creates an authority in the Secret RELEASE-ca.
+tls:
+  enabled: true           # fixed
+  caSecret: ""            # an authority (tls.crt, tls.key) with which each pod issues its certificate
+  secret: ""              # the certificate of all nodes (tls.crt, tls.key, ca.crt)
+  certManager:
+    issuerRef: {}         # name, kind and group of an issuer that fills ca.crt
+  extraAuthorities: ""    # PEM certificates that are also trusted, while you replace the authority
+
+# SCRAM for clients, certificates between nodes, and ACLs.
+auth:
+  enabled: true           # fixed
+  usersSecret: ""         # each key is a user, with its password. By default the chart creates RELEASE-users with `admin`
+  superUsers: ["User:admin"]
+  allowAnonymousFromOutside: false   # permits `external` and the console's ingress without auth
+
+# One service for each broker, for clients outside Kubernetes.
+external:
+  enabled: false
+  type: LoadBalancer      # or NodePort
+  port: 9094              # of each load balancer
+  firstNodePort: 30094    # with NodePort, broker N has this port plus N
+  # Without domain and hosts, a broker advertises the address of its load balancer or of its Kubernetes node.
+  domain: ""              # broker N is RELEASE-broker-N.DOMAIN
+  hosts: []               # or one name or address for each broker
+  tlsSecret: ""           # another certificate (tls.crt, tls.key) for these clients, such as a public one
+  annotations: {}
+  trafficPolicy: Cluster  # Local keeps the clients' addresses, for ACLs and the audit log
+  loadBalancerClass: ""
+  loadBalancerSourceRanges: []
+
+# Sets broker.rack from a label of the Kubernetes node. It needs a ClusterRole.
+rack:
+  enabled: false
+  nodeLabel: topology.kubernetes.io/zone
+
+tieredStorage:
+  url: ""                 # such as s3://BUCKET/PREFIX?region=eu-west-1
+  credentialsSecret: ""   # its keys become variables, such as AWS_ACCESS_KEY_ID
+
+# The schema registry, on port 8081 of every broker.
+registry:
+  enabled: false
+
+# It also takes the brokers' keys from podAnnotations on.
+console:
+  enabled: false
+  readOnly: false
+  allowedHosts: []        # besides localhost and the names of its service and its ingress
+  resources:
+    requests: {cpu: 50m, memory: 128Mi}
+  ingress:
+    enabled: false
+    className: ""
+    host: ""
+    path: /
+    tlsSecret: ""         # by default the ingress controller's own certificate
+    annotations: {}
+
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
+
+# Only the release's pods reach the ports between nodes. The lists have NetworkPolicy peers; an empty one admits everyone.
+networkPolicy:
+  enabled: true
+  clients: []             # ports 9092 and 8081, and the console, so include its ingress controller
+  metrics: []
+
+# The jobs before and after a scale-down. They also take the brokers' keys from podAnnotations on.
+scaleDown:
+  throttle: 0             # bytes per second and broker for moving replicas; 0 is unlimited
+  resources:
+    requests: {cpu: 50m, memory: 64Mi}
+
+serviceAccount:
+  annotations: {}         # such as the role for tiered storage
+
+# On OpenShift, set the three ids to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 1000
+  runAsGroup: 1000
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+logFormat: json           # or text
+clusterDomain: cluster.local
+minReadySeconds: 10
+terminationGracePeriodSeconds: 300
+
+# For the container of every node, in Kubernetes' own format.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
