@@ -63,7 +63,12 @@ impl Build {
     pub(super) fn test(&self, target: &Target, priority: u8) -> Result<Command> {
         let binary = self.binaries.get(&target.source).with_context(|| format!("{} was not built", target.source))?;
         let mut command = at_priority(priority, binary);
-        command.current_dir(cache::repository().join(&target.dir)).env("RUST_BACKTRACE", "0");
+        let dir = cache::repository().join(&target.dir);
+        command
+            .current_dir(&dir)
+            .env("CARGO_MANIFEST_DIR", dir)
+            .env("CARGO_PKG_NAME", &target.package)
+            .env("RUST_BACKTRACE", "0");
         // Some tests run shell scripts, which expect the POSIX utilities.
         command.env("PATH", std::env::var("PATH").unwrap_or_default() + ":/usr/bin:/bin");
         Ok(command)

@@ -49,11 +49,17 @@ fn passed(line: &str) -> Option<usize> {
     line.strip_prefix("test result: ")?.split(' ').nth(1)?.parse().ok()
 }
 
-/// The name and the last output of each failed test.
+/// The name, the first panic and the last output of each failed test.
 fn failures(text: &str) -> Vec<String> {
     let reports =
         text.split("\n---- ").filter_map(|part| part.split("\nfailures:").next()?.split_once(" stdout ----\n"));
-    reports.map(|(name, output)| format!("{name}\n{}", tail(output.trim(), 30))).collect()
+    let describe = |(name, output): (&str, &str)| {
+        let last = tail(output.trim(), 30);
+        let earlier = output.trim().strip_suffix(&last).unwrap_or_default();
+        let panic = earlier.lines().skip_while(|line| !line.contains(" panicked at ")).take(10);
+        Vec::from_iter([name].into_iter().chain(panic).chain([last.as_str()])).join("\n")
+    };
+    reports.map(describe).collect()
 }
 
 pub(super) fn tail(text: &str, lines: usize) -> String {

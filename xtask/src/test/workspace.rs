@@ -16,8 +16,9 @@ pub(super) const MANIFESTS: [&str; 3] = ["Cargo.toml", "Cargo.lock", ".cargo"];
 /// A target that Cargo builds a test binary of.
 #[derive(Clone)]
 pub(super) struct Target {
-    /// The name and the folder of its crate.
+    /// The name, the package and the folder of its crate.
     pub(super) owner: String,
+    pub(super) package: String,
     pub(super) dir: PathBuf,
     /// `lib`, `bin`, `test` or `example`.
     pub(super) kind: String,
@@ -49,6 +50,7 @@ impl Crate {
         let name = text(&package["name"]).replace("milena-", "");
         let target = |it: &Value| Target {
             owner: name.clone(),
+            package: text(&package["name"]),
             dir: dir.to_owned(),
             kind: text(&it["kind"][0]),
             name: text(&it["name"]),
