@@ -43,7 +43,7 @@ fn used_dependencies() -> BTreeSet<String> {
         let sections = ["dependencies", "build-dependencies", "dev-dependencies"].map(|name| manifest.get(name));
         for section in sections.into_iter().chain(targets.map(|target| target.get("dependencies"))) {
             let Some(section) = section.and_then(|s| s.as_table()) else { continue };
-            used.extend(section.keys().filter(|name| !name.starts_with("milena-")).cloned());
+            used.extend(section.keys().filter(|name| !name.starts_with("milena")).cloned());
         }
     }
     used
