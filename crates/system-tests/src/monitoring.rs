@@ -30,7 +30,6 @@ pub fn milena(server: &Server, line: &str) -> Result<()> {
 /// Returns the number of checks.
 pub fn run(options: Options) -> Result<usize> {
     system::need("prometheus")?;
-    system::need("promtool")?;
     let deploy = cache::repository().join("deploy");
     let store = tempfile::tempdir()?;
     let options = options.set("milena.remote.storage.url", &format!("file://{}", store.path().display()));

@@ -56,8 +56,7 @@ const PACKAGES: &[(&str, Probe)] = &[
     ("npm", Program("npm")),
     (JDK, Program("javac")),
     ("openssl", Program("openssl")),
-    ("prometheus", Program("prometheus")),
-    ("promtool", Program("promtool")),
+    ("prometheus", Program("promtool")),
     ("python3-venv", Succeeds(&["python3", "-c", "import ensurepip"])),
     ("strace", Program("strace")),
 ];

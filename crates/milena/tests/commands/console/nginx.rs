@@ -42,7 +42,7 @@ impl Nginx {
         std::fs::write(dir.path().join("tls.pem"), [tls.cert.pem(), tls.signing_key.serialize_pem()].concat()).unwrap();
         std::fs::write(dir.path().join("nginx.conf"), config).unwrap();
         let arguments = ["-e", "stderr", "-c", "nginx.conf", "-p"];
-        let process = Process::spawn(Command::new("/usr/sbin/nginx").args(arguments).arg(dir.path())).unwrap();
+        let process = Process::spawn(milena_testkit::system::command("nginx").args(arguments).arg(dir.path())).unwrap();
         wait_until("nginx", || [http, https].into_iter().all(|port| TcpStream::connect(("127.0.0.1", port)).is_ok()));
         Self { http, https, _process: process, _dir: dir }
     }
