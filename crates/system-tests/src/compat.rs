@@ -138,7 +138,8 @@ fn suite(server: &mut Server, options: &Options, names: &[&'static str]) -> Resu
     for name in names {
         match install(name) {
             Ok(client) => clients.push(client),
-            Err(error) => missing.push(Missing { name, reason: format!("{error:#}") }),
+            Err(error) if error.is::<Unavailable>() => missing.push(Missing { name, reason: format!("{error:#}") }),
+            Err(error) => return Err(error),
         }
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as i64;
@@ -335,6 +336,9 @@ fn python_importing(modules: &str, package: &str) -> Result<String> {
 
 /// Lints and type-checks a program, with an interpreter that has ruff and mypy.
 pub(crate) fn lint_python(python: &str, program: &Path) -> Result<()> {
+    // Concurrent jobs share the cache.
+    static MYPY: Mutex<()> = Mutex::new(());
+    let _mypy = MYPY.lock().unwrap_or_else(PoisonError::into_inner);
     let mypy_cache = cache::dir().join("mypy").display().to_string();
     let checks: [&[&str]; 3] = [
         &["ruff", "check", "--no-cache", "--line-length=120", "--select=E,F,W,B,I"],
@@ -368,7 +372,8 @@ pub(crate) fn npm_install(dir: &Path, sources: &[&str]) -> Result<PathBuf> {
     let lock = std::fs::read(copy.join("package-lock.json"))?;
     let stamp = copy.join("installed-lock.json");
     if std::fs::read(&stamp).ok().as_ref() != Some(&lock) {
-        system::run(Command::new("npm").args(["ci", "--silent"]).current_dir(&copy))?;
+        system::run(Command::new("npm").args(["ci", "--silent"]).current_dir(&copy))
+            .context(Unavailable("its npm packages".to_owned()))?;
         std::fs::write(&stamp, &lock)?;
     }
     Ok(copy)

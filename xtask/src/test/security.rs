@@ -19,10 +19,10 @@ pub(super) fn single_node(settings: &Settings) -> Result<Outcome> {
     let failures: Vec<_> = results.iter().filter(|result| result.is_bad()).map(ToString::to_string).collect();
     let mut outcome = Outcome { passed: results.len() - failures.len(), failures, ..Outcome::default() };
     for name in if settings.level == Level::Quick { &clients::NAMES[..2] } else { &clients::NAMES } {
-        match Client::install(name).map(|client| client.check(&suite)) {
-            Ok(Ok(runs)) => outcome.passed += runs,
-            Ok(Err(error)) => outcome.failures.push(format!("{error:#}")),
-            Err(error) => outcome.skipped.push(format!("{name}: {error:#}")),
+        match Client::install(name).and_then(|client| client.check(&suite)) {
+            Ok(runs) => outcome.passed += runs,
+            Err(error) if error.is::<system::Unavailable>() => outcome.skipped.push(format!("{name}: {error:#}")),
+            Err(error) => outcome.failures.push(format!("{name}: {error:#}")),
         }
     }
     Ok(outcome)

@@ -9,7 +9,7 @@ use milena_testkit::server::{Options, Server};
 use milena_testkit::{cache, oracle};
 
 use super::{Missing, Summary, with_short_intervals};
-use crate::system;
+use crate::system::{self, Unavailable};
 
 /// An application.
 pub(super) struct App {
@@ -38,7 +38,10 @@ pub(super) fn run(options: &Options, names: &[&str]) -> Result<Summary> {
     for app in APPS.iter().filter(|app| names.contains(&app.name)) {
         match (app.install)() {
             Ok(runtime) => installed.push((app, runtime)),
-            Err(error) => missing.push(Missing { name: app.name, reason: format!("{error:#}") }),
+            Err(error) if error.is::<Unavailable>() => {
+                missing.push(Missing { name: app.name, reason: format!("{error:#}") })
+            }
+            Err(error) => return Err(error),
         }
     }
     let one = |app: &App, runtime: &str| -> Result<()> {
