@@ -46,7 +46,7 @@ pub(super) struct Changes {
     root: PathBuf,
     files: Vec<File>,
     stamps: PathBuf,
-    /// The hash of the compiler and the variables.
+    /// The hash of the compiler, the variables and the right to mount.
     environment: u64,
 }
 
@@ -56,9 +56,11 @@ impl Changes {
         let variables: BTreeMap<_, _> =
             env::vars_os().filter(|(name, _)| is_relevant(&name.to_string_lossy())).collect();
         let compiler = system::output(Command::new("rustc").arg("--version"))?;
+        // Without them, the tests of full disks pass without a check.
+        let can_mount = system::need_user_namespaces().is_ok();
         let paths = git_files(&["--cached", "--others", "--exclude-standard"])?;
         let stamps = target_dir().join("passed").join(format!("{level:?}").to_lowercase());
-        Ok(Self::new(cache::repository(), paths, stamps, hash((compiler, variables))))
+        Ok(Self::new(cache::repository(), paths, stamps, hash((compiler, variables, can_mount))))
     }
 
     fn new(root: PathBuf, mut paths: Vec<String>, stamps: PathBuf, environment: u64) -> Self {

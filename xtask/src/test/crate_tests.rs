@@ -18,9 +18,10 @@ use crate::cargo::{LOWEST_PRIORITY, cargo_at};
 /// The crates whose tests take longest.
 const FIRST: [&str; 3] = ["sim", "milena", "node"];
 /// The files that a test binary reads outside its crate and that crate's dependencies, other than the docs.
-const OTHER_INPUTS: [(&str, &[&str]); 5] = [
+const OTHER_INPUTS: [(&str, &[&str]); 6] = [
     ("config/suite", &["crates"]),
     ("milena/commands", &["docker", "deploy/kubernetes.yaml", "crates/schema/tests/suite/mock.rs"]),
+    ("pattern/lib", &["crates/security/src/seeded.rs"]),
     ("schema/suite", &["compat/avro"]),
     ("xtask/tidy", &[EVERYTHING, "layers.toml", "tidy.toml"]),
     ("xtask/xtask", &["crates"]),

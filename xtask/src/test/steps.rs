@@ -22,11 +22,11 @@ pub(super) const BUILD: &str = "build";
 /// The crates that the black-box jobs exercise. Any crate can break any of these jobs, so this is a choice of the likely
 /// ones for `--changed`, and the default run stays the gate.
 const APIS: &str = "api broker config controller coordinator metadata peers protocol records telemetry";
-const REPLICATION: &str = "broker controller isr node peers quorum raft replica rpc runtime";
-const STORAGE: &str = "format io log quorum records replica types";
+const REPLICATION: &str = "broker controller io isr log node peers quorum raft replica rpc runtime";
+const STORAGE: &str = "coordinator format io log metadata quorum records replica types";
 const TOOLS: &str = "cli cli-admin client kafka-admin-tools kafka-tools milena operations storage-tools";
 const SECURITY: &str = "acl api audit http-client net pattern rpc security";
-const TIERS: &str = "http-client objects peers remote";
+const TIERS: &str = "broker http-client log objects peers remote replica";
 
 /// All jobs. The black-box ones wait for the debug binary if they test it.
 pub(super) fn all(workspace: &Workspace, tests_debug_binary: bool) -> Vec<Job> {
@@ -77,7 +77,7 @@ fn black_box(workspace: &Workspace) -> Vec<Job> {
     }));
     jobs.extend(parts::PARTS.iter().map(|it| {
         let tests_tools = ["aliases", "tools", "dump"].iter().any(|word| it.name.contains(word));
-        part("files", it).reads(of(if tests_tools { TOOLS } else { STORAGE }))
+        part("files", it).reads(if tests_tools { [of(TOOLS), of(APIS)].concat() } else { of(STORAGE) })
     }));
     jobs.extend(tiered::PARTS.iter().map(|it| part("tiered", it).reads(of(TIERS))));
     jobs.extend(
