@@ -69,7 +69,8 @@ impl Table {
         let ids = runs.iter().map(Run::to_string);
         let recorded = if recording::is_updating() { Vec::new() } else { self.recording.outcomes(ids)? };
         let dir = aliases::input_files()?;
-        let server = (self.configure)(options.clone()).start()?;
+        // The recording has the default log levels.
+        let server = (self.configure)(options.clone().under(&["/usr/bin/env", "-u", "MILENA_LOG"])).start()?;
         (self.prepare)(&server)?;
         let mut entries = Vec::new();
         for (index, run) in runs.iter().enumerate() {
