@@ -54,6 +54,9 @@ pub(crate) struct Args {
     /// Skip these comma-separated steps or jobs
     #[arg(long, value_delimiter = ',')]
     without: Vec<String>,
+    /// The number of jobs that run at a time, beside builds and simulations. Lower it if memory is short
+    #[arg(short, long, default_value_t = JOBS_PER_CORE * parallel::cores())]
+    jobs: usize,
     /// Print the jobs that would run
     #[arg(long)]
     list: bool,
@@ -104,6 +107,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     if args.no_install || args.list {
         system::forbid_installing();
     }
+    ensure!(args.jobs > 0, "--jobs must be at least 1");
     raise_open_file_limit();
     let workspace = Workspace::load()?;
     if let Some(name) = &args.package {
@@ -133,14 +137,14 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         return Ok(());
     }
     // A pass of another binary says nothing about the sources.
-    run_jobs(&jobs, &Settings::new(level, binary), changes.ok().filter(|_| args.binary.is_none()).as_ref())
+    run_jobs(&jobs, args.jobs, &Settings::new(level, binary), changes.ok().filter(|_| args.binary.is_none()).as_ref())
 }
 
-fn run_jobs(jobs: &[&Job], settings: &Settings, changes: Option<&Changes>) -> Result<()> {
+fn run_jobs(jobs: &[&Job], slots: usize, settings: &Settings, changes: Option<&Changes>) -> Result<()> {
     println!("running {} jobs on {} cores", jobs.len(), parallel::cores());
     let started = Instant::now();
     let report = Mutex::new(Report::default());
-    let dropped = scheduler::run(jobs, JOBS_PER_CORE * parallel::cores(), |job| {
+    let dropped = scheduler::run(jobs, slots, |job| {
         let started = Instant::now();
         let outcome = job.run(settings);
         let has_passed = outcome.is_complete();
