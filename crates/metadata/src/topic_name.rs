@@ -29,10 +29,13 @@ pub fn validate_topic_name(name: &str) -> Result<(), ApiError> {
     Err(ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, format!("Topic name is invalid: {reason}")))
 }
 
+/// The topic of the group coordinator.
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
 /// Whether a topic belongs to a coordinator.
 #[inline]
 pub fn is_internal(name: &str) -> bool {
-    matches!(name, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
+    matches!(name, OFFSETS_TOPIC | "__transaction_state" | "__share_group_state")
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use futures_util::future::LocalBoxFuture;
 use milena_coordinator::partition_for;
-use milena_metadata::SCHEMAS_TOPIC;
+use milena_metadata::{OFFSETS_TOPIC, SCHEMAS_TOPIC};
 use milena_peers::controller_channel::{ControllerChannel, check};
 use milena_peers::metadata_cache::MetadataCache;
 use milena_peers::single_partition::SinglePartition;
@@ -18,7 +18,6 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::DescribeGroupsRequest;
 use milena_rpc::RpcError;
 
-const GROUPS_TOPIC: &str = "__consumer_offsets";
 /// The last version in which an unknown group is no error.
 const DESCRIBE_GROUPS_VERSION: i16 = 5;
 
@@ -47,7 +46,7 @@ impl SchemasTopic {
 
     /// Whether a classic group has members.
     pub(crate) async fn has_members(&self, group: &str) -> Result<bool, RpcError> {
-        let Some(topic) = self.metadata.image().topics().get(GROUPS_TOPIC).cloned() else { return Ok(false) };
+        let Some(topic) = self.metadata.image().topics().get(OFFSETS_TOPIC).cloned() else { return Ok(false) };
         let partition = topic.partition(partition_for(group, topic.partitions.len().max(1) as i32));
         let coordinator = partition.and_then(|it| it.leader).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
         if coordinator == self.metadata.node.id {

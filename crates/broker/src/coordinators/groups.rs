@@ -19,7 +19,7 @@ use super::coordinator::{CommitTimeout, CoordinatorEngine, Perform};
 use super::{Coordinators, Persister, Shared, TopicChanges};
 
 impl CoordinatorEngine for Groups {
-    const TOPIC: &'static str = "__consumer_offsets";
+    const TOPIC: &'static str = milena_metadata::OFFSETS_TOPIC;
 
     fn empty() -> Self {
         Self::new()

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use milena_coordinator::partition_for;
-use milena_metadata::Image;
+use milena_metadata::{Image, OFFSETS_TOPIC};
 use milena_peers::controller_channel::check;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_peers::topic_client::{OffsetSpec, PartitionRef, Requester, Route, TopicClient};
@@ -24,7 +24,6 @@ use tokio::time::timeout;
 
 use crate::backup::{Backup, GroupKind, GroupOffsets};
 
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The last version of OffsetFetch with topic names.
 const OFFSET_FETCH_VERSION: i16 = 9;
 const GROUPS_PER_REQUEST: usize = 100;
