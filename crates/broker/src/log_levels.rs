@@ -9,6 +9,23 @@ use milena_config::logger::{self, LOGGERS, ROOT};
 use parking_lot::Mutex;
 use tracing::level_filters::LevelFilter;
 
+/// The paths of modules in a release, and today. A directive may have either.
+const MOVED_MODULES: [(&str, &str); 13] = [
+    ("milena_broker::backup", "milena_remote::backup_writer"),
+    ("milena_broker::controller_channel", "milena_peers::controller_channel"),
+    ("milena_broker::coordinators::markers::remote", "milena_broker::coordinators::markers::peer"),
+    ("milena_broker::coordinators::persister::remote", "milena_broker::coordinators::persister::peer"),
+    ("milena_broker::coordinators::verify::remote", "milena_broker::coordinators::verify::peer"),
+    ("milena_broker::handover", "milena_broker::withdrawal"),
+    ("milena_broker::metadata_cache", "milena_peers::metadata_cache"),
+    ("milena_broker::peers", "milena_peers"),
+    ("milena_broker::producer_ids", "milena_peers::producer_ids"),
+    ("milena_broker::remote", "milena_remote::tiering"),
+    ("milena_broker::schemas_topic", "milena_registry::topic"),
+    ("milena_broker::telemetry", "milena_telemetry"),
+    ("milena_node::transport::remote", "milena_node::transport::peer"),
+];
+
 /// The levels, and the function that applies their directives.
 type Installed = (LogLevels, Box<dyn Fn(&str) + Send>);
 
@@ -65,7 +82,24 @@ impl LogLevels {
                 None => levels.verbatim.push(directive.to_owned()),
             }
         }
+        levels.follow_moved_modules();
         levels
+    }
+
+    /// Gives a moved module the level of its released path, unless a directive names its new one.
+    fn follow_moved_modules(&mut self) {
+        let given = self.modules.clone();
+        for (old, new) in MOVED_MODULES {
+            if given.keys().any(|path| new.starts_with(path) && !old.starts_with(path)) {
+                continue;
+            }
+            // Of the prefixes of a path, the longest sorts last.
+            for (path, level) in given.iter().rev() {
+                if let Some(rest) = path.strip_prefix(old).or(old.starts_with(path).then_some("")) {
+                    self.modules.entry(format!("{new}{rest}")).or_insert_with(|| level.clone());
+                }
+            }
+        }
     }
 
     fn set(&mut self, logger: &str, level: Option<&str>) {
@@ -140,6 +174,18 @@ mod tests {
     fn a_logger_does_not_change_the_modules_of_other_loggers() {
         let levels = LogLevels::parse("info,kafka.server=trace");
         assert!(has(&levels, "milena_broker=TRACE") && has(&levels, "milena_api::request_log=INFO"));
+    }
+
+    #[test]
+    fn a_module_keeps_the_level_of_its_released_name() {
+        let levels =
+            LogLevels::parse("warn,milena_broker=debug,milena_broker::remote::consumer=trace,milena_peers=error");
+        for directive in
+            ["milena_telemetry=DEBUG", "milena_remote::tiering::consumer=TRACE", "milena_peers::sender=ERROR"]
+        {
+            assert!(has(&levels, directive), "{directive}");
+        }
+        assert!(has(&LogLevels::parse("milena_broker::handover"), "milena_broker::withdrawal=TRACE"));
     }
 
     #[test]
