@@ -37,6 +37,7 @@ pub(super) fn all(workspace: &Workspace, tests_debug_binary: bool) -> Vec<Job> {
     let mut jobs = Vec::from(debug_builds().map(reads_code));
     jobs.push(Job::new("inputs", check_inputs).reads([EVERYTHING, ".ci", ".gitignore"]));
     jobs.push(Job::new("scripts", tools::scripts).reads(["crates/console", "xtask"]));
+    jobs.push(Job::new("java-lints", tools::java_lints).reads(tools::JAVA_PROGRAMS).reads(["xtask"]));
     jobs.push(reads_harness(Job::new("chart", |_| helm::render().map(Outcome::passed))).reads(["deploy/helm"]));
     jobs.extend(black_box(workspace).into_iter().map(on_binary).map(reads_harness));
     jobs.extend(crate_tests::jobs(workspace));

@@ -4,12 +4,15 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use anyhow::{Context, Result};
-use milena_testkit::cache;
 use milena_testkit::system::{self, Unavailable};
+use milena_testkit::{cache, oracle};
 
 use super::libtest::tail;
 use super::{Outcome, Settings};
 use crate::cargo::{LOWEST_PRIORITY, cargo, cargo_at, target_dir};
+
+pub(super) const JAVA_PROGRAMS: [&str; 2] =
+    ["compat/avro/AvroVerdicts.java", "crates/security/tests/suite/certificates/Verdicts.java"];
 
 /// Runs a command that passes or fails as a whole.
 pub(super) fn single(command: &mut Command) -> Result<Outcome> {
@@ -36,6 +39,19 @@ pub(super) fn scripts(_: &Settings) -> Result<Outcome> {
         outcome.add(single(Command::new(copy.path().join("node_modules/.bin").join(tool)).current_dir(&copy))?);
     }
     Ok(outcome)
+}
+
+/// Lints the Java programs that only `--full` runs. The others are linted when they are built.
+pub(super) fn java_lints(_: &Settings) -> Result<Outcome> {
+    let class_path = oracle::ensure_avro_jars()?.join("*");
+    let classes = tempfile::tempdir()?;
+    let mut javac = Command::new("javac");
+    javac
+        .args(["-J-XX:TieredStopAtLevel=1", "-Xlint:all", "-Werror", "-cp"])
+        .arg(class_path)
+        .arg("-d")
+        .arg(classes.path());
+    single(javac.args(JAVA_PROGRAMS).current_dir(cache::repository()))
 }
 
 /// The build of the README's first command, whose instructions are counted.
