@@ -18,7 +18,7 @@ use super::topic::{EARLIEST, EARLIEST_LOCAL, FIRST_TIMESTAMP, LAST_TIERED, Topic
 
 const RECORDING: Recording = Recording {
     path: "crates/system-tests/data/recorded/tiered.txt",
-    command: "cargo xtask tiered --only compared-recording --server kafka",
+    command: "cargo xtask test --only tiered/compared-recording",
 };
 /// The id of the last case, which lists the names of the metrics.
 const METRICS: &str = "metrics";

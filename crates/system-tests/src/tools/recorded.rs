@@ -25,7 +25,7 @@ pub(crate) const ALIASES: Table = Table {
     prepare: hanging::leave,
     recording: Recording {
         path: "crates/system-tests/data/recorded/aliases.txt",
-        command: "cargo xtask files --only aliases-recording",
+        command: "cargo xtask test --only files/aliases-recording",
     },
 };
 
@@ -35,7 +35,7 @@ pub(crate) const GROUP_TOOLS: Table = Table {
     prepare: groups::prepare,
     recording: Recording {
         path: "crates/system-tests/data/recorded/group_tools.txt",
-        command: "cargo xtask files --only group-tools-recording",
+        command: "cargo xtask test --only files/group-tools-recording",
     },
 };
 

@@ -28,8 +28,10 @@ use crate::{ready, wire};
 use producers::Producers;
 
 const TABLE: &str = concat!(include_str!("../../data/requests.jsonl"), include_str!("../../data/transactions.jsonl"));
-const RECORDING: Recording =
-    Recording { path: "crates/testkit/data/recorded/requests.txt", command: "cargo xtask requests --server kafka" };
+const RECORDING: Recording = Recording {
+    path: "crates/testkit/data/recorded/requests.txt",
+    command: "cargo xtask test --only requests/recording",
+};
 const T0: i64 = 1_700_000_000_000;
 /// Fields that hold timestamps.
 const TIMES: [&str; 2] = ["transactionStartTimeMs", "lastTimestamp"];

@@ -12,7 +12,7 @@ use super::{avro, generate, quoted, rows};
 /// A case's id is the digest of its pair.
 const RECORDING: Recording = Recording {
     path: "crates/schema/tests/data/avro_verdicts.txt",
-    command: "cargo test -p milena-schema --test suite -- --ignored apache_avro_has_the_same",
+    command: "cargo xtask test --only avro",
 };
 const RECORDED_SEEDS: u64 = 5000;
 
