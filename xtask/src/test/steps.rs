@@ -23,6 +23,7 @@ pub(super) const BUILD: &str = "build";
 /// ones for `--changed`, and the default run stays the gate.
 const APIS: &str = "api broker config controller coordinator metadata peers protocol records telemetry";
 const REPLICATION: &str = "broker controller io isr log node peers quorum raft replica rpc runtime";
+const MEMBERSHIP: &str = "broker controller node quorum raft rpc";
 const STORAGE: &str = "coordinator format io log metadata quorum records replica types";
 const TOOLS: &str = "cli cli-admin client kafka-admin-tools kafka-tools milena operations storage-tools";
 const SECURITY: &str = "acl api audit http-client net pattern rpc security";
@@ -74,7 +75,9 @@ fn black_box(workspace: &Workspace) -> Vec<Job> {
     ];
     jobs.extend(cluster::RUNS.iter().map(|run| {
         let job = Job::new(format!("cluster/{}", run.name), |it| Ok(run.start(&it.binary, None, it.level)?.into()));
-        job.from(run.level).reads(of(REPLICATION)).reads(["compat"])
+        // The clusters with real clients take minutes, and the simulator puts the replicas under the same faults.
+        let is_slow = run.needs_java && run.level < Full;
+        job.from(run.level).reads(of(if is_slow { MEMBERSHIP } else { REPLICATION })).reads(["compat"])
     }));
     jobs.extend(parts::PARTS.iter().map(|it| {
         let tests_tools = ["aliases", "tools", "dump"].iter().any(|word| it.name.contains(word));

@@ -26,7 +26,7 @@ pub struct Run {
     is_oldest: bool,
     has_namespaces: bool,
     /// Whether it has Kafka nodes or real clients at any time.
-    needs_java: bool,
+    pub needs_java: bool,
 }
 
 type Nodes = &'static [Implementation];
