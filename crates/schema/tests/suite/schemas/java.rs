@@ -10,10 +10,8 @@ use twox_hash::XxHash32;
 use super::{avro, generate, quoted, rows};
 
 /// A case's id is the digest of its pair.
-const RECORDING: Recording = Recording {
-    path: "crates/schema/tests/data/avro_verdicts.txt",
-    command: "cargo xtask test --only avro",
-};
+const RECORDING: Recording =
+    Recording { path: "crates/schema/tests/data/avro_verdicts.txt", command: "cargo xtask test --only avro" };
 const RECORDED_SEEDS: u64 = 5000;
 
 /// The pairs of the tables, followed by generated ones.
