@@ -127,7 +127,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         let count = selected.len();
         match &changes {
             Ok(changes) => selected.retain(|job| !changes.has_passed(job)),
-            Err(error) => eprintln!("--changed {error:#}"),
+            Err(error) => eprintln!("--changed {error:#}, so every job runs"),
         }
         eprintln!("{} of {count} jobs have passed with their current inputs", count - selected.len());
     }

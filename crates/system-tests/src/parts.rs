@@ -38,7 +38,7 @@ impl Part {
 }
 
 /// All parts, the longest first.
-pub const PARTS: [Part; 20] = [
+pub const PARTS: [Part; 21] = [
     Part::new("consumer-tools", Level::Full, aliases::compare_consumer_tools),
     Part::new("handover", Level::Full, |options| handover::run(binary(options)?)),
     Part::new("aliases-kafka", Level::Full, aliases::compare_on_kafka),
@@ -55,6 +55,7 @@ pub const PARTS: [Part; 20] = [
     Part::new("kafka-reads", Level::Quick, kafka_reads),
     Part::new("resumed", Level::Full, resumed::run),
     Part::new("killed", Level::Quick, killed::run),
+    Part::new("killed-full-disk", Level::Quick, killed::on_full_disk),
     Part::new("group-tools", Level::Quick, recorded::group_tools),
     Part::new("corrupt-metadata", Level::Quick, corrupt_metadata::starts),
     Part::new("failed-disk", Level::Quick, failed_disk::run),

@@ -86,14 +86,15 @@ impl Report {
         }
         let Outcome { passed, repeats, failures, skipped } = self.total;
         skipped.iter().for_each(|reason| println!("skipped {reason}"));
-        let note = if is_ci() { " (failures in CI)" } else { "" };
         let failed = failures.len() + if is_ci() { skipped.len() } else { 0 };
-        println!("{} s, {} skipped{note}, {repeats} repeated after a stall", time.as_secs(), skipped.len());
-        println!("{passed} passed, {failed} failed");
+        println!("{} s; {repeats} scenarios ran again after a stall of the machine", time.as_secs());
+        println!("{passed} passed, {failed} failed, {} skipped", skipped.len());
         if !skipped.is_empty()
             && let Some(command) = system::install_command(level > Level::Quick)
         {
-            println!("\nTo run the rest with `--changed`, install the missing tools. On Debian:\n    {command}");
+            println!(
+                "\nOn Debian, this installs the missing tools of all steps; `--changed` then runs the rest:\n    {command}"
+            );
         }
         ensure!(failures.is_empty(), "failed: {}", self.failed_jobs.join(","));
         ensure!(failed == 0, "CI allows no skip");

@@ -18,6 +18,7 @@ use milena_testkit::wait::wait_for;
 use serde_json::{Value, json};
 
 use crate::small_disk::SmallDisk;
+use crate::system::Unavailable;
 use partition::{Kind, Partition};
 
 /// How often the process is killed in one round.
@@ -29,18 +30,22 @@ const RECREATED_TOPIC: &str = "fleeting";
 
 /// Runs the kill tests and returns the number of checks.
 pub(crate) fn run(options: &Options) -> Result<usize> {
-    let given = std::env::var("MILENA_SEED").ok().map(|seed| seed.parse()).transpose().context("MILENA_SEED")?;
-    let seed = given.unwrap_or(super::now()?.cast_unsigned());
+    let seed = seed()?;
     let dir = tempfile::Builder::new().prefix("milena-killed-").tempdir()?;
-    let checked = storm(options, dir.path(), None, seed)
-        .map_err(|error| error.context(format!("MILENA_SEED={seed}, the directory is {}", dir.keep().display())))?;
-    let Some(disk) = SmallDisk::mount()? else {
-        println!("          killed: cannot mount a tmpfs here, so full disks are not tested");
-        return Ok(checked);
-    };
-    let full = storm(options, &disk.path(), Some(&disk), seed)
-        .with_context(|| format!("MILENA_SEED={seed}, with intermittently full disks"))?;
-    Ok(checked + full)
+    storm(options, dir.path(), None, seed)
+        .map_err(|error| error.context(format!("MILENA_SEED={seed}, the directory is {}", dir.keep().display())))
+}
+
+/// The same on a disk that is full now and then.
+pub(crate) fn on_full_disk(options: &Options) -> Result<usize> {
+    let seed = seed()?;
+    let disk = SmallDisk::mount()?.context(Unavailable("user namespaces".to_owned()))?;
+    storm(options, &disk.path(), Some(&disk), seed).with_context(|| format!("MILENA_SEED={seed}"))
+}
+
+fn seed() -> Result<u64> {
+    let given = std::env::var("MILENA_SEED").ok().map(|seed| seed.parse()).transpose().context("MILENA_SEED")?;
+    Ok(given.unwrap_or(super::now()?.cast_unsigned()))
 }
 
 fn storm(options: &Options, dir: &Path, small: Option<&SmallDisk>, seed: u64) -> Result<usize> {
