@@ -32,6 +32,8 @@ impl Suite<'_> {
         std::fs::write(self.kdc.path("nsswitch.conf"), "hosts: files\npasswd: files\n")?;
         self.kdc.add_account(&["KAFKA/node1.main.test", "kafka/node1.main.test", "kafka/balancer"])?;
         self.kdc.add_account(&["dave", "DAVE"])?;
+        // Java offers only the encryption types of its keytab, and an earlier check leaves the KDC with another one.
+        self.kdc.rotate("krbtgt/MAIN.TEST", "aes256-sha1")?;
         // Its key is in the node's keytab, but belongs to another account.
         self.kdc.add_account(&["kafka/other"])?;
         self.kdc.add("chris", REALMS[1])?;
