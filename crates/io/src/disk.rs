@@ -27,6 +27,17 @@ pub struct Metadata {
     pub len: u64,
 }
 
+/// The size of a file system.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Space {
+    /// All bytes.
+    pub total: u64,
+    /// The free bytes that an unprivileged user can write.
+    pub usable: u64,
+    /// Paths with the same device share their space.
+    pub device: u64,
+}
+
 /// A directory entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
@@ -73,6 +84,12 @@ pub trait Disk: Send + Sync + std::fmt::Debug {
 
     /// The metadata of a path; `None` if it does not exist.
     fn metadata(&self, path: &Path) -> io::Result<Option<Metadata>>;
+
+    /// The space of the file system that holds `path`. It can block, as on a network file system.
+    fn space(&self, path: &Path) -> io::Result<Space>;
+
+    /// The bytes that this process has tried to write or reserve so far, on all file systems together.
+    fn bytes_written(&self) -> u64;
 
     /// When a file's content was last changed, ms since 1970 by the machine's clock.
     fn modified_ms(&self, path: &Path) -> io::Result<i64>;

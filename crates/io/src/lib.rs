@@ -13,7 +13,9 @@ pub mod rng;
 mod sim;
 
 pub use clock::{Clock, RealClock, SimClock};
-pub use disk::{Disk, DiskLock, Entry, File, FileExt, FileOwner, Metadata, OpenMode, is_disk_failure, is_out_of_files};
+pub use disk::{
+    Disk, DiskLock, Entry, File, FileExt, FileOwner, Metadata, OpenMode, Space, is_disk_failure, is_out_of_files,
+};
 pub use real::{RealDisk, close_idle_file, open_files_limit};
 pub use rng::{RealRng, Rng, SimRng};
 pub use sim::{Fault, FaultKind, SimDisk, StepKind};

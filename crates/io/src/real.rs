@@ -10,12 +10,13 @@ use std::io::{self, IoSlice};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 
-use crate::disk::{Disk, DiskLock, Entry, File, Metadata, OpenMode};
+use crate::disk::{Disk, DiskLock, Entry, File, Metadata, OpenMode, Space};
 use crate::{background, platform};
 use cache::{CachedFile, evicting};
 pub use cache::{close_idle_file, open_files_limit};
@@ -24,6 +25,8 @@ pub use cache::{close_idle_file, open_files_limit};
 const IOV_MAX: usize = 1024;
 /// The bytes that are dropped from the page cache in one step, which takes about 0.1 ms.
 const EVICT_BYTES: u64 = 512 << 10;
+
+static BYTES_WRITTEN: AtomicU64 = AtomicU64::new(0);
 
 /// The operating system's file system.
 #[derive(Debug, Default, Clone)]
@@ -102,6 +105,16 @@ impl Disk for RealDisk {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    fn space(&self, path: &Path) -> io::Result<Space> {
+        let stat = rustix::fs::statvfs(path)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
+        Ok(Space { total: bytes(stat.f_blocks), usable: bytes(stat.f_bavail), device: fs::metadata(path)?.dev() })
+    }
+
+    fn bytes_written(&self) -> u64 {
+        BYTES_WRITTEN.load(Ordering::Relaxed)
     }
 
     fn modified_ms(&self, path: &Path) -> io::Result<i64> {
@@ -238,6 +251,7 @@ impl File for fs::File {
         let mut at = position;
         for bufs in bufs.chunks(IOV_MAX) {
             let total: usize = bufs.iter().map(|buf| buf.len()).sum();
+            BYTES_WRITTEN.fetch_add(total as u64, Ordering::Relaxed);
             let done = match rustix::io::pwritev(self, bufs, at) {
                 Ok(done) => done,
                 Err(Errno::INTR) => 0,
@@ -264,6 +278,7 @@ impl File for fs::File {
     }
 
     fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
+        BYTES_WRITTEN.fetch_add(len, Ordering::Relaxed);
         platform::allocate(self, position, len)
     }
 

@@ -4,7 +4,9 @@
 mod crash;
 mod file;
 mod inode;
+mod lock;
 mod tree;
+mod volume;
 
 use std::io;
 use std::path::Path;
@@ -12,11 +14,13 @@ use std::sync::Arc;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use crate::disk::{Disk, DiskLock, Entry, File, Metadata, OpenMode};
+use crate::disk::{Disk, DiskLock, Entry, File, Metadata, OpenMode, Space};
 use crate::rng::{Rng, SimRng};
 use file::SimFile;
 use inode::InodeId;
+use lock::SimLock;
 use tree::{Inode, Tree};
+use volume::Volumes;
 
 /// What a step does; faults can be narrowed to one kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -90,6 +94,7 @@ pub struct SimDisk {
 #[derive(Debug)]
 struct State {
     tree: Tree,
+    volumes: Volumes,
     rng: SimRng,
     steps: u64,
     reads: u64,
@@ -119,6 +124,7 @@ impl SimDisk {
     pub fn new(seed: u64) -> Self {
         let state = State {
             tree: Tree::new(),
+            volumes: Volumes::default(),
             rng: SimRng::new(seed),
             steps: 0,
             reads: 0,
@@ -399,6 +405,16 @@ impl Disk for SimDisk {
         state.tree.metadata(path)
     }
 
+    fn space(&self, path: &Path) -> io::Result<Space> {
+        self.metadata(path)?.ok_or(io::ErrorKind::NotFound)?;
+        let state = self.state.lock();
+        Ok(state.volumes.space(&state.tree, path))
+    }
+
+    fn bytes_written(&self) -> u64 {
+        self.state.lock().volumes.bytes_written
+    }
+
     fn modified_ms(&self, path: &Path) -> io::Result<i64> {
         let state = self.state.lock();
         state.check_power()?;
@@ -454,34 +470,5 @@ impl Disk for SimDisk {
         state.locks.push(path.to_owned());
         let generation = state.generation;
         Ok(Some(Box::new(SimLock { disk: self.clone(), path: path.to_owned(), generation })))
-    }
-}
-
-#[derive(Debug)]
-struct SimLock {
-    disk: SimDisk,
-    path: std::path::PathBuf,
-    generation: u64,
-}
-
-impl DiskLock for SimLock {
-    fn sync_file_system(&self) -> io::Result<()> {
-        self.disk.sync_file_system(&self.path)
-    }
-
-    fn release(self: Box<Self>) -> io::Result<()> {
-        match self.disk.remove_file(&self.path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        }
-    }
-}
-
-impl Drop for SimLock {
-    fn drop(&mut self) {
-        let mut state = self.disk.state.lock();
-        if state.generation == self.generation {
-            state.locks.retain(|held| *held != self.path);
-        }
     }
 }

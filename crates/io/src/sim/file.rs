@@ -1,10 +1,11 @@
 //! An open file of the simulated disk.
 
 use std::io::{self, IoSlice};
+use std::path::Path;
 use std::sync::Arc;
 
 use super::inode::{Content, InodeId};
-use super::{SimDisk, State, StepKind, power_is_off};
+use super::{FaultKind, SimDisk, State, StepKind, power_is_off};
 use crate::disk::File;
 use crate::rng::{Rng, SimRng};
 
@@ -24,6 +25,12 @@ impl SimFile {
         let newest = state.tree.content_mut(self.inode).newest();
         self.disk.wait_while_held(&mut state, StepKind::Sync, &self.path);
         newest
+    }
+
+    /// The length at which this file would fill its file system.
+    fn max_len(&self) -> u64 {
+        let State { tree, volumes, .. } = &mut *self.disk.state.lock();
+        volumes.space(tree, Path::new(&self.path)).usable.saturating_add(tree.content_mut(self.inode).used_bytes())
     }
 
     fn with_content<T>(&self, access: impl FnOnce(&mut Content) -> T) -> io::Result<T> {
@@ -88,12 +95,21 @@ impl File for SimFile {
 
     fn write_vectored_at(&self, bufs: &[IoSlice<'_>], position: u64) -> io::Result<()> {
         let mut bytes = bufs.iter().map(|buf| &buf[..]).collect::<Vec<_>>().concat();
+        self.disk.state.lock().volumes.bytes_written += bytes.len() as u64;
+        let max_bytes = self.max_len().saturating_sub(position) as usize;
+        let overflows = bytes.len() > max_bytes;
+        bytes.truncate(max_bytes);
         self.change(StepKind::Write, |content, rng, outcome| {
             if outcome != Outcome::Done {
                 bytes.truncate(rng.below(bytes.len() as u64 + 1) as usize);
             }
             content.write(position, bytes);
-        })
+        })?;
+        if overflows {
+            self.disk.state.lock().volumes.overflows.push(self.path.clone());
+            return Err(FaultKind::NoSpace.error());
+        }
+        Ok(())
     }
 
     fn skip_hole(&self, position: u64) -> io::Result<Option<u64>> {
@@ -112,8 +128,13 @@ impl File for SimFile {
         })
     }
 
-    fn allocate(&self, _position: u64, _len: u64) -> io::Result<()> {
-        self.change(StepKind::Allocate, |_, _, _| ())
+    fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
+        self.disk.state.lock().volumes.bytes_written += len;
+        self.change(StepKind::Allocate, |_, _, _| ())?;
+        if position + len > self.max_len() {
+            return Err(FaultKind::NoSpace.error());
+        }
+        self.with_content(|content| content.reserved = content.reserved.max(position + len))
     }
 
     fn set_modified_ms(&self, ms: i64) -> io::Result<()> {

@@ -42,11 +42,17 @@ pub(super) struct Content {
     synced_changes: u64,
     /// When it was last written or truncated, ms since 1970.
     pub(super) modified_ms: i64,
+    /// The position up to which space is reserved.
+    pub(super) reserved: u64,
 }
 
 impl Content {
     pub(super) fn len(&self) -> u64 {
         self.live.len() as u64
+    }
+
+    pub(super) fn used_bytes(&self) -> u64 {
+        self.len().max(self.reserved)
     }
 
     pub(super) fn read(&self, buf: &mut [u8], position: u64) -> usize {
@@ -72,6 +78,7 @@ impl Content {
     }
 
     pub(super) fn truncate(&mut self, len: u64) {
+        self.reserved = 0;
         self.change(Change::Truncate { len });
     }
 

@@ -205,6 +205,17 @@ impl Tree {
         }
     }
 
+    pub(super) fn used_bytes(&self, path: &Path) -> u64 {
+        self.resolve(path).map_or(0, |inode| self.used_by(inode))
+    }
+
+    fn used_by(&self, inode: InodeId) -> u64 {
+        match &self.inodes[inode] {
+            Inode::File(content) => content.used_bytes(),
+            Inode::Dir(dir) => dir.live.values().map(|inode| self.used_by(*inode)).sum(),
+        }
+    }
+
     pub(super) fn modified_ms(&self, path: &Path) -> io::Result<i64> {
         match &self.inodes[self.lookup_file(path)?] {
             Inode::File(content) => Ok(content.modified_ms),

@@ -215,3 +215,27 @@ fn a_link_to_another_file_system_is_not_synced_with_its_directory() {
     assert!(!disk.syncs_together(dir.path(), &[&file, &link]));
     assert!(!disk.syncs_together(&link, &[&link]), "only known file systems are trusted");
 }
+
+#[test]
+fn an_existing_path_has_the_space_of_its_file_system() {
+    on_both(|disk, base| {
+        let inner = base.join("d");
+        assert_eq!(kind(disk.space(&inner)), Some(ErrorKind::NotFound));
+        disk.create_dir(&inner).unwrap();
+        let space = disk.space(&inner).unwrap();
+        assert!(0 < space.usable && space.usable <= space.total, "{space:?}");
+        assert_eq!(space.device, disk.space(base).unwrap().device);
+    });
+}
+
+#[test]
+fn writes_and_reservations_are_counted() {
+    on_both(|disk, base| {
+        let file = disk.open(&base.join("f"), OpenMode::Create).unwrap();
+        let before = disk.bytes_written();
+        file.write_at(&[1; 100], 0).unwrap();
+        _ = file.allocate(100, 50);
+        // Other tests share the real disk's count.
+        assert!(disk.bytes_written() >= before + 150);
+    });
+}

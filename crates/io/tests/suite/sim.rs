@@ -123,3 +123,29 @@ fn the_durable_view_shows_only_synced_names_and_data() {
     disk.sync_dir(root).unwrap();
     assert_eq!((disk.list_durable(root), disk.read_durable(path)), (vec!["f".to_owned()], Some(b"old".to_vec())));
 }
+
+#[test]
+fn files_and_reservations_share_a_file_system_of_a_fixed_size() {
+    let disk = SimDisk::new(0);
+    let root = Path::new("/small");
+    disk.create_dir(root).unwrap();
+    disk.set_capacity(root, 100);
+    let usable = || disk.space(root).unwrap().usable;
+    let [first, second] = ["a", "b"].map(|name| disk.open(&root.join(name), OpenMode::Create).unwrap());
+    first.write_at(&[1; 30], 0).unwrap();
+    first.allocate(30, 30).unwrap();
+    assert_eq!(second.allocate(0, 41).unwrap_err().kind(), ErrorKind::StorageFull);
+    assert_eq!(usable(), 40);
+
+    assert_eq!(second.write_at(&[2; 41], 0).unwrap_err().kind(), ErrorKind::StorageFull);
+    assert_eq!((second.len().unwrap(), usable()), (40, 0));
+    first.write_at(&[1; 60], 0).unwrap();
+    disk.open(Path::new("/elsewhere"), OpenMode::Create).unwrap().write_at(&[3; 200], 0).unwrap();
+    assert_eq!(disk.overflows(), ["/small/b"]);
+
+    first.truncate(10).unwrap();
+    disk.remove_file(&root.join("b")).unwrap();
+    assert_eq!(usable(), 90);
+    disk.set_capacity(root, 5);
+    assert_eq!((disk.used_bytes(root), usable()), (10, 0));
+}
