@@ -236,6 +236,9 @@ pub(crate) struct Window {
     /// Ends the steady window after this many MiB of batches.
     #[arg(long)]
     pub max_mib: Option<u64>,
+    /// Ends the steady window after this many requests, not counting fetches without records.
+    #[arg(long)]
+    pub max_requests: Option<u64>,
 }
 
 /// The topic produced to.

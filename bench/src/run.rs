@@ -263,7 +263,9 @@ impl<'a> Run<'a> {
         let cap = self.window.max_mib.map_or(u64::MAX, |mib| mib << 20);
         let reads_cold = self.world.cold_left > 0;
         self.reactor.run_until(&mut self.world, end, |world| {
-            world.stats.produced_bytes >= cap || reads_cold && world.cold_left == 0
+            world.stats.produced_bytes >= cap
+                || self.window.max_requests.is_some_and(|max| world.stats.requests() >= max)
+                || reads_cold && world.cold_left == 0
         })?;
         self.world.recording = false;
         let measured = meter.stop()?;
@@ -408,10 +410,9 @@ mod tests {
     use super::*;
     use crate::floor::tests::Floor;
 
-    /// Runs command lines, with semicolons between them, against a floor; gives the last one's report.
-    fn against_floor(line: &str) -> Value {
-        let floor = Floor::start(1);
-        line.split(';').fold(Value::Null, |_, line| floor.run(&format!("{line} --duration 0.3 --warmup 0.1")))
+    /// The window ends by a count, so that a stall of the machine cannot leave it empty.
+    fn run_counted(floor: &Floor, line: &str) -> Value {
+        floor.run(&format!("{line} --warmup 0.1 --duration 600 --max-requests 100"))
     }
 
     #[test]
@@ -424,18 +425,22 @@ mod tests {
             "produce --record-bytes 600000 --codec zstd",
             "produce --codec gzip --partitions 50 --active 2 --config compression.type=zstd",
         ] {
-            assert!(against_floor(line)["records"].as_u64().unwrap() > 0, "{line}");
+            assert!(run_counted(&Floor::start(1), line)["records"].as_u64().unwrap() > 0, "{line}");
         }
     }
 
     #[test]
     fn a_log_is_read_back_whole() {
-        let report =
-            against_floor("produce --topic t --keep; fetch --topic t --check-crc --consumers 3 --max-bytes 100000");
+        let floor = Floor::start(1);
+        run_counted(&floor, "produce --topic t --keep");
+        let report = run_counted(&floor, "fetch --topic t --check-crc --consumers 3 --max-bytes 100000");
         assert!(report["records"].as_u64().unwrap() > 0);
-        let report = against_floor(
-            "produce --topic t --keep --names; mix --cold-topic t --cold-readers 2 --check-crc --max-bytes 100000",
-        );
+
+        let floor = Floor::start(1);
+        run_counted(&floor, "produce --topic t --keep --names");
+        // This window ends when the readers reach the end of the topic.
+        let readers = "--cold-topic t --cold-readers 2 --check-crc --max-bytes 100000";
+        let report = floor.run(&format!("mix {readers} --rate 5000 --warmup 0.1 --duration 600"));
         assert!(report["cold"]["records"].as_u64().unwrap() > 0);
     }
 
@@ -456,7 +461,7 @@ mod tests {
             "call --api api-versions",
             "call --api connection --connections 2",
         ] {
-            assert!(against_floor(line)["requests"].as_u64().unwrap() > 0);
+            assert!(run_counted(&Floor::start(1), line)["requests"].as_u64().unwrap() > 0);
         }
     }
 

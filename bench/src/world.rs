@@ -77,6 +77,14 @@ pub(crate) struct Stats {
     pub rebalance_latency: Latency,
 }
 
+impl Stats {
+    /// Requests of all kinds, except fetches without records.
+    pub(crate) fn requests(&self) -> u64 {
+        let fetches: u64 = self.readers.iter().map(|reader| reader.requests - reader.empty).sum();
+        self.produce_requests + self.calls + fetches
+    }
+}
+
 /// A time in which requests waited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stall {
