@@ -93,9 +93,13 @@ pub(crate) fn overlap(one: &Range<Offset>, other: &Range<Offset>) -> bool {
     one.start.max(other.start) < one.end.min(other.end)
 }
 
-/// Ranges may overlap.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct DamageList(pub(crate) Vec<Damage>);
+/// The damaged ranges of a log. They may overlap, and none is empty.
+#[derive(Debug, Default)]
+pub(crate) struct DamageList {
+    ranges: Vec<Damage>,
+    /// The content of the file.
+    saved: Vec<Damage>,
+}
 
 impl DamageList {
     /// A corrupt file counts as empty, which leaves its ranges to the scrubber.
@@ -107,19 +111,37 @@ impl DamageList {
             let (kind, _) = DamageKind::NAMES.into_iter().find(|(_, known)| *known == name)?;
             Some(Damage { offsets: start.parse().ok()?..end.parse().ok()?, kind })
         });
-        Ok(Self(ranges.unwrap_or_default()))
+        let saved = ranges.unwrap_or_default();
+        Ok(Self { ranges: saved.iter().filter(|damage| !damage.offsets.is_empty()).cloned().collect(), saved })
     }
 
-    pub(crate) fn write(&self, files: &PartitionFiles) -> Result<()> {
+    /// The ranges, in the order in which they were added.
+    pub(crate) fn iter(&self) -> std::slice::Iter<'_, Damage> {
+        self.ranges.iter()
+    }
+
+    /// Whether the file has exactly these ranges.
+    pub(crate) fn is_saved(&self) -> bool {
+        self.ranges == self.saved
+    }
+
+    /// Replaces the file durably.
+    pub(crate) fn save(&mut self, files: &PartitionFiles) -> Result<()> {
+        self.write(files)?;
+        self.saved.clone_from(&self.ranges);
+        Ok(())
+    }
+
+    fn write(&self, files: &PartitionFiles) -> Result<()> {
         let path = files.dir.join(DAMAGE);
-        if self.0.is_empty() {
+        if self.ranges.is_empty() {
             remove_if_exists(files, &path)?;
             return files.disk.sync_dir(&files.dir).context("syncing", &files.dir);
         }
         let line = |Damage { offsets, kind }: &Damage| {
             format!("{} {} {}", offsets.start, offsets.end, DamageKind::NAMES[*kind as usize].1)
         };
-        replace_file(&*files.disk, &path, format_checkpoint(self.0.iter().map(line)).as_bytes())
+        replace_file(&*files.disk, &path, format_checkpoint(self.ranges.iter().map(line)).as_bytes())
     }
 
     /// Returns whether the range is new.
@@ -128,17 +150,42 @@ impl DamageList {
             let is_alike = known.kind == kind || (known.kind.is_hole() && kind.is_hole());
             is_alike && known.offsets.start <= offsets.start && offsets.end <= known.offsets.end
         };
-        let is_full = self.0.iter().filter(|known| known.kind == kind).count() >= MAX_RANGES;
-        let is_new = !offsets.is_empty() && !is_full && !self.0.iter().any(covers);
+        let is_full = self.ranges.iter().filter(|known| known.kind == kind).count() >= MAX_RANGES;
+        let is_new = !offsets.is_empty() && !is_full && !self.ranges.iter().any(covers);
         if is_new {
-            self.0.push(Damage { offsets, kind });
+            self.ranges.push(Damage { offsets, kind });
         }
         is_new
     }
 
+    /// Changes the kind of a range, or forgets it. Returns whether it was listed.
+    pub(crate) fn reclassify(&mut self, damage: &Damage, kind: Option<DamageKind>) -> bool {
+        let Some(at) = self.ranges.iter().position(|known| known == damage) else { return false };
+        match kind {
+            Some(kind) => self.ranges[at].kind = kind,
+            None => drop(self.ranges.remove(at)),
+        }
+        true
+    }
+
+    /// Forgets the ranges that end at or below `start`. The others keep their start, which is a batch boundary.
+    pub(crate) fn truncate_from_start(&mut self, start: Offset) {
+        self.ranges.retain(|damage| damage.offsets.end > start);
+    }
+
+    /// Forgets the offsets from `end` on, which other records will take.
+    pub(crate) fn truncate_from_end(&mut self, end: Offset) {
+        self.subtract(&(end..Offset::MAX), |_| true);
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.ranges.clear();
+    }
+
     /// Removes these offsets from the ranges of some kinds.
     pub(crate) fn subtract(&mut self, offsets: &Range<Offset>, applies: impl Fn(DamageKind) -> bool) {
-        let affected = Vec::from_iter(self.0.extract_if(.., |it| applies(it.kind) && overlap(&it.offsets, offsets)));
+        let affected =
+            Vec::from_iter(self.ranges.extract_if(.., |it| applies(it.kind) && overlap(&it.offsets, offsets)));
         for Damage { offsets: old, kind } in affected {
             self.add(old.start..offsets.start, kind);
             self.add(offsets.end..old.end, kind);

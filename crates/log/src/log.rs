@@ -43,8 +43,8 @@ pub use append::Appended;
 pub use clean::{Cleanable, CleaningLimits};
 pub(crate) use clean::{LastWritten, LogVersion, SegmentSizes, Source, Target};
 pub(crate) use close::remove_partition_dir;
-use flush::{ChangeCounters, Shared};
 pub use flush::{Flush, JointFlush};
+use flush::{FlushState, Shared};
 pub use follower::FetchedBatches;
 pub use open::{Recovery, ReplicaParams};
 pub use prepare::Preparation;
@@ -108,17 +108,12 @@ pub struct Log {
     rollback: Vec<Segment>,
     log_start_offset: Offset,
     log_end_offset: Offset,
-    /// Everything below is durable.
-    flushed_to: Offset,
-    /// The batches below are durable after a joint flush, but their epochs may not be checkpointed.
-    synced_to: Offset,
+    flushes: FlushState,
     /// Whether a sync of the log directory's file system covers the log; `None` until that is needed.
     is_on_parent_file_system: Option<bool>,
     epochs: EpochCache,
     remote: RemoteProgress,
     damage: DamageList,
-    /// The content of the damage checkpoint.
-    saved_damage: DamageList,
     /// Number of segments that were swapped in.
     swaps: u64,
     recent: Recent,
@@ -128,20 +123,9 @@ pub struct Log {
     /// Offset of a producer snapshot that startup found valid. It may not be durable.
     written_snapshot: Option<Offset>,
     shared: Arc<Shared>,
-    /// Incremented by operations that invalidate in-flight flushes, such as truncation.
-    generation: u64,
-    /// Change counters for directory entries and epochs: current, then durable.
-    changes: ChangeCounters,
-    synced: ChangeCounters,
     /// Epoch cache version that differs from the durable one only by a trailing epoch without records. Stale after any
     /// other change.
     only_empty_epoch: u64,
-    /// Value of [`ChangeCounters::names`] at the last segment removal.
-    removed: u64,
-    /// Number of flushes started.
-    flushes: u64,
-    /// A segment was rolled since the last flush began.
-    rolled: bool,
     requested: Requested,
     /// When the active segment was created or opened, ms since 1970.
     active_since_ms: i64,
@@ -177,7 +161,7 @@ impl Log {
         let unsynced = self.segments.iter().position(|segment| !segment.indexes_synced);
         let limit =
             unsynced.map_or(self.log_end_offset, |at| self.segments[at].base_offset.max(self.segment_end(at) - 1));
-        self.flushed_to.min(limit)
+        self.flushed_to().min(limit)
     }
 
     /// Checks that no other process writes to the active segment, by comparing its file length with the expected size.
@@ -262,7 +246,9 @@ impl Log {
     /// Whether the log start offset must be checkpointed: the log is tiered, it starts above its first segment's base
     /// offset, or the removal of earlier segments is not durable yet.
     pub fn log_start_needs_checkpoint(&self) -> bool {
-        self.config.tiered || self.log_start_offset > self.segments[0].base_offset || self.removed > self.synced.names
+        self.config.tiered
+            || self.log_start_offset > self.segments[0].base_offset
+            || self.flushes.has_unsynced_removal()
     }
 
     /// The state of each idempotent producer, ordered by producer id.
@@ -293,7 +279,7 @@ impl Log {
     pub fn assign_epoch(&mut self, epoch: LeaderEpoch, start_offset: Offset) -> Result<()> {
         self.writable()?;
         let before = self.epochs.version();
-        let was_kept = before == self.synced.epochs || self.lacks_only_empty_epoch();
+        let was_kept = !self.flushes.has_unsynced_epochs(before) || self.lacks_only_empty_epoch();
         self.epochs.assign(epoch, start_offset);
         let is_without_records = start_offset == self.log_end_offset;
         if was_kept && is_without_records {

@@ -15,7 +15,7 @@ use milena_records::{Batch, EndTransaction};
 use milena_types::Offset;
 
 pub(crate) use producer::Producer;
-pub(crate) use restore::{RestoreSource, remove_snapshots, replay, restore, state_at, write_snapshot};
+pub(crate) use restore::{RestoreSource, Restored, remove_snapshots, replay, restore, state_at, write_snapshot};
 use transactions::Transactions;
 use verification::Verifications;
 pub use verification::{VerificationGuard, VerificationStart};

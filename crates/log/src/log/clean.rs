@@ -161,12 +161,12 @@ impl LogView {
 impl Log {
     /// For [`is_version`](Self::is_version).
     pub(crate) fn version(&self) -> LogVersion {
-        LogVersion(Arc::clone(&self.shared), self.generation)
+        LogVersion(Arc::clone(&self.shared), self.flushes.generation())
     }
 
     /// Whether this is the same log, still open and not truncated since.
     pub(crate) fn is_version(&self, version: &LogVersion) -> bool {
-        Arc::ptr_eq(&self.shared, &version.0) && self.generation == version.1 && !self.closed
+        Arc::ptr_eq(&self.shared, &version.0) && self.flushes.generation() == version.1 && !self.closed
     }
 
     /// Opens a segment for reading from its start. `None` if it was removed or the log was truncated.
@@ -255,7 +255,7 @@ impl Log {
             self.segments[at] = target.held();
         }
         self.recent.clear();
-        self.changes.names += 1;
+        self.flushes.names_changed();
         self.swaps += 1;
         self.closed_cleanly = false;
         self.assert_invariants();

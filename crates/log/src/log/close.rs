@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use milena_io::{Disk, OpenMode};
 
 use super::Log;
-use super::flush::ChangeCounters;
 use super::prepare::BLANKS;
 use crate::error::{IoContext, Result};
 use crate::names::{
@@ -74,7 +73,7 @@ impl Log {
         }
         closing.rename(files)?;
         files.disk.sync_dir(&files.dir).context("syncing", &files.dir)?;
-        let new = self.changes.parent != self.synced.parent;
+        let new = self.flushes.has_unsynced_parent();
         if new { files.disk.sync_dir(files.parent()).context("syncing", files.parent()) } else { Ok(()) }
     }
 
@@ -99,7 +98,7 @@ impl Log {
         let shortened = !active.indexes_synced && active.finish(files)?;
         self.segments.iter_mut().try_for_each(|segment| segment.free_spare(files))?;
         let mut closing = Closing { small: Vec::new(), written: None, strays: Vec::new(), shortened };
-        if self.epochs.version() != self.synced.epochs && !self.lacks_only_empty_epoch() {
+        if self.flushes.has_unsynced_epochs(self.epochs.version()) && !self.lacks_only_empty_epoch() {
             let text = self.epochs.format();
             closing.small.push(Replacement::write(&*files.disk, &files.dir.join(EPOCHS), text.as_bytes())?);
         }
@@ -110,7 +109,7 @@ impl Log {
     /// Keeps the snapshots at segment base offsets and drops the others, and the blanks. A log that never held a record
     /// needs no snapshot at its end.
     fn plan_snapshots(&self, closing: &mut Closing) -> Result<()> {
-        let (disk, dir) = (&self.files.disk, &self.files.dir);
+        let PartitionFiles { disk, dir } = &self.files;
         let name = segment_name(self.log_end_offset, SNAPSHOT);
         let mut needed = self.size() > 0 || !self.producers.is_empty();
         needed &= self.synced_snapshot != Some(self.log_end_offset);
@@ -141,9 +140,8 @@ impl Log {
             self.poison();
             return closed;
         }
-        self.flushed_to = self.log_end_offset;
+        self.flushes.closed(self.log_end_offset, self.epochs.version());
         self.synced_snapshot = Some(self.log_end_offset);
-        self.synced = ChangeCounters { epochs: self.epochs.version(), ..self.changes };
         for segment in &mut self.segments {
             segment.indexes_synced = true;
         }

@@ -1,6 +1,7 @@
 //! Flushes a log, with the fsyncs outside the partition's lock.
 
 mod joint;
+mod state;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,6 +12,8 @@ use milena_types::Offset;
 use parking_lot::Mutex;
 
 pub use joint::JointFlush;
+use state::FlushScope;
+pub(super) use state::FlushState;
 
 use super::Log;
 use crate::error::{IoContext, LogError, Result};
@@ -45,42 +48,25 @@ pub(super) struct Gate {
     newest: u64,
 }
 
-/// Change counters for metadata. A flush records their values to track which changes are durable.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct ChangeCounters {
-    /// Entries created or removed in the directory.
-    pub(super) names: u64,
-    /// The directory itself was created.
-    pub(super) parent: u64,
-    /// Version of the epoch cache.
-    pub(super) epochs: u64,
-}
-
 /// The slow part of a flush. Call [`sync`](Flush::sync) without holding the log, then pass it to [`Log::flushed`].
 #[derive(Debug)]
 pub struct Flush {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     shared: Arc<Shared>,
-    generation: u64,
-    end_offset: Offset,
+    scope: FlushScope,
     /// Files with space reserved past their end, and their sizes in bytes.
     spare: Vec<(PathBuf, Arc<dyn File>, u64)>,
     data: Vec<(PathBuf, Arc<dyn File>)>,
     indexes: Vec<(PathBuf, Arc<dyn File>)>,
     finished: Vec<Offset>,
     epochs: Option<String>,
-    number: u64,
-    /// The marks that this flush makes durable.
-    changes: ChangeCounters,
-    /// The marks that were durable before it.
-    synced: ChangeCounters,
 }
 
 impl Flush {
     /// Everything below this offset is durable afterwards.
     pub fn end_offset(&self) -> Offset {
-        self.end_offset
+        self.scope.end_offset
     }
 
     /// Stages *spare*, *data*, *indexes*, *epochs* and *names*. The last also fsyncs a new partition's topic id. Blocks
@@ -118,10 +104,10 @@ impl Flush {
             return Ok(());
         }
         let mut gate = self.shared.gate.lock();
-        if self.generation < gate.generation {
+        if self.scope.generation < gate.generation {
             return Ok(());
         }
-        gate.trimmed = gate.trimmed.max(self.number);
+        gate.trimmed = gate.trimmed.max(self.scope.number);
         self.spare.iter().try_for_each(|(path, file, end)| file.truncate(*end).context("trimming", path))
     }
 
@@ -133,23 +119,23 @@ impl Flush {
             sync_data(&**file).context("syncing", path)?;
         }
         let mut gate = self.shared.gate.lock();
-        if self.generation < gate.generation {
+        if self.scope.generation < gate.generation {
             return Ok(());
         }
         if let Some(epochs) = &self.epochs
-            && gate.newest <= self.number
+            && gate.newest <= self.scope.number
         {
             replace_file(&*self.disk, &self.dir.join(EPOCHS), epochs.as_bytes())?;
-            gate.newest = self.number;
+            gate.newest = self.scope.number;
         }
-        if self.changes.parent != self.synced.parent {
+        if self.scope.has_parent() {
             partition_metadata::sync_if_exists(&*self.disk, &self.dir)?;
         }
         // A joint flush may have renamed newer epochs without having synced yet.
-        if self.changes.names != self.synced.names || (self.epochs.is_some() && gate.newest > self.number) {
+        if self.scope.has_names() || (self.epochs.is_some() && gate.newest > self.scope.number) {
             self.disk.sync_dir(&self.dir).context("syncing", &self.dir)?;
         }
-        if self.changes.parent != self.synced.parent {
+        if self.scope.has_parent() {
             let parent = self.dir.parent().unwrap_or(std::path::Path::new("."));
             self.disk.sync_dir(parent).context("syncing", parent)?;
         }
@@ -187,11 +173,10 @@ impl Log {
         self.writable()?;
         let with_data: Vec<usize> = (0..count).filter(|at| self.has_unsynced_data(*at)).collect();
         let finished: Vec<usize> = (0..count).filter(|at| self.has_unsynced_indexes(*at)).collect();
-        let changes = ChangeCounters { epochs: self.epochs.version(), ..self.changes };
-        if with_data.is_empty() && changes == self.synced {
+        if with_data.is_empty() && !self.flushes.has_unsynced_changes(self.epochs.version()) {
             return Ok(None);
         }
-        self.rolled = false;
+        self.flushes.set_rolled(false);
         let mut flush = self.new_flush(self.segments.get(count).map_or(self.log_end_offset, |next| next.base_offset));
         flush.finished = finished.iter().map(|at| self.segments[*at].base_offset).collect();
         let files = &self.files;
@@ -209,33 +194,28 @@ impl Log {
 
     /// A flush without any segment file.
     fn new_flush(&mut self, end_offset: Offset) -> Flush {
-        let changes = ChangeCounters { epochs: self.epochs.version(), ..self.changes };
-        self.flushes += 1;
+        let scope = self.flushes.begin(end_offset, self.epochs.version());
         Flush {
             disk: Arc::clone(&self.files.disk),
             dir: self.files.dir.clone(),
             shared: Arc::clone(&self.shared),
-            generation: self.generation,
-            end_offset,
+            scope,
             spare: Vec::new(),
             data: Vec::new(),
             indexes: Vec::new(),
             finished: Vec::new(),
-            epochs: (changes.epochs != self.synced.epochs).then(|| self.epochs.format()),
-            number: self.flushes,
-            changes,
-            synced: self.synced,
+            epochs: scope.has_epochs().then(|| self.epochs.format()),
         }
     }
 
     fn is_current(&self, flush: &Flush) -> bool {
-        flush.generation == self.generation && Arc::ptr_eq(&flush.shared, &self.shared)
+        flush.scope.generation == self.flushes.generation() && Arc::ptr_eq(&flush.shared, &self.shared)
     }
 
     /// Whether the `.log` file of the segment at index `at` needs an fsync: it has unsynced batches or may have been
     /// trimmed since.
     pub(super) fn has_unsynced_data(&self, at: usize) -> bool {
-        self.has_unsynced_indexes(at) || self.segment_end(at) > self.flushed_to
+        self.has_unsynced_indexes(at) || self.segment_end(at) > self.flushed_to()
     }
 
     /// Whether the segment is inactive and its index files are not durable.
@@ -244,14 +224,16 @@ impl Log {
     }
 
     /// Everything below this offset is durable.
+    #[inline]
     pub fn flushed_to(&self) -> Offset {
-        self.flushed_to
+        self.flushes.flushed_to()
     }
 
     /// Whether a segment was rolled since the last flush began. A flush fsyncs its indexes and lets the recovery point
     /// pass it.
+    #[inline]
     pub fn needs_flush(&self) -> bool {
-        self.rolled
+        self.flushes.has_rolled()
     }
 
     /// Records a completed flush and advances the recovery point. Returns false if the log was truncated meanwhile or
@@ -260,10 +242,7 @@ impl Log {
         if !self.is_current(&flush) {
             return false;
         }
-        self.flushed_to = self.flushed_to.max(flush.end_offset);
-        self.synced.names = self.synced.names.max(flush.changes.names);
-        self.synced.parent = self.synced.parent.max(flush.changes.parent);
-        self.synced.epochs = self.synced.epochs.max(flush.changes.epochs);
+        self.flushes.complete(&flush.scope);
         let is_finished = |segment: &&mut Segment| flush.finished.binary_search(&segment.base_offset).is_ok();
         self.segments.iter_mut().filter(is_finished).for_each(Segment::flushed);
         true
@@ -283,7 +262,6 @@ impl Log {
 
     /// Cancels the remaining writes of in-flight flushes, because the log is about to change under them.
     pub(super) fn supersede_flushes(&mut self) {
-        self.generation += 1;
-        self.shared.gate.lock().generation = self.generation;
+        self.shared.gate.lock().generation = self.flushes.supersede();
     }
 }

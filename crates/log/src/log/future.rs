@@ -48,7 +48,7 @@ impl Log {
         self.set_needs_remote_check(source.needs_remote_check())?;
         self.remote = source.remote;
         // Recovery cannot rebuild the epochs of remote records.
-        if self.flushed_to < source.flushed_to.max(source.synced_to) || self.config.tiered {
+        if self.flushed_to() < source.flushes.durable_to() || self.config.tiered {
             self.flush()?;
         }
         write_snapshot(&self.files, self.log_end_offset, &source.producers)?;
@@ -65,8 +65,8 @@ impl Log {
         }
         std::mem::swap(&mut self.producers, &mut source.producers);
         self.closed_cleanly = false;
-        self.changes.names += 1;
-        self.changes.parent += 1;
+        self.flushes.names_changed();
+        self.flushes.parent_changed();
         self.assert_invariants();
         Ok(())
     }

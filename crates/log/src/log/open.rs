@@ -1,6 +1,7 @@
 //! Opens a log: lists its files, recovers from a crash and finds the log end offset.
 
 mod listing;
+mod producers;
 mod replica;
 mod resume;
 
@@ -14,21 +15,20 @@ use listing::DirContents;
 pub use replica::ReplicaParams;
 
 use super::Log;
-use super::flush::{ChangeCounters, Shared};
+use super::flush::{FlushState, Shared};
 use super::prepare::Requested;
 use super::tiered::{RemoteProgress, create_remote_check};
 use crate::config::{LogConfig, OpenParams};
 use crate::damage::DamageList;
 use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::{IoContext, LogError, Result};
-use crate::index::{Index, IndexEntry};
 use crate::kept::{keep_segment, keep_tail};
-use crate::names::{EPOCHS, PartitionFiles, REMOTE_CHECK, RESUME_POINT, TXN_INDEX};
-use crate::producers::{Producers, RestoreSource, replay, restore, state_at};
+use crate::names::{EPOCHS, PartitionFiles, REMOTE_CHECK, RESUME_POINT};
+use crate::producers::{Producers, state_at};
 use crate::recover::{RecoveredSegment, Tolerance, has_batches, has_gaps, rebuild};
 use crate::resume::{Prefix, ResumePoint};
 use crate::segment::Segment;
-use crate::text::{read_text, replace_file};
+use crate::text::read_text;
 
 /// The recovery work done while opening a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -254,7 +254,7 @@ impl Loader {
         let mut compacted = self.config.compact;
         for at in from..segments.len() {
             let size = segments[at].size;
-            if self.damage.0.last().is_some_and(|hole| hole.offsets.end > segments[at - 1].base_offset)
+            if self.damage.iter().next_back().is_some_and(|hole| hole.offsets.end > segments[at - 1].base_offset)
                 && found.snapshots.contains(&segments[at].base_offset)
             {
                 // The snapshot includes the batches of the hole.
@@ -294,48 +294,6 @@ impl Loader {
         self.recovered_from = Some(first);
         self.producers = Some(producers);
         Ok(end)
-    }
-
-    fn source<'s>(&'s self, segments: &'s [Segment], end: Offset) -> RestoreSource<'s> {
-        let expire = Some((self.params.now_ms, self.config.producer_id_expiration_ms));
-        RestoreSource { files: &self.files, segments, end, clean: self.params.clean, expire }
-    }
-
-    /// Loads the transaction indexes of the segments that were not recovered, and rebuilds invalid ones.
-    fn load_aborted(&mut self, segments: &mut [Segment], end: Offset, found: &DirContents) -> Result<()> {
-        let recovered = self.recovered_from.unwrap_or(Offset::MAX);
-        for at in 0..segments.len() {
-            let base = segments[at].base_offset;
-            if base >= recovered || !found.aborting.contains(&base) {
-                continue;
-            }
-            let end = segments.get(at + 1).map_or(end, |next| next.base_offset);
-            if let Some(valid) = Index::load_valid(&self.files, base, end)? {
-                segments[at].set_aborted(valid);
-                continue;
-            }
-            self.replace_aborted(segments, at, end, &found.snapshots)?;
-            let valid = Index::load_valid(&self.files, base, end)?;
-            valid.into_iter().for_each(|valid| segments[at].set_aborted(valid));
-            self.recovery.segments_scanned += 1;
-            self.recovery.bytes_scanned += segments[at].size;
-            let path = self.files.segment_file(base, TXN_INDEX);
-            self.recovery.reason.get_or_insert_with(|| format!("{} has invalid entries", path.display()));
-        }
-        Ok(())
-    }
-
-    /// Rebuilds a transaction index from the batches and replaces the file durably.
-    fn replace_aborted(&self, segments: &[Segment], at: usize, end: Offset, snapshots: &[Offset]) -> Result<()> {
-        let base = segments[at].base_offset;
-        let mut producers = state_at(&self.source(segments, end), at, snapshots)?;
-        let mut bytes = Vec::new();
-        replay(&self.source(&segments[at..=at], end), base, &mut producers, |aborted| {
-            aborted.encode(base, &mut bytes);
-            Ok(())
-        })?;
-        replace_file(&*self.files.disk, &self.files.segment_file(base, TXN_INDEX), &bytes)?;
-        self.files.disk.sync_dir(&self.files.dir).context("syncing", &self.files.dir)
     }
 
     fn index_missing_before(&mut self, segments: &mut [Segment], unindexed: &[Offset]) -> Result<()> {
@@ -454,23 +412,12 @@ impl Loader {
         self.epochs.truncate_from_start(log_start_offset);
         self.load_aborted(&mut segments, end, found)?;
         let resume_point = self.remaining_resume_point(end)?;
-        // A state from a resume point is complete, so no replay has to confirm it.
-        let resumed = self.producers.take_if(|_| resume_point.is_some());
-        let known = resumed.as_ref().map(|_| (end, Producers::default()));
-        let mut restored = restore(&self.source(&segments, end), &found.snapshots, known)?;
-        // Without a valid snapshot, recovery misses producers whose batches were deleted. A later snapshot may have
-        // them.
-        let recovered_producers = self.producers.take().filter(|recovered| {
-            // The replay stops at a corrupt header, whereas recovery continues after it.
-            let has_stopped = self.damage.0.iter().any(|hole| Some(hole.offsets.end) > restored.snapshot);
-            has_stopped || recovered.states().eq(restored.producers.states())
-        });
-        restored.producers = resumed.or(recovered_producers).unwrap_or(restored.producers);
+        let restored = self.restore_producers(&segments, end, found, resume_point.is_some())?;
         if !initial.created {
             // Close files that only startup needed: there may be thousands of logs.
             segments.iter_mut().for_each(Segment::release);
         }
-        let Loader { files, config, params, recovery, mut epochs, epochs_in_file, damage, .. } = self;
+        let Loader { files, config, params, recovery, mut epochs, epochs_in_file, mut damage, .. } = self;
         let at_end = restored.snapshot == Some(end);
         let complete = at_end || (segments.iter().all(|segment| segment.size == 0) && restored.producers.is_empty());
         let lost = epochs_in_file.is_none() && !epochs.entries().is_empty();
@@ -480,19 +427,25 @@ impl Loader {
         if epochs_in_file.is_some_and(|in_file| in_file.iter().filter(with_records).eq(epochs.entries())) {
             epochs.mark_unchanged();
         }
+        let mut flushes = FlushState::new(if params.clean { end } else { params.recovery_point.clamp(first, end) });
+        if !untouched {
+            flushes.names_changed();
+        }
+        if initial.fresh {
+            flushes.parent_changed();
+        }
+        damage.truncate_from_end(end);
         let log = Log {
             files,
             config,
             rollback: Vec::new(),
             log_start_offset,
             log_end_offset: end,
-            flushed_to: if params.clean { end } else { params.recovery_point.clamp(first, end) },
-            synced_to: Offset::ZERO,
+            flushes,
             is_on_parent_file_system: initial.fresh.then_some(true),
             epochs,
             remote: RemoteProgress::default(),
             damage,
-            saved_damage: DamageList::default(),
             swaps: 0,
             recent: super::Recent::default(),
             producers: restored.producers,
@@ -500,12 +453,6 @@ impl Loader {
             written_snapshot: at_end.then_some(end),
             only_empty_epoch: 0,
             shared: Arc::new(Shared { resume_point: resume_point.into(), ..Shared::default() }),
-            generation: 0,
-            changes: ChangeCounters { names: u64::from(!untouched), parent: u64::from(initial.fresh), epochs: 0 },
-            synced: ChangeCounters::default(),
-            removed: 0,
-            flushes: 0,
-            rolled: false,
             requested: Requested::default(),
             active_since_ms: params.now_ms,
             closed_cleanly: untouched,

@@ -115,8 +115,8 @@ impl Log {
         (reserve.is_some() || next_segment.is_some()).then(|| Preparation {
             files: self.files.clone(),
             shared: Arc::clone(&self.shared),
-            generation: self.generation,
-            flushes: self.flushes,
+            generation: self.flushes.generation(),
+            flushes: self.flushes.last_number(),
             reserve,
             next_segment,
         })

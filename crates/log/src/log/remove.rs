@@ -50,12 +50,11 @@ impl Log {
     pub fn begin_removal(&mut self, count: usize) -> Result<Removal> {
         let below = self.segments[count].base_offset;
         let snapshot = self.files.segment_file(below, SNAPSHOT);
-        let (disk, shared) = (Arc::clone(&self.files.disk), Arc::clone(&self.shared));
         Ok(Removal {
-            disk,
+            disk: Arc::clone(&self.files.disk),
             flush: self.begin_flush_of_finished()?,
-            shared,
-            generation: self.generation,
+            shared: Arc::clone(&self.shared),
+            generation: self.flushes.generation(),
             snapshot,
             below,
         })
@@ -75,7 +74,7 @@ impl Log {
     pub fn remove_segments(&mut self, removal: Removal, deleted: &mut Vec<PathBuf>) -> Result<()> {
         self.writable()?;
         let Removal { flush, shared, generation, below, .. } = removal;
-        if !Arc::ptr_eq(&shared, &self.shared) || generation != self.generation {
+        if !Arc::ptr_eq(&shared, &self.shared) || generation != self.flushes.generation() {
             return Ok(());
         }
         if let Some(flush) = flush {
@@ -93,8 +92,7 @@ impl Log {
         }
         self.recent.clear();
         self.closed_cleanly = false;
-        self.changes.names += 1;
-        self.removed = self.changes.names;
+        self.flushes.segments_removed();
         let mut gone = 0;
         let files = &self.files;
         let renamed = self.segments[..count].iter().try_for_each(|segment| {
@@ -104,11 +102,13 @@ impl Log {
             renamed.and_then(|()| files.rename_deleted(segment.base_offset, SNAPSHOT, deleted))
         });
         self.segments.drain(..gone);
-        let (first, start) = (self.segments[0].base_offset, self.log_start_offset);
+        let first = self.segments[0].base_offset;
+        let start = self.log_start_offset;
         assert!(
             first <= start || self.config.tiered,
             "the segment that holds the log start offset {start} was removed; the first begins at {first}"
         );
+        assert!(first <= self.copied_to(), "the records below {first} were removed before their copy");
         self.assert_invariants();
         renamed
     }

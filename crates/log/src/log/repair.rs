@@ -76,7 +76,7 @@ impl SegmentView {
 impl Log {
     /// The damaged ranges that reach above the log start offset.
     pub fn damage(&self) -> impl Iterator<Item = &Damage> {
-        self.damage.0.iter().filter(|damage| damage.offsets.end > self.local_log_start_offset())
+        self.damage.iter().filter(|damage| damage.offsets.end > self.local_log_start_offset())
     }
 
     /// Whether a repair is [pending](DamageKind::is_pending).
@@ -91,12 +91,7 @@ impl Log {
 
     /// Changes the kind of a range or forgets it, in memory. Returns whether the log still had it.
     pub fn reclassify(&mut self, damage: &Damage, kind: Option<DamageKind>) -> bool {
-        let Some(at) = self.damage.0.iter().position(|known| known == damage) else { return false };
-        match kind {
-            Some(kind) => self.damage.0[at].kind = kind,
-            None => drop(self.damage.0.remove(at)),
-        }
-        true
+        self.damage.reclassify(damage, kind)
     }
 
     /// Writes the damage checkpoint, if it has changed.
@@ -104,11 +99,10 @@ impl Log {
     /// # Errors
     /// [`LogError::Io`], or the log is closed.
     pub fn save_damage(&mut self) -> Result<()> {
-        self.damage.0 = self.damage().cloned().collect();
-        if self.damage != self.saved_damage {
+        self.damage.truncate_from_start(self.local_log_start_offset());
+        if !self.damage.is_saved() {
             self.check_open()?;
-            self.damage.write(&self.files)?;
-            self.saved_damage = self.damage.clone();
+            self.damage.save(&self.files)?;
         }
         Ok(())
     }

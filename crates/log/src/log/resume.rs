@@ -115,7 +115,7 @@ impl Log {
         Ok(Some(PendingResumePoint {
             files: self.files.clone(),
             shared: Arc::clone(&self.shared),
-            generation: self.generation,
+            generation: self.flushes.generation(),
             segment,
             end_offset: self.log_end_offset,
             producers,
@@ -126,11 +126,11 @@ impl Log {
     /// above the offset. The next flush makes that durable before the recovery point can vouch for it again.
     pub(super) fn invalidate_from(&mut self, offset: Offset) -> Result<()> {
         self.supersede_flushes();
-        self.synced_to = self.synced_to.min(offset);
+        self.flushes.rewriting_from(offset);
         let mut point = self.shared.resume_point.lock();
         if point.is_some_and(|point| point.next_offset > offset) {
             remove_if_exists(&self.files, &self.files.dir.join(RESUME_POINT))?;
-            self.changes.names += 1;
+            self.flushes.names_changed();
             *point = None;
         } else if let Some(point) = &mut *point {
             // A new one is due, because the file's modification time changes.

@@ -148,7 +148,7 @@ impl Log {
             true => Ok(()),
             false => write_snapshot(files, base_offset, &self.producers),
         };
-        self.changes.names += 1;
+        self.flushes.names_changed();
         match snapshot.and_then(|()| Segment::create(files, base_offset, self.config.new_length())) {
             Ok(mut next) => {
                 next.tail_mut().expect("a new segment has a tail").reserved = reserved;
@@ -164,7 +164,7 @@ impl Log {
         }
         self.active_since_ms = now_ms;
         self.closed_cleanly = false;
-        self.rolled = true;
+        self.flushes.set_rolled(true);
         Ok(())
     }
 }

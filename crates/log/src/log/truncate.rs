@@ -41,11 +41,7 @@ impl Log {
             self.poison();
         }
         cut?;
-        let (start, durable, end) = (self.log_start_offset, self.flushed_to, self.log_end_offset);
-        assert!(
-            start.max(durable) <= end && end <= offset.max(Offset::ZERO),
-            "truncated to {offset}: log start {start}, flushed {durable}, log end {end}"
-        );
+        self.assert_truncated_to(offset);
         self.assert_invariants();
         Ok(true)
     }
@@ -74,12 +70,11 @@ impl Log {
         let removed = active.truncate_to_offset(files, offset)?;
         self.log_end_offset = removed.map_or(offset, |base_offset| base_offset.min(offset)).min(self.log_end_offset);
         self.log_start_offset = self.log_start_offset.min(self.log_end_offset);
-        self.flushed_to = self.flushed_to.min(self.log_end_offset);
-        self.synced_to = self.synced_to.min(self.log_end_offset);
+        self.flushes.truncated_to(self.log_end_offset);
         self.epochs.truncate_from_end(self.log_end_offset);
         self.remote.invalidate_from(self.log_end_offset);
         self.closed_cleanly = false;
-        self.damage.subtract(&(self.log_end_offset..Offset::MAX), |_| true);
+        self.damage.truncate_from_end(self.log_end_offset);
         self.restore_producers()
     }
 
@@ -99,7 +94,9 @@ impl Log {
     /// bytes in them from being sent.
     fn seal_active(&mut self) -> Result<()> {
         let active = self.segments.last_mut().expect("a log has a segment");
-        self.changes.names += u64::from(active.size == 0);
+        if active.size == 0 {
+            self.flushes.names_changed();
+        }
         active.seal(&self.files)
     }
 
@@ -108,8 +105,8 @@ impl Log {
         let files = &self.files;
         let entries = files.disk.list(&files.dir).context("listing", &files.dir)?;
         let snapshots: Vec<Offset> = entries.iter().filter_map(|entry| segment_offset(&entry.name, SNAPSHOT)).collect();
-        let (segments, end) = (&self.segments[..], self.log_end_offset);
-        let source = RestoreSource { files, segments, end, clean: false, expire: None };
+        let end = self.log_end_offset;
+        let source = RestoreSource { files, segments: &self.segments, end, clean: false, expire: None };
         self.producers = restore(&source, &snapshots, self.resumed_producers())?.producers;
         self.synced_snapshot = None;
         self.written_snapshot = None;
@@ -120,7 +117,7 @@ impl Log {
         self.invalidate_from(Offset::ZERO)?;
         self.recent.clear();
         self.producers = Producers::default();
-        self.damage.0.clear();
+        self.damage.clear();
         self.remote.invalidate_from(Offset::ZERO);
         self.synced_snapshot = None;
         self.written_snapshot = None;
@@ -140,10 +137,9 @@ impl Log {
                 self.epochs.clear();
             }
             self.log_end_offset = offset;
-            self.flushed_to = offset;
+            self.flushes.restarted_at(offset);
         }
         dropped?;
-        self.changes.names += 1;
         self.segments[0] = Segment::create(&self.files, offset, self.config.new_length())?;
         self.closed_cleanly = false;
         Ok(())

@@ -92,15 +92,15 @@ impl Log {
             end_offset,
             config: Arc::clone(&self.config),
             later_aborted: Vec::new(),
-            generation: self.generation,
-            names: self.changes.names,
+            generation: self.flushes.generation(),
+            names: self.flushes.names_version(),
         }
     }
 
     /// Whether the view is still valid. If so, caches the files and indexes that it loaded. If segments were added or
     /// removed meanwhile, the view's result or error may be stale.
     pub fn is_intact(&self, view: &LogView) -> bool {
-        let same = view.generation == self.generation && view.names == self.changes.names;
+        let same = view.generation == self.flushes.generation() && view.names == self.flushes.names_version();
         if !same || view.files.dir != self.files.dir {
             return false;
         }

@@ -24,9 +24,9 @@ impl JointFlush {
     /// # Errors
     /// [`LogError::Io`](crate::LogError::Io). The log is unaffected.
     pub fn write_epochs(&self) -> Result<()> {
-        let Flush { disk, dir, shared, generation, epochs: Some(epochs), .. } = &self.flush else { return Ok(()) };
+        let Flush { disk, dir, shared, scope, epochs: Some(epochs), .. } = &self.flush else { return Ok(()) };
         let gate = shared.gate.lock();
-        if *generation < gate.generation {
+        if scope.generation < gate.generation {
             return Ok(());
         }
         let path = dir.join(NEXT_EPOCHS);
@@ -39,18 +39,18 @@ impl JointFlush {
     /// # Errors
     /// As [`write_epochs`](Self::write_epochs).
     pub fn rename_epochs(&self) -> Result<bool> {
-        let Flush { disk, dir, shared, generation, number, epochs: Some(_), .. } = &self.flush else {
+        let Flush { disk, dir, shared, scope, epochs: Some(_), .. } = &self.flush else {
             return Ok(false);
         };
         let path = dir.join(NEXT_EPOCHS);
         let mut gate = shared.gate.lock();
-        if *generation < gate.generation || *number < gate.newest {
+        if scope.generation < gate.generation || scope.number < gate.newest {
             // Startup removes a leftover.
             _ = disk.remove_file(&path);
             return Ok(false);
         }
         disk.rename(&path, &dir.join(EPOCHS)).context("renaming", &path)?;
-        gate.newest = *number;
+        gate.newest = scope.number;
         Ok(true)
     }
 }
@@ -78,7 +78,7 @@ impl Log {
         if !self.is_current(&joint.flush) || self.is_poisoned() {
             return;
         }
-        self.synced_to = self.synced_to.max(joint.flush.end_offset);
+        self.flushes.complete_batches(&joint.flush.scope);
         if !joint.skips_epochs {
             self.flushed(joint.flush);
         }
@@ -86,6 +86,6 @@ impl Log {
 
     /// Whether a power loss could take records that a flush can still save.
     pub fn has_unsynced_records(&self) -> bool {
-        self.flushed_to.max(self.synced_to) < self.log_end_offset && self.check_open().is_ok()
+        self.flushes.durable_to() < self.log_end_offset && self.check_open().is_ok()
     }
 }

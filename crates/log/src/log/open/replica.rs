@@ -43,7 +43,7 @@ impl Log {
         let mut damage = DamageList::read(&files)?;
         // Opening removes the index files and the epochs that show a loss.
         if survey.gaps.iter().filter(|gap| damage.add(gap.offsets.clone(), gap.kind)).count() > 0 {
-            damage.write(&files)?;
+            damage.save(&files)?;
         }
         if let Some(base_offset) = survey.lost_head {
             // It holds the log start offset down. Followers would adopt a higher one, and delete their copies.
@@ -51,17 +51,16 @@ impl Log {
         }
         let checkpointed = params.recovery_point.max(params.log_start_offset);
         replica.committed = if params.clean { Offset::MAX } else { replica.committed.max(checkpointed) };
-        replica.committed = damage.0.iter().map(|known| known.offsets.end).fold(replica.committed, Offset::max);
+        replica.committed = damage.iter().map(|known| known.offsets.end).fold(replica.committed, Offset::max);
         if survey.unexpected_end.is_some() {
             params.clean = false;
             remove_if_exists(&files, &dir.join(RESUME_POINT))?;
         }
         let (mut log, recovery) = Self::load(files, config, params, Some(replica))?;
-        log.saved_damage = damage.clone();
-        for found in std::mem::replace(&mut log.damage, damage).0 {
-            log.damage.add(found.offsets, found.kind);
+        for found in std::mem::replace(&mut log.damage, damage).iter() {
+            log.damage.add(found.offsets.clone(), found.kind);
         }
-        log.damage.subtract(&(log.log_end_offset..Offset::MAX), |_| true);
+        log.damage.truncate_from_end(log.log_end_offset);
         let holes = log.damage().filter(|it| it.kind.needs_records()).map(|it| it.offsets.start);
         let mut unread =
             Vec::from_iter(holes.chain(survey.corrupt.iter().copied()).map(|offset| log.segment_at(offset)));

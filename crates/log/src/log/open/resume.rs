@@ -24,7 +24,7 @@ impl Loader {
     fn check_resume_point(&self, segment: &Segment, found: &DirContents) -> Option<(Prefix, Producers)> {
         let point = self.resume_point.as_ref()?;
         let base = segment.base_offset;
-        let is_damaged = DamageList::read(&self.files).ok()?.0.iter().any(|damage| damage.prevents_resume(base));
+        let is_damaged = DamageList::read(&self.files).ok()?.iter().any(|damage| damage.prevents_resume(base));
         if is_damaged || found.unindexed.contains(&base) || point.is_overwritten(&self.files, segment) {
             return None;
         }

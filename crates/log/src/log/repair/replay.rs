@@ -125,7 +125,7 @@ impl Log {
             return Ok(());
         }
         let base_offset = view.offsets.start;
-        self.changes.names += 1;
+        self.flushes.names_changed();
         self.closed_cleanly = false;
         if aborted.is_empty() {
             return self.segments[at].reset_aborted(&self.files);

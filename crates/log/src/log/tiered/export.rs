@@ -112,7 +112,7 @@ pub fn repair_snapshot(log: &Mutex<Log>, base_offset: Offset) -> Result<Vec<u8>>
     let (producers, mut log) = read_optimistically(log, Log::view_of_all, |view| view.producers_at(base_offset));
     let producers = producers?;
     log.writable()?;
-    log.changes.names += 1;
+    log.flushes.names_changed();
     write_snapshot(&log.files, base_offset, &producers)?;
     Ok(snapshot::format(producers.states()))
 }

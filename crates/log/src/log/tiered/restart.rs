@@ -88,7 +88,7 @@ impl Log {
         // A placeholder until the files are created. It stays if that fails.
         self.segments = vec![Segment::existing(offset, 0)];
         self.log_end_offset = offset;
-        self.flushed_to = offset;
+        self.flushes.restarted_at(offset);
         self.log_start_offset = state.epochs().first().map_or(offset, |it| it.start_offset).max(log_start).min(offset);
         self.epochs.clear();
         self.epochs.merge(&state.epochs);
@@ -97,10 +97,9 @@ impl Log {
         self.producers = Producers::from_states(state.producers.iter().copied());
         self.synced_snapshot = Some(offset);
         self.written_snapshot = None;
-        self.damage.0.clear();
+        self.damage.clear();
         self.remote.lineage_version += 1;
         self.set_highest_remote_offset(Some(offset - 1));
-        self.changes.names += 1;
         self.closed_cleanly = false;
         dropped.and_then(|()| self.write_restarted()).inspect_err(|_| self.poison())?;
         self.assert_invariants();
