@@ -1,6 +1,7 @@
 //! A hosted partition: its log behind a briefly held lock, and the offsets that readers load without the lock.
 //! `replicas` tracks which partitions exist, and the handlers implement requests on them.
 
+mod checkpoints;
 mod damage;
 mod failure;
 mod flush;
@@ -22,17 +23,17 @@ mod waiters;
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 
-use arc_swap::{ArcSwap, ArcSwapOption, Guard};
+use arc_swap::{ArcSwap, Guard};
 use milena_io::FileOwner;
 use milena_isr::ReplicaState;
 pub use milena_isr::{CommitTicket, Leadership};
-use milena_log::{Appended, Checkpoint, Log, LogError, ProducerAppendError, TxnMarker};
+use milena_log::{Appended, Log, LogError, ProducerAppendError, TxnMarker};
 use milena_log::{VerificationGuard, VerificationStart};
 use milena_metadata::PartitionId;
 use milena_protocol::ErrorCode;
-use milena_types::{AtomicOffset, BrokerId, LeaderEpoch, Offset};
+use milena_types::{BrokerId, LeaderEpoch, Offset};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::directory::Directory;
@@ -85,45 +86,23 @@ pub struct Partition {
     future: Mutex<Option<Arc<FutureReplica>>>,
     /// Held from reading a LogAppendTime until its batches are appended. Lock it before `log`.
     stamping: Mutex<()>,
-    /// The role and the ISR. Lock it after `log`. The next four fields are its copy for readers.
+    /// The role and the ISR. Lock it after `log`.
     state: Mutex<ReplicaState>,
-    leader_epoch: AtomicI32,
-    is_leader: AtomicBool,
-    is_under_min_isr: AtomicBool,
-    /// How far the ISR lets the high watermark advance.
-    high_watermark_limit: AtomicOffset,
-    /// The leadership that [awaits a remote check](Self::awaits_remote_check). Changes under the log's lock.
-    held_leadership: ArcSwapOption<Leadership>,
-    /// The log start offset that was last made durable for a remote deletion.
-    durable_log_start: AtomicOffset,
-    /// See [`resign`](Self::resign).
-    resigned_epoch: AtomicI32,
-    high_watermark: AtomicOffset,
-    /// Stored after the high watermark, so a reader that loads it first never sees it above the high watermark.
-    last_stable_offset: AtomicOffset,
-    log_start: AtomicOffset,
-    local_log_start: AtomicOffset,
-    log_end: AtomicOffset,
-    /// The leader's records below this offset wait for no fsync.
-    written_to: AtomicOffset,
+    role: role::PublishedRole,
+    offsets: offsets::PublishedOffsets,
+    held_leadership: remote_check::HeldLeadership,
+    durable_log_start: tiering::DurableLogStart,
     /// A DeleteRecords request may be waiting for the followers' log start offsets. Changes under `state`'s lock.
     is_deleting_records: AtomicBool,
     /// The first dirty offset; -1 while nothing is compacted.
     cleaned_to: AtomicI64,
     repair: damage::RepairFlags,
-    /// A bit for each checkpoint that still covers truncated offsets. Set under the log's lock.
-    stale_checkpoints: AtomicU8,
-    /// Reads from this offset on are served from memory.
-    recent_from: AtomicOffset,
+    stale_checkpoints: checkpoints::StaleCheckpoints,
     settings: ArcSwap<PartitionSettings>,
     retired: AtomicBool,
     /// Retired because other brokers have taken over.
     reassigned: AtomicBool,
-    failing: AtomicBool,
-    /// Whether it has the condition `DiskFull`.
-    is_full: AtomicBool,
-    /// When the disk last rejected an append, in ms since 1970, and why. Valid while `failing` is set.
-    last_failure: Mutex<Option<(i64, String)>>,
+    write_failures: failure::WriteFailures,
     waiters: Waiters,
     traffic: Arc<TopicTraffic>,
     follower_lag: AtomicI64,
@@ -145,7 +124,6 @@ impl Partition {
         flusher: &Arc<Flusher>,
     ) -> Self {
         static OPENED: AtomicUsize = AtomicUsize::new(1);
-        let high_watermark = high_watermark.max(log.local_log_start_offset()).min(log.log_end_offset());
         Self {
             traffic: flusher.metrics.topic(&topic.name),
             follower_lag: AtomicI64::new(0),
@@ -156,30 +134,18 @@ impl Partition {
             future: Mutex::default(),
             stamping: Mutex::default(),
             state: Mutex::new(ReplicaState::new(node_id)),
-            leader_epoch: AtomicI32::new(-1),
-            is_leader: AtomicBool::new(false),
-            held_leadership: ArcSwapOption::empty(),
-            durable_log_start: AtomicOffset::new(Offset::ZERO),
-            resigned_epoch: AtomicI32::new(i32::MIN),
-            is_under_min_isr: AtomicBool::new(false),
-            high_watermark_limit: AtomicOffset::new(Offset::MIN),
-            high_watermark: AtomicOffset::new(high_watermark),
-            last_stable_offset: AtomicOffset::new(log.last_stable_offset(high_watermark)),
-            log_start: AtomicOffset::new(log.log_start_offset()),
-            local_log_start: AtomicOffset::new(log.local_log_start_offset()),
-            log_end: AtomicOffset::new(log.log_end_offset()),
-            written_to: AtomicOffset::new(log.log_end_offset()),
+            role: role::PublishedRole::new(),
+            offsets: offsets::PublishedOffsets::new(&mut log, high_watermark),
+            held_leadership: remote_check::HeldLeadership::default(),
+            durable_log_start: tiering::DurableLogStart::new(),
             is_deleting_records: AtomicBool::new(false),
             cleaned_to: AtomicI64::new(-1),
             repair: damage::RepairFlags::default(),
-            stale_checkpoints: AtomicU8::new(0),
-            recent_from: AtomicOffset::new(log.recent_from()),
+            stale_checkpoints: checkpoints::StaleCheckpoints::default(),
             settings: ArcSwap::new(settings),
             retired: AtomicBool::new(false),
             reassigned: AtomicBool::new(false),
-            failing: AtomicBool::new(false),
-            is_full: AtomicBool::new(false),
-            last_failure: Mutex::default(),
+            write_failures: failure::WriteFailures::default(),
             waiters: Waiters::default(),
             flushes: Flushes::since(flusher.now_ms()),
             flusher: Arc::clone(flusher),
@@ -273,16 +239,12 @@ impl Partition {
             }
             self.check_checkpoints(&log)?;
             let appended = append(&mut log, leader_epoch).inspect_err(|error| self.append_failed(&log, error))?;
-            self.recent_from.store(log.recent_from(), Ordering::Relaxed);
+            self.offsets.publish_end(&log);
             let ticket = CommitTicket { leader_epoch, end_offset: log.log_end_offset() };
-            self.log_end.store(ticket.end_offset, Ordering::Release);
             (appended, ticket, self.after_append(&mut log))
         };
         self.request_flushes(&after);
-        if self.failing.load(Ordering::Relaxed) {
-            self.failing.store(false, Ordering::Relaxed);
-            tracing::info!(partition = %self, "appends succeed again");
-        }
+        self.append_succeeded();
         if after.moved {
             self.waiters.wake();
         } else {
@@ -308,50 +270,6 @@ impl Partition {
             return Err(LogError::Offline { dir: directory.path().to_owned() });
         }
         Ok(())
-    }
-
-    /// The checkpoint entries for the log's directory and the future replica's; `None` where there is no entry.
-    pub fn checkpointed(&self, which: Checkpoint) -> [Option<(Arc<Directory>, Offset)>; 2] {
-        // The directory changes only while the log is locked.
-        let log = self.log();
-        let here = match which {
-            Checkpoint::RecoveryPoint => Some(log.recovery_point()),
-            Checkpoint::HighWatermark => Some(self.high_watermark()),
-            Checkpoint::LogStart => log.log_start_needs_checkpoint().then(|| log.log_start_offset()),
-            Checkpoint::Cleaner => self.cleaned_to(),
-        };
-        let future = self.future().map(|future| {
-            let offset = match which {
-                Checkpoint::RecoveryPoint => future.log().recovery_point(),
-                Checkpoint::HighWatermark => self.high_watermark().min(future.log().log_end_offset()),
-                // After a restart the future replica must not have records that the log has dropped.
-                Checkpoint::LogStart => log.log_start_offset(),
-                Checkpoint::Cleaner => self.cleaned_to()?,
-            };
-            Some((Arc::clone(&future.directory), offset))
-        });
-        [here.map(|offset| (Arc::clone(&self.directory()), offset)), future.flatten()]
-    }
-
-    /// Whether a checkpoint still covers truncated offsets. Until it is written, the log is neither appended to nor
-    /// truncated again.
-    pub(crate) fn is_stale(&self, which: Checkpoint) -> bool {
-        self.stale_checkpoints.load(Ordering::Acquire) & (1 << which as u8) != 0
-    }
-
-    /// Records whether a checkpoint [is stale](Self::is_stale).
-    pub(crate) fn set_stale(&self, which: Checkpoint, is_stale: bool) {
-        match is_stale {
-            true => self.stale_checkpoints.fetch_or(1 << which as u8, Ordering::AcqRel),
-            false => self.stale_checkpoints.fetch_and(!(1 << which as u8), Ordering::AcqRel),
-        };
-    }
-
-    fn check_checkpoints(&self, log: &Log) -> Result<(), LogError> {
-        match self.stale_checkpoints.load(Ordering::Acquire) {
-            0 => Ok(()),
-            _ => Err(LogError::StaleCheckpoint { dir: log.dir().to_owned() }),
-        }
     }
 
     /// First offset that is not compacted; `None` while nothing is.

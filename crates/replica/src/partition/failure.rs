@@ -1,15 +1,26 @@
 //! What an error of a partition's log means for its directory. A directory that fails is reported to the controller, which
 //! then elects other replicas. So an error that only blocks writes also fails it, if another replica can take over.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use milena_log::{Log, LogError};
 use milena_types::{Condition, Offset};
+use parking_lot::Mutex;
 
 use super::Partition;
 
 /// For how long a failed append is reported, ms. Producers retry sooner while the cause lasts.
 const RECENT_FAILURE_MS: i64 = 30_000;
+
+/// The failures of a partition's latest appends.
+#[derive(Default)]
+pub(super) struct WriteFailures {
+    is_failing: AtomicBool,
+    /// Whether the replica has the condition `DiskFull`.
+    is_full: AtomicBool,
+    /// When the disk last rejected an append, in ms since 1970, and why. Valid while `is_failing` is set.
+    last: Mutex<Option<(i64, String)>>,
+}
 
 impl Partition {
     /// Sets a condition of this replica or replaces its detail. Returns whether it is new.
@@ -35,15 +46,23 @@ impl Partition {
     /// Logs only the first of consecutive failures: a full disk fails every request, and may also hold the broker's own
     /// log file.
     pub(super) fn append_failed(&self, log: &Log, error: &LogError) {
-        if !self.failing.swap(true, Ordering::Relaxed) {
+        if !self.write_failures.is_failing.swap(true, Ordering::Relaxed) {
             tracing::error!(partition = %self, %error, "append failed");
         }
         let is_io = matches!(error, LogError::Io { .. });
-        *self.last_failure.lock() = is_io.then(|| (self.flusher.now_ms(), error.to_string()));
+        *self.write_failures.last.lock() = is_io.then(|| (self.flusher.now_ms(), error.to_string()));
         self.note_error(error);
         self.resign_if_full(error);
         if self.is_replaceable() {
             self.fail_if_poisoned(log);
+        }
+    }
+
+    #[inline]
+    pub(super) fn append_succeeded(&self) {
+        if self.write_failures.is_failing.load(Ordering::Relaxed) {
+            self.write_failures.is_failing.store(false, Ordering::Relaxed);
+            tracing::info!(partition = %self, "appends succeed again");
         }
     }
 
@@ -52,7 +71,12 @@ impl Partition {
         if self.log().is_poisoned() {
             return Some("its log has failed and takes no writes until the broker restarts".to_owned());
         }
-        let (at_ms, error) = self.last_failure.lock().clone().filter(|_| self.failing.load(Ordering::Relaxed))?;
+        let (at_ms, error) = self
+            .write_failures
+            .last
+            .lock()
+            .clone()
+            .filter(|_| self.write_failures.is_failing.load(Ordering::Relaxed))?;
         (self.flusher.now_ms().saturating_sub(at_ms) < RECENT_FAILURE_MS).then_some(error)
     }
 
@@ -80,14 +104,16 @@ impl Partition {
         }
         if !self.is_leader() {
             self.set_condition(Condition::DiskFull, error.to_string());
-            self.is_full.store(true, Ordering::Release);
+            self.write_failures.is_full.store(true, Ordering::Release);
         } else if self.is_replaceable() {
             self.directory().fail(error);
         }
     }
 
     pub(super) fn clear_disk_full(&self) {
-        if self.is_full.load(Ordering::Relaxed) && self.is_full.swap(false, Ordering::AcqRel) {
+        if self.write_failures.is_full.load(Ordering::Relaxed)
+            && self.write_failures.is_full.swap(false, Ordering::AcqRel)
+        {
             self.clear_condition(Condition::DiskFull);
         }
     }

@@ -256,7 +256,7 @@ impl Partition {
     pub(super) fn update_high_watermark(&self, log: &mut Log) -> bool {
         let (end, flushed_to) = (log.log_end_offset(), log.flushed_to());
         let held = self.flushes.must_flush_to.load(Ordering::Relaxed) > flushed_to;
-        let written_to = if held { self.written_to.load(Ordering::Relaxed).max(flushed_to) } else { end };
+        let written_to = if held { self.offsets.written_to().max(flushed_to) } else { end };
         self.advance_high_watermark(log, written_to)
     }
 }

@@ -1,7 +1,5 @@
 //! The relations between a partition's offsets, its role and its log.
 
-use std::sync::atomic::Ordering;
-
 use milena_isr::ReplicaState;
 use milena_log::Log;
 
@@ -21,7 +19,7 @@ impl Partition {
         assert!(local_start <= self.high_watermark(), "{self}: the high watermark is below the segments");
         let offsets = [start, self.last_stable_offset(), self.high_watermark(), end];
         assert!(offsets.is_sorted(), "{self}: start, last stable offset, high watermark and end are {offsets:?}");
-        let written_to = self.written_to.load(Ordering::Relaxed);
+        let written_to = self.offsets.written_to();
         assert!(written_to <= end, "{self}: written to {written_to}, after the log end {end}");
     }
 

@@ -128,7 +128,7 @@ impl Partition {
     /// NOT_ENOUGH_REPLICAS.
     #[inline]
     pub fn check_min_isr(&self) -> Result<(), ErrorCode> {
-        if self.is_under_min_isr.load(Ordering::Acquire) { Err(ErrorCode::NOT_ENOUGH_REPLICAS) } else { Ok(()) }
+        if self.role.is_under_min_isr() { Err(ErrorCode::NOT_ENOUGH_REPLICAS) } else { Ok(()) }
     }
 
     /// Whether a new leader's high watermark may still be below the one that its predecessor reported (KIP-207).
@@ -179,14 +179,6 @@ impl Partition {
             self.notify_commit_listeners();
         }
         Some(result)
-    }
-
-    /// Publishes what appends need to know of the ISR. The log must be locked.
-    pub(super) fn publish_isr(&self, leader: Option<&Leader>) {
-        let min_isr = self.settings().min_isr;
-        let limit = leader.map_or(Offset::MIN, |leader| leader.high_watermark_limit(min_isr));
-        self.high_watermark_limit.store(limit, Ordering::Relaxed);
-        self.is_under_min_isr.store(leader.is_some_and(|leader| leader.is_under_min_isr(min_isr)), Ordering::Release);
     }
 }
 

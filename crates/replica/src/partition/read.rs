@@ -1,8 +1,6 @@
 //! Locates the records for a read. Lookups that may touch the disk run on a view of the log, without its lock. A view
 //! does not have all segments, so a miss falls back to the log.
 
-use std::sync::atomic::Ordering;
-
 use milena_log::{AbortedTxn, Log, LogError, LogView, Slice, TailBudget};
 use milena_types::Offset;
 use parking_lot::MutexGuard;
@@ -173,7 +171,7 @@ impl Partition {
     /// Whether a read from `offset` is served from memory alone.
     #[inline]
     pub fn is_recent(&self, offset: Offset) -> bool {
-        let old = self.local_log_start_offset()..self.recent_from.load(Ordering::Relaxed).min(self.log_end_offset());
+        let old = self.local_log_start_offset()..self.offsets.recent_from().min(self.log_end_offset());
         !old.contains(&offset)
     }
 
@@ -181,7 +179,7 @@ impl Partition {
     pub fn age_recent(&self) {
         let mut log = self.log.lock();
         log.age_recent();
-        self.recent_from.store(log.recent_from(), Ordering::Relaxed);
+        self.offsets.publish_end(&log);
     }
 
     /// Runs a lookup that may block on disk I/O, without the log's lock where possible. See [`milena_log::read_optimistically`].

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use arc_swap::ArcSwapOption;
 use milena_isr::{Leadership, ReplicaState, Transition};
 use milena_log::{Checkpoint, Log, LogError, RemoteState};
 use milena_types::Offset;
@@ -29,10 +30,14 @@ pub enum RemoteCheck {
     StartAt(Offset),
 }
 
+/// The leadership that [awaits a remote check](Partition::awaits_remote_check). Changes under the log's lock.
+#[derive(Default)]
+pub(super) struct HeldLeadership(ArcSwapOption<Leadership>);
+
 impl Partition {
     /// Whether this replica is elected, but acts as one without a leader until its log is compared with the remote tier.
     pub fn awaits_remote_check(&self) -> bool {
-        self.held_leadership.load().is_some()
+        self.held_leadership.0.load().is_some()
     }
 
     /// Marks the log of a new leader that may lack committed records: the replicas that copied them may all be lost.
@@ -63,7 +68,7 @@ impl Partition {
             tracing::info!(partition = %self, end = log.log_end_offset().0, "a log may lack records of tiered storage; it leads once they are compared");
         }
         if is_held || was_held {
-            self.held_leadership.store(is_held.then(|| Arc::new(leadership.clone())));
+            self.held_leadership.0.store(is_held.then(|| Arc::new(leadership.clone())));
         }
         is_held.then(|| Leadership { leader: None, ..leadership.clone() })
     }
@@ -154,7 +159,7 @@ impl Partition {
 
     /// Applies the leadership that was held back.
     fn lead(&self, mut log: MutexGuard<'_, Log>) -> Result<(), LogError> {
-        let Some(leadership) = self.held_leadership.load_full() else { return Ok(()) };
+        let Some(leadership) = self.held_leadership.0.load_full() else { return Ok(()) };
         let end = log.log_end_offset();
         // The steps that can fail come before the role is reset.
         log.assign_epoch(leadership.leader_epoch, end)?;

@@ -1,13 +1,13 @@
 //! Whether this broker leads a partition, and in which epoch. `milena_isr` decides; this module applies the
 //! decision to the log and publishes it to readers.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
-use milena_isr::{CommitTicket, Leadership, Transition};
+use milena_isr::{CommitTicket, Leader, Leadership, Transition};
 use milena_log::{EpochEnd, Log, LogError};
 use milena_metadata::{LeaderRecoveryState, directory_lost};
 use milena_protocol::ErrorCode;
-use milena_types::{BrokerId, LeaderEpoch, Offset};
+use milena_types::{AtomicOffset, BrokerId, LeaderEpoch, Offset};
 
 use super::Partition;
 
@@ -26,6 +26,40 @@ pub fn leadership(metadata: &milena_metadata::Partition) -> Leadership {
             .filter(|id| metadata.directory_of(*id) == Some(directory_lost()))
             .collect(),
         is_recovering: metadata.leader_recovery_state == LeaderRecoveryState::Recovering,
+    }
+}
+
+/// The readers' copy of a partition's role and ISR.
+pub(super) struct PublishedRole {
+    leader_epoch: AtomicI32,
+    is_leader: AtomicBool,
+    is_under_min_isr: AtomicBool,
+    high_watermark_limit: AtomicOffset,
+    /// See [`Partition::resign`].
+    resigned_epoch: AtomicI32,
+}
+
+impl PublishedRole {
+    /// A follower without a leader.
+    pub(super) fn new() -> Self {
+        Self {
+            leader_epoch: AtomicI32::new(-1),
+            is_leader: AtomicBool::new(false),
+            is_under_min_isr: AtomicBool::new(false),
+            high_watermark_limit: AtomicOffset::new(Offset::MIN),
+            resigned_epoch: AtomicI32::new(i32::MIN),
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_under_min_isr(&self) -> bool {
+        self.is_under_min_isr.load(Ordering::Acquire)
+    }
+
+    /// How far the ISR lets the high watermark advance. The log must be locked.
+    #[inline]
+    pub(super) fn high_watermark_limit(&self) -> Offset {
+        self.high_watermark_limit.load(Ordering::Relaxed)
     }
 }
 
@@ -48,7 +82,8 @@ impl Partition {
         let mut state = self.state.lock();
         let leaderless = self.hold_leadership(log, &state, leadership);
         let leadership = leaderless.as_ref().unwrap_or(leadership);
-        let (transition, log_end) = (state.transition(leadership), log.log_end_offset());
+        let transition = state.transition(leadership);
+        let log_end = log.log_end_offset();
         if transition == Transition::Leader {
             log.assign_epoch(leadership.leader_epoch, log_end)?;
             // A leader reports a full disk by `write_error`.
@@ -59,8 +94,8 @@ impl Partition {
         if transition != Transition::SameEpoch {
             // Before the high watermark moves, so that it can't complete a ticket of the previous epoch. A reader
             // that sees the new epoch also sees the new role.
-            self.is_leader.store(transition == Transition::Leader, Ordering::Release);
-            self.leader_epoch.store(leadership.leader_epoch.0, Ordering::Release);
+            self.role.is_leader.store(transition == Transition::Leader, Ordering::Release);
+            self.role.leader_epoch.store(leadership.leader_epoch.0, Ordering::Release);
         }
         self.publish_isr(state.leading().as_deref());
         self.update_high_watermark(log);
@@ -68,10 +103,20 @@ impl Partition {
         Ok(())
     }
 
+    /// Publishes what appends need to know of the ISR. The log must be locked.
+    pub(super) fn publish_isr(&self, leader: Option<&Leader>) {
+        let min_isr = self.settings().min_isr;
+        let limit = leader.map_or(Offset::MIN, |leader| leader.high_watermark_limit(min_isr));
+        self.role.high_watermark_limit.store(limit, Ordering::Relaxed);
+        self.role
+            .is_under_min_isr
+            .store(leader.is_some_and(|leader| leader.is_under_min_isr(min_isr)), Ordering::Release);
+    }
+
     /// Whether this broker is the leader.
     #[inline]
     pub fn is_leader(&self) -> bool {
-        self.is_leader.load(Ordering::Acquire)
+        self.role.is_leader.load(Ordering::Acquire)
     }
 
     /// The current leader, if there is one.
@@ -88,7 +133,7 @@ impl Partition {
     /// The current leader epoch.
     #[inline]
     pub fn leader_epoch(&self) -> LeaderEpoch {
-        LeaderEpoch(self.leader_epoch.load(Ordering::Acquire))
+        LeaderEpoch(self.role.leader_epoch.load(Ordering::Acquire))
     }
 
     /// Checks the leader epoch that a client believes to be current.
@@ -111,14 +156,14 @@ impl Partition {
     #[inline]
     pub fn check_leader(&self, current_epoch: Option<LeaderEpoch>) -> Result<(), ErrorCode> {
         current_epoch.map_or(Ok(()), |epoch| self.check_leader_epoch(epoch))?;
-        let leads = self.is_leader() && self.leader_epoch().0 > self.resigned_epoch.load(Ordering::Relaxed);
+        let leads = self.is_leader() && self.leader_epoch().0 > self.role.resigned_epoch.load(Ordering::Relaxed);
         if leads { Ok(()) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
     }
 
     /// Stops serving as the leader of `epoch` or an earlier one, which the controller has ended. It takes no lock,
     /// because a stalled disk may keep the new role from being applied.
     pub fn resign(&self, epoch: LeaderEpoch) {
-        self.resigned_epoch.fetch_max(epoch.0, Ordering::Relaxed);
+        self.role.resigned_epoch.fetch_max(epoch.0, Ordering::Relaxed);
     }
 
     /// Largest known leader epoch that is not above `epoch`, and where it ended. A leader's current epoch ends at the log
@@ -157,7 +202,7 @@ impl Partition {
     /// Like [`commit_status`](Self::commit_status), for acks=1: the records wait only for this broker's fsync.
     #[inline]
     pub fn write_status(&self, ticket: CommitTicket) -> Option<Result<(), ErrorCode>> {
-        self.status(ticket, self.written_to.load(Ordering::Acquire))
+        self.status(ticket, self.offsets.written_to())
     }
 
     /// The ticket for the same records in the current leader epoch, if this broker has led ever since they were appended.

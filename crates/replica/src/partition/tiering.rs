@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use milena_log::{
     AbortedTxn, Checkpoint, EpochEntry, LocalSegment, Log, LogError, LogView, RemoteState, SegmentExport,
 };
-use milena_types::{LeaderEpoch, Offset};
+use milena_types::{AtomicOffset, LeaderEpoch, Offset};
 use parking_lot::MutexGuard;
 
 use super::{Isolation, Partition};
@@ -52,6 +52,15 @@ pub enum TieringError {
     /// The log can't be read or written.
     #[error(transparent)]
     Log(#[from] LogError),
+}
+
+/// The log start offset that was last made durable for a remote deletion.
+pub(super) struct DurableLogStart(AtomicOffset);
+
+impl DurableLogStart {
+    pub(super) fn new() -> Self {
+        Self(AtomicOffset::new(Offset::ZERO))
+    }
 }
 
 impl Partition {
@@ -185,7 +194,7 @@ impl Partition {
         let log_start = log.log_start_offset();
         let is_tiered = log.config().tiered;
         drop(log);
-        if self.durable_log_start.load(Ordering::Acquire) == log_start {
+        if self.durable_log_start.0.load(Ordering::Acquire) == log_start {
             return Ok(());
         }
         self.waiters.wake();
@@ -196,7 +205,7 @@ impl Partition {
         checkpoint()?;
         // A failed directory's checkpoint is skipped.
         self.check_online()?;
-        self.durable_log_start.store(log_start, Ordering::Release);
+        self.durable_log_start.0.store(log_start, Ordering::Release);
         Ok(())
     }
 
