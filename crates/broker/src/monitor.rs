@@ -63,7 +63,12 @@ impl BrokerMonitor {
         };
         let is_impaired = || {
             let mut conditions = self.storage.conditions().list();
-            conditions.retain(|it| !matches!(it.condition, Condition::Lost | Condition::Kept | Condition::Repaired));
+            conditions.retain(|it| {
+                !matches!(
+                    it.condition,
+                    Condition::AwaitsSpace | Condition::Lost | Condition::Kept | Condition::Repaired
+                )
+            });
             let mut leaders =
                 conditions.iter().filter_map(|it| image.topics().get_by_id(it.topic.id)?.partition(it.index)?.leader);
             leaders.any(|leader| leader != id)

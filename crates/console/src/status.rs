@@ -68,7 +68,7 @@ impl Status {
         let own = all.filter(|it| it.partition.partition == partition.index && it.partition.topic == topic.name);
         let class = |impact| match impact {
             Impact::Loss | Impact::Unhealthy => "error",
-            Impact::Unknown => "warning",
+            Impact::Delay | Impact::Unknown => "warning",
             Impact::Harmless => "note",
         };
         own.map(|it| (it, class(it.impact()))).collect()

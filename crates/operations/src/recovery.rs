@@ -21,6 +21,8 @@ pub enum Impact {
     Loss,
     /// The replica cannot be relied on.
     Unhealthy,
+    /// Background work waits for the operator. Clients are served.
+    Delay,
     /// A newer broker has reported it.
     Unknown,
     /// The trace of an accident that is over.
@@ -57,6 +59,7 @@ impl ReplicaCondition {
                 | Condition::DiskFull
                 | Condition::Unreachable,
             ) => Impact::Unhealthy,
+            Some(Condition::AwaitsSpace) => Impact::Delay,
             Some(Condition::Kept | Condition::Repaired) => Impact::Harmless,
             None => Impact::Unknown,
         }
@@ -158,6 +161,7 @@ impl Reports {
                 Some(Condition::Lost) => "COMMITTED RECORDS WERE LOST".to_owned(),
                 Some(Condition::Kept) => "replicas with *.cut files".to_owned(),
                 Some(Condition::DiskFull) => "replicas on a full disk".to_owned(),
+                Some(Condition::AwaitsSpace) => "replicas that wait for disk space".to_owned(),
                 None => format!("replicas in the unknown condition {kind}"),
                 Some(_) => format!("{kind} replicas"),
             };

@@ -11,11 +11,13 @@ pub enum Condition {
     Stalled,
     /// The replica can't be created or appended to for lack of space.
     DiskFull,
+    /// A repair, a copy, a move or a compaction waits for free space. The replica keeps its role.
+    AwaitsSpace,
     /// It leads below `min.insync.replicas`, and live eligible replicas do not fetch from it.
     Unreachable,
     /// Committed records were found on no replica, since the broker started.
     Lost,
-    /// Its directory has `*.cut` files.
+    /// Its directory has `*.cut` files, or a stray directory that it has left does.
     Kept,
     /// Records were restored from another replica, since the broker started.
     Repaired,
@@ -23,11 +25,12 @@ pub enum Condition {
 
 impl Condition {
     /// All conditions.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Incomplete,
         Self::Damaged,
         Self::Stalled,
         Self::DiskFull,
+        Self::AwaitsSpace,
         Self::Unreachable,
         Self::Lost,
         Self::Kept,
@@ -41,6 +44,7 @@ impl Condition {
             Self::Damaged => "damaged",
             Self::Stalled => "stalled",
             Self::DiskFull => "disk-full",
+            Self::AwaitsSpace => "awaits-space",
             Self::Unreachable => "unreachable",
             Self::Lost => "lost",
             Self::Kept => "kept",

@@ -145,7 +145,7 @@ impl Health {
             match condition.impact() {
                 Impact::Unhealthy => self.problems.push(summary),
                 Impact::Loss => self.notices.push(summary),
-                Impact::Unknown => self.notices.push(format!("warning: {summary}")),
+                Impact::Delay | Impact::Unknown => self.notices.push(format!("warning: {summary}")),
                 Impact::Harmless => self.notices.push(format!("note: {summary}")),
             }
         }
@@ -216,7 +216,7 @@ mod tests {
             Health { healthy: health.problems.is_empty(), ..health }.status()
         };
         assert_eq!(["incomplete", "damaged", "stalled", "disk-full", "unreachable"].map(shown), ["unhealthy"; 5]);
-        assert_eq!(["kept", "repaired", "novel"].map(shown), ["healthy"; 3]);
+        assert_eq!(["awaits-space", "kept", "repaired", "novel"].map(shown), ["healthy"; 4]);
         assert_eq!(shown("lost"), "available, but RECORDS WERE LOST");
     }
 

@@ -124,6 +124,7 @@ getters! {
     milena_delegation_token_max_per_user: i32 = "milena.delegation.token.max.per.user";
     milena_fast_failover_enable: bool = "milena.fast.failover.enable";
     milena_log_flush_lag: Duration = "milena.log.flush.lag.ms";
+    milena_log_min_free_bytes: i64 = "milena.log.min.free.bytes";
     milena_log_scrubber_bytes_per_second: i64 = "milena.log.scrubber.bytes.per.second";
     milena_log_stall_timeout: Duration = "milena.log.stall.timeout.ms";
     milena_remote_backup_interval: Duration = "milena.remote.backup.interval.ms";

@@ -14,7 +14,7 @@ pub(super) fn check(reports: &Reports, findings: &mut Findings) {
     for (condition, message) in reports.summaries() {
         let level = match condition.impact() {
             Impact::Loss | Impact::Unhealthy => Level::Error,
-            Impact::Unknown => Level::Warning,
+            Impact::Delay | Impact::Unknown => Level::Warning,
             Impact::Harmless => Level::Note,
         };
         findings.add(level, "replicas", message, advice(condition.condition()));
@@ -33,6 +33,9 @@ fn advice(condition: Option<Condition>) -> &'static str {
             "A write or an fsync does not return. Check the disk. They return by themselves when it responds."
         }
         Some(Condition::DiskFull) => "Free space on that broker's disk. They then return by themselves.",
+        Some(Condition::AwaitsSpace) => {
+            "Free space on that broker's disk, enlarge it, or lower milena.log.min.free.bytes. The work then resumes by itself."
+        }
         Some(Condition::Unreachable) => {
             "Their followers do not fetch. Check that the other brokers can connect to this broker's inter-broker listener."
         }
