@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::conditions::Conditions;
-use crate::evidence::EVIDENCE_FILE;
+use crate::marks::MARKS_FILE;
 use crate::suspects::Suspects;
 pub use calls::PendingCalls;
 
@@ -126,7 +126,7 @@ impl Directory {
             return;
         };
         // The page cache may have dropped writes, and the process ends before it could record that.
-        self.health.remove_evidence(&**self.files.disk());
+        self.health.remove_marks_file(&**self.files.disk());
         self.health.fatal.report(fatal);
     }
 }
@@ -135,8 +135,8 @@ impl Directory {
 #[derive(Debug)]
 pub(crate) struct DirectoryHealth {
     pub(crate) metadata_dir: PathBuf,
-    /// This process has written the evidence file.
-    pub(crate) has_evidence: AtomicBool,
+    /// This process has written the file of the marks.
+    pub(crate) has_marks_file: AtomicBool,
     online: AtomicUsize,
     /// A directory has failed, and its partitions are not offline yet.
     pub(crate) has_new_failure: AtomicBool,
@@ -154,7 +154,7 @@ impl DirectoryHealth {
     pub(crate) fn new(metadata_dir: &Path, fatal: &FatalErrors) -> Arc<Self> {
         Arc::new(Self {
             metadata_dir: metadata_dir.to_owned(),
-            has_evidence: AtomicBool::new(false),
+            has_marks_file: AtomicBool::new(false),
             online: AtomicUsize::new(0),
             has_new_failure: AtomicBool::new(false),
             failed: Notify::new(),
@@ -166,9 +166,9 @@ impl DirectoryHealth {
     }
 
     /// Leaves all replicas doubtful at the next start, as far as the disk still allows.
-    pub(crate) fn remove_evidence(&self, disk: &dyn Disk) {
-        if self.has_evidence.load(Ordering::Acquire) {
-            _ = disk.remove_file(&self.metadata_dir.join(EVIDENCE_FILE));
+    pub(crate) fn remove_marks_file(&self, disk: &dyn Disk) {
+        if self.has_marks_file.load(Ordering::Acquire) {
+            _ = disk.remove_file(&self.metadata_dir.join(MARKS_FILE));
         }
     }
 }

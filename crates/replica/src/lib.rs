@@ -4,10 +4,10 @@
 pub mod cleaner;
 pub mod conditions;
 pub mod directory;
-mod evidence;
 pub mod fetcher;
 pub mod leaderless;
 pub mod maintenance;
+mod marks;
 pub mod metrics;
 pub mod millis;
 pub mod mover;

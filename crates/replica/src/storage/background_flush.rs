@@ -4,11 +4,16 @@
 //! only below the recovery point, so the old one stays until the checkpoint vouches for the new one.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use milena_io::background::yield_if_due;
-use milena_log::{JointFlush, PendingResumePoint};
+use milena_log::{Checkpoint, JointFlush, LogError, PendingResumePoint};
 
-use super::*;
+use super::{MAX_SEPARATE_FSYNCS, Storage};
+use crate::directory::Directory;
+use crate::partition::Partition;
+use crate::replicas::Replicas;
 
 /// Among many logs, one that is being written gets a resume point after this many bytes. Reading them takes about as
 /// long as opening the log, and appending them costs far more than the point.

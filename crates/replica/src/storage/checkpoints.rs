@@ -116,7 +116,7 @@ impl Storage {
         let mut topics = HashMap::new();
         let mut offsets: Vec<CheckpointOffsets> =
             self.directories.iter().map(|_| CheckpointOffsets::default()).collect();
-        for (&(id, index), Deferred { topic, found_log }) in self.deferred.lock().iter() {
+        for (&(id, index), Deferred { topic, found_log }) in &self.deferred.list() {
             if let Some(log) = found_log
                 && let Some(offset) = log.checkpointed(which)
             {

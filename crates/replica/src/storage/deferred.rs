@@ -1,21 +1,41 @@
 //! The replicas that can't be created or opened for lack of space. They have the condition `DiskFull`, and the thread
 //! that applies metadata retries them.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use milena_io::{FileExt, OpenMode};
+use milena_log::LogError;
+use milena_metadata::{Image, PartitionId};
 use milena_types::Condition;
+use parking_lot::Mutex;
 
 use super::open::FoundLog;
-use super::*;
+use super::{AssignedReplica, Storage};
+use crate::directory::Directory;
+use crate::partition::{Partition, TopicIdentity};
+use crate::replicas::Replicas;
 
 /// A log is recovered again only once a file of this size can be written, because recovery reads whole segments.
 const PROBE_BYTES: usize = 256 << 10;
 const PROBE_FILE: &str = ".milena-space-probe";
 
 /// A replica that waits for space.
+#[derive(Clone)]
 pub(super) struct Deferred {
     pub topic: Arc<TopicIdentity>,
     /// Its log, if startup has found one.
     pub found_log: Option<FoundLog>,
+}
+
+/// All replicas that wait for space.
+#[derive(Default)]
+pub(super) struct DeferredReplicas(Mutex<BTreeMap<PartitionId, Deferred>>);
+
+impl DeferredReplicas {
+    pub(super) fn list(&self) -> BTreeMap<PartitionId, Deferred> {
+        self.0.lock().clone()
+    }
 }
 
 impl Storage {
@@ -25,14 +45,14 @@ impl Storage {
     /// When its files or the checkpoints can't be written.
     pub fn create_or_open(&self, replicas: &Replicas, replica: &AssignedReplica) -> Result<Arc<Partition>, LogError> {
         let id = (replica.topic.id, replica.index);
-        let found_log = self.deferred.lock().get(&id).and_then(|deferred| deferred.found_log.clone());
+        let found_log = self.deferred.0.lock().get(&id).and_then(|deferred| deferred.found_log.clone());
         let hosted = match &found_log {
             Some(found_log) => self.open_deferred(replicas, replica, found_log),
             None => self.forget_earlier(replicas, &replica.topic).and_then(|()| self.create(replica)).map(Arc::new),
         };
         match &hosted {
             Ok(_) => {
-                self.deferred.lock().remove(&id);
+                self.deferred.0.lock().remove(&id);
                 self.conditions().clear(id, Condition::DiskFull);
             }
             Err(error) if error.is_disk_full() => self.defer(replica, found_log, error),
@@ -45,7 +65,7 @@ impl Storage {
         // The attempt may have left a partial index.
         found_log.iter_mut().for_each(|found_log| found_log.params.clean = false);
         let AssignedReplica { ref topic, index, .. } = *replica;
-        self.deferred.lock().insert((topic.id, index), Deferred { topic: Arc::clone(topic), found_log });
+        self.deferred.0.lock().insert((topic.id, index), Deferred { topic: Arc::clone(topic), found_log });
         self.conditions().set(topic, index, Condition::DiskFull, error.to_string());
         self.add_missing(topic.id, index);
     }
@@ -75,13 +95,13 @@ impl Storage {
 
     /// Whether a directory has a log that still needs recovery.
     pub(super) fn has_deferred_log(&self, directory: &Directory) -> bool {
-        self.deferred.lock().values().flat_map(|it| &it.found_log).any(|log| log.directory == directory.index())
+        self.deferred.0.lock().values().flat_map(|it| &it.found_log).any(|log| log.directory == directory.index())
     }
 
     /// Deletes the waiting replicas that `image` no longer assigns to this broker.
     pub fn remove_unassigned(&self, image: &Image) {
         let assigned = |(topic, index)| image.topics().get_by_id(topic)?.partition(index)?.directory_of(self.node_id);
-        let removed: Vec<_> = self.deferred.lock().extract_if(.., |id, _| assigned(*id).is_none()).collect();
+        let removed: Vec<_> = self.deferred.0.lock().extract_if(.., |id, _| assigned(*id).is_none()).collect();
         for (id, Deferred { topic, found_log }) in removed {
             self.conditions().forget(id);
             let Some(log) = found_log.filter(|log| !self.directories[log.directory].is_offline()) else { continue };

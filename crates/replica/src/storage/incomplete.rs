@@ -31,7 +31,7 @@ impl Storage {
             None => {
                 let durable = |lines: &Lines| lines.get(Checkpoint::RecoveryPoint, &replica.topic.name, replica.index);
                 if lines.iter().filter_map(durable).any(|end| end > Offset::ZERO) {
-                    self.incomplete.lock().insert((replica.topic.id, replica.index));
+                    self.marks.note_incomplete();
                 }
                 Ok(())
             }
@@ -45,7 +45,7 @@ impl Storage {
             && read_topic_id(&*self.disk, &log.path)?.is_none_or(|id| id == replica.topic.id.to_string())
         {
             tracing::error!(log = %log.path.display(), from = offset.0, "a replica has lost records; it will fetch them from another replica");
-            self.incomplete.lock().insert((replica.topic.id, replica.index));
+            self.marks.note_incomplete();
         }
         Ok(())
     }

@@ -2,10 +2,19 @@
 //! them changes until every check that can abort startup has passed.
 
 use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use milena_log::{Checkpoint, DirKind, LogDirectory, LogError};
+use milena_protocol::Uuid;
+use milena_runtime::Env;
 use milena_types::{BrokerEpoch, BrokerId};
+use parking_lot::Mutex;
 
-use super::*;
+use super::{Created, DeferredReplicas, Deletions, MarkStore, Placement, Storage};
+use crate::directory::{Directory, DirectoryHealth};
+use crate::mover::Mover;
+use crate::partition::Flusher;
 
 /// The metadata log's own directory.
 const METADATA_PARTITION: &str = "__cluster_metadata-0";
@@ -31,19 +40,14 @@ impl Storage {
             node_id,
             directories: Vec::new(),
             health,
-            evidence: Mutex::default(),
-            leaderless: LeaderlessLogs::default(),
-            deletions: Mutex::default(),
-            created: Mutex::default(),
+            marks: MarkStore::default(),
+            placement: Placement::default(),
+            created: Created::default(),
+            deferred: DeferredReplicas::default(),
+            deletions: Deletions::default(),
             checkpointed: Mutex::default(),
-            deferred: Mutex::default(),
-            deleted_topics: Mutex::default(),
-            missing: Mutex::default(),
-            incomplete: Mutex::default(),
-            preferred: Mutex::default(),
             has_stale_checkpoints: false.into(),
             flushes_in_background: false.into(),
-            assignments: Mutex::default(),
             metadata: None,
         };
         let locked = storage.lock_all(directories).and_then(|()| {
@@ -153,7 +157,7 @@ impl Storage {
 
     /// The epoch with which a registration claims that the broker has lost no records.
     pub fn previous_broker_epoch(&self) -> Option<BrokerEpoch> {
-        self.clean_shutdown_epoch().filter(|_| self.incomplete.lock().is_empty())
+        self.clean_shutdown_epoch().filter(|_| !self.marks.has_found_incomplete())
     }
 
     /// The broker epoch of the last clean shutdown; `None` if a directory has no marker or the markers disagree.

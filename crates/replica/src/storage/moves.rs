@@ -5,10 +5,18 @@
 //! directory without a suffix is therefore authoritative, and the move resumes from it. If there is none, the future
 //! replica in the directory that the metadata names is complete.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use milena_log::{Checkpoint, DirKind, Log, LogError, PartitionDirName};
+use milena_protocol::ErrorCode;
+
 use super::open::FoundLog;
-use super::*;
-use crate::mover::ReplicaMove;
-use crate::partition::FutureReplica;
+use super::{AssignedReplica, DirectoryAssignment, Storage};
+use crate::directory::Directory;
+use crate::mover::{Mover, ReplicaMove};
+use crate::partition::{FutureReplica, Partition};
+use crate::replicas::Replicas;
 
 /// A replica and its destination directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -231,7 +239,7 @@ impl Storage {
                     left.partitions.fetch_sub(1, Ordering::Relaxed);
                     // The revert of a move that this one replaced may have reached the controller last.
                     self.assign_current_directory(partition);
-                    self.queue_deletions([Deleted::Directory(path)], partition.settings().file_delete_delay_ms);
+                    self.delete_after(path, partition.settings().file_delete_delay_ms);
                 }
                 Ok(None) => self.mover.queue(replica_move),
                 Err(error) => {
@@ -246,7 +254,8 @@ impl Storage {
 
     /// Reports the directory that a partition is in now.
     fn assign_current_directory(&self, partition: &Partition) {
-        let (topic_id, index, directory) = (partition.topic.id, partition.index, partition.directory());
+        let (topic_id, index) = partition.id();
+        let directory = partition.directory();
         if !directory.is_offline() {
             self.assign(DirectoryAssignment { topic_id, index, directory: directory.id, found: false });
         }

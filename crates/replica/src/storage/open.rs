@@ -8,14 +8,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use milena_io::Disk;
 use milena_log::{
-    Checkpoint, DirKind, Log, LogError, OpenParams, PartitionDir, PartitionDirName, Recovery, ReplicaParams,
-    read_topic_id, write_topic_id,
+    Checkpoint, DirKind, Log, LogError, OpenParams, PartitionDir, Recovery, ReplicaParams, read_topic_id,
+    write_topic_id,
 };
 use milena_types::Offset;
 use parking_lot::Mutex;
 
 use super::checkpoints::Lines;
-use super::{AssignedReplica, Deleted, Directory, Storage};
+use super::{AssignedReplica, Directory, Storage};
 use crate::partition::{Partition, TopicIdentity};
 
 /// Statistics of opening the partitions, for the startup report.
@@ -116,7 +116,7 @@ impl Storage {
             self.pass_failure(found_log.directory, aside)?;
         }
         logs.future.into_values().flatten().for_each(|found_log| self.delete_soon(found_log.path));
-        self.deleted_topics.lock().clear();
+        self.deletions.forget_topics();
         match self.forget_missing(&mut lines, &jobs) {
             Err(error) if error.is_disk_full() => {
                 lines = self.directories.iter().map(|directory| Lines::read(directory)).collect();
@@ -176,11 +176,6 @@ impl Storage {
         }
     }
 
-    /// Schedules a partition's directory for deletion without delay.
-    pub(super) fn delete_soon(&self, path: PathBuf) {
-        self.queue_deletions([Deleted::Directory(path)], 0);
-    }
-
     /// Collects the locations of a directory's partitions. Those marked for deletion are queued for it.
     fn find_logs(&self, directory: &Directory, checkpoints: &Lines, logs: &mut FoundLogs) {
         for found in std::mem::take(&mut *directory.found.lock()) {
@@ -207,14 +202,6 @@ impl Storage {
         };
         let high_watermark = line(Checkpoint::HighWatermark).unwrap_or(Offset::ZERO);
         FoundLog { directory: directory.index(), path: found.path.clone(), params, cleaned_to, high_watermark }
-    }
-
-    /// Renames a directory that the metadata does not know as a stray, so that its data is kept but not served.
-    pub(super) fn mark_stray(&self, topic: &str, index: i32, path: &Path) -> Result<(), LogError> {
-        let name = PartitionDirName::format(topic, index, DirKind::Stray, self.unique_suffix());
-        let to = path.with_file_name(name);
-        tracing::warn!(from = %path.display(), to = %to.display(), "a partition that the metadata does not know is renamed as a stray");
-        self.disk.rename(path, &to).map_err(|source| LogError::Io { operation: "renaming", path: to, source })
     }
 
     /// Runs `work` for each job on up to `threads` threads. The results are in any order.

@@ -1,10 +1,20 @@
 //! Chooses the directory for a new partition and tracks the assignments to report to the metadata.
 
-use milena_types::Offset;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use milena_types::LeaderEpoch;
+use milena_log::{DirKind, Log, LogError, OpenParams, PartitionDirName};
+use milena_metadata::PartitionId;
+use milena_protocol::Uuid;
+use milena_types::{LeaderEpoch, Offset};
+use parking_lot::Mutex;
 
-use super::*;
+use super::{MoveRequest, Storage};
+use crate::directory::Directory;
+use crate::partition::{Leadership, Partition, TopicIdentity};
+use crate::settings::PartitionSettings;
 
 /// Stands for all log directories in `cordoned.log.dirs`.
 pub const EVERY_DIRECTORY: &str = "*";
@@ -38,6 +48,17 @@ pub struct DirectoryAssignment {
     pub found: bool,
 }
 
+/// Where replicas are to be created, and where they were.
+#[derive(Default)]
+pub(super) struct Placement {
+    /// The directories that AlterReplicaLogDirs requested for replicas that do not exist yet, by topic name and index.
+    preferred: Mutex<BTreeMap<(Arc<str>, i32), Uuid>>,
+    /// Partitions that could not be created or take their role.
+    missing: Mutex<BTreeSet<PartitionId>>,
+    /// Replicas that are in another directory than the metadata says.
+    assignments: Mutex<Vec<DirectoryAssignment>>,
+}
+
 impl Storage {
     /// Creates a partition in the directory that AlterReplicaLogDirs or else the metadata names, or else in the one with
     /// the fewest partitions. If that directory is full or goes offline, the next one is tried.
@@ -52,14 +73,14 @@ impl Storage {
     pub(super) fn create_empty(&self, new: &AssignedReplica, may_have_history: bool) -> Result<Partition, LogError> {
         let mut failed = None;
         let name = (Arc::from(new.topic.name.as_str()), new.index);
-        let preferred = self.preferred.lock().get(&name).copied();
+        let preferred = self.placement.preferred.lock().get(&name).copied();
         let mut candidates = self.candidates(preferred.unwrap_or(new.directory)).into_iter().peekable();
         while let Some(directory) = candidates.next() {
             match self.create_in(directory, new, may_have_history) {
                 Ok(log) => {
                     let partition = self.host(new, directory, (log, Offset::ZERO))?;
                     self.assign_if_moved(new, directory, false);
-                    self.preferred.lock().remove(&name);
+                    self.placement.preferred.lock().remove(&name);
                     return Ok(partition);
                 }
                 Err(error) => {
@@ -86,7 +107,7 @@ impl Storage {
     /// Remembers where to create a replica that does not exist yet. A reassignment tool requests this before the
     /// reassignment reaches the broker.
     pub(super) fn prefer_directory(&self, request: &MoveRequest, directory: &Directory) {
-        let mut preferred = self.preferred.lock();
+        let mut preferred = self.placement.preferred.lock();
         if preferred.len() == MAX_PREFERRED_DIRECTORIES {
             // The tool repeats its request until the replica exists, and then the replica is moved.
             preferred.clear();
@@ -147,7 +168,7 @@ impl Storage {
                 let _ = self.disk.remove_dir_all(&path);
             }
         })?;
-        self.created.lock().push(path);
+        self.created.add(path);
         Ok(log)
     }
 
@@ -173,17 +194,17 @@ impl Storage {
 
     /// Records an assigned partition that could not be created.
     pub fn add_missing(&self, topic: Uuid, index: i32) {
-        self.missing.lock().insert((topic, index));
+        self.placement.missing.lock().insert((topic, index));
     }
 
     /// Removes and returns the partitions that could not be created.
     pub fn take_missing(&self) -> BTreeSet<(Uuid, i32)> {
-        std::mem::take(&mut *self.missing.lock())
+        std::mem::take(&mut *self.placement.missing.lock())
     }
 
     /// Whether there are partitions that could not be created.
     pub fn has_missing(&self) -> bool {
-        !self.missing.lock().is_empty()
+        !self.placement.missing.lock().is_empty()
     }
 
     /// Turns an open log and its checkpointed high watermark into a partition in its assigned role.
@@ -193,7 +214,8 @@ impl Storage {
         directory: &Arc<Directory>,
         log: (Log, Offset),
     ) -> Result<Partition, LogError> {
-        let (topic, settings) = (Arc::clone(&replica.topic), Arc::clone(&replica.settings));
+        let topic = Arc::clone(&replica.topic);
+        let settings = Arc::clone(&replica.settings);
         let partition =
             Partition::new(topic, replica.index, Arc::clone(directory), log, self.node_id, settings, &self.flusher);
         partition.apply_leadership(&replica.leadership)?;
@@ -207,18 +229,23 @@ impl Storage {
     pub(super) fn assign_if_moved(&self, replica: &AssignedReplica, directory: &Directory, found: bool) {
         if directory.id != replica.directory {
             let (topic_id, index) = (replica.topic.id, replica.index);
-            self.assignments.lock().push(DirectoryAssignment { topic_id, index, directory: directory.id, found });
+            self.placement.assignments.lock().push(DirectoryAssignment {
+                topic_id,
+                index,
+                directory: directory.id,
+                found,
+            });
         }
     }
 
     pub(super) fn assign(&self, assignment: DirectoryAssignment) {
-        self.assignments.lock().push(assignment);
+        self.placement.assignments.lock().push(assignment);
         self.health.changed.notify_one();
     }
 
     /// Removes and returns the directory assignments that the controller has not received yet, oldest first.
     pub fn take_assignments(&self) -> Vec<DirectoryAssignment> {
-        std::mem::take(&mut *self.assignments.lock())
+        std::mem::take(&mut *self.placement.assignments.lock())
     }
 
     /// Applies `cordoned.log.dirs`: these directories get no new partitions.

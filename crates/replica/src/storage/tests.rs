@@ -11,7 +11,7 @@ use std::task::{Context, Waker};
 
 use milena_io::{Fault, FaultKind, SimClock, SimDisk, StepKind};
 use milena_metadata::directory_unassigned;
-use milena_protocol::ErrorCode;
+use milena_protocol::{ErrorCode, Uuid};
 use milena_records::BatchBuilder;
 use milena_runtime::Fatal;
 use milena_types::{BrokerEpoch, Offset};

@@ -1,10 +1,14 @@
 //! The changes to a tiered log that a checkpoint must follow. All block on disk I/O.
 
-use milena_log::RemoteState;
+use std::sync::Arc;
 
-use super::*;
+use milena_log::{Checkpoint, RemoteState};
+use milena_types::Offset;
+
+use super::Storage;
 use crate::partition::follower::{FetchPosition, FollowerError};
-use crate::partition::{RemoteCheck, TieredLog, TieringError};
+use crate::partition::{Partition, RemoteCheck, TieredLog, TieringError};
+use crate::replicas::Replicas;
 
 impl Storage {
     /// Raises a leader's log start offset to at least `offset`, and makes it durable. Remote segments below it may be

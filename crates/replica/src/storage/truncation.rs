@@ -1,8 +1,15 @@
 //! Truncates followers' logs, and then rewrites the checkpoints that vouch for the removed offsets. No record may be
 //! appended between the two steps: after a crash it would count as fsynced, committed or compacted.
 
-use super::*;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use milena_log::{Checkpoint, LogError};
+
+use super::Storage;
+use crate::partition::Partition;
 use crate::partition::follower::{FetchPosition, FollowerError, Truncation};
+use crate::replicas::Replicas;
 
 /// A truncation that the response to a fetch requires.
 pub(crate) struct TruncationRequest {

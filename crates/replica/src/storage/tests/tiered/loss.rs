@@ -2,7 +2,10 @@
 
 use milena_log::{first_missing_offset, replace_file};
 
+use milena_log::OpenParams;
+
 use super::*;
+use crate::settings::PartitionSettings;
 use crate::retention::tiered::drop_local_copy;
 
 impl Tiered {

@@ -1,41 +1,25 @@
-//! What a broker knows of its replicas beyond their logs, and its file. An election needs it after a crash.
+//! The file in which the marks outlast a crash.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use milena_metadata::PartitionId;
 use milena_protocol::Uuid;
-use milena_types::{BrokerEpoch, BrokerId, Offset};
+
+use super::{Departure, Marks};
 
 /// The file in the metadata log's directory. Kafka ignores it.
-pub(crate) const EVIDENCE_FILE: &str = "replica-evidence-checkpoint";
+pub(crate) const MARKS_FILE: &str = "replica-evidence-checkpoint";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Evidence {
+pub(crate) struct MarksFile {
     /// The [cache id](milena_io::Disk::cache_id) of each log directory that has had no I/O error, by directory id.
     pub cache_ids: BTreeMap<Uuid, String>,
     /// The replicas that have any mark.
     pub replicas: BTreeMap<PartitionId, Marks>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Marks {
-    /// It may have lost its unsynced records since it was in the ISR.
-    pub is_doubtful: bool,
-    /// It has lost records since it was in the ISR, and had this high watermark before.
-    pub incomplete: Option<Offset>,
-    /// The offline replicas.
-    pub departures: BTreeMap<BrokerId, Departure>,
-}
-
-/// A replica has gone offline. All that was committed with it is below `end_offset` in this broker's log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Departure {
-    pub broker_epoch: BrokerEpoch,
-    pub end_offset: Offset,
-}
-
-impl Evidence {
+impl MarksFile {
     /// The file's text: like Kafka's checkpoints, a version, a count and one line for each entry.
     pub(crate) fn format(&self) -> String {
         let mut lines = String::new();
@@ -59,11 +43,11 @@ impl Evidence {
     /// `None` unless the whole text is valid.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (count, lines) = text.strip_prefix("0\n")?.split_once('\n')?;
-        let mut evidence = Self::default();
+        let mut file = Self::default();
         for line in lines.lines() {
-            evidence.add_entry(&Vec::from_iter(line.split(' ')))?;
+            file.add_entry(&Vec::from_iter(line.split(' ')))?;
         }
-        (count.parse() == Ok(lines.lines().count()) && text.ends_with('\n')).then_some(evidence)
+        (count.parse() == Ok(lines.lines().count()) && text.ends_with('\n')).then_some(file)
     }
 
     fn add_entry(&mut self, fields: &[&str]) -> Option<()> {
@@ -88,6 +72,8 @@ impl Evidence {
 
 #[cfg(test)]
 mod tests {
+    use milena_types::{BrokerEpoch, BrokerId, Offset};
+
     use super::*;
 
     #[test]
@@ -96,9 +82,9 @@ mod tests {
         let departures = [(BrokerId(3), departure)].into();
         let marks = Marks { is_doubtful: true, incomplete: Some(Offset(100)), departures };
         let cache_ids = [(Uuid::ONE, "boot:1:2".to_owned())].into();
-        let evidence = Evidence { cache_ids, replicas: [((Uuid::ONE, 4), marks)].into() };
-        let text = evidence.format();
-        assert_eq!(Evidence::parse(&text), Some(evidence));
-        (0..text.len()).for_each(|len| assert_eq!(Evidence::parse(&text[..len]), None, "{len} bytes"));
+        let file = MarksFile { cache_ids, replicas: [((Uuid::ONE, 4), marks)].into() };
+        let text = file.format();
+        assert_eq!(MarksFile::parse(&text), Some(file));
+        (0..text.len()).for_each(|len| assert_eq!(MarksFile::parse(&text[..len]), None, "{len} bytes"));
     }
 }

@@ -1,0 +1,169 @@
+//! Takes directories and files away. Each is renamed at once, and deleted after a delay.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use milena_log::{DirKind, LogError, PartitionDirName};
+use milena_protocol::Uuid;
+use parking_lot::Mutex;
+
+use super::Storage;
+use crate::partition::Partition;
+use crate::replicas::Replicas;
+
+/// After this time, a pass deletes its remaining files at full speed, because checkpoints and flushes wait behind it.
+const MAX_BACKGROUND_DELETION_MS: i64 = 2_000;
+
+/// The pending deletions.
+#[derive(Default)]
+pub(super) struct Deletions {
+    queue: Mutex<Vec<Deletion>>,
+    /// The ids of the topics that were deleted before the logs were opened.
+    topics: Mutex<BTreeSet<String>>,
+}
+
+impl Deletions {
+    /// Call when startup has dealt with the directories of the deleted topics.
+    pub(super) fn forget_topics(&self) {
+        self.topics.lock().clear();
+    }
+}
+
+/// A scheduled deletion.
+struct Deletion {
+    what: Deleted,
+    due_ms: i64,
+}
+
+/// A file or directory that awaits deletion, under its final name.
+enum Deleted {
+    /// The directory of a deleted partition. The partition may still be referenced, for example by an abandoned fetch
+    /// session.
+    Partition(PathBuf, Weak<Partition>),
+    /// The directory of a log that belongs to no partition.
+    Directory(PathBuf),
+    /// A file of a removed segment.
+    File(PathBuf),
+}
+
+impl Storage {
+    /// Deletes the replicas that a reassignment has taken off this broker. Only the thread that applies metadata calls
+    /// this.
+    pub fn remove_replicas(&self, replicas: &Replicas, removed: &[Arc<Partition>]) {
+        replicas.add_remote(removed.iter().map(|partition| (Arc::clone(&partition.topic), partition.index)));
+        removed.iter().for_each(|partition| partition.retire_reassigned());
+        for partition in removed {
+            tracing::info!(%partition, "a replica is removed from this broker");
+            self.disown_lines(&partition.topic);
+            self.delete_later(partition);
+        }
+    }
+
+    /// Renames a retired partition's directory for deletion. Its files are deleted after `file.delete.delay.ms`.
+    pub fn delete_later(&self, partition: &Arc<Partition>) {
+        // If this fails, the next start deletes the future replica, because the replica is not assigned.
+        let _ = self.drop_future(partition);
+        let mut log = partition.log();
+        if self.created.contains(log.dir()) {
+            // A power loss may undo the rename. Without its topic id, the directory would be adopted by a later topic
+            // of the same name.
+            self.sync_created();
+        }
+        if let Err(error) = log.rename_for_deletion(self.unique_suffix()) {
+            tracing::error!(%partition, %error, "a deleted partition's directory can't be renamed");
+            partition.directory().note_error(&error);
+            return;
+        }
+        partition.directory().partitions.fetch_sub(1, Ordering::Relaxed);
+        let deleted = Deleted::Partition(log.dir().to_owned(), Arc::downgrade(partition));
+        self.queue_deletions([deleted], partition.settings().file_delete_delay_ms);
+    }
+
+    /// Schedules deletions after `delay_ms` (`file.delete.delay.ms`).
+    fn queue_deletions(&self, what: impl IntoIterator<Item = Deleted>, delay_ms: i64) {
+        let due_ms = self.env.now_ms().saturating_add(delay_ms);
+        self.deletions.queue.lock().extend(what.into_iter().map(|what| Deletion { what, due_ms }));
+    }
+
+    /// Queues files of removed segments for their removal after `delay_ms` (`file.delete.delay.ms`).
+    pub fn remove_later(&self, files: impl IntoIterator<Item = PathBuf>, delay_ms: i64) {
+        self.queue_deletions(files.into_iter().map(Deleted::File), delay_ms);
+    }
+
+    /// Schedules a partition's directory for deletion without delay.
+    pub(super) fn delete_soon(&self, path: PathBuf) {
+        self.delete_after(path, 0);
+    }
+
+    /// Schedules a directory that belongs to no partition for deletion.
+    pub(super) fn delete_after(&self, path: PathBuf, delay_ms: i64) {
+        self.queue_deletions([Deleted::Directory(path)], delay_ms);
+    }
+
+    /// Deletes the files of deleted partitions and removed segments whose delay has elapsed.
+    pub fn delete_due(&self) {
+        let now_ms = self.env.now_ms();
+        let due: Vec<Deletion> =
+            self.deletions.queue.lock().extract_if(.., |deletion| deletion.due_ms <= now_ms).collect();
+        for deletion in due {
+            let (Deleted::Partition(path, _) | Deleted::Directory(path) | Deleted::File(path)) = &deletion.what;
+            let Some(directory) = self.directory_of(path).filter(|directory| !directory.is_offline()) else { continue };
+            let _call = directory.calls.begin();
+            let is_late = self.env.now_ms() - now_ms > MAX_BACKGROUND_DELETION_MS;
+            let removed = match &deletion.what {
+                Deleted::Partition(path, _) | Deleted::Directory(path) => directory.files.remove_partition(path),
+                Deleted::File(path) if is_late => self.disk.remove_file(path),
+                Deleted::File(path) => self.disk.remove_file_in_background(path),
+            };
+            // Only now is it impossible to reopen the files.
+            if let Deleted::Partition(_, partition) = &deletion.what
+                && let Some(partition) = partition.upgrade()
+            {
+                partition.log().release_files();
+            }
+            match removed {
+                Err(source) if milena_io::is_out_of_files(&source) => self.deletions.queue.lock().push(deletion),
+                // NotFound is fine: a segment's file may have been deleted with its partition.
+                Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
+                    let error = LogError::Io { operation: "removing", path: path.clone(), source };
+                    tracing::error!(%error, "a deleted file can't be removed");
+                    directory.note_error(&error);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Renames a directory that the metadata does not know as a stray, so that its data is kept but not served.
+    pub(super) fn mark_stray(&self, topic: &str, index: i32, path: &Path) -> Result<(), LogError> {
+        let name = PartitionDirName::format(topic, index, DirKind::Stray, self.unique_suffix());
+        let to = path.with_file_name(name);
+        tracing::warn!(from = %path.display(), to = %to.display(), "a partition that the metadata does not know is renamed as a stray");
+        self.disk.rename(path, &to).map_err(|source| LogError::Io { operation: "renaming", path: to, source })
+    }
+
+    /// Records topics whose deletion is in the metadata, for [`open_all`](Self::open_all).
+    pub fn note_deleted_topics(&self, ids: impl IntoIterator<Item = Uuid>) {
+        self.deletions.topics.lock().extend(ids.into_iter().map(|id| id.to_string()));
+    }
+
+    /// Deletes the directory of a deleted topic. Any other may be a last copy, and is kept as a stray.
+    pub(super) fn delete_or_mark_stray(&self, topic: &str, index: i32, path: &Path) -> Result<(), LogError> {
+        match milena_log::read_topic_id(&*self.disk, path) {
+            Ok(Some(id)) if self.deletions.topics.lock().contains(&id) => self.delete_unopened(topic, index, path),
+            _ => self.mark_stray(topic, index, path),
+        }
+    }
+
+    /// Renames the directory first, because a new topic may take its name.
+    pub(super) fn delete_unopened(&self, topic: &str, index: i32, path: &Path) -> Result<(), LogError> {
+        let to = path.with_file_name(PartitionDirName::format(topic, index, DirKind::Delete, self.unique_suffix()));
+        let renamed = self.disk.rename(path, &to);
+        renamed.map_err(|source| LogError::Io { operation: "renaming", path: path.to_owned(), source })?;
+        tracing::info!(path = %path.display(), "a replica that the metadata has removed is deleted");
+        self.delete_soon(to);
+        Ok(())
+    }
+}
