@@ -73,7 +73,7 @@ impl Publisher {
 
     /// Applies the settings that other components keep a copy of.
     pub(crate) fn configure_broker(&self, config: &BrokerConfig) {
-        self.set_io_threads(config);
+        self.configure_io(config);
         self.connections.limit(connection_limits(config));
         self.listeners.follow(config, config, &self.metadata.image());
     }
@@ -115,7 +115,7 @@ impl Publisher {
         }
         let before = self.metadata.config();
         let config = with_dynamic(&before, image, self.metadata.node.id);
-        self.set_io_threads(&config);
+        self.configure_io(&config);
         // Only on a change, because host names may need DNS lookups.
         if changes_connection_limits(&before, &config) {
             self.connections.limit(connection_limits(&config));
@@ -130,14 +130,16 @@ impl Publisher {
         }
     }
 
-    /// Sizes the flusher and reader pools to `num.io.threads` each. The log movers have their own settings.
-    fn set_io_threads(&self, config: &BrokerConfig) {
+    /// Sizes the flusher and reader pools to `num.io.threads` each. The log movers have their own settings, and all
+    /// background work has a floor of free space.
+    fn configure_io(&self, config: &BrokerConfig) {
         let threads = usize::try_from(config.num_io_threads()).unwrap_or(1);
         self.storage.flusher().set_threads(threads);
         self.readers.set_max_threads(threads);
         let movers = config.explicit_num_replica_alter_log_dirs_threads().and_then(|count| count.try_into().ok());
         let movers = movers.unwrap_or(self.storage.directories().len());
         self.storage.mover().configure(movers, config.replica_alter_log_dirs_io_max_bytes_per_second());
+        self.storage.set_min_free_bytes(config.milena_log_min_free_bytes());
     }
 
     fn publish_topic_configs(&self, image: &Image, changed: &BTreeSet<ConfigResource>) {

@@ -24,32 +24,70 @@ pub struct ReplicaCondition {
 
 /// The conditions of all replicas, also of those that could not be created. No method waits for a log's lock.
 #[derive(Debug, Default)]
-pub struct Conditions(Mutex<BTreeMap<(PartitionId, Condition), ReplicaCondition>>);
+pub struct Conditions {
+    entries: Mutex<BTreeMap<(PartitionId, Condition), ReplicaCondition>>,
+    /// The details of `AwaitsSpace`, by the name of the work. Locked before `entries`.
+    waits: Mutex<BTreeMap<PartitionId, BTreeMap<&'static str, String>>>,
+}
 
 impl Conditions {
     /// Sets a condition or replaces its detail. Returns whether it is new.
     pub fn set(&self, topic: &Arc<TopicIdentity>, index: i32, condition: Condition, detail: String) -> bool {
         let entry = ReplicaCondition { topic: Arc::clone(topic), index, condition, detail };
-        self.0.lock().insert(((topic.id, index), condition), entry).is_none()
+        self.entries.lock().insert(((topic.id, index), condition), entry).is_none()
     }
 
     /// Ends a condition. Returns whether it was set.
     pub fn clear(&self, id: PartitionId, condition: Condition) -> bool {
-        self.0.lock().remove(&(id, condition)).is_some()
+        self.entries.lock().remove(&(id, condition)).is_some()
+    }
+
+    /// Sets `AwaitsSpace` on behalf of one kind of work. Returns whether its wait is new.
+    pub(crate) fn set_wait(&self, topic: &Arc<TopicIdentity>, index: i32, work: &'static str, detail: String) -> bool {
+        let mut waits = self.waits.lock();
+        let details = waits.entry((topic.id, index)).or_default();
+        let is_new = details.insert(work, detail).is_none();
+        self.set(topic, index, Condition::AwaitsSpace, join(details));
+        is_new
+    }
+
+    /// Ends `AwaitsSpace`, unless other work still waits.
+    pub(crate) fn end_wait(&self, id: PartitionId, work: &'static str) {
+        let mut waits = self.waits.lock();
+        let Some(details) = waits.get_mut(&id) else { return };
+        details.remove(work);
+        if details.is_empty() {
+            waits.remove(&id);
+            self.clear(id, Condition::AwaitsSpace);
+        } else {
+            self.entries.lock().entry((id, Condition::AwaitsSpace)).and_modify(|entry| entry.detail = join(details));
+        }
+    }
+
+    /// Ends the waits that began while their replica was being removed.
+    pub(crate) fn retain_waits(&self, is_hosted: impl Fn(PartitionId) -> bool) {
+        for (id, _) in self.waits.lock().extract_if(.., |id, _| !is_hosted(*id)) {
+            self.clear(id, Condition::AwaitsSpace);
+        }
     }
 
     /// Ends all conditions of a removed replica.
     pub fn forget(&self, id: PartitionId) {
+        self.waits.lock().remove(&id);
         Condition::ALL.into_iter().for_each(|condition| _ = self.clear(id, condition));
     }
 
     /// Whether a replica has a condition.
     pub fn has(&self, id: PartitionId, condition: Condition) -> bool {
-        self.0.lock().contains_key(&(id, condition))
+        self.entries.lock().contains_key(&(id, condition))
     }
 
     /// All conditions, by topic id and partition.
     pub fn list(&self) -> Vec<ReplicaCondition> {
-        self.0.lock().values().cloned().collect()
+        self.entries.lock().values().cloned().collect()
     }
+}
+
+fn join(details: &BTreeMap<&'static str, String>) -> String {
+    Vec::from_iter(details.values().map(String::as_str)).join("; ")
 }

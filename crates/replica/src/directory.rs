@@ -1,6 +1,7 @@
 //! One log directory and its health. This is the only place that marks a directory as failed.
 
 mod calls;
+mod free_space;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,6 +18,8 @@ use crate::conditions::Conditions;
 use crate::marks::MARKS_FILE;
 use crate::suspects::Suspects;
 pub use calls::PendingCalls;
+pub use free_space::FreeSpace;
+use free_space::{LastReading, Volumes};
 
 /// One log directory.
 pub struct Directory {
@@ -41,6 +44,7 @@ pub struct Directory {
     /// A joint flush is queued or running.
     pub(crate) has_joint_flush: AtomicBool,
     offline: AtomicBool,
+    last_reading: LastReading,
     pub(crate) health: Arc<DirectoryHealth>,
 }
 
@@ -62,6 +66,7 @@ impl Directory {
             unsynced: AtomicBool::new(false),
             has_joint_flush: AtomicBool::new(false),
             offline: AtomicBool::new(false),
+            last_reading: LastReading::default(),
             health: Arc::clone(health),
         }
     }
@@ -146,6 +151,7 @@ pub(crate) struct DirectoryHealth {
     pub(crate) changed: Notify,
     pub(crate) conditions: Conditions,
     pub(crate) suspects: Suspects,
+    pub(crate) volumes: Volumes,
     fatal: FatalErrors,
 }
 
@@ -161,6 +167,7 @@ impl DirectoryHealth {
             changed: Notify::new(),
             conditions: Conditions::default(),
             suspects: Suspects::default(),
+            volumes: Volumes::new(),
             fatal: fatal.clone(),
         })
     }

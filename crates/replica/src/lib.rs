@@ -16,6 +16,7 @@ pub mod repair;
 pub mod replicas;
 mod retention;
 pub mod settings;
+pub mod space;
 pub mod storage;
 pub mod suspects;
 #[cfg(any(test, feature = "testing"))]

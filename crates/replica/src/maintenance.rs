@@ -157,6 +157,7 @@ impl Scheduler {
         let now = self.storage.env().monotonic();
         self.tick = Timer { due: now + TICK };
         self.storage.delete_due();
+        self.storage.refresh_space(&self.replicas);
         self.storage.sync_created();
         self.storage.retry_stale_checkpoints(&self.replicas);
         self.storage.mover().retry_stalled();

@@ -17,6 +17,7 @@ mod remote_check;
 mod resume;
 mod role;
 mod signal;
+mod space;
 mod tiering;
 mod traffic;
 mod waiters;

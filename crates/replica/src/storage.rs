@@ -134,6 +134,18 @@ impl Storage {
         true
     }
 
+    /// Applies `milena.log.min.free.bytes`.
+    pub fn set_min_free_bytes(&self, bytes: i64) {
+        self.health.volumes.set_min_free_bytes(bytes);
+    }
+
+    /// Expires the readings of the free space, and the waits of removed replicas.
+    pub(crate) fn refresh_space(&self, replicas: &Replicas) {
+        self.directories.iter().for_each(|directory| directory.expire_free_space());
+        let is_hosted = |(topic, index)| replicas.topics().by_id(topic).is_some_and(|it| it.partition(index).is_some());
+        self.conditions().retain_waits(is_hosted);
+    }
+
     /// This broker's id.
     pub(crate) fn node_id(&self) -> BrokerId {
         self.node_id

@@ -2,6 +2,7 @@
 
 mod background_flush;
 mod moves;
+mod space;
 mod steps;
 mod tiered;
 

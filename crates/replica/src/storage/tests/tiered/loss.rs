@@ -5,8 +5,8 @@ use milena_log::{first_missing_offset, replace_file};
 use milena_log::OpenParams;
 
 use super::*;
-use crate::settings::PartitionSettings;
 use crate::retention::tiered::drop_local_copy;
+use crate::settings::PartitionSettings;
 
 impl Tiered {
     fn assert_waits(&self) {

@@ -1,0 +1,126 @@
+//! The measure of free space, and the reservations of background work.
+
+use milena_io::{FileExt, OpenMode};
+use milena_types::Condition;
+
+use super::*;
+use crate::space::Work;
+
+const FLOOR: u64 = 8000;
+
+impl Node {
+    /// Resizes the volume at `root`, which is how another process's files appear.
+    pub(super) fn leave_free(&self, root: &str, bytes: u64) {
+        self.disk.set_capacity(Path::new(root), self.disk.used_bytes(Path::new(root)) + bytes);
+    }
+
+    pub(super) fn write_file(&self, path: impl AsRef<Path>, bytes: u64) {
+        self.disk.open(path.as_ref(), OpenMode::CreateNew).unwrap().write_at(&vec![1; bytes as usize], 0).unwrap();
+    }
+
+    pub(super) fn details(&self, condition: Condition) -> Vec<String> {
+        self.storage
+            .conditions()
+            .list()
+            .into_iter()
+            .filter(|it| it.condition == condition)
+            .map(|it| it.detail)
+            .collect()
+    }
+}
+
+fn node(root: &str, free: u64) -> Node {
+    let node = Node::new();
+    node.storage.mover().stop_threads();
+    node.storage.set_min_free_bytes(FLOOR as i64);
+    node.leave_free(root, free);
+    node
+}
+
+#[test]
+fn the_default_floor_follows_the_size_of_the_volume() {
+    for (setting, total, floor) in [
+        (-1, 20_000, Some(1000)),
+        (-1, 1 << 40, Some(512 << 20)),
+        (7, 1 << 40, Some(7)),
+        (0, 20_000, None),
+        (7, 0, None),
+    ] {
+        let node = Node::new();
+        node.storage.set_min_free_bytes(setting);
+        node.disk.set_capacity(Path::new("/a"), total);
+        assert_eq!(node.storage.directories()[0].free_space().map(|it| it.floor), floor);
+        let spent = node.partition(0).reserve_space(Work::Repair, u64::MAX).and_then(|mut it| it.spend(1));
+        assert_eq!(spent.is_ok(), floor.is_none());
+    }
+}
+
+#[test]
+fn writes_are_counted_between_readings() {
+    let node = node("/", 50_000);
+    let free = || node.storage.directories()[0].free_space().unwrap().free;
+    assert_eq!(free(), 50_000);
+    node.leave_free("/", 30_000);
+    node.write_file("/b/one", FLOOR / 8);
+    assert_eq!(free(), 49_000);
+    node.write_file("/b/two", 1);
+    assert_eq!(free(), 28_999);
+    node.leave_free("/", 10_000);
+    node.storage.refresh_space(&node.replicas);
+    assert_eq!(free(), 10_000);
+}
+
+#[test]
+fn each_kind_of_work_leaves_its_margin() {
+    use Work::{Compaction, Copy, Cut, Move, Repair};
+    for (work, margin) in [(Repair, 32_000), (Copy, 32_000), (Move, 32_000), (Cut, 8000), (Compaction, 4000)] {
+        let node = node("/a", margin + 100);
+        let fits = |bytes| node.partition(0).reserve_space(work, bytes).is_ok();
+        assert_eq!([101, 100].map(fits), [false, true], "{work:?}");
+        node.leave_free("/a", 0);
+        assert_eq!([1, 0].map(fits), [false, true], "{work:?}");
+    }
+}
+
+#[test]
+fn directories_share_reservations_only_on_one_volume() {
+    for roots in [["/", "/"], ["/a", "/b"]] {
+        let node = node(roots[0], 4 * FLOOR + 100);
+        node.leave_free(roots[1], 4 * FLOOR + 100);
+        let fits = |bytes| node.partition(1).reserve_space(Work::Repair, bytes).is_ok();
+        let mut held = node.partition(0).reserve_space(Work::Repair, 60).unwrap();
+        held.spend(10).unwrap();
+        node.write_file("/a/written", 10);
+        assert_eq!([40, 41].map(fits), [true, roots[0] != roots[1]]);
+        drop(held);
+        assert!(fits(90));
+    }
+}
+
+#[test]
+fn work_stops_when_others_use_its_space_and_not_for_an_old_reading() {
+    let node = node("/a", 4 * FLOOR + 100);
+    let mut held = node.partition(0).reserve_space(Work::Repair, 100).unwrap();
+    node.write_file("/b/elsewhere", 50);
+    held.spend(1).unwrap();
+    node.append(0).unwrap();
+    held.spend(1).unwrap_err();
+    assert!(node.partition(0).has_condition(Condition::AwaitsSpace));
+}
+
+#[test]
+fn the_condition_lasts_while_any_work_of_a_hosted_replica_waits() {
+    let node = node("/a", 100);
+    let partition = node.partition(0);
+    assert!(partition.reserve_space(Work::Repair, 5).is_err() && partition.reserve_space(Work::Cut, 6).is_err());
+    partition.end_space_wait(Work::Cut);
+    node.storage.refresh_space(&node.replicas);
+    let detail = "a repair needs 5 bytes and must leave 32000 free, but 100 are available in /a";
+    assert_eq!(node.details(Condition::AwaitsSpace), [detail]);
+    assert!(partition.reserve_space(Work::Repair, 0).is_ok() && node.storage.conditions().list().is_empty());
+
+    node.storage.remove_replicas(&node.replicas, &[Arc::clone(&partition)]);
+    assert!(partition.reserve_space(Work::Repair, 5).is_err());
+    node.storage.refresh_space(&node.replicas);
+    assert!(node.storage.conditions().list().is_empty());
+}
