@@ -10,6 +10,8 @@
 //! A job of a thread pool runs atomically here, so the simulator finds no races between threads. It also covers neither
 //! `sendfile` nor the page cache.
 
+/// Copies of a node's disks.
+mod backup;
 /// The requests of share consumers.
 mod capture;
 /// Clients on the simulated network.
@@ -33,6 +35,7 @@ mod simulation;
 /// The record of a run.
 mod trace;
 
+pub use backup::Backup;
 pub use capture::CapturedConnection;
 pub use clients::ClientFactory;
 pub use machine::PORT;

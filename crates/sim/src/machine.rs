@@ -49,6 +49,10 @@ pub(crate) struct Machine {
     pub(crate) stop: RefCell<Rc<Notify>>,
     /// Whether the current process has been given a reason to exit with an error.
     pub(crate) may_fail: Cell<bool>,
+    /// Whether every process may, because the test reads its error.
+    pub(crate) is_attended: Cell<bool>,
+    /// The error with which the last process has exited.
+    pub(crate) exit_error: RefCell<Option<String>>,
     /// The process has exited so that its service manager restarts it.
     pub(crate) needs_restart: Cell<bool>,
     /// The disk's count of steps when it was last traced.
@@ -75,17 +79,24 @@ impl Machine {
             state: Cell::new(NodeState::Down),
             stop: RefCell::default(),
             may_fail: Cell::new(false),
+            is_attended: Cell::new(false),
+            exit_error: RefCell::default(),
             needs_restart: Cell::new(false),
             traced_steps: Cell::new(0),
         }
     }
 
-    /// Erases the disk, and formats it for the simulation's one cluster.
-    pub(crate) fn format(&self, release: MetadataVersion, mode: QuorumMode, rng: &mut SimRng) {
+    pub(crate) fn erase(&self) {
+        self.exit_error.take();
         let root = Path::new("/");
         for entry in self.disk.list(root).expect("the disk has no fault") {
             self.disk.remove_dir_all(&root.join(entry.name)).expect("the disk has no fault");
         }
+    }
+
+    /// Erases the disk, and formats it for the simulation's one cluster.
+    pub(crate) fn format(&self, release: MetadataVersion, mode: QuorumMode, rng: &mut SimRng) {
+        self.erase();
         let options = FormatOptions {
             cluster_id: CLUSTER_ID.to_owned(),
             node_id: self.config.node_id(),
@@ -105,6 +116,7 @@ impl Machine {
     /// The main task of a new process, with this seed for its `Env`.
     pub(crate) fn boot(self: Rc<Self>, seed: u64) -> impl Future<Output = ()> {
         self.state.set(NodeState::Starting);
+        self.exit_error.take();
         async move {
             let result = self.run_node(seed).await;
             // The simulation ends a process that has crashed.
@@ -113,8 +125,10 @@ impl Machine {
             }
             if let Err(error) = result {
                 self.needs_restart.set(error.to_string().contains(RESTART_ADVICE));
-                assert!(self.may_fail.get() || self.needs_restart.get(), "{} has failed: {error}", self.name);
+                let is_expected = self.may_fail.get() || self.is_attended.get() || self.needs_restart.get();
+                assert!(is_expected, "{} has failed: {error}", self.name);
                 tracing::info!("{} exits: {error}", self.name);
+                self.exit_error.replace((!self.may_fail.get()).then(|| error.to_string()));
             }
             self.state.set(NodeState::Down);
         }

@@ -6,8 +6,9 @@
 //! - A leader has all records that were committed in earlier epochs.
 //! - An epoch and an offset identify one batch, and the log before it.
 //!
-//! A controller with a new disk has forgotten its votes. The files and batches of one with a damaged log are not checked.
-//! Neither is a reason to elect a leader that lacks committed records.
+//! A controller with a new disk or a changed `quorum-state` has forgotten its votes. The files and batches of one with a damaged log are not checked.
+//! Neither is a reason to elect a leader that lacks committed records. Nothing is checked once a controller has gone back
+//! to an earlier copy of its disk.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -48,6 +49,8 @@ struct Controller {
     dir: PathBuf,
     votes: BTreeMap<LeaderEpoch, BrokerId>,
     is_damaged: bool,
+    /// A fault has changed its `quorum-state`.
+    has_wrong_state: bool,
 }
 
 #[derive(Default)]
@@ -64,6 +67,7 @@ pub(crate) struct QuorumMonitor {
     pub(crate) status: QuorumStatus,
     /// The least number of controllers that a commit takes.
     pub(crate) majority: usize,
+    is_rolled_back: bool,
     /// By host name.
     controllers: BTreeMap<String, Controller>,
     epochs: BTreeMap<LeaderEpoch, Epoch>,
@@ -84,7 +88,14 @@ impl QuorumMonitor {
         let dir = Path::new(config.metadata_log_dir()).join("__cluster_metadata-0");
         self.controllers.insert(
             name.to_owned(),
-            Controller { id: config.node_id(), disk, dir, votes: BTreeMap::new(), is_damaged: false },
+            Controller {
+                id: config.node_id(),
+                disk,
+                dir,
+                votes: BTreeMap::new(),
+                is_damaged: false,
+                has_wrong_state: false,
+            },
         );
     }
 
@@ -92,7 +103,13 @@ impl QuorumMonitor {
     pub(crate) fn on_damage(&mut self, host: &str, path: &Path) {
         if let Some(controller) = self.controllers.get_mut(host) {
             controller.is_damaged |= path.starts_with(&controller.dir);
+            controller.has_wrong_state |= path.ends_with("quorum-state");
         }
+    }
+
+    /// `host` has gone back to an earlier state.
+    pub(crate) fn on_rollback(&mut self, host: &str) {
+        self.is_rolled_back |= self.controllers.contains_key(host);
     }
 
     /// Takes the bytes that `host` writes to a connection of a controller listener. Even sockets send requests, and the
@@ -116,6 +133,7 @@ impl QuorumMonitor {
         let request = wire::decode_request(key, version, body.rest(), CLUSTER_ID);
         let request = request.expect("malformed request").expect("invalid request");
         match &request {
+            _ if self.is_rolled_back => {}
             Request::Vote(vote) if !vote.pre_vote => self.on_vote(host, vote),
             Request::BeginQuorumEpoch(begin) => self.on_leader(begin.epoch, begin.leader_id),
             Request::Fetch(fetch) if fetch.log_end.epoch == fetch.epoch => self.on_acknowledgement(host, fetch),
@@ -131,6 +149,13 @@ impl QuorumMonitor {
             .and_then(|(_, mut body)| wire::decode_response(request.key(), version, &mut body))
             .expect("malformed response");
         tracing::trace!(?request, ?leader, ?result);
+        if self.is_rolled_back {
+            // Epochs may go back too, so the leader is the node that has last served a fetch.
+            if let (Some(id), Ok(Reply::Records { .. })) = (leader.id, &result) {
+                self.status.leader = Some((leader.epoch, id));
+            }
+            return;
+        }
         if let Some(id) = leader.id {
             self.on_leader(leader.epoch, id);
         }
@@ -154,6 +179,11 @@ impl QuorumMonitor {
     fn on_vote(&mut self, host: &str, vote: &Vote) {
         let (epoch, candidate) = (vote.epoch, vote.candidate.id);
         let voter = self.controllers.get_mut(host).expect("a broker has voted");
+        self.status.last_vote = Some((epoch, voter.id));
+        self.epochs.entry(epoch).or_default().candidates.insert(candidate, log_end(vote.log_end));
+        if voter.has_wrong_state {
+            return;
+        }
         let first = *voter.votes.entry(epoch).or_insert(candidate);
         assert_eq!(first, candidate, "{host} has voted twice in epoch {epoch}");
         let stored = voter.durable_election();
@@ -162,8 +192,6 @@ impl QuorumMonitor {
             stored.epoch > epoch || (stored.epoch == epoch && is_decided),
             "{host} has voted in epoch {epoch}, but has fsynced only {stored:?}"
         );
-        self.status.last_vote = Some((epoch, voter.id));
-        self.epochs.entry(epoch).or_default().candidates.insert(candidate, log_end(vote.log_end));
     }
 
     fn on_leader(&mut self, epoch: LeaderEpoch, leader: BrokerId) {

@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep};
 
+use crate::backup::Backup;
 use crate::capture::CapturedConnection;
 use crate::clients::ClientFactory;
 use crate::clock::HostClock;
@@ -129,6 +130,27 @@ impl Simulation {
         if machine.config.is_controller() {
             self.network.lock().quorum.add_controller(name, &machine.config, machine.disk.clone());
         }
+    }
+
+    /// Cuts a node's power, and replaces all its files. It is down until [`Self::start_node`]. Raft assumes that no voter
+    /// goes back, so restoring a controller ends the checks of the quorum.
+    pub fn restore_node(&mut self, name: &str, backup: &Backup) {
+        self.crash_node_now(name, Crash::PowerLoss);
+        self.record(format_args!("restore {name}"));
+        let machine = &self.machines[name];
+        machine.erase();
+        backup.unpack(&machine.disk).expect("the backup fits the disk");
+        self.network.lock().quorum.on_rollback(name);
+    }
+
+    /// From now on, the run goes on if this node exits with an [error](Self::exit_error).
+    pub fn allow_exits(&mut self, name: &str) {
+        self.machines[name].is_attended.set(true);
+    }
+
+    /// The error with which a node has exited, until its next start. `None` if an injected disk error explains the exit.
+    pub fn exit_error(&self, name: &str) -> Option<String> {
+        self.machines[name].exit_error.borrow().clone()
     }
 
     /// A node's disk.
@@ -326,6 +348,12 @@ impl Simulation {
         host
     }
 
+    /// No packet reaches a client host any more, so its clients open no connection and get no response.
+    pub fn disconnect_client(&mut self, name: &str) {
+        self.record(format_args!("disconnect {name}"));
+        self.network.lock().power_off(name);
+    }
+
     /// Waits for the output of a client host.
     pub fn join<T>(&mut self, host: ClientHost<T>) -> T {
         self.run_until(&format!("{} has finished", host.name), |_| host.output.borrow().is_some());
@@ -391,6 +419,9 @@ impl Simulation {
                 index += 1;
             } else if let (process, Some(machine)) = self.processes.remove(index) {
                 machine.end_process(Some(process));
+                if let Some(error) = &*machine.exit_error.borrow() {
+                    self.trace.record(format_args!("{} exits: {error}", machine.name));
+                }
                 if machine.needs_restart.take() {
                     self.start_node(&machine.name);
                 }
