@@ -155,6 +155,7 @@ impl Engine for Transactions {
         let mut transaction = Transaction::from_value(&value)?;
         if let Some(before) = self.all.get(&*key.transactional_id) {
             transaction.pending = before.pending;
+            transaction.deadline_ticks_ms = before.deadline_ticks_ms.filter(|_| transaction.state == State::Ongoing);
             transaction.last_epoch = before.pending.unwrap_or(NO_EPOCH);
         }
         self.all.insert(key.transactional_id.as_ref().into(), transaction);

@@ -93,16 +93,17 @@ impl Transactions {
     }
 
     pub(super) fn abort_all_overdue(&mut self, cx: &mut TransactionCx<'_, '_>) {
-        let now_ms = cx.now().wall_ms;
-        let overdue = self.all.iter().filter(|(_, known)| known.is_overdue(now_ms));
+        let now = cx.now();
+        self.all.values_mut().for_each(|known| known.set_deadline(now));
+        let overdue = self.all.iter().filter(|(_, known)| known.is_overdue(now));
         let overdue: Vec<_> = overdue.map(|(id, _)| Arc::clone(id)).collect();
         overdue.iter().for_each(|id| self.abort(id, None, None, cx));
         Self::schedule_timeouts(cx);
     }
 
     pub(super) fn abort_overdue(&mut self, ticket: Ticket, id: &str, fresh_id: i64, cx: &mut TransactionCx<'_, '_>) {
-        let now_ms = cx.now().wall_ms;
-        let overdue = self.all.get_key_value(id).filter(|(_, known)| known.is_overdue(now_ms));
+        let now = cx.now();
+        let overdue = self.all.get_key_value(id).filter(|(_, known)| known.is_overdue(now));
         if let Some(id) = overdue.map(|(id, _)| Arc::clone(id)) {
             self.abort(&id, None, Some(fresh_id), cx);
         }

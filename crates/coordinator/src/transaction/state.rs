@@ -7,6 +7,7 @@ use milena_protocol::messages::transaction_log_value::PartitionsSchema;
 use milena_protocol::{DecodeError, Str};
 
 use super::api::{Producer, TopicPartitions};
+use crate::engine::Now;
 
 /// Sentinel for an absent producer id.
 pub(super) const NO_PRODUCER_ID: i64 = -1;
@@ -108,6 +109,8 @@ pub(super) struct Transaction {
     pub(super) partitions: Partitions,
     /// Start time of the transaction, ms since 1970.
     pub(super) started_ms: i64,
+    /// When the open transaction times out on the monotonic clock, once a scan has seen it. Not persisted.
+    pub(super) deadline_ticks_ms: Option<i64>,
     /// Time of the last update, ms since 1970.
     pub(super) updated_ms: i64,
     /// The client's transaction version.
@@ -130,6 +133,7 @@ impl Transaction {
             started_ms: NOT_STARTED,
             updated_ms: 0,
             client_version: 0,
+            deadline_ticks_ms: None,
             pending: None,
         }
     }
@@ -157,6 +161,7 @@ impl Transaction {
             started_ms: value.transaction_start_timestamp_ms,
             updated_ms: value.transaction_last_update_timestamp_ms,
             client_version: value.client_transaction_version,
+            deadline_ticks_ms: None,
             pending: None,
         })
     }
@@ -231,11 +236,20 @@ impl Transaction {
         }
     }
 
-    /// Whether the open transaction has exceeded its timeout.
-    pub(super) fn is_overdue(&self, now_ms: i64) -> bool {
+    /// Gives an open transaction a deadline that holds if the wall clock goes back.
+    pub(super) fn set_deadline(&mut self, now: Now) {
+        if self.state == State::Ongoing {
+            let age_ms = now.wall_ms.saturating_sub(self.started_ms).max(0);
+            self.deadline_ticks_ms.get_or_insert((now.ticks_ms + i64::from(self.timeout_ms)).saturating_sub(age_ms));
+        }
+    }
+
+    /// Whether the open transaction has exceeded its timeout, by either clock.
+    pub(super) fn is_overdue(&self, now: Now) -> bool {
         self.state == State::Ongoing
             && self.pending.is_none()
             && self.timeout_ms != NO_TIMEOUT
-            && self.started_ms.saturating_add(i64::from(self.timeout_ms)) < now_ms
+            && (self.started_ms.saturating_add(i64::from(self.timeout_ms)) < now.wall_ms
+                || self.deadline_ticks_ms.is_some_and(|deadline| deadline < now.ticks_ms))
     }
 }

@@ -197,3 +197,23 @@ fn transactions_are_listed_by_state_producer_and_age() {
         assert!(list(&mut harness, states, ids, age).is_empty(), "{states:?} {ids:?} {age}");
     }
 }
+
+#[test]
+fn a_transaction_times_out_although_the_clock_goes_back() {
+    // Scans before the step, and whether another coordinator takes over then.
+    for (scans, is_reloaded) in [(0, false), (2, false), (0, true)] {
+        let mut harness = harness(2);
+        let request = Init { id: "x", timeout_ms: 45_000, expected: None, fresh_id: Some(7) };
+        let producer = producer_of(harness.call(Request::Init(request))).unwrap();
+        add(&mut harness, producer, 0).unwrap();
+        harness.advance(scans * TIMEOUTS_INTERVAL_MS);
+        harness.log.now.wall_ms -= 900_000;
+        if is_reloaded {
+            harness = harness.restart();
+        }
+        harness.advance((4 - scans) * TIMEOUTS_INTERVAL_MS);
+        add(&mut harness, producer, 1).unwrap();
+        harness.advance(TIMEOUTS_INTERVAL_MS * if scans == 0 { 2 } else { 1 });
+        assert_eq!(state(&mut harness), "PrepareAbort", "{scans} scans, reloaded: {is_reloaded}");
+    }
+}
