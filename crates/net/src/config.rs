@@ -73,10 +73,11 @@ pub struct NetConfig {
     pub max_frame_bytes: usize,
     /// Shared memory limit for partial frames, pending requests, and the unsent replies of connections above
     /// `max_unsent_bytes`. At the limit, connections that need more memory are not read (`queued.max.request.bytes`).
-    /// An eighth more is [reserved](crate::Service::may_use_reserve).
+    /// An eighth more is [reserved](crate::Service::may_use_reserve) for replication, and another for clients.
     pub max_receive_memory_bytes: u64,
     /// At the memory limit, connections that hold memory and have made no progress for this long are closed.
-    /// Connections whose frame or reply started this long ago are closed one at a time.
+    /// Connections whose frame or reply started this long ago are closed one at a time. The clients' reserve opens
+    /// after a twentieth of it.
     pub stalled_frame_timeout: Duration,
     /// Maximum outstanding replies per connection before its next frames wait.
     pub max_in_flight: usize,

@@ -15,7 +15,7 @@ use crate::outgoing::{FileRange, Piece};
 use crate::prefetch::Prefetcher;
 use crate::queue::{ReplyLimits, ReplyQueue};
 use crate::replies::Replies;
-use crate::reserve::{Allowance, HEAD_BYTES, Reservation};
+use crate::reserve::{Allowance, Grant, HEAD_BYTES, Reservation};
 use crate::round::{BRIEF_BYTES, Schedule, Turn, yield_turn};
 use crate::state::{ConnectionEntry, Eviction, ReactorState, Registration};
 use crate::{Peer, Service};
@@ -261,7 +261,7 @@ impl<S: Service> Connection<S> {
             }
             self.client.received.served(bytes, taken);
             self.reservation.served();
-            self.reactor.begin_frame(&self.entry);
+            self.reactor.end_frame(&self.entry);
             if !self.is_authenticated {
                 self.check_authentication();
             }
@@ -321,7 +321,7 @@ impl<S: Service> Connection<S> {
 
     /// What to read next. If the memory limit restricts it, registers for a wake-up.
     fn allowance(&mut self, cx: &Context<'_>) -> Allowance {
-        if let Reservation::Replying { .. } = self.reservation
+        if let Reservation::Replying(_) = self.reservation
             && self.queue.is_empty()
         {
             self.reservation = Reservation::None;
@@ -337,22 +337,26 @@ impl<S: Service> Connection<S> {
     #[cold]
     fn allowance_at_limit(&mut self, cx: &Context<'_>) -> Allowance {
         let max_frame_bytes = self.max_frame_bytes;
-        let id = self.client.session.peer.id;
+        let waiter = || self.reactor.waiter(&self.entry, cx.waker());
         let shared = &self.reactor.shared;
         let allowance =
             if self.client.received.fits(max_frame_bytes) && !matches!(self.reservation, Reservation::Reading(_)) {
                 Allowance::UpTo(usize::MAX)
             } else {
-                let received = (self.client.received.head(max_frame_bytes), &*self.client.received.bytes_mut());
-                let recognizes = |head: &[u8]| self.client.session.service.may_use_reserve(head);
-                self.reservation.allowance(&shared.reserve, (id, cx.waker()), received, recognizes)
+                let admit = |head: &[u8], size| match self.client.session.service.may_use_reserve(head) {
+                    true => shared.reserves.for_replication(size, waiter()),
+                    false if self.reactor.has_lasting_shortage() => shared.reserves.for_client(size),
+                    false => None,
+                };
+                let head = self.client.received.head(max_frame_bytes);
+                self.reservation.allowance(head, self.client.received.bytes_mut(), admit)
             };
         if let Allowance::UpTo(_) = allowance {
             self.stop_waiting();
             return allowance;
         }
         self.entry.waits_for_memory.set(true);
-        if shared.memory.wait(id, self.entry.claim.get(), cx.waker()) {
+        if shared.memory.wait(waiter()) {
             return allowance;
         }
         self.stop_waiting();
@@ -402,8 +406,12 @@ impl<S: Service> Connection<S> {
             pool.put_output(std::mem::take(&mut self.queue.out.bytes));
         }
         drop(pool);
-        // A head alone must not get a waiting connection closed.
-        let received = Some(self.client.received.held()).filter(|held| *held > HEAD_BYTES as u64);
+        if let Reservation::Replying(Grant::Client(claim)) = &mut self.reservation {
+            claim.raise_to(self.queue.held());
+        }
+        // A head alone must not get a connection closed, unless it has taken a part of a reserve.
+        let has_grant = matches!(self.reservation, Reservation::Reading(_));
+        let received = Some(self.client.received.held()).filter(|held| *held > HEAD_BYTES as u64 || has_grant);
         self.reactor.claim(&self.entry, received.unwrap_or(0) + self.held_by_replies());
         if !self.is_authenticated {
             // The announced size counts, because the reserve sets it aside.

@@ -207,8 +207,19 @@ impl Drop for Permit {
 pub(crate) struct ReceiveMemory {
     limit: u64,
     claimed: AtomicU64,
-    /// Waiting connections by id, each with the bytes it has claimed.
-    waiting: Mutex<BTreeMap<u64, (Waker, u64)>>,
+    /// By connection id.
+    waiting: Mutex<BTreeMap<u64, Waiter>>,
+}
+
+/// A connection that waits for memory.
+#[derive(Debug)]
+pub(crate) struct Waiter {
+    pub(crate) id: u64,
+    /// Lower tickets are woken first.
+    pub(crate) ticket: u64,
+    /// The bytes that it has claimed.
+    pub(crate) held: u64,
+    pub(crate) waker: Waker,
 }
 
 impl ReceiveMemory {
@@ -237,7 +248,7 @@ impl ReceiveMemory {
 
     /// Whether waiting connections hold at least half of the claimed memory, so that waiting alone won't free enough.
     pub(crate) fn is_held_by_waiting(&self) -> bool {
-        let held: u64 = lock(&self.waiting).values().map(|(_, held)| held).sum();
+        let held: u64 = lock(&self.waiting).values().map(|waiter| waiter.held).sum();
         held >= self.claimed.load(Ordering::SeqCst) / 2
     }
 
@@ -248,16 +259,22 @@ impl ReceiveMemory {
         } else if new < old {
             let before = self.claimed.fetch_sub(old - new, Ordering::SeqCst);
             if before >= self.limit && before - (old - new) < self.limit {
-                let waiting = std::mem::take(&mut *lock(&self.waiting));
-                waiting.into_values().for_each(|(waker, _)| waker.wake());
+                self.wake_waiters();
             }
         }
     }
 
-    /// Registers connection `id`, which has claimed `held` bytes, to be woken when memory is available. Returns `false`
-    /// if it already is.
-    pub(crate) fn wait(&self, id: u64, held: u64, waker: &Waker) -> bool {
-        lock(&self.waiting).insert(id, (waker.clone(), held));
+    #[cold]
+    fn wake_waiters(&self) {
+        let mut waiting = Vec::from_iter(std::mem::take(&mut *lock(&self.waiting)).into_values());
+        waiting.sort_by_key(|waiter| waiter.ticket);
+        waiting.into_iter().for_each(|waiter| waiter.waker.wake());
+    }
+
+    /// Registers a connection to be woken when memory is available. Returns `false` if it already is.
+    pub(crate) fn wait(&self, waiter: Waiter) -> bool {
+        let id = waiter.id;
+        lock(&self.waiting).insert(id, waiter);
         // Check again: memory may have been freed before the waker was registered.
         if self.is_exhausted() {
             return true;
@@ -269,7 +286,7 @@ impl ReceiveMemory {
     /// Updates the bytes that connection `id` has claimed, if it is waiting.
     #[cold]
     pub(crate) fn set_held(&self, id: u64, bytes: u64) {
-        lock(&self.waiting).entry(id).and_modify(|(_, held)| *held = bytes);
+        lock(&self.waiting).entry(id).and_modify(|waiter| waiter.held = bytes);
     }
 
     /// Removes connection `id` from the waiters.
@@ -293,6 +310,12 @@ impl Claim {
         claim
     }
 
+    /// Grows the claim to `bytes`, unless it is larger.
+    pub(crate) fn raise_to(&mut self, bytes: u64) {
+        let missing = bytes.saturating_sub(*self.bytes.get_mut());
+        self.add(missing);
+    }
+
     /// Grows the claim by `bytes`.
     pub fn add(&self, bytes: u64) {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -310,6 +333,10 @@ impl Drop for Claim {
 mod tests {
     use super::*;
     use crate::ListenerLimits;
+
+    fn waiter() -> Waiter {
+        Waiter { id: 1, ticket: 0, held: 0, waker: Waker::noop().clone() }
+    }
 
     #[test]
     fn a_listener_has_its_own_limit_within_that_of_the_node() {
@@ -381,7 +408,7 @@ mod tests {
     fn a_claim_counts_until_it_is_dropped() {
         let memory = Arc::new(ReceiveMemory::new(100));
         let claims = [Claim::new(&memory, 60), Claim::new(&memory, 60)];
-        assert!(memory.is_exhausted() && memory.wait(1, 0, Waker::noop()));
+        assert!(memory.is_exhausted() && memory.wait(waiter()));
         drop(claims);
         assert!(!memory.is_exhausted() && !memory.has_waiters());
         assert_eq!(memory.claimed.load(Ordering::SeqCst), 0);
@@ -393,7 +420,7 @@ mod tests {
         memory.change(0, 99);
         assert!(!memory.is_exhausted());
         memory.change(0, 50);
-        assert!(memory.is_exhausted() && memory.wait(1, 0, Waker::noop()) && memory.has_waiters());
+        assert!(memory.is_exhausted() && memory.wait(waiter()) && memory.has_waiters());
         memory.change(99, 60);
         assert!(memory.is_exhausted() && memory.has_waiters());
         memory.change(60, 0);

@@ -3,19 +3,19 @@
 //!
 //! A connection that waits for memory still reads the head of its next frame. If the service
 //! [recognizes](crate::Service::may_use_reserve) it, the frame is read on a separate budget, one frame at a time.
+//! When the shortage lasts, other frames of an ordinary size get a budget too, so that slow peers can't keep clients out.
 
 use std::sync::Arc;
-use std::task::Waker;
 
 use crate::frames::{FrameState, PREFIX_BYTES};
-use crate::limits::{Claim, ReceiveMemory};
+use crate::limits::{Claim, ReceiveMemory, Waiter};
 
 /// The prefix and the bytes by which the service recognizes a frame.
 pub(crate) const HEAD_BYTES: usize = PREFIX_BYTES + 2;
-/// Frames up to this size are read even if the reserve is exhausted too, bytes.
-const MAX_SMALL_FRAME_BYTES: usize = 4 << 10;
-/// The reserve is this fraction of the receive memory limit, on top of it.
-pub(crate) const RESERVE_DIVISOR: u64 = 8;
+/// Frames up to this size are read even if larger ones have taken a reserve, bytes.
+const MAX_SMALL_FRAME_BYTES: u64 = 4 << 10;
+/// Each reserve is this fraction of the receive memory limit, on top of it.
+const RESERVE_DIVISOR: u64 = 8;
 
 /// What a connection may read next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,15 +27,59 @@ pub(crate) enum Allowance {
     UpTo(usize),
 }
 
-/// A connection's use of the reserve.
+/// The budgets for frames that are read while the receive memory is exhausted.
+pub(crate) struct Reserves {
+    replication: Arc<ReceiveMemory>,
+    clients: Arc<ReceiveMemory>,
+}
+
+/// A frame's part of a reserve.
+#[derive(Debug)]
+pub(crate) enum Grant {
+    Replication {
+        _claim: Claim,
+    },
+    /// It also covers the reply, which can be much larger than its request.
+    Client(Claim),
+}
+
+impl Reserves {
+    pub(crate) fn new(memory_limit: u64) -> Self {
+        let reserve = || Arc::new(ReceiveMemory::new(memory_limit / RESERVE_DIVISOR));
+        Self { replication: reserve(), clients: reserve() }
+    }
+
+    /// Admits a frame that replication needs. If the reserve is exhausted, registers for a wake-up.
+    pub(crate) fn for_replication(&self, size: u64, waiter: Waiter) -> Option<Grant> {
+        let reserve = &self.replication;
+        let fits = size <= MAX_SMALL_FRAME_BYTES || (size <= reserve.limit() / 4 && !reserve.wait(waiter));
+        fits.then(|| Grant::Replication { _claim: Claim::new(reserve, size) })
+    }
+
+    /// Admits any other frame. Half of the reserve is kept for small ones. The next sweep retries a rejected frame.
+    pub(crate) fn for_client(&self, size: u64) -> Option<Grant> {
+        let reserve = &self.clients;
+        let fits = match size <= MAX_SMALL_FRAME_BYTES {
+            true => !reserve.is_exhausted(),
+            false => size <= reserve.limit() / 32 && reserve.claimed() < reserve.limit() / 2,
+        };
+        fits.then(|| Grant::Client(Claim::new(reserve, size)))
+    }
+
+    pub(crate) fn cancel_wait(&self, id: u64) {
+        self.replication.cancel_wait(id);
+    }
+}
+
+/// A connection's use of a reserve.
 #[derive(Debug, Default)]
 pub(crate) enum Reservation {
     #[default]
     None,
     /// The first frame is being read.
-    Reading(Claim),
+    Reading(Grant),
     /// The frame was served, and its reply is not sent yet.
-    Replying { _claim: Claim },
+    Replying(Grant),
 }
 
 impl Reservation {
@@ -43,20 +87,19 @@ impl Reservation {
     #[inline]
     pub(crate) fn served(&mut self) {
         if let Self::Reading(_) = self
-            && let Self::Reading(_claim) = std::mem::take(self)
+            && let Self::Reading(grant) = std::mem::take(self)
         {
-            *self = Self::Replying { _claim };
+            *self = Self::Replying(grant);
         }
     }
 
-    /// What connection `id`, which has `received` unserved bytes, may read at the memory limit. If the reserve is
-    /// exhausted too, registers for a wake-up.
+    /// What a connection that has `received` unserved bytes may read at the memory limit. `admit` gets the first bytes
+    /// and the size of a frame.
     pub(crate) fn allowance(
         &mut self,
-        reserve: &Arc<ReceiveMemory>,
-        (id, waker): (u64, &Waker),
-        (head, received): (FrameState, &[u8]),
-        recognizes: impl FnOnce(&[u8]) -> bool,
+        head: FrameState,
+        received: &[u8],
+        admit: impl FnOnce(&[u8], u64) -> Option<Grant>,
     ) -> Allowance {
         let size = match (&*self, head) {
             (Self::None, FrameState::Unknown) => return Allowance::Head(PREFIX_BYTES - received.len()),
@@ -71,11 +114,26 @@ impl Reservation {
         if received.len() < head_end {
             return Allowance::Head(head_end - received.len());
         }
-        let has_memory = || size as u64 <= reserve.limit() / 4 && !reserve.wait(id, 0, waker);
-        if !recognizes(&received[PREFIX_BYTES..head_end]) || !(size <= MAX_SMALL_FRAME_BYTES || has_memory()) {
-            return Allowance::Nothing;
-        }
-        *self = Self::Reading(Claim::new(reserve, size as u64));
+        let Some(grant) = admit(&received[PREFIX_BYTES..head_end], size as u64) else { return Allowance::Nothing };
+        *self = Self::Reading(grant);
         Allowance::UpTo(size - received.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reserve_of_clients_keeps_half_for_small_frames_and_counts_replies() {
+        let reserves = Reserves::new(512 << 20);
+        assert!(reserves.for_client((2 << 20) + 1).is_none());
+        let large = Vec::from_iter(std::iter::from_fn(|| reserves.for_client(2 << 20)).take(100));
+        assert_eq!(large.len(), 16);
+        let Some(Grant::Client(mut small)) = reserves.for_client(4096) else { panic!("a small frame must pass") };
+        small.raise_to(32 << 20);
+        assert!(reserves.for_client(10).is_none());
+        drop(small);
+        assert!(reserves.for_client(10).is_some());
     }
 }

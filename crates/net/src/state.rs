@@ -16,25 +16,27 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::NetConfig;
-use crate::limits::{Connections, ReceiveMemory, lock};
+use crate::limits::{Connections, ReceiveMemory, Waiter, lock};
 use crate::listener_set::Removal;
 use crate::metrics::ReactorLoad;
 use crate::placement::{Balancer, Placement};
 use crate::pool::{BufferPool, READ_BUFFER_BYTES};
-use crate::reserve::RESERVE_DIVISOR;
+use crate::reserve::Reserves;
 use crate::unauthenticated::UnauthenticatedMemory;
 
 /// Shortest and longest time between two sweeps.
 const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// State shared by all reactors of a server.
 pub(crate) struct ServerState {
     pub(crate) config: NetConfig,
     pub(crate) connections: Arc<Connections>,
     pub(crate) memory: Arc<ReceiveMemory>,
-    /// For frames that are read while `memory` is exhausted.
-    pub(crate) reserve: Arc<ReceiveMemory>,
+    pub(crate) reserves: Reserves,
+    /// When a shortage of memory was last logged.
+    warned_at: Mutex<Option<Instant>>,
     pub(crate) load: Mutex<ReactorLoad>,
     pub(crate) placement: Placement,
     pub(crate) next_connection_id: AtomicU64,
@@ -47,7 +49,7 @@ impl ServerState {
         let protected = config.inter_broker_listener.clone().filter(|_| config.listeners.len() > 1);
         let connections = Arc::new(Connections::new(config.connections.clone(), protected));
         let memory = Arc::new(ReceiveMemory::new(config.max_receive_memory_bytes));
-        let reserve = Arc::new(ReceiveMemory::new(config.max_receive_memory_bytes / RESERVE_DIVISOR));
+        let reserves = Reserves::new(config.max_receive_memory_bytes);
         let security = Arc::clone(env.security());
         let handshake_threads = env.pool("handshake", env.cores() / 2);
         let reactors = config.reactors.unwrap_or_else(|| env.cores()).max(1);
@@ -57,10 +59,23 @@ impl ServerState {
             connections: env.metrics().register(connections),
             load: Mutex::default(),
             memory,
-            reserve,
+            reserves,
+            warned_at: Mutex::default(),
             security,
             handshake_threads,
             next_connection_id: AtomicU64::new(0),
+        }
+    }
+
+    fn warn_of_shortage(&self) {
+        let mut warned_at = lock(&self.warned_at);
+        if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            *warned_at = Some(Instant::now());
+            tracing::warn!(
+                used = self.memory.claimed(),
+                limit = self.memory.limit(),
+                "requests wait for memory: queued.max.request.bytes is exhausted"
+            );
         }
     }
 }
@@ -84,6 +99,9 @@ pub(crate) struct ReactorState {
     balancer: Option<RefCell<Balancer>>,
     /// Time of the last sweep, since the reactor started. A coarse clock that costs nothing to read.
     now: Cell<Duration>,
+    /// When a sweep found the memory exhausted, until one finds half of it free.
+    shortage_since: Cell<Option<Duration>>,
+    next_ticket: Cell<u64>,
     entries: RefCell<BTreeMap<u64, Rc<ConnectionEntry>>>,
     unauthenticated: RefCell<UnauthenticatedMemory>,
     stopping: Cell<bool>,
@@ -118,6 +136,8 @@ pub(crate) struct ConnectionEntry {
     frame_started: Cell<Duration>,
     /// Reading is paused by the memory limit, so the lack of progress is not the connection's fault.
     pub(crate) waits_for_memory: Cell<bool>,
+    /// Its place among the waiters, which it keeps until its frame is served.
+    ticket: Cell<Option<u64>>,
     /// When the connection was registered, until it has authenticated.
     pub(crate) unauthenticated_since: Cell<Option<Duration>>,
     /// Its part of the memory limit before authentication.
@@ -179,6 +199,8 @@ impl ReactorState {
             shared,
             pool: RefCell::default(),
             now: Cell::default(),
+            shortage_since: Cell::default(),
+            next_ticket: Cell::default(),
             entries: RefCell::default(),
             unauthenticated: RefCell::default(),
             stopping: Cell::new(false),
@@ -211,7 +233,7 @@ impl ReactorState {
     pub(crate) fn claim(&self, entry: &ConnectionEntry, bytes: u64) {
         let claimed = entry.claim.replace(bytes);
         if claimed == 0 {
-            self.begin_frame(entry);
+            entry.frame_started.set(self.now.get());
         }
         if claimed != bytes {
             // A wait begins within a turn, and the turn's buffer is claimed only at its end.
@@ -222,12 +244,43 @@ impl ReactorState {
         }
     }
 
+    /// Describes a connection for a wait for memory.
+    pub(crate) fn waiter(&self, entry: &ConnectionEntry, waker: &Waker) -> Waiter {
+        let ticket = entry.ticket.get().unwrap_or_else(|| self.next_ticket.replace(self.next_ticket.get() + 1));
+        entry.ticket.set(Some(ticket));
+        Waiter { id: entry.id, ticket, held: entry.claim.get(), waker: waker.clone() }
+    }
+
+    /// Whether memory has been short for longer than a burst of requests explains.
+    pub(crate) fn has_lasting_shortage(&self) -> bool {
+        self.shortage_since
+            .get()
+            .is_some_and(|since| self.now.get() - since >= self.shared.config.stalled_frame_timeout / 20)
+    }
+
+    /// Lets the waiting connections try the clients' reserve, in order, once a shortage lasts.
+    fn check_shortage(&self) {
+        let memory = &self.shared.memory;
+        if memory.is_exhausted() {
+            self.shortage_since.set(self.shortage_since.get().or(Some(self.now.get())));
+        } else if memory.claimed() <= memory.limit() / 2 {
+            self.shortage_since.set(None);
+        }
+        if self.has_lasting_shortage() && memory.has_waiters() {
+            self.shared.warn_of_shortage();
+            let entries = self.entries.borrow();
+            let mut waiting = Vec::from_iter(entries.values().filter(|entry| entry.waits_for_memory.get()));
+            waiting.sort_by_key(|entry| entry.ticket.get());
+            waiting.into_iter().for_each(|entry| entry.wake());
+        }
+    }
+
     /// Ends a connection's wait for memory, if any.
     #[inline]
     pub(crate) fn stop_waiting(&self, id: u64, entry: &ConnectionEntry) {
         if entry.waits_for_memory.replace(false) {
             self.shared.memory.cancel_wait(id);
-            self.shared.reserve.cancel_wait(id);
+            self.shared.reserves.cancel_wait(id);
         }
     }
 
@@ -247,8 +300,9 @@ impl ReactorState {
         entry.last_active.set(self.now.get());
     }
 
-    /// Records the start of a new frame.
-    pub(crate) fn begin_frame(&self, entry: &ConnectionEntry) {
+    /// Records that a frame was served.
+    pub(crate) fn end_frame(&self, entry: &ConnectionEntry) {
+        entry.ticket.set(None);
         entry.frame_started.set(self.now.get());
     }
 
@@ -271,6 +325,7 @@ impl ReactorState {
     fn sweep(&self, now: Duration) {
         self.now.set(now);
         self.pool.borrow_mut().trim();
+        self.check_shortage();
         let config = &self.shared.config;
         let under_pressure = self.shared.memory.is_exhausted() && self.shared.memory.has_waiters();
         let entries = self.entries.borrow();
@@ -360,7 +415,7 @@ mod tests {
         // After a move, a connection begins to wait before its first turn has claimed its buffer.
         memory.change(0, 1 << 20);
         entry.waits_for_memory.set(true);
-        assert!(memory.wait(0, entry.claim.get(), Waker::noop()));
+        assert!(memory.wait(reactor.waiter(&entry, Waker::noop())));
         reactor.claim(&entry, 1 << 20);
         memory.change(1 << 20, 0);
         reactor.sweep(Duration::from_secs(11));

@@ -181,7 +181,8 @@ fn at_the_memory_limit_a_trickling_frame_closes_its_connection() {
             std::thread::sleep(Duration::from_millis(10));
         }
     });
-    running.connect().echo(b"r2");
+    // Too large for a reserve.
+    running.connect().echo(&[b'r'; 5000]);
     trickle.join().unwrap();
 }
 
@@ -251,7 +252,8 @@ fn if_all_connections_wait_for_memory_those_with_small_claims_stay_open() {
 
 #[test]
 fn pending_requests_count_against_the_memory_limit() {
-    let running = Running::start(NetConfig { max_receive_memory_bytes: 100_000, ..config() });
+    let stalled_frame_timeout = Duration::from_secs(3600);
+    let running = Running::start(NetConfig { max_receive_memory_bytes: 100_000, stalled_frame_timeout, ..config() });
     let mut holder = running.connect();
     let frame = [&b"m1"[..], &[1; 150_000]].concat();
     holder.send(&[&frame]);

@@ -1,4 +1,4 @@
-//! Clients cannot keep other brokers out, neither by memory nor by connections.
+//! Clients cannot keep other brokers out, neither by memory nor by connections, and not each other by memory.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ fn frame(head: &[u8], len: usize) -> Vec<u8> {
 
 /// One reactor, a reserve of 20,000 bytes for frames of up to 5,000, and no timeout that would free memory.
 fn start() -> Running {
-    let stalled_frame_timeout = Duration::from_secs(600);
+    let stalled_frame_timeout = Duration::from_secs(3600);
     Running::start(NetConfig {
         reactors: Some(1),
         max_receive_memory_bytes: 160_000,
@@ -103,4 +103,34 @@ fn the_inter_broker_listener_accepts_while_clients_hold_all_connections() {
     assert_eq!(running.server.connections(), 2);
     drop((client, broker));
     assert_eq!(waiting.receive(), b"r2");
+}
+
+#[test]
+fn connections_get_memory_in_the_order_in_which_they_began_to_wait() {
+    let running = start();
+    let mut clients = [(); 4].map(|()| running.connect());
+    clients.iter_mut().for_each(|client| client.echo(b"r0"));
+    let _holder = hold(&running, &frame(b"m1", 200_000), 1);
+    let order = [3, 1, 2, 0];
+    let requests = order.map(|index| format!("r waiter {index}").into_bytes());
+    for (index, request) in order.into_iter().zip(&requests) {
+        clients[index].send(&[request]);
+        settle(&mut running.connect());
+    }
+    running.service.open(b'1');
+    assert_eq!(order.map(|index| clients[index].receive()), requests);
+    let expected = requests.map(Event::Served);
+    assert_eq!(Vec::from_iter(running.service.events().into_iter().filter(|it| expected.contains(it))), expected);
+}
+
+#[test]
+fn a_new_client_is_served_while_large_frames_wait_for_memory() {
+    let running = Running::start(NetConfig { max_receive_memory_bytes: 2_000_000, ..config() });
+    // No timeout frees the memory of a pending request.
+    let _holder = hold(&running, &frame(b"m1", 2_100_000), 1);
+    let mut slow = [(); 64].map(|()| running.connect());
+    slow.iter_mut().for_each(|slow| slow.send_raw(&framed(&frame(b"r", 100_000))[..100]));
+    let mut client = running.connect();
+    // More than the reserve in total.
+    (0..50).for_each(|_| client.echo(&frame(b"r", 7000)));
 }
