@@ -1,5 +1,6 @@
 //! Allocation counts per request on a warmed-up broker. The tests also check that records are not copied into separate
 //! allocations, and that clients leak no memory. A change that adds allocations must update a number here.
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "the nodes and their clients use real time")]
 #![allow(unreachable_pub, reason = "a test has no public surface; `pub` says what a module offers to the others")]
 
 mod allocations {

@@ -1,6 +1,7 @@
 //! Malformed input: frames that are truncated, corrupted, or claim more data than they have. Well-behaved connections
 //! must still be served, and memory must stay flat. These tests measure process memory, so they have their own binary
 //! and run one at a time.
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "the nodes and their clients use real time")]
 #![allow(unreachable_pub, reason = "a test has no public surface; `pub` says what a module offers to the others")]
 
 mod common;

@@ -1,4 +1,5 @@
 //! Tests of a whole broker inside the test's own process, over real connections: no other program is needed.
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "the nodes and their clients use real time")]
 #![allow(unreachable_pub, reason = "a test has no public surface; `pub` says what a module offers to the others")]
 
 #[path = "../common/mod.rs"]
