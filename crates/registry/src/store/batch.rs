@@ -66,6 +66,7 @@ pub(super) fn build(
     sequence: Option<Sequence>,
     now_ms: i64,
 ) -> Result<Vec<u8>, StoreError> {
+    assert!(records.is_empty() || sequence.is_some(), "a change of the registry must depend on the last write");
     let mut builder = BatchBuilder::new();
     if let Some(Sequence { epoch, base }) = sequence {
         builder.set_producer(REGISTRY_PRODUCER_ID, epoch, base);

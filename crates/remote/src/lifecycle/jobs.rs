@@ -140,7 +140,7 @@ impl Context<'_> {
             Job::Copy(candidates) => ("copy a segment to remote storage", self.copy(&candidates).await),
             Job::Sweep => ("sweep remote storage", self.sweep().await),
             Job::RaiseLogStart(offset) => ("expire remote segments", self.expire(offset).await),
-            Job::Delete(segments) => ("delete remote segments", self.delete(&segments).await),
+            Job::Delete(segments) => ("delete remote segments", self.delete_garbage(&segments).await),
             Job::Purge(segments) => ("delete remote segments", self.purge(&segments).await),
         };
         match result {

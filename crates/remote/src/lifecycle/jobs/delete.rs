@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Context, JobError, Result, SUPERSEDED};
 use crate::lifecycle::engine::{DELETE_BATCH, Role};
+use crate::lineage::Lineage;
 use crate::metrics::Meter;
 use crate::ownership::OwnershipError;
 use crate::segment::{RemoteSegment, SegmentState};
@@ -46,7 +47,23 @@ impl Context<'_> {
         self.delete(segments).await
     }
 
-    pub(super) async fn delete(&self, segments: &[Arc<RemoteSegment>]) -> Result {
+    /// Deletes segments of a topic that stays tiered.
+    pub(super) async fn delete_garbage(&self, segments: &[Arc<RemoteSegment>]) -> Result {
+        let log = &self.log;
+        assert!(log.has_all_epochs && !log.awaits_remote_check, "{}: a doubtful log deletes segments", self.id);
+        let lineage = Lineage::new(&log.epochs, log.log_end);
+        for segment in segments.iter().filter(|segment| segment.state == SegmentState::CopyFinished) {
+            let is_served = segment.last_offset >= log.log_start && lineage.shared(segment).is_some();
+            assert!(
+                !is_served,
+                "{}: a segment up to {} is deleted, but the log starts at {}",
+                self.id, segment.last_offset, log.log_start
+            );
+        }
+        self.delete(segments).await
+    }
+
+    async fn delete(&self, segments: &[Arc<RemoteSegment>]) -> Result {
         self.secure_log_start().await?;
         for batch in segments.chunks(DELETE_BATCH) {
             let _slot = self.resources.deletions.acquire().await;
