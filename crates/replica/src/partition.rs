@@ -148,7 +148,7 @@ impl Partition {
             reassigned: AtomicBool::new(false),
             write_failures: failure::WriteFailures::default(),
             waiters: Waiters::default(),
-            flushes: Flushes::since(flusher.now_ms()),
+            flushes: Flushes::since(flusher.ticks_ms()),
             flusher: Arc::clone(flusher),
             listeners: Mutex::default(),
             log: Mutex::new(log),

@@ -18,7 +18,7 @@ pub(super) struct WriteFailures {
     is_failing: AtomicBool,
     /// Whether the replica has the condition `DiskFull`.
     is_full: AtomicBool,
-    /// When the disk last rejected an append, in ms since 1970, and why. Valid while `is_failing` is set.
+    /// When the disk last rejected an append, in ms of the monotonic clock, and why. Valid while `is_failing` is set.
     last: Mutex<Option<(i64, String)>>,
 }
 
@@ -50,7 +50,7 @@ impl Partition {
             tracing::error!(partition = %self, %error, "append failed");
         }
         let is_io = matches!(error, LogError::Io { .. });
-        *self.write_failures.last.lock() = is_io.then(|| (self.flusher.now_ms(), error.to_string()));
+        *self.write_failures.last.lock() = is_io.then(|| (self.flusher.ticks_ms(), error.to_string()));
         self.note_error(error);
         self.resign_if_full(error);
         if self.is_replaceable() {
@@ -77,7 +77,7 @@ impl Partition {
             .lock()
             .clone()
             .filter(|_| self.write_failures.is_failing.load(Ordering::Relaxed))?;
-        (self.flusher.now_ms().saturating_sub(at_ms) < RECENT_FAILURE_MS).then_some(error)
+        (self.flusher.ticks_ms().saturating_sub(at_ms) < RECENT_FAILURE_MS).then_some(error)
     }
 
     /// Call when records found by [`read`](Self::read) can't be read from the segment with this base offset.

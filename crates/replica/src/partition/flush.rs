@@ -42,14 +42,14 @@ pub(super) struct Flushes {
     failed: AtomicBool,
     /// Whether the flusher watches the partition for `flush.ms`.
     watched: AtomicBool,
-    /// When the last flush ended, or the log was opened, ms since 1970.
+    /// When the last flush ended, or the log was opened, in ms of the monotonic clock.
     last_ms: AtomicI64,
 }
 
 impl Flushes {
     /// The state of a newly opened log.
-    pub(super) fn since(now_ms: i64) -> Self {
-        Self { last_ms: AtomicI64::new(now_ms), ..Self::default() }
+    pub(super) fn since(ticks_ms: i64) -> Self {
+        Self { last_ms: AtomicI64::new(ticks_ms), ..Self::default() }
     }
 
     /// Records beyond the log end no longer wait for a flush. The log must be locked.
@@ -158,9 +158,9 @@ impl Partition {
 
     /// Requests a flush if `flush.ms` has elapsed since the last one. Returns true if the partition no longer needs
     /// watching.
-    pub(crate) fn flush_if_late(self: &Arc<Self>, now_ms: i64) -> bool {
+    pub(crate) fn flush_if_late(self: &Arc<Self>, ticks_ms: i64) -> bool {
         let flush_ms = self.settings().log.flush_ms;
-        let late = now_ms.saturating_sub(self.flushes.last_ms.load(Ordering::Relaxed)) >= flush_ms;
+        let late = ticks_ms.saturating_sub(self.flushes.last_ms.load(Ordering::Relaxed)) >= flush_ms;
         let done = late || flush_ms == i64::MAX || self.is_retired();
         if done {
             self.flushes.watched.store(false, Ordering::Release);
@@ -215,7 +215,7 @@ impl Partition {
         }
         self.update_high_watermark(&mut log);
         if with_active_segment {
-            self.flushes.last_ms.store(self.flusher.now_ms(), Ordering::Relaxed);
+            self.flushes.last_ms.store(self.flusher.ticks_ms(), Ordering::Relaxed);
         }
         Ok(true)
     }

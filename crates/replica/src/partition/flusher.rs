@@ -54,6 +54,11 @@ impl Flusher {
         }
     }
 
+    /// The monotonic clock, ms.
+    pub(super) fn ticks_ms(&self) -> i64 {
+        i64::try_from(self.env.monotonic().as_millis()).unwrap_or(i64::MAX)
+    }
+
     /// The wall clock, ms since 1970.
     pub(crate) fn now_ms(&self) -> i64 {
         self.env.now_ms()
@@ -154,9 +159,9 @@ impl Flusher {
 
     /// Queues the watched partitions whose `flush.ms` has elapsed.
     pub(crate) fn tick(&self) {
-        let now_ms = self.now_ms();
+        let ticks_ms = self.ticks_ms();
         let mut watched = std::mem::take(&mut *self.watched.lock());
-        watched.retain(|partition| !partition.flush_if_late(now_ms));
+        watched.retain(|partition| !partition.flush_if_late(ticks_ms));
         self.watched.lock().append(&mut watched);
     }
 

@@ -210,6 +210,18 @@ fn flush_ms_counts_from_the_last_flush_and_is_seen_by_the_timer_only() {
 }
 
 #[test]
+fn flush_ms_holds_when_the_clock_goes_back() {
+    let world = World::new(0);
+    let partition = world.partition(0, &[("flush.ms", "100")]);
+    append(&partition);
+    world.clock.set_now_ms(-3_600_000);
+    world.clock.advance(Duration::from_millis(100));
+    world.flusher.tick();
+    world.flusher.stop();
+    assert_eq!(partition.log().flushed_to(), Offset(1));
+}
+
+#[test]
 fn an_idle_partition_is_not_checked_for_flush_ms() {
     let world = World::new(0);
     let partition = world.partition(0, &[("flush.ms", "1")]);
