@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use milena_log::{DirKind, LogError, PartitionDirName};
 use milena_protocol::Uuid;
@@ -14,7 +15,7 @@ use crate::partition::Partition;
 use crate::replicas::Replicas;
 
 /// After this time, a pass deletes its remaining files at full speed, because checkpoints and flushes wait behind it.
-const MAX_BACKGROUND_DELETION_MS: i64 = 2_000;
+const MAX_BACKGROUND_DELETION: Duration = Duration::from_secs(2);
 
 /// The pending deletions.
 #[derive(Default)]
@@ -34,7 +35,8 @@ impl Deletions {
 /// A scheduled deletion.
 struct Deletion {
     what: Deleted,
-    due_ms: i64,
+    /// On the monotonic clock.
+    due: Duration,
 }
 
 /// A file or directory that awaits deletion, under its final name.
@@ -83,8 +85,8 @@ impl Storage {
 
     /// Schedules deletions after `delay_ms` (`file.delete.delay.ms`).
     fn queue_deletions(&self, what: impl IntoIterator<Item = Deleted>, delay_ms: i64) {
-        let due_ms = self.env.now_ms().saturating_add(delay_ms);
-        self.deletions.queue.lock().extend(what.into_iter().map(|what| Deletion { what, due_ms }));
+        let due = self.env.monotonic().saturating_add(Duration::from_millis(delay_ms.max(0).unsigned_abs()));
+        self.deletions.queue.lock().extend(what.into_iter().map(|what| Deletion { what, due }));
     }
 
     /// Queues files of removed segments for their removal after `delay_ms` (`file.delete.delay.ms`).
@@ -104,14 +106,13 @@ impl Storage {
 
     /// Deletes the files of deleted partitions and removed segments whose delay has elapsed.
     pub fn delete_due(&self) {
-        let now_ms = self.env.now_ms();
-        let due: Vec<Deletion> =
-            self.deletions.queue.lock().extract_if(.., |deletion| deletion.due_ms <= now_ms).collect();
+        let now = self.env.monotonic();
+        let due: Vec<Deletion> = self.deletions.queue.lock().extract_if(.., |deletion| deletion.due <= now).collect();
         for deletion in due {
             let (Deleted::Partition(path, _) | Deleted::Directory(path) | Deleted::File(path)) = &deletion.what;
             let Some(directory) = self.directory_of(path).filter(|directory| !directory.is_offline()) else { continue };
             let _call = directory.calls.begin();
-            let is_late = self.env.now_ms() - now_ms > MAX_BACKGROUND_DELETION_MS;
+            let is_late = self.env.monotonic().saturating_sub(now) > MAX_BACKGROUND_DELETION;
             let removed = match &deletion.what {
                 Deleted::Partition(path, _) | Deleted::Directory(path) => directory.files.remove_partition(path),
                 Deleted::File(path) if is_late => self.disk.remove_file(path),

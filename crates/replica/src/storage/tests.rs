@@ -1,6 +1,7 @@
 //! Failures of one log directory out of two, by each kind of operation.
 
 mod background_flush;
+mod deletions;
 mod moves;
 mod space;
 mod steps;
