@@ -12,6 +12,7 @@ use crate::names::{CLEANED, LOG, PartitionFiles, segment_name};
 use crate::scan::has_valid_batch_after;
 use crate::segment::Segment;
 
+const CUT: &str = ".cut";
 /// Bytes copied at once.
 const CHUNK: u64 = 1 << 20;
 
@@ -23,9 +24,19 @@ pub fn kept_bytes(disk: &dyn Disk, dir: &Path) -> Result<u64> {
     kept_names(disk, dir)?.iter().map(|name| file_len(disk, &dir.join(name))).sum()
 }
 
+/// Removes a partition's files, except for the `.cut` files and the one with their topic's id.
+///
+/// # Errors
+/// Any I/O error.
+pub fn remove_all_but_kept(disk: &dyn Disk, dir: &Path) -> std::io::Result<()> {
+    let mut entries = disk.list(dir)?;
+    entries.retain(|entry| !entry.is_dir && !entry.name.ends_with(CUT) && entry.name != "partition.metadata");
+    entries.iter().try_for_each(|entry| disk.remove_file(&dir.join(&entry.name)))
+}
+
 fn kept_names(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>> {
     let entries = disk.list(dir).context("listing", dir)?;
-    Ok(entries.into_iter().map(|entry| entry.name).filter(|name| name.ends_with(".cut")).collect())
+    Ok(entries.into_iter().map(|entry| entry.name).filter(|name| name.ends_with(CUT)).collect())
 }
 
 /// 0 if the file does not exist.

@@ -1,6 +1,7 @@
 //! What is or was wrong with this broker's replicas. The health checks and the metrics show it.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use milena_metadata::PartitionId;
@@ -28,6 +29,8 @@ pub struct Conditions {
     entries: Mutex<BTreeMap<(PartitionId, Condition), ReplicaCondition>>,
     /// The details of `AwaitsSpace`, by the name of the work. Locked before `entries`.
     waits: Mutex<BTreeMap<PartitionId, BTreeMap<&'static str, String>>>,
+    /// Those of stray directories, which outlast their replicas.
+    strays: Mutex<BTreeMap<PathBuf, ReplicaCondition>>,
 }
 
 impl Conditions {
@@ -82,9 +85,20 @@ impl Conditions {
         self.entries.lock().contains_key(&(id, condition))
     }
 
-    /// All conditions, by topic id and partition.
+    pub(crate) fn set_stray(&self, dir: &Path, condition: Option<ReplicaCondition>) {
+        match condition {
+            Some(condition) => self.strays.lock().insert(dir.to_owned(), condition),
+            None => self.strays.lock().remove(dir),
+        };
+    }
+
+    pub(crate) fn strays(&self) -> Vec<PathBuf> {
+        self.strays.lock().keys().cloned().collect()
+    }
+
+    /// All conditions, by topic id and partition, and then those of the strays.
     pub fn list(&self) -> Vec<ReplicaCondition> {
-        self.entries.lock().values().cloned().collect()
+        self.entries.lock().values().chain(self.strays.lock().values()).cloned().collect()
     }
 }
 

@@ -191,6 +191,7 @@ impl Scheduler {
         }
         if self.kept.is_due(now, KEPT_CHECK_INTERVAL) {
             self.check_kept_files();
+            self.storage.check_strays();
         }
     }
 

@@ -19,6 +19,7 @@ mod marks;
 mod moves;
 mod open;
 mod placement;
+mod strays;
 mod tiering;
 mod truncation;
 

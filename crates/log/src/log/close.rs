@@ -163,8 +163,20 @@ impl Log {
     /// # Errors
     /// [`LogError::Io`](crate::LogError::Io). Nothing has changed.
     pub fn rename_for_deletion(&mut self, unique: u128) -> Result<()> {
+        self.close_as(DirKind::Delete, unique)
+    }
+
+    /// As [`rename_for_deletion`](Self::rename_for_deletion), but the directory becomes a stray, which no startup removes.
+    ///
+    /// # Errors
+    /// [`LogError::Io`](crate::LogError::Io).
+    pub fn set_aside(&mut self, unique: u128) -> Result<()> {
+        self.close_as(DirKind::Stray, unique)
+    }
+
+    fn close_as(&mut self, kind: DirKind, unique: u128) -> Result<()> {
         let name = self.dir_name()?;
-        self.rename_to(&PartitionDirName::format(&name.topic, name.partition, DirKind::Delete, unique))?;
+        self.rename_to(&PartitionDirName::format(&name.topic, name.partition, kind, unique))?;
         self.closed = true;
         Ok(())
     }

@@ -106,7 +106,11 @@ impl Storage {
             self.conditions().forget(id);
             let Some(log) = found_log.filter(|log| !self.directories[log.directory].is_offline()) else { continue };
             self.disown_lines(&topic);
-            if let Err(error) = self.delete_unopened(&topic.name, id.1, &log.path) {
+            let removed = match image.topics().get_by_id(topic.id) {
+                Some(_) => self.remove_unopened(&topic.name, id.1, &log.path),
+                None => self.delete_unopened(&topic.name, id.1, &log.path),
+            };
+            if let Err(error) = removed {
                 tracing::error!(%error, "a deleted partition's directory can't be renamed");
                 self.directories[log.directory].note_error(&error);
             }

@@ -6,11 +6,12 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use milena_log::{DirKind, LogError, PartitionDirName};
+use milena_log::{DirKind, LogError, PartitionDirName, remove_all_but_kept};
 use milena_protocol::Uuid;
 use parking_lot::Mutex;
 
 use super::Storage;
+use super::strays::stray_name;
 use crate::partition::Partition;
 use crate::replicas::Replicas;
 
@@ -39,7 +40,7 @@ struct Deletion {
     due: Duration,
 }
 
-/// A file or directory that awaits deletion, under its final name.
+/// A file or directory that awaits deletion, under its final name. A stray keeps its `*.cut` files.
 enum Deleted {
     /// The directory of a deleted partition. The partition may still be referenced, for example by an abandoned fetch
     /// session.
@@ -51,20 +52,24 @@ enum Deleted {
 }
 
 impl Storage {
-    /// Deletes the replicas that a reassignment has taken off this broker. Only the thread that applies metadata calls
-    /// this.
+    /// Deletes the replicas that a reassignment has taken off this broker, except for their `*.cut` files. Only the thread
+    /// that applies metadata calls this.
     pub fn remove_replicas(&self, replicas: &Replicas, removed: &[Arc<Partition>]) {
         replicas.add_remote(removed.iter().map(|partition| (Arc::clone(&partition.topic), partition.index)));
         removed.iter().for_each(|partition| partition.retire_reassigned());
         for partition in removed {
             tracing::info!(%partition, "a replica is removed from this broker");
             self.disown_lines(&partition.topic);
-            self.delete_later(partition);
+            self.take_away(partition, true);
         }
     }
 
-    /// Renames a retired partition's directory for deletion. Its files are deleted after `file.delete.delay.ms`.
+    /// Renames the directory of a deleted topic's partition. All its files are deleted after `file.delete.delay.ms`.
     pub fn delete_later(&self, partition: &Arc<Partition>) {
+        self.take_away(partition, false);
+    }
+
+    fn take_away(&self, partition: &Arc<Partition>, spares_kept: bool) {
         // If this fails, the next start deletes the future replica, because the replica is not assigned.
         let _ = self.drop_future(partition);
         let mut log = partition.log();
@@ -73,14 +78,21 @@ impl Storage {
             // of the same name.
             self.sync_created();
         }
-        if let Err(error) = log.rename_for_deletion(self.unique_suffix()) {
+        let is_kept = spares_kept && self.may_have_kept_files(log.dir());
+        let unique = self.unique_suffix();
+        let renamed = if is_kept { log.set_aside(unique) } else { log.rename_for_deletion(unique) };
+        if let Err(error) = renamed {
             tracing::error!(%partition, %error, "a deleted partition's directory can't be renamed");
             partition.directory().note_error(&error);
             return;
         }
         partition.directory().partitions.fetch_sub(1, Ordering::Relaxed);
         let deleted = Deleted::Partition(log.dir().to_owned(), Arc::downgrade(partition));
-        self.queue_deletions([deleted], partition.settings().file_delete_delay_ms);
+        if is_kept {
+            self.note_stray(log.dir());
+        }
+        // Startup does not resume the deletion in a stray.
+        self.queue_deletions([deleted], if is_kept { 0 } else { partition.settings().file_delete_delay_ms });
     }
 
     /// Schedules deletions after `delay_ms` (`file.delete.delay.ms`).
@@ -114,6 +126,9 @@ impl Storage {
             let _call = directory.calls.begin();
             let is_late = self.env.monotonic().saturating_sub(now) > MAX_BACKGROUND_DELETION;
             let removed = match &deletion.what {
+                Deleted::Partition(path, _) | Deleted::Directory(path) if stray_name(path).is_some() => {
+                    remove_all_but_kept(&*self.disk, path)
+                }
                 Deleted::Partition(path, _) | Deleted::Directory(path) => directory.files.remove_partition(path),
                 Deleted::File(path) if is_late => self.disk.remove_file(path),
                 Deleted::File(path) => self.disk.remove_file_in_background(path),
@@ -137,14 +152,6 @@ impl Storage {
         }
     }
 
-    /// Renames a directory that the metadata does not know as a stray, so that its data is kept but not served.
-    pub(super) fn mark_stray(&self, topic: &str, index: i32, path: &Path) -> Result<(), LogError> {
-        let name = PartitionDirName::format(topic, index, DirKind::Stray, self.unique_suffix());
-        let to = path.with_file_name(name);
-        tracing::warn!(from = %path.display(), to = %to.display(), "a partition that the metadata does not know is renamed as a stray");
-        self.disk.rename(path, &to).map_err(|source| LogError::Io { operation: "renaming", path: to, source })
-    }
-
     /// Records topics whose deletion is in the metadata, for [`open_all`](Self::open_all).
     pub fn note_deleted_topics(&self, ids: impl IntoIterator<Item = Uuid>) {
         self.deletions.topics.lock().extend(ids.into_iter().map(|id| id.to_string()));
@@ -154,7 +161,16 @@ impl Storage {
     pub(super) fn delete_or_mark_stray(&self, topic: &str, index: i32, path: &Path) -> Result<(), LogError> {
         match milena_log::read_topic_id(&*self.disk, path) {
             Ok(Some(id)) if self.deletions.topics.lock().contains(&id) => self.delete_unopened(topic, index, path),
-            _ => self.mark_stray(topic, index, path),
+            _ => self.mark_stray(topic, index, path).map(drop),
+        }
+    }
+
+    /// Deletes a replica that is neither open nor assigned, except for its `*.cut` files.
+    pub(super) fn remove_unopened(&self, topic: &str, index: i32, path: &Path) -> Result<(), LogError> {
+        if self.may_have_kept_files(path) {
+            self.mark_stray(topic, index, path).map(|stray| self.delete_soon(stray))
+        } else {
+            self.delete_unopened(topic, index, path)
         }
     }
 

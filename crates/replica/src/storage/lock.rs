@@ -121,6 +121,8 @@ impl Storage {
                     return Err(LogError::Duplicate { first, second: found.path.clone() });
                 }
             }
+            let strays = partitions.iter().filter(|found| found.name.kind == DirKind::Stray);
+            strays.for_each(|found| self.note_stray(&found.path));
             *directory.found.lock() = partitions;
         }
         Ok(seen.into_values().min())

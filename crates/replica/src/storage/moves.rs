@@ -152,7 +152,7 @@ impl Storage {
             let id = milena_log::read_topic_id(&*self.disk, &future.path);
             match self.pass_failure(future.directory, id)? {
                 Some(Some(id)) if id == topic => own.push(future),
-                Some(_) => self.delete_soon(future.path),
+                Some(_) => self.discard_future(&replica.topic.name, replica.index, future, found_log.is_some())?,
                 None => {}
             }
         }
@@ -180,6 +180,21 @@ impl Storage {
         let renamed = renamed.map_err(|source| LogError::Io { operation: "renaming to", path: to.clone(), source });
         complete.path = to;
         Ok((self.pass_failure(complete.directory, renamed)?.map(|()| complete), None))
+    }
+
+    /// Deletes a future replica that startup cannot use. Without its source it may be the only copy, and is set aside.
+    pub(super) fn discard_future(
+        &self,
+        topic: &str,
+        index: i32,
+        future: FoundLog,
+        has_source: bool,
+    ) -> Result<(), LogError> {
+        if has_source {
+            self.delete_soon(future.path);
+            return Ok(());
+        }
+        self.pass_failure(future.directory, self.delete_or_mark_stray(topic, index, &future.path)).map(drop)
     }
 
     /// Resumes a move that a shutdown or crash interrupted. An unusable future replica is deleted.

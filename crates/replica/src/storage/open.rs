@@ -115,7 +115,10 @@ impl Storage {
             let aside = self.delete_or_mark_stray(topic, *index, &found_log.path);
             self.pass_failure(found_log.directory, aside)?;
         }
-        logs.future.into_values().flatten().for_each(|found_log| self.delete_soon(found_log.path));
+        for (name, futures) in logs.future {
+            let has_source = logs.current.contains_key(&name);
+            futures.into_iter().try_for_each(|future| self.discard_future(&name.0, name.1, future, has_source))?;
+        }
         self.deletions.forget_topics();
         match self.forget_missing(&mut lines, &jobs) {
             Err(error) if error.is_disk_full() => {

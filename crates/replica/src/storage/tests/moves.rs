@@ -8,16 +8,16 @@ use crate::mover::ReplicaMove;
 
 impl Node {
     /// The AlterReplicaLogDirs error code for moving partition 0.
-    fn alter(&self, directory: &str) -> ErrorCode {
+    pub(super) fn alter(&self, directory: &str) -> ErrorCode {
         let expected = MoveRequest { topic: "t".into(), index: 0, directory: directory.into() };
         self.storage.alter_directories(&self.replicas, &[expected])[0]
     }
 
-    fn copy(&self) {
+    pub(super) fn copy(&self) {
         ReplicaMove::of(&self.partition(0)).into_iter().for_each(|moved| self.storage.mover().copy(moved));
     }
 
-    fn finish(&self) {
+    pub(super) fn finish(&self) {
         self.storage.finish_moves(&self.replicas, self.storage.mover().take_caught_up());
     }
 
@@ -30,14 +30,14 @@ impl Node {
         Ok((partition.append_as_leader(&mut [&mut batch], &[], 0)?.0.last_offset + 1).0)
     }
 
-    fn append_offsets(&self, count: usize) {
+    pub(super) fn append_offsets(&self, count: usize) {
         for _ in 0..count {
             self.append_offset().unwrap();
         }
     }
 
     /// Starts on a disk; the metadata has partition 0 in the directory with this id.
-    fn start(disk: &SimDisk, directory: Uuid) -> Self {
+    pub(super) fn start(disk: &SimDisk, directory: Uuid) -> Self {
         let storage = lock(disk, &[]).unwrap();
         storage.scan_log_dirs().unwrap();
         storage.take_clean_markers();
@@ -54,7 +54,7 @@ impl Node {
     }
 
     /// The directories of partition 0, without those that wait for their deletion.
-    fn positions(&self) -> Vec<String> {
+    pub(super) fn positions(&self) -> Vec<String> {
         let names = DIRS.iter().flat_map(|dir| {
             let entries = self.disk.list(Path::new(dir)).unwrap();
             entries.into_iter().map(move |entry| format!("{dir}/{}", entry.name))
