@@ -284,7 +284,7 @@ impl CleanerHost for Cleaning<'_> {
         let (charged_at, now) = (rate(), env.monotonic());
         let until = now + shared.throttler.lock().charge(bytes, charged_at, now);
         loop {
-            let must_stop = partition.is_retired() || partition.directory().is_offline() || partition.is_moving();
+            let must_stop = partition.is_retired() || partition.directory().is_offline() || partition.is_being_copied();
             if must_stop
                 || partition.awaits_repair()
                 || !partition.settings().log.compact

@@ -8,6 +8,7 @@ mod offsets;
 mod remote;
 mod session;
 mod settings;
+mod space;
 mod task;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -169,7 +170,8 @@ impl Fetchers {
         let leader = registration.leader.filter(|leader| *leader != node_id)?;
         let partition = Arc::clone(self.context.replicas.topics().by_id(topic_id)?.partition(index)?);
         let is_in_isr = registration.isr.contains(&node_id);
-        Some((leader, Assignment { partition, leader_epoch: registration.leader_epoch, is_in_isr }))
+        let is_new = !is_in_isr && registration.adding_replicas.contains(&node_id);
+        Some((leader, Assignment { partition, leader_epoch: registration.leader_epoch, is_in_isr, is_new }))
     }
 
     /// Returns a fetcher for the partition `id`, and starts it if necessary.

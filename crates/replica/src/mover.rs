@@ -56,7 +56,7 @@ struct State {
     throttled: Vec<ReplicaMove>,
     /// Moves whose future replica has caught up.
     caught_up: Vec<ReplicaMove>,
-    /// Moves that failed and wait for a retry.
+    /// Moves that failed or lack space, and wait for a retry.
     stalled: Vec<ReplicaMove>,
 }
 
@@ -129,6 +129,7 @@ impl Mover {
 
     /// Keeps these moves for a later retry.
     pub fn stall(&self, moves: Vec<ReplicaMove>) {
+        moves.iter().for_each(|replica_move| replica_move.future.release_space());
         self.state.lock().stalled.extend(moves);
     }
 
@@ -146,6 +147,9 @@ impl Mover {
             if self.state.lock().throttled_until > self.env.monotonic() {
                 self.state.lock().throttled.push(replica_move);
                 return self.throttle_changed.notify_one();
+            }
+            if partition.reserve_for_move(future).is_err() {
+                return self.stall(vec![replica_move]);
             }
             let copied = partition.copy_chunk(future, self.env.now_ms()).and_then(|copied| {
                 if copied == 0 || future.log().needs_flush() {

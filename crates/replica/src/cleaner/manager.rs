@@ -43,7 +43,7 @@ impl CleanerManager {
         let mut dirtiest: Option<LogToClean> = None;
         for partition in topics.partitions().filter(|partition| partition.settings().log.compact) {
             let id = id(partition);
-            let kept = partition.directory().is_offline() || partition.is_moving() || partition.awaits_repair();
+            let kept = partition.directory().is_offline() || partition.is_being_copied() || partition.awaits_repair();
             if kept || known.taken.contains(&id) || known.uncleanable.contains(&id) {
                 continue;
             }

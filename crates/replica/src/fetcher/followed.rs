@@ -17,8 +17,10 @@ use super::continuity::Continuity;
 use super::inbox::Assignment;
 use super::session::{FetchSession, PartitionId};
 use super::settings::Failures;
+use super::space::SpaceCheck;
 use crate::partition::Partition;
 use crate::partition::follower::{FetchPosition, Fetched, FollowerError, Truncation};
+use crate::space::NoSpace;
 use crate::storage::TruncationRequest;
 
 /// How long a throttled partition stays out of the session before the quota is checked again.
@@ -35,6 +37,8 @@ pub(super) enum PartitionError {
     Discontinuous,
     #[error("the state of its remote segments can't be read: {0}")]
     RemoteTier(Box<dyn std::error::Error + Send + Sync>),
+    #[error(transparent)]
+    NoSpace(#[from] NoSpace),
     #[error(transparent)]
     Follower(#[from] FollowerError),
 }
@@ -58,7 +62,7 @@ impl PartitionError {
             Self::Follower(FollowerError::Log(LogError::StaleCheckpoint { .. })) => true,
             // This broker may learn of a remote segment later than the leader.
             Self::RemoteTier(_) => true,
-            Self::Discontinuous | Self::Follower(_) => false,
+            Self::Discontinuous | Self::NoSpace(_) | Self::Follower(_) => false,
         }
     }
 }
@@ -87,6 +91,7 @@ struct Followed {
     /// Whether the leader has accepted a position, so that the log is a prefix of the leader's.
     is_matched: bool,
     continuity: Continuity,
+    space: SpaceCheck,
     failures: Failures,
     delayed_until: Option<Instant>,
 }
@@ -111,12 +116,13 @@ impl FollowedPartitions {
     /// Adds, replaces or removes a partition. A new one joins the session with the next [`resume_due`](Self::resume_due).
     pub(super) fn assign(&mut self, id: PartitionId, assignment: Option<Assignment>) {
         self.unschedule(id);
-        let Some(Assignment { partition, leader_epoch, is_in_isr }) = assignment else {
+        let Some(Assignment { partition, leader_epoch, is_in_isr, is_new }) = assignment else {
             self.partitions.remove(&id);
             return;
         };
         let (failures, delayed_until) = Default::default();
         let followed = Followed {
+            space: SpaceCheck::new(&partition, is_new),
             partition,
             leader_epoch,
             is_in_sync: is_in_isr,
@@ -174,6 +180,7 @@ impl FollowedPartitions {
     /// Fetches a partition from its log end.
     pub(super) fn resume(&mut self, id: PartitionId) -> Option<FetchPosition> {
         let node_id = self.node_id;
+        self.followed(id).space.before_fetch().map_err(|error| self.fail(id, &error.into())).ok()?;
         let followed = self.followed(id);
         let is_throttled = !followed.is_in_sync && is_throttled(&followed.partition, node_id);
         let position = followed.partition.fetch_position(followed.leader_epoch);
@@ -244,7 +251,8 @@ impl FollowedPartitions {
         }
         round.has_appended |= !batches.is_empty();
         let (node_id, leader, high_watermark) = (self.node_id, self.leader, Offset(data.high_watermark));
-        let Followed { partition, is_in_sync, is_matched, continuity, failures, .. } = self.followed(id);
+        let Followed { partition, is_in_sync, is_matched, continuity, space, failures, .. } = self.followed(id);
+        space.before_append(records.len(), from.offset < high_watermark)?;
         let fetched = Fetched { batches, high_watermark, log_start: Offset(data.log_start_offset) };
         if !continuity.admits(partition, from, &fetched, now_ms).map_err(FollowerError::Log)? {
             return Err(PartitionError::Discontinuous);

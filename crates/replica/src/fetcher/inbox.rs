@@ -15,6 +15,8 @@ pub(super) struct Assignment {
     pub partition: Arc<Partition>,
     pub leader_epoch: LeaderEpoch,
     pub is_in_isr: bool,
+    /// A reassignment adds it, and it has not caught up.
+    pub is_new: bool,
 }
 
 /// The last change of each partition; `None` removes it.

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use milena_io::FileExt;
-use milena_log::{Log, LogError, Slice, copy_kept_file, uncopied_kept_file};
+use milena_log::{Log, LogError, Slice, copy_kept_file, kept_bytes, uncopied_kept_file};
 use milena_records::any_batches;
-use milena_types::Offset;
+use milena_types::{Condition, Offset};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::Partition;
 use crate::directory::Directory;
+use crate::space::{NoSpace, Reservation, Work};
 use crate::suspects::Suspicion;
 
 /// Bytes copied per chunk, unless a batch is larger.
@@ -27,8 +28,12 @@ pub struct FutureReplica {
     log: Mutex<Log>,
     dropped: AtomicBool,
     failing: AtomicBool,
+    /// It is empty, and waits for space.
+    is_postponed: AtomicBool,
     /// How often the source was truncated. Changes only while both logs are locked.
     truncations: AtomicU64,
+    /// Held between chunks, so that moves which fit only one at a time do not all stop halfway.
+    space: Mutex<Option<Reservation>>,
 }
 
 /// The next records to copy.
@@ -46,7 +51,9 @@ impl FutureReplica {
             log: Mutex::new(log),
             dropped: AtomicBool::new(false),
             failing: AtomicBool::new(false),
+            is_postponed: AtomicBool::new(false),
             truncations: AtomicU64::new(0),
+            space: Mutex::default(),
         })
     }
 
@@ -63,6 +70,10 @@ impl FutureReplica {
     /// Records whether copying fails. Returns true if the state changed.
     pub fn set_failing(&self, failing: bool) -> bool {
         self.failing.swap(failing, Ordering::Relaxed) != failing
+    }
+
+    pub(crate) fn release_space(&self) {
+        *self.space.lock() = None;
     }
 
     /// Fsyncs the records copied so far.
@@ -126,8 +137,12 @@ impl Partition {
         self.future.lock().clone()
     }
 
-    /// Whether there is a future replica. Compaction pauses then, because it could remove a tombstone before it is
-    /// copied.
+    /// Whether a move has begun. Compaction pauses then, because it could remove a tombstone before it is copied.
+    pub(crate) fn is_being_copied(&self) -> bool {
+        self.future().is_some_and(|future| !future.is_postponed.load(Ordering::Acquire))
+    }
+
+    /// Whether there is a future replica.
     pub fn is_moving(&self) -> bool {
         self.future.lock().is_some()
     }
@@ -140,7 +155,46 @@ impl Partition {
     /// Removes the future replica and marks it dropped.
     pub fn take_future(&self) -> Option<Arc<FutureReplica>> {
         let future = self.future.lock().take();
-        future.inspect(|future| future.dropped.store(true, Ordering::Release))
+        future.inspect(|future| {
+            future.dropped.store(true, Ordering::Release);
+            future.release_space();
+            self.end_space_wait(Work::Move);
+        })
+    }
+
+    /// Reserves the space for all that the future replica still lacks.
+    pub(crate) fn reserve_for_move(&self, future: &FutureReplica) -> Result<(), NoSpace> {
+        let bytes = if self.directory().is_offline() { 0 } else { self.uncopied_bytes(future) };
+        let held = future.space.lock().take();
+        let reserved = match held {
+            Some(mut held) => held.resize(bytes).map(|()| held),
+            None => self.reserve_space_in(&future.directory, Work::Move, bytes),
+        };
+        future.is_postponed.store(reserved.is_err() && future.log().size() == 0, Ordering::Release);
+        // The move may have been cancelled meanwhile.
+        if future.is_dropped() {
+            self.end_space_wait(Work::Move);
+        }
+        *future.space.lock() = Some(reserved?);
+        Ok(())
+    }
+
+    fn uncopied_bytes(&self, future: &FutureReplica) -> u64 {
+        let source = self.log();
+        let end = future.log().log_end_offset().max(source.local_log_start_offset());
+        // The copy itself reports an error.
+        let next = source.read(end, 1, source.log_end_offset(), true).ok().flatten();
+        let records = next.map_or(0, |next| {
+            let segments = source.segment_bytes().filter(|(base_offset, _)| *base_offset >= next.segment);
+            segments.map(|(_, bytes)| bytes).sum::<u64>().saturating_sub(next.position)
+        });
+        if !self.has_condition(Condition::Kept) {
+            return records;
+        }
+        let dirs = [source.dir().to_owned(), future.log().dir().to_owned()];
+        drop(source);
+        let [kept, copied] = dirs.map(|dir| kept_bytes(&**future.directory.files.disk(), &dir).unwrap_or(0));
+        records + kept.saturating_sub(copied)
     }
 
     /// Copies the next chunk to the future replica. Returns the bytes read; 0 when it has caught up.

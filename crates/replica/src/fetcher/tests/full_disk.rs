@@ -117,3 +117,31 @@ fn a_follower_waits_for_space() {
         world.caught_up(2, 0).await;
     });
 }
+
+#[test]
+fn only_a_replica_that_a_reassignment_adds_leaves_space_free_and_only_until_it_has_caught_up() {
+    for is_added in [true, false] {
+        run(0, &[], async |world| {
+            world.disk.set_capacity("/a".as_ref(), 1 << 20);
+            world.storage.set_min_free_bytes(1 << 18);
+            world.leaders.partition(2, 0).append(&[2]);
+            let mut records = topic(&[&[2, 1]]);
+            let MetadataRecord::Partition(record) = &mut records[1] else { unreachable!() };
+            record.isr = vec![2].into();
+            record.adding_replicas = Vec::from_iter(is_added.then_some(1)).into();
+            world.apply(&records);
+            sleep(5 * SECOND).await;
+            let waits = || world.partition(0).has_condition(milena_types::Condition::AwaitsSpace);
+            assert_eq!((world.offsets(0).2, waits()), (if is_added { 0 } else { 2 }, is_added));
+            assert_eq!(world.leaders.broker(2).requests.len() == 1, is_added);
+
+            world.storage.set_min_free_bytes(1 << 17);
+            world.caught_up(2, 0).await;
+            world.storage.set_min_free_bytes(1 << 18);
+            world.leaders.partition(2, 0).high_watermark = Some(2);
+            world.leaders.partition(2, 0).append(&[1]);
+            world.caught_up(2, 0).await;
+            assert!(!waits());
+        });
+    }
+}

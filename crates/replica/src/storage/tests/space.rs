@@ -124,3 +124,41 @@ fn the_condition_lasts_while_any_work_of_a_hosted_replica_waits() {
     node.storage.refresh_space(&node.replicas);
     assert!(node.storage.conditions().list().is_empty());
 }
+
+#[test]
+fn a_move_copies_nothing_until_its_records_and_cut_files_fit() {
+    let node = node("/b", FLOOR);
+    node.append_offsets(20);
+    node.write_file("/a/t-0/00000000000000000007.log.1.cut", 500);
+    node.partition(0).check_kept_files();
+    node.alter("/b");
+    let needed = 4 * FLOOR + node.partition(0).log().size() + 500;
+    node.leave_free("/b", needed - 1);
+    node.copy();
+    assert_eq!(node.partition(0).future().unwrap().log().size(), 0);
+    assert!(node.details(Condition::AwaitsSpace)[0].ends_with("in /b"));
+    assert!(!node.partition(0).is_being_copied(), "compaction goes on");
+
+    // The indexes and the leader epochs take a few bytes.
+    node.leave_free("/b", needed + 100);
+    node.copy();
+    assert!(node.partition(0).is_being_copied());
+    node.finish();
+    assert_eq!(node.positions(), ["/b/t-0"]);
+    assert!(node.details(Condition::AwaitsSpace).is_empty());
+}
+
+#[test]
+fn a_cancelled_move_ends_its_wait_and_releases_its_space() {
+    for spare in [0, 1000] {
+        let node = node("/b", FLOOR);
+        node.alter("/b");
+        node.leave_free("/b", 4 * FLOOR + spare);
+        let future = node.partition(0).future().unwrap();
+        assert_eq!(node.partition(0).reserve_for_move(&future).is_ok(), spare > 0);
+        let fits = || node.partition(1).reserve_space(Work::Repair, spare).is_ok();
+        assert_eq!(fits(), spare == 0);
+        node.alter("/a");
+        assert!(fits() && node.details(Condition::AwaitsSpace).is_empty());
+    }
+}
