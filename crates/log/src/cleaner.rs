@@ -75,6 +75,17 @@ pub trait CleanerHost {
         false
     }
 
+    /// Replaces the cleaning's reservation with one for writing `bytes` in place of segments of `replaced` bytes. Returns
+    /// false if they do not fit.
+    fn reserve_space(&mut self, _bytes: u64, _replaced: u64) -> bool {
+        true
+    }
+
+    /// Called before each write. Returns false to abort the cleaning, because the reserved space is gone.
+    fn spend_space(&mut self, _bytes: u64) -> bool {
+        true
+    }
+
     /// The time since any fixed moment, for the durations in [`CleanStats`].
     fn monotonic_time(&self) -> Duration;
 
@@ -128,6 +139,14 @@ pub enum CleanError {
         /// Where the dirty section begins.
         offset: Offset,
     },
+    /// Some segments were skipped for lack of disk space. The others are cleaned.
+    #[error("there is no space for a segment of {bytes} bytes")]
+    NoSpace {
+        /// The cleaned size of the smallest one.
+        bytes: u64,
+        /// Its present size.
+        replaced: u64,
+    },
     /// File corruption or a disk failure.
     #[error(transparent)]
     Log(#[from] LogError),
@@ -164,6 +183,8 @@ struct Round<'c> {
     transactions: Transactions,
     /// Tombstones of formats 0 and 1 have no delete horizon. They stay if their segment was modified after this, ms since 1970.
     legacy_horizon_ms: i64,
+    /// The cleaned and the present size of the smallest segment that did not fit so far.
+    skipped: Option<(u64, u64)>,
     stats: CleanStats,
 }
 
@@ -245,6 +266,7 @@ impl Cleaner {
             map: OffsetMap::new(task.first_dirty, self.config.map_bytes, self.config.load_factor),
             transactions: Transactions::new(aborted_between(log, task.first_dirty, task.end)?),
             legacy_horizon_ms: i64::MIN,
+            skipped: None,
             stats: CleanStats::default(),
         };
         if let Some(last_clean) = segments.iter().rfind(|segment| segment.base_offset < task.first_dirty) {
@@ -265,9 +287,8 @@ impl Cleaner {
         // The map may end inside a segment, but that segment is still rewritten in full.
         let to = segments.get(reached).map_or(task.end, |segment| segment.base_offset);
         round.transactions = Transactions::new(aborted_between(log, from, to)?);
-        for group in group(&segments[..reached], config.segment_bytes, config.segment_index_bytes, task.end) {
-            self.clean_group(&mut round, group)?;
-        }
+        let groups = group(&segments[..reached], config.segment_bytes, config.segment_index_bytes, task.end);
+        self.clean_groups(&mut round, &groups)?;
         round.stats.time = round.host.monotonic_time().saturating_sub(begun);
         Ok(Cleaned { end, stats: round.stats })
     }

@@ -3,6 +3,7 @@
 
 mod manager;
 mod metrics;
+mod space;
 mod throttler;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +24,7 @@ use crate::settings::LiveConfig;
 use crate::storage::Storage;
 use manager::{CleanerManager, LogToClean};
 use metrics::CleanerMetrics;
+use space::{CleaningSpace, SpaceWait};
 use throttler::Throttler;
 
 /// How often an idle or throttled thread rereads the settings.
@@ -161,7 +163,14 @@ impl Shared {
             Ok(Ok(cleaned)) => {
                 log_cleaning(&partition, number, &chosen, &cleaned);
                 self.metrics.lock().on_cleaned(&cleaned);
+                self.manager.end_wait(&partition);
                 true
+            }
+            Ok(Err(CleanError::NoSpace { bytes, replaced })) => {
+                let wait =
+                    SpaceWait { bytes, replaced, end: chosen.cleanable.end, since_ms: self.storage.env().now_ms() };
+                self.manager.wait_for_space(&partition, wait);
+                false
             }
             Ok(Err(CleanError::Aborted)) => {
                 tracing::info!(%partition, thread = number, "the cleaning was aborted");
@@ -202,7 +211,7 @@ impl Shared {
             max_record_bytes: settings.records.max_record_bytes,
         };
         let mut cleaner = Cleaner::new(self.cleaner_config(settings.records.max_decompressed_bytes()));
-        let mut cleaning = Cleaning { shared: self, partition, number };
+        let mut cleaning = Cleaning { shared: self, partition, number, space: CleaningSpace::new(partition, false) };
         record_segments(partition, Offset::ZERO)?;
         let cleaned = cleaner.clean(partition.log_mutex(), task, &mut cleaning)?;
         let log = partition.log();
@@ -275,6 +284,7 @@ struct Cleaning<'c> {
     shared: &'c Arc<Shared>,
     partition: &'c Arc<Partition>,
     number: usize,
+    space: CleaningSpace,
 }
 
 impl CleanerHost for Cleaning<'_> {
@@ -309,12 +319,21 @@ impl CleanerHost for Cleaning<'_> {
         self.partition.has_absent_replica()
     }
 
+    fn reserve_space(&mut self, bytes: u64, replaced: u64) -> bool {
+        self.space.reserve(bytes, replaced)
+    }
+
+    fn spend_space(&mut self, bytes: u64) -> bool {
+        self.space.spend(bytes)
+    }
+
     fn monotonic_time(&self) -> Duration {
         self.shared.storage.env().monotonic()
     }
 
     fn remove_later(&mut self, files: Vec<PathBuf>) {
-        self.shared.storage.remove_later(files, self.partition.settings().file_delete_delay_ms);
+        let delay_ms = if self.space.is_below_floor() { 0 } else { self.partition.settings().file_delete_delay_ms };
+        self.shared.storage.remove_later(files, delay_ms);
     }
 }
 

@@ -73,7 +73,7 @@ impl Reservation {
     }
 
     /// Lets the work proceed if it leaves `bytes` free, although its kind would leave more.
-    pub fn limit_margin(&mut self, bytes: u64) {
+    pub(crate) fn limit_margin(&mut self, bytes: u64) {
         self.max_margin = bytes;
     }
 

@@ -26,6 +26,8 @@ pub(super) struct Rules<'c> {
     pub(super) high_watermark: Offset,
     /// No tombstone or marker expires.
     pub(super) has_absent_replica: bool,
+    /// An earlier segment keeps its superseded records, so no tombstone's retention begins or ends.
+    pub(super) follows_skipped: bool,
     /// Whether tombstones of formats 0 and 1 stay in this segment.
     pub(super) keeps_legacy_tombstones: bool,
     /// The producers that are still known, by their ids.
@@ -112,8 +114,8 @@ impl Rules<'_> {
             true => transactions.marker(batch, control_kind(batch)?),
             false => transactions.batch(batch),
         };
-        let is_expired =
-            !self.has_absent_replica && batch.delete_horizon().is_some_and(|horizon| horizon <= self.now_ms);
+        let may_expire = !self.has_absent_replica && !self.follows_skipped;
+        let is_expired = may_expire && batch.delete_horizon().is_some_and(|horizon| horizon <= self.now_ms);
         let discard = dead && (!control || is_expired);
         let keeps_header = self.is_last_of_producer(batch) || Offset(batch.next_offset()) == self.high_watermark;
         if discard && !keeps_header {
@@ -127,7 +129,7 @@ impl Rules<'_> {
         let (mut kept, mut tombstones) = (0, false);
         let (mut first_delta, mut last_delta) = (None, 0);
         let keeps_tombstones = match legacy_codec {
-            Some(_) => self.keeps_legacy_tombstones || self.has_absent_replica,
+            Some(_) => self.keeps_legacy_tombstones || !may_expire,
             None => !is_expired,
         };
         scratch.is_retained.clear();
@@ -147,7 +149,9 @@ impl Rules<'_> {
             return if keeps_header { self.header_only(batch, scratch, out) } else { Ok(Kept::Nothing) };
         };
         let horizon = match batch.delete_horizon() {
-            None if tombstones || (dead && control) => Some(self.now_ms.saturating_add(self.delete_retention_ms)),
+            None if !self.follows_skipped && (tombstones || (dead && control)) => {
+                Some(self.now_ms.saturating_add(self.delete_retention_ms))
+            }
             horizon if kept < scratch.is_retained.len() || legacy_codec.is_some() => horizon,
             _ => return Ok(Kept::Verbatim),
         };
@@ -234,6 +238,7 @@ mod tests {
             high_watermark: Offset(9),
             keeps_legacy_tombstones: true,
             has_absent_replica: false,
+            follows_skipped: false,
             producers: &HashMap::new(),
         };
         let (mut no_decompression, mut stats) = (Scratch::new(0), CleanStats::default());

@@ -1,4 +1,7 @@
 //! Rewrites a group of segments into one.
+//!
+//! Replaced files keep their space for a while. If the disk can't hold a second copy of all groups, each is first filtered
+//! without writing. It is then rewritten only if it changes and fits, so that the space goes to the segments that return it.
 
 use std::io::IoSlice;
 use std::ops::Range;
@@ -7,9 +10,10 @@ use milena_io::background;
 use milena_records::{AnyBatch, Batch, any_batches};
 
 use super::filter::{Kept, Rules};
-use super::{CleanError, Cleaner, Round};
+use super::transactions::Transactions;
+use super::{CleanError, CleanStats, Cleaner, Round};
 use crate::error::IoContext;
-use crate::log::{SegmentSizes, Target};
+use crate::log::{SegmentSizes, Source, Target};
 
 /// A byte range to write, from the input chunk or the rewrite buffer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,9 +22,56 @@ pub(super) enum Piece {
     Rewritten(Range<usize>),
 }
 
+/// What the filter leaves of a group.
+#[derive(Default)]
+struct Filtered {
+    bytes: u64,
+    is_changed: bool,
+    /// Modification time of the last segment, ms since 1970.
+    modified_ms: i64,
+}
+
+fn size(group: &[SegmentSizes]) -> u64 {
+    group.iter().map(|segment| segment.size).sum()
+}
+
 impl Cleaner {
+    pub(super) fn clean_groups(&mut self, round: &mut Round<'_>, groups: &[&[SegmentSizes]]) -> Result<(), CleanError> {
+        let total = groups.iter().copied().map(size).sum();
+        let all_fit = round.host.reserve_space(total, total);
+        for group in groups {
+            if all_fit && round.host.reserve_space(size(group), size(group)) {
+                self.clean_group(round, group)?;
+            } else {
+                self.clean_sparingly(round, group)?;
+            }
+        }
+        round.skipped.map_or(Ok(()), |(bytes, replaced)| Err(CleanError::NoSpace { bytes, replaced }))
+    }
+
+    fn clean_sparingly(&mut self, round: &mut Round<'_>, group: &[SegmentSizes]) -> Result<(), CleanError> {
+        let before = (round.transactions.clone(), round.stats);
+        let Filtered { bytes, is_changed, .. } = self.filter_group(round, group, None)?;
+        if (is_changed || group.len() > 1) && round.host.reserve_space(bytes, size(group)) {
+            (round.transactions, round.stats) = before;
+            return self.clean_group(round, group);
+        }
+        if is_changed && group.len() > 1 {
+            (round.transactions, round.stats) = before;
+            return group.chunks(1).try_for_each(|segment| self.clean_sparingly(round, segment));
+        }
+        if is_changed {
+            round.skipped = round.skipped.into_iter().chain([(bytes, size(group))]).min();
+        }
+        // The segments keep their own transaction indexes.
+        round.transactions.take_kept();
+        round.stats.bytes_read += size(group);
+        round.stats.bytes_written += size(group);
+        Ok(())
+    }
+
     /// Writes a group's segments into one and swaps it in.
-    pub(super) fn clean_group(&mut self, round: &mut Round<'_>, group: &[SegmentSizes]) -> Result<(), CleanError> {
+    fn clean_group(&mut self, round: &mut Round<'_>, group: &[SegmentSizes]) -> Result<(), CleanError> {
         let base_offset = group[0].base_offset;
         // A fresh slice makes a preemption under the lock unlikely.
         background::yield_if_due();
@@ -38,7 +89,7 @@ impl Cleaner {
             round.log.lock().discard_target(round.version, &target);
             return swapped;
         }
-        round.stats.bytes_read += group.iter().map(|segment| segment.size).sum::<u64>();
+        round.stats.bytes_read += size(group);
         round.stats.bytes_written += target.size();
         let (disk, dir) = {
             let log = round.log.lock();
@@ -59,65 +110,106 @@ impl Cleaner {
         group: &[SegmentSizes],
         target: &mut Target,
     ) -> Result<(), CleanError> {
+        let Filtered { modified_ms, .. } = self.filter_group(round, group, Some(target))?;
+        let kept = round.transactions.take_kept();
+        if !kept.is_empty() {
+            round.log.lock().add_aborted(round.version, target, &kept)?;
+        }
+        Ok(target.finish(modified_ms)?)
+    }
+
+    /// Filters a group's batches, and writes the retained ones if there is a target.
+    fn filter_group(
+        &mut self,
+        round: &mut Round<'_>,
+        group: &[SegmentSizes],
+        mut target: Option<&mut Target>,
+    ) -> Result<Filtered, CleanError> {
         let producers = round.log.lock().last_written();
-        let mut modified_ms = 0;
+        let mut filtered = Filtered::default();
         for segment in group {
             let mut source = round.source(segment.base_offset)?;
             let high_watermark = round.host.high_watermark();
-            modified_ms = round.modified_ms(&source)?;
+            filtered.modified_ms = round.modified_ms(&source)?;
             loop {
                 let start = source.position;
                 let len = source.read(&mut self.chunk)?;
                 if len == 0 {
                     break;
                 }
-                self.rewritten.clear();
-                self.pieces.clear();
                 let rules = Rules {
                     map: &round.map,
                     now_ms: round.task.now_ms,
                     delete_retention_ms: round.task.delete_retention_ms,
                     high_watermark,
                     has_absent_replica: round.host.has_absent_replica(),
-                    keeps_legacy_tombstones: modified_ms > round.legacy_horizon_ms,
+                    follows_skipped: round.skipped.is_some(),
+                    keeps_legacy_tombstones: filtered.modified_ms > round.legacy_horizon_ms,
                     producers: &producers,
                 };
-                let (mut at, mut converted) = (0, Vec::new());
-                for entry in any_batches(&self.chunk[..len]) {
-                    let position = start + at as u64;
-                    let entry = entry.map_err(|error| source.corrupt(position, error))?;
-                    let batch = source.check(&entry, position, &mut self.scratch.decompressor, &mut converted)?;
-                    let legacy_codec = match entry {
-                        AnyBatch::Batch(_) => None,
-                        AnyBatch::Legacy(message) => message.header().compression(),
-                    };
-                    let (transactions, stats) = (&mut round.transactions, &mut round.stats);
-                    let kept =
-                        rules.filter(&batch, legacy_codec, transactions, &mut self.scratch, stats, &mut self.rewritten);
-                    match kept.map_err(|fault| source.corrupt(position, fault))? {
-                        Kept::Nothing => {}
-                        Kept::Verbatim => {
-                            target.note(&batch)?;
-                            push(&mut self.pieces, Piece::Read(at..at + batch.size()));
-                        }
-                        Kept::Rewritten(range) => {
-                            let bytes = &self.rewritten[range.clone()];
-                            target.note(&Batch::parse(bytes).map_err(|error| source.corrupt(position, error))?)?;
-                            push(&mut self.pieces, Piece::Rewritten(range));
-                        }
-                    }
-                    at += entry.size();
-                    background::yield_after(entry.size());
-                }
-                let written = self.write_pieces(target)?;
+                self.filter_chunk(
+                    &mut source,
+                    start,
+                    len,
+                    &rules,
+                    (&mut round.transactions, &mut round.stats),
+                    target.as_deref_mut(),
+                )?;
+                let retained =
+                    self.pieces.iter().map(|(Piece::Read(range) | Piece::Rewritten(range))| range.len() as u64).sum();
+                filtered.bytes += retained;
+                filtered.is_changed |= self.pieces != [Piece::Read(0..len)];
+                let written = match &mut target {
+                    Some(_) if !round.host.spend_space(retained) => return Err(CleanError::Aborted),
+                    Some(target) => self.write_pieces(target)?,
+                    None => 0,
+                };
                 round.should_continue(len + written)?;
             }
         }
-        let kept = round.transactions.take_kept();
-        if !kept.is_empty() {
-            round.log.lock().add_aborted(round.version, target, &kept)?;
+        Ok(filtered)
+    }
+
+    /// Collects the pieces of a chunk of `len` bytes, which was read at `start`.
+    fn filter_chunk(
+        &mut self,
+        source: &mut Source,
+        start: u64,
+        len: usize,
+        rules: &Rules<'_>,
+        (transactions, stats): (&mut Transactions, &mut CleanStats),
+        mut target: Option<&mut Target>,
+    ) -> Result<(), CleanError> {
+        self.rewritten.clear();
+        self.pieces.clear();
+        let mut note = |batch: &Batch<'_>| target.as_mut().map_or(Ok(()), |target| target.note(batch));
+        let mut at = 0;
+        let mut converted = Vec::new();
+        for entry in any_batches(&self.chunk[..len]) {
+            let position = start + at as u64;
+            let entry = entry.map_err(|error| source.corrupt(position, error))?;
+            let batch = source.check(&entry, position, &mut self.scratch.decompressor, &mut converted)?;
+            let legacy_codec = match entry {
+                AnyBatch::Batch(_) => None,
+                AnyBatch::Legacy(message) => message.header().compression(),
+            };
+            let kept = rules.filter(&batch, legacy_codec, transactions, &mut self.scratch, stats, &mut self.rewritten);
+            match kept.map_err(|fault| source.corrupt(position, fault))? {
+                Kept::Nothing => {}
+                Kept::Verbatim => {
+                    note(&batch)?;
+                    push(&mut self.pieces, Piece::Read(at..at + batch.size()));
+                }
+                Kept::Rewritten(range) => {
+                    let bytes = &self.rewritten[range.clone()];
+                    note(&Batch::parse(bytes).map_err(|error| source.corrupt(position, error))?)?;
+                    push(&mut self.pieces, Piece::Rewritten(range));
+                }
+            }
+            at += entry.size();
+            background::yield_after(entry.size());
         }
-        Ok(target.finish(modified_ms)?)
+        Ok(())
     }
 
     /// Writes the retained parts of a chunk and returns their size.

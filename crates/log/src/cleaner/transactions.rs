@@ -9,7 +9,7 @@ use milena_types::Offset;
 use crate::aborted::AbortedTxn;
 
 /// Transaction state for a scan in offset order.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(super) struct Transactions {
     /// Producers with batches seen in a transaction that was not aborted.
     committed: HashSet<i64>,

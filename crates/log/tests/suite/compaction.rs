@@ -1,6 +1,8 @@
 //! Compaction of random logs in every codec, against a model without segments, maps or groups. Also injects a kill, a
 //! power loss, an I/O error or a full disk at every step.
 
+mod space;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;

@@ -1,7 +1,7 @@
 //! Selects the next log to clean: the one with the highest dirty ratio among those that are due. Like Kafka's
 //! `LogCleanerManager`.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use milena_log::{Cleanable, CleaningLimits, Log, LogError};
@@ -9,8 +9,10 @@ use milena_protocol::Uuid;
 use milena_types::Offset;
 use parking_lot::Mutex;
 
+use super::space::SpaceWait;
 use crate::partition::Partition;
 use crate::replicas::Replicas;
+use crate::space::Work;
 
 /// A log selected for cleaning.
 pub(super) struct LogToClean {
@@ -26,6 +28,8 @@ pub(super) struct CleanerManager(Mutex<Reservations>);
 struct Reservations {
     taken: HashSet<(Uuid, i32)>,
     uncleanable: HashSet<(Uuid, i32)>,
+    /// They go last, so that they do not starve the logs that fit.
+    waiting: BTreeMap<(Uuid, i32), SpaceWait>,
 }
 
 fn id(partition: &Partition) -> (Uuid, i32) {
@@ -40,6 +44,7 @@ impl CleanerManager {
         known
             .uncleanable
             .retain(|(topic, index)| topics.by_id(*topic).is_some_and(|it| it.partition(*index).is_some()));
+        let mut due_and_waiting = HashSet::new();
         let mut dirtiest: Option<LogToClean> = None;
         for partition in topics.partitions().filter(|partition| partition.settings().log.compact) {
             let id = id(partition);
@@ -49,7 +54,15 @@ impl CleanerManager {
             }
             match due(partition, now_ms) {
                 Ok(Some(cleanable)) => {
-                    if dirtiest.as_ref().is_none_or(|it| cleanable.ratio() > it.cleanable.ratio()) {
+                    if let Some(wait) = known.waiting.get(&id) {
+                        due_and_waiting.insert(id);
+                        if !wait.should_retry(partition, cleanable.end, now_ms) {
+                            continue;
+                        }
+                    }
+                    let rank = |id, cleanable: &Cleanable| (!known.waiting.contains_key(&id), cleanable.ratio());
+                    if dirtiest.as_ref().is_none_or(|it| rank(id, &cleanable) > rank(it.partition.id(), &it.cleanable))
+                    {
                         dirtiest = Some(LogToClean { partition: Arc::clone(partition), cleanable });
                     }
                 }
@@ -62,7 +75,11 @@ impl CleanerManager {
                 }
             }
         }
-        known.taken.extend(dirtiest.as_ref().map(|it| id(&it.partition)));
+        let Reservations { taken, waiting, .. } = &mut *known;
+        let ended = waiting.extract_if(.., |id, _| !due_and_waiting.contains(id) && !taken.contains(id));
+        let ended = ended.filter_map(|((topic, index), _)| topics.by_id(topic)?.partition(index));
+        ended.for_each(|partition| partition.end_space_wait(Work::Compaction));
+        taken.extend(dirtiest.as_ref().map(|it| id(&it.partition)));
         dirtiest
     }
 
@@ -77,6 +94,18 @@ impl CleanerManager {
         let topics = replicas.topics();
         let known = self.0.try_lock_until(deadline)?;
         Some(known.uncleanable.iter().filter_map(|(id, index)| topics.by_id(*id)?.partition(*index).cloned()).collect())
+    }
+
+    /// Call when a cleaning has skipped segments for lack of space.
+    pub(super) fn wait_for_space(&self, partition: &Partition, wait: SpaceWait) {
+        wait.check(partition);
+        self.0.lock().waiting.insert(id(partition), wait);
+    }
+
+    /// Call when a cleaning is complete.
+    pub(super) fn end_wait(&self, partition: &Partition) {
+        self.0.lock().waiting.remove(&id(partition));
+        partition.end_space_wait(Work::Compaction);
     }
 
     /// Releases a reserved log.
