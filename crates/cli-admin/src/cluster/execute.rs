@@ -23,6 +23,7 @@ impl Execution {
         let mut progress = Progress::new((moves.in_progress.len() + moves.target.len()) as u64, "partitions");
         let mut report = |event| match event {
             Event::Moved(count) => progress.add(count as u64),
+            Event::Blocked(line) => warn(&line),
             Event::LeaderKept(name) => {
                 progress.end();
                 warn(&format!("{name} keeps its leader, because the preferred one is not in sync"));

@@ -1,16 +1,19 @@
 //! Carries out a plan. All progress is in the cluster's metadata, so a later run continues an interrupted one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use milena_client::admin::{ElectionType, Reassignment, TopicPartition};
 use milena_client::{Admin, Error};
 use milena_protocol::ErrorCode;
+use milena_types::Condition;
 use tokio::time::sleep;
 
 use super::error::MoveError;
 use super::moves::Moves;
-use crate::cluster_state::{partitions, topics, unless_deleted};
+use crate::abbreviate;
+use crate::cluster_state::{ClusterState, partitions, topics, unless_deleted};
+use crate::recovery::Reports;
 use crate::throttle::{self, Assignment, Throttled};
 
 /// Partitions that move at one time. This bounds the extra disk space, and keeps a topic's list of throttled replicas
@@ -19,6 +22,8 @@ const MAX_MOVING: usize = 200;
 /// How long a broker's metadata may take to show a completed move.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How often a wait for moves checks what blocks them.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The progress of [`execute`].
 pub enum Event {
@@ -26,6 +31,8 @@ pub enum Event {
     Moved(usize),
     /// A partition keeps its leader, because the preferred one is not in sync.
     LeaderKept(TopicPartition),
+    /// Moves cannot complete for now, and this line says why.
+    Blocked(String),
 }
 
 /// Moves the partitions at `rate` bytes per second and broker, removes the throttles and elects the preferred leaders.
@@ -78,13 +85,43 @@ async fn wait(
     mut moving: BTreeSet<TopicPartition>,
     report: &mut dyn FnMut(Event),
 ) -> Result<(), MoveError> {
+    let mut checked = Instant::now();
+    let mut reported = BTreeSet::new();
     while !moving.is_empty() {
         sleep(POLL_INTERVAL).await;
         let before = moving.len();
-        moving = admin.list_reassignments().await?.iter().map(name).filter(|name| moving.contains(name)).collect();
+        let mut running = admin.list_reassignments().await?;
+        running.retain(|it| moving.contains(&name(it)));
+        moving = running.iter().map(name).collect();
         report(Event::Moved(before - moving.len()));
+        if !moving.is_empty() && checked.elapsed() >= CHECK_INTERVAL {
+            if let Ok(state) = ClusterState::read_within(admin, CHECK_INTERVAL).await {
+                let reports = Reports::read(&admin.within(CHECK_INTERVAL), &state.active_brokers()).await;
+                let lines = obstacles(&state, &reports, &running);
+                lines.difference(&reported).for_each(|line| report(Event::Blocked(line.clone())));
+                reported = lines;
+            }
+            checked = Instant::now();
+        }
     }
     Ok(())
+}
+
+/// What these moves wait for, other than their records.
+fn obstacles(state: &ClusterState, reports: &Reports, running: &[Reassignment]) -> BTreeSet<String> {
+    let adding: BTreeMap<_, _> = running.iter().map(|it| (name(it), &it.adding)).collect();
+    let active = state.active_brokers();
+    let down = running.iter().flat_map(|it| &it.adding).filter(|id| !active.contains(id));
+    let mut lines: BTreeSet<_> = down.map(|id| format!("moves wait for broker {id}, which is down")).collect();
+    let full = reports.conditions.iter().filter(|it| {
+        matches!(it.condition(), Some(Condition::AwaitsSpace | Condition::DiskFull))
+            && adding.get(&it.partition).is_some_and(|ids| ids.contains(&it.broker))
+    });
+    lines.extend(full.map(|it| format!("moves wait for disk space on broker {}; see `milena doctor`", it.broker)));
+    let offline = state.partitions().filter(|(name, it)| it.leader.is_none() && adding.contains_key(name));
+    let offline = abbreviate(offline.map(|(name, _)| name));
+    lines.extend((!offline.is_empty()).then(|| format!("moves wait for a leader of {offline}")));
+    lines
 }
 
 async fn elect(admin: &Admin, partitions: &[TopicPartition], report: &mut dyn FnMut(Event)) -> Result<(), MoveError> {
@@ -119,5 +156,33 @@ async fn verify(admin: &Admin, moves: &Moves) -> Result<(), MoveError> {
             return Err(MoveError::Overridden(other));
         }
         sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{cluster, reports, topic};
+
+    #[test]
+    fn a_move_names_the_broker_the_space_or_the_leader_that_it_waits_for() {
+        for (leader, added, kind, expected) in [
+            (Some(1), 2, "kept", ""),
+            (Some(2), 1, "awaits-space", ""),
+            (Some(1), 2, "awaits-space", "moves wait for disk space on broker 2; see `milena doctor`"),
+            (Some(1), 9, "kept", "moves wait for broker 9, which is down"),
+            (None, 2, "kept", "moves wait for a leader of t-0"),
+        ] {
+            let mut state = cluster(&[0, 0]);
+            state.topics.push(topic("t", leader, &[1]));
+            let moving = Reassignment {
+                topic: "t".to_owned(),
+                partition: 0,
+                replicas: vec![1, 2],
+                adding: vec![added],
+                removing: vec![],
+            };
+            assert_eq!(String::from_iter(obstacles(&state, &reports(kind), &[moving])), expected);
+        }
     }
 }

@@ -6,6 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use milena_client::Admin;
 use milena_client::admin::{Reassignment, TopicPartition};
+use milena_protocol::ErrorCode;
 
 use super::error::MoveError;
 use super::plan::{Brokers, Goal, Measure, Sizes, plan};
@@ -81,6 +82,16 @@ const NO_LOAD: BrokerLoad = BrokerLoad { replicas: 0, leaders: 0, bytes: Some(0)
 impl Moves {
     /// Describes the cluster. The result has no moves until [`plan`](Self::plan) adds them.
     pub async fn read(admin: &Admin, goal: Goal) -> Result<Self, MoveError> {
+        match Self::read_once(admin, goal).await {
+            // A broker that did not respond has been fenced meanwhile.
+            Err(MoveError::Step(_, error)) if error.code() == Some(ErrorCode::BROKER_NOT_AVAILABLE) => {
+                Self::read_once(admin, goal).await
+            }
+            read => read,
+        }
+    }
+
+    async fn read_once(admin: &Admin, goal: Goal) -> Result<Self, MoveError> {
         let in_progress = admin.list_reassignments().await?;
         let state = ClusterState::read(admin).await?;
         let mut current: Assignment = state.partitions().map(|(name, it)| (name, it.replicas.clone())).collect();
