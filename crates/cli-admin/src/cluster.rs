@@ -1,5 +1,6 @@
 //! `milena cluster`.
 
+mod cut_files;
 mod decommission;
 mod execute;
 mod health;
@@ -91,6 +92,10 @@ pub fn run(arguments: &Arguments, run_restore: restore::Run) -> Result<ExitCode>
             at.with_admin(async |admin| api_versions(admin, output, *broker).await.context("requesting API versions"))
         }
         Command::Unregister { broker } => at.with_admin(async |admin| {
+            // The request below reports a cluster that does not respond.
+            let brokers =
+                with_fenced(&admin.within(QUORUM_TIMEOUT)).await.map(|cluster| cluster.brokers).unwrap_or_default();
+            cut_files::report(admin, &brokers, &[*broker], output).await;
             let mut results = ItemResults::new("unregistered");
             results.add(output, &format!("broker {broker}"), admin.unregister_broker(*broker).await);
             Ok(results.end(output))

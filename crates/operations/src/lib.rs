@@ -3,6 +3,7 @@
 
 pub mod cluster_state;
 pub mod coordinator_records;
+pub mod cut_files;
 pub mod doctor;
 pub mod filter;
 #[doc(hidden)]

@@ -13,7 +13,7 @@ use milena_protocol::{ErrorCode, Uuid};
 use serde_json::json;
 
 use super::execute::Execution;
-use super::moves;
+use super::{cut_files, moves};
 
 const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
 
@@ -64,6 +64,7 @@ pub(crate) async fn run(arguments: &Arguments, admin: &Admin, output: Output) ->
         steps = Steps::read(admin, &rest.state, node).await?;
         steps.apply(admin, node).await?;
     }
+    let cut_files = cut_files::report(admin, &moves.state.brokers, &[node], output).await;
     let verb = if execution.execute { "was" } else { "will be" };
     if steps.remove_voter.is_some() {
         output.note(&format!("node {node} {verb} removed from the voters"));
@@ -81,6 +82,7 @@ pub(crate) async fn run(arguments: &Arguments, admin: &Admin, output: Output) ->
         value["remove_voter"] = json!(steps.remove_voter.is_some());
         value["unregister"] = json!(steps.next.is_none());
         value["next_step"] = json!(steps.next);
+        value["cut_files"] = cut_files;
         output.value(&value);
     }
     Ok(ExitCode::SUCCESS)

@@ -13,9 +13,9 @@ use milena_operations::cluster_state::{ClusterState, UPGRADE_QUORUM, is_caught_u
 use milena_operations::rebalance::{Goal, Moves};
 use serde_json::json;
 
-use super::POLL_INTERVAL;
 use super::decommission::{remove_voter, setting, unregister_broker, unregister_controller};
 use super::execute::Execution;
+use super::{POLL_INTERVAL, cut_files};
 
 /// Arguments of `milena cluster shrink`.
 #[derive(clap::Args)]
@@ -50,13 +50,15 @@ pub(crate) async fn run(arguments: &Arguments, admin: &Admin, output: Output) ->
     };
     let action = if arguments.unregister { "unregister" } else { "drain" };
     output.note(&format!("brokers to {action}: {:?}; voters to remove: {voters:?}", Vec::from_iter(&brokers)));
+    let registered = state.brokers.clone();
     match (execute, arguments.unregister) {
         (false, _) => output.note(DRY_RUN),
         (true, false) => arguments.drain(admin, state, output).await?,
         (true, true) => arguments.unregister(admin, state, output).await?,
     }
+    let cut_files = cut_files::report(admin, &registered, &arguments.brokers, output).await;
     if !output.is_table() {
-        output.value(&json!({ "executed": execute, "brokers": brokers, "voters": voters }));
+        output.value(&json!({ "executed": execute, "brokers": brokers, "voters": voters, "cut_files": cut_files }));
     }
     Ok(ExitCode::SUCCESS)
 }

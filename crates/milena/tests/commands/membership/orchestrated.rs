@@ -67,10 +67,17 @@ fn two_of_three_nodes_leave_together_unless_replicas_would_be_lost() {
     await_output(&server, shrink, 0, "brokers to drain: [1, 2]");
     assert_output(&server, &format!("{shrink} --unregister --execute"), 1, "still have replicas or a vote: 1, 2");
 
+    let dir = machines.dir.path().join("1/t-0");
+    wait_until("the replica", || dir.exists());
+    std::fs::write(dir.join("00000000000000000007.log.1.cut"), "records").unwrap();
     run(&server, &format!("{shrink} --execute"));
+    for line in [shrink, "cluster decommission 1"] {
+        await_output(&server, line, 0, "they may be a last copy: t-0 on broker 1 (7 bytes in ");
+        assert_eq!(run_json(&server, line)["cut_files"][0]["broker"], 1);
+    }
     first.stop();
     second.stop();
-    run(&server, &format!("{shrink} --unregister --execute"));
+    assert_output(&server, &format!("{shrink} --unregister --execute"), 0, "broker 1 can't be asked for *.cut files");
     await_output(&server, "cluster health", 0, "voters      3\nbrokers     3\n");
     assert_eq!(run(&server, "consume t --from beginning -e"), "one\n");
 }
