@@ -61,6 +61,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $value }} replicas on {{ $labels.instance }} are {{ $labels.condition }}. Run milena doctor.'
+      - alert: MilenaReplicasAwaitSpace
+        expr: milena_replica_conditions{condition="awaits-space"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Background work on {{ $value }} replicas on {{ $labels.instance }} waits for disk space. Run milena doctor.'
       - alert: MilenaReplicasNotRepaired
         expr: milena_replica_conditions{condition=~"incomplete|damaged"} > 0
         for: 5m
