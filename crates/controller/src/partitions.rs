@@ -8,3 +8,4 @@ pub(crate) mod directories;
 pub(crate) mod elect_leaders;
 pub(crate) mod periodic_elections;
 pub(crate) mod reassignments;
+pub(crate) mod rollback;

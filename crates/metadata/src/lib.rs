@@ -8,6 +8,7 @@ mod cluster;
 mod configs;
 mod delta;
 mod diff;
+mod epoch_step;
 mod error;
 mod error_response;
 mod features;
@@ -28,6 +29,7 @@ pub use api_error::ApiError;
 pub use cluster::{Broker, Cluster, Controller, Endpoint, VersionRange};
 pub use configs::{ConfigMap, ConfigResource, ConfigResourceType, Configs};
 pub use delta::{Delta, TopicsDelta};
+pub use epoch_step::{may_span_step, stepped_epoch};
 pub use error::ReplayError;
 pub use error_response::{RequestError, error_response};
 pub use features::{

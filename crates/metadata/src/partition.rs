@@ -144,7 +144,10 @@ impl Partition {
 
     /// Applies a change record. Absent lists are unchanged. Increments the partition epoch, and also the leader epoch
     /// if the record sets a leader.
-    pub(crate) fn merge(&mut self, change: &PartitionChangeRecord<'_>) -> Result<(), ReplayError> {
+    ///
+    /// # Errors
+    /// [`ReplayError::DirectoryCount`], or [`ReplayError::Value`] for an unknown recovery state.
+    pub fn merge(&mut self, change: &PartitionChangeRecord<'_>) -> Result<(), ReplayError> {
         fn set(list: &mut Vec<BrokerId>, new: Option<&[i32]>) {
             if let Some(new) = new {
                 BrokerId::list_from_wire(new).clone_into(list);
@@ -172,6 +175,11 @@ impl Partition {
         }
         self.partition_epoch = self.partition_epoch.next();
         self.check(change.topic_id, change.partition_id)
+    }
+
+    /// Whether a record of this epoch cannot have been written by any leader that the metadata knows of.
+    pub fn predates(&self, epoch: LeaderEpoch) -> bool {
+        epoch > self.leader_epoch || (epoch == self.leader_epoch && self.leader.is_none())
     }
 
     /// Whether it has an ELR or a last known ELR.

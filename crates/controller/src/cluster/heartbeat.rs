@@ -140,6 +140,7 @@ fn waiting_elections(view: View<'_>, broker: &Broker, records: &Records) -> Opti
     let reported = view.reports.logs(broker)?.keys();
     let elected = BTreeSet::from_iter(records.iter().filter_map(|record| match record {
         MetadataRecord::PartitionChange(change) if change.leader >= 0 => Some((change.topic_id, change.partition_id)),
+        MetadataRecord::Partition(state) if state.leader >= 0 => Some((state.topic_id, state.partition_id)),
         _ => None,
     }));
     let waiting = reported.filter(|id| !elected.contains(id)).filter_map(|&(topic, index)| {

@@ -4,17 +4,19 @@
 use std::time::Duration;
 
 use milena_metadata::{Broker, KRAFT_VERSION};
+use milena_protocol::extended::BrokerRegistrationRequest;
 use milena_protocol::messages::register_broker_record::{BrokerEndpoint, BrokerFeature};
 use milena_protocol::messages::register_controller_record::{ControllerEndpoint, ControllerFeature};
 use milena_protocol::messages::{
-    BrokerRegistrationRequest, BrokerRegistrationResponse, ControllerRegistrationRequest,
-    ControllerRegistrationResponse, RegisterBrokerRecord, RegisterControllerRecord,
+    BrokerRegistrationResponse, ControllerRegistrationRequest, ControllerRegistrationResponse, RegisterBrokerRecord,
+    RegisterControllerRecord,
 };
 use milena_protocol::{ErrorCode, Uuid};
 use milena_types::{BrokerEpoch, BrokerId};
 
 use super::sessions::BrokerSessions;
 use crate::partitions::change::distrust_replicas;
+use crate::partitions::rollback;
 use crate::view::{Records, View};
 
 /// Copies the listeners of a request into the endpoint type of a record.
@@ -89,14 +91,16 @@ pub(crate) fn register_broker(
     if !sessions.is_local(id, request.incarnation_id) {
         check_features(view, request)?;
     }
-    let mut records = Records::new();
+    let amended = registered.filter(|_| previous.is_none());
+    let mut records = rollback::skip_epochs(view, request, amended.is_none());
+    records.extend(rollback::skip_producer_ids(view, request.next_producer_id).map(Into::into));
     if let Some(previous) = previous {
         assert!(previous.fenced, "broker {id} is unfenced but has no session");
         if previous.epoch != BrokerEpoch(request.previous_broker_epoch) {
-            records = distrust_replicas(view, previous, &log_dirs);
+            let (image, _) = view.image.apply(&records).expect("the records were built from this image");
+            records.extend(distrust_replicas(View { image: &image, ..view }, previous, &log_dirs));
         }
     }
-    let amended = registered.filter(|_| previous.is_none());
     let epoch = amended.map_or(BrokerEpoch(view.next_offset.0), |broker| broker.epoch);
     match amended {
         Some(broker) => _ = sessions.touch(broker, now),

@@ -71,11 +71,12 @@ fn alter(
         return Err(ErrorCode::INELIGIBLE_REPLICA);
     }
     let builder = PartitionChangeBuilder::new(view, topic, change.partition_index, partition);
-    let record = builder.isr(isr, recovery_state).build();
-    let bumps_leader_epoch = record.as_ref().is_some_and(|record| record.leader != NO_LEADER_CHANGE);
-    let keeps_leader = record.as_ref().is_none_or(|record| [NO_LEADER_CHANGE, leader.0].contains(&record.leader));
+    let built = builder.isr(isr, recovery_state).build();
+    let record = built.as_ref().map(|built| &built.record);
+    let bumps_leader_epoch = record.is_some_and(|record| record.leader != NO_LEADER_CHANGE);
+    let keeps_leader = record.is_none_or(|record| [NO_LEADER_CHANGE, leader.0].contains(&record.leader));
     // The change may complete a reassignment, which takes the removed replicas out of the ISR.
-    let new_isr = record.as_ref().and_then(|record| record.isr.clone()).unwrap_or_else(|| id_list(&partition.isr));
+    let new_isr = record.and_then(|record| record.isr.clone()).unwrap_or_else(|| id_list(&partition.isr));
     let response = PartitionData {
         partition_index: change.partition_index,
         error_code: ErrorCode::NONE.0,
@@ -85,7 +86,7 @@ fn alter(
         leader_recovery_state: recovery_state.value(),
         partition_epoch: partition.partition_epoch.0.wrapping_add(i32::from(record.is_some())),
     };
-    records.extend(record.map(Into::into));
+    records.extend(built.map(Into::into));
     let partition_index = change.partition_index;
     let deposed = PartitionData { partition_index, error_code: ErrorCode::NEW_LEADER_ELECTED.0, ..Default::default() };
     Ok(if keeps_leader { response } else { deposed })

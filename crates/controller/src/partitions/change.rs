@@ -4,11 +4,12 @@
 use std::borrow::Cow;
 
 use milena_metadata::{
-    Broker, ConfigResource, LeaderRecoveryState, NO_LEADER, NO_LEADER_CHANGE, Partition, PartitionSet, Topic,
+    Broker, ConfigResource, LeaderRecoveryState, NO_LEADER, NO_LEADER_CHANGE, Partition, PartitionId, PartitionSet,
+    Topic, stepped_epoch,
 };
-use milena_protocol::Uuid;
 use milena_protocol::extended::broker_heartbeat_response::WaitingElection;
-use milena_protocol::messages::PartitionChangeRecord;
+use milena_protocol::messages::{PartitionChangeRecord, PartitionRecord};
+use milena_protocol::{MetadataRecord, Uuid};
 use milena_types::BrokerId;
 
 use super::assignment::Assignment;
@@ -17,7 +18,37 @@ use crate::config_records::MIN_INSYNC_REPLICAS;
 use crate::topics::assignment::initial_directory;
 use crate::view::{Records, View};
 
-pub(crate) type PartitionChange = PartitionChangeRecord<'static>;
+type ChangeRecord = PartitionChangeRecord<'static>;
+
+/// The change of one partition.
+pub(crate) struct PartitionChange {
+    pub(crate) record: ChangeRecord,
+    /// Written in place of `record` after an unclean election, because a change record cannot skip leader epochs.
+    replacement: Option<MetadataRecord<'static>>,
+}
+
+impl From<PartitionChange> for MetadataRecord<'static> {
+    fn from(change: PartitionChange) -> Self {
+        change.replacement.unwrap_or_else(|| change.record.into())
+    }
+}
+
+/// The record that replaces the whole state of a partition.
+pub(super) fn replacement(view: View<'_>, (topic, index): PartitionId, state: &Partition) -> MetadataRecord<'static> {
+    let versioned = state.to_record(topic, index, view.image.features().metadata_version());
+    let MetadataRecord::Partition(record) = versioned.record else { unreachable!("it is a partition's record") };
+    let owned = |ids: Cow<'_, [i32]>| Cow::Owned(ids.into_owned());
+    MetadataRecord::Partition(PartitionRecord {
+        replicas: owned(record.replicas),
+        isr: owned(record.isr),
+        removing_replicas: owned(record.removing_replicas),
+        adding_replicas: owned(record.adding_replicas),
+        directories: record.directories.into_owned().into(),
+        eligible_leader_replicas: record.eligible_leader_replicas.map(owned),
+        last_known_elr: record.last_known_elr.map(owned),
+        ..record
+    })
+}
 
 /// How the leader is chosen.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -57,7 +88,8 @@ pub(crate) fn distrust_replicas(view: View<'_>, broker: &Broker, directories: &[
     if !view.image.features().elr_enabled() {
         return Records::new();
     }
-    let (id, mut records) = (broker.id, replace_lost_last_leader(view, broker, directories));
+    let id = broker.id;
+    let mut records = replace_lost_last_leader(view, broker, directories);
     let (image, _) = view.image.apply(&records).expect("the records were built from this image");
     records.extend(elect_all(View { image: &image, ..view }, BrokerChange::UncleanShutdown(id), |partition| {
         partition.leader.is_none() || partition.isr.contains(&id) || partition.eligible_leader_replicas.contains(&id)
@@ -77,7 +109,7 @@ fn replace_lost_last_leader(view: View<'_>, broker: &Broker, directories: &[Uuid
         let successor = *partition.eligible_leader_replicas.iter().chain(&partition.replicas).find(|id| **id != broker.id)?;
         tracing::warn!(topic = %topic.name, index, %successor, "the last leader of an offline partition has lost its disk");
         let last_known_elr = Some(id_list(&[successor]));
-        Some(PartitionChange { partition_id: index, topic_id: topic.id, last_known_elr, ..Default::default() }.into())
+        Some(ChangeRecord { partition_id: index, topic_id: topic.id, last_known_elr, ..Default::default() }.into())
     });
     changes.collect()
 }
@@ -94,6 +126,8 @@ pub(crate) struct PartitionChangeBuilder<'a> {
     assignment: Assignment<'a>,
     directory: Option<(BrokerId, Uuid)>,
     recovery_state: LeaderRecoveryState,
+    /// Whether another replica may have committed records that the new leader lacks.
+    may_lose_records: bool,
 }
 
 impl<'a> PartitionChangeBuilder<'a> {
@@ -109,6 +143,7 @@ impl<'a> PartitionChangeBuilder<'a> {
             assignment: Assignment::of(partition),
             directory: None,
             recovery_state: partition.leader_recovery_state,
+            may_lose_records: false,
         }
     }
 
@@ -129,7 +164,9 @@ impl<'a> PartitionChangeBuilder<'a> {
 
     /// Sets the ISR and the recovery state that the leader has requested.
     pub(crate) fn isr(self, isr: Vec<BrokerId>, recovery_state: LeaderRecoveryState) -> Self {
-        Self { isr, recovery_state, ..self }
+        // Cancelling a reassignment can replace the whole ISR.
+        let may_lose_records = !isr.iter().any(|id| self.partition.isr.contains(id));
+        Self { isr, recovery_state, may_lose_records, ..self }
     }
 
     /// Starts, replaces or cancels a reassignment.
@@ -144,8 +181,9 @@ impl<'a> PartitionChangeBuilder<'a> {
 
     /// The record, or `None` if nothing changes.
     pub(crate) fn build(mut self) -> Option<PartitionChange> {
-        let (partition, features) = (self.partition, self.view.image.features());
-        let unchanged = PartitionChange { partition_id: self.index, topic_id: self.topic.id, ..Default::default() };
+        let partition = self.partition;
+        let features = self.view.image.features();
+        let unchanged = ChangeRecord { partition_id: self.index, topic_id: self.topic.id, ..Default::default() };
         let mut record = unchanged.clone();
         self.assignment.complete_if_ready(&mut self.isr);
         if partition.leader.is_some_and(|leader| !self.target_replicas().contains(&leader)) {
@@ -172,7 +210,15 @@ impl<'a> PartitionChangeBuilder<'a> {
         }
         self.set_last_known_leader(&mut record);
         self.set_assignment(&mut record);
-        (record != unchanged).then_some(record)
+        (record != unchanged).then(|| PartitionChange { replacement: self.with_epoch_step(&record), record })
+    }
+
+    /// The step makes the other replicas keep the records that they truncate.
+    fn with_epoch_step(&self, record: &ChangeRecord) -> Option<MetadataRecord<'static>> {
+        let leader_epoch = stepped_epoch(self.partition.leader_epoch).filter(|_| self.may_lose_records)?;
+        let mut next = self.partition.clone();
+        next.merge(record).expect("the record was built from this partition");
+        Some(replacement(self.view, (self.topic.id, self.index), &Partition { leader_epoch, ..next }))
     }
 
     fn target_replicas(&self) -> &[BrokerId] {
@@ -198,7 +244,8 @@ impl<'a> PartitionChangeBuilder<'a> {
 
     /// Returns the leader. One from outside the ISR becomes its only member.
     fn elect(&mut self, elr: &mut Vec<BrokerId>) -> Option<BrokerId> {
-        let (current, replicas) = (self.partition.leader, self.target_replicas());
+        let current = self.partition.leader;
+        let replicas = self.target_replicas();
         let is_valid = |id: &BrokerId| {
             let has_committed_records = self.isr.contains(id) || (self.isr.is_empty() && elr.contains(id));
             has_committed_records && self.may_lead(*id) && !self.is_incomplete(*id)
@@ -219,26 +266,27 @@ impl<'a> PartitionChangeBuilder<'a> {
             }
             return clean;
         }
-        let (leader, recovery_state) = self.compare_logs(elr)?;
+        let leader = self.compare_logs(elr)?;
         self.isr = vec![leader];
-        self.recovery_state = recovery_state;
         elr.clear();
         Some(leader)
     }
 
     /// Picks a leader that is not known to have all committed records.
-    fn compare_logs(&self, elr: &[BrokerId]) -> Option<(BrokerId, LeaderRecoveryState)> {
+    fn compare_logs(&mut self, elr: &[BrokerId]) -> Option<BrokerId> {
         let comparison = self.comparison();
         let last_leader = self.last_known_leader(elr);
         let winner = if self.partition.replicas.len() == 1 { last_leader } else { comparison.winner(last_leader) };
         if winner.is_some() && comparison.awaited().is_empty() && comparison.has_intact_member() {
             // It takes over a recovery that its predecessor has not finished.
-            return Some((winner?, self.recovery_state));
+            return winner;
         }
         let is_unclean = self.election == Some(Election::Unclean)
             || (allows_unclean_election(self.view, self.topic) && !comparison.expects_report());
         let winner = winner.or_else(|| comparison.unclean_winner().filter(|_| is_unclean))?;
-        Some((winner, LeaderRecoveryState::Recovering))
+        self.recovery_state = LeaderRecoveryState::Recovering;
+        self.may_lose_records |= self.partition.replicas.iter().any(|id| !comparison.rules_out(*id, winner));
+        Some(winner)
     }
 
     fn comparison(&self) -> Comparison<'a> {
@@ -282,14 +330,17 @@ impl<'a> PartitionChangeBuilder<'a> {
     }
 
     /// Whether a broker outside of the ISR may have crashed, or may be about to report an incomplete log. Its next heartbeat
-    /// repeats the election.
+    /// repeats the election. No kind of election prefers it to a replica that has reported.
     fn awaits_heartbeat(&self, broker: &Broker) -> bool {
         let reports = self.view.reports;
-        self.election == Some(Election::Online)
-            && (self.isr.is_empty() || self.partition.leader.is_none())
+        let id = (self.topic.id, self.index);
+        let has_reported = |replica: &BrokerId| reported_log(self.view, id, self.partition, *replica).is_some();
+        let has_rival = || self.partition.replicas.iter().any(has_reported);
+        let reports_first = self.election == Some(Election::Online) && !reports.cannot_report(broker);
+        (self.isr.is_empty() || self.partition.leader.is_none())
             && self.partition.replicas.len() > 1
             && !reports.is_running(broker)
-            && !reports.cannot_report(broker)
+            && (reports_first || has_rival())
     }
 
     fn may_lead(&self, id: BrokerId) -> bool {
@@ -304,9 +355,9 @@ impl<'a> PartitionChangeBuilder<'a> {
     }
 
     /// Records the last known leader when the ISR becomes empty, and clears it when there is a leader again.
-    fn set_last_known_leader(&self, record: &mut PartitionChange) {
-        let (known, before) =
-            (BrokerId::list_to_wire(&self.partition.last_known_elr), BrokerId::to_wire(self.partition.leader));
+    fn set_last_known_leader(&self, record: &mut ChangeRecord) {
+        let known = BrokerId::list_to_wire(&self.partition.last_known_elr);
+        let before = BrokerId::to_wire(self.partition.leader);
         let leader = if record.leader == NO_LEADER_CHANGE { before } else { record.leader };
         let isr_emptied = record.isr.as_deref().is_some_and(<[i32]>::is_empty);
         if isr_emptied && known != [before] {
@@ -316,8 +367,9 @@ impl<'a> PartitionChangeBuilder<'a> {
         }
     }
 
-    fn set_assignment(&self, record: &mut PartitionChange) {
-        let (partition, image) = (self.partition, self.view.image);
+    fn set_assignment(&self, record: &mut ChangeRecord) {
+        let partition = self.partition;
+        let image = self.view.image;
         let changed = |new: &[BrokerId], old: &[BrokerId]| (new != old).then(|| id_list(new));
         record.replicas = changed(&self.assignment.replicas, &partition.replicas);
         record.adding_replicas = changed(&self.assignment.adding, &partition.adding_replicas);

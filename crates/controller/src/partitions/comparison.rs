@@ -174,6 +174,13 @@ impl<'a> Comparison<'a> {
         last_leader.log.and(self.best())
     }
 
+    /// Whether the replica `id` is known to have no committed record that `winner` lacks.
+    pub(super) fn rules_out(&self, id: BrokerId, winner: BrokerId) -> bool {
+        let is_compared = self.best().is_some_and(|best| best.broker.id == winner);
+        let is_excluded = |it: &Replica<'_>| it.broker.id == id && !self.awaits(it);
+        id == winner || (is_compared && self.replicas.iter().any(is_excluded))
+    }
+
     /// Whether an available replica is about to report a log that could change the [`unclean_winner`](Self::unclean_winner).
     pub(super) fn expects_report(&self) -> bool {
         self.available().count() > 1

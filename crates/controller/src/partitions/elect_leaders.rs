@@ -117,7 +117,7 @@ fn change(
         return Err(ApiError::new(ErrorCode::ELECTION_NOT_NEEDED, message));
     }
     let record = PartitionChangeBuilder::new(view, topic, partition_id, partition).election(kind).build();
-    record.filter(|record| record.leader >= 0).ok_or_else(|| match kind {
+    record.filter(|change| change.record.leader >= 0).ok_or_else(|| match kind {
         Election::Preferred => {
             ApiError::new(ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE, "The preferred leader was not available.")
         }
@@ -164,17 +164,13 @@ mod tests {
         node
     }
 
-    fn elect(node: &TestNode, kind: i8, partitions: Option<&[i32]>) -> (Vec<PartitionChange>, Vec<(i32, i16)>) {
+    fn elect(node: &TestNode, kind: i8, partitions: Option<&[i32]>) -> (Records, Vec<(i32, i16)>) {
         let topic = |partitions: &[i32]| TopicPartitions { topic: "t".into(), partitions: partitions.to_vec().into() };
         let topic_partitions = partitions.map(|partitions| vec![topic(partitions)]);
         let request = ElectLeadersRequest { election_type: kind, topic_partitions, timeout_ms: 1 };
         let (records, response) = elect_leaders(node.view(), &request, 1);
-        let changes = records.into_iter().map(|record| match record {
-            MetadataRecord::PartitionChange(change) => change,
-            other => panic!("{other:?}"),
-        });
         let results = response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
-        (changes.collect(), results.map(|result| (result.partition_id, result.error_code)).collect())
+        (records, results.map(|result| (result.partition_id, result.error_code)).collect())
     }
 
     #[test]
@@ -184,8 +180,8 @@ mod tests {
         let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0;
         let (changes, results) = elect(&node, 0, Some(&[0, 1, 2, 3, 4]));
         assert_eq!(results, [(0, NOT_NEEDED), (1, NONE), (2, unavailable), (3, unavailable), (4, unknown)]);
-        let change = |change: &PartitionChange| (change.partition_id, change.leader, change.isr.is_none());
-        assert_eq!(changes.iter().map(change).collect::<Vec<_>>(), [(1, 1, true)]);
+        let [MetadataRecord::PartitionChange(change)] = &changes[..] else { panic!("{changes:?}") };
+        assert_eq!((change.partition_id, change.leader, change.isr.is_none()), (1, 1, true));
         assert_eq!(elect(&node, 0, None).1, [(1, NONE), (2, unavailable), (3, unavailable)]);
     }
 
@@ -194,10 +190,11 @@ mod tests {
         let node = node(&[(&[2, 1], &[2], 2), (&[2, 1], &[2], -1), (&[2], &[2], -1), (&[2, 1], &[1, 2], -1)]);
         let (changes, results) = elect(&node, 1, Some(&[0, 1, 2, 3]));
         assert_eq!(results, [(0, NOT_NEEDED), (1, NONE), (2, ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE.0), (3, NONE)]);
-        let of = |change: &PartitionChange| {
-            (change.leader, change.isr.as_deref().map(<[i32]>::to_vec), change.leader_recovery_state)
+        let [MetadataRecord::Partition(unclean), MetadataRecord::PartitionChange(clean)] = &changes[..] else {
+            panic!("{changes:?}")
         };
-        assert_eq!(changes.iter().map(of).collect::<Vec<_>>(), [(1, Some(vec![1]), 1), (1, None, -1)]);
+        assert_eq!((unclean.leader, &*unclean.isr, unclean.leader_recovery_state), (1, &[1][..], 1));
+        assert_eq!((clean.leader, &clean.isr, clean.leader_recovery_state), (1, &None, -1));
     }
 
     #[test]

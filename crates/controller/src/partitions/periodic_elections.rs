@@ -70,7 +70,7 @@ impl Timer {
                 return records;
             }
             let change = PartitionChangeBuilder::new(view, topic, index, partition).election(self.election).build();
-            records.extend(change.filter(|change| change.leader >= 0).map(Into::into));
+            records.extend(change.filter(|change| change.record.leader >= 0).map(Into::into));
         }
         self.due_at = None;
         // Otherwise `watch_changed` follows, with the image that has the records.

@@ -45,7 +45,7 @@ pub(crate) fn alter_partition_reassignments<'a>(
         let change = alter(view, topic, partition, same_factor)?;
         // Past the limit the whole request fails, so stop collecting.
         if let Some(change) = change.filter(|_| changes.len() <= MAX_RECORDS) {
-            changes.insert((change.topic_id.kafka_order(), change.partition_id), change);
+            changes.insert((change.record.topic_id.kafka_order(), change.record.partition_id), change);
         }
         Ok(())
     });

@@ -193,3 +193,92 @@ fn without_elr_an_incomplete_last_member_of_the_isr_is_compared_with_the_others(
     cluster.returns(3, intact(10)).unwrap_err();
     assert_eq!(cluster.returns(4, intact(7)), Ok(3));
 }
+
+fn elect_uncleanly(cluster: &mut Cluster) {
+    let request = ElectLeadersRequest { election_type: 1, topic_partitions: None, timeout_ms: 1000 };
+    let _: ElectLeadersResponse<'_> = cluster.call(&request);
+}
+
+#[test]
+fn only_an_election_without_a_possible_holder_steps_the_leader_epoch() {
+    type Decide = fn(&mut Cluster);
+    let cases: [(Decide, i32); 6] = [
+        (elect_uncleanly, 1000),
+        (|it| it.set_topic_config("unclean.leader.election.enable", "true"), 1000),
+        (|it| _ = it.call::<_, UnregisterBrokerResponse<'_>>(&UnregisterBrokerRequest { broker_id: 4 }), 1000),
+        (|it| it.join(&BrokerRegistrationRequest { incarnation_id: uuid(101), ..it.registration(4) }), 1000),
+        (|it| _ = it.returns(4, doubtful(7)), 1),
+        (|it| _ = it.report(3, Some(intact(10))), 1),
+    ];
+    for (case, (decide, step)) in cases.into_iter().enumerate() {
+        let mut cluster = Cluster::new().crashed(&[2, 3, 4]);
+        cluster.returns(2, doubtful(5)).unwrap_err();
+        cluster.returns(3, doubtful(10)).unwrap_err();
+        let before = cluster.partition().leader_epoch.0;
+        decide(&mut cluster);
+        assert_eq!(cluster.report(2, Some(doubtful(5))), Ok(3), "case {case}");
+        assert_eq!(cluster.partition().leader_epoch.0, before + step, "case {case}");
+    }
+}
+
+#[test]
+fn an_unclean_election_passes_over_a_dead_broker_that_is_not_fenced_yet() {
+    let mut cluster = Cluster::with_brokers(3).restart();
+    cluster.register_again(1);
+    cluster.report(1, Some(doubtful(5))).unwrap_err();
+    assert!(!cluster.broker(2).fenced);
+    elect_uncleanly(&mut cluster);
+    assert_eq!(cluster.partition().leader, Some(BrokerId(1)));
+}
+
+/// The registration of a restarted broker, with the extensions of `report`.
+fn register_with(cluster: &mut Cluster, id: i32, report: extended::BrokerRegistrationRequest<'_>) {
+    let plain = BrokerRegistrationRequest { incarnation_id: uuid(101), ..cluster.registration(id) };
+    let request = extended::BrokerRegistrationRequest {
+        is_rolled_back: report.is_rolled_back,
+        logs_ahead: report.logs_ahead,
+        next_producer_id: report.next_producer_id,
+        ..decoded(encoded(&plain, 4).body.to_vec(), 4)
+    };
+    assert_eq!(cluster.call::<_, BrokerRegistrationResponse>(&request).error_code, 0);
+}
+
+fn rolled_back() -> extended::BrokerRegistrationRequest<'static> {
+    extended::BrokerRegistrationRequest { is_rolled_back: true, ..Default::default() }
+}
+
+#[test]
+fn after_a_rollback_the_furthest_of_all_logs_wins_whatever_the_isr_was() {
+    for release in [None, Some("3.9")] {
+        let mut cluster = Cluster::of_release(release).crashed(&[2]);
+        register_with(&mut cluster, 2, rolled_back());
+        cluster.report(2, Some(intact(9))).unwrap_err();
+        assert_eq!(cluster.returns(3, intact(5)), Err(vec![4]));
+        let epochs = vec![EpochStart::default(), EpochStart { epoch: 1, start_offset: 5 }];
+        assert_eq!(cluster.returns(4, ReplicaLog { epochs, ..intact(7) }), Ok(4));
+    }
+}
+
+#[test]
+fn a_rollback_leaves_a_running_leader_in_place_and_steps_its_epoch_once() {
+    let mut cluster = Cluster::new().crashed(&[2, 3, 4]);
+    cluster.returns(2, intact(5)).unwrap_err();
+    cluster.returns(3, intact(10)).unwrap();
+    let before = cluster.partition().leader_epoch.0;
+    (0..2).for_each(|_| register_with(&mut cluster, 4, rolled_back()));
+    assert_eq!((cluster.partition().leader, cluster.partition().leader_epoch.0), (Some(BrokerId(3)), before + 1000));
+}
+
+#[test]
+fn epochs_and_producer_ids_skip_those_in_use_and_are_never_exhausted() {
+    for (leader_epoch, next_producer_id, expected) in
+        [(0, -1, (1, 0)), (1, 5, (1001, 5)), (7000, 1 << 62, (8000, 1 << 62)), (i32::MAX, i64::MAX, (1, 0))]
+    {
+        let mut cluster = Cluster::new().crashed(&[2, 3, 4]);
+        let topic_id = cluster.topic_id();
+        let logs_ahead = vec![extended::broker_registration_request::LogAhead { topic_id, partition: 0, leader_epoch }];
+        let report = extended::BrokerRegistrationRequest { logs_ahead, next_producer_id, ..Default::default() };
+        (0..2).for_each(|_| register_with(&mut cluster, 2, report.clone()));
+        assert_eq!((cluster.partition().leader_epoch.0, cluster.committed.image.next_producer_id()), expected);
+    }
+}
