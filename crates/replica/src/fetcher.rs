@@ -3,6 +3,7 @@
 
 mod continuity;
 mod followed;
+mod fork;
 mod inbox;
 mod offsets;
 mod remote;

@@ -37,6 +37,7 @@ struct State {
     /// The logs that no heartbeat of the current round has carried.
     unsent: BTreeSet<PartitionId>,
     version: u64,
+    are_all_doubtful: bool,
     /// The brokers that the last warning has named.
     awaited: BTreeSet<BrokerId>,
 }
@@ -46,6 +47,7 @@ impl LeaderlessLogs {
     pub(crate) fn replace(&self, mut logs: BTreeMap<PartitionId, LeaderlessLog>) -> bool {
         let mut state = self.0.lock();
         for (id, log) in &mut logs {
+            log.report.is_intact &= !state.are_all_doubtful;
             match state.logs.remove(id).filter(|known| known.report == log.report) {
                 Some(known) => *log = known,
                 None => _ = state.unsent.insert(*id),
@@ -56,6 +58,11 @@ impl LeaderlessLogs {
         let has_news = !state.unsent.is_empty();
         state.version += u64::from(has_news);
         has_news
+    }
+
+    /// Reports no log as intact in this run, because the files and the metadata may be from different times.
+    pub fn mark_all_doubtful(&self) {
+        self.0.lock().are_all_doubtful = true;
     }
 
     pub(crate) fn is_empty(&self) -> bool {

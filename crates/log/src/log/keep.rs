@@ -1,5 +1,6 @@
-//! A truncation that keeps the removed records, because they may be the last copy.
+//! Records that a leader may lack: a read to compare them, and a truncation that keeps them as the possible last copy.
 
+use milena_io::FileExt;
 use milena_types::Offset;
 
 use super::Log;
@@ -8,6 +9,14 @@ use crate::kept::{keep_segment, keep_tail};
 use crate::segment::Segment;
 
 impl Log {
+    /// The bytes of the first batch that ends after `offset`, unless there is none or it cannot be read.
+    pub fn read_batch(&self, offset: Offset) -> Option<Vec<u8>> {
+        let slice = self.read(offset, 1, self.log_end_offset(), true).ok()??;
+        let mut bytes = vec![0; slice.len];
+        slice.file.read_exact_at(&mut bytes, slice.position).ok()?;
+        Some(bytes)
+    }
+
     /// As [`truncate_to`](Self::truncate_to), but the removed batches stay in `.cut` files.
     ///
     /// # Errors

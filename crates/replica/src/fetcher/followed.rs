@@ -2,7 +2,9 @@
 //! tiered storage.
 //! Nothing here takes time in proportion to the number of idle partitions.
 
-use std::collections::BTreeSet;
+mod probes;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +24,7 @@ use crate::partition::Partition;
 use crate::partition::follower::{FetchPosition, Fetched, FollowerError, Truncation};
 use crate::space::NoSpace;
 use crate::storage::TruncationRequest;
+use probes::Probes;
 
 /// How long a throttled partition stays out of the session before the quota is checked again.
 const THROTTLE_DELAY: Duration = Duration::from_millis(100);
@@ -105,17 +108,20 @@ pub(super) struct FollowedPartitions {
     delayed: BTreeSet<(Instant, PartitionId)>,
     /// The partitions that leave the session when the quota is exceeded.
     throttled: BTreeSet<PartitionId>,
+    /// The partitions whose records are being compared with the leader's.
+    probes: BTreeMap<PartitionId, Probes>,
 }
 
 impl FollowedPartitions {
     pub(super) fn new(node_id: BrokerId, leader: BrokerId, max_backoff: Duration) -> Self {
         let (session, partitions, delayed, throttled) = Default::default();
-        Self { session, node_id, leader, max_backoff, partitions, delayed, throttled }
+        Self { session, node_id, leader, max_backoff, partitions, delayed, throttled, probes: BTreeMap::new() }
     }
 
     /// Adds, replaces or removes a partition. A new one joins the session with the next [`resume_due`](Self::resume_due).
     pub(super) fn assign(&mut self, id: PartitionId, assignment: Option<Assignment>) {
         self.unschedule(id);
+        self.probes.remove(&id);
         let Some(Assignment { partition, leader_epoch, is_in_isr, is_new }) = assignment else {
             self.partitions.remove(&id);
             return;
@@ -186,7 +192,8 @@ impl FollowedPartitions {
         let position = followed.partition.fetch_position(followed.leader_epoch);
         let position = position.map_err(|error| self.fail(id, &error.into())).ok()?;
         self.end_delay(id);
-        self.session.set(id, position);
+        let requested = self.probe_or_end(id, position);
+        self.session.set(id, requested);
         self.set_throttled(id, is_throttled);
         Some(position)
     }
@@ -216,6 +223,22 @@ impl FollowedPartitions {
     /// Applies one partition of a response. One that was not requested is ignored.
     pub(super) fn receive(&mut self, id: PartitionId, data: &PartitionData<'_>, now_ms: i64, round: &mut Round) {
         let Some(from) = self.session.position(id) else { return };
+        if self.probes.contains_key(&id) {
+            return self.receive_probe(id, data, now_ms, round);
+        }
+        self.apply(id, from, data, data.records.map_or(&[], |records| records.bytes()), now_ms, round);
+    }
+
+    /// `records` are those of the response that follow the log's end, which is at `from`.
+    fn apply(
+        &mut self,
+        id: PartitionId,
+        from: FetchPosition,
+        data: &PartitionData<'_>,
+        records: &[u8],
+        now_ms: i64,
+        round: &mut Round,
+    ) {
         let (epoch, end_offset) = (LeaderEpoch(data.diverging_epoch.epoch), Offset(data.diverging_epoch.end_offset));
         match ErrorCode(data.error_code) {
             // The response's high watermark is not adopted: it may cover records that are about to be truncated.
@@ -225,7 +248,7 @@ impl FollowedPartitions {
                 round.truncations.push(TruncationRequest { partition, from, truncation });
             }
             ErrorCode::NONE => {
-                self.append(id, &from, data, now_ms, round).unwrap_or_else(|error| self.fail(id, &error))
+                self.append(id, &from, data, records, now_ms, round).unwrap_or_else(|error| self.fail(id, &error))
             }
             ErrorCode::OFFSET_OUT_OF_RANGE => round.out_of_range.push((Arc::clone(&self.followed(id).partition), from)),
             ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE => {
@@ -240,10 +263,10 @@ impl FollowedPartitions {
         id: PartitionId,
         from: &FetchPosition,
         data: &PartitionData<'_>,
+        records: &[u8],
         now_ms: i64,
         round: &mut Round,
     ) -> Result<(), PartitionError> {
-        let records = data.records.map_or(&[][..], |records| records.bytes());
         let batches = FetchedBatches::verify(records, from.leader_epoch).map_err(FollowerError::Log)?;
         // Only the first batch of a response is complete whatever its size.
         if batches.is_empty() && !records.is_empty() && !round.has_appended {

@@ -3,6 +3,8 @@
 //! Each change answers a fetch from some [`FetchPosition`]. It is applied only if, under the log's lock, the partition
 //! still follows in that leader epoch and its log still ends there.
 
+mod tail;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -13,6 +15,7 @@ use tokio::sync::Notify;
 
 use super::{CommitListener, Partition};
 use crate::metrics::Traffic;
+use tail::{Fate, Tail};
 
 /// What a follower tells the leader about its log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +42,8 @@ pub(crate) struct Fetched<'a> {
 pub(crate) enum Truncation {
     /// The logs diverge at or before the end of this epoch in the leader's log (KIP-595).
     DivergingEpoch(EpochEnd),
+    /// The leader has other records from this offset on, although the epochs agree.
+    Fork(Offset),
     /// The log has no epochs to compare, so only committed records are known to match.
     HighWatermark,
     /// The leader's log ends at this offset, before the follower's does.
@@ -167,14 +172,27 @@ impl Partition {
         if !restarts && !(Offset::ZERO..from.offset).contains(&offset) {
             return Err(FollowerError::NothingToTruncate(offset));
         }
-        let (future, high_watermark, log_start) = (self.future(), self.high_watermark(), log.log_start_offset());
+        let future = self.future();
+        let high_watermark = self.high_watermark();
+        let log_start = log.log_start_offset();
+        let tail = Tail {
+            start: offset,
+            high_watermark,
+            first_epoch: if restarts { from.last_epoch } else { log.epoch_for_offset(offset) },
+            last_epoch: from.last_epoch,
+            leader_epoch: from.leader_epoch,
+            is_forked: matches!(truncation, Truncation::Fork(_)),
+        };
+        let keeps = tail.fate() != Fate::Drop;
+        assert!(keeps || offset >= high_watermark, "{self} would drop committed records: {tail:?}");
         let flushed_to = log.flushed_to().max(future.as_ref().map_or(Offset::ZERO, |it| it.log().flushed_to()));
         future.iter().for_each(|future| future.discard_chunk());
         let is_remote = needs_remote_state(&log, offset);
         let truncated = match truncation {
+            Truncation::LeaderStart(_) if keeps && log.size() > 0 => keep_all_and_start_at(&mut log, offset),
             Truncation::LeaderStart(_) => log.truncate_fully_and_start_at(offset),
             _ if is_remote => empty_tiered_log(&mut log),
-            _ if offset < high_watermark => log.truncate_committed(offset).map(drop),
+            _ if keeps => log.truncate_committed(offset).map(drop),
             _ => log.truncate_to(offset).map(drop),
         };
         let end = log.log_end_offset();
@@ -197,7 +215,7 @@ impl Partition {
         drop(log);
         self.waiters.wake();
         truncated?;
-        self.log_truncation(truncation, from.offset, if is_remote { offset } else { end }, high_watermark);
+        self.log_truncation(truncation, from.offset, Tail { start: if is_remote { offset } else { end }, ..tail });
         Ok(())
     }
 
@@ -225,19 +243,29 @@ impl Partition {
                 log.end_offset_for_epoch(epoch).map_or(end_offset, |own| own.end_offset.min(end_offset))
             }
             Truncation::HighWatermark => self.high_watermark(),
-            Truncation::LeaderEnd(offset) | Truncation::LeaderStart(offset) => offset,
+            Truncation::Fork(offset) | Truncation::LeaderEnd(offset) | Truncation::LeaderStart(offset) => offset,
         }
     }
 
-    fn log_truncation(&self, truncation: Truncation, Offset(from): Offset, Offset(to): Offset, committed: Offset) {
-        if matches!(truncation, Truncation::LeaderStart(_)) {
-            tracing::info!(partition = %self, from, to, "the log restarts at the leader's log start offset");
-        } else if to < committed.0 {
-            tracing::warn!(partition = %self, from, to, high_watermark = committed.0, "the log is truncated below its high watermark: the records are kept in *.cut files");
-            self.report_loss(Offset(to)..committed);
-            self.check_kept_files();
-        } else {
-            tracing::info!(partition = %self, from, to, "truncated records that the leader does not have");
+    fn log_truncation(&self, truncation: Truncation, Offset(from): Offset, tail: Tail) {
+        let Offset(to) = tail.start;
+        match tail.fate() {
+            _ if matches!(truncation, Truncation::LeaderStart(_)) => {
+                tracing::info!(partition = %self, from, to, "the log restarts at the leader's log start offset");
+                self.check_kept_files();
+            }
+            Fate::Drop => {
+                tracing::info!(partition = %self, from, to, "truncated records that the leader does not have")
+            }
+            Fate::Keep => {
+                tracing::warn!(partition = %self, from, to, "truncated records that may have been acknowledged: they are kept in *.cut files");
+                self.check_kept_files();
+            }
+            Fate::ReportLost => {
+                tracing::warn!(partition = %self, from, to, high_watermark = tail.high_watermark.0, "the log is truncated below its high watermark: the records are kept in *.cut files");
+                self.report_loss(tail.start..tail.high_watermark);
+                self.check_kept_files();
+            }
         }
     }
 }
@@ -248,6 +276,12 @@ fn needs_remote_state(log: &Log, offset: Offset) -> bool {
     let has_just_restarted = log.size() == 0 && log.needs_remote_check();
     let is_remote = (log.log_start_offset()..log.local_log_start_offset()).contains(&offset);
     is_remote && log.config().tiering.is_some() && !has_just_restarted
+}
+
+/// The leader no longer has the offsets that would show which of the records it has never had.
+fn keep_all_and_start_at(log: &mut Log, offset: Offset) -> Result<(), LogError> {
+    log.truncate_committed(log.local_log_start_offset())?;
+    log.truncate_fully_and_start_at(offset)
 }
 
 /// Truncates to the log start offset, so that the replica begins like a new one.

@@ -1,0 +1,61 @@
+//! A leader has other records than its follower.
+
+use milena_protocol::messages::PartitionRecord;
+use milena_types::{Condition, Offset};
+
+use super::world::run;
+use crate::testing::image::id;
+
+#[test]
+fn a_follower_keeps_the_records_that_differ_and_takes_the_leaders() {
+    for (fork, batches) in [(4, &[3, 3][..]), (4, &[3, 3, 3]), (4, &[1]), (0, &[5, 4]), (8, &[1, 1])] {
+        run(0, &[], async |world| {
+            world.leaders.partition(2, 0).high_watermark = Some(0);
+            world.follow(1, &[2; 5]).await;
+            world.leaders.partition(2, 0).elect(0, fork);
+            world.leaders.partition(2, 0).append(batches);
+            world.elect_with(fork + batches.iter().sum::<usize>() as i64, &[]);
+            world.caught_up(2, 0).await;
+            // The single record ends inside a batch, so the epochs alone remove all that differs.
+            assert_eq!(world.partition(0).has_condition(Condition::Kept), batches != [1], "{batches:?}");
+        });
+    }
+}
+
+#[test]
+fn a_follower_with_one_record_more_than_its_leader_drops_it() {
+    for later in [&[][..], &[2]] {
+        run(0, &[], async |world| {
+            world.leaders.partition(2, 0).high_watermark = Some(2);
+            world.follow(1, &[2, 1]).await;
+            world.elect_with(2, later);
+            world.caught_up(2, 0).await;
+            assert!(!world.partition(0).has_condition(Condition::Kept));
+        });
+    }
+}
+
+#[test]
+fn a_tail_is_kept_after_an_unclean_election_even_if_the_leaders_log_starts_after_it() {
+    for (leader_epoch, log_start) in [(1, 0), (1, 5), (1000, 0), (1000, 5)] {
+        run(0, &[], async |world| {
+            world.leaders.partition(2, 0).high_watermark = Some(2);
+            world.follow(1, &[2, 2]).await;
+            world.leaders.partition(2, 0).elect(leader_epoch, 2);
+            world.leaders.partition(2, 0).append(&[3, 3]);
+            world.leaders.partition(2, 0).log.set_log_start_offset(Offset(log_start)).unwrap();
+            let elected = PartitionRecord {
+                topic_id: id(1),
+                partition_id: 0,
+                replicas: vec![2, 1, 3].into(),
+                isr: vec![2].into(),
+                leader: 2,
+                leader_epoch,
+                ..Default::default()
+            };
+            world.apply(&[elected.into()]);
+            world.caught_up(2, 0).await;
+            assert_eq!(world.partition(0).has_condition(Condition::Kept), leader_epoch == 1000);
+        });
+    }
+}

@@ -1,0 +1,76 @@
+//! Decides what becomes of the records that a follower truncates.
+
+use milena_metadata::may_span_step;
+use milena_types::{LeaderEpoch, Offset};
+
+/// The records of a follower that its leader lacks.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Tail {
+    pub start: Offset,
+    /// The follower's. It lags, by up to a checkpoint's interval after a crash.
+    pub high_watermark: Offset,
+    /// The leader epochs of the first and the last record, if their format has any.
+    pub first_epoch: Option<LeaderEpoch>,
+    pub last_epoch: Option<LeaderEpoch>,
+    pub leader_epoch: LeaderEpoch,
+    /// The leader has other records in the same epoch.
+    pub is_forked: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fate {
+    /// Every leader since had all committed records, so these were never committed.
+    Drop,
+    /// They may have been committed, and move to `*.cut` files.
+    Keep,
+    /// Some are known to be committed. They move to `*.cut` files, and the loss is reported.
+    ReportLost,
+}
+
+impl Tail {
+    pub(super) fn fate(self) -> Fate {
+        let is_rolled_back = self.is_forked || self.last_epoch > Some(self.leader_epoch);
+        if self.start < self.high_watermark {
+            Fate::ReportLost
+        } else if is_rolled_back || may_span_step(self.first_epoch.unwrap_or(LeaderEpoch(0)), self.leader_epoch) {
+            Fate::Keep
+        } else {
+            Fate::Drop
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Fate::*;
+    use super::*;
+
+    #[test]
+    fn only_records_that_cannot_have_been_committed_are_dropped() {
+        for (start, [first, last, leader], is_forked, fate) in [
+            (10, [3, 4, 5], false, Drop),
+            (11, [5, 5, 5], false, Drop),
+            (10, [3, 4, 502], false, Drop),
+            (10, [1003, 1003, 1004], false, Drop),
+            (10, [-1, -1, 499], false, Drop),
+            (10, [3, 4, 1003], false, Keep),
+            (10, [3, 1003, 1004], false, Keep),
+            (10, [-1, -1, 1000], false, Keep),
+            (10, [3, 6, 5], false, Keep),
+            (10, [3, 4, 5], true, Keep),
+            (10, [i32::MAX - 1, i32::MAX - 1, i32::MAX], false, Keep),
+            (9, [3, 4, 5], false, ReportLost),
+            (9, [3, 4, 1003], true, ReportLost),
+        ] {
+            let tail = Tail {
+                start: Offset(start),
+                high_watermark: Offset(10),
+                first_epoch: LeaderEpoch::from_wire(first),
+                last_epoch: LeaderEpoch::from_wire(last),
+                leader_epoch: LeaderEpoch(leader),
+                is_forked,
+            };
+            assert_eq!(tail.fate(), fate, "{tail:?}");
+        }
+    }
+}
