@@ -3,6 +3,7 @@
 
 mod reports;
 mod requests;
+mod rollback;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -24,6 +25,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::publisher::{PublisherHandle, RecoveredLeaders};
 use reports::PendingAssignments;
 pub(crate) use requests::{MAX_PARTITIONS, Registration, assign_directories};
+pub use rollback::MetadataHistory;
+pub(crate) use rollback::Rollback;
 pub(crate) use state::BrokerState;
 use state::{BrokerFacts, Effect, Event, Lifecycle, Timeouts, is_unanswered};
 
@@ -171,6 +174,7 @@ impl LifecycleDriver {
             metadata_offset: image.provenance().last_contained_offset,
             metadata_version: image.features().metadata_version(),
             listeners: self.registration.listeners.load_full(),
+            reports_rollback: self.registration.rollback.used.get().is_some(),
             is_unfenced: image.cluster().broker(id).is_some_and(|own| !own.fenced),
             peer_is_stopping: image
                 .cluster()

@@ -42,7 +42,7 @@ use crate::forwarder::Forwarder;
 use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedReplicas};
 use crate::handlers::{self, Checkpoints, ClientMetrics, Readers, Schemas, Services};
 use crate::isr_changes::IsrChanges;
-use crate::lifecycle::{LifecycleDriver, LifecycleHandle, Registration, explain};
+use crate::lifecycle::{LifecycleDriver, LifecycleHandle, MetadataHistory, Registration, Rollback, explain};
 use crate::listeners::Listeners;
 use crate::log_progress::LogProgress;
 use crate::monitor::{BrokerMonitor, BrokerState};
@@ -74,6 +74,8 @@ pub struct BrokerSetup {
     pub schemas: Option<Arc<dyn SchemaLookup>>,
     /// The committed metadata so far.
     pub image: Image,
+    /// How `image` relates to the metadata of the last run.
+    pub history: MetadataHistory,
     /// The level of `kraft.version` that goes with `image`.
     pub kraft_version: i16,
     /// The committed changes from there on.
@@ -159,6 +161,7 @@ struct Pending {
     queue: PublisherQueue,
     recovered: RecoveredLeaders,
     listeners: Listeners,
+    rollback: Arc<Rollback>,
 }
 
 impl Broker {
@@ -169,17 +172,17 @@ impl Broker {
     pub async fn start(setup: BrokerSetup, interrupt: impl Future<Output = ()>) -> Result<Self, BrokerError> {
         let BrokerSetup { config, cluster_id, incarnation_id, bound, storage, transport, updates, .. } = setup;
         let env = storage.env().clone();
-        let rack = config.broker_rack().map(str::to_owned);
         recovery::find_incomplete(&config, &setup.image, &storage)
             .inspect_err(|_| storage.restore_clean_markers(None))?;
-        let previous_epoch = storage.previous_broker_epoch();
+        let rollback = Arc::new(Rollback::find(config.node_id(), setup.history, &setup.image, &storage));
         let listeners = Listeners::new(&config, &bound);
         let registration = Registration {
             cluster_id: cluster_id.clone(),
             incarnation_id,
             listeners: Arc::clone(&listeners.advertised),
-            rack,
-            previous_epoch,
+            rack: config.broker_rack().map(str::to_owned),
+            previous_epoch: storage.previous_broker_epoch().filter(|_| !rollback.is_possible()),
+            rollback: Arc::clone(&rollback),
         };
         let channel = ControllerChannel::new(transport, config.node_id());
         if let Some(log) = &setup.policies.audit {
@@ -251,11 +254,10 @@ impl Broker {
             channel,
             lifecycle,
         };
-        let pending = Pending { updates, handle, queue, recovered, listeners };
-        let failed = components.env.fatal().wait();
+        let pending = Pending { updates, handle, queue, recovered, listeners, rollback };
         let started = tokio::select! {
             biased;
-            fatal = failed => Err(fatal.into()),
+            fatal = components.env.fatal().wait() => Err(fatal.into()),
             started = components.serve(bound, pending, auto_topics, setup.policies, setup.progress) => started,
             () = interrupt => Err(BrokerError::Interrupted),
         };
@@ -337,7 +339,7 @@ impl Components {
     async fn serve(
         &mut self,
         bound: BoundServer,
-        Pending { mut updates, handle, queue, recovered, listeners }: Pending,
+        Pending { mut updates, handle, queue, recovered, listeners, rollback }: Pending,
         auto_topics: Arc<AutoTopics>,
         policies: Arc<Policies>,
         progress: Arc<LogProgress>,
@@ -351,6 +353,7 @@ impl Components {
         self.has_logs = true;
         self.monitor.set_state(BrokerState::Recovery);
         let opened = recovery::open_logs(&self.metadata, &self.storage, &self.replicas)?;
+        rollback.check_logs(&self.metadata.image(), &self.replicas);
         self.env.fatal().check()?;
         let config = Arc::clone(&self.metadata.config());
         let storage = &self.storage;

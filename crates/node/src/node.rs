@@ -11,16 +11,16 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use milena_audit::AuditLog;
-use milena_broker::{Broker, BrokerError, BrokerSetup, StoppedBroker, net_config};
+use milena_broker::{Broker, BrokerError, BrokerSetup, MetadataHistory, StoppedBroker, net_config};
 use milena_config::BrokerConfig;
 use milena_log::LogDirectory;
 use milena_metadata::Update;
 use milena_net::BoundServer;
-use milena_quorum::{MetadataLog, MetadataLogOptions};
+use milena_quorum::{MetadataLog, MetadataLogOptions, clear_rollback_mark, has_rollback_mark};
 use milena_registry::{SchemasTopic, Store};
 use milena_replica::storage::{OpenReport, Storage};
 use milena_runtime::{Env, Fatal, block_on};
-use milena_types::BrokerId;
+use milena_types::{BrokerId, Offset};
 use tokio::sync::mpsc;
 
 use crate::controller_apis::{ControllerListener, InProcess};
@@ -87,7 +87,8 @@ impl Node {
         let usable = directories::in_order(&config, &mut directories);
         let storage = Arc::new(Storage::lock(&env, node_id, usable, &options.metadata_dir)?);
         // Run the steps that fail without side effects first.
-        let log = open_metadata(&env, options, &storage).inspect_err(|_| storage.unlock())?;
+        let metadata_dir = options.metadata_dir.clone();
+        let (log, history) = open_metadata(&env, options, &storage).inspect_err(|_| storage.unlock())?;
         let is_alone = log.is_only_voter();
         let listener = check_reachable(&config, &env, listener, is_alone).inspect_err(|_| storage.unlock())?;
         if is_alone && log.image().cluster().brokers().all(|broker| broker.id == node_id) {
@@ -103,6 +104,7 @@ impl Node {
         let start_broker = async {
             let Update { loaded, kraft_version } =
                 first_image(&env, &config, &member, &mut updates, &mut interrupt).await?;
+            let is_rolled_back = has_rollback_mark(&**env.disk(), &metadata_dir)?;
             storage.take_clean_markers();
             env.fatal().check()?;
             let local = InProcess::new(&member.apis);
@@ -115,12 +117,18 @@ impl Node {
                 kraft_version,
                 updates,
                 progress: member.quorum.progress(),
+                history: if is_rolled_back { MetadataHistory::RolledBack } else { history },
                 config,
                 cluster_id,
                 incarnation_id: member.incarnation_id,
                 bound,
             };
-            Ok(Broker::start(setup, interrupt).await?)
+            let broker = Broker::start(setup, interrupt).await?;
+            if is_rolled_back {
+                // A mark that stays is only reported again.
+                _ = clear_rollback_mark(&**env.disk(), &metadata_dir);
+            }
+            Ok(broker)
         };
         match start_broker.await {
             Ok(broker) => {
@@ -286,15 +294,22 @@ fn check_reachable(
 
 /// Opens the metadata log. Fails if it was lost and no other node has it, so that the existing partitions are not set
 /// aside as strays.
-fn open_metadata(env: &Env, options: MetadataLogOptions, storage: &Storage) -> Result<MetadataLog, NodeError> {
+fn open_metadata(
+    env: &Env,
+    options: MetadataLogOptions,
+    storage: &Storage,
+) -> Result<(MetadataLog, MetadataHistory), NodeError> {
     env.fatal().check()?;
     let partition = storage.scan_log_dirs()?;
+    let has_partitions = partition.is_some();
     if let Some(partition) = partition
         && milena_quorum::starts_without_metadata(&**env.disk(), &options)?
     {
         return Err(NodeError::MetadataLost { dir: options.metadata_dir, partition });
     }
-    Ok(MetadataLog::open(Arc::clone(env.disk()), options, env.now_ms())?)
+    let log = MetadataLog::open(Arc::clone(env.disk()), options, env.now_ms())?;
+    let is_unknown = has_partitions && log.end_offset() == Offset::ZERO;
+    Ok((log, if is_unknown { MetadataHistory::Unknown } else { MetadataHistory::Continued }))
 }
 
 /// Waits until the node has caught up with the quorum. It gives up when no fetch has succeeded for as long as Kafka

@@ -3,6 +3,7 @@
 
 mod deletions;
 mod inspection;
+pub(crate) mod rollback;
 mod snapshots;
 mod unconfirmed;
 
@@ -80,7 +81,8 @@ impl MetadataLog {
     /// [`QuorumError`].
     pub fn open(disk: Arc<dyn Disk>, options: MetadataLogOptions, now_ms: i64) -> Result<Self, QuorumError> {
         let dir = options.metadata_dir.join(METADATA_DIR);
-        let (local, is_controller) = (options.local(), options.raft.is_controller);
+        let local = options.local();
+        let is_controller = options.raft.is_controller;
         // Run the read-only checks first, so that their failure changes nothing.
         let mut checkpoint = CheckpointFile::open(Arc::clone(&disk), &options)?;
         let Inspection { range, recovered, is_only_voter, is_damaged, former, committed, election } =
@@ -110,6 +112,10 @@ impl MetadataLog {
         let mut rng = SimRng::new(options.seed);
         let mut engine = Raft::new(local, options.raft.clone(), election, Box::new(move || rng.next_u64()));
         engine.restore_committed(committed, log.end_before_batch(committed));
+        let is_single_node = is_only_voter && loader.images.image().cluster().brokers().all(|it| it.id == local.id);
+        if !is_single_node && let Some(age) = log.age(now_ms) {
+            engine.skip_epochs(log.end().epoch, age);
+        }
         let mut raft = RaftLog::new(engine, log, checkpoint);
         if let Some(former) = former {
             raft.mark_incomplete(former);
@@ -344,7 +350,9 @@ impl MetadataLog {
         payload: &[u8],
     ) -> Result<(), QuorumError> {
         self.remember_replaced_image(&response);
-        self.raft.on_response(now, from, response, payload)
+        self.raft.on_response(now, from, response, payload)?;
+        let Some(offset) = self.raft.rollback.take() else { return Ok(()) };
+        self.roll_back(offset, now).map_err(|error| self.raft.fail_load(error))
     }
 
     /// Gives up leadership, and starts no more elections. Unflushed records are discarded.

@@ -50,22 +50,24 @@ pub(crate) struct RaftLog {
     installed: Option<(SnapshotId, Snapshot)>,
     /// The offset of the last invalid batch from a leader, so that it is logged once.
     rejected_at: Option<Offset>,
+    /// The offset from which the last response has shown the leader to lack committed records.
+    pub(crate) rollback: Option<Offset>,
     failure: Option<String>,
     is_load_failed: bool,
 }
 
 impl RaftLog {
     pub(crate) fn new(engine: Raft, log: ReplicatedLog, checkpoint: CheckpointFile) -> Self {
-        let (unflushed, outgoing) = (Accumulator::default(), Vec::new());
         Self {
             engine,
             log,
             checkpoint,
             awaited: None,
-            unflushed,
-            outgoing,
+            unflushed: Accumulator::default(),
+            outgoing: Vec::new(),
             installed: None,
             rejected_at: None,
+            rollback: None,
             failure: None,
             is_load_failed: false,
         }
@@ -208,7 +210,8 @@ impl RaftLog {
             }
             Effect::Append => self.append_fetched(now, received())?,
             Effect::AppendKept => self.log.append_kept(self.engine.epoch(), now.wall_ms)?,
-            Effect::Compare(offset) => self.compare(offset, received().1)?,
+            Effect::Compare(offset) => self.rollback = self.reused_epoch_start(offset, received().1),
+            Effect::RollBack(offset) => self.rollback = Some(offset),
             Effect::Truncate(offset) => {
                 self.lower_checkpoint(offset, now)?;
                 self.log.truncate(offset)?;

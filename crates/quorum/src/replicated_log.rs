@@ -3,6 +3,7 @@
 mod damage;
 
 use std::path::Path;
+use std::time::Duration;
 
 use milena_io::{Disk, FileExt};
 use milena_log::{Log, LogError};
@@ -72,6 +73,13 @@ impl ReplicatedLog {
     pub(crate) fn end_before_batch(&self, end_offset: Offset) -> Option<OffsetAndEpoch> {
         let bytes = self.read(end_offset - 1, 1, self.end.end_offset).ok()?;
         self.end_at(Offset(batches(&bytes).next()?.ok()?.base_offset()))
+    }
+
+    /// The time since the last batch was written, unless the log is empty or the clock has gone back.
+    pub(crate) fn age(&self, now_ms: i64) -> Option<Duration> {
+        let bytes = self.read(self.end.end_offset - 1, 1, self.end.end_offset).ok()?;
+        let written_ms = batches(&bytes).next()?.ok()?.max_timestamp();
+        u64::try_from(now_ms.saturating_sub(written_ms)).ok().map(Duration::from_millis)
     }
 
     fn update_end(&mut self) {

@@ -2,6 +2,7 @@
 
 mod confirmations;
 mod detour;
+mod error;
 mod failover;
 mod follower;
 mod incomplete;
@@ -9,6 +10,7 @@ mod invariants;
 mod leader;
 mod outbound;
 mod rebuilt;
+mod restart;
 mod voting;
 
 use std::time::Duration;
@@ -21,6 +23,7 @@ use crate::election::ElectionState;
 use crate::log::{LogView, OffsetAndEpoch};
 use crate::message::{CurrentLeader, Fetch, FetchSnapshot, Reply, Request, Response};
 use crate::voters::{Address, ReplicaKey, VoterSet};
+pub use error::RaftError;
 use follower::Follower;
 pub use incomplete::FormerLog;
 use incomplete::{Incomplete, REPAIR_ID};
@@ -67,8 +70,11 @@ pub enum Effect {
     Append,
     /// Append the [kept records](LogView::has_kept_records) that continue the log.
     AppendKept,
-    /// Fail if the payload of the response begins with another batch than the log has at this offset.
+    /// Check that the payload of the response begins with the batch that the log has at this offset.
     Compare(Offset),
+    /// The leader lacks the committed records from this offset on. Fail, or remove them and call
+    /// [`Raft::on_records_lost`].
+    RollBack(Offset),
     /// Remove the records at and above this offset.
     Truncate(Offset),
     /// Write the payload of the response to an incomplete snapshot. Position 0 starts a new one.
@@ -82,49 +88,6 @@ pub enum Effect {
     InstallSnapshot(OffsetAndEpoch),
     /// The replica cannot continue.
     Fail(RaftError),
-}
-
-/// Why a replica cannot continue.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RaftError {
-    /// Every known controller has rejected this node's cluster id.
-    #[error(
-        "the controller quorum at {addresses} belongs to another cluster (INCONSISTENT_CLUSTER_ID): compare cluster.id \
-         in meta.properties with the controllers'"
-    )]
-    OtherCluster {
-        /// The controllers' addresses.
-        addresses: String,
-    },
-    /// The leader has a broker's node id.
-    #[error("node.id {0} is also the id of the controller quorum's leader: give this broker another id")]
-    DuplicateNodeId(BrokerId),
-    /// A peer has named another leader than the known one.
-    #[error("the controller quorum reports node {reported} as the leader of epoch {epoch}, which node {known} leads")]
-    TwoLeaders {
-        /// The epoch.
-        epoch: LeaderEpoch,
-        /// The leader that was known first.
-        known: BrokerId,
-        /// The leader in the response.
-        reported: BrokerId,
-    },
-    /// The leader lacks committed records.
-    #[error(
-        "the leader's metadata log diverges from this node's at or before offset {offset}, but the records below \
-         {high_watermark} are committed: the controller quorum has lost data or was formatted again. This node's \
-         copy is unchanged: rebuild the quorum from it, or move its __cluster_metadata-0 and metadata-log-checkpoint \
-         away to accept the loss"
-    )]
-    DivergesBelowHighWatermark {
-        /// Where the leader's epoch or snapshot ends.
-        offset: Offset,
-        /// The local high watermark.
-        high_watermark: Offset,
-    },
-    /// No epoch is left for an election.
-    #[error("the controller quorum has reached the largest possible epoch")]
-    EpochOverflow,
 }
 
 /// The roles of a replica, named as in Kafka. A deadline is the time of the next election, which only voters start.
@@ -166,6 +129,8 @@ pub struct Raft {
     /// The end of the log before its last committed batch, until that batch has been compared with a leader's. A quorum
     /// that was founded again reuses epochs and offsets.
     unverified: Option<OffsetAndEpoch>,
+    /// The lowest epoch to stand in. `None` once this replica has led or has fetched from a leader.
+    first_epoch: Option<LeaderEpoch>,
     incomplete: Option<Incomplete>,
     outbound: Outbound,
     /// The earliest time that the last poll found to be in the future.
@@ -195,24 +160,13 @@ impl Raft {
             high_watermark: Offset::ZERO,
             committed: Offset::ZERO,
             unverified: None,
+            first_epoch: Some(LeaderEpoch(0)),
             incomplete: None,
             deadline: Some(Duration::ZERO),
             shutting_down: false,
             legacy_voter: None,
             detour: None,
         }
-    }
-
-    /// Sets the offset below which the log was committed before the restart, and the end of the log before the last of
-    /// those batches. A controller stops instead of following a leader that lacks them.
-    pub fn restore_committed(&mut self, offset: Offset, before_last_batch: Option<OffsetAndEpoch>) {
-        self.committed = offset;
-        self.unverified = before_last_batch.filter(|_| self.config.is_controller);
-    }
-
-    /// The highest offset below which the log was committed, now or before the restart.
-    pub fn committed(&self) -> Offset {
-        self.committed.max(self.high_watermark)
     }
 
     /// This replica.
@@ -340,12 +294,13 @@ impl Raft {
         now: Duration,
         log: &dyn LogView,
         from: &Address,
-        Response { leader, result }: Response,
+        Response { mut leader, result }: Response,
         effects: &mut Vec<Effect>,
     ) {
         let step = &mut Step { now, log, effects };
         let request = self.outbound.complete(from, result.err(), now);
         let responder_epoch = leader.epoch;
+        self.reconcile_leaders(&mut leader, step);
         if let Err(error) = self.observe(leader, step) {
             return step.effects.push(Effect::Fail(error));
         }
@@ -382,26 +337,6 @@ impl Raft {
     pub fn shut_down(&mut self, now: Duration, log: &dyn LogView, effects: &mut Vec<Effect>) {
         self.shutting_down = true;
         self.resign(&mut Step { now, log, effects });
-    }
-
-    /// A restarted leader never resumes leadership in its old epoch.
-    fn start(&mut self, step: &mut Step<'_>) {
-        self.poll_incomplete(step);
-        let log_epoch = step.log.end().epoch;
-        if self.election.epoch < log_epoch {
-            // The file is missing or has lost a write.
-            self.election = ElectionState { epoch: log_epoch, leader_id: None, voted: None };
-        }
-        if self.config.is_controller && step.log.voters().is_only_voter(self.local) && self.incomplete.is_none() {
-            self.become_candidate(step);
-        } else if self.config.is_controller && self.election.leader_id == Some(self.local.id) {
-            self.become_resigned(Vec::new(), step);
-        } else {
-            self.follow_or_detach(self.election, None, step);
-            if self.election.leader_id.is_none() {
-                self.hasten_election(step);
-            }
-        }
     }
 
     /// Learns the epoch and leader that a peer has reported.

@@ -6,16 +6,19 @@ use std::sync::atomic::Ordering;
 
 use milena_metadata::{LeaderRecoveryState, Partition, features};
 use milena_peers::controller_channel::{ControllerChannel, check};
-use milena_protocol::extended::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use milena_protocol::extended::{
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
+    broker_registration_request,
+};
 use milena_protocol::messages::{
     AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsRequest, AssignReplicasToDirsResponse,
-    BrokerRegistrationRequest, BrokerRegistrationResponse, alter_partition_request,
-    assign_replicas_to_dirs_request as assign, broker_registration_request,
+    alter_partition_request, assign_replicas_to_dirs_request as assign,
 };
 use milena_protocol::{ErrorCode, Uuid};
 use milena_replica::leaderless::LeaderlessLogs;
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 
+use super::rollback::Rollback;
 use super::state::{Heartbeat, HeartbeatReply};
 use crate::listeners::Advertised;
 
@@ -39,6 +42,7 @@ pub(crate) struct Registration {
     pub rack: Option<String>,
     /// The epoch in the clean-shutdown marker of all log directories.
     pub previous_epoch: Option<BrokerEpoch>,
+    pub rollback: Arc<Rollback>,
 }
 
 /// BrokerRegistration. The new broker epoch is used for all later requests.
@@ -59,6 +63,7 @@ pub(super) async fn register(
         min_supported_version: feature.min,
         max_supported_version: feature.max,
     });
+    let used = registration.rollback.used.get().cloned().unwrap_or_default();
     let request = |version| BrokerRegistrationRequest {
         broker_id: channel.broker_id.0,
         cluster_id: registration.cluster_id.as_str().into(),
@@ -72,6 +77,9 @@ pub(super) async fn register(
         is_migrating_zk_broker: false,
         log_dirs: log_dirs.as_slice().into(),
         previous_broker_epoch: BrokerEpoch::to_wire(registration.previous_epoch),
+        is_rolled_back: registration.rollback.is_certain(),
+        logs_ahead: used.logs_ahead.clone(),
+        next_producer_id: used.next_producer_id,
     };
     let response: BrokerRegistrationResponse = channel.call_once(4, request).await?.decode()?;
     check(response.error_code)?;

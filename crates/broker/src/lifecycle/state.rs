@@ -52,6 +52,8 @@ pub(super) struct BrokerFacts {
     pub metadata_version: MetadataVersion,
     /// The advertised listeners. A change renews the registration.
     pub listeners: Arc<Vec<Endpoint>>,
+    /// Whether the opened logs add a report to the registration, which renews it too.
+    pub reports_rollback: bool,
     /// Whether the image has this broker unfenced.
     pub is_unfenced: bool,
     /// Whether another broker is in controlled shutdown, which ends only when this one has reported a new enough offset.
@@ -62,6 +64,13 @@ pub(super) struct BrokerFacts {
     pub leaderless_version: u64,
     pub logs_recovered: bool,
     pub shutdown_requested: bool,
+}
+
+/// The facts that a registration carries.
+#[derive(Clone, Default, PartialEq, Eq)]
+struct RegisteredFacts {
+    listeners: Arc<Vec<Endpoint>>,
+    reports_rollback: bool,
 }
 
 /// The contents of a BrokerHeartbeat request.
@@ -138,9 +147,9 @@ pub(super) struct Lifecycle {
     began: Duration,
     /// The metadata version under which the broker last registered. A newer one may store more of the registration.
     registered_in: Option<MetadataVersion>,
-    /// The listeners of the last registration sent, and of the last one accepted.
-    sent_listeners: Arc<Vec<Endpoint>>,
-    registered_listeners: Arc<Vec<Endpoint>>,
+    /// The last registration sent, and the last one accepted.
+    sent_registration: RegisteredFacts,
+    accepted_registration: RegisteredFacts,
     /// When a rejected renewal of the registration is tried again. Heartbeats continue until then.
     register_at: Duration,
     /// The last heartbeat sent, and the last one that the controller accepted.
@@ -169,8 +178,8 @@ impl Lifecycle {
             facts,
             began: now,
             registered_in: None,
-            sent_listeners: Arc::default(),
-            registered_listeners: Arc::default(),
+            sent_registration: RegisteredFacts::default(),
+            accepted_registration: RegisteredFacts::default(),
             sent: None,
             accepted: None,
             accepted_at: now,
@@ -199,7 +208,7 @@ impl Lifecycle {
             Event::Facts(facts) => self.observe(now, facts),
             Event::Registered(Ok(())) => {
                 self.registered_in = Some(self.facts.metadata_version);
-                self.registered_listeners = Arc::clone(&self.sent_listeners);
+                self.accepted_registration = self.sent_registration.clone();
                 self.heartbeats.succeeded(now);
             }
             Event::Registered(Err(_)) if self.state == BrokerState::Running => {
@@ -325,10 +334,15 @@ impl Lifecycle {
             return None;
         }
         let is_stopping = self.state == BrokerState::PendingControlledShutdown;
-        let is_outdated = self.registered_in != Some(self.facts.metadata_version)
-            || self.registered_listeners != self.facts.listeners;
+        let registration = RegisteredFacts {
+            listeners: Arc::clone(&self.facts.listeners),
+            reports_rollback: self.facts.reports_rollback,
+        };
+        let is_outdated =
+            self.registered_in != Some(self.facts.metadata_version) || self.accepted_registration != registration;
         if is_outdated && !is_stopping && now >= self.register_at {
-            (self.sent_listeners, self.heartbeats.in_flight) = (Arc::clone(&self.facts.listeners), true);
+            self.sent_registration = registration;
+            self.heartbeats.in_flight = true;
             return Some(Effect::Register);
         }
         let facts = &self.facts;

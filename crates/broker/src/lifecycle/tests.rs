@@ -60,6 +60,7 @@ async fn a_broker_is_not_unfenced_while_a_replica_that_it_found_elsewhere_is_unr
             listeners: Arc::default(),
             rack: None,
             previous_epoch: None,
+            rollback: Arc::default(),
         },
         channel: ControllerChannel::new(Arc::new(FullDisk), NODE),
         metadata: MetadataCache::for_test(image([version.into()]), &[]),

@@ -317,7 +317,10 @@ impl Driver {
         let voters = self.log.voters().iter().map(|voter| voter.key.id).collect();
         let committed = Committed { image, kraft_version, voters, high_watermark: self.log.loaded_offset() };
         *self.committed.lock().unwrap_or_else(PoisonError::into_inner) = committed.clone();
-        self.step(Event::Committed(Box::new(committed)))?;
+        // Until then the log may be rolled back.
+        if self.log.has_caught_up() {
+            self.step(Event::Committed(Box::new(committed)))?;
+        }
         flushed?;
         let is_settled = self.log.end_offset() == self.log.loaded_offset();
         if self.write_failed {

@@ -5,9 +5,12 @@ use std::collections::BTreeSet;
 
 use milena_metadata::{Image, Update};
 use milena_protocol::Uuid;
-use milena_raft::{REBUILD_EPOCH_STEP, Reply, Response};
+use milena_raft::{Reply, Response};
 
 use super::MetadataLog;
+
+/// A quorum whose epoch has advanced this far may have been restored or rebuilt, because both skip epochs.
+const MAX_ELECTIONS: i32 = 10;
 
 #[derive(Default)]
 pub(super) struct Deletions {
@@ -42,7 +45,7 @@ impl MetadataLog {
         let registration = |image: &Image| image.cluster().broker(self.options.local().id).map(|it| it.incarnation_id);
         let epochs = self.loader.position.epoch.0.saturating_sub(replaced.provenance().last_contained_epoch.0);
         let is_continued =
-            (0..REBUILD_EPOCH_STEP / 2).contains(&epochs) && self.loaded_offset() >= replaced.provenance().end_offset();
+            (0..MAX_ELECTIONS).contains(&epochs) && self.loaded_offset() >= replaced.provenance().end_offset();
         // A quorum that has lost metadata also lacks topics. Their directories may be the last copies.
         if registration(&replaced) == registration(snapshot) && is_continued {
             let known = replaced.topics().iter().map(|topic| topic.id);

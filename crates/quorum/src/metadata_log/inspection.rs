@@ -149,6 +149,10 @@ fn recover_election(
         // It may have voted in that epoch. A vote for itself, which it never counts, keeps it from voting again.
         state = ElectionState { epoch, leader_id: None, voted: Some(options.local()) };
     }
+    if state.epoch > epoch && !options.raft.is_controller {
+        // No leader would serve a broker in a wrong epoch, and it has no vote to remember.
+        state = ElectionState { epoch, leader_id: None, voted: None };
+    }
     Ok(Election {
         state,
         is_forgotten: is_damaged && file.get().is_none(),

@@ -1,8 +1,8 @@
 //! Keeps the checkpoint in step with the log, and handles records that this replica or its leader has lost.
 
-use milena_raft::{FormerLog, LogView, OffsetAndEpoch, RaftError};
+use milena_raft::{FormerLog, LogView, OffsetAndEpoch};
 use milena_records::batches;
-use milena_types::{BrokerId, Offset};
+use milena_types::{BrokerId, LeaderEpoch, Offset};
 
 use super::{Now, RaftLog};
 use crate::checkpoint::{self, Checkpoint};
@@ -78,14 +78,8 @@ impl RaftLog {
         self.awaited = Some(voters);
     }
 
-    /// Precedes a truncation for the leader, so that a crash does not make that look like a loss. Only a broker
-    /// truncates committed records, and it keeps them.
+    /// Precedes a truncation for the leader, so that a crash does not make that look like a loss.
     pub(super) fn lower_checkpoint(&mut self, offset: Offset, now: Now) -> Result<(), QuorumError> {
-        if offset < self.engine.committed() {
-            tracing::error!("the quorum's leader lacks the committed metadata from offset {offset} on");
-            self.truncate_and_keep(offset, self.engine.high_watermark(), now)?;
-            self.engine.restore_committed(self.log.end().end_offset, None);
-        }
         if self.engine.former_log().is_some() {
             return Ok(());
         }
@@ -94,19 +88,31 @@ impl RaftLog {
         self.checkpoint.update(lowered, now.monotonic)
     }
 
-    /// Fails if the leader's batch at `offset` is intact and differs from this replica's.
-    pub(super) fn compare(&self, offset: Offset, fetched: &[u8]) -> Result<(), QuorumError> {
-        let checksum = |bytes: &[u8]| {
+    /// Where the epoch of the batch at `offset` starts, if the leader has another intact batch of that epoch there. The
+    /// next fetch finds any other divergence.
+    pub(super) fn reused_epoch_start(&self, offset: Offset, fetched: &[u8]) -> Option<Offset> {
+        let identify = |bytes: &[u8]| {
             let batch = batches(bytes).next()?.ok()?;
-            batch.verify_crc().ok().map(|()| batch.crc())
+            batch.verify_crc().ok().map(|()| (batch.partition_leader_epoch(), batch.crc()))
         };
-        let own = self.log.read(offset, 1, self.log.end().end_offset).unwrap_or_default();
-        if checksum(&own).zip(checksum(fetched)).is_some_and(|(own, fetched)| own != fetched) {
-            return Err(
-                RaftError::DivergesBelowHighWatermark { offset, high_watermark: self.engine.committed() }.into()
-            );
-        }
-        Ok(())
+        let (epoch, crc) = identify(&self.log.read(offset, 1, self.log.end().end_offset).ok()?)?;
+        let (leader_epoch, leader_crc) = identify(fetched)?;
+        let start = || self.log.epoch_end(LeaderEpoch(epoch.saturating_sub(1))).unwrap_or_default().end_offset;
+        (leader_epoch <= epoch && leader_crc != crc).then(start)
+    }
+
+    /// Moves the records from `offset` on, and the snapshots that have any, to `*.cut` files.
+    pub(crate) fn roll_back(&mut self, offset: Offset, now: Now) -> Result<(), QuorumError> {
+        self.log.keep_snapshots_after(offset)?;
+        self.truncate_and_keep(offset, self.log.latest_snapshot().unwrap_or_default().end_offset, now)
+    }
+
+    /// Follows the leader again after a [rollback](Self::roll_back). The logs may diverge even earlier.
+    pub(crate) fn resume(&mut self, now: Now) -> Result<(), QuorumError> {
+        self.step(now, None, |engine, log, effects| engine.on_records_lost(now.monotonic, log, effects))?;
+        let committed = self.engine.committed();
+        self.engine.restore_committed(committed, self.log.end_before_batch(committed));
+        self.checkpoint.store(self.current_checkpoint())
     }
 
     fn truncate_and_keep(&mut self, offset: Offset, loaded: Offset, now: Now) -> Result<(), QuorumError> {

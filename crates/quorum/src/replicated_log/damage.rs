@@ -120,6 +120,14 @@ impl ReplicatedLog {
         removed.into_iter().try_for_each(|id| remove_if_present(self.disk(), &snapshot::path(self.dir(), id)))
     }
 
+    /// Renames the snapshots that end after `offset` to `*.cut` files.
+    pub(crate) fn keep_snapshots_after(&mut self, offset: Offset) -> Result<(), QuorumError> {
+        while let Some(id) = self.snapshots.pop_if(|id| id.end_offset > offset) {
+            kept::set_aside(self.disk(), &snapshot::path(self.dir(), id))?;
+        }
+        Ok(())
+    }
+
     /// Truncates the log, at earlier damage if there is any, and keeps the removed records in `*.cut` files.
     pub(crate) fn truncate_and_keep(&mut self, offset: Offset, now_ms: i64) -> Result<(), QuorumError> {
         kept::cut(self.disk(), self.dir(), &integrity::check_below(self.disk(), self.dir(), offset)?)?;

@@ -9,4 +9,5 @@ mod kafka_directory;
 mod metadata_log;
 mod observer;
 mod recovery;
+mod rollback;
 mod voters;

@@ -179,6 +179,7 @@ impl Raft {
             Err(_) => return,
         };
         follower.heard_from_leader(step.now + self.config.fetch_timeout);
+        self.first_epoch = None;
         if fetch.replica.id == READER_ID {
             self.unverified = None;
             return step.effects.push(Effect::Compare(fetch.log_end.end_offset));
@@ -187,10 +188,7 @@ impl Raft {
         if fetch.log_end != step.log.end() || follower.download.is_some() || self.unverified.is_some() {
             return;
         }
-        // A broker keeps a copy of the records that it has not loaded, and follows.
-        let committed = if self.config.is_controller { self.committed } else { Offset::ZERO };
-        let high_watermark = self.high_watermark.max(committed);
-        let lost = |offset| Effect::Fail(RaftError::DivergesBelowHighWatermark { offset, high_watermark });
+        let committed = self.committed.max(self.high_watermark);
         match reply {
             Reply::Records { high_watermark, .. } => {
                 follower.leader_high_watermark = follower.leader_high_watermark.max(high_watermark);
@@ -198,11 +196,12 @@ impl Raft {
             }
             Reply::Diverging(leader_end) => match truncation_offset(leader_end, step.log) {
                 Some(offset) if offset >= fetch.log_end.end_offset => self.back_off(step.now, from),
-                Some(offset) if offset >= high_watermark => step.effects.push(Effect::Truncate(offset)),
-                _ => step.effects.push(lost(leader_end.end_offset)),
+                Some(offset) if offset >= committed => step.effects.push(Effect::Truncate(offset)),
+                offset => step.effects.push(Effect::RollBack(offset.unwrap_or(Offset::ZERO))),
             },
-            Reply::Snapshot(snapshot) if snapshot.end_offset < high_watermark => {
-                step.effects.push(lost(snapshot.end_offset));
+            Reply::Snapshot(snapshot) if snapshot.end_offset < committed => {
+                // The leader no longer has the records that would show where the logs diverge.
+                step.effects.push(Effect::RollBack(Offset::ZERO));
             }
             Reply::Snapshot(snapshot) => follower.download = Some((snapshot, 0)),
             _ => self.back_off(step.now, from),

@@ -72,7 +72,7 @@ impl Raft {
         Some(voters)
     }
 
-    /// The log was truncated at a damaged batch. Gives up leadership or an election, and fetches the records again.
+    /// The log was truncated at damage or a rollback. Gives up leadership or an election, and fetches the records again.
     pub fn on_records_lost(&mut self, now: Duration, log: &dyn LogView, effects: &mut Vec<Effect>) {
         let step = &mut Step { now, log, effects };
         self.high_watermark = self.high_watermark.min(log.end().end_offset);

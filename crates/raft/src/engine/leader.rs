@@ -112,6 +112,7 @@ impl Raft {
         let election = ElectionState { epoch: self.epoch(), leader_id: Some(self.local.id), voted: None };
         self.incomplete = None;
         self.unverified = None;
+        self.first_epoch = None;
         self.transition(election, Role::Leader(leader), step);
         step.effects.push(Effect::Lead { granting_voters });
     }

@@ -48,6 +48,7 @@ impl Raft {
 
     pub(super) fn become_candidate(&mut self, step: &mut Step<'_>) {
         let Some(epoch) = self.next_epoch(step) else { return };
+        let epoch = epoch.max(self.first_epoch.unwrap_or(epoch));
         let ballot = self.new_ballot(step);
         self.transition(
             ElectionState { epoch, leader_id: None, voted: Some(self.local) },

@@ -10,6 +10,7 @@ mod load;
 mod reauthentication;
 mod registry;
 mod repair;
+mod rollbacks;
 mod scenario;
 mod share;
 mod short_replica;

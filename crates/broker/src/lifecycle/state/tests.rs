@@ -25,6 +25,7 @@ impl Broker {
             metadata_offset: None,
             metadata_version: MetadataVersion::MINIMUM,
             listeners: Arc::default(),
+            reports_rollback: false,
             is_unfenced: true,
             peer_is_stopping: false,
             offline_dirs: Vec::new(),

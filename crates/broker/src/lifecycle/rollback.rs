@@ -1,0 +1,90 @@
+//! The signs that the quorum's metadata is older than this broker's files. The registration carries them, so that the
+//! controller has skipped the leader epochs and producer ids in use before it unfences the broker.
+
+use std::sync::OnceLock;
+
+use milena_metadata::Image;
+use milena_peers::producer_ids::PRODUCER_ID_STEP;
+use milena_protocol::extended::broker_registration_request::LogAhead;
+use milena_replica::partition::Partition;
+use milena_replica::replicas::Replicas;
+use milena_replica::storage::Storage;
+use milena_types::BrokerId;
+
+/// A higher producer id in a log was made up by its client.
+const MAX_PRODUCER_ID: i64 = 1 << 61;
+
+/// How the quorum's metadata relates to the metadata that a broker had in its last run.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum MetadataHistory {
+    /// It continues that, or the broker is new.
+    #[default]
+    Continued,
+    /// The broker has partitions, but had no metadata log to compare.
+    Unknown,
+    /// It lacks committed records.
+    RolledBack,
+}
+
+#[derive(Default)]
+pub(crate) struct Rollback {
+    history: MetadataHistory,
+    /// Set once the logs are open, if there is any sign.
+    pub(super) used: OnceLock<UsedNumbers>,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct UsedNumbers {
+    pub logs_ahead: Vec<LogAhead>,
+    pub next_producer_id: i64,
+}
+
+impl Rollback {
+    /// Compares the last clean shutdown with the registration in `image`, before the broker registers again.
+    pub(crate) fn find(node_id: BrokerId, history: MetadataHistory, image: &Image, storage: &Storage) -> Self {
+        let registered = image.cluster().broker(node_id).map(|broker| broker.epoch);
+        let epochs = storage.clean_shutdown_epoch().zip(registered);
+        // The metadata's ISRs do not describe directories from another time.
+        if history != MetadataHistory::Continued || epochs.is_some_and(|(stopped, registered)| stopped != registered) {
+            storage.leaderless().mark_all_doubtful();
+        }
+        let is_ahead = epochs.is_some_and(|(stopped, registered)| stopped.0 > registered.0);
+        Self { history: if is_ahead { MetadataHistory::RolledBack } else { history }, used: OnceLock::new() }
+    }
+
+    /// A clean shutdown then does not show that the broker's place in an ELR is current.
+    pub(crate) fn is_possible(&self) -> bool {
+        self.history != MetadataHistory::Continued
+    }
+
+    pub(super) fn is_certain(&self) -> bool {
+        self.history == MetadataHistory::RolledBack
+    }
+
+    /// Call when the logs of `image` are open, before any is fetched to.
+    pub(crate) fn check_logs(&self, image: &Image, replicas: &Replicas) {
+        let topics = replicas.topics();
+        let logs_ahead = Vec::from_iter(topics.partitions().filter_map(|partition| log_ahead(image, partition)));
+        if logs_ahead.is_empty() && !self.is_possible() {
+            return;
+        }
+        let in_logs = topics.partitions().filter_map(|partition| {
+            partition.log().producers().map(|it| it.producer_id).filter(|id| *id < MAX_PRODUCER_ID).max()
+        });
+        let highest = in_logs.fold(image.next_producer_id(), i64::max);
+        let next_producer_id = (highest / PRODUCER_ID_STEP + 1).saturating_mul(PRODUCER_ID_STEP);
+        self.used.get_or_init(|| UsedNumbers { logs_ahead, next_producer_id });
+    }
+}
+
+fn log_ahead(image: &Image, partition: &Partition) -> Option<LogAhead> {
+    let metadata = image.topics().get_by_id(partition.topic.id)?.partition(partition.index)?;
+    let log = partition.log();
+    let last = log.log_end_offset() - 1;
+    let epoch = log.epoch_for_offset(last).filter(|epoch| metadata.predates(*epoch))?;
+    // No checksum covers the epoch in the checkpoint or in the batch, so they must agree.
+    let bytes = log.read_batch(last)?;
+    milena_records::batches(&bytes).next()?.ok().filter(|batch| batch.partition_leader_epoch() == epoch.0)?;
+    tracing::warn!(%partition, %epoch, "a log has a leader epoch that the metadata has not reached");
+    Some(LogAhead { topic_id: partition.topic.id, partition: partition.index, leader_epoch: epoch.0 })
+}

@@ -1,0 +1,98 @@
+//! The leader lacks metadata that this replica knows to be committed, as after a restore of the other voters.
+
+use std::path::Path;
+
+use milena_io::Disk;
+use milena_log::{read_file, replace_file};
+use milena_protocol::MetadataRecord;
+use milena_raft::RaftError;
+use milena_types::Offset;
+
+use super::MetadataLog;
+use crate::batches::{BatchRecords, ControlRecord, decode};
+use crate::error::QuorumError;
+use crate::files::remove_if_present;
+use crate::raft_log::Now;
+use crate::{integrity, recovery};
+
+/// An empty file. It lies beside the log's directory, so that it stays when an operator moves that away.
+const MARK: &str = "metadata-rollback-pending";
+
+/// Whether the replica has found a rollback that its broker has yet to report.
+///
+/// # Errors
+/// [`QuorumError::Log`].
+pub fn has_rollback_mark(disk: &dyn Disk, metadata_dir: &Path) -> Result<bool, QuorumError> {
+    Ok(read_file(disk, &metadata_dir.join(MARK))?.is_some())
+}
+
+/// Call when the broker has reported the rollback.
+///
+/// # Errors
+/// [`QuorumError::Io`].
+pub fn clear_rollback_mark(disk: &dyn Disk, metadata_dir: &Path) -> Result<(), QuorumError> {
+    remove_if_present(disk, &metadata_dir.join(MARK))
+}
+
+impl MetadataLog {
+    /// Keeps the records from `offset` on in `*.cut` files and follows the leader, or fails with the log unchanged.
+    pub(super) fn roll_back(&mut self, offset: Offset, now: Now) -> Result<(), QuorumError> {
+        replace_file(&*self.disk, &self.options.metadata_dir.join(MARK), &[])?;
+        let high_watermark = self.engine().committed();
+        let stop = |remedy| Err(RaftError::DivergesBelowHighWatermark { offset, high_watermark, remedy }.into());
+        if self.caught_up {
+            // A published image cannot be taken back.
+            return stop("start this node again");
+        }
+        if !self.may_roll_back(offset)? {
+            return stop("move its __cluster_metadata-0 and metadata-log-checkpoint away");
+        }
+        tracing::error!("the quorum's leader lacks the committed metadata from offset {offset} on");
+        self.raft.roll_back(offset, now)?;
+        let range = integrity::check(&*self.disk, &self.dir)?;
+        let recovered = recovery::load(&*self.disk, &self.options, &self.dir, &range)?;
+        self.loader = recovered.loader;
+        self.raft.log_mut().voters = recovered.voters;
+        self.deletions = Default::default();
+        self.raft.resume(now)
+    }
+
+    /// A broker gives up any records that it has not loaded. Otherwise no change that a user has made may be among them.
+    fn may_roll_back(&self, offset: Offset) -> Result<bool, QuorumError> {
+        if !self.options.raft.is_controller && offset >= self.loaded_offset() {
+            return Ok(true);
+        }
+        let range = integrity::check(&*self.disk, &self.dir)?;
+        let committed = self.engine().committed();
+        let has_snapshot = self.raft.log().snapshots().any(|id| (range.start..=offset).contains(&id.end_offset));
+        if range.end < committed || !(has_snapshot || range.start == Offset::ZERO) {
+            return Ok(false);
+        }
+        let mut is_all_routine = true;
+        integrity::replay(&*self.disk, &self.dir, &range, offset, |batch| {
+            is_all_routine &= Offset(batch.base_offset()) >= committed || decode(batch).is_ok_and(|it| is_routine(&it));
+            Ok(())
+        })?;
+        Ok(is_all_routine)
+    }
+}
+
+/// Whether a cluster writes such records by itself.
+fn is_routine(batch: &BatchRecords<'_>) -> bool {
+    match batch {
+        BatchRecords::Control(records) => records.iter().all(|it| matches!(it, ControlRecord::LeaderChange { .. })),
+        BatchRecords::Data(records) => records.iter().all(|record| match record {
+            MetadataRecord::PartitionChange(change) => change.replicas.is_none(),
+            // It skips leader epochs, and creates no partition.
+            MetadataRecord::Partition(state) => state.partition_epoch > 0,
+            MetadataRecord::NoOp(_)
+            | MetadataRecord::ProducerIds(_)
+            | MetadataRecord::RegisterBroker(_)
+            | MetadataRecord::BrokerRegistrationChange(_)
+            | MetadataRecord::FenceBroker(_)
+            | MetadataRecord::UnfenceBroker(_)
+            | MetadataRecord::RegisterController(_) => true,
+            _ => false,
+        }),
+    }
+}

@@ -1,0 +1,148 @@
+//! Replicas return to earlier copies of their files, or find a wrong digit in a small one.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use milena_io::Disk;
+use milena_log::{read_file, replace_file};
+use milena_quorum::has_rollback_mark;
+
+use crate::cluster::{Cluster, Replica};
+use crate::common::{DIR, NOW, producer_ids, topic, uuid};
+use crate::damage::{LOG_DIR, assert_whole, names};
+
+type Files = Vec<(PathBuf, Vec<u8>)>;
+
+fn files(replica: &Replica) -> Files {
+    let in_log = names(replica, "").into_iter().map(|name| Path::new(LOG_DIR).join(name));
+    let paths = in_log.chain([Path::new(DIR).join("metadata-log-checkpoint")]);
+    paths.filter_map(|path| Some((path.clone(), read_file(&replica.sim, &path).unwrap()?))).collect()
+}
+
+fn restore(cluster: &mut Cluster, index: usize, backup: &Files) {
+    cluster.crash(index, false);
+    let replica = &cluster.replicas[index];
+    files(replica).iter().for_each(|(path, _)| replica.sim.remove_file(path).unwrap());
+    backup.iter().for_each(|(path, content)| replace_file(&replica.sim, path, content).unwrap());
+}
+
+/// These voters and a broker, with one topic.
+fn started(voters: usize) -> Cluster {
+    let mut cluster = Cluster::new(1, voters, 1);
+    cluster.start_all();
+    cluster.commit(&topic("a", uuid(1), 1));
+    assert_whole(&mut cluster, 1);
+    cluster
+}
+
+/// Voters 0 and 1 go back to before `history`, and elect a leader. Then voter 2 and the broker start.
+fn roll_back_majority(history: impl FnOnce(&mut Cluster)) -> Cluster {
+    let mut cluster = started(3);
+    let backups = [0, 1].map(|index| files(&cluster.replicas[index]));
+    history(&mut cluster);
+    cluster.run_until(Cluster::has_converged);
+    (0..4).for_each(|index| cluster.crash(index, false));
+    cluster.run_for(Duration::from_secs(10));
+    for (index, backup) in backups.iter().enumerate() {
+        restore(&mut cluster, index, backup);
+        cluster.start(index);
+    }
+    cluster.commit(&topic("new", uuid(2), 1));
+    cluster.start_all();
+    cluster
+}
+
+fn is_marked(replica: &Replica) -> bool {
+    has_rollback_mark(&replica.sim, Path::new(DIR)).unwrap()
+}
+
+#[test]
+fn routine_metadata_that_a_restored_majority_lacks_is_kept_and_its_replicas_follow() {
+    for (elections, has_snapshot) in [(0, false), (0, true), (1, false), (4, true)] {
+        let mut cluster = roll_back_majority(|cluster| {
+            for _ in 0..elections {
+                cluster.crash(cluster.leader().unwrap(), false);
+                cluster.start_all();
+                assert_whole(cluster, 1);
+            }
+            cluster.commit(&[producer_ids(1, 1000)]);
+            assert_whole(cluster, 1);
+            if has_snapshot {
+                (2..4).for_each(|index| cluster.drive(index, |log, _| log.snapshot(NOW).map(drop)));
+            }
+        });
+        assert_whole(&mut cluster, 2);
+        for index in 2..4 {
+            assert_eq!(cluster.log(index).image(), cluster.log(0).image());
+            assert_eq!(names(&cluster.replicas[index], ".cut").len(), 1 + usize::from(has_snapshot));
+            assert!(is_marked(&cluster.replicas[index]));
+            cluster.crash(index, true);
+        }
+        cluster.start_all();
+        assert_whole(&mut cluster, 2);
+    }
+}
+
+#[test]
+fn a_voter_with_a_topic_that_a_restored_majority_lacks_stops_and_names_the_remedy() {
+    let mut cluster = roll_back_majority(|cluster| cluster.commit(&topic("old", uuid(3), 1)));
+    cluster.run_until(|cluster| cluster.replicas[2].error.is_some());
+    let voter = &mut cluster.replicas[2];
+    assert!(voter.error.take().unwrap().to_string().contains("move its __cluster_metadata-0"));
+    assert!(is_marked(voter) && names(voter, ".cut").is_empty());
+    restore(&mut cluster, 2, &Files::new());
+    cluster.start(2);
+    assert_whole(&mut cluster, 2);
+    assert!(cluster.running().all(|(_, log)| log.deleted_topics().is_empty()));
+}
+
+#[test]
+fn a_broker_notices_that_a_restored_controller_has_reused_an_epoch() {
+    for batches in [1, 3, 9] {
+        let mut cluster = started(1);
+        let backup = files(&cluster.replicas[0]);
+        restore(&mut cluster, 0, &backup);
+        cluster.start(0);
+        (1..=3).for_each(|n| cluster.commit(&topic(&format!("old{n}"), uuid(10 + n), 1)));
+        assert_whole(&mut cluster, 4);
+        cluster.crash(1, false);
+        restore(&mut cluster, 0, &backup);
+        cluster.start(0);
+        (1..=batches).for_each(|n| cluster.commit(&topic(&format!("new{n}"), uuid(20 + n), 1)));
+        cluster.start(1);
+        assert_whole(&mut cluster, 1 + batches as usize);
+        assert_eq!(cluster.log(1).image(), cluster.log(0).image());
+    }
+}
+
+#[test]
+fn a_wrong_digit_in_a_file_without_a_checksum_loses_no_metadata() {
+    for (voters, index) in [(1, 0), (1, 1), (3, 0), (3, 1)] {
+        let mut cluster = started(voters);
+        cluster.crash(cluster.leader().unwrap(), false);
+        cluster.start_all();
+        cluster.commit(&topic("b", uuid(2), 1));
+        assert_whole(&mut cluster, 2);
+        let backups = Vec::from_iter(cluster.replicas.iter().map(files));
+        for name in ["quorum-state", "leader-epoch-checkpoint"] {
+            let (path, text) = backups[index].iter().find(|(path, _)| path.ends_with(name)).unwrap();
+            let digits = (0..text.len()).filter(|at| text[*at].is_ascii_digit());
+            for (at, digit) in digits.flat_map(|at| [b'0', b'1', b'9'].map(|digit| (at, digit))) {
+                (0..=voters).for_each(|index| restore(&mut cluster, index, &backups[index]));
+                cluster.run_for(Duration::from_millis(100));
+                let mut wrong = text.clone();
+                wrong[at] = digit;
+                replace_file(&cluster.replicas[index].sim, path, &wrong).unwrap();
+                println!("replica {index} of {voters} voters has {:?}", String::from_utf8_lossy(&wrong));
+                cluster.start_all();
+                if let Some(error) = cluster.replicas[index].error.take() {
+                    assert!(error.to_string().contains(name), "{error}");
+                    cluster.replicas[index].sim.remove_file(path).unwrap();
+                    cluster.start(index);
+                }
+                assert_whole(&mut cluster, 2);
+                assert!(!cluster.replicas.iter().any(is_marked));
+            }
+        }
+    }
+}
