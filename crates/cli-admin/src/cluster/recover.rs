@@ -45,12 +45,15 @@ pub(crate) struct Arguments {
     json: bool,
 }
 
-/// Prints the plan, and applies it on request. The exit code is then 1 if a partition is left without a leader.
+/// Prints the plan, and applies it on request. The exit code is then 1 if a partition does not get the planned leader.
 pub(crate) fn run(arguments: &Arguments, at: &connect::Arguments) -> Result<ExitCode> {
     let output = if arguments.json { Output::new(Format::Json) } else { at.output() };
     let budget = at.budget()?;
     at.with_admin(async |admin| {
-        let mut plans = plan(arguments, &admin.within(budget), budget).await?;
+        let (mut plans, unresponsive) = plan(arguments, &admin.within(budget), budget).await?;
+        for id in unresponsive {
+            output.note(&format!("broker {id} does not respond; it keeps its partitions until its session expires"));
+        }
         plans.values().flat_map(Plan::lines).for_each(|line| output.note(&line));
         if plans.is_empty() {
             output.note("no partition is without a leader");
@@ -65,14 +68,15 @@ pub(crate) fn run(arguments: &Arguments, at: &connect::Arguments) -> Result<Exit
             let partitions: Vec<_> = plans.values().map(Plan::value).collect();
             output.value(&json!({ "executed": arguments.execute, "partitions": partitions }));
         }
-        let has_failed = arguments.execute && plans.values().any(|plan| plan.leader.is_none());
+        let has_failed = arguments.execute && plans.values().any(|plan| !plan.has_succeeded());
         Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
     })
 }
 
 type Plans = BTreeMap<TopicPartition, Plan>;
 
-async fn plan(arguments: &Arguments, admin: &Admin, budget: Duration) -> Result<Plans> {
+/// Also returns the unfenced brokers that do not respond.
+async fn plan(arguments: &Arguments, admin: &Admin, budget: Duration) -> Result<(Plans, Vec<i32>)> {
     if let Err(error) = admin.within(budget / 2).describe_quorum().await
         && error.is_retriable()
     {
@@ -92,9 +96,11 @@ async fn plan(arguments: &Arguments, admin: &Admin, budget: Duration) -> Result<
     }
     let plans = cluster_state::partitions(&topics).map(|(name, partition)| {
         let election = reports.elections.remove(&name).unwrap_or_default();
-        (name.clone(), Plan::new(name, partition, &running, election))
+        let mut plan = Plan::new(name.clone(), partition, &running, election);
+        plan.check_candidate(&reports.unresponsive);
+        (name, plan)
     });
-    Ok(plans.collect())
+    Ok((plans.collect(), reports.unresponsive))
 }
 
 async fn selected(arguments: &Arguments, admin: &Admin) -> Result<Vec<TopicDescription>> {
@@ -161,7 +167,7 @@ async fn await_leaders(admin: &Admin, plans: &mut Plans, timeout: Duration) {
     while started.elapsed() < timeout && plans.values().any(|plan| plan.leader.is_none() && plan.error.is_none()) {
         tokio::time::sleep(POLL_INTERVAL).await;
         for (name, partition) in cluster_state::partitions(&cluster_state::topics(&admin).await.unwrap_or_default()) {
-            plans.entry(name).and_modify(|plan| plan.leader = partition.leader.or(plan.leader));
+            plans.entry(name).and_modify(|plan| plan.set_leader(partition.leader));
         }
     }
 }

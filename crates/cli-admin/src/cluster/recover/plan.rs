@@ -48,6 +48,27 @@ impl Plan {
         plan
     }
 
+    /// Holds no election that a dead broker would win because it is not fenced yet.
+    pub(super) fn check_candidate(&mut self, unresponsive: &[i32]) {
+        if let Some(id) = self.candidate.filter(|id| unresponsive.contains(id)) {
+            self.error = Some(format!(
+                "broker {id} would win, but does not respond. Run this command again when it does, or is fenced"
+            ));
+        }
+    }
+
+    /// Notes the leader that the metadata shows after the election.
+    pub(super) fn set_leader(&mut self, leader: Option<i32>) {
+        self.leader = leader.or(self.leader);
+        if let Some(planned) = self.candidate.filter(|planned| leader.is_some_and(|leader| leader != *planned)) {
+            self.error.get_or_insert_with(|| format!("the plan was to elect broker {planned}"));
+        }
+    }
+
+    pub(super) fn has_succeeded(&self) -> bool {
+        self.leader.is_some() && self.leader == self.candidate
+    }
+
     fn obstacle(&self) -> Option<String> {
         let Some(candidate) = self.candidate else {
             return Some(format!("no replica is available; start {}, or check the disks", brokers(&self.replicas)));
@@ -113,6 +134,9 @@ impl Plan {
 
     pub(super) fn result(&self) -> String {
         match (self.leader, &self.error) {
+            (Some(leader), Some(error)) if !self.has_succeeded() => {
+                format!("{} has got broker {leader} as its leader, but {error}", self.name)
+            }
             (Some(leader), _) => format!("{} is led by broker {leader}", self.name),
             (None, Some(error)) => format!("{} still has no leader: {error}", self.name),
             (None, None) => format!("{} has had its election, but no leader is visible yet", self.name),
@@ -157,6 +181,25 @@ mod tests {
         Plan::new(TopicPartition::new("t", 0), &topic("t", None, &[2]).partitions[0], running, election)
             .lines()
             .join("\n")
+    }
+
+    #[test]
+    fn only_the_election_of_the_planned_broker_is_a_success() {
+        let plan = || {
+            let election = Election { best: Some(1), ..Election::default() };
+            Plan::new(TopicPartition::new("t", 0), &topic("t", None, &[2]).partitions[0], &[1, 2], election)
+        };
+        for (unresponsive, leader, result) in [
+            (2, Some(1), "is led by broker 1"),
+            (2, Some(2), "has got broker 2 as its leader, but the plan was to elect broker 1"),
+            (1, None, "still has no leader: broker 1 would win, but does not respond"),
+        ] {
+            let mut plan = plan();
+            plan.check_candidate(&[unresponsive]);
+            plan.set_leader(leader);
+            assert!(plan.result().contains(result), "{}", plan.result());
+            assert_eq!(plan.has_succeeded(), leader == Some(1));
+        }
     }
 
     #[test]
