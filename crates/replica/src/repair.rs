@@ -1,6 +1,7 @@
 //! The repair thread: it scrubs the replicated logs, checks the parts that readers suspect, and restores damaged ranges
 //! from other replicas.
 
+mod engine;
 mod job;
 mod scrubber;
 mod sources;
@@ -21,7 +22,7 @@ use crate::retention::tiered::drop_local_copy;
 use crate::settings::LiveConfig;
 use crate::storage::Storage;
 use crate::suspects::Suspicion;
-use job::Job;
+use job::{Histories, Job};
 use scrubber::Scrubber;
 use sources::Sources;
 
@@ -99,8 +100,9 @@ impl Context {
 /// The next attempt at a damaged partition.
 struct Retry {
     due: Instant,
-    /// Consecutive attempts without progress.
+    /// Consecutive attempts without progress. They decide only the backoff.
     failures: u32,
+    histories: Histories,
 }
 
 struct Queue<'q> {
@@ -119,7 +121,8 @@ impl Queue<'_> {
             for (id, suspicion) in suspects.take() {
                 let Some(partition) = self.context.partition(id) else { continue };
                 suspicion.into_iter().for_each(|suspicion| self.check(&partition, suspicion));
-                let retry = self.retries.entry(id).or_insert(Retry { due: Instant::now(), failures: 0 });
+                let retry =
+                    self.retries.entry(id).or_insert(Retry { due: Instant::now(), failures: 0, histories: Vec::new() });
                 if partition.awaits_repair() && retry.failures == 0 {
                     retry.due = Instant::now();
                 }
@@ -154,17 +157,24 @@ impl Queue<'_> {
     async fn repair_due(&mut self) {
         let mut sources = Sources::new(self.context);
         let due = Vec::from_iter(self.retries.extract_if(.., |_, retry| retry.due <= Instant::now()));
-        for (id, Retry { failures, .. }) in due {
+        for (id, Retry { failures, mut histories, .. }) in due {
             let Some(partition) = self.context.partition(id) else { continue };
-            let job = Job { context: self.context, shutdown: self.shutdown, partition: &partition, failures };
-            let has_progressed = job.run(&mut sources).await;
+            let job =
+                Job { context: self.context, shutdown: self.shutdown, partition: &partition, is_retry: failures > 0 };
+            let has_progressed = job.run(&mut sources, &mut histories).await;
+            if has_progressed {
+                histories.clear();
+            }
+            // Negative rounds take the same time on every replica, however long an outage before them was.
+            let negative_rounds = histories.iter().map(|(_, it)| it.negative_rounds).filter(|rounds| *rounds > 0).min();
+            let steps = negative_rounds.unwrap_or(failures + 1);
             let (backoff, failures) = match partition.awaits_repair() {
                 _ if has_progressed => (Duration::ZERO, 0),
-                true => (MAX_BACKOFF.min(BACKOFF_STEP * (failures + 1)), failures + 1),
+                true => (MAX_BACKOFF.min(BACKOFF_STEP * steps), failures + 1),
                 false if partition.log().damage().next().is_some() => (SLOW_BACKOFF, 0),
                 false => continue,
             };
-            self.retries.insert(id, Retry { due: Instant::now() + backoff, failures });
+            self.retries.insert(id, Retry { due: Instant::now() + backoff, failures, histories });
         }
     }
 }

@@ -1,5 +1,4 @@
-//! One attempt at a partition's damage: it chooses the range and the replica to copy, or concludes that none has the
-//! records.
+//! Runs one round of the [engine](super::engine) for each damaged range of a partition.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,24 +6,23 @@ use std::sync::atomic::Ordering;
 
 use milena_log::{Checkpoint, Damage, DamageKind, LogError, Patch, RepairHost, may_hold_marker, replay_restored};
 use milena_runtime::Shutdown;
-use milena_types::{BrokerId, Condition, Offset};
+use milena_types::{Condition, Offset};
 
 use super::Context;
-use super::sources::{Shortfall, Sources};
+use super::engine::{Accept, Action, Facts, Found, History, Install, Loss, Replies, Round};
+use super::sources::Sources;
 use crate::partition::Partition;
 use crate::retention::tiered::drop_local_copy;
 
-/// Failed attempts before a last resort. The other replicas may be repairing their own damage meanwhile.
-const MAX_FAILURES: u32 = 5;
-/// Failed attempts before stale records are kept. Until then, they are not served to another replica.
-const MAX_STALE_FAILURES: u32 = 2 * MAX_FAILURES;
+/// The ranges that wait.
+pub(super) type Histories = Vec<(Damage, History)>;
 
 pub(super) struct Job<'j> {
     pub context: &'j Context,
     pub shutdown: &'j Shutdown,
     pub partition: &'j Arc<Partition>,
-    /// Consecutive earlier attempts without progress.
-    pub failures: u32,
+    /// The previous attempt has made no progress.
+    pub is_retry: bool,
 }
 
 impl RepairHost for Job<'_> {
@@ -39,10 +37,10 @@ impl RepairHost for Job<'_> {
 
 impl Job<'_> {
     /// Returns whether it has made progress.
-    pub(super) async fn run(&self, sources: &mut Sources<'_>) -> bool {
+    pub(super) async fn run(&self, sources: &mut Sources<'_>, histories: &mut Histories) -> bool {
         let partition = self.partition;
         let directory = partition.directory().index();
-        let result = self.repair_all(sources).await;
+        let result = self.repair_all(sources, histories).await;
         let mut log = partition.log();
         partition.publish_damage(&mut log);
         let error = match result.and_then(|has_progressed| log.save_damage().map(|()| has_progressed)) {
@@ -54,7 +52,7 @@ impl Job<'_> {
             && partition.directory().index() == directory
             && !matches!(error, LogError::Interrupted)
         {
-            if self.failures == 0 {
+            if !self.is_retry {
                 tracing::error!(%partition, %error, "a repair has failed and will be retried");
             }
             partition.note_error(&error);
@@ -62,10 +60,11 @@ impl Job<'_> {
         false
     }
 
-    async fn repair_all(&self, sources: &mut Sources<'_>) -> Result<bool, LogError> {
+    async fn repair_all(&self, sources: &mut Sources<'_>, histories: &mut Histories) -> Result<bool, LogError> {
         let mut all = Vec::from_iter(self.partition.log().damage().cloned());
         all.sort_by_key(|damage| (damage.kind, damage.offsets.start));
         self.partition.log().save_damage()?;
+        histories.retain(|(damage, _)| all.contains(damage));
         let mut has_progressed = false;
         for damage in &all {
             if !self.partition.log().damage().any(|known| known == damage) {
@@ -75,26 +74,75 @@ impl Job<'_> {
                 // Appends must not depend on a damaged file.
                 self.partition.log().roll_below(damage.offsets.end, self.context.storage.env().now_ms())?;
             }
-            if self.leave_to_remote_tier(damage) {
-                has_progressed = true;
-                continue;
-            }
-            has_progressed |= match damage.kind {
-                DamageKind::Stale => self.refresh(damage, sources).await?,
-                DamageKind::Files => self.rewrite_files(damage)?,
-                DamageKind::Restored => self.replay(damage)?,
-                _ => self.restore_same_size(damage, sources).await? || self.restore(damage, sources).await?,
-            };
+            let at = histories.iter().position(|(known, _)| known == damage).unwrap_or_else(|| {
+                histories.push((damage.clone(), History::default()));
+                histories.len() - 1
+            });
+            has_progressed |= self.run_round(damage, sources, &mut histories[at].1).await?;
         }
         Ok(has_progressed)
     }
 
-    /// Drops damaged segments that are in tiered storage. Another replica is tried first, because only restored batches
-    /// can correct the producer state.
-    fn leave_to_remote_tier(&self, damage: &Damage) -> bool {
+    /// Returns whether it has made progress. An error leaves the history as it is.
+    async fn run_round(
+        &self,
+        damage: &Damage,
+        sources: &mut Sources<'_>,
+        history: &mut History,
+    ) -> Result<bool, LogError> {
         let partition = self.partition;
-        let is_due = self.failures >= MAX_FAILURES || !damage.kind.is_pending();
-        let is_dropped = is_due && drop_local_copy(partition, &self.context.storage, damage.offsets.end);
+        let mut round = Round::new(self.facts(damage), *history);
+        let mut patch = self.begin_patch(damage, damage.offsets.start);
+        let mut action = round.begin();
+        loop {
+            action = match action {
+                Action::DropLocalCopy if self.leave_to_remote_tier(damage) => return Ok(true),
+                Action::DropLocalCopy => round.repair(),
+                Action::Fetch(from, accept) => {
+                    let (found, replies) = self.fetch(damage, from, accept, sources, &mut patch).await?;
+                    round.on_fetched(from, accept, found, replies)
+                }
+                Action::Copy { only_from_leader } => {
+                    round.on_copied(self.copy_log(damage, only_from_leader, sources).await?.map(|copy| patch = copy))
+                }
+                Action::SearchMarker => {
+                    Round::on_searched(may_hold_marker(partition.log_mutex(), &damage.offsets, self)?)
+                }
+                Action::Install(what) => return self.install(what, patch, damage).map(|()| true),
+                Action::Replay => return self.replay(damage),
+                Action::RaiseLogStart(offset) => return self.raise_log_start(offset),
+                Action::Reclassify(kind) => {
+                    if damage.kind == DamageKind::Stale {
+                        tracing::warn!(%partition, "no replica has an intact log to copy; {damage} are kept, and may have deleted keys");
+                    }
+                    return Ok(self.reclassify(damage, kind));
+                }
+                Action::GiveUp(loss) => return self.give_up(damage, loss),
+                Action::Wait(next) => {
+                    *history = next;
+                    return Ok(false);
+                }
+            };
+        }
+    }
+
+    fn facts(&self, damage: &Damage) -> Facts {
+        let has_size = self.begin_patch(damage, damage.offsets.start).remaining_bytes().is_some();
+        let log = self.partition.log();
+        Facts {
+            damage: damage.clone(),
+            log_start: log.local_log_start_offset(),
+            is_leader: self.partition.is_leader(),
+            is_compacted: self.is_compacted(damage),
+            can_delete: log.config().delete || !log.config().compact,
+            has_size,
+            is_copied: damage.offsets.end <= log.copied_to(),
+            needs_records: log.damage().any(|other| other.kind.needs_records()),
+        }
+    }
+
+    fn leave_to_remote_tier(&self, damage: &Damage) -> bool {
+        let is_dropped = drop_local_copy(self.partition, &self.context.storage, damage.offsets.end);
         if is_dropped {
             self.report_repair(damage, format!("{damage} are read from tiered storage"));
         }
@@ -115,92 +163,62 @@ impl Job<'_> {
         self.partition.log().reclassify(damage, kind)
     }
 
-    /// Fills a hole with batches of the same total size, whatever offsets they skip. A replica has no other sign that
-    /// its topic was compacted before it copied the log.
-    async fn restore_same_size(&self, damage: &Damage, sources: &mut Sources<'_>) -> Result<bool, LogError> {
-        for source in sources.of(self.partition) {
-            let mut patch = self.partition.log().begin_patch(damage, damage.offsets.start, true);
-            if self.is_compacted(damage) || patch.remaining_bytes().is_none() {
-                break;
-            }
-            if sources.fill(source, self.partition, &mut patch).await?.is_none() && patch.fills_hole() {
-                return self.install(patch, damage).map(|()| true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// Fills a hole, or the first part of it that a replica has.
-    async fn restore(&self, damage: &Damage, sources: &mut Sources<'_>) -> Result<bool, LogError> {
+    /// Replaces `patch` with as much of the range as the other replicas have, from the offset `from` on.
+    async fn fetch(
+        &self,
+        damage: &Damage,
+        from: Offset,
+        accept: Accept,
+        sources: &mut Sources<'_>,
+        patch: &mut Patch,
+    ) -> Result<(Found, Replies), LogError> {
         let partition = self.partition;
-        let is_suspect = matches!(damage.kind, DamageKind::Suspect | DamageKind::Unconfirmed);
-        let start = damage.offsets.start.max(partition.local_log_start_offset());
-        let mut shortfall = Shortfall::Lacks;
-        let round = |is_last_resort| probes(start, damage.offsets.end).map(move |from| (from, is_last_resort));
-        for (from, is_last_resort) in round(false).chain(round(true)) {
-            let mut patch = self.begin_patch(damage, from);
-            if is_last_resort {
-                if shortfall != Shortfall::Uncommitted || !partition.is_leader() || self.failures < MAX_FAILURES {
-                    break;
+        let mut replies = Replies::default();
+        *patch = self.begin_patch(damage, from);
+        for source in sources.of(partition) {
+            match accept {
+                Accept::SameSize => {
+                    let fresh = partition.log().begin_patch(damage, from, true);
+                    *patch = fresh;
                 }
-                // A follower whose log ends in the leader's hole can't learn the high watermark.
-                patch.accept_uncommitted();
+                Accept::Certain => {}
+                Accept::Uncommitted => patch.accept_uncommitted(),
             }
-            for source in sources.of(partition) {
-                shortfall =
-                    sources.fill(source, partition, &mut patch).await?.map_or(shortfall, |it| it.max(shortfall));
+            replies.add(sources.fill(source, partition, patch).await?);
+            if patch.next_offset().is_none() && patch.fills_hole() && patch.size() > 0 {
+                return Ok((Found::Equivalent, replies));
             }
-            if patch.offsets().is_empty() {
-                if let Shortfall::Deleted(log_start) = shortfall
-                    && start <= partition.local_log_start_offset()
-                {
-                    let log_start = log_start.min(damage.offsets.end);
-                    partition
-                        .change_log_start(|log| log.set_log_start_offset(log_start.min(partition.high_watermark())))?;
-                    return Ok(partition.local_log_start_offset() > start);
-                }
-                continue;
-            }
-            // The other replica has the same gap.
-            if patch.size() == 0 && patch.remaining_bytes().is_none() && !damage.kind.needs_records() {
-                return Ok(is_suspect && self.reclassify(damage, None));
-            }
-            if self.is_compacted(damage) && !patch.is_equivalent(partition.cleaned_to().unwrap_or(Offset::ZERO)) {
-                if self.copy_log(damage, &sources.of(partition), sources).await?.is_none() {
-                    return Ok(true);
-                }
-                if damage.kind.is_pending() && self.failures < MAX_FAILURES {
-                    return Ok(false);
-                }
-                self.mark_dirty()?;
-            }
-            return self.install(patch, damage).map(|()| true);
         }
-        let may_exist = shortfall.is_transient();
-        match damage.kind {
-            DamageKind::Suspect if may_exist => Ok(self.reclassify(damage, Some(DamageKind::Unconfirmed))),
-            _ if may_exist => Ok(false),
-            _ if is_suspect => Ok(self.reclassify(damage, None)),
-            // A stale replica may have the records.
-            DamageKind::Missing if self.is_compacted(damage) && self.failures <= MAX_STALE_FAILURES + 1 => Ok(false),
-            DamageKind::Missing | DamageKind::Torn if self.failures >= MAX_FAILURES => self.give_up(damage),
-            _ => Ok(false),
-        }
+        let found = if accept == Accept::SameSize || patch.offsets().is_empty() {
+            Found::Nothing
+        } else if patch.size() == 0 && patch.remaining_bytes().is_none() {
+            Found::SameGap
+        } else if self.is_compacted(damage) && !patch.is_equivalent(partition.cleaned_to().unwrap_or(Offset::ZERO)) {
+            Found::Different
+        } else {
+            Found::Equivalent
+        };
+        Ok((found, replies))
     }
 
-    fn give_up(&self, damage: &Damage) -> Result<bool, LogError> {
+    fn raise_log_start(&self, offset: Offset) -> Result<bool, LogError> {
+        let partition = self.partition;
+        let before = partition.local_log_start_offset();
+        partition.change_log_start(|log| log.set_log_start_offset(offset.min(partition.high_watermark())))?;
+        Ok(partition.local_log_start_offset() > before)
+    }
+
+    fn give_up(&self, damage: &Damage, loss: Loss) -> Result<bool, LogError> {
         let partition = self.partition;
         let lost = Damage { kind: DamageKind::Lost, ..damage.clone() };
-        let config = &partition.settings().log;
-        if damage.kind == DamageKind::Torn {
-            // Recovery would have truncated these bytes, so they must not stop readers.
-            self.cut_out(&lost)?;
-        } else if config.compact && !config.delete && !may_hold_marker(partition.log_mutex(), &lost.offsets, self)? {
-            // Neither retention nor DeleteRecords can take this log past the range, so it becomes a gap like any other.
-            self.cut_out(&lost)?;
-            self.reclassify(&lost, None);
-        } else if !self.reclassify(damage, Some(DamageKind::Lost)) {
-            return Ok(false);
+        match loss {
+            Loss::Keep if !self.reclassify(damage, Some(DamageKind::Lost)) => return Ok(false),
+            Loss::Keep => {}
+            Loss::Cut => self.cut_out(&lost)?,
+            Loss::Gap => {
+                self.cut_out(&lost)?;
+                self.reclassify(&lost, None);
+            }
         }
         tracing::error!(%partition, "{damage} are damaged, and no replica has them");
         partition.set_condition(Condition::Lost, format!("no replica has {damage} intact"));
@@ -216,47 +234,27 @@ impl Job<'_> {
         Ok(())
     }
 
-    /// Replaces stale records. A follower takes the leader's, because it fetches the rest of the log there.
-    async fn refresh(&self, damage: &Damage, sources: &mut Sources<'_>) -> Result<bool, LogError> {
-        let partition = self.partition;
-        let mut candidates = sources.of(partition);
-        candidates.retain(|id| partition.is_leader() || partition.leader().is_none_or(|leader| leader == *id));
-        match self.copy_log(damage, &candidates, sources).await? {
-            None => Ok(true),
-            Some(shortfall) if shortfall.is_transient() || self.failures < MAX_STALE_FAILURES => Ok(false),
-            Some(_) => {
-                tracing::warn!(%partition, "no replica has an intact log to copy; {damage} are kept, and may have deleted keys");
-                Ok(self.reclassify(damage, None))
-            }
-        }
-    }
-
-    /// Replaces everything that may be compacted with one replica's copy. Mixing two could keep a record that only one
-    /// has, without the tombstone or marker that the other has removed.
     async fn copy_log(
         &self,
         damage: &Damage,
-        candidates: &[BrokerId],
+        only_from_leader: bool,
         sources: &mut Sources<'_>,
-    ) -> Result<Option<Shortfall>, LogError> {
+    ) -> Result<Result<Patch, Replies>, LogError> {
         let partition = self.partition;
         let end =
             damage.offsets.end.max(partition.high_watermark()).max(partition.cleaned_to().unwrap_or(Offset::ZERO));
         let first = partition.log().segment_base_offsets().next().expect("a log has a segment");
         let whole = Damage { offsets: first..end.min(partition.log_end_offset()), kind: DamageKind::Stale };
-        let mut shortfall = Shortfall::Lacks;
-        for source in candidates {
+        let leader = partition.leader().filter(|_| only_from_leader);
+        let mut replies = Replies::default();
+        for source in sources.of(partition).into_iter().filter(|id| leader.is_none_or(|leader| leader == *id)) {
             let mut patch = self.begin_patch(&whole, partition.local_log_start_offset());
-            if let Some(found) = sources.fill(*source, partition, &mut patch).await? {
-                shortfall = shortfall.max(found);
-                continue;
+            replies.add(sources.fill(source, partition, &mut patch).await?);
+            if patch.next_offset().is_none() {
+                return Ok(Ok(patch));
             }
-            // The log is a mixture until its last segment is replaced.
-            partition.mark_stale(whole.offsets.end)?;
-            self.mark_dirty()?;
-            return self.install(patch, damage).map(|()| None);
         }
-        Ok(Some(shortfall))
+        Ok(Err(replies))
     }
 
     /// Another replica's records may be superseded by ones that count as cleaned here.
@@ -267,8 +265,22 @@ impl Job<'_> {
         self.context.storage.checkpoint(&self.context.replicas, Checkpoint::Cleaner)
     }
 
-    fn install(&self, patch: Patch, damage: &Damage) -> Result<(), LogError> {
+    fn install(&self, what: Install, patch: Patch, damage: &Damage) -> Result<(), LogError> {
         let partition = self.partition;
+        match what {
+            Install::Patch => {}
+            Install::Mixture => self.mark_dirty()?,
+            Install::Copy => {
+                // The log is a mixture until its last segment is replaced.
+                partition.mark_stale(patch.offsets().end)?;
+                self.mark_dirty()?;
+            }
+            Install::Indexes => {
+                return self
+                    .apply(patch)
+                    .inspect(|()| tracing::info!(%partition, "the files of {damage} were rewritten"));
+            }
+        }
         let detail = format!("{} were restored from another replica", Damage { offsets: patch.offsets(), ..*damage });
         let bytes = patch.size();
         self.apply(patch)?;
@@ -302,18 +314,9 @@ impl Job<'_> {
         self.partition.flush(false)?.then_some(()).ok_or(LogError::Interrupted)
     }
 
-    fn rewrite_files(&self, damage: &Damage) -> Result<bool, LogError> {
-        self.apply(self.begin_patch(damage, damage.offsets.start))?;
-        tracing::info!(partition = %self.partition, "the files of {damage} were rewritten");
-        Ok(true)
-    }
-
     fn replay(&self, damage: &Damage) -> Result<bool, LogError> {
         let known = || Vec::from_iter(self.partition.log().damage().cloned());
         let before = known();
-        if before.iter().any(|other| other.kind.needs_records()) {
-            return Ok(false);
-        }
         replay_restored(self.partition.log_mutex(), damage, self.is_compacted(damage), self)?;
         self.flush()?;
         // The replay has marked the segments that it went on to. Each would replay a compacted log from its start again.
@@ -322,9 +325,4 @@ impl Job<'_> {
         }
         Ok(self.reclassify(damage, None))
     }
-}
-
-/// Offsets at doubling distances, and the last one. The end of another replica's damage is not known.
-fn probes(start: Offset, end: Offset) -> impl Iterator<Item = Offset> {
-    std::iter::successors(Some(start), move |at| (*at < end - 1).then(|| (*at + (*at - start + 1)).min(end - 1)))
 }

@@ -13,6 +13,7 @@ use milena_protocol::messages::fetch_response::PartitionData;
 use milena_rpc::{Peer, TcpConnector};
 use milena_types::{BrokerId, Offset};
 
+use super::engine::Replies;
 use super::{CLIENT_ID, Context};
 use crate::partition::Partition;
 
@@ -22,26 +23,6 @@ const DEBUGGING: i32 = -2;
 const FETCH_VERSION: i16 = 13;
 const MAX_FETCH_BYTES: u64 = 1 << 20;
 const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Why a replica has not completed a patch, by rising precedence.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Shortfall {
-    /// It does not have the next batch intact.
-    Lacks,
-    /// It has a batch there, which may be of a divergent lineage.
-    Uncommitted,
-    /// It may have the batch, but does not serve it now.
-    Unavailable,
-    /// Its log starts at this offset, after the batch.
-    Deleted(Offset),
-}
-
-impl Shortfall {
-    /// Whether a later attempt may get the batch.
-    pub(super) fn is_transient(self) -> bool {
-        matches!(self, Self::Uncommitted | Self::Unavailable)
-    }
-}
 
 /// The connections of one round of repairs.
 pub(super) struct Sources<'s> {
@@ -67,44 +48,55 @@ impl<'s> Sources<'s> {
         sources
     }
 
-    /// Extends a patch as far as one replica allows. `None` if it is then complete.
+    /// Extends a patch as far as one replica allows. Returns why it is then incomplete.
     pub(super) async fn fill(
         &mut self,
         source: BrokerId,
         partition: &Partition,
         patch: &mut Patch,
-    ) -> Result<Option<Shortfall>, LogError> {
+    ) -> Result<Replies, LogError> {
+        let mut reply = Replies::default();
         while let Some(offset) = patch.next_offset() {
             let max_bytes = patch.remaining_bytes().map_or(MAX_FETCH_BYTES, |left| left.min(MAX_FETCH_BYTES));
             let accept = |data: &PartitionData<'_>| {
                 let records = data.records.map(|records| records.bytes()).filter(|bytes| !bytes.is_empty());
                 records.map(|records| patch.accept(records, Offset(data.high_watermark)))
             };
-            let shortfall = match self.fetch(source, partition, offset, max_bytes, accept).await {
+            match self.fetch(source, partition, offset, max_bytes, accept).await {
                 Ok(Some(accepted)) => match accepted? {
                     Accepted::Progress => continue,
-                    Accepted::Nothing => Shortfall::Lacks,
-                    Accepted::Uncommitted => Shortfall::Uncommitted,
+                    Accepted::Nothing => {}
+                    Accepted::Uncommitted => reply.uncommitted = true,
                 },
-                // Either its log or its committed records end here.
-                Ok(None) => match self.fetch(source, partition, offset + 1, 1, |_| ()).await {
-                    Err(ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::CORRUPT_MESSAGE) => Shortfall::Lacks,
-                    _ => Shortfall::Unavailable,
-                },
-                Err(ErrorCode::OFFSET_OUT_OF_RANGE) => {
-                    let log_start = |data: &PartitionData<'_>| Offset(data.log_start_offset);
-                    let start = self.fetch(source, partition, partition.high_watermark(), 1, log_start).await;
-                    start.ok().filter(|start| *start > offset).map_or(Shortfall::Lacks, Shortfall::Deleted)
-                }
-                Err(ErrorCode::CORRUPT_MESSAGE) => Shortfall::Lacks,
-                Err(error) => {
-                    tracing::debug!(%partition, %source, %error, "a replica serves no records for a repair");
-                    Shortfall::Unavailable
-                }
-            };
-            return Ok(Some(shortfall));
+                Ok(None) => reply = self.explain(source, partition, offset, ErrorCode::NONE).await,
+                Err(error) => reply = self.explain(source, partition, offset, error).await,
+            }
+            break;
         }
-        Ok(None)
+        Ok(reply)
+    }
+
+    /// Finds out why a replica has returned no records.
+    async fn explain(&mut self, source: BrokerId, partition: &Partition, offset: Offset, error: ErrorCode) -> Replies {
+        let mut reply = Replies::default();
+        match error {
+            // Either its log or its committed records end here.
+            ErrorCode::NONE => {
+                let next = self.fetch(source, partition, offset + 1, 1, |_| ()).await;
+                reply.unavailable = !matches!(next, Err(ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::CORRUPT_MESSAGE));
+            }
+            ErrorCode::OFFSET_OUT_OF_RANGE => {
+                let log_start = |data: &PartitionData<'_>| Offset(data.log_start_offset);
+                let start = self.fetch(source, partition, partition.high_watermark(), 1, log_start).await;
+                reply.log_start = start.ok().filter(|start| *start > offset);
+            }
+            ErrorCode::CORRUPT_MESSAGE => {}
+            error => {
+                tracing::debug!(%partition, %source, %error, "a replica serves no records for a repair");
+                reply.unavailable = true;
+            }
+        }
+        reply
     }
 
     async fn fetch<T>(

@@ -1,0 +1,256 @@
+//! Decides what happens to one damaged range in one round of repairs. It does no I/O: each method takes the result of
+//! an action, and returns the next action.
+
+#[cfg(test)]
+mod tests;
+
+use milena_log::{Damage, DamageKind};
+use milena_types::Offset;
+
+/// Negative rounds before a last resort. The other replicas may be repairing their own damage meanwhile.
+const MAX_ROUNDS: u32 = 5;
+/// Negative rounds before stale records are kept. Until then, they are not served to another replica.
+const MAX_STALE_ROUNDS: u32 = 10;
+/// Negative rounds before a range of a compacted log is given up. A stale replica may have it.
+const MAX_COMPACTED_ROUNDS: u32 = MAX_STALE_ROUNDS + 2;
+
+/// The state of a replica when a round begins.
+#[derive(Debug, Clone)]
+pub(super) struct Facts {
+    pub damage: Damage,
+    /// The local log start offset.
+    pub log_start: Offset,
+    pub is_leader: bool,
+    /// Compaction may have removed offsets from the range.
+    pub is_compacted: bool,
+    /// Retention or DeleteRecords can take the log past the range.
+    pub can_delete: bool,
+    /// The size of the damaged bytes is known.
+    pub has_size: bool,
+    /// Tiered storage has the range.
+    pub is_copied: bool,
+    /// Some range of the log waits for another replica's records.
+    pub needs_records: bool,
+}
+
+/// The rounds for a range since its log last made progress.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct History {
+    /// Those that ended in a wait.
+    pub rounds: u32,
+    /// The consecutive ones in which every other replica responded, and none had the records.
+    pub negative_rounds: u32,
+}
+
+/// Why the other replicas have not completed a patch. The default is that they lack the next batch.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Replies {
+    /// One may have the batch, but does not serve it now.
+    pub unavailable: bool,
+    /// One has a batch there, which may be of a divergent lineage.
+    pub uncommitted: bool,
+    /// The highest of their log start offsets after the batch.
+    pub log_start: Option<Offset>,
+}
+
+impl Replies {
+    pub(super) fn add(&mut self, other: Self) {
+        self.unavailable |= other.unavailable;
+        self.uncommitted |= other.uncommitted;
+        self.log_start = self.log_start.max(other.log_start);
+    }
+}
+
+/// The batches that a patch accepts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Accept {
+    /// One replica's batches with the size of the hole, whatever offsets they skip. A replica has no other sign that its
+    /// topic was compacted before it copied the log.
+    SameSize,
+    /// Those that are certainly of this log's lineage.
+    Certain,
+    /// Also uncommitted ones. A follower whose log ends in the leader's hole can't learn the high watermark.
+    Uncommitted,
+}
+
+/// The content of a fetched patch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Found {
+    Nothing,
+    /// Neither replica has any bytes for these offsets.
+    SameGap,
+    /// The records that this replica had.
+    Equivalent,
+    /// Records that may have been compacted differently.
+    Different,
+}
+
+/// The fate of a range that no replica has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Loss {
+    /// Its bytes stay in the log, and the other replicas are still asked.
+    Keep,
+    /// Its bytes move to a `*.cut` file, and the other replicas are still asked.
+    Cut,
+    /// Its bytes move to a `*.cut` file, and it becomes a gap like any other.
+    Gap,
+}
+
+/// A change that writes segments anew.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Install {
+    /// The fetched patch.
+    Patch,
+    /// The fetched patch, after which the log is compacted afresh. A deleted key can return.
+    Mixture,
+    /// The copy of another replica's log.
+    Copy,
+    /// The segment's own batches, with new indexes.
+    Indexes,
+}
+
+/// The first four are followed by the method of [`Round`] that they name. The others end the round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    /// Leave the segments to tiered storage. If that fails: [`Round::repair`].
+    DropLocalCopy,
+    /// Fetch a patch from this offset on: [`Round::on_fetched`].
+    Fetch(Offset, Accept),
+    /// Fetch all that may be compacted from one replica: [`Round::on_copied`]. Mixing two could keep a record that only
+    /// one has, without the tombstone or marker that the other has removed.
+    Copy {
+        only_from_leader: bool,
+    },
+    /// Check whether the range may hold a transaction marker: [`Round::on_searched`].
+    SearchMarker,
+    Install(Install),
+    /// Rebuild the transaction indexes and the producer state.
+    Replay,
+    RaiseLogStart(Offset),
+    /// Change the kind of the range, or forget it.
+    Reclassify(Option<DamageKind>),
+    GiveUp(Loss),
+    /// Begin the next round with this history.
+    Wait(History),
+}
+
+pub(super) struct Round {
+    facts: Facts,
+    history: History,
+    replies: Replies,
+}
+
+impl Round {
+    pub(super) fn new(facts: Facts, history: History) -> Self {
+        Self { facts, history, replies: Replies::default() }
+    }
+
+    /// Another replica comes before tiered storage, because only restored batches can correct the producer state. No
+    /// record is at stake, so rounds of any kind count.
+    pub(super) fn begin(&self) -> Action {
+        let is_due = self.history.rounds >= MAX_ROUNDS || !self.kind().is_pending();
+        if self.facts.is_copied && is_due { Action::DropLocalCopy } else { self.repair() }
+    }
+
+    pub(super) fn repair(&self) -> Action {
+        let facts = &self.facts;
+        match self.kind() {
+            // A follower fetches the rest of the log from the leader.
+            DamageKind::Stale => Action::Copy { only_from_leader: !facts.is_leader },
+            DamageKind::Files => Action::Install(Install::Indexes),
+            DamageKind::Restored if facts.needs_records => self.wait(0),
+            DamageKind::Restored => Action::Replay,
+            _ if facts.has_size && !facts.is_compacted => Action::Fetch(facts.damage.offsets.start, Accept::SameSize),
+            _ => Action::Fetch(self.start(), Accept::Certain),
+        }
+    }
+
+    pub(super) fn on_fetched(&mut self, from: Offset, accept: Accept, found: Found, replies: Replies) -> Action {
+        self.replies.add(replies);
+        match found {
+            Found::Nothing => self.fetch_after(from, accept),
+            Found::SameGap if self.is_doubtful() => Action::Reclassify(None),
+            Found::SameGap if self.kind() == DamageKind::Lost => self.wait(0),
+            Found::SameGap | Found::Different => Action::Copy { only_from_leader: false },
+            Found::Equivalent => Action::Install(Install::Patch),
+        }
+    }
+
+    pub(super) fn on_copied(&mut self, copied: Result<(), Replies>) -> Action {
+        let Err(replies) = copied else { return Action::Install(Install::Copy) };
+        self.replies.add(replies);
+        match self.kind() {
+            DamageKind::Stale if self.replies.uncommitted => self.wait(0),
+            DamageKind::Stale => self.after_rounds(MAX_STALE_ROUNDS, Action::Reclassify(None)),
+            kind if kind.is_pending() => self.after_rounds(MAX_ROUNDS, Action::Install(Install::Mixture)),
+            _ => Action::Install(Install::Mixture),
+        }
+    }
+
+    /// Without its marker, a transaction would end at its producer's next one.
+    pub(super) fn on_searched(may_hold_marker: bool) -> Action {
+        Action::GiveUp(if may_hold_marker { Loss::Keep } else { Loss::Gap })
+    }
+
+    /// Tries offsets at doubling distances, and the last one. The end of another replica's damage is not known.
+    fn fetch_after(&self, from: Offset, accept: Accept) -> Action {
+        let start = self.start();
+        let last = self.facts.damage.offsets.end - 1;
+        let deleted_to = self.replies.log_start.filter(|_| start == self.facts.log_start);
+        match (accept, deleted_to) {
+            (Accept::SameSize, _) => Action::Fetch(start, Accept::Certain),
+            (_, Some(offset)) => Action::RaiseLogStart(offset.min(last + 1)),
+            _ if from < last => Action::Fetch((from + (from - start + 1)).min(last), accept),
+            (Accept::Certain, _) if self.replies.uncommitted && self.facts.is_leader && self.has_waited(MAX_ROUNDS) => {
+                Action::Fetch(start, Accept::Uncommitted)
+            }
+            _ => self.on_exhausted(),
+        }
+    }
+
+    /// No replica has served any part of the range.
+    fn on_exhausted(&self) -> Action {
+        let may_exist = self.replies.unavailable || self.replies.uncommitted;
+        let rounds = if self.facts.is_compacted { MAX_COMPACTED_ROUNDS } else { MAX_ROUNDS };
+        match self.kind() {
+            _ if self.is_doubtful() && !may_exist => Action::Reclassify(None),
+            DamageKind::Suspect => Action::Reclassify(Some(DamageKind::Unconfirmed)),
+            DamageKind::Unconfirmed | DamageKind::Lost => self.wait(0),
+            _ if may_exist => self.count_round(),
+            // Recovery would have truncated these bytes, so they must not stop readers.
+            DamageKind::Torn => self.after_rounds(MAX_ROUNDS, Action::GiveUp(Loss::Cut)),
+            _ if self.facts.can_delete => self.after_rounds(rounds, Action::GiveUp(Loss::Keep)),
+            _ => self.after_rounds(rounds, Action::SearchMarker),
+        }
+    }
+
+    fn after_rounds(&self, rounds: u32, last_resort: Action) -> Action {
+        if self.has_waited(rounds) { last_resort } else { self.count_round() }
+    }
+
+    /// Whether this round and so many before it were negative.
+    fn has_waited(&self, rounds: u32) -> bool {
+        !self.replies.unavailable && self.history.negative_rounds >= rounds
+    }
+
+    /// An outage restarts the count, because a replica that returns needs the time for its own repairs.
+    fn count_round(&self) -> Action {
+        self.wait(if self.replies.unavailable { 0 } else { self.history.negative_rounds + 1 })
+    }
+
+    fn wait(&self, negative_rounds: u32) -> Action {
+        Action::Wait(History { rounds: self.history.rounds + 1, negative_rounds })
+    }
+
+    fn kind(&self) -> DamageKind {
+        self.facts.damage.kind
+    }
+
+    fn is_doubtful(&self) -> bool {
+        matches!(self.kind(), DamageKind::Suspect | DamageKind::Unconfirmed)
+    }
+
+    fn start(&self) -> Offset {
+        self.facts.damage.offsets.start.max(self.facts.log_start)
+    }
+}
