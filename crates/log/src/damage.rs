@@ -22,6 +22,8 @@ pub enum DamageKind {
     Missing,
     /// As `Missing`, found by recovery above the recovery point. The leader epochs of the range are unknown.
     Torn,
+    /// An intact batch whose leader epoch contradicts the epoch checkpoint or its neighbours. Consumers read it.
+    Disputed,
     /// A gap that compaction may have left.
     Suspect,
     /// A suspect gap for which no replica has responded. Readers pass it.
@@ -35,10 +37,11 @@ pub enum DamageKind {
 }
 
 impl DamageKind {
-    const NAMES: [(Self, &str); 8] = [
+    const NAMES: [(Self, &str); 9] = [
         (Self::Stale, "stale"),
         (Self::Missing, "missing"),
         (Self::Torn, "torn"),
+        (Self::Disputed, "disputed"),
         (Self::Suspect, "suspect"),
         (Self::Unconfirmed, "unconfirmed"),
         (Self::Files, "files"),
@@ -48,7 +51,7 @@ impl DamageKind {
 
     /// Whether the log is known to need records from another replica.
     pub fn needs_records(self) -> bool {
-        matches!(self, Self::Stale | Self::Missing | Self::Torn)
+        matches!(self, Self::Stale | Self::Missing | Self::Torn | Self::Disputed)
     }
 
     /// Whether compaction and moves must wait.
@@ -61,8 +64,8 @@ impl DamageKind {
         matches!(self, Self::Files | Self::Restored)
     }
 
-    fn is_hole(self) -> bool {
-        !self.is_local() && self != Self::Stale
+    pub(crate) fn is_hole(self) -> bool {
+        !self.is_local() && !matches!(self, Self::Stale | Self::Disputed)
     }
 }
 

@@ -3,12 +3,17 @@
 //! Changes stay in memory until the next flush, roll or close. That loses nothing: entries at and above the recovery point are rebuilt from
 //! the batches, and the recovery point only passes an entry after the file has it.
 
+mod reconcile;
+
+use std::ops::Range;
 use std::path::Path;
 
 use milena_types::{LeaderEpoch, Offset};
 
 use crate::error::Result;
-use crate::text::{format_checkpoint, parse_checkpoint};
+use crate::names::{EPOCHS, PartitionFiles};
+use crate::text::{format_checkpoint, parse_checkpoint, read_text};
+pub(crate) use reconcile::{EpochRun, Reconciled, reconcile, settle};
 
 /// The epoch in a request that has none.
 const UNDEFINED_EPOCH: LeaderEpoch = LeaderEpoch(-1);
@@ -52,6 +57,12 @@ impl EpochCache {
         }
         cache.version = 0;
         Ok(cache)
+    }
+
+    /// Reads a log's checkpoint; `None` if it is missing or corrupt.
+    pub(crate) fn read(files: &PartitionFiles) -> Option<Self> {
+        let path = files.dir.join(EPOCHS);
+        Self::parse(&path, &read_text(&*files.disk, &path).ok()??).ok()
     }
 
     /// The file's text.
@@ -106,8 +117,32 @@ impl EpochCache {
         all.sort_by_key(|entry| (entry.start_offset, entry.epoch));
         let mut merged = Self::default();
         all.iter().for_each(|entry| merged.assign_if_newer(Some(entry.epoch), entry.start_offset));
-        let before = std::mem::replace(&mut self.entries, merged.entries);
-        self.changed(before != self.entries);
+        self.replace(merged);
+    }
+
+    /// Gives these offsets an epoch. Earlier ones then have no higher epoch, and later ones no lower.
+    pub(crate) fn overwrite(&mut self, offsets: Range<Offset>, epoch: LeaderEpoch) {
+        let mut new = Self::default();
+        for entry in self.entries_below(offsets.start) {
+            new.assign(entry.epoch.min(epoch), entry.start_offset);
+        }
+        new.assign(epoch, offsets.start);
+        for entry in self.entries.iter().filter(|entry| entry.epoch > epoch) {
+            new.assign(entry.epoch, entry.start_offset.max(offsets.end));
+        }
+        self.replace(new);
+    }
+
+    /// Returns whether the entries have changed.
+    pub(crate) fn replace(&mut self, other: Self) -> bool {
+        let changed = self.entries != other.entries;
+        self.entries = other.entries;
+        self.changed(changed);
+        changed
+    }
+
+    pub(crate) fn entries_below(&self, offset: Offset) -> &[EpochEntry] {
+        &self.entries[..self.entries.partition_point(|entry| entry.start_offset < offset)]
     }
 
     /// Counts a change, if there was one, and checks that epochs and offsets still increase.
@@ -166,7 +201,7 @@ impl EpochCache {
 mod tests {
     use super::*;
 
-    fn cache(entries: &[(i32, i64)]) -> EpochCache {
+    pub(super) fn cache(entries: &[(i32, i64)]) -> EpochCache {
         let mut cache = EpochCache::default();
         for &(epoch, start_offset) in entries {
             cache.assign(LeaderEpoch(epoch), Offset(start_offset));
@@ -174,7 +209,7 @@ mod tests {
         cache
     }
 
-    fn pairs(cache: &EpochCache) -> Vec<(i32, i64)> {
+    pub(super) fn pairs(cache: &EpochCache) -> Vec<(i32, i64)> {
         cache.entries.iter().map(|entry| (entry.epoch.0, entry.start_offset.0)).collect()
     }
 
@@ -213,6 +248,22 @@ mod tests {
             (pairs(&cache), cache.epoch_of(Offset(12)), cache.epoch_of(Offset(11))),
             (vec![(2, 12)], Some(LeaderEpoch(2)), None)
         );
+    }
+
+    #[test]
+    fn overwriting_a_range_keeps_the_epochs_in_order() {
+        for (offsets, epoch, expected) in [
+            (12..14, 3, &[(1, 0), (3, 10), (5, 20)][..]),
+            (10..11, 1, &[(1, 0), (3, 11), (5, 20)]),
+            (9..10, 3, &[(1, 0), (3, 9), (5, 20)]),
+            (12..14, 2, &[(1, 0), (2, 10), (3, 14), (5, 20)]),
+            (10..20, 2, &[(1, 0), (2, 10), (5, 20)]),
+            (5..6, 4, &[(1, 0), (4, 5), (5, 20)]),
+        ] {
+            let mut cache = cache(&[(1, 0), (3, 10), (5, 20)]);
+            cache.overwrite(Offset(offsets.start)..Offset(offsets.end), LeaderEpoch(epoch));
+            assert_eq!(pairs(&cache), expected);
+        }
     }
 
     #[test]

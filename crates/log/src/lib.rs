@@ -63,7 +63,8 @@ pub use epochs::{EpochEnd, EpochEntry};
 pub use error::{LogError, Result};
 pub use kept::{copy_kept_file, kept_bytes, remove_all_but_kept, uncopied_kept_file};
 pub use log::{
-    Accepted, Patch, RepairHost, ReplicaParams, ScrubCursor, Scrubbed, may_hold_marker, replay_restored, scrub,
+    Accepted, BatchCopy, Patch, RepairHost, ReplicaParams, ScrubCursor, Scrubbed, correct_epochs, may_hold_marker,
+    replay_restored, scrub,
 };
 pub use log::{
     Appended, Cleanable, CleaningLimits, DueSegments, FetchedBatches, Flush, Log, LogView, MissingRecords, Preparation,

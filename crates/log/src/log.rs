@@ -52,7 +52,10 @@ use prepare::Requested;
 pub use read::{MissingRecords, Slice};
 use recent::Recent;
 pub use remove::Removal;
-pub use repair::{Accepted, Patch, RepairHost, ScrubCursor, Scrubbed, may_hold_marker, replay_restored, scrub};
+pub use repair::{
+    Accepted, BatchCopy, Patch, RepairHost, ScrubCursor, Scrubbed, correct_epochs, may_hold_marker, replay_restored,
+    scrub,
+};
 pub use resume::PendingResumePoint;
 pub use retention::DueSegments;
 pub use tail_cache::TailBudget;

@@ -14,11 +14,10 @@ use crate::config::{LogConfig, OpenParams};
 use crate::damage::{Damage, DamageKind};
 use crate::epochs::EpochCache;
 use crate::error::{IoContext, LogError, Result};
-use crate::names::{EPOCHS, FIRST_SEGMENT, INDEX, LOG, PartitionFiles, SNAPSHOT, SWAP, TIME_INDEX, segment_offset};
+use crate::names::{FIRST_SEGMENT, INDEX, LOG, PartitionFiles, SNAPSHOT, SWAP, TIME_INDEX, segment_offset};
 use crate::recover::{has_gaps, valid_prefix};
 use crate::scan::{Window, check_batch};
 use crate::segment::Segment;
-use crate::text::read_text;
 
 /// More records than a batch has in practice.
 const MAX_BATCH_RECORDS: i64 = 1 << 24;
@@ -131,8 +130,7 @@ impl Survey {
 /// A base offset for the records before the `first` segment, if the leader epochs cover any. Retention and DeleteRecords
 /// remove the epochs with the records, unless those are in tiered storage.
 fn former_start(files: &PartitionFiles, params: OpenParams, first: Offset) -> Option<Offset> {
-    let path = files.dir.join(EPOCHS);
-    let epochs = EpochCache::parse(&path, &read_text(&*files.disk, &path).ok()??).ok()?;
+    let epochs = EpochCache::read(files)?;
     let start = epochs.entries().first().map(|entry| entry.start_offset).filter(|start| *start < first)?;
     // A checkpointed log start offset can lie inside a batch.
     Some(if start > params.log_start_offset {

@@ -1,7 +1,7 @@
 //! Segment recovery: validates every batch and rebuilds the indexes. Uses one bounded buffer, whatever the length
 //! fields claim.
 
-use milena_types::{LeaderEpoch, Offset};
+use milena_types::Offset;
 
 use crate::epochs::EpochCache;
 use crate::error::{IoContext, Result};
@@ -59,36 +59,22 @@ impl RecoveredSegment {
 pub(crate) struct Tolerance {
     /// A hole begins below this offset.
     pub(crate) committed: Offset,
-    /// The recovery point, up to which `epochs` is complete.
+    /// The recovery point.
     pub(crate) durable: Offset,
     /// The base offset of the next segment, if records follow this one.
     pub(crate) next_segment: Option<Offset>,
-    /// The epoch of that segment's first batch.
-    pub(crate) next_epoch: Option<LeaderEpoch>,
-    pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) is_compacted: bool,
-    /// The content of the epoch checkpoint.
-    pub(crate) epochs: EpochCache,
 }
 
 impl Tolerance {
-    fn walk<'w>(&'w self, file: &'w dyn milena_io::File, segment: &Segment) -> Walk<'w> {
+    fn walk<'w>(&self, file: &'w dyn milena_io::File, segment: &Segment) -> Walk<'w> {
         let limit = segment.base_offset.saturating_add(1 << 31);
         let offsets = segment.base_offset..self.next_segment.map_or(limit, |next| next.min(limit));
-        let mut walk = Walk::new(Window::new(file, segment.size), segment.size, offsets, &self.epochs);
-        walk.epochs_end = self.durable;
-        walk.next_epoch = self.next_epoch;
-        walk
+        Walk::new(Window::new(file, segment.size), segment.size, offsets)
     }
 
     /// Accepts the next step in a segment of `size` bytes, or returns the reason to truncate there.
-    fn judge(
-        &self,
-        step: Step,
-        size: u64,
-        so_far: &RecoveredSegment,
-        epochs: &EpochCache,
-    ) -> std::result::Result<Step, String> {
+    fn judge(&self, step: Step, size: u64, so_far: &RecoveredSegment) -> std::result::Result<Step, String> {
         let is_last = |end: u64| end == size && self.next_segment.is_none();
         match step {
             Step::Hole(Hole { offsets, bytes, reason })
@@ -96,13 +82,11 @@ impl Tolerance {
             {
                 Err(reason)
             }
-            // No neighbour vouches for the fields that the CRC does not cover.
+            // No neighbour vouches for the base offset, which the CRC does not cover.
             Step::Batch(batch) if is_last(batch.end()) && !batch.is_legacy() => {
                 let may_skip = so_far.has_gaps || (self.is_compacted && batch.last_offset < self.durable);
                 let skips = batch.base_offset > so_far.next_offset && !may_skip;
-                let is_future =
-                    batch.leader_epoch > Some(self.leader_epoch).max(epochs.latest()).max(self.epochs.latest());
-                if skips || is_future { Err("a wrong base offset or leader epoch".to_owned()) } else { Ok(step) }
+                if skips { Err("a wrong base offset".to_owned()) } else { Ok(step) }
             }
             step => Ok(step),
         }
@@ -153,7 +137,7 @@ pub(crate) fn rebuild(
             {
                 rebuilt.find_skipped_gaps(segment, files)?;
             }
-            tolerance.judge(step, segment.size, &rebuilt, epochs)
+            tolerance.judge(step, segment.size, &rebuilt)
         } else {
             let batch = check_batch(&mut window, rebuilt.valid, segment.size).context("reading", &path)?;
             batch.and_then(|batch| check_offsets(batch, base, rebuilt.next_offset)).map(Step::Batch)
@@ -161,12 +145,6 @@ pub(crate) fn rebuild(
         let batch = match step {
             Ok(Step::Batch(batch)) => batch,
             Ok(Step::Hole(hole)) => {
-                let known = tolerance
-                    .iter()
-                    .flat_map(|it| it.epochs.entries().iter().filter(|entry| entry.start_offset < it.durable));
-                for entry in known.filter(|entry| hole.offsets.contains(&entry.start_offset)) {
-                    epochs.assign_if_newer(Some(entry.epoch), entry.start_offset);
-                }
                 rebuilt.next_offset = hole.offsets.end;
                 rebuilt.valid = hole.bytes.end;
                 segment.add_hole(hole);

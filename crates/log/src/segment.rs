@@ -359,14 +359,24 @@ impl Segment {
 
     /// The last batch; `None` in an empty segment. Fails as [`end_offset`](Self::end_offset) does.
     pub(crate) fn last_header(&self, files: &PartitionFiles) -> Result<Option<Header>> {
+        self.last_header_below(files, Offset::MAX)
+    }
+
+    /// The last batch whose offsets are all below `end`.
+    pub(crate) fn last_header_below(&self, files: &PartitionFiles, end: Offset) -> Result<Option<Header>> {
         if self.size == 0 {
             return Ok(None);
         }
+        let is_below = |header: &Header| header.last_offset < end;
         let mut last = None;
-        let last_entry = self.indexes(files)?.offsets.last();
+        let index = &self.indexes(files)?.offsets;
+        let last_entry = match index.last() {
+            Some(entry) if entry.offset >= end => index.floor(files, end - 1)?,
+            entry => entry,
+        };
         let at = last_entry.map(|entry| self.locate(files, entry.offset)).transpose()?.flatten();
-        let mut scan = self.scan(files, at.map_or(0, |header| header.position))?;
-        while let Some(header) = self.next_header(files, &mut scan)? {
+        let mut scan = self.scan(files, at.filter(is_below).map_or(0, |header| header.position))?;
+        while let Some(header) = self.next_header(files, &mut scan)?.filter(is_below) {
             last = Some(header);
         }
         Ok(last)

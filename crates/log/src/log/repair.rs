@@ -3,6 +3,7 @@
 //! A repair collects another replica's batches in a [`Patch`], rewrites the affected segments as compaction does, and
 //! [replays](replay_restored) the transactions. The damage checkpoint names the range until the last step is durable.
 
+mod epochs;
 mod indexes;
 mod markers;
 mod patch;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 use milena_io::File;
 use milena_types::Offset;
 
+pub use epochs::{BatchCopy, correct_epochs};
 pub use markers::may_hold_marker;
 pub use patch::{Accepted, Patch};
 pub use replay::replay_restored;
@@ -27,7 +29,7 @@ use crate::damage::{Damage, DamageKind};
 use crate::epochs::EpochCache;
 use crate::error::{IoContext, LogError, Result};
 use crate::names::PartitionFiles;
-use crate::scan::{Hole, Walk, Window};
+use crate::scan::{Header, Hole, Step, Walk, Window};
 use crate::segment::Segment;
 
 /// A segment that is read without the log's lock.
@@ -52,7 +54,7 @@ impl SegmentView {
     }
 
     fn walk_through<'v>(&'v self, window: Window<'v>) -> Walk<'v> {
-        Walk::new(window, self.segment.size, self.offsets.clone(), &self.epochs)
+        Walk::new(window, self.segment.size, self.offsets.clone())
     }
 
     /// `None` if the file was removed, and the log does not hold it open.
@@ -64,7 +66,20 @@ impl SegmentView {
         }
     }
 
-    pub(super) fn corrupt(&self, hole: Hole) -> LogError {
+    /// The next batch of a walk that tolerates neither a hole nor a disputed epoch.
+    pub(super) fn next_verified(&self, walk: &mut Walk<'_>) -> Result<Option<Header>> {
+        match self.reading(walk.next())? {
+            Some(Step::Hole(hole)) => Err(self.corrupt(hole)),
+            Some(Step::Batch(batch)) if self.reading(walk.is_disputed(&self.epochs))? => {
+                let reason = format!("a wrong leader epoch at offset {}", batch.base_offset);
+                Err(LogError::Corrupt { path: self.segment.path(&self.files), position: batch.position, reason })
+            }
+            Some(Step::Batch(batch)) => Ok(Some(batch)),
+            None => Ok(None),
+        }
+    }
+
+    fn corrupt(&self, hole: Hole) -> LogError {
         LogError::Corrupt { path: self.segment.path(&self.files), position: hole.bytes.start, reason: hole.reason }
     }
 

@@ -1,11 +1,11 @@
-//! Reads a segment's intact batches, and continues after the damage between them. The CRC covers neither the base offset
-//! nor the leader epoch, so those are compared with the neighbours and with the log's epochs.
+//! Reads a segment's intact batches, and continues after the damage between them. The CRC does not cover the base
+//! offset, so that is compared with the neighbours. A batch with a wrong leader epoch counts as intact.
 
 use std::io;
 use std::ops::Range;
 
 use milena_records::EndTransaction;
-use milena_types::{LeaderEpoch, Offset};
+use milena_types::Offset;
 
 use super::window::{next_valid_batch, peek_header};
 use super::{Header, HeaderScan, Window, check_batch, end_transaction};
@@ -39,24 +39,20 @@ pub(crate) struct Walk<'w> {
     pub(crate) position: u64,
     /// The offsets that the remaining batches can have.
     pub(crate) offsets: Range<Offset>,
-    epochs: &'w EpochCache,
-    /// `epochs` may lack entries from this offset on.
-    pub(crate) epochs_end: Offset,
-    /// The epoch of the next segment's first batch, if that is needed in place of `epochs`.
-    pub(crate) next_epoch: Option<LeaderEpoch>,
-    previous: Option<Header>,
+    /// The last two intact batches, the newer one first.
+    passed: [Option<Header>; 2],
 }
 
 impl<'w> Walk<'w> {
-    pub(crate) fn new(window: Window<'w>, size: u64, offsets: Range<Offset>, epochs: &'w EpochCache) -> Self {
-        Self { window, size, position: 0, offsets, epochs, epochs_end: Offset::MAX, next_epoch: None, previous: None }
+    pub(crate) fn new(window: Window<'w>, size: u64, offsets: Range<Offset>) -> Self {
+        Self { window, size, position: 0, offsets, passed: [None; 2] }
     }
 
     /// Continues after an intact batch.
     pub(crate) fn pass(&mut self, batch: Header) {
         self.position = batch.end();
         self.offsets.start = batch.last_offset + 1;
-        self.previous = Some(batch);
+        self.passed = [Some(batch), self.passed[0]];
     }
 
     pub(crate) fn next(&mut self) -> io::Result<Option<Step>> {
@@ -115,45 +111,26 @@ impl<'w> Walk<'w> {
         if batch.base_offset < start || batch.last_offset >= end {
             return reject(format!("base offset {} where {start} is next", batch.base_offset), position);
         }
-        let next = peek_header(&mut self.window, batch.end(), self.size)?;
-        let previous_epoch = self.previous.and_then(|previous| previous.leader_epoch);
-        // If a neighbour differs in the same way, the epoch checkpoint is at fault.
-        let agrees = |other: &Header| other.leader_epoch == batch.leader_epoch && self.differs(other);
-        let is_wrong = match self.known_epoch(&batch) {
-            Some(_) => self.differs(&batch) && !self.previous.iter().chain(&next).any(agrees),
-            None => {
-                let is_last = batch.end() == self.size && self.next_epoch.is_some();
-                let is_too_high = is_last && (previous_epoch..batch.leader_epoch).contains(&self.next_epoch);
-                is_too_high || (!batch.is_legacy() && batch.leader_epoch < previous_epoch)
-            }
-        };
-        if is_wrong {
-            return reject(format!("a wrong leader epoch at offset {}", batch.base_offset), position);
-        }
-        let Some(next) = next else { return Ok(Ok(batch)) };
+        let Some(next) = peek_header(&mut self.window, batch.end(), self.size)? else { return Ok(Ok(batch)) };
         // Either batch of such a pair may be the damaged one.
         let overlaps = batch.base_offset > start && (start + 1..=batch.last_offset).contains(&next.base_offset);
-        let descends = self.known_epoch(&batch).is_none()
-            && !next.is_legacy()
-            && (previous_epoch..batch.leader_epoch).contains(&next.leader_epoch);
-        if (overlaps || descends) && check_batch(&mut self.window, next.position, self.size)?.is_ok() {
+        if overlaps && check_batch(&mut self.window, next.position, self.size)?.is_ok() {
             // The second is intact if it fits what follows it. It may be the last copy.
             let third = peek_header(&mut self.window, next.end(), self.size)?;
-            let fits = match overlaps {
-                true => next.last_offset + 1 == third.map_or(end, |third| third.base_offset),
-                false => third.is_some_and(|third| third.leader_epoch == next.leader_epoch),
-            };
+            let fits = next.last_offset + 1 == third.map_or(end, |third| third.base_offset);
             let last = if fits { position } else { next.position };
-            return reject(format!("the offsets or leader epochs after offset {start} descend"), last);
+            return reject(format!("the offsets after offset {start} descend"), last);
         }
         Ok(Ok(batch))
     }
 
-    fn known_epoch(&self, batch: &Header) -> Option<LeaderEpoch> {
-        self.epochs.epoch_of(batch.last_offset).filter(|_| batch.last_offset < self.epochs_end && !batch.is_legacy())
-    }
-
-    fn differs(&self, batch: &Header) -> bool {
-        self.known_epoch(batch).is_some_and(|known| Some(known) != batch.leader_epoch)
+    /// Whether the last batch contradicts `epochs`, and no neighbour does so in the same way.
+    pub(crate) fn is_disputed(&mut self, epochs: &EpochCache) -> io::Result<bool> {
+        let differs = |batch: &Header| {
+            !batch.is_legacy() && epochs.epoch_of(batch.last_offset).is_some_and(|it| Some(it) != batch.leader_epoch)
+        };
+        let Some(batch) = self.passed[0].filter(differs) else { return Ok(false) };
+        let neighbours = [self.passed[1], peek_header(&mut self.window, batch.end(), self.size)?];
+        Ok(!neighbours.iter().flatten().any(|other| other.leader_epoch == batch.leader_epoch && differs(other)))
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use milena_io::{Disk, Fault, FaultKind, SimDisk, StepKind};
 use milena_log::{Accepted, DamageKind, Log, LogConfig, OpenParams, RepairHost, ReplicaParams, Result, ScrubCursor};
-use milena_log::{may_hold_marker, replay_restored, scrub};
+use milena_log::{BatchCopy, correct_epochs, may_hold_marker, replay_restored, scrub};
 use milena_records::{EndTransaction, batches};
 use milena_types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
@@ -58,6 +58,10 @@ pub(crate) fn repair(log: &Mutex<Log>, bytes: &[u8]) -> Result<()> {
     while let Some(damage) = next() {
         if damage.kind == DamageKind::Restored {
             replay_restored(log, &damage, false, &Host)?;
+            log.lock().reclassify(&damage, None);
+        } else if damage.kind == DamageKind::Disputed {
+            let copy = BatchCopy::first_of(from_offset(bytes, damage.offsets.start));
+            log.lock().settle_epoch(&damage, copy.as_slice(), LeaderEpoch(3))?;
             log.lock().reclassify(&damage, None);
         } else {
             log.lock().roll_below(damage.offsets.end, 0)?;
@@ -336,4 +340,95 @@ fn a_lost_batch_matters_to_transactions_only_if_the_next_marker_would_decide_oth
         let found = harmless.into_iter().chain(harmful).filter(|script| holds_marker(script, &config));
         assert_eq!(Vec::from_iter(found), harmful);
     }
+}
+
+const EPOCHS: &str = "leader-epoch-checkpoint";
+const RIGHT_EPOCHS: &str = "0\n3\n1 0\n2 12\n3 24\n";
+
+/// The epoch checkpoint with any one digit changed, or without any one line.
+fn wrong_epochs() -> Vec<String> {
+    let digits = RIGHT_EPOCHS.match_indices(char::is_numeric).flat_map(|(at, _)| {
+        (0..10).map(move |digit| format!("{}{digit}{}", &RIGHT_EPOCHS[..at], &RIGHT_EPOCHS[at + 1..]))
+    });
+    let lines = ["1 0\n", "2 12\n", "3 24\n"].map(|line| RIGHT_EPOCHS.replace(line, "").replacen('3', "2", 1));
+    digits.chain(lines).chain(["0\n0\n".to_owned()]).collect()
+}
+
+#[test]
+fn a_wrong_epoch_checkpoint_is_corrected_without_another_replica() {
+    let all = whole();
+    let kept = batches(&all).map(|it| it.unwrap()).filter(|it| ![11, 22, 23].contains(&it.base_offset()));
+    let compacted =
+        Vec::from_iter(kept.flat_map(|it| placed(it.base_offset(), it.partition_leader_epoch(), batch(1, 17, 0))));
+    for text in wrong_epochs() {
+        for (is_sole, clean, compact) in
+            [(false, true, false), (false, false, false), (false, true, true), (true, true, false)]
+        {
+            let case = format!("{text:?}, sole {is_sole}, clean {clean}, compact {compact}");
+            let bytes = if compact { &compacted } else { &all };
+            let config = LogConfig { compact, ..config() };
+            let disk = disk(1);
+            let (mut log, _) = open(&disk, &config, true, 0);
+            log.append_copy(bytes, 0).unwrap();
+            log.close().unwrap();
+            write_file(&disk, EPOCHS, text.as_bytes());
+            let log = match is_sole {
+                true => Mutex::new(open(&disk, &config, clean, END).0),
+                false => open_replica(&disk, &config, clean, END),
+            };
+            if is_sole {
+                log.lock().assign_epoch(LeaderEpoch(3), Offset(END)).unwrap();
+                correct_epochs(&log, LeaderEpoch(3));
+            }
+            let is_right = |log: &Log| {
+                let mut offsets = batches(bytes).map(|it| it.unwrap().base_offset());
+                offsets.all(|offset| log.epoch_for_offset(Offset(offset)) == Some(LeaderEpoch(1 + offset as i32 / 12)))
+            };
+            let may_truncate = log.lock().check_epochs_settled().is_ok();
+            assert!(!may_truncate || is_right(&log.lock()), "{case}");
+            scrub_all(&log).unwrap();
+            assert_eq!(log.lock().damage().find(|damage| damage.kind != DamageKind::Disputed), None, "{case}");
+            repair(&log, &[]).unwrap();
+            assert!(read_from(&log.lock(), 0, 100) == *bytes, "{case}");
+            log.lock().close().unwrap();
+            assert!(is_right(&open(&disk, &config, true, END).0), "{case}");
+        }
+    }
+}
+
+#[test]
+fn a_batch_with_a_wrong_epoch_stays_in_the_log_and_gets_that_of_its_copy() {
+    for clean in [true, false] {
+        for offset in [0, 5, 9, 10, 11, 12, 23, 24, 28, 29] {
+            for (byte, bit) in [(12, 7), (14, 0), (15, 0), (15, 1)] {
+                let case = format!("clean {clean}, offset {offset}, byte {byte}, bit {bit}");
+                let disk = written(true);
+                flip(&disk, offset, byte, bit);
+                let log = open_replica(&disk, &config(), clean, END);
+                scrub_all(&log).unwrap();
+                assert_eq!(Vec::from_iter(log.lock().damage().map(|it| it.kind)), [DamageKind::Disputed], "{case}");
+                assert_eq!(read_from(&log.lock(), 0, 100).len(), whole().len(), "{case}");
+                assert_heals(&log, &case);
+                assert_eq!(file(&disk, EPOCHS), RIGHT_EPOCHS.as_bytes(), "{case}");
+            }
+        }
+    }
+}
+
+#[test]
+fn committed_copies_overrule_a_wrong_epoch_entry_in_a_hole() {
+    let disk = written(true);
+    write_file(&disk, EPOCHS, RIGHT_EPOCHS.replace("12", "10").as_bytes());
+    disk.remove_file(&dir().join(format!("{:020}.log", 10))).unwrap();
+    let log = open_replica(&disk, &config(), true, END);
+    let damage = log.lock().damage().next().cloned().unwrap();
+    let mut patch = log.lock().begin_patch(&damage, Offset(10), false);
+    assert_eq!(patch.accept(&stored(10), Offset(END)).unwrap(), Accepted::Nothing);
+    patch.overrule_epochs();
+    for (epoch, high_watermark) in [(0, END), (3, END), (1, 10)] {
+        assert_eq!(patch.accept(&placed(10, epoch, stored(10)), Offset(high_watermark)).unwrap(), Accepted::Nothing);
+    }
+    assert_eq!(patch.accept(from_offset(&whole(), Offset(10)), Offset(END)).unwrap(), Accepted::Progress);
+    patch.apply(&log, &Host).unwrap();
+    assert_heals(&log, "overruled");
 }

@@ -182,6 +182,7 @@ impl Partition {
         let needs_markers = isolation == Isolation::Committed && log.has_transactions();
         let blocks = |damage: &&Damage| match isolation {
             Isolation::Repair => !damage.kind.is_local(),
+            Isolation::Uncommitted | Isolation::Committed if damage.kind == DamageKind::Disputed => false,
             _ => damage.kind.is_pending() && (needs_markers || !damage.kind.is_local()),
         };
         let ahead = log.damage().filter(blocks).filter(|damage| damage.offsets.end > offset);

@@ -167,6 +167,7 @@ impl Partition {
         truncation: Truncation,
     ) -> Result<(), FollowerError> {
         let mut log = self.lock_at(from)?;
+        log.check_epochs_settled()?;
         let offset = self.truncation_offset(&log, truncation);
         let restarts = matches!(truncation, Truncation::LeaderStart(_));
         if !restarts && !(Offset::ZERO..from.offset).contains(&offset) {

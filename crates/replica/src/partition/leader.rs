@@ -94,7 +94,12 @@ impl Partition {
             let ends_there = diverging.is_some_and(|end| (offsets.start..=offsets.end).contains(&end.end_offset));
             *kind == DamageKind::Torn && offsets.start < offset && ends_there
         };
-        if log.damage().any(may_hide_epoch) { Err(ErrorCode::KAFKA_STORAGE_ERROR) } else { Ok(diverging) }
+        let is_disputed = diverging.is_some() && log.check_epochs_settled().is_err();
+        if is_disputed || log.damage().any(may_hide_epoch) {
+            Err(ErrorCode::KAFKA_STORAGE_ERROR)
+        } else {
+            Ok(diverging)
+        }
     }
 
     /// Finds the followers that lag too far. Returns whether there is a new [`isr_proposal`](Self::isr_proposal).

@@ -69,6 +69,8 @@ pub(super) enum Accept {
     SameSize,
     /// Those that are certainly of this log's lineage.
     Certain,
+    /// Also committed ones that contradict the epoch checkpoint, which may be wrong.
+    Committed,
     /// Also uncommitted ones. A follower whose log ends in the leader's hole can't learn the high watermark.
     Uncommitted,
 }
@@ -109,7 +111,7 @@ pub(super) enum Install {
     Indexes,
 }
 
-/// The first four are followed by the method of [`Round`] that they name. The others end the round.
+/// An action ends the round, unless it names the method of [`Round`] that follows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
     /// Leave the segments to tiered storage. If that fails: [`Round::repair`].
@@ -123,6 +125,10 @@ pub(super) enum Action {
     },
     /// Check whether the range may hold a transaction marker: [`Round::on_searched`].
     SearchMarker,
+    /// Fetch the other replicas' copies of a disputed batch: [`Round::on_epochs`].
+    FetchEpochs,
+    /// Give the batch their epoch, or else the likelier of this log's two.
+    SettleEpoch,
     Install(Install),
     /// Rebuild the transaction indexes and the producer state.
     Replay,
@@ -157,6 +163,7 @@ impl Round {
         match self.kind() {
             // A follower fetches the rest of the log from the leader.
             DamageKind::Stale => Action::Copy { only_from_leader: !facts.is_leader },
+            DamageKind::Disputed => Action::FetchEpochs,
             DamageKind::Files => Action::Install(Install::Indexes),
             DamageKind::Restored if facts.needs_records => self.wait(0),
             DamageKind::Restored => Action::Replay,
@@ -187,6 +194,11 @@ impl Round {
         }
     }
 
+    /// One negative round is enough, because the batch stays in any case and another replica's repair may need it.
+    pub(super) fn on_epochs(&self, has_copy: bool, replies: Replies) -> Action {
+        if has_copy || !replies.unavailable { Action::SettleEpoch } else { self.wait(0) }
+    }
+
     /// Without its marker, a transaction would end at its producer's next one.
     pub(super) fn on_searched(may_hold_marker: bool) -> Action {
         Action::GiveUp(if may_hold_marker { Loss::Keep } else { Loss::Gap })
@@ -201,8 +213,9 @@ impl Round {
             (Accept::SameSize, _) => Action::Fetch(start, Accept::Certain),
             (_, Some(offset)) => Action::RaiseLogStart(offset.min(last + 1)),
             _ if from < last => Action::Fetch((from + (from - start + 1)).min(last), accept),
-            (Accept::Certain, _) if self.replies.uncommitted && self.facts.is_leader && self.has_waited(MAX_ROUNDS) => {
-                Action::Fetch(start, Accept::Uncommitted)
+            (Accept::Certain, _) if self.has_waited(MAX_ROUNDS) => {
+                let takes_uncommitted = self.replies.uncommitted && self.facts.is_leader;
+                Action::Fetch(start, if takes_uncommitted { Accept::Uncommitted } else { Accept::Committed })
             }
             _ => self.on_exhausted(),
         }

@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use milena_log::{Checkpoint, Damage, DamageKind, LogError, Patch, RepairHost, may_hold_marker, replay_restored};
+use milena_log::{
+    BatchCopy, Checkpoint, Damage, DamageKind, LogError, Patch, RepairHost, may_hold_marker, replay_restored,
+};
 use milena_runtime::Shutdown;
 use milena_types::{Condition, Offset};
 
@@ -70,7 +72,7 @@ impl Job<'_> {
             if !self.partition.log().damage().any(|known| known == damage) {
                 continue;
             }
-            if damage.kind != DamageKind::Restored {
+            if !matches!(damage.kind, DamageKind::Restored | DamageKind::Disputed) {
                 // Appends must not depend on a damaged file.
                 self.partition.log().roll_below(damage.offsets.end, self.context.storage.env().now_ms())?;
             }
@@ -93,6 +95,7 @@ impl Job<'_> {
         let partition = self.partition;
         let mut round = Round::new(self.facts(damage), *history);
         let mut patch = self.begin_patch(damage, damage.offsets.start);
+        let mut copies = Vec::new();
         let mut action = round.begin();
         loop {
             action = match action {
@@ -108,6 +111,11 @@ impl Job<'_> {
                 Action::SearchMarker => {
                     Round::on_searched(may_hold_marker(partition.log_mutex(), &damage.offsets, self)?)
                 }
+                Action::FetchEpochs => {
+                    let replies = sources.fetch_copies(partition, damage.offsets.end - 1, &mut copies).await;
+                    round.on_epochs(!copies.is_empty(), replies)
+                }
+                Action::SettleEpoch => return self.settle_epoch(damage, &copies),
                 Action::Install(what) => return self.install(what, patch, damage).map(|()| true),
                 Action::Replay => return self.replay(damage),
                 Action::RaiseLogStart(offset) => return self.raise_log_start(offset),
@@ -182,6 +190,7 @@ impl Job<'_> {
                     *patch = fresh;
                 }
                 Accept::Certain => {}
+                Accept::Committed => patch.overrule_epochs(),
                 Accept::Uncommitted => patch.accept_uncommitted(),
             }
             replies.add(sources.fill(source, partition, patch).await?);
@@ -199,6 +208,18 @@ impl Job<'_> {
             Found::Equivalent
         };
         Ok((found, replies))
+    }
+
+    fn settle_epoch(&self, damage: &Damage, copies: &[BatchCopy]) -> Result<bool, LogError> {
+        let partition = self.partition;
+        let settled = partition.log().settle_epoch(damage, copies, partition.leader_epoch())?;
+        if let Some(epoch) = settled {
+            self.rewind_future(damage.offsets.start)?;
+            self.flush()?;
+            tracing::info!(%partition, copies = copies.len(), "{damage} have the leader epoch {epoch}");
+            self.report_repair(damage, format!("the leader epoch of {damage} was corrected"));
+        }
+        Ok(self.reclassify(damage, None))
     }
 
     fn raise_log_start(&self, offset: Offset) -> Result<bool, LogError> {
@@ -306,8 +327,13 @@ impl Job<'_> {
         self.flush()?;
         storage.checkpoint(replicas, Checkpoint::RecoveryPoint)?;
         patch.apply(self.partition.log_mutex(), self)?;
-        self.partition.rewind_future(offsets.start).map_or(Ok(()), |which| storage.checkpoint(replicas, which))?;
+        self.rewind_future(offsets.start)?;
         self.flush()
+    }
+
+    fn rewind_future(&self, offset: Offset) -> Result<(), LogError> {
+        let Context { storage, replicas, .. } = self.context;
+        self.partition.rewind_future(offset).map_or(Ok(()), |which| storage.checkpoint(replicas, which))
     }
 
     fn flush(&self) -> Result<(), LogError> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use milena_log::{Accepted, LogError, Patch};
+use milena_log::{Accepted, BatchCopy, LogError, Patch};
 use milena_metadata::Image;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::FetchRequest;
@@ -74,6 +74,24 @@ impl<'s> Sources<'s> {
             break;
         }
         Ok(reply)
+    }
+
+    /// Adds each replica's batch at `offset` to `copies`.
+    pub(super) async fn fetch_copies(
+        &mut self,
+        partition: &Partition,
+        offset: Offset,
+        copies: &mut Vec<BatchCopy>,
+    ) -> Replies {
+        let mut replies = Replies::default();
+        for source in self.of(partition) {
+            let first = |data: &PartitionData<'_>| BatchCopy::first_of(data.records?.bytes());
+            match self.fetch(source, partition, offset, 1, first).await.and_then(|copy| copy.ok_or(ErrorCode::NONE)) {
+                Ok(copy) => copies.push(copy),
+                Err(error) => replies.add(self.explain(source, partition, offset, error).await),
+            }
+        }
+        replies
     }
 
     /// Finds out why a replica has returned no records.

@@ -13,7 +13,7 @@ use crate::epochs::EpochCache;
 use crate::error::Result;
 use crate::log::Log;
 use crate::missing::Survey;
-use crate::names::{PartitionFiles, RESUME_POINT};
+use crate::names::{EPOCHS, PartitionFiles, RESUME_POINT};
 use crate::recover::{Tolerance, has_batches};
 use crate::segment::{Segment, remove_if_exists};
 
@@ -56,11 +56,16 @@ impl Log {
             params.clean = false;
             remove_if_exists(&files, &dir.join(RESUME_POINT))?;
         }
-        let (mut log, recovery) = Self::load(files, config, params, Some(replica))?;
+        let checkpoint = EpochCache::read(&files);
+        let (mut log, mut recovery) = Self::load(files, config, params, Some(replica))?;
         for found in std::mem::replace(&mut log.damage, damage).iter() {
             log.damage.add(found.offsets.clone(), found.kind);
         }
         log.damage.truncate_from_end(log.log_end_offset);
+        let durable = if params.clean { Offset::MAX } else { params.recovery_point };
+        if log.correct_opened_epochs(checkpoint, durable, replica.leader_epoch)? {
+            recovery.reason.get_or_insert_with(|| format!("{EPOCHS} did not match the batches, and was corrected"));
+        }
         let holes = log.damage().filter(|it| it.kind.needs_records()).map(|it| it.offsets.start);
         let mut unread =
             Vec::from_iter(holes.chain(survey.corrupt.iter().copied()).map(|offset| log.segment_at(offset)));
@@ -97,17 +102,11 @@ impl Loader {
         let Some(replica) = self.replica else { return Ok(None) };
         let is_followed = later.iter().filter(|it| it.size > 0).count() > 1 || has_batches(later, &self.files)?;
         let holds_committed = |next: &&Segment| is_followed || (next.size > 0 && next.base_offset < replica.committed);
-        let mut epochs = EpochCache::default();
-        self.epochs_in_file.iter().flatten().for_each(|entry| epochs.assign(entry.epoch, entry.start_offset));
-        let next_batch = later.first().and_then(|next| next.scan(&self.files, 0).ok()?.next().ok()?);
         Ok(Some(Tolerance {
             committed: replica.committed,
             durable: self.params.recovery_point,
             next_segment: later.first().filter(holds_committed).map(|next| next.base_offset),
-            next_epoch: next_batch.and_then(|batch| batch.leader_epoch),
-            leader_epoch: replica.leader_epoch,
             is_compacted: self.config.compact,
-            epochs,
         }))
     }
 

@@ -41,6 +41,8 @@ pub struct Patch {
     pub(super) epochs: EpochCache,
     lineage: EpochCache,
     is_compacted: bool,
+    /// Its epochs replace those that the log has listed for its offsets.
+    pub(super) overrules_epochs: bool,
     accepts_uncommitted: bool,
     records: i64,
     /// The size of the damaged bytes, if it is known.
@@ -61,6 +63,7 @@ impl Log {
             epochs: EpochCache::default(),
             lineage: self.epochs.clone(),
             is_compacted,
+            overrules_epochs: false,
             accepts_uncommitted: false,
             records: 0,
             hole_size: hole.map(|hole| hole.bytes.end - hole.bytes.start),
@@ -99,6 +102,12 @@ impl Patch {
     pub fn is_equivalent(&self, cleaned_to: Offset) -> bool {
         let is_dense = self.records == self.offsets.end - self.offsets.start;
         self.fills_hole() || (is_dense && self.offsets.start >= cleaned_to)
+    }
+
+    /// Also takes committed batches that contradict the epoch checkpoint, if they fit between the range's neighbours. No
+    /// batch of this log vouches for the entries in a hole.
+    pub fn overrule_epochs(&mut self) {
+        self.overrules_epochs = true;
     }
 
     /// Also takes the batches that would be [`Accepted::Uncommitted`].
@@ -161,7 +170,9 @@ impl Patch {
         let next = self.lineage.entries().iter().find(|entry| (offset + 1..=end).contains(&entry.start_offset));
         let max = next.map(|next| next.epoch).or(known);
         if epoch < known.max(self.epochs.latest()) || (max.is_some() && epoch > max) {
-            return Accepted::Nothing;
+            let min = self.lineage.epoch_of(self.damage.offsets.start - 1).max(self.epochs.latest());
+            let fits = offset < high_watermark && (min..=self.lineage.epoch_of(end)).contains(&epoch);
+            return if self.overrules_epochs && fits { Accepted::Progress } else { Accepted::Nothing };
         }
         let is_certain = epoch == max || (epoch == known && self.damage.kind != DamageKind::Torn);
         if is_certain || offset < high_watermark || self.accepts_uncommitted {

@@ -49,6 +49,9 @@ impl Patch {
         self.rewrite_all(log, host, start..end).inspect_err(|_| _ = self.remove_cleaned())?;
         let mut log = self.lock(log)?;
         let log_start = log.log_start_offset;
+        for entry in self.epochs.entries().iter().filter(|_| self.overrules_epochs) {
+            log.epochs.overwrite(entry.start_offset..self.offsets.end, entry.epoch);
+        }
         log.epochs.merge(&self.epochs);
         log.epochs.truncate_from_start(log_start);
         let is_copy = self.damage.kind == DamageKind::Stale;

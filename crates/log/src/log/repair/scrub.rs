@@ -58,6 +58,7 @@ struct Checked {
     end: Offset,
     bytes: Range<u64>,
     holes: Vec<Hole>,
+    disputed: Vec<Header>,
     has_wrong_files: bool,
     /// The offsets of the checked batches, if there was no hole among them.
     intact: Option<Range<Offset>>,
@@ -137,6 +138,11 @@ impl Log {
             }
             self.segments[at].add_hole(hole);
         }
+        for Header { base_offset, last_offset, .. } in checked.disputed {
+            if self.damage.add(base_offset..last_offset + 1, DamageKind::Disputed) {
+                findings.push(format!("{} has an unexpected leader epoch at offset {base_offset}", path.display()));
+            }
+        }
         if has_wrong_files && !self.damage().any(|damage| overlap(&damage.offsets, &offsets)) {
             self.damage.add(offsets, DamageKind::Files);
             findings.push(format!("{} is removed, or does not match its indexes", path.display()));
@@ -168,6 +174,7 @@ impl SegmentView {
                     end: self.offsets.end,
                     bytes: 0..0,
                     holes: vec![hole],
+                    disputed: Vec::new(),
                     has_wrong_files: false,
                     intact: None,
                     is_dense: false,
@@ -190,11 +197,13 @@ impl SegmentView {
         let mut next = ScrubCursor { offset: self.offsets.end, previous: None, ..cursor };
         let mut batches = Vec::new();
         let mut holes = Vec::new();
+        let mut disputed = Vec::new();
         while let Some(step) = self.reading(walk.next())? {
             match step {
                 Step::Hole(hole) => holes.push(hole),
                 Step::Batch(header) => {
                     batches.push(CheckedBatch { header, end: self.reading(walk.end_transaction(&header))? });
+                    disputed.extend(self.reading(walk.is_disputed(&self.epochs))?.then_some(header));
                     if (limit..self.segment.size).contains(&walk.position) {
                         next = ScrubCursor { offset: walk.offsets.start, previous: Some(header), ..cursor };
                         break;
@@ -219,6 +228,7 @@ impl SegmentView {
             end: walk.offsets.start,
             bytes: start..walk.position,
             holes,
+            disputed,
             has_wrong_files,
             intact,
             is_dense,

@@ -19,7 +19,7 @@ use crate::log::repair::SegmentView;
 use crate::log::{Log, LogView, read_optimistically, segment_at};
 use crate::names::{EPOCHS, PartitionFiles, SNAPSHOT};
 use crate::producers::{ProducerBatch, Producers, RestoreSource, snapshot, state_at, write_snapshot};
-use crate::scan::{Header, Step};
+use crate::scan::Header;
 use crate::segment::Segment;
 use crate::text::{bad, read_file};
 
@@ -65,11 +65,7 @@ impl ExportCheck {
     /// [`LogError::Corrupt`] or [`LogError::Io`].
     pub fn run(&self) -> Result<()> {
         let mut walk = self.view.walk_in_background(&*self.file);
-        while let Some(step) = self.view.reading(walk.next())? {
-            if let Step::Hole(hole) = step {
-                return Err(self.view.corrupt(hole));
-            }
-        }
+        while self.view.next_verified(&mut walk)?.is_some() {}
         Ok(())
     }
 }
@@ -221,11 +217,7 @@ impl SegmentView {
         let mut aborted = Vec::new();
         let mut indexes = IndexFiles::new(base_offset);
         let mut walk = self.walk_in_background(file);
-        while let Some(step) = self.reading(walk.next())? {
-            let batch = match step {
-                Step::Batch(batch) => batch,
-                Step::Hole(hole) => return Err(self.corrupt(hole)),
-            };
+        while let Some(batch) = self.next_verified(&mut walk)? {
             indexes.add(&batch, index_interval);
             if batch.is_transactional() {
                 let end = self.reading(walk.end_transaction(&batch))?;

@@ -149,8 +149,8 @@ fn uncertain_batches_are_a_last_resort() {
         (leader(Torn), 5, UNCOMMITTED, Accept::Uncommitted),
         (leader(Torn), 4, UNCOMMITTED, Accept::Certain),
         (leader(Torn), 5, Replies { unavailable: true, ..UNCOMMITTED }, Accept::Certain),
-        (leader(Torn), 5, LACKS, Accept::Certain),
-        (plain(Torn), 5, UNCOMMITTED, Accept::Certain),
+        (leader(Torn), 5, LACKS, Accept::Committed),
+        (plain(Torn), 5, UNCOMMITTED, Accept::Committed),
     ] {
         let (fetches, _) = search(round(&facts, negative_rounds), replies);
         assert_eq!(fetches.last(), Some(&(19, expected)), "{facts:?}, {negative_rounds}, {replies:?}");
@@ -173,5 +173,16 @@ fn a_log_may_keep_deleted_keys_only_if_no_replica_can_be_copied() {
     ] {
         let action = round(&compacted(kind), negative_rounds).on_copied(copied);
         assert_eq!(action, expected, "{kind:?}, {negative_rounds}, {copied:?}");
+    }
+}
+
+#[test]
+fn a_disputed_epoch_is_settled_by_one_copy_or_once_every_replica_has_responded() {
+    let round = round(&compacted(DamageKind::Disputed), 0);
+    assert_eq!(round.begin(), Action::FetchEpochs);
+    for (has_copy, replies, expected) in
+        [(true, DOWN, Action::SettleEpoch), (false, LACKS, Action::SettleEpoch), (false, DOWN, wait(0))]
+    {
+        assert_eq!(round.on_epochs(has_copy, replies), expected, "{has_copy}, {replies:?}");
     }
 }

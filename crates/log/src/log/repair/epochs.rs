@@ -1,0 +1,222 @@
+//! Compares a log's leader epochs with its batches, and corrects the side that is wrong. No record is removed for its epoch.
+
+use milena_io::FileExt;
+use milena_records::layout::LEADER_EPOCH_AT;
+use milena_types::{LeaderEpoch, Offset};
+use parking_lot::Mutex;
+
+use crate::damage::{Damage, DamageKind};
+use crate::epochs::{EpochCache, EpochRun, Reconciled, reconcile, settle};
+use crate::error::{IoContext, LogError, Result};
+use crate::log::{Log, LogView, segment_at};
+use crate::names::EPOCHS;
+use crate::scan::{Header, Step, Walk, Window, check_batch};
+use crate::text::replace_file;
+
+/// The header of another replica's batch.
+#[derive(Debug, Clone, Copy)]
+pub struct BatchCopy(Header);
+
+impl BatchCopy {
+    /// The first batch of a fetch response.
+    pub fn first_of(records: &[u8]) -> Option<Self> {
+        Header::parse(records, 0, records.len() as u64).ok().map(Self)
+    }
+}
+
+/// Corrects the epochs of a log that was opened as a sole replica, in memory. Reads without the lock. Returns whether they
+/// have changed.
+pub fn correct_epochs(log: &Mutex<Log>, leader_epoch: LeaderEpoch) -> bool {
+    let locked = log.lock();
+    let view = locked.view_of_all();
+    let version = locked.version();
+    let epochs = locked.epochs.clone();
+    drop(locked);
+    if view.has_epochs(&epochs) {
+        return false;
+    }
+    let reconciled = reconcile(&view.epoch_runs(&epochs, Offset::MAX), &epochs, leader_epoch);
+    let mut log = log.lock();
+    let is_current = reconciled.epochs.latest().max(epochs.latest()) <= Some(leader_epoch);
+    is_current && log.is_version(&version) && log.epochs == epochs && log.adopt_epochs(reconciled)
+}
+
+impl Log {
+    /// Corrects the epochs before a truncation or an election can use them. The `checkpoint` is complete below `durable`.
+    /// Returns whether it was wrong.
+    pub(in crate::log) fn correct_opened_epochs(
+        &mut self,
+        checkpoint: Option<EpochCache>,
+        durable: Offset,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<bool> {
+        let local_start = self.local_log_start_offset();
+        if local_start == self.log_end_offset {
+            return Ok(false);
+        }
+        let durable = if checkpoint.is_some() { durable.clamp(local_start, self.log_end_offset) } else { local_start };
+        let max_epoch =
+            checkpoint.as_ref().and_then(EpochCache::latest).map_or(leader_epoch, |latest| latest.max(leader_epoch));
+        let mut checkpoint = checkpoint.unwrap_or_else(|| self.epochs.clone());
+        checkpoint.truncate_from_start(self.log_start_offset);
+        checkpoint.truncate_from_end(durable);
+        let is_as_listed = |epochs: &EpochCache| epochs.entries_below(durable) == checkpoint.entries();
+        let view = self.view_of_all();
+        // Recovery has taken the later epochs from the batches, right or wrong.
+        if is_as_listed(&self.epochs) && self.epochs.latest() <= Some(max_epoch) && view.has_epochs(&self.epochs) {
+            return Ok(false);
+        }
+        self.adopt_epochs(reconcile(&view.epoch_runs(&checkpoint, durable), &checkpoint, max_epoch));
+        let was_wrong = !is_as_listed(&self.epochs);
+        if was_wrong {
+            // The new file may no longer show a dispute. If it can't be written, the next flush does that.
+            self.save_damage()?;
+            _ = replace_file(&*self.files.disk, &self.files.dir.join(EPOCHS), self.epochs.format().as_bytes());
+        }
+        Ok(was_wrong)
+    }
+
+    fn adopt_epochs(&mut self, Reconciled { mut epochs, disputed }: Reconciled) -> bool {
+        disputed.into_iter().for_each(|offsets| self.add_damage(offsets, DamageKind::Disputed));
+        epochs.truncate_from_start(self.log_start_offset);
+        let has_changed = self.epochs.replace(epochs);
+        self.closed_cleanly &= !has_changed;
+        has_changed
+    }
+
+    /// Call before the epochs decide a truncation of this log or of another replica.
+    ///
+    /// # Errors
+    /// [`LogError::Damaged`] while the epoch of a batch is [disputed](DamageKind::Disputed).
+    pub fn check_epochs_settled(&self) -> Result<()> {
+        let disputed = self.damage().find(|damage| damage.kind == DamageKind::Disputed);
+        disputed.map_or(Ok(()), |damage| Err(LogError::Damaged { offset: damage.offsets.start }))
+    }
+
+    /// Gives a disputed batch the same epoch in its header and in the log's epochs, and returns it; `None` if no intact batch
+    /// has these offsets. The caller flushes the log, and then forgets the damage.
+    ///
+    /// # Errors
+    /// [`LogError::Io`], or the log is closed.
+    pub fn settle_epoch(
+        &mut self,
+        damage: &Damage,
+        copies: &[BatchCopy],
+        leader_epoch: LeaderEpoch,
+    ) -> Result<Option<LeaderEpoch>> {
+        self.writable()?;
+        let view = self.view_of_all();
+        let offsets = damage.offsets.clone();
+        let has_offsets = |batch: &Header| (batch.base_offset..batch.last_offset + 1) == offsets && !batch.is_legacy();
+        let batch = match view.batch_from(offsets.start) {
+            Ok(Some(batch)) if has_offsets(&batch) => batch,
+            Ok(_) | Err(LogError::Corrupt { .. }) => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        let segment = &view.segments[self.segment_at(offsets.start)];
+        let file = &**segment.file(&view.files)?;
+        let path = segment.path(&view.files);
+        if check_batch(&mut Window::new(file, batch.size), batch.position, segment.size)
+            .context("reading", &path)?
+            .is_err()
+        {
+            return Ok(None);
+        }
+        let copies = copies.iter().filter(|BatchCopy(copy)| has_offsets(copy) && copy.crc == batch.crc);
+        let possible =
+            self.epochs.epoch_of(offsets.start - 1)..=self.next_epoch(&view, offsets.end).or(Some(leader_epoch));
+        let settled = settle(batch.leader_epoch, copies.filter_map(|copy| copy.0.leader_epoch), &possible);
+        let Some(epoch) = settled.or(self.epochs.epoch_of(batch.last_offset)) else { return Ok(None) };
+        if Some(epoch) != batch.leader_epoch {
+            file.write_at(&epoch.0.to_be_bytes(), batch.position + LEADER_EPOCH_AT as u64).context("writing", &path)?;
+            file.sync_data().context("syncing", &path).inspect_err(|_| self.poison())?;
+        }
+        self.epochs.overwrite(offsets, epoch);
+        self.epochs.truncate_from_start(self.log_start_offset);
+        self.closed_cleanly = false;
+        Ok(Some(epoch))
+    }
+
+    /// The epoch of the first batch from `offset` on that is not damaged.
+    fn next_epoch(&self, view: &LogView, mut offset: Offset) -> Option<LeaderEpoch> {
+        while offset < self.log_end_offset {
+            offset = view.batch_from(offset).ok().flatten().map_or(offset, |batch| batch.base_offset.max(offset));
+            let is_unknown = |it: &&Damage| it.kind.is_hole() || it.kind == DamageKind::Disputed;
+            match self.damage().filter(is_unknown).find(|damage| damage.offsets.contains(&offset)) {
+                Some(damage) => offset = damage.offsets.end,
+                None => return self.epochs.epoch_of(offset),
+            }
+        }
+        None
+    }
+}
+
+impl LogView {
+    /// Whether the first and the last batch of each epoch can be read, and have that epoch.
+    fn has_epochs(&self, epochs: &EpochCache) -> bool {
+        let start = self.local_log_start_offset;
+        let is_listed = |batch: Header| {
+            let has_epoch = |offset: Offset| epochs.epoch_of(offset.max(start)) == batch.leader_epoch;
+            batch.is_legacy()
+                || batch.last_offset < start
+                || (has_epoch(batch.base_offset) && has_epoch(batch.last_offset))
+        };
+        let matches = |batch: Result<Option<Header>>| batch.is_ok_and(|batch| batch.is_none_or(is_listed));
+        let mut starts =
+            epochs.entries_below(self.end_offset).iter().map(|it| it.start_offset).filter(|it| *it > start);
+        matches(self.batch_from(start))
+            && matches(self.batch_below(self.end_offset))
+            && starts.all(|offset| matches(self.batch_below(offset)) && matches(self.batch_from(offset)))
+    }
+
+    /// The first batch that ends after `offset`.
+    fn batch_from(&self, offset: Offset) -> Result<Option<Header>> {
+        let mut later = self.segments[segment_at(&self.segments, offset)..].iter();
+        later.find_map(|segment| segment.locate(&self.files, offset).transpose()).transpose()
+    }
+
+    fn batch_below(&self, offset: Offset) -> Result<Option<Header>> {
+        let mut earlier = self.segments[..=segment_at(&self.segments, offset - 1)].iter().rev();
+        earlier.find_map(|segment| segment.last_header_below(&self.files, offset).transpose()).transpose()
+    }
+
+    /// Unreadable bytes count as a gap, and are left to the scrubber.
+    fn epoch_runs(&self, checkpoint: &EpochCache, durable: Offset) -> Vec<EpochRun> {
+        let listed = |batch: &Header| checkpoint.epoch_of(batch.last_offset).filter(|_| batch.last_offset < durable);
+        let mut runs = Vec::<EpochRun>::new();
+        let mut add = |batch: Header| match runs.last_mut() {
+            _ if batch.is_legacy() || batch.last_offset < self.local_log_start_offset => {}
+            Some(run) if run.stored == batch.leader_epoch && run.listed == listed(&batch) => {
+                run.offsets.end = batch.last_offset + 1;
+                run.is_single = false;
+            }
+            _ => runs.push(EpochRun {
+                offsets: batch.base_offset..batch.last_offset + 1,
+                stored: batch.leader_epoch,
+                listed: listed(&batch),
+                is_single: true,
+            }),
+        };
+        // Each clone closes its files again.
+        for (at, segment) in self.segments.iter().cloned().enumerate() {
+            let offsets = segment.base_offset..self.segment_end(at);
+            // Most segments lie within one epoch, and need no scan.
+            if let Ok(Some(first)) = segment.locate(&self.files, offsets.start)
+                && let Ok(Some(last)) = segment.last_header(&self.files)
+                && (first.base_offset..last.last_offset + 1) == offsets
+                && (self.local_log_start_offset..last.base_offset).contains(&first.last_offset)
+                && (first.leader_epoch, listed(&first)) == (last.leader_epoch, listed(&last))
+            {
+                [first, last].into_iter().for_each(&mut add);
+            } else if let Ok(file) = segment.file(&self.files) {
+                let mut walk = Walk::new(Window::new(&**file, segment.size), segment.size, offsets);
+                while let Ok(Some(step)) = walk.next() {
+                    if let Step::Batch(batch) = step {
+                        add(batch);
+                    }
+                }
+            }
+        }
+        runs
+    }
+}
