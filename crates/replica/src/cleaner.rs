@@ -202,6 +202,9 @@ impl Shared {
     fn clean(self: &Arc<Self>, number: usize, chosen: &LogToClean, now_ms: i64) -> Result<Cleaned, CleanError> {
         let partition = &chosen.partition;
         let settings = Arc::clone(&partition.settings());
+        if partition.find_damage_before_cleaning(|| !self.should_run(number)) {
+            return Err(CleanError::Aborted);
+        }
         self.fsync_before_cleaning(partition, chosen.cleanable.end)?;
         let task = CleanTask {
             first_dirty: chosen.cleanable.first_dirty,

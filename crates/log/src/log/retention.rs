@@ -4,7 +4,7 @@ use milena_types::Offset;
 
 use super::{Log, LogView};
 use crate::damage::overlap;
-use crate::error::{IoContext, Result};
+use crate::error::{IoContext, LogError, Result};
 
 const UNLIMITED: i64 = -1;
 
@@ -130,9 +130,14 @@ impl LogView {
             return Ok(false);
         }
         // Never delete on the evidence of the index alone.
-        let confirmed = newest.timestamp >= 0 && segment.holds(files, newest)?;
+        if newest.timestamp >= 0 && segment.holds(files, newest)? {
+            // The index may lack its last entries.
+            return match segment.newest_after(files, Some(newest)) {
+                Err(LogError::Corrupt { .. }) => Ok(true),
+                found => Ok(older(found?.timestamp)),
+            };
+        }
         let path = segment.path(files);
-        let changed_ms = || files.disk.modified_ms(&path).context("reading the modification time of", &path);
-        Ok(confirmed || older(changed_ms()?))
+        Ok(older(files.disk.modified_ms(&path).context("reading the modification time of", &path)?))
     }
 }

@@ -102,7 +102,7 @@ impl Segment {
     }
 
     /// The newest timestamp when the time index ends with `last`.
-    fn newest_after(&self, files: &PartitionFiles, last: Option<TimeEntry>) -> Result<TimeEntry> {
+    pub(crate) fn newest_after(&self, files: &PartitionFiles, last: Option<TimeEntry>) -> Result<TimeEntry> {
         let mut newest = last.unwrap_or(TimeEntry { timestamp: -1, offset: self.base_offset });
         let from = match last {
             _ if !self.holes.is_empty() => self.after_holes(Offset::MAX),

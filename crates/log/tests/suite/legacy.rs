@@ -291,5 +291,7 @@ fn retention_trusts_a_time_index_entry_that_names_a_message_inside_a_wrapper() {
     disk.set_now_ms(T0 + 1_000_000);
     write_file(&disk, &format!("{:020}.log", 0), LOG);
     let (log, _) = open(&disk, &LogConfig { retention_ms: 1000, ..small() }, true, 0);
-    assert_eq!(log.due_segments(Offset(END), newest + 1001).unwrap().by_age, 1);
+    let last = records().into_iter().map(|it| it.1).max().unwrap();
+    assert!(last < T0 + 999_000, "the file itself is not old");
+    assert_eq!(log.due_segments(Offset(END), last + 1001).unwrap().by_age, 1);
 }

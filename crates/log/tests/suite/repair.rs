@@ -432,3 +432,54 @@ fn committed_copies_overrule_a_wrong_epoch_entry_in_a_hole() {
     patch.apply(&log, &Host).unwrap();
     assert_heals(&log, "overruled");
 }
+
+#[test]
+fn a_wrong_damage_checkpoint_shrinks_to_the_real_hole() {
+    for line in
+        ["15 26 missing", "5 16 torn", "15 96 missing", "17 16 missing", "3 4 torn", "15 18 lost", "4 9 suspect"]
+    {
+        let disk = written(true);
+        flip(&disk, 15, 70, 0);
+        write_file(&disk, "damage-checkpoint", format!("0\n1\n{line}\n").as_bytes());
+        let log = open_replica(&disk, &config(), true, END);
+        let hole = Offset(15)..Offset(16);
+        assert!(log.lock().damage().all(|it| !it.kind.needs_records() || it.offsets == hole), "{line}");
+        scrub_all(&log).unwrap();
+        assert_eq!(Vec::from_iter(log.lock().damage().map(|it| it.offsets.clone())), [hole], "{line}");
+        assert_heals(&log, line);
+    }
+}
+
+#[test]
+fn giving_up_a_range_removes_no_intact_batch() {
+    let disk = written(true);
+    flip(&disk, 15, 70, 0);
+    let log = open_replica(&disk, &config(), true, END);
+    let lost = milena_log::Damage { offsets: Offset(13)..Offset(18), kind: DamageKind::Lost };
+    let mut patch = log.lock().begin_patch(&lost, Offset(13), true);
+    patch.give_up();
+    patch.apply(&log, &Host).unwrap();
+    assert!(read_from(&log.lock(), 0, 100) == Vec::from_iter((0..END).filter(|it| *it != 15).flat_map(stored)));
+}
+
+#[test]
+fn a_wrong_start_of_an_aborted_transaction_in_an_earlier_segment_is_corrected() {
+    // It begins at 9, after one that is committed at 8.
+    for first_offset in [6, 10] {
+        let disk = written(true);
+        let name = format!("{:020}.txnindex", 10);
+        let mut index = file(&disk, &name);
+        index[17] = first_offset;
+        write_file(&disk, &name, &index);
+        assert_heals(&open_replica(&disk, &config(), true, END), &format!("from {first_offset}"));
+    }
+}
+
+#[test]
+fn a_time_index_without_its_last_entry_expires_no_segment_early() {
+    let disk = written(true);
+    let name = format!("{:020}.timeindex", 0);
+    write_file(&disk, &name, &file(&disk, &name)[..12]);
+    let (log, _) = open(&disk, &LogConfig { retention_ms: 0, ..config() }, true, END);
+    assert_eq!([1009, 1010].map(|now_ms| log.due_segments(Offset(END), now_ms).unwrap().by_age), [0, 1]);
+}

@@ -114,10 +114,20 @@ impl Partition {
 
     /// Checks the whole log, and returns whether it awaits a repair. Blocks on disk I/O.
     pub fn find_damage(&self) -> bool {
+        self.find_damage_from(ScrubCursor::at(Offset::ZERO), || false)
+    }
+
+    /// As [`find_damage`](Self::find_damage), if the log has transactions. Compaction removes the records that the
+    /// transaction indexes call aborted, and those have no checksum.
+    pub(crate) fn find_damage_before_cleaning(&self, is_cancelled: impl Fn() -> bool) -> bool {
+        let has_transactions = self.log().has_transactions();
+        has_transactions && self.find_damage_from(ScrubCursor::at(Offset::ZERO).in_background(), is_cancelled)
+    }
+
+    fn find_damage_from(&self, mut cursor: ScrubCursor, is_cancelled: impl Fn() -> bool) -> bool {
         let end = self.log_end_offset();
-        let mut cursor = ScrubCursor::at(Offset::ZERO);
         if self.check_intact(None).is_ok() {
-            while cursor.offset() < end && self.scrub(&mut cursor).is_some() {}
+            while cursor.offset() < end && !is_cancelled() && self.scrub(&mut cursor).is_some() {}
         }
         self.awaits_repair()
     }

@@ -249,7 +249,7 @@ impl Job<'_> {
     /// Moves the bytes of a lost range to a `*.cut` file.
     fn cut_out(&self, lost: &Damage) -> Result<(), LogError> {
         let mut patch = self.begin_patch(lost, lost.offsets.start);
-        patch.skip_rest();
+        patch.give_up();
         self.apply(patch)?;
         self.partition.check_kept_files();
         Ok(())

@@ -66,9 +66,10 @@ impl Log {
         if log.correct_opened_epochs(checkpoint, durable, replica.leader_epoch)? {
             recovery.reason.get_or_insert_with(|| format!("{EPOCHS} did not match the batches, and was corrected"));
         }
-        let holes = log.damage().filter(|it| it.kind.needs_records()).map(|it| it.offsets.start);
-        let mut unread =
-            Vec::from_iter(holes.chain(survey.corrupt.iter().copied()).map(|offset| log.segment_at(offset)));
+        // This finds the bytes of each hole, and the intact batches that a wrong line of the checkpoint includes.
+        let holes = log.damage().filter(|it| it.kind.is_hole() && it.kind.needs_records());
+        let holes = holes.flat_map(|it| log.segment_at(it.offsets.start)..=log.segment_at(it.offsets.end - 1));
+        let mut unread = Vec::from_iter(holes.chain(survey.corrupt.iter().map(|offset| log.segment_at(*offset))));
         unread.sort_unstable();
         unread.dedup();
         for at in unread {

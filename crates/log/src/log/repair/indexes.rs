@@ -16,14 +16,29 @@ pub(super) struct CheckedBatch {
     pub(super) end: Option<EndTransaction>,
 }
 
+/// Limit on the producers that a check remembers between its steps.
+const MAX_PRODUCERS: usize = 10_000;
+
+/// The transactions in the batches below `end`, by producer id.
+#[derive(Debug, Default)]
+pub(super) struct Transactions {
+    first_offsets: BTreeMap<i64, Offset>,
+    markers: BTreeMap<i64, Offset>,
+    end: Option<Offset>,
+}
+
 /// Kafka has indexed formats 0 and 1 in several ways, so those always match.
-pub(super) fn indexes_match(view: &SegmentView, batches: &[CheckedBatch]) -> Result<bool> {
+pub(super) fn indexes_match(
+    view: &SegmentView,
+    batches: &[CheckedBatch],
+    transactions: &mut Transactions,
+) -> Result<bool> {
     let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return Ok(true) };
     if batches.iter().any(|batch| batch.header.is_legacy()) {
         return Ok(true);
     }
     let run = Run { view, batches, first: first.header, last: last.header };
-    match run.matches_lookups().and_then(|matches| Ok(matches && run.matches_aborted()?)) {
+    match run.matches_lookups().and_then(|matches| Ok(matches && run.matches_aborted(transactions)?)) {
         Err(error) if !error.is_out_of_files() => Ok(false),
         matches => matches,
     }
@@ -50,7 +65,8 @@ impl Run<'_> {
             }
         }
         let indexes = segment.indexes(files)?;
-        let newest = segment.newest(files)?.timestamp;
+        // An entry for the timestamp 0 at the base offset looks like padding.
+        let newest = segment.newest(files)?.timestamp.max(0);
         let mut matches = self.batches.iter().all(|batch| batch.header.max_timestamp <= newest);
         indexes.offsets.for_each_after(
             files,
@@ -77,7 +93,7 @@ impl Run<'_> {
         Ok(matches)
     }
 
-    fn matches_aborted(&self) -> Result<bool> {
+    fn matches_aborted(&self, transactions: &mut Transactions) -> Result<bool> {
         let mut entries = BTreeMap::new();
         if let Some(index) = self.view.segment.aborted() {
             index.for_each_after(
@@ -88,8 +104,15 @@ impl Run<'_> {
                 },
             )?;
         }
-        let mut first_offsets = BTreeMap::<i64, Offset>::new();
-        let mut markers = BTreeMap::<i64, Offset>::new();
+        let Transactions { mut first_offsets, mut markers, end } = std::mem::take(transactions);
+        let covered: i64 = self.batches.iter().map(|it| it.header.last_offset - it.header.base_offset + 1).sum();
+        // A gap may hide a lost marker.
+        if end != Some(self.last.last_offset + 1 - covered) || first_offsets.len() > MAX_PRODUCERS {
+            first_offsets.clear();
+        }
+        if end > Some(self.first.base_offset) || markers.len() > MAX_PRODUCERS {
+            markers.clear();
+        }
         for CheckedBatch { header, end } in self.batches {
             let Some(end) = end else {
                 if header.is_transactional() && !header.is_control() && header.count > 0 {
@@ -110,6 +133,7 @@ impl Run<'_> {
                 return Ok(false);
             }
         }
+        *transactions = Transactions { first_offsets, markers, end: Some(self.last.last_offset + 1) };
         Ok(entries.is_empty())
     }
 }

@@ -44,6 +44,7 @@ pub struct Patch {
     /// Its epochs replace those that the log has listed for its offsets.
     pub(super) overrules_epochs: bool,
     accepts_uncommitted: bool,
+    pub(super) is_given_up: bool,
     records: i64,
     /// The size of the damaged bytes, if it is known.
     hole_size: Option<u64>,
@@ -65,6 +66,7 @@ impl Log {
             is_compacted,
             overrules_epochs: false,
             accepts_uncommitted: false,
+            is_given_up: false,
             records: 0,
             hole_size: hole.map(|hole| hole.bytes.end - hole.bytes.start),
         }
@@ -115,8 +117,9 @@ impl Patch {
         self.accepts_uncommitted = true;
     }
 
-    /// Gives up the remaining records, so that the patch removes their damaged bytes.
-    pub fn skip_rest(&mut self) {
+    /// Makes a new patch remove the damaged bytes of its range. Any intact batch among them stays.
+    pub fn give_up(&mut self) {
+        self.is_given_up = true;
         self.offsets.end = self.damage.offsets.end;
     }
 
@@ -142,7 +145,7 @@ impl Patch {
             }
             if offsets.end > self.damage.offsets.end {
                 if offsets.start >= self.damage.offsets.end && offsets.start <= high_watermark {
-                    self.skip_rest();
+                    self.offsets.end = self.damage.offsets.end;
                 }
                 break;
             }

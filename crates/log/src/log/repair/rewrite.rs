@@ -131,7 +131,7 @@ impl Rewrite<'_> {
                     self.copy_patch(position)?;
                 }
                 match step {
-                    Step::Batch(_) if patched.contains(&start) => {}
+                    Step::Batch(_) if patched.contains(&start) && !self.patch.is_given_up => {}
                     Step::Batch(batch) => self.copy_batch(&*file, &batch)?,
                     Step::Hole(hole) => self.pass_hole(&*file, hole)?,
                 }

@@ -7,18 +7,26 @@ use milena_types::Offset;
 use parking_lot::Mutex;
 
 use super::SegmentView;
-use super::indexes::{CheckedBatch, indexes_match};
+use super::indexes::{CheckedBatch, Transactions, indexes_match};
 use crate::damage::{DamageKind, overlap};
 use crate::error::{IoContext, Result};
-use crate::log::Log;
+use crate::log::{Log, LogVersion};
 use crate::scan::{BACKGROUND_BYTES, Header, Hole, Step, Walk, Window, check_batch};
 
 /// Bytes checked in one step, unless a batch or a hole is larger. Longer steps delay requests, and shorter ones cost seeks.
 const STEP_BYTES: u64 = 256 << 10;
 
 /// Where a check continues.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub struct ScrubCursor {
+    place: Place,
+    transactions: Transactions,
+    /// The log's version and its count of replaced segments in the last step.
+    seen: Option<(LogVersion, u64)>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Place {
     offset: Offset,
     /// The batch that ends there.
     previous: Option<Header>,
@@ -28,18 +36,22 @@ pub struct ScrubCursor {
 impl ScrubCursor {
     /// Starts at or shortly before `offset`.
     pub fn at(offset: Offset) -> Self {
-        Self { offset, previous: None, is_background: false }
+        Self {
+            place: Place { offset, previous: None, is_background: false },
+            transactions: Transactions::default(),
+            seen: None,
+        }
     }
 
     /// Yields the CPU often, and removes the bytes that the check loads from the page cache again.
     #[must_use]
     pub fn in_background(self) -> Self {
-        Self { is_background: true, ..self }
+        Self { place: Place { is_background: true, ..self.place }, ..self }
     }
 
     /// The first offset that is not checked.
     pub fn offset(&self) -> Offset {
-        self.offset
+        self.place.offset
     }
 }
 
@@ -53,7 +65,7 @@ pub struct Scrubbed {
 }
 
 struct Checked {
-    next: ScrubCursor,
+    next: Place,
     /// The offset after the last batch or hole.
     end: Offset,
     bytes: Range<u64>,
@@ -62,8 +74,8 @@ struct Checked {
     has_wrong_files: bool,
     /// The offsets of the checked batches, if there was no hole among them.
     intact: Option<Range<Offset>>,
-    /// No offset is missing between them.
-    is_dense: bool,
+    /// The offsets of adjacent batches that are certainly in their place.
+    present: Vec<Range<Offset>>,
     /// The segment's file does not exist.
     is_gone: bool,
 }
@@ -75,13 +87,17 @@ struct Checked {
 pub fn scrub(log: &Mutex<Log>, cursor: &mut ScrubCursor) -> Result<Option<Scrubbed>> {
     let view = {
         let log = log.lock();
-        cursor.offset = cursor.offset.max(log.local_log_start_offset());
-        if cursor.offset >= log.log_end_offset || log.check_open().is_err() {
+        cursor.place.offset = cursor.offset().max(log.local_log_start_offset());
+        if cursor.offset() >= log.log_end_offset || log.check_open().is_err() {
             return Ok(None);
         }
-        log.segment_view(cursor.offset)
+        let seen = cursor.seen.replace((log.version(), log.swaps));
+        if !seen.is_some_and(|(version, swaps)| log.is_version(&version) && log.swaps == swaps) {
+            cursor.transactions = Transactions::default();
+        }
+        log.segment_view(cursor.offset())
     };
-    let checked = view.check(*cursor);
+    let checked = view.check(cursor.place, &mut cursor.transactions);
     let mut log = log.lock();
     let Some(at) = log.index_of(&view) else { return Ok(Some(Scrubbed::default())) };
     let checked = checked?;
@@ -91,8 +107,8 @@ pub fn scrub(log: &Mutex<Log>, cursor: &mut ScrubCursor) -> Result<Option<Scrubb
         view.files.disk.open(&path, OpenMode::Create).context("creating", &path)?;
         log.segments[at].release();
     }
-    log.forget_outdated(at, cursor.offset, &checked);
-    *cursor = checked.next;
+    log.forget_outdated(at, cursor.offset(), &checked);
+    cursor.place = checked.next;
     Ok(Some(log.record_check(at, checked)))
 }
 
@@ -102,28 +118,29 @@ impl Log {
         let view = self.segment_view(offset);
         let mut cursor = ScrubCursor::at(view.offsets.start);
         let mut end = view.offsets.start;
-        while cursor.offset < view.offsets.end {
-            let checked = view.check(cursor)?;
-            self.forget_outdated(self.segment_at(offset), cursor.offset, &checked);
-            cursor = checked.next;
+        while cursor.offset() < view.offsets.end {
+            let checked = view.check(cursor.place, &mut cursor.transactions)?;
+            self.forget_outdated(self.segment_at(offset), cursor.offset(), &checked);
+            cursor.place = checked.next;
             end = checked.end;
             self.record_check(self.segment_at(offset), checked);
         }
         Ok(end..view.offsets.end)
     }
 
-    /// Forgets damage that is readable again, as after a transient I/O error or a restore from a backup. The check has
-    /// started at `from`.
+    /// Forgets damage that is readable, as after a transient I/O error, a restore from a backup, or a wrong line in the damage
+    /// checkpoint. The check has started at `from`.
     fn forget_outdated(&mut self, at: usize, from: Offset, checked: &Checked) {
-        let Some(intact) = &checked.intact else { return };
-        let applies = |kind| matches!(kind, DamageKind::Missing | DamageKind::Lost);
-        let known = || self.damage().filter(|it| applies(it.kind)).map(|it| &it.offsets);
-        let is_inside = known().any(|damaged| damaged.start <= intact.start && intact.end <= damaged.end);
-        if is_inside || (checked.is_dense && known().any(|damaged| overlap(damaged, intact))) {
-            let offsets = if is_inside && self.config.compact { from..checked.next.offset } else { intact.clone() };
-            self.damage.subtract(&offsets, applies);
+        if let Some(intact) = &checked.intact {
+            let applies = |kind| matches!(kind, DamageKind::Missing | DamageKind::Lost);
+            let is_inside = |it: &Range<Offset>| it.start <= intact.start && intact.end <= it.end;
+            if self.damage().any(|it| applies(it.kind) && is_inside(&it.offsets)) {
+                let offsets = if self.config.compact { from..checked.next.offset } else { intact.clone() };
+                self.damage.subtract(&offsets, applies);
+            }
             self.segments[at].remove_holes(&checked.bytes);
         }
+        checked.present.iter().for_each(|offsets| self.damage.subtract(offsets, DamageKind::is_hole));
     }
 
     fn record_check(&mut self, at: usize, checked: Checked) -> Scrubbed {
@@ -152,15 +169,14 @@ impl Log {
 }
 
 impl SegmentView {
-    fn check(&self, cursor: ScrubCursor) -> Result<Checked> {
+    fn check(&self, cursor: Place, transactions: &mut Transactions) -> Result<Checked> {
         let path = self.segment.path(&self.files);
         // A handle of its own shows that the name exists, and leaves the readers' readahead alone.
         let checked = match self.files.disk.open(&path, OpenMode::Read).context("opening", &path) {
-            Ok(file) => self.check_file(&*file, cursor),
-            Err(error) if error.is_not_found() => self
-                .file()?
-                .ok_or(error)
-                .and_then(|held| Ok(Checked { has_wrong_files: true, ..self.check_file(&*held, cursor)? })),
+            Ok(file) => self.check_file(&*file, cursor, transactions),
+            Err(error) if error.is_not_found() => self.file()?.ok_or(error).and_then(|held| {
+                Ok(Checked { has_wrong_files: true, ..self.check_file(&*held, cursor, transactions)? })
+            }),
             Err(error) => return Err(error),
         };
         match checked {
@@ -168,7 +184,7 @@ impl SegmentView {
                 self.files.disk.list(&self.files.dir).context("listing", &self.files.dir)?;
                 let hole =
                     Hole { offsets: self.offsets.clone(), bytes: 0..self.segment.size, reason: error.to_string() };
-                let next = ScrubCursor { offset: self.offsets.end, previous: None, ..cursor };
+                let next = Place { offset: self.offsets.end, previous: None, ..cursor };
                 Ok(Checked {
                     next,
                     end: self.offsets.end,
@@ -177,7 +193,7 @@ impl SegmentView {
                     disputed: Vec::new(),
                     has_wrong_files: false,
                     intact: None,
-                    is_dense: false,
+                    present: Vec::new(),
                     is_gone: error.is_not_found(),
                 })
             }
@@ -185,7 +201,7 @@ impl SegmentView {
         }
     }
 
-    fn check_file(&self, file: &dyn File, cursor: ScrubCursor) -> Result<Checked> {
+    fn check_file(&self, file: &dyn File, cursor: Place, transactions: &mut Transactions) -> Result<Checked> {
         let os_file = file.os_file().ok().filter(|_| cursor.is_background);
         os_file.iter().for_each(|file| platform::disable_readahead(file));
         let mut walk = if cursor.is_background { self.walk_in_background(file) } else { self.walk(file) };
@@ -194,7 +210,7 @@ impl SegmentView {
         let from = walk.offsets.start;
         let limit = self.segment.size.min(start + STEP_BYTES);
         let cold = os_file.filter(|file| !platform::is_cached(file, limit.saturating_sub(1)));
-        let mut next = ScrubCursor { offset: self.offsets.end, previous: None, ..cursor };
+        let mut next = Place { offset: self.offsets.end, previous: None, ..cursor };
         let mut batches = Vec::new();
         let mut holes = Vec::new();
         let mut disputed = Vec::new();
@@ -205,7 +221,7 @@ impl SegmentView {
                     batches.push(CheckedBatch { header, end: self.reading(walk.end_transaction(&header))? });
                     disputed.extend(self.reading(walk.is_disputed(&self.epochs))?.then_some(header));
                     if (limit..self.segment.size).contains(&walk.position) {
-                        next = ScrubCursor { offset: walk.offsets.start, previous: Some(header), ..cursor };
+                        next = Place { offset: walk.offsets.start, previous: Some(header), ..cursor };
                         break;
                     }
                 }
@@ -218,11 +234,10 @@ impl SegmentView {
                 background::yield_if_due();
             }
         }
-        let has_wrong_files = holes.is_empty() && !indexes_match(self, &batches)?;
+        let has_wrong_files = holes.is_empty() && !indexes_match(self, &batches, transactions)?;
         let intact =
             batches.first().filter(|_| holes.is_empty()).map(|first| first.header.base_offset..walk.offsets.start);
-        let covered: i64 = batches.iter().map(|it| it.header.last_offset - it.header.base_offset + 1).sum();
-        let is_dense = covered == walk.offsets.start - from;
+        let present = self.present(from, &batches);
         Ok(Checked {
             next,
             end: walk.offsets.start,
@@ -231,13 +246,26 @@ impl SegmentView {
             disputed,
             has_wrong_files,
             intact,
-            is_dense,
+            present,
             is_gone: false,
         })
     }
 
+    /// A batch with a gap on both sides may have a wrong base offset. One with another epoch than the log's is of a patch
+    /// that was interrupted.
+    fn present(&self, from: Offset, batches: &[CheckedBatch]) -> Vec<Range<Offset>> {
+        let runs = batches.chunk_by(|one, next| one.header.last_offset + 1 == next.header.base_offset);
+        let offsets = |run: &[CheckedBatch]| {
+            let start = run[0].header.base_offset;
+            let last = run[run.len() - 1].header;
+            let has_epoch = last.is_legacy() || self.epochs.epoch_of(last.last_offset) == last.leader_epoch;
+            (has_epoch && (run.len() > 1 || start == from)).then(|| start..last.last_offset + 1)
+        };
+        runs.filter_map(offsets).collect()
+    }
+
     /// Moves a new walk behind an intact batch below the cursor, if one is known. Returns that batch's position.
-    fn seek(&self, file: &dyn File, walk: &mut Walk<'_>, cursor: ScrubCursor) -> Result<u64> {
+    fn seek(&self, file: &dyn File, walk: &mut Walk<'_>, cursor: Place) -> Result<u64> {
         let indexed = || {
             let entry =
                 self.segment.indexes(&self.files).ok()?.offsets.floor(&self.files, cursor.offset - 1).ok()??;
