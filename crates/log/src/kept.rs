@@ -39,6 +39,14 @@ fn kept_names(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>> {
     Ok(entries.into_iter().map(|entry| entry.name).filter(|name| name.ends_with(CUT)).collect())
 }
 
+/// The first offset of each `.cut` file in a partition's directory.
+///
+/// # Errors
+/// [`LogError::Io`](crate::LogError::Io).
+pub fn kept_offsets(disk: &dyn Disk, dir: &Path) -> Result<Vec<Offset>> {
+    Ok(kept_names(disk, dir)?.iter().filter_map(|name| name.split('.').next()?.parse().ok()).collect())
+}
+
 /// 0 if the file does not exist.
 fn file_len(disk: &dyn Disk, path: &Path) -> Result<u64> {
     Ok(disk.metadata(path).context("checking", path)?.map_or(0, |file| file.len))

@@ -135,6 +135,7 @@ pub struct Log {
     /// The files are as after [`Log::close`].
     closed_cleanly: bool,
     closed: bool,
+    had_kept_files: bool,
 }
 
 impl Log {
@@ -196,6 +197,11 @@ impl Log {
     /// The partition's directory.
     pub fn dir(&self) -> &Path {
         &self.files.dir
+    }
+
+    /// Whether the directory had `.cut` files once the log was open.
+    pub fn had_kept_files(&self) -> bool {
+        self.had_kept_files
     }
 
     /// The disk that the log is on.

@@ -205,10 +205,15 @@ impl Scheduler {
         }
     }
 
-    /// Notices the `*.cut` files that the operator has removed.
+    /// Notices the `*.cut` files and the lost ranges that the operator has removed.
     fn check_kept_files(&self) {
         let topics = self.replicas.topics();
-        let kept = self.storage.conditions().list().into_iter().filter(|it| it.condition == Condition::Kept);
+        let kept = self
+            .storage
+            .conditions()
+            .list()
+            .into_iter()
+            .filter(|it| matches!(it.condition, Condition::Kept | Condition::Lost));
         kept.filter_map(|it| topics.by_id(it.topic.id)?.partition(it.index)).for_each(|it| it.check_kept_files());
     }
 

@@ -1,4 +1,4 @@
-//! The repair thread: it scrubs the replicated logs, checks the parts that readers suspect, and restores damaged ranges
+//! The repair thread: it scrubs the logs, checks the parts that readers suspect, and restores damaged ranges
 //! from other replicas.
 
 mod engine;
@@ -147,7 +147,7 @@ impl Queue<'_> {
             Suspicion::Read(offset, bytes) => (offset, bytes),
         };
         if !partition.has_peers() {
-            // A sole replica is not scrubbed, and loses nothing with the local copy of a remote segment.
+            // A sole replica loses nothing with the local copy of a remote segment.
             drop_local_copy(partition, &self.context.storage, offset + 1);
         }
         partition.scrub_segment(offset, max_bytes, || self.shutdown.is_requested());

@@ -56,7 +56,7 @@ pub(super) fn has_records(partition: &Partition) -> bool {
 pub(super) fn load<E: CoordinatorEngine>(shard: &Arc<Shard<E>>) {
     let (partition, started) = (&shard.partition, Instant::now());
     // The replay would not notice a wrong base offset. It does not wait for the rewrite of an index.
-    if partition.find_damage() && partition.check_intact(None).is_err() {
+    if partition.has_peers() && partition.find_damage() && partition.check_intact(None).is_err() {
         return shard.retry_load(RETRY_BACKOFF_MS);
     }
     let end = partition.log().log_end_offset();

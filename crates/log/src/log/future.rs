@@ -47,6 +47,8 @@ impl Log {
         }
         self.set_needs_remote_check(source.needs_remote_check())?;
         self.remote = source.remote;
+        source.damage().for_each(|damage| self.add_damage(damage.offsets.clone(), damage.kind));
+        self.save_damage()?;
         // Recovery cannot rebuild the epochs of remote records.
         if self.flushed_to() < source.flushes.durable_to() || self.config.tiered {
             self.flush()?;

@@ -19,7 +19,7 @@ use super::flush::{FlushState, Shared};
 use super::prepare::Requested;
 use super::tiered::{RemoteProgress, create_remote_check};
 use crate::config::{LogConfig, OpenParams};
-use crate::damage::DamageList;
+use crate::damage::{DAMAGE, DamageList};
 use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::{IoContext, LogError, Result};
 use crate::kept::{keep_segment, keep_tail};
@@ -109,6 +109,12 @@ impl Log {
         let needs_check = is_tiered && (is_marked || loader.may_be_short(end, &found));
         let initial = InitialState { created: entries.is_empty(), fresh };
         let (mut log, recovery) = loader.finish(segments, end, &found, &initial)?;
+        log.had_kept_files = !recovery.kept.is_empty() || entries.iter().any(|entry| entry.name.ends_with(".cut"));
+        if replica.is_none() && entries.iter().any(|entry| entry.name == DAMAGE) {
+            log.damage = DamageList::read(&log.files)?;
+            log.damage.truncate_from_end(end);
+            log.save_damage()?;
+        }
         log.remote.needs_check = is_marked;
         log.set_needs_remote_check(needs_check)?;
         Ok((log, recovery))
@@ -457,6 +463,7 @@ impl Loader {
             active_since_ms: params.now_ms,
             closed_cleanly: untouched,
             closed: false,
+            had_kept_files: false,
             segments,
         };
         log.assert_invariants();

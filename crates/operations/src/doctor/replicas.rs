@@ -42,7 +42,8 @@ fn advice(condition: Option<Condition>) -> &'static str {
         Some(Condition::Lost) => {
             "The log lacks these records, but a replica may keep them in *.cut files, which `milena log dump --print-data-log` \
              prints. Produce them again from there, or from their source if it shows `isvalid: false`. In a compacted topic, \
-             skip the keys that have a newer value. A broker reports this until it restarts."
+             skip the keys that have a newer value. The report ends when the log start passes the offsets or, if they were \
+             cut, when the files are deleted. A loss that has left neither damage nor a file is reported until the broker restarts."
         }
         Some(Condition::Kept) => {
             "The files hold records that were cut from the log. Save any that you need with \

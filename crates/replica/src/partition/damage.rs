@@ -1,10 +1,13 @@
-//! Reports a replicated partition's damage to the repair thread, and keeps readers out of it.
+//! Reports a partition's damage to the repair thread, and keeps readers out of it.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-use milena_log::{Checkpoint, Damage, DamageKind, Log, LogError, ScrubCursor, scrub};
+use milena_log::{Checkpoint, Damage, DamageKind, Log, LogError, ScrubCursor, correct_epochs, scrub};
 use milena_types::{BrokerId, Condition, Offset};
+use parking_lot::Mutex;
 
+use super::loss::Loss;
 use super::{Isolation, Leadership, Partition};
 use crate::suspects::Suspicion;
 
@@ -17,6 +20,8 @@ pub(super) struct RepairFlags {
     has_damage: AtomicBool,
     /// One more than the offset at which a follower last added the partition to its session, by broker id.
     resumed_at: [AtomicI64; 7],
+    /// Locked after the log.
+    pub(super) losses: Mutex<Vec<Loss>>,
 }
 
 impl RepairFlags {
@@ -43,7 +48,7 @@ impl Partition {
     }
 
     #[inline]
-    pub(super) fn has_damage(&self) -> bool {
+    pub(crate) fn has_damage(&self) -> bool {
         self.repair.has_damage.load(Ordering::Acquire)
     }
 
@@ -57,11 +62,9 @@ impl Partition {
         self.has_peers() && self.log().damage().all(|damage| damage.kind != DamageKind::Lost)
     }
 
-    /// Has a part of the log checked, if another replica or tiered storage may have it intact.
+    /// Has a part of the log checked.
     pub fn suspect(&self, suspicion: Suspicion) {
-        if self.has_other_copies() {
-            self.directory().health.suspects.add(self.id(), Some(suspicion));
-        }
+        self.directory().health.suspects.add(self.id(), Some(suspicion));
     }
 
     /// Call when a follower adds this partition to its fetch session, as it does after it has rejected a batch.
@@ -75,22 +78,24 @@ impl Partition {
 
     /// Suspects the segment that an error names. Returns false if the error is not left to the repair.
     pub(super) fn suspect_error(&self, error: &LogError) -> bool {
-        let Some(segment) = error.damaged_segment().filter(|_| self.has_other_copies()) else { return false };
+        let Some(segment) = error.damaged_segment() else { return false };
         self.suspect(Suspicion::Segment(segment));
         let directory = self.directory();
         let exists =
             || matches!(directory.files.disk().metadata(&directory.path().join(self.to_string())), Ok(Some(_)));
-        !error.is_not_found() || exists()
+        self.has_other_copies() && (!error.is_not_found() || exists())
     }
 
     /// Checks the next piece of the log and reports its damage. Returns the bytes read; `None` at the end or after an error.
     pub(crate) fn scrub(&self, cursor: &mut ScrubCursor) -> Option<u64> {
-        if !self.has_peers() || self.is_retired() || self.directory().is_offline() {
+        if self.is_retired() || self.directory().is_offline() {
             return None;
         }
+        cursor.set_sole_replica(!self.has_peers());
+        let outlook = if self.has_peers() { "; it will be repaired" } else { "" };
         let scrubbed = scrub(&self.log, cursor).inspect_err(|error| self.note_error(error)).ok()??;
         for finding in &scrubbed.findings {
-            tracing::error!(partition = %self, "{finding}; it will be repaired");
+            tracing::error!(partition = %self, "{finding}{outlook}");
         }
         if !scrubbed.findings.is_empty() {
             self.report_damage(&mut self.log());
@@ -103,6 +108,10 @@ impl Partition {
         let next_segment = self.log().segment_base_offsets().find(|base| *base > offset);
         let end = next_segment.unwrap_or(self.log_end_offset());
         let mut cursor = ScrubCursor::at(offset);
+        if !self.has_other_copies() {
+            // The startup finds those of a replicated log.
+            cursor.find_gaps_from(self.cleaned_to().unwrap_or(Offset::ZERO));
+        }
         let mut bytes = 0;
         while cursor.offset() < end && bytes <= max_bytes && !is_cancelled() {
             // The check starts at an index entry, which may lie far below the offset.
@@ -110,6 +119,15 @@ impl Partition {
             let Some(read) = self.scrub(&mut cursor) else { break };
             bytes += if counts { read } else { 0 };
         }
+    }
+
+    /// Compares the leader epochs with the batches, which the startup does only for a replicated log.
+    pub(crate) fn correct_epochs(self: &Arc<Self>) {
+        if correct_epochs(&self.log, self.leader_epoch()) {
+            tracing::error!(partition = %self, "leader-epoch-checkpoint did not match the batches, and was corrected");
+            _ = self.flush(false).inspect_err(|error| self.note_error(error));
+        }
+        self.report_damage(&mut self.log());
     }
 
     /// Checks the whole log, and returns whether it awaits a repair. Blocks on disk I/O.
@@ -144,6 +162,7 @@ impl Partition {
     pub(crate) fn publish_damage(&self, log: &mut Log) {
         self.repair.has_damage.store(log.damage().next().is_some(), Ordering::Release);
         self.publish_log_start(log);
+        self.publish_losses(log);
         match log.damage().find(|damage| damage.kind.needs_records()) {
             Some(damage) => self.set_condition(Condition::Damaged, format!("{damage} wait for another replica's copy")),
             None => self.clear_condition(Condition::Damaged),

@@ -210,7 +210,9 @@ impl Partition {
         let Some(Chunk { slice, .. }) = find()? else { return Ok(0) };
         // The copy verifies checksums, which cover neither a batch's offset nor its epoch.
         let from = future.log().log_end_offset().max(slice.segment);
-        self.scrub_segment(from, slice.len as u64, || future.is_dropped());
+        if self.has_peers() {
+            self.scrub_segment(from, slice.len as u64, || future.is_dropped());
+        }
         // Again, because the log may now await a repair, or have had one.
         find()?.map_or(Ok(0), |chunk| self.copy(future, &chunk, now_ms))
     }

@@ -200,8 +200,13 @@ impl Round {
     }
 
     /// Without its marker, a transaction would end at its producer's next one.
-    pub(super) fn on_searched(may_hold_marker: bool) -> Action {
-        Action::GiveUp(if may_hold_marker { Loss::Keep } else { Loss::Gap })
+    pub(super) fn on_searched(&self, may_hold_marker: bool) -> Action {
+        Action::GiveUp(if may_hold_marker { self.lasting_loss() } else { Loss::Gap })
+    }
+
+    /// Recovery would have truncated torn bytes, so they must not stop readers.
+    fn lasting_loss(&self) -> Loss {
+        if self.kind() == DamageKind::Torn { Loss::Cut } else { Loss::Keep }
     }
 
     /// Tries offsets at doubling distances, and the last one. The end of another replica's damage is not known.
@@ -230,9 +235,7 @@ impl Round {
             DamageKind::Suspect => Action::Reclassify(Some(DamageKind::Unconfirmed)),
             DamageKind::Unconfirmed | DamageKind::Lost => self.wait(0),
             _ if may_exist => self.count_round(),
-            // Recovery would have truncated these bytes, so they must not stop readers.
-            DamageKind::Torn => self.after_rounds(MAX_ROUNDS, Action::GiveUp(Loss::Cut)),
-            _ if self.facts.can_delete => self.after_rounds(rounds, Action::GiveUp(Loss::Keep)),
+            _ if self.facts.can_delete => self.after_rounds(rounds, Action::GiveUp(self.lasting_loss())),
             _ => self.after_rounds(rounds, Action::SearchMarker),
         }
     }

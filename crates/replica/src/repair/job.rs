@@ -109,7 +109,7 @@ impl Job<'_> {
                     round.on_copied(self.copy_log(damage, only_from_leader, sources).await?.map(|copy| patch = copy))
                 }
                 Action::SearchMarker => {
-                    Round::on_searched(may_hold_marker(partition.log_mutex(), &damage.offsets, self)?)
+                    round.on_searched(may_hold_marker(partition.log_mutex(), &damage.offsets, self)?)
                 }
                 Action::FetchEpochs => {
                     let replies = sources.fetch_copies(partition, damage.offsets.end - 1, &mut copies).await;
@@ -152,7 +152,7 @@ impl Job<'_> {
     fn leave_to_remote_tier(&self, damage: &Damage) -> bool {
         let is_dropped = drop_local_copy(self.partition, &self.context.storage, damage.offsets.end);
         if is_dropped {
-            self.report_repair(damage, format!("{damage} are read from tiered storage"));
+            self.partition.set_condition(Condition::Repaired, format!("{damage} are read from tiered storage"));
         }
         is_dropped
     }
@@ -217,7 +217,7 @@ impl Job<'_> {
             self.rewind_future(damage.offsets.start)?;
             self.flush()?;
             tracing::info!(%partition, copies = copies.len(), "{damage} have the leader epoch {epoch}");
-            self.report_repair(damage, format!("the leader epoch of {damage} was corrected"));
+            self.partition.set_condition(Condition::Repaired, format!("the leader epoch of {damage} was corrected"));
         }
         Ok(self.reclassify(damage, None))
     }
@@ -239,10 +239,11 @@ impl Job<'_> {
             Loss::Gap => {
                 self.cut_out(&lost)?;
                 self.reclassify(&lost, None);
+                partition.add_loss(lost.offsets, format!("no replica has {damage} intact"));
             }
         }
         tracing::error!(%partition, "{damage} are damaged, and no replica has them");
-        partition.set_condition(Condition::Lost, format!("no replica has {damage} intact"));
+        partition.check_kept_files();
         Ok(true)
     }
 
@@ -250,9 +251,7 @@ impl Job<'_> {
     fn cut_out(&self, lost: &Damage) -> Result<(), LogError> {
         let mut patch = self.begin_patch(lost, lost.offsets.start);
         patch.give_up();
-        self.apply(patch)?;
-        self.partition.check_kept_files();
-        Ok(())
+        self.apply(patch)
     }
 
     async fn copy_log(
@@ -307,16 +306,8 @@ impl Job<'_> {
         self.apply(patch)?;
         tracing::info!(%partition, bytes, "{detail}");
         self.context.metrics.repairs.fetch_add(1, Ordering::Relaxed);
-        self.report_repair(damage, detail);
+        self.partition.set_condition(Condition::Repaired, detail);
         Ok(())
-    }
-
-    fn report_repair(&self, damage: &Damage, detail: String) {
-        let partition = self.partition;
-        partition.set_condition(Condition::Repaired, detail);
-        if damage.kind == DamageKind::Lost && partition.log().damage().all(|it| it.kind != DamageKind::Lost) {
-            partition.clear_condition(Condition::Lost);
-        }
     }
 
     fn apply(&self, patch: Patch) -> Result<(), LogError> {

@@ -1,6 +1,7 @@
-//! Reads all replicated logs at a limited rate, in the order of their ids. The file `scrubber-checkpoint` in the first
+//! Reads the logs at a limited rate, in the order of their ids. The file `scrubber-checkpoint` in the first
 //! working log directory has the place of an unfinished pass: topic id, partition and offset.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,10 +12,15 @@ use milena_types::Offset;
 use tokio::time::{Instant, sleep};
 
 use super::Context;
+use crate::partition::Partition;
 
 const FILE: &str = "scrubber-checkpoint";
 /// The delay before the first pass, and between two.
 const PAUSE: Duration = Duration::from_secs(10);
+/// Sole replicas are read after a start, and then this rarely, because their records can only be reported.
+const SOLE_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+/// The delay between the epoch checks of two sole replicas.
+const EPOCHS_PAUSE: Duration = Duration::from_millis(5);
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 /// The least that a step is charged, bytes, because it opens a file and may seek.
 const MIN_STEP_BYTES: u64 = 32 << 10;
@@ -26,22 +32,43 @@ pub(super) struct Scrubber<'s> {
     /// `None` between passes.
     place: Option<Place>,
     saved: Option<Place>,
+    /// The sole replicas that are due.
+    sole: BTreeSet<PartitionId>,
 }
 
 impl<'s> Scrubber<'s> {
     pub(super) fn new(context: &'s Context) -> Self {
         let place = read_place(context);
-        Self { context, place, saved: place }
+        Self { context, place, saved: place, sole: BTreeSet::new() }
     }
 
     pub(super) async fn run(&mut self) {
+        let mut sole_due = self.schedule_sole_replicas();
+        sleep(PAUSE).await;
+        // Before the pass, which can take days: a new follower depends on the epochs.
+        for partition in self.sole.iter().filter_map(|id| self.context.partition(*id)) {
+            partition.correct_epochs();
+            sleep(EPOCHS_PAUSE).await;
+        }
         loop {
-            sleep(PAUSE).await;
             if self.rate() > 0 {
                 self.pass().await;
                 self.save_place();
             }
+            sleep(PAUSE).await;
+            if sole_due <= Instant::now() {
+                sole_due = self.schedule_sole_replicas();
+            }
         }
+    }
+
+    /// Returns when they are due again.
+    fn schedule_sole_replicas(&mut self) -> Instant {
+        let topics = self.context.replicas.topics();
+        let sole =
+            topics.partitions().filter(|it| !it.has_peers() && it.local_log_start_offset() < it.log_end_offset());
+        self.sole = sole.map(|it| it.id()).collect();
+        Instant::now() + SOLE_INTERVAL
     }
 
     fn rate(&self) -> u64 {
@@ -50,8 +77,8 @@ impl<'s> Scrubber<'s> {
 
     async fn pass(&mut self) {
         let context = self.context;
-        let mut ids =
-            Vec::from_iter(context.replicas.topics().partitions().filter(|it| it.has_peers()).map(|it| it.id()));
+        let is_due = |it: &Partition| it.has_peers() || it.has_damage() || self.sole.contains(&it.id());
+        let mut ids = Vec::from_iter(context.replicas.topics().partitions().filter(|it| is_due(it)).map(|it| it.id()));
         ids.retain(|id| self.place.is_none_or(|(resumed, _)| *id >= resumed));
         ids.sort_unstable();
         let mut saved_at = Instant::now();
@@ -59,6 +86,9 @@ impl<'s> Scrubber<'s> {
             // A log may grow faster than it is read.
             let Some(end) = context.partition(id).map(|it| it.log_end_offset()) else { continue };
             let start = self.place.filter(|(resumed, _)| *resumed == id).map_or(Offset::ZERO, |(_, offset)| offset);
+            if start == Offset::ZERO {
+                self.sole.remove(&id);
+            }
             let mut cursor = ScrubCursor::at(start).in_background();
             while cursor.offset() < end {
                 let Some(bytes) = context.partition(id).and_then(|it| it.scrub(&mut cursor)) else { break };

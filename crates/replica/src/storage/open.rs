@@ -66,6 +66,8 @@ pub(super) struct Job {
     future: Option<FoundLog>,
     /// Whether it is in no failed directory, if it was not found.
     is_new: bool,
+    /// Its recovery point, if its directory is gone.
+    lost_to: Option<Offset>,
 }
 
 /// The result of opening the partitions.
@@ -106,10 +108,11 @@ impl Storage {
             let is_dangling = found_log.is_none() && self.fail_dangling_links(&replica);
             let durable = || lines.iter().find_map(|lines| lines.get(Checkpoint::RecoveryPoint, &name.0, name.1));
             let is_gone = found_log.is_none() && self.online().count() == self.directories.len();
-            if let Some(end) = is_gone.then(durable).flatten().filter(|end| *end > Offset::ZERO) {
+            let lost_to = is_gone.then(durable).flatten().filter(|end| *end > Offset::ZERO);
+            if let Some(end) = lost_to {
                 tracing::error!(topic = %name.0, index = name.1, "the directory of a partition is gone, with its records below offset {end}");
             }
-            jobs.push(Job { replica, found_log, future, is_new: is_new && !is_dangling });
+            jobs.push(Job { replica, found_log, future, is_new: is_new && !is_dangling, lost_to });
         }
         for ((topic, index), found_log) in &logs.current {
             let aside = self.delete_or_mark_stray(topic, *index, &found_log.path);
@@ -286,6 +289,9 @@ impl Storage {
             if partition.directory().id != *directory && !directory.is_reserved() {
                 tracing::error!(%partition, %directory, "a partition's log directory is missing; the partition is recreated empty in another directory");
             }
+            if let Some(end) = job.lost_to.filter(|_| replica.leadership.replicas.len() == 1) {
+                partition.report_lost_tail(end, false);
+            }
             return Ok(OpenOutcome::Open(Arc::new(partition), Recovery::default()));
         };
         let opened =
@@ -338,7 +344,10 @@ impl Storage {
             partition.set_stale(Checkpoint::RecoveryPoint, true);
             self.has_stale_checkpoints.store(true, Ordering::Release);
         }
-        if is_replicated || !recovery.kept.is_empty() {
+        if !is_replicated {
+            partition.report_lost_tail(found_log.params.recovery_point, !recovery.kept.is_empty());
+        }
+        if partition.log().had_kept_files() {
             partition.check_kept_files();
         }
         self.assign_if_moved(replica, directory, true);

@@ -178,9 +178,13 @@ fn committed_records_that_an_operators_election_has_lost_are_reported_and_kept()
         let cut = Path::new("/data/t-0/00000000000000000006.log.1.cut");
         let kept = sim.disk(node(3)).open(cut, OpenMode::Read).unwrap().read_all(u64::MAX).unwrap();
         assert!(milena_records::batches(&kept).map(|batch| batch.unwrap().base_offset()).eq(6..RECORDS));
+        sim.stop_node(node(3));
+        restart(sim, &[3]);
+        sim.run_for(A_WHILE);
+        assert_eq!(status(sim, 3), ["lost", "kept"]);
         sim.disk(node(3)).remove_file(cut).unwrap();
         sim.run_for(A_WHILE);
-        assert_eq!(status(sim, 3), ["lost"]);
+        assert_eq!(status(sim, 3), [""; 0]);
     });
 }
 

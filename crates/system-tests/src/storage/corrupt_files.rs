@@ -140,7 +140,8 @@ impl Base {
         for (_, row) in rows {
             row.apply(&data, &self.intact(row).topic)?;
         }
-        match Options::new(kind.clone()).dir(dir.path()).start() {
+        // With the scrubber, an outcome would depend on when its row is read.
+        match Options::new(kind.clone()).dir(dir.path()).set("milena.log.scrubber.bytes.per.second", "0").start() {
             Ok(server) => {
                 let mut client = server.client()?;
                 for (at, row) in rows {

@@ -23,6 +23,10 @@ pub struct ScrubCursor {
     transactions: Transactions,
     /// The log's version and its count of replaced segments in the last step.
     seen: Option<(LogVersion, u64)>,
+    /// The kind that holes are recorded as.
+    kind: DamageKind,
+    /// A gap after a segment is a hole from this offset on.
+    dense_from: Offset,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -40,6 +44,8 @@ impl ScrubCursor {
             place: Place { offset, previous: None, is_background: false },
             transactions: Transactions::default(),
             seen: None,
+            kind: DamageKind::Missing,
+            dense_from: Offset::MAX,
         }
     }
 
@@ -47,6 +53,16 @@ impl ScrubCursor {
     #[must_use]
     pub fn in_background(self) -> Self {
         Self { place: Place { is_background: true, ..self.place }, ..self }
+    }
+
+    /// Records holes as lost at once if the log `is_sole`, so that no reader waits for a repair.
+    pub fn set_sole_replica(&mut self, is_sole: bool) {
+        self.kind = if is_sole { DamageKind::Lost } else { DamageKind::Missing };
+    }
+
+    /// Also records the offsets between two segments, from `cleaned_to` on, if nothing shows that the log was compacted.
+    pub fn find_gaps_from(&mut self, cleaned_to: Offset) {
+        self.dense_from = cleaned_to;
     }
 
     /// The first offset that is not checked.
@@ -76,6 +92,8 @@ struct Checked {
     intact: Option<Range<Offset>>,
     /// The offsets of adjacent batches that are certainly in their place.
     present: Vec<Range<Offset>>,
+    /// Every offset up to `end` is in a batch or a hole.
+    is_dense: bool,
     /// The segment's file does not exist.
     is_gone: bool,
 }
@@ -100,7 +118,12 @@ pub fn scrub(log: &Mutex<Log>, cursor: &mut ScrubCursor) -> Result<Option<Scrubb
     let checked = view.check(cursor.place, &mut cursor.transactions);
     let mut log = log.lock();
     let Some(at) = log.index_of(&view) else { return Ok(Some(Scrubbed::default())) };
-    let checked = checked?;
+    let mut checked = checked?;
+    let gap = checked.end..checked.next.offset;
+    if checked.is_dense && !log.config.compact && gap.start >= cursor.dense_from && !gap.is_empty() {
+        let bytes = checked.bytes.end..checked.bytes.end;
+        checked.holes.push(Hole { offsets: gap, bytes, reason: "the next records are missing".to_owned() });
+    }
     if checked.is_gone {
         // Flushes need a file until the repair.
         let path = view.segment.path(&view.files);
@@ -109,7 +132,7 @@ pub fn scrub(log: &Mutex<Log>, cursor: &mut ScrubCursor) -> Result<Option<Scrubb
     }
     log.forget_outdated(at, cursor.offset(), &checked);
     cursor.place = checked.next;
-    Ok(Some(log.record_check(at, checked)))
+    Ok(Some(log.record_check(at, checked, cursor.kind)))
 }
 
 impl Log {
@@ -123,7 +146,7 @@ impl Log {
             self.forget_outdated(self.segment_at(offset), cursor.offset(), &checked);
             cursor.place = checked.next;
             end = checked.end;
-            self.record_check(self.segment_at(offset), checked);
+            self.record_check(self.segment_at(offset), checked, cursor.kind);
         }
         Ok(end..view.offsets.end)
     }
@@ -143,17 +166,19 @@ impl Log {
         checked.present.iter().for_each(|offsets| self.damage.subtract(offsets, DamageKind::is_hole));
     }
 
-    fn record_check(&mut self, at: usize, checked: Checked) -> Scrubbed {
+    fn record_check(&mut self, at: usize, checked: Checked, kind: DamageKind) -> Scrubbed {
         let path = self.segments[at].path(&self.files);
         let offsets = self.segments[at].base_offset..self.segment_end(at);
         let has_wrong_files = checked.has_wrong_files || checked.holes.iter().any(|hole| hole.offsets.is_empty());
         let mut findings = Vec::new();
         for hole in checked.holes {
             let is_needed = hole.offsets.end > self.log_start_offset;
-            if is_needed && self.damage.add(hole.offsets.clone(), DamageKind::Missing) {
+            if is_needed && self.damage.add(hole.offsets.clone(), kind) {
                 findings.push(format!("{} is corrupt at byte {}: {}", path.display(), hole.bytes.start, hole.reason));
             }
-            self.segments[at].add_hole(hole);
+            if !hole.bytes.is_empty() {
+                self.segments[at].add_hole(hole);
+            }
         }
         for Header { base_offset, last_offset, .. } in checked.disputed {
             if self.damage.add(base_offset..last_offset + 1, DamageKind::Disputed) {
@@ -194,6 +219,7 @@ impl SegmentView {
                     has_wrong_files: false,
                     intact: None,
                     present: Vec::new(),
+                    is_dense: false,
                     is_gone: error.is_not_found(),
                 })
             }
@@ -237,6 +263,9 @@ impl SegmentView {
         let has_wrong_files = holes.is_empty() && !indexes_match(self, &batches, transactions)?;
         let intact =
             batches.first().filter(|_| holes.is_empty()).map(|first| first.header.base_offset..walk.offsets.start);
+        let in_batches: i64 = batches.iter().map(|it| it.header.last_offset - it.header.base_offset + 1).sum();
+        let in_holes: i64 = holes.iter().map(|hole| hole.offsets.end - hole.offsets.start).sum();
+        let is_dense = in_batches + in_holes == walk.offsets.start - from;
         let present = self.present(from, &batches);
         Ok(Checked {
             next,
@@ -247,6 +276,7 @@ impl SegmentView {
             has_wrong_files,
             intact,
             present,
+            is_dense,
             is_gone: false,
         })
     }

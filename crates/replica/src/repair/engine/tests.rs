@@ -140,7 +140,11 @@ fn records_are_given_up_only_after_consecutive_negative_rounds() {
         let (_, action) = search(round(&facts, negative_rounds), replies);
         assert_eq!(action, expected, "{facts:?}, {negative_rounds}, {replies:?}");
     }
-    assert_eq!([true, false].map(Round::on_searched), [GiveUp(Loss::Keep), GiveUp(Loss::Gap)]);
+    for (kind, may_hold_marker, loss) in
+        [(Missing, true, Loss::Keep), (Torn, true, Loss::Cut), (Missing, false, Loss::Gap), (Torn, false, Loss::Gap)]
+    {
+        assert_eq!(round(&compacted(kind), 12).on_searched(may_hold_marker), GiveUp(loss));
+    }
 }
 
 #[test]
