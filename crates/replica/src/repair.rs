@@ -6,11 +6,13 @@ mod job;
 mod scrubber;
 mod sources;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use milena_log::LogError;
 use milena_metadata::{Image, PartitionId};
 use milena_metrics::{Collector, Exposition};
 use milena_runtime::{Shutdown, Task};
@@ -20,6 +22,7 @@ use crate::partition::Partition;
 use crate::replicas::Replicas;
 use crate::retention::tiered::drop_local_copy;
 use crate::settings::LiveConfig;
+use crate::space::Work;
 use crate::storage::Storage;
 use crate::suspects::Suspicion;
 use job::{Histories, Job};
@@ -36,6 +39,15 @@ const MAX_BACKOFF: Duration = Duration::from_secs(3);
 const SLOW_BACKOFF: Duration = Duration::from_secs(20);
 /// A suspicion is not checked again for this long, or for ten times as long as its check took.
 const RECHECK_DELAY: Duration = Duration::from_secs(2);
+
+/// Why an action has stopped.
+#[derive(Debug, thiserror::Error)]
+enum ActionError {
+    #[error("the repair needs {0} bytes")]
+    NoSpace(u64),
+    #[error(transparent)]
+    Log(#[from] LogError),
+}
 
 struct Context {
     storage: Arc<Storage>,
@@ -159,9 +171,17 @@ impl Queue<'_> {
         let due = Vec::from_iter(self.retries.extract_if(.., |_, retry| retry.due <= Instant::now()));
         for (id, Retry { failures, mut histories, .. }) in due {
             let Some(partition) = self.context.partition(id) else { continue };
-            let job =
-                Job { context: self.context, shutdown: self.shutdown, partition: &partition, is_retry: failures > 0 };
+            let job = Job {
+                context: self.context,
+                shutdown: self.shutdown,
+                partition: &partition,
+                is_retry: failures > 0,
+                space: RefCell::default(),
+            };
             let has_progressed = job.run(&mut sources, &mut histories).await;
+            if histories.iter().all(|(_, it)| it.needed_bytes.is_none()) {
+                partition.end_space_wait(Work::Repair);
+            }
             if has_progressed {
                 histories.clear();
             }

@@ -40,6 +40,8 @@ pub(super) struct History {
     pub rounds: u32,
     /// The consecutive ones in which every other replica responded, and none had the records.
     pub negative_rounds: u32,
+    /// The disk space that the last one needed and did not get, bytes.
+    pub needed_bytes: Option<u64>,
 }
 
 /// Why the other replicas have not completed a patch. The default is that they lack the next batch.
@@ -111,11 +113,14 @@ pub(super) enum Install {
     Indexes,
 }
 
-/// An action ends the round, unless it names the method of [`Round`] that follows it.
+/// An action ends the round, unless it names the method of [`Round`] that follows it. One that writes
+/// reserves its space first, and is followed by [`Round::on_no_space`] if there is none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
     /// Leave the segments to tiered storage. If that fails: [`Round::repair`].
     DropLocalCopy,
+    /// Check that these bytes are free now, so that nothing is fetched in vain: [`Round::repair`].
+    Reserve(u64),
     /// Fetch a patch from this offset on: [`Round::on_fetched`].
     Fetch(Offset, Accept),
     /// Fetch all that may be compacted from one replica: [`Round::on_copied`]. Mixing two could keep a record that only
@@ -155,7 +160,20 @@ impl Round {
     /// record is at stake, so rounds of any kind count.
     pub(super) fn begin(&self) -> Action {
         let is_due = self.history.rounds >= MAX_ROUNDS || !self.kind().is_pending();
-        if self.facts.is_copied && is_due { Action::DropLocalCopy } else { self.repair() }
+        match self.history.needed_bytes {
+            _ if self.facts.is_copied && is_due => Action::DropLocalCopy,
+            Some(bytes) => Action::Reserve(bytes),
+            None => self.repair(),
+        }
+    }
+
+    /// The round needs `bytes` in all. That says nothing about the other replicas.
+    pub(super) fn on_no_space(&self, bytes: u64) -> Action {
+        match self.kind() {
+            // Most likely an ordinary gap, at which readers must not wait.
+            DamageKind::Suspect => Action::Reclassify(Some(DamageKind::Unconfirmed)),
+            _ => Action::Wait(History { rounds: self.history.rounds + 1, needed_bytes: Some(bytes), ..self.history }),
+        }
     }
 
     pub(super) fn repair(&self) -> Action {
@@ -255,7 +273,7 @@ impl Round {
     }
 
     fn wait(&self, negative_rounds: u32) -> Action {
-        Action::Wait(History { rounds: self.history.rounds + 1, negative_rounds })
+        Action::Wait(History { rounds: self.history.rounds + 1, negative_rounds, needed_bytes: None })
     }
 
     fn kind(&self) -> DamageKind {

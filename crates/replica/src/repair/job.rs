@@ -1,5 +1,6 @@
 //! Runs one round of the [engine](super::engine) for each damaged range of a partition.
 
+use std::cell::RefCell;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,11 +11,12 @@ use milena_log::{
 use milena_runtime::Shutdown;
 use milena_types::{Condition, Offset};
 
-use super::Context;
 use super::engine::{Accept, Action, Facts, Found, History, Install, Loss, Replies, Round};
 use super::sources::Sources;
+use super::{ActionError, Context};
 use crate::partition::Partition;
 use crate::retention::tiered::drop_local_copy;
+use crate::space::{Reservation, Work};
 
 /// The ranges that wait.
 pub(super) type Histories = Vec<(Damage, History)>;
@@ -25,11 +27,17 @@ pub(super) struct Job<'j> {
     pub partition: &'j Arc<Partition>,
     /// The previous attempt has made no progress.
     pub is_retry: bool,
+    /// The space for the segments that are being written.
+    pub space: RefCell<Option<Reservation>>,
 }
 
 impl RepairHost for Job<'_> {
     fn should_continue(&self) -> bool {
         !self.shutdown.is_requested() && !self.partition.is_retired() && !self.partition.directory().is_offline()
+    }
+
+    fn may_write(&self, bytes: u64) -> bool {
+        self.space.borrow_mut().as_mut().is_some_and(|space| space.spend(bytes).is_ok())
     }
 
     fn remove_later(&self, files: Vec<PathBuf>) {
@@ -92,15 +100,39 @@ impl Job<'_> {
         sources: &mut Sources<'_>,
         history: &mut History,
     ) -> Result<bool, LogError> {
-        let partition = self.partition;
         let mut round = Round::new(self.facts(damage), *history);
+        let mut action = round.begin();
+        loop {
+            let result = self.execute(action, &mut round, damage, sources, history).await;
+            self.space.take();
+            match result {
+                Ok(has_progressed) => return Ok(has_progressed),
+                Err(ActionError::NoSpace(bytes)) => action = round.on_no_space(bytes),
+                Err(ActionError::Log(error)) => return Err(error),
+            }
+        }
+    }
+
+    /// Executes an action and those that follow it.
+    async fn execute(
+        &self,
+        mut action: Action,
+        round: &mut Round,
+        damage: &Damage,
+        sources: &mut Sources<'_>,
+        history: &mut History,
+    ) -> Result<bool, ActionError> {
+        let partition = self.partition;
         let mut patch = self.begin_patch(damage, damage.offsets.start);
         let mut copies = Vec::new();
-        let mut action = round.begin();
         loop {
             action = match action {
                 Action::DropLocalCopy if self.leave_to_remote_tier(damage) => return Ok(true),
                 Action::DropLocalCopy => round.repair(),
+                Action::Reserve(bytes) => {
+                    partition.reserve_space(Work::Repair, bytes).map_err(|_| ActionError::NoSpace(bytes))?;
+                    round.repair()
+                }
                 Action::Fetch(from, accept) => {
                     let (found, replies) = self.fetch(damage, from, accept, sources, &mut patch).await?;
                     round.on_fetched(from, accept, found, replies)
@@ -115,10 +147,14 @@ impl Job<'_> {
                     let replies = sources.fetch_copies(partition, damage.offsets.end - 1, &mut copies).await;
                     round.on_epochs(!copies.is_empty(), replies)
                 }
-                Action::SettleEpoch => return self.settle_epoch(damage, &copies),
-                Action::Install(what) => return self.install(what, patch, damage).map(|()| true),
-                Action::Replay => return self.replay(damage),
-                Action::RaiseLogStart(offset) => return self.raise_log_start(offset),
+                Action::SettleEpoch => return Ok(self.settle_epoch(damage, &copies)?),
+                Action::Install(what) => {
+                    self.reserve(&patch)?;
+                    self.install(what, patch, damage)?;
+                    return Ok(true);
+                }
+                Action::Replay => return Ok(self.replay(damage)?),
+                Action::RaiseLogStart(offset) => return Ok(self.raise_log_start(offset)?),
                 Action::Reclassify(kind) => {
                     if damage.kind == DamageKind::Stale {
                         tracing::warn!(%partition, "no replica has an intact log to copy; {damage} are kept, and may have deleted keys");
@@ -179,7 +215,7 @@ impl Job<'_> {
         accept: Accept,
         sources: &mut Sources<'_>,
         patch: &mut Patch,
-    ) -> Result<(Found, Replies), LogError> {
+    ) -> Result<(Found, Replies), ActionError> {
         let partition = self.partition;
         let mut replies = Replies::default();
         *patch = self.begin_patch(damage, from);
@@ -229,7 +265,7 @@ impl Job<'_> {
         Ok(partition.local_log_start_offset() > before)
     }
 
-    fn give_up(&self, damage: &Damage, loss: Loss) -> Result<bool, LogError> {
+    fn give_up(&self, damage: &Damage, loss: Loss) -> Result<bool, ActionError> {
         let partition = self.partition;
         let lost = Damage { kind: DamageKind::Lost, ..damage.clone() };
         match loss {
@@ -248,10 +284,11 @@ impl Job<'_> {
     }
 
     /// Moves the bytes of a lost range to a `*.cut` file.
-    fn cut_out(&self, lost: &Damage) -> Result<(), LogError> {
+    fn cut_out(&self, lost: &Damage) -> Result<(), ActionError> {
         let mut patch = self.begin_patch(lost, lost.offsets.start);
         patch.give_up();
-        self.apply(patch)
+        self.reserve(&patch)?;
+        Ok(self.apply(patch)?)
     }
 
     async fn copy_log(
@@ -259,7 +296,7 @@ impl Job<'_> {
         damage: &Damage,
         only_from_leader: bool,
         sources: &mut Sources<'_>,
-    ) -> Result<Result<Patch, Replies>, LogError> {
+    ) -> Result<Result<Patch, Replies>, ActionError> {
         let partition = self.partition;
         let end =
             damage.offsets.end.max(partition.high_watermark()).max(partition.cleaned_to().unwrap_or(Offset::ZERO));
@@ -283,6 +320,13 @@ impl Job<'_> {
             self.partition.set_cleaned_to(None);
         }
         self.context.storage.checkpoint(&self.context.replicas, Checkpoint::Cleaner)
+    }
+
+    fn reserve(&self, patch: &Patch) -> Result<(), ActionError> {
+        let bytes = patch.bytes_to_apply(&self.partition.log());
+        let space = self.partition.reserve_space(Work::Repair, bytes);
+        self.space.replace(Some(space.map_err(|_| ActionError::NoSpace(patch.size() + bytes))?));
+        Ok(())
     }
 
     fn install(&self, what: Install, patch: Patch, damage: &Damage) -> Result<(), LogError> {

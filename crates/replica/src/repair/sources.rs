@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use milena_log::{Accepted, BatchCopy, LogError, Patch};
+use milena_log::{Accepted, BatchCopy, Patch};
 use milena_metadata::Image;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::FetchRequest;
@@ -14,8 +14,9 @@ use milena_rpc::{Peer, TcpConnector};
 use milena_types::{BrokerId, Offset};
 
 use super::engine::Replies;
-use super::{CLIENT_ID, Context};
+use super::{ActionError, CLIENT_ID, Context};
 use crate::partition::Partition;
+use crate::space::Work;
 
 /// The replica id with which followers serve a Fetch too.
 const DEBUGGING: i32 = -2;
@@ -54,13 +55,19 @@ impl<'s> Sources<'s> {
         source: BrokerId,
         partition: &Partition,
         patch: &mut Patch,
-    ) -> Result<Replies, LogError> {
+    ) -> Result<Replies, ActionError> {
         let mut reply = Replies::default();
         while let Some(offset) = patch.next_offset() {
             let max_bytes = patch.remaining_bytes().map_or(MAX_FETCH_BYTES, |left| left.min(MAX_FETCH_BYTES));
             let accept = |data: &PartitionData<'_>| {
                 let records = data.records.map(|records| records.bytes()).filter(|bytes| !bytes.is_empty());
-                records.map(|records| patch.accept(records, Offset(data.high_watermark)))
+                records.map(|records| {
+                    // A patch is written twice: to its own file, and then to the segments.
+                    let fetched = patch.size() + records.len() as u64;
+                    let space = partition.reserve_space(Work::Repair, fetched + records.len() as u64);
+                    let _space = space.map_err(|_| ActionError::NoSpace(2 * fetched))?;
+                    patch.accept(records, Offset(data.high_watermark)).map_err(ActionError::Log)
+                })
             };
             match self.fetch(source, partition, offset, max_bytes, accept).await {
                 Ok(Some(accepted)) => match accepted? {

@@ -25,11 +25,28 @@ pub trait RepairHost {
     /// Returns false to abort the repair.
     fn should_continue(&self) -> bool;
 
+    /// Called before each write to a new segment. Returns false to abort the repair.
+    fn may_write(&self, _bytes: u64) -> bool {
+        true
+    }
+
     /// Schedules replaced files for deletion.
     fn remove_later(&self, files: Vec<PathBuf>);
 }
 
 impl Patch {
+    /// The bytes that [`apply`](Self::apply) writes at most, besides indexes. The old segments stay until their deletion.
+    pub fn bytes_to_apply(&self, log: &Log) -> u64 {
+        let affected =
+            log.segment_at(self.offsets.start)..=log.segment_at(self.offsets.start.max(self.offsets.end - 1));
+        let copied = affected.filter(|at| !self.replaces(&(log.segments[*at].base_offset..log.segment_end(*at))));
+        self.size + copied.map(|at| log.segments[at].size).sum::<u64>()
+    }
+
+    fn replaces(&self, segment: &Range<Offset>) -> bool {
+        self.size > 0 && self.offsets.start <= segment.start && segment.end <= self.offsets.end
+    }
+
     /// Replaces its offsets in the log. An empty patch rewrites the segment at its offset. The segments must be
     /// finished and flushed.
     ///
@@ -118,8 +135,9 @@ impl Rewrite<'_> {
     fn run(&mut self, position: &mut u64) -> Result<()> {
         let view = self.view;
         let patched = self.patch.offsets();
-        let is_replaced = self.patch.size > 0 && patched.start <= view.offsets.start && view.offsets.end <= patched.end;
-        if !is_replaced && let Some(file) = view.file()? {
+        if !self.patch.replaces(&view.offsets)
+            && let Some(file) = view.file()?
+        {
             let mut walk = view.walk(&*file);
             while let Some(step) = view.reading(walk.next())? {
                 let start = match &step {
@@ -212,11 +230,12 @@ impl Rewrite<'_> {
 
     fn write(&mut self, file: &dyn File) -> Result<()> {
         while !self.unwritten.is_empty() {
-            if !self.host.should_continue() {
+            let len = COPY_BYTES.min(self.unwritten.end - self.unwritten.start);
+            if !self.host.should_continue() || !self.host.may_write(len) {
                 return Err(LogError::Interrupted);
             }
             // A hole may reach past the end of the file, and is then filled with zeros.
-            let mut bytes = vec![0; COPY_BYTES.min(self.unwritten.end - self.unwritten.start) as usize];
+            let mut bytes = vec![0; len as usize];
             self.view.reading(file.read_at(&mut bytes, self.unwritten.start))?;
             self.target.write(&[IoSlice::new(&bytes)])?;
             self.unwritten.start += bytes.len() as u64;

@@ -36,7 +36,7 @@ fn deleted_to(offset: i64) -> Replies {
 }
 
 fn history(rounds: u32, negative_rounds: u32) -> History {
-    History { rounds, negative_rounds }
+    History { rounds, negative_rounds, needed_bytes: None }
 }
 
 /// The round after a hundred, of which the last ones were negative.
@@ -189,4 +189,15 @@ fn a_disputed_epoch_is_settled_by_one_copy_or_once_every_replica_has_responded()
     {
         assert_eq!(round.on_epochs(has_copy, replies), expected, "{has_copy}, {replies:?}");
     }
+}
+
+#[test]
+fn a_round_without_space_does_not_count_and_the_next_one_asks_for_it_first() {
+    let waiting = History { needed_bytes: Some(700), ..history(101, 3) };
+    for kind in [Missing, Stale, Files, Lost] {
+        assert_eq!(round(&plain(kind), 3).on_no_space(700), Action::Wait(waiting));
+        assert_eq!(Round::new(plain(kind), waiting).begin(), Action::Reserve(700));
+    }
+    assert_eq!(Round::new(Facts { is_copied: true, ..plain(Missing) }, waiting).begin(), DropLocalCopy);
+    assert_eq!(round(&compacted(Suspect), 0).on_no_space(700), Reclassify(Some(Unconfirmed)));
 }
