@@ -25,9 +25,9 @@ pub enum DamageKind {
     /// An intact batch whose leader epoch contradicts the epoch checkpoint or its neighbours. Consumers read it.
     Disputed,
     /// A gap that compaction may have left.
-    Suspect,
-    /// A suspect gap for which no replica has responded. Readers pass it.
-    Unconfirmed,
+    Doubtful,
+    /// A doubtful gap for which no replica has responded. Readers pass it.
+    Unanswered,
     /// A segment with intact records, whose files must be rewritten.
     Files,
     /// Restored records that the transaction indexes and the producer state may lack.
@@ -42,8 +42,8 @@ impl DamageKind {
         (Self::Missing, "missing"),
         (Self::Torn, "torn"),
         (Self::Disputed, "disputed"),
-        (Self::Suspect, "suspect"),
-        (Self::Unconfirmed, "unconfirmed"),
+        (Self::Doubtful, "suspect"),
+        (Self::Unanswered, "unconfirmed"),
         (Self::Files, "files"),
         (Self::Restored, "restored"),
         (Self::Lost, "lost"),
@@ -56,7 +56,7 @@ impl DamageKind {
 
     /// Whether compaction and moves must wait.
     pub fn is_pending(self) -> bool {
-        !matches!(self, Self::Unconfirmed | Self::Lost)
+        !matches!(self, Self::Unanswered | Self::Lost)
     }
 
     /// Whether it is repaired without another replica.

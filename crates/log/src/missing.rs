@@ -108,10 +108,10 @@ impl Survey {
             } else if next > params.cleaned_to {
                 // A follower has no cleaner checkpoint for what its leader has compacted.
                 let is_explained = is_emptied || has_gaps(&[segment, Segment::load(files, next)?], files)?;
-                let kind = if is_explained { DamageKind::Suspect } else { DamageKind::Missing };
+                let kind = if is_explained { DamageKind::Doubtful } else { DamageKind::Missing };
                 survey.gaps.push(Damage { offsets, kind });
             } else if has_orphan {
-                survey.gaps.push(Damage { offsets, kind: DamageKind::Suspect });
+                survey.gaps.push(Damage { offsets, kind: DamageKind::Doubtful });
             }
         }
         let (end, is_unexpected) = match logs.last() {

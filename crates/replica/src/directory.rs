@@ -14,9 +14,9 @@ use milena_runtime::{Fatal, FatalErrors};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::checks::Checks;
 use crate::conditions::Conditions;
 use crate::marks::MARKS_FILE;
-use crate::suspects::Suspects;
 pub use calls::PendingCalls;
 pub use free_space::FreeSpace;
 use free_space::{LastReading, Volumes};
@@ -150,7 +150,7 @@ pub(crate) struct DirectoryHealth {
     /// Notified when there is something to report to the controller.
     pub(crate) changed: Notify,
     pub(crate) conditions: Conditions,
-    pub(crate) suspects: Suspects,
+    pub(crate) checks: Checks,
     pub(crate) volumes: Volumes,
     fatal: FatalErrors,
 }
@@ -166,7 +166,7 @@ impl DirectoryHealth {
             failed: Notify::new(),
             changed: Notify::new(),
             conditions: Conditions::default(),
-            suspects: Suspects::default(),
+            checks: Checks::default(),
             volumes: Volumes::new(),
             fatal: fatal.clone(),
         })

@@ -1,6 +1,7 @@
 //! The replicas that a broker hosts: partitions with their role and high watermark, the log directories that hold them,
 //! and the background work on their logs. This crate knows no request handler.
 
+pub mod checks;
 pub mod cleaner;
 pub mod conditions;
 pub mod directory;
@@ -18,7 +19,6 @@ mod retention;
 pub mod settings;
 pub mod space;
 pub mod storage;
-pub mod suspects;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod topic;

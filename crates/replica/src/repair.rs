@@ -1,4 +1,4 @@
-//! The repair thread: it scrubs the logs, checks the parts that readers suspect, and restores damaged ranges
+//! The repair thread: it scrubs the logs, checks the parts where reads have failed, and restores damaged ranges
 //! from other replicas.
 
 mod engine;
@@ -18,13 +18,13 @@ use milena_metrics::{Collector, Exposition};
 use milena_runtime::{Shutdown, Task};
 use tokio::time::{Instant, timeout_at};
 
+use crate::checks::Check;
 use crate::partition::Partition;
 use crate::replicas::Replicas;
 use crate::retention::tiered::drop_local_copy;
 use crate::settings::LiveConfig;
 use crate::space::Work;
 use crate::storage::Storage;
-use crate::suspects::Suspicion;
 use job::{Histories, Job};
 use scrubber::Scrubber;
 use sources::Sources;
@@ -37,7 +37,7 @@ const BACKOFF_STEP: Duration = Duration::from_millis(200);
 const MAX_BACKOFF: Duration = Duration::from_secs(3);
 /// How often the other replicas are asked for records that readers do not wait for.
 const SLOW_BACKOFF: Duration = Duration::from_secs(20);
-/// A suspicion is not checked again for this long, or for ten times as long as its check took.
+/// A check is not repeated for this long, or for ten times as long as it took.
 const RECHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// Why an action has stopped.
@@ -121,18 +121,18 @@ struct Queue<'q> {
     context: &'q Context,
     shutdown: &'q Shutdown,
     retries: BTreeMap<PartitionId, Retry>,
-    /// Until when a suspicion is ignored.
-    checked: BTreeMap<(PartitionId, Suspicion), Instant>,
+    /// Until when a check is ignored.
+    checked: BTreeMap<(PartitionId, Check), Instant>,
 }
 
 impl Queue<'_> {
     async fn run(&mut self) {
-        let suspects = self.context.storage.suspects();
+        let checks = self.context.storage.checks();
         loop {
             self.checked.retain(|_, until| *until > Instant::now());
-            for (id, suspicion) in suspects.take() {
+            for (id, check) in checks.take() {
                 let Some(partition) = self.context.partition(id) else { continue };
-                suspicion.into_iter().for_each(|suspicion| self.check(&partition, suspicion));
+                check.into_iter().for_each(|check| self.check(&partition, check));
                 let retry =
                     self.retries.entry(id).or_insert(Retry { due: Instant::now(), failures: 0, histories: Vec::new() });
                 if partition.awaits_repair() && retry.failures == 0 {
@@ -143,27 +143,27 @@ impl Queue<'_> {
             // Lets the scrubber and a shutdown in.
             tokio::time::sleep(Duration::from_millis(10)).await;
             match self.retries.values().map(|retry| retry.due).min() {
-                Some(due) => _ = timeout_at(due, suspects.added.notified()).await,
-                None => suspects.added.notified().await,
+                Some(due) => _ = timeout_at(due, checks.added.notified()).await,
+                None => checks.added.notified().await,
             }
         }
     }
 
-    fn check(&mut self, partition: &Arc<Partition>, suspicion: Suspicion) {
-        if self.checked.contains_key(&(partition.id(), suspicion)) {
+    fn check(&mut self, partition: &Arc<Partition>, check: Check) {
+        if self.checked.contains_key(&(partition.id(), check)) {
             return;
         }
         let started = Instant::now();
-        let (offset, max_bytes) = match suspicion {
-            Suspicion::Segment(offset) => (offset, u64::MAX),
-            Suspicion::Read(offset, bytes) => (offset, bytes),
+        let (offset, max_bytes) = match check {
+            Check::Segment(offset) => (offset, u64::MAX),
+            Check::Read(offset, bytes) => (offset, bytes),
         };
         if !partition.has_peers() {
             // A sole replica loses nothing with the local copy of a remote segment.
             drop_local_copy(partition, &self.context.storage, offset + 1);
         }
         partition.scrub_segment(offset, max_bytes, || self.shutdown.is_requested());
-        self.checked.insert((partition.id(), suspicion), Instant::now() + RECHECK_DELAY.max(started.elapsed() * 10));
+        self.checked.insert((partition.id(), check), Instant::now() + RECHECK_DELAY.max(started.elapsed() * 10));
     }
 
     async fn repair_due(&mut self) {

@@ -88,8 +88,8 @@ impl Storage {
         &self.health.conditions
     }
 
-    pub(crate) fn suspects(&self) -> &crate::suspects::Suspects {
-        &self.health.suspects
+    pub(crate) fn checks(&self) -> &crate::checks::Checks {
+        &self.health.checks
     }
 
     /// The directories, in the order of the configuration.

@@ -14,9 +14,9 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use milena_records::{AnyBatch, BATCH_OVERHEAD, Batch, BatchBuilder, Decompressor};
 use milena_remote::read::{ReadError, Reader};
+use milena_replica::checks::Check;
 use milena_replica::partition::{FetchedSlice, Isolation};
 use milena_replica::settings::MAX_DECOMPRESSED_BYTES;
-use milena_replica::suspects::Suspicion;
 use milena_types::Offset;
 use tokio::time::{Instant, sleep};
 
@@ -194,7 +194,7 @@ impl LetterBatch {
         let (mut bytes, mut decompressor) = (vec![0; found.slice.len], Decompressor::new(MAX_DECOMPRESSED_BYTES));
         found.slice.file.read_exact_at(&mut bytes, found.slice.position)?;
         let stored = AnyBatch::first(&bytes)?;
-        stored.verify_crc().inspect_err(|_| self.share.partition.suspect(Suspicion::Read(first.offset, 0)))?;
+        stored.verify_crc().inspect_err(|_| self.share.partition.request_check(Check::Read(first.offset, 0)))?;
         if let AnyBatch::Legacy(message) = stored {
             bytes = message.to_batch(&mut decompressor)?;
         }

@@ -14,8 +14,8 @@ use milena_protocol::messages::share_fetch_response::AcquiredRecords;
 use milena_records::layout::{LAST_OFFSET_DELTA_AT, LENGTH_AT, MAGIC_AT, PRODUCER_ID_AT};
 use milena_records::{BATCH_OVERHEAD, LOG_OVERHEAD, MAGIC};
 use milena_remote::read::RemoteReads;
+use milena_replica::checks::Check;
 use milena_replica::partition::FetchedSlice;
-use milena_replica::suspects::Suspicion;
 use milena_types::Offset;
 
 use super::{HostedShare, SessionMember, ShareGroupConfig};
@@ -153,7 +153,7 @@ impl HostedShare {
             // A follower may have truncated the file.
             _ if !self.partition.is_leader() => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             Ok(batches) if batches.is_empty() => {
-                self.partition.suspect(Suspicion::Read(offsets.start, 0));
+                self.partition.request_check(Check::Read(offsets.start, 0));
                 Err(self.read_error(&format!("the batch at offset {} has an invalid header", offsets.start), true))
             }
             Ok(batches) => Ok(batches),

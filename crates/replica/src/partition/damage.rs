@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use super::loss::Loss;
 use super::{Isolation, Leadership, Partition};
-use crate::suspects::Suspicion;
+use crate::checks::Check;
 
 /// The repair state that is read without the log's lock.
 #[derive(Default)]
@@ -63,8 +63,8 @@ impl Partition {
     }
 
     /// Has a part of the log checked.
-    pub fn suspect(&self, suspicion: Suspicion) {
-        self.directory().health.suspects.add(self.id(), Some(suspicion));
+    pub fn request_check(&self, check: Check) {
+        self.directory().health.checks.add(self.id(), Some(check));
     }
 
     /// Call when a follower adds this partition to its fetch session, as it does after it has rejected a batch.
@@ -72,14 +72,14 @@ impl Partition {
         let slots = &self.repair.resumed_at;
         let slot = &slots[follower.0.unsigned_abs() as usize % slots.len()];
         if offset < self.log_end_offset() && slot.swap(offset.0 + 1, Ordering::Relaxed) == offset.0 + 1 {
-            self.suspect(Suspicion::Read(offset, max_bytes.unsigned_abs().into()));
+            self.request_check(Check::Read(offset, max_bytes.unsigned_abs().into()));
         }
     }
 
-    /// Suspects the segment that an error names. Returns false if the error is not left to the repair.
-    pub(super) fn suspect_error(&self, error: &LogError) -> bool {
+    /// Requests a check of the segment that an error names. Returns false if the error is not left to the repair.
+    pub(super) fn request_check_for(&self, error: &LogError) -> bool {
         let Some(segment) = error.damaged_segment() else { return false };
-        self.suspect(Suspicion::Segment(segment));
+        self.request_check(Check::Segment(segment));
         let directory = self.directory();
         let exists =
             || matches!(directory.files.disk().metadata(&directory.path().join(self.to_string())), Ok(Some(_)));
@@ -154,7 +154,7 @@ impl Partition {
     pub(crate) fn report_damage(&self, log: &mut Log) {
         if log.damage().next().is_some() {
             self.publish_damage(log);
-            self.directory().health.suspects.add(self.id(), None);
+            self.directory().health.checks.add(self.id(), None);
         }
     }
 

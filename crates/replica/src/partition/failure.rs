@@ -91,7 +91,7 @@ impl Partition {
     pub fn note_error(&self, error: &LogError) {
         if self.has_failed_flush() && self.is_replaceable() {
             self.directory().fail(error);
-        } else if !(self.suspect_error(error) || (error.is_not_found() && self.is_retired())) {
+        } else if !(self.request_check_for(error) || (error.is_not_found() && self.is_retired())) {
             self.directory().note_error(error);
         }
     }

@@ -12,9 +12,9 @@ use milena_types::{Condition, Offset};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::Partition;
+use crate::checks::Check;
 use crate::directory::Directory;
 use crate::space::{NoSpace, Reservation, Work};
-use crate::suspects::Suspicion;
 
 /// Bytes copied per chunk, unless a batch is larger.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -249,7 +249,7 @@ impl Partition {
             _ => log.append_copy(&bytes, now_ms).inspect_err(|error| future.directory.note_error(error)),
         };
         if matches!(copied, Err(LogError::Malformed(_) | LogError::OutOfOrder { .. })) {
-            self.suspect(Suspicion::Segment(slice.segment));
+            self.request_check(Check::Segment(slice.segment));
         }
         copied
     }

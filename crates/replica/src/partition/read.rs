@@ -6,7 +6,7 @@ use milena_types::Offset;
 use parking_lot::MutexGuard;
 
 use super::Partition;
-use crate::suspects::Suspicion;
+use crate::checks::Check;
 
 /// Which records a reader may see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,7 +80,7 @@ impl Partition {
             // compacted.
             slice.missing.take_if(|missing| self.cleaned_to().is_some_and(|cleaned_to| missing.from < cleaned_to));
             if let Some(missing) = &slice.missing {
-                self.suspect(Suspicion::Read(offset, 0));
+                self.request_check(Check::Read(offset, 0));
                 // A sole replica records no damage. The reader retries until the range is left to the remote tier.
                 if offset < slice.segment && !self.has_peers() && self.log().may_be_copied(offset) {
                     return Err(LogError::Damaged { offset });

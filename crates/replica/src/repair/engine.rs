@@ -171,7 +171,7 @@ impl Round {
     pub(super) fn on_no_space(&self, bytes: u64) -> Action {
         match self.kind() {
             // Most likely an ordinary gap, at which readers must not wait.
-            DamageKind::Suspect => Action::Reclassify(Some(DamageKind::Unconfirmed)),
+            DamageKind::Doubtful => Action::Reclassify(Some(DamageKind::Unanswered)),
             _ => Action::Wait(History { rounds: self.history.rounds + 1, needed_bytes: Some(bytes), ..self.history }),
         }
     }
@@ -250,8 +250,8 @@ impl Round {
         let rounds = if self.facts.is_compacted { MAX_COMPACTED_ROUNDS } else { MAX_ROUNDS };
         match self.kind() {
             _ if self.is_doubtful() && !may_exist => Action::Reclassify(None),
-            DamageKind::Suspect => Action::Reclassify(Some(DamageKind::Unconfirmed)),
-            DamageKind::Unconfirmed | DamageKind::Lost => self.wait(0),
+            DamageKind::Doubtful => Action::Reclassify(Some(DamageKind::Unanswered)),
+            DamageKind::Unanswered | DamageKind::Lost => self.wait(0),
             _ if may_exist => self.count_round(),
             _ if self.facts.can_delete => self.after_rounds(rounds, Action::GiveUp(self.lasting_loss())),
             _ => self.after_rounds(rounds, Action::SearchMarker),
@@ -281,7 +281,7 @@ impl Round {
     }
 
     fn is_doubtful(&self) -> bool {
-        matches!(self.kind(), DamageKind::Suspect | DamageKind::Unconfirmed)
+        matches!(self.kind(), DamageKind::Doubtful | DamageKind::Unanswered)
     }
 
     fn start(&self) -> Offset {

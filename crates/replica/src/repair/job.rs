@@ -196,7 +196,7 @@ impl Job<'_> {
     fn is_compacted(&self, damage: &Damage) -> bool {
         self.partition.settings().log.compact
             || self.partition.cleaned_to() > Some(damage.offsets.start)
-            || matches!(damage.kind, DamageKind::Stale | DamageKind::Suspect | DamageKind::Unconfirmed)
+            || matches!(damage.kind, DamageKind::Stale | DamageKind::Doubtful | DamageKind::Unanswered)
     }
 
     fn begin_patch(&self, damage: &Damage, from: Offset) -> Patch {

@@ -78,7 +78,7 @@ impl Log {
             let is_corrupt = survey.corrupt.iter().any(|offset| log.segment_at(*offset) == at);
             if is_corrupt && !gap.is_empty() && !log.damage().any(|known| overlap(&known.offsets, &gap)) {
                 let is_compacted = log.config.compact || gap.end <= params.cleaned_to;
-                log.damage.add(gap, if is_compacted { DamageKind::Suspect } else { DamageKind::Missing });
+                log.damage.add(gap, if is_compacted { DamageKind::Doubtful } else { DamageKind::Missing });
             }
         }
         log.save_damage()?;
@@ -129,7 +129,7 @@ impl Loader {
         };
         let is_hole = has_gap && end < tolerance.committed;
         if is_hole || !has_gap {
-            self.damage.add(end..next, if is_hole { kind(next) } else { DamageKind::Suspect });
+            self.damage.add(end..next, if is_hole { kind(next) } else { DamageKind::Doubtful });
         }
         is_hole
     }

@@ -1,5 +1,5 @@
 use Action::{DropLocalCopy, Fetch, GiveUp, RaiseLogStart, Reclassify, Replay, SearchMarker};
-use DamageKind::{Files, Lost, Missing, Restored, Stale, Suspect, Torn, Unconfirmed};
+use DamageKind::{Doubtful, Files, Lost, Missing, Restored, Stale, Torn, Unanswered};
 
 use super::*;
 
@@ -98,10 +98,10 @@ fn a_patch_is_installed_only_if_it_was_compacted_alike() {
         (Missing, Found::Equivalent, Action::Install(Install::Patch)),
         (Lost, Found::Equivalent, Action::Install(Install::Patch)),
         (Missing, Found::Different, COPY),
-        (Suspect, Found::Different, COPY),
+        (Doubtful, Found::Different, COPY),
         (Missing, Found::SameGap, COPY),
-        (Suspect, Found::SameGap, Reclassify(None)),
-        (Unconfirmed, Found::SameGap, Reclassify(None)),
+        (Doubtful, Found::SameGap, Reclassify(None)),
+        (Unanswered, Found::SameGap, Reclassify(None)),
         (Lost, Found::SameGap, wait(0)),
     ] {
         let action = round(&compacted(kind), 0).on_fetched(START, Accept::Certain, found, LACKS);
@@ -126,11 +126,11 @@ fn records_are_given_up_only_after_consecutive_negative_rounds() {
         (plain(Torn), 5, LACKS, GiveUp(Loss::Cut)),
         (plain(Torn), 50, DOWN, wait(0)),
         (plain(Lost), 50, LACKS, wait(0)),
-        (compacted(Suspect), 0, LACKS, Reclassify(None)),
-        (compacted(Suspect), 0, DOWN, Reclassify(Some(Unconfirmed))),
-        (compacted(Suspect), 0, UNCOMMITTED, Reclassify(Some(Unconfirmed))),
-        (compacted(Unconfirmed), 0, LACKS, Reclassify(None)),
-        (compacted(Unconfirmed), 0, UNCOMMITTED, wait(0)),
+        (compacted(Doubtful), 0, LACKS, Reclassify(None)),
+        (compacted(Doubtful), 0, DOWN, Reclassify(Some(Unanswered))),
+        (compacted(Doubtful), 0, UNCOMMITTED, Reclassify(Some(Unanswered))),
+        (compacted(Unanswered), 0, LACKS, Reclassify(None)),
+        (compacted(Unanswered), 0, UNCOMMITTED, wait(0)),
         // Another replica's log start offset removes no record outside the range.
         (at_head.clone(), 0, deleted_to(15), RaiseLogStart(Offset(15))),
         (at_head, 0, deleted_to(30), RaiseLogStart(Offset(20))),
@@ -199,5 +199,5 @@ fn a_round_without_space_does_not_count_and_the_next_one_asks_for_it_first() {
         assert_eq!(Round::new(plain(kind), waiting).begin(), Action::Reserve(700));
     }
     assert_eq!(Round::new(Facts { is_copied: true, ..plain(Missing) }, waiting).begin(), DropLocalCopy);
-    assert_eq!(round(&compacted(Suspect), 0).on_no_space(700), Reclassify(Some(Unconfirmed)));
+    assert_eq!(round(&compacted(Doubtful), 0).on_no_space(700), Reclassify(Some(Unanswered)));
 }

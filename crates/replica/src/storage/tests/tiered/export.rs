@@ -54,7 +54,7 @@ fn a_damaged_segment_is_not_exported() {
         }
         node.disk.open(&file(2, "log"), OpenMode::Write).unwrap().truncate(size / 2).unwrap();
         assert!(matches!(node.export(2), Err(TieringError::Log(LogError::Corrupt { .. }))));
-        assert!(!node.storage.suspects().take().is_empty());
+        assert!(!node.storage.checks().take().is_empty());
         node.partition.log().add_damage(Offset(3)..Offset(4), DamageKind::Missing);
         assert!(matches!(node.export(4), Err(TieringError::NotReady)));
         node.export(0).unwrap();

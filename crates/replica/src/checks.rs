@@ -9,30 +9,30 @@ use tokio::sync::Notify;
 
 /// A part of a log that may be damaged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Suspicion {
+pub enum Check {
     /// The segment that holds this offset.
     Segment(Offset),
     /// This many bytes from an offset on.
     Read(Offset, u64),
 }
 
-/// Keeps one suspicion for each partition. A read that still fails reports its own again.
+/// Keeps one check for each partition. A read that still fails reports its own again.
 #[derive(Debug, Default)]
-pub(crate) struct Suspects {
-    partitions: Mutex<BTreeMap<PartitionId, Option<Suspicion>>>,
+pub(crate) struct Checks {
+    partitions: Mutex<BTreeMap<PartitionId, Option<Check>>>,
     pub(crate) added: Notify,
 }
 
-impl Suspects {
-    /// Without a suspicion, the partition's log has recorded its damage already.
-    pub(crate) fn add(&self, id: PartitionId, suspicion: Option<Suspicion>) {
+impl Checks {
+    /// Without a check, the partition's log has recorded its damage already.
+    pub(crate) fn add(&self, id: PartitionId, check: Option<Check>) {
         let mut partitions = self.partitions.lock();
         let known = partitions.entry(id).or_default();
-        *known = suspicion.or(*known);
+        *known = check.or(*known);
         self.added.notify_one();
     }
 
-    pub(crate) fn take(&self) -> BTreeMap<PartitionId, Option<Suspicion>> {
+    pub(crate) fn take(&self) -> BTreeMap<PartitionId, Option<Check>> {
         std::mem::take(&mut self.partitions.lock())
     }
 }
