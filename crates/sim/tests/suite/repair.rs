@@ -1,5 +1,8 @@
 //! Damaged replicas heal each other, and compaction brings no deleted key back.
 
+mod conditions;
+mod small_files;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -8,8 +11,10 @@ use std::time::Duration;
 use milena_client::admin::{CommittedOffset, NewTopic, ReplicaMove};
 use milena_client::{Record, TopicPartition};
 use milena_io::{Disk, Fault, FaultKind, FileExt, OpenMode, StepKind};
+use milena_protocol::extended::DescribeLogDirsRequest;
 use milena_records::Batch;
-use milena_sim::{Crash, Simulation, run};
+use milena_rpc::Peer;
+use milena_sim::{Crash, PORT, Simulation, run};
 
 use crate::cluster::replicas::read;
 use crate::topology::{Node, Quorum, Topology};
@@ -26,13 +31,21 @@ const RECORD: u64 = 65;
 
 /// Starts three brokers and a controller, and writes the keys 0 to 15 to the topic `t`.
 fn start(sim: &mut Simulation, settings: &str, configs: &'static [(&str, &str)]) -> Watcher {
-    let topology = Topology::new(4, 3, 1, Quorum::Static);
+    start_in(sim, Topology::new(4, 3, 1, Quorum::Static), settings, configs)
+}
+
+fn start_single_node(sim: &mut Simulation, settings: &str, configs: &'static [(&str, &str)]) -> Watcher {
+    start_in(sim, Topology::new(1, 1, 1, Quorum::Static), &format!("min.insync.replicas=1\n{settings}"), configs)
+}
+
+fn start_in(sim: &mut Simulation, topology: Topology, settings: &str, configs: &'static [(&str, &str)]) -> Watcher {
+    let replicas = Vec::from_iter(1..=topology.brokers.len() as i32);
     let common =
         "log.dirs=/data\nlog.roll.ms=1000\nlog.retention.ms=-1\nlog.cleaner.backoff.ms=200\nmin.insync.replicas=2";
     topology.start(sim, &format!("{common}\n{settings}"));
     sim.block_on(async move |clients| {
         let configs = configs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        let topic = NewTopic { assignments: vec![vec![1, 2, 3]], configs, ..NewTopic::named("t") };
+        let topic = NewTopic { assignments: vec![replicas], configs, ..NewTopic::named("t") };
         client(&clients).admin().create_topics(vec![topic], false).await.unwrap();
     });
     write(sim, 0..16, |offset| (offset, true));
@@ -90,6 +103,25 @@ fn damage(sim: &Simulation, node: Node) -> Option<String> {
 fn await_repairs(sim: &mut Simulation) {
     sim.run_for(Duration::from_secs(20));
     assert_eq!(NODES.map(|node| damage(sim, node)), [None, None, None]);
+}
+
+/// Calls `change` while the node is stopped.
+fn restart(sim: &mut Simulation, node: Node, change: impl FnOnce(&Simulation)) {
+    sim.stop_node(node);
+    change(sim);
+    sim.start_node(node);
+    sim.await_running(node);
+}
+
+/// The detail of a condition that a broker reports.
+fn condition(sim: &mut Simulation, node: Node, kind: &'static str) -> Option<String> {
+    sim.block_on(async move |clients| {
+        let request = DescribeLogDirsRequest { topics: Some(Vec::new()), include_recovery: true, remote: None };
+        let mut peer = Peer::new(clients.connector(), "test".to_owned(), Duration::from_secs(10));
+        let response = peer.call(node, PORT, &request, 4).await.unwrap();
+        let response = response.decode().unwrap();
+        response.conditions.iter().flatten().find(|it| &*it.kind == kind).map(|it| it.detail.to_string())
+    })
 }
 
 fn commit_offsets(sim: &mut Simulation) {
