@@ -104,7 +104,7 @@ impl Reservation {
     }
 
     fn try_resize(&mut self, bytes: u64) -> Result<(), NoSpace> {
-        let Some(space) = self.directory.free_space().filter(|_| bytes > 0) else {
+        let Some(space) = (bytes > 0).then(|| self.directory.free_space()).flatten() else {
             self.release(self.bytes);
             return Ok(());
         };

@@ -26,15 +26,27 @@ impl Log {
         let offset = self.before_holes(offset);
         let at = self.segment_at(offset);
         let segment = &self.segments[at];
-        let first = match segment.hole_at(offset) {
-            Some(hole) => Some((hole.bytes.start, hole.offsets.start)),
-            None => segment.locate(&self.files, offset)?.map(|batch| (batch.position, batch.base_offset)),
-        };
-        if let Some((position, base_offset)) = first {
+        if let Some((position, base_offset)) = self.first_removed(segment, offset)? {
             keep_tail(&self.files, &Segment::existing(segment.base_offset, position), segment.size, base_offset, true)?;
         }
         self.keep_segments_after(at).inspect_err(|_| self.poison())?;
         self.truncate_to(offset)
+    }
+
+    /// The bytes that [`truncate_committed`](Self::truncate_committed) copies; the whole segment if it can't be read.
+    pub fn bytes_to_keep(&self, offset: Offset) -> u64 {
+        let offset = self.before_holes(offset);
+        let segment = &self.segments[self.segment_at(offset)];
+        let first = self.first_removed(segment, offset);
+        segment.size - first.map_or(0, |first| first.map_or(segment.size, |(position, _)| position))
+    }
+
+    /// The position and the offset at which a truncation to `offset` divides its segment.
+    fn first_removed(&self, segment: &Segment, offset: Offset) -> Result<Option<(u64, Offset)>> {
+        Ok(match segment.hole_at(offset) {
+            Some(hole) => Some((hole.bytes.start, hole.offsets.start)),
+            None => segment.locate(&self.files, offset)?.map(|batch| (batch.position, batch.base_offset)),
+        })
     }
 
     /// Renames the newest first, so that a crash leaves no gap.

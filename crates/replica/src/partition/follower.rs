@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 
 use super::{CommitListener, Partition};
 use crate::metrics::Traffic;
+use crate::space::{NoSpace, Work};
 use tail::{Fate, Tail};
 
 /// What a follower tells the leader about its log.
@@ -59,6 +60,8 @@ pub(crate) enum FollowerError {
     Superseded,
     #[error("the leader reports that the logs diverge at offset {0}, which is not in this log")]
     NothingToTruncate(Offset),
+    #[error(transparent)]
+    NoSpace(#[from] NoSpace),
     #[error(transparent)]
     Log(#[from] LogError),
 }
@@ -189,6 +192,9 @@ impl Partition {
         let flushed_to = log.flushed_to().max(future.as_ref().map_or(Offset::ZERO, |it| it.log().flushed_to()));
         future.iter().for_each(|future| future.discard_chunk());
         let is_remote = needs_remote_state(&log, offset);
+        let kept_from = if restarts || is_remote { log_start } else { offset };
+        let _space =
+            self.reserve_space(Work::Cut, if keeps || is_remote { log.bytes_to_keep(kept_from) } else { 0 })?;
         let truncated = match truncation {
             Truncation::LeaderStart(_) if keeps && log.size() > 0 => keep_all_and_start_at(&mut log, offset),
             Truncation::LeaderStart(_) => log.truncate_fully_and_start_at(offset),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use milena_log::LogError;
+use milena_types::Condition;
 
 use super::*;
 use crate::maintenance::Maintenance;
@@ -131,7 +132,7 @@ fn only_a_replica_that_a_reassignment_adds_leaves_space_free_and_only_until_it_h
             record.adding_replicas = Vec::from_iter(is_added.then_some(1)).into();
             world.apply(&records);
             sleep(5 * SECOND).await;
-            let waits = || world.partition(0).has_condition(milena_types::Condition::AwaitsSpace);
+            let waits = || world.partition(0).has_condition(Condition::AwaitsSpace);
             assert_eq!((world.offsets(0).2, waits()), (if is_added { 0 } else { 2 }, is_added));
             assert_eq!(world.leaders.broker(2).requests.len() == 1, is_added);
 
@@ -142,6 +143,31 @@ fn only_a_replica_that_a_reassignment_adds_leaves_space_free_and_only_until_it_h
             world.leaders.partition(2, 0).append(&[1]);
             world.caught_up(2, 0).await;
             assert!(!waits());
+        });
+    }
+}
+
+#[test]
+fn a_truncation_waits_for_the_space_to_keep_its_records() {
+    for is_elected in [false, true] {
+        run(0, &[], async |world| {
+            world.follow(1, &[2, 2]).await;
+            let partition = world.partition(0);
+            let tail = partition.log().size() / 2;
+            world.disk.set_capacity("/a".as_ref(), 1 << 20);
+            let floor = ((1 << 20) - world.disk.used_bytes("/a".as_ref()) - tail) as i64;
+            world.storage.set_min_free_bytes(floor + 1);
+            world.elect_with(2, &[3]);
+            until("the replica waits", || partition.has_condition(Condition::AwaitsSpace)).await;
+            assert_eq!(world.offsets(0).2, 4);
+            if is_elected {
+                world.elect(0, 1);
+            } else {
+                world.storage.set_min_free_bytes(floor - tail as i64 / 2);
+                world.caught_up(2, 0).await;
+            }
+            until("the wait ends", || !partition.has_condition(Condition::AwaitsSpace)).await;
+            assert_eq!(partition.has_condition(Condition::Kept), !is_elected);
         });
     }
 }
