@@ -133,6 +133,9 @@ pub enum CleanError {
     /// Aborted by the host or by a change to the log. The cleaning can be retried.
     #[error("the cleaning was aborted")]
     Aborted,
+    /// A batch below the first dirty offset was never cleaned. [`Cleaner::clean`] begins again there.
+    #[error("the batch at offset {0} is not compacted")]
+    Dirty(Offset),
     /// Not even one batch's keys fit into the map.
     #[error("the keys of the batch after offset {offset} do not fit into log.cleaner.dedupe.buffer.size")]
     MapTooSmall {
@@ -241,7 +244,10 @@ impl Cleaner {
         host: &mut dyn CleanerHost,
     ) -> Result<Cleaned, CleanError> {
         let version = log.lock().version();
-        let cleaned = self.clean_version(log, task, host, &version);
+        let mut cleaned = self.clean_version(log, task, host, &version);
+        while let Err(CleanError::Dirty(first_dirty)) = cleaned {
+            cleaned = self.clean_version(log, CleanTask { first_dirty, ..task }, host, &version);
+        }
         self.chunk = Vec::new();
         self.rewritten = Vec::new();
         cleaned.map_err(|error| if log.lock().is_version(&version) { error } else { CleanError::Aborted })

@@ -18,6 +18,8 @@ use crate::log::LastWritten;
 #[derive(Debug)]
 pub(super) struct Rules<'c> {
     pub(super) map: &'c OffsetMap,
+    /// Where the map begins.
+    pub(super) first_dirty: Offset,
     /// When the cleaning began, ms since 1970.
     pub(super) now_ms: i64,
     /// `delete.retention.ms`.
@@ -43,6 +45,8 @@ pub(super) enum Kept {
     Verbatim,
     /// The bytes in this range of the output.
     Rewritten(Range<usize>),
+    /// The batch must be in the map. Otherwise its tombstones would expire, and leave the earlier values of their keys.
+    Dirty,
 }
 
 /// Contexts and buffers for reading and writing batches, reused from one to the next.
@@ -150,6 +154,10 @@ impl Rules<'_> {
         };
         let horizon = match batch.delete_horizon() {
             None if !self.follows_skipped && (tombstones || (dead && control)) => {
+                // A tombstone that was ever cleaned has a horizon, so the cleaner's checkpoint is too high.
+                if tombstones && legacy_codec.is_none() && Offset(batch.base_offset()) < self.first_dirty {
+                    return Ok(Kept::Dirty);
+                }
                 Some(self.now_ms.saturating_add(self.delete_retention_ms))
             }
             horizon if kept < scratch.is_retained.len() || legacy_codec.is_some() => horizon,
@@ -233,6 +241,7 @@ mod tests {
         }
         let rules = Rules {
             map: &map,
+            first_dirty: Offset::ZERO,
             now_ms: 0,
             delete_retention_ms: 0,
             high_watermark: Offset(9),

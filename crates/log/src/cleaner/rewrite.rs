@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use milena_io::background;
 use milena_records::{AnyBatch, Batch, any_batches};
+use milena_types::Offset;
 
 use super::filter::{Kept, Rules};
 use super::transactions::Transactions;
@@ -139,6 +140,7 @@ impl Cleaner {
                 }
                 let rules = Rules {
                     map: &round.map,
+                    first_dirty: round.task.first_dirty,
                     now_ms: round.task.now_ms,
                     delete_retention_ms: round.task.delete_retention_ms,
                     high_watermark,
@@ -196,6 +198,7 @@ impl Cleaner {
             let kept = rules.filter(&batch, legacy_codec, transactions, &mut self.scratch, stats, &mut self.rewritten);
             match kept.map_err(|fault| source.corrupt(position, fault))? {
                 Kept::Nothing => {}
+                Kept::Dirty => return Err(CleanError::Dirty(Offset(batch.base_offset()))),
                 Kept::Verbatim => {
                     note(&batch)?;
                     push(&mut self.pieces, Piece::Read(at..at + batch.size()));

@@ -608,3 +608,28 @@ fn recovery_accepts_compaction_gaps_under_another_cleanup_policy() {
     // Nothing shows that the log was compacted.
     assert_eq!(reopen(Offset(0)).1.truncated_at, Some(Offset(1)));
 }
+
+#[test]
+fn a_first_dirty_offset_that_is_too_high_brings_no_deleted_key_back() {
+    for cleaned_to in 0..=4 {
+        let disk = disk(0);
+        let (mut log, _) = open(&disk, &config(), false, 0);
+        let value = Some(&b"value"[..]);
+        for records in [&[(b"a", value)][..], &[(b"a", None), (b"b", value)], &[(b"c", value)], &[(b"d", value)]] {
+            let mut builder = BatchBuilder::new();
+            for (key, value) in records {
+                builder.push(0, Some(&key[..]), *value, &[]);
+            }
+            crate::common::append(&mut log, builder.build().unwrap());
+            log.roll(0).unwrap();
+        }
+        log.flush().unwrap();
+        let log = Mutex::new(log);
+        let offsets = || Vec::from_iter(seen(&log.lock()).iter().map(|record| record.offset));
+        assert_eq!(clean(&disk, &log, cleaned_to, 0).unwrap().end, Offset(5));
+        assert_eq!(offsets(), [1, 2, 3, 4], "from {cleaned_to}");
+        let cleaned = clean(&disk, &log, 4, RETENTION_MS).unwrap();
+        assert_eq!(cleaned.stats.map_messages_read, 1, "a clean range is not mapped again");
+        assert_eq!(offsets(), [2, 3, 4], "from {cleaned_to}");
+    }
+}
