@@ -5,15 +5,16 @@ use std::ops::DerefMut;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use milena_io::{Disk, DiskLock};
+use milena_io::{Disk, DiskLock, OpenMode};
 use milena_types::{BrokerEpoch, Offset};
 use parking_lot::Mutex;
 
+use crate::epochs::EpochCache;
 use crate::error::{IoContext, LogError, Result};
 use crate::log::{Log, remove_partition_dir};
-use crate::names::PartitionDirName;
+use crate::names::{DirKind, EPOCHS, PartitionDirName};
 use crate::properties::MetaProperties;
-use crate::text::{bad, format_checkpoint, parse_checkpoint, read_file, read_text, replace_file};
+use crate::text::{Replacement, bad, format_checkpoint, parse_checkpoint, read_file, read_text, replace_file};
 
 const LOCK: &str = ".lock";
 const META_PROPERTIES: &str = "meta.properties";
@@ -35,7 +36,7 @@ pub enum Checkpoint {
 }
 
 impl Checkpoint {
-    /// All four.
+    /// All four, in the order of their declaration.
     pub const ALL: [Checkpoint; 4] =
         [Checkpoint::RecoveryPoint, Checkpoint::LogStart, Checkpoint::HighWatermark, Checkpoint::Cleaner];
 
@@ -210,22 +211,52 @@ impl LogDirectory {
             .map_or(Ok(CheckpointOffsets::default()), |text| CheckpointOffsets::parse(&path, &text))
     }
 
-    /// Replaces a checkpoint.
+    /// The offsets that [`write_checkpoint`](Self::write_checkpoint) has last written. Kafka and earlier releases may
+    /// have changed the checkpoint since. `None` if the copy is missing or unreadable.
+    pub fn read_checkpoint_copy(&self, checkpoint: Checkpoint) -> Option<CheckpointOffsets> {
+        let path = self.copy_path(checkpoint);
+        CheckpointOffsets::parse(&path, &read_text(&*self.disk, &path).ok()??).ok()
+    }
+
+    fn copy_path(&self, checkpoint: Checkpoint) -> PathBuf {
+        self.path.join(checkpoint.file_name()).with_extension("copy")
+    }
+
+    /// Where the checkpointed leader epochs of a partition begin; `None` if none can be read.
+    pub fn first_epoch_offset(&self, topic: &str, partition: i32) -> Option<Offset> {
+        let path = self.path.join(PartitionDirName::format(topic, partition, DirKind::Current, 0)).join(EPOCHS);
+        let epochs = EpochCache::parse(&path, &read_text(&*self.disk, &path).ok()??).ok()?;
+        epochs.entries().first().map(|entry| entry.start_offset)
+    }
+
+    /// Replaces a checkpoint and its copy. Kafka's format has no place for a checksum.
     ///
     /// # Errors
     /// [`LogError::Io`].
     pub fn write_checkpoint(&self, checkpoint: Checkpoint, offsets: &CheckpointOffsets) -> Result<()> {
-        replace_file(&*self.disk, &self.path.join(checkpoint.file_name()), offsets.format().as_bytes())
+        let disk = &*self.disk;
+        let content = offsets.format().into_bytes();
+        let copy = self.copy_path(checkpoint);
+        if read_file(disk, &copy).ok().flatten().as_ref() != Some(&content) {
+            // The fsync of the directory below covers both renames.
+            let replacement = Replacement::write(disk, &copy, &content)?;
+            replacement.sync(disk)?;
+            replacement.rename(disk)?;
+        }
+        replace_file(disk, &self.path.join(checkpoint.file_name()), &content)
     }
 
-    /// Creates missing checkpoints as empty files, as Kafka does at startup.
+    /// Creates missing checkpoints as empty files, as Kafka does at startup, and the copies of empty ones.
     ///
     /// # Errors
     /// [`LogError::Io`].
     pub fn create_checkpoints(&self, which: &[Checkpoint]) -> Result<()> {
         for checkpoint in which {
             let path = self.path.join(checkpoint.file_name());
-            self.disk.open(&path, milena_io::OpenMode::Create).context("creating", &path)?;
+            if self.disk.open(&path, OpenMode::Create).and_then(|file| file.len()).context("creating", &path)? == 0 {
+                let copy = self.copy_path(*checkpoint);
+                self.disk.open(&copy, OpenMode::Create).context("creating", &copy)?;
+            }
         }
         Ok(())
     }

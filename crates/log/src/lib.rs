@@ -74,7 +74,9 @@ pub use log::{ExportCheck, LocalSegment, RemoteState, SegmentExport, export_segm
 pub use log::{JointFlush, PendingResumePoint};
 pub use missing::first_missing_offset;
 pub use names::{DirKind, PartitionDirName};
-pub use partition_metadata::{read_topic_id, sync_topic_id, write_topic_id, write_topic_id_unsynced};
+pub use partition_metadata::{
+    TopicIdMatch, match_topic_id, read_topic_id, sync_topic_id, write_topic_id, write_topic_id_unsynced,
+};
 pub use producers::{ProducerAppendError, ProducerState, VerificationGuard, VerificationStart};
 pub use properties::MetaProperties;
 pub use rebuild::{RebuildReport, RebuiltIndex, UnreadableSegment, rebuild_indexes};

@@ -5,7 +5,7 @@ use std::path::Path;
 use milena_io::{Disk, FileExt, OpenMode};
 
 use crate::error::{IoContext, Result};
-use crate::text::{bad, read_text, replace_file};
+use crate::text::{bad, read_file, read_text, replace_file};
 
 /// The file's name.
 const FILE: &str = "partition.metadata";
@@ -13,6 +13,42 @@ const FILE: &str = "partition.metadata";
 const HEAD: &str = "version: 0\ntopic_id: ";
 /// The zero id, which no topic has.
 const ZERO: &str = "AAAAAAAAAAAAAAAAAAAAAA";
+/// Topic ids are random, so the chance that two differ in only this many characters is below 2^-100.
+const MAX_DAMAGED_BYTES: usize = 2;
+
+/// How a partition's file compares with the id of a topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TopicIdMatch {
+    /// It has that id.
+    Same,
+    /// It is too similar to be another topic's.
+    Damaged,
+    /// It has no id.
+    Missing,
+    /// It has another id.
+    Other,
+}
+
+/// Compares the file of the partition in `dir` with `topic_id`.
+///
+/// # Errors
+/// As [`read_topic_id`].
+pub fn match_topic_id(disk: &dyn Disk, dir: &Path, topic_id: &str) -> Result<TopicIdMatch> {
+    let stored = read_topic_id(disk, dir);
+    match &stored {
+        Ok(None) => return Ok(TopicIdMatch::Missing),
+        Ok(Some(id)) if id == topic_id => return Ok(TopicIdMatch::Same),
+        _ => {}
+    }
+    let path = dir.join(FILE);
+    let expected = content(&path, topic_id)?;
+    let found = read_file(disk, &path)?.unwrap_or_default();
+    let equal = expected.bytes().zip(&found).filter(|(expected, found)| expected == *found).count();
+    if expected.len().max(found.len()) - equal <= MAX_DAMAGED_BYTES {
+        return Ok(TopicIdMatch::Damaged);
+    }
+    stored.map(|_| TopicIdMatch::Other)
+}
 
 /// The topic id of the partition in `dir`, 22 characters of base64url. `None` if the file is missing, or was torn by a
 /// crash before its fsync.
@@ -96,6 +132,23 @@ mod tests {
     use super::*;
 
     const ID: &str = "VUK78uoJyllVz-GqkcCBCA";
+
+    #[test]
+    fn no_flipped_bit_makes_it_another_topics_file() {
+        let disk = SimDisk::new(1);
+        let dir = Path::new("/");
+        let matched = |id| match_topic_id(&disk, dir, id).unwrap();
+        assert_eq!(matched(ID), TopicIdMatch::Missing);
+        write_topic_id(&disk, dir, ID).unwrap();
+        assert_eq!(matched(ID), TopicIdMatch::Same);
+        assert_eq!(matched("xxK78uoJyllVz-GqkcCBCA"), TopicIdMatch::Damaged);
+        assert_eq!(matched("xxx78uoJyllVz-GqkcCBCA"), TopicIdMatch::Other);
+        for bit in 0..8 * (HEAD.len() + ID.len()) as u64 {
+            disk.flip_bit(&dir.join(FILE), bit / 8, (bit % 8) as u8);
+            assert_ne!(matched(ID), TopicIdMatch::Other, "bit {bit}");
+            disk.flip_bit(&dir.join(FILE), bit / 8, (bit % 8) as u8);
+        }
+    }
 
     #[test]
     fn an_unsynced_file_is_readable_and_a_torn_one_counts_as_missing() {

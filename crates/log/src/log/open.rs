@@ -367,12 +367,12 @@ impl Loader {
         self.files.disk.sync_dir(&self.files.dir).context("syncing", &self.files.dir)
     }
 
-    /// The log end offset after a clean shutdown. Uses the recovery point if a producer snapshot confirms it, so that a
+    /// The log end offset after a clean shutdown. Uses the recovery point if the newest snapshot confirms it, so that a
     /// sole replica reuses no offset of [missing](crate::first_missing_offset) records. Otherwise scans the headers after the
     /// last index entry. In a tiered log, such a gap would hide the remote copy of those records.
     fn end_of(&mut self, last: &mut Segment, snapshots: &[Offset]) -> Result<Offset> {
         let point = self.params.recovery_point;
-        if point > last.base_offset && snapshots.contains(&point) && self.config.tiering.is_none() {
+        if point > last.base_offset && snapshots.iter().max() == Some(&point) && self.config.tiering.is_none() {
             return Ok(point);
         }
         match last.end_offset(&self.files) {

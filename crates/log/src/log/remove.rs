@@ -8,6 +8,7 @@ use milena_types::Offset;
 
 use super::{Flush, Log, Shared};
 use crate::error::{IoContext, Result};
+use crate::kept::keep_segment;
 use crate::names::SNAPSHOT;
 
 /// A pending removal of the oldest segments. Call [`sync`](Removal::sync) without holding the log, then pass it to
@@ -40,6 +41,22 @@ impl Removal {
 }
 
 impl Log {
+    /// Renames the segments below a log start offset that may be wrong to `.cut` files, which retention leaves alone.
+    ///
+    /// # Errors
+    /// [`LogError::Io`](crate::LogError::Io).
+    pub fn keep_segments_below_start(&mut self) -> Result<()> {
+        self.writable()?;
+        for _ in 0..self.segment_at(self.log_start_offset) {
+            keep_segment(&self.files, &self.segments[0])?;
+            self.segments.remove(0);
+            self.recent.clear();
+            self.flushes.segments_removed();
+            self.closed_cleanly = false;
+        }
+        self.files.disk.sync_dir(&self.files.dir).context("syncing", &self.files.dir)
+    }
+
     /// Prepares the fsyncs required before the `count` oldest segments are removed.
     ///
     /// # Errors

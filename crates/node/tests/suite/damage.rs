@@ -319,10 +319,24 @@ fn damaged_small_files_are_rewritten_or_named_in_the_startup_error() {
 }
 
 #[test]
-fn a_log_start_offset_beyond_the_log_deletes_nothing_permanently() {
+fn a_log_start_offset_that_no_other_file_confirms_is_ignored_with_a_warning() {
     let intact = IntactDirectory::new();
     let (_dir, data) = intact.copy(true);
     std::fs::write(data.join("log-start-offset-checkpoint"), "0\n1\nt 0 9000\n").unwrap();
+    start(&data, "127.0.0.1:0", &[], true).unwrap().stop_blocking().unwrap();
+    let segments = (0..SEGMENTS).map(|number| std::fs::read(data.join(segment(number, ".log"))).unwrap());
+    assert_eq!(segments.flatten().collect::<Vec<_>>(), intact.batches.concat());
+    assert_eq!(std::fs::read_to_string(data.join("log-start-offset-checkpoint")).unwrap(), "0\n0\n");
+    assert!(messages::about(&data).iter().any(|line| line.contains("t-0 has 9000, and other files confirm 0")));
+}
+
+#[test]
+fn a_log_start_offset_beyond_the_log_deletes_nothing_permanently() {
+    let intact = IntactDirectory::new();
+    let (_dir, data) = intact.copy(true);
+    for name in ["log-start-offset-checkpoint", "log-start-offset-checkpoint.copy"] {
+        std::fs::write(data.join(name), "0\n1\nt 0 9000\n").unwrap();
+    }
     let broker = start(&data, "127.0.0.1:0", &[], true).unwrap();
     let mut client = RawClient::connect(broker.addresses().next().unwrap().1).unwrap();
     let response = produce(&mut client, "t", 0, &Batch::of(1, LONG_AGO).build());

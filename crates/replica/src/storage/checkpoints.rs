@@ -1,5 +1,8 @@
 //! Writing the checkpoints of all directories, and keeping deleted topics out of them.
 
+mod lines;
+mod vote;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -12,6 +15,7 @@ use super::open::Job;
 use super::{Directory, Storage};
 use crate::partition::TopicIdentity;
 use crate::replicas::Replicas;
+pub(super) use lines::Lines;
 
 /// The topics that have lines in each checkpoint file, by name. Files are in the order of [`Checkpoint::ALL`].
 #[derive(Default)]
@@ -36,38 +40,12 @@ fn note_line(topics: &mut HashMap<String, TopicLines>, name: &str, id: Uuid, has
     }
 }
 
-/// A directory's checkpoints as read at startup, in the order of [`Checkpoint::ALL`]; `None` for an unreadable one.
-pub(super) struct Lines([Option<CheckpointOffsets>; Checkpoint::ALL.len()]);
-
-impl Lines {
-    /// Reads a directory's checkpoints. Those of an offline directory are empty.
-    pub(super) fn read(directory: &Directory) -> Self {
-        if directory.is_offline() {
-            return Self(Checkpoint::ALL.map(|_| Some(CheckpointOffsets::default())));
-        }
-        Self(Checkpoint::ALL.map(|which| {
-            let read = directory.files.read_checkpoint(which);
-            read.inspect_err(|error| {
-                tracing::warn!(%error, "a checkpoint can't be read; it counts as empty and is rewritten");
-            })
-            .ok()
-        }))
-    }
-
-    /// The offset of a partition.
-    pub(super) fn get(&self, which: Checkpoint, topic: &str, index: i32) -> Option<Offset> {
-        let at = Checkpoint::ALL.iter().position(|&known| known == which)?;
-        self.0[at].as_ref()?.get(topic, index)
-    }
-}
-
 impl Storage {
     /// Removes the offsets of the partitions that startup is about to create, because they belong to an earlier log.
     pub(super) fn forget_missing(&self, lines: &mut [Lines], jobs: &[Job]) -> Result<(), LogError> {
         let missing: Vec<_> = jobs.iter().filter(|job| job.found_log.is_none()).map(|job| &job.replica).collect();
         for (directory, lines) in self.directories.iter().zip(lines).filter(|(it, _)| !it.is_offline()) {
-            for (which, offsets) in Checkpoint::ALL.into_iter().zip(&mut lines.0) {
-                let Some(offsets) = offsets else { continue };
+            for (which, offsets) in Checkpoint::ALL.into_iter().zip(&mut lines.offsets) {
                 let removed = missing.iter().filter_map(|replica| offsets.remove(&replica.topic.name, replica.index));
                 if removed.count() > 0 {
                     self.pass_failure(directory.index(), directory.files.write_checkpoint(which, offsets))?;
@@ -77,8 +55,8 @@ impl Storage {
         Ok(())
     }
 
-    /// Records which topics have lines in the checkpoints, once the assigned partitions have been located. An
-    /// unreadable file counts as having a line of an unknown topic, so that it is rewritten.
+    /// Records which topics have lines in the checkpoints, once the assigned partitions have been located. A
+    /// faulty file counts as having a line of an unknown topic, so that it is rewritten.
     pub(super) fn learn_checkpointed(&self, lines: &[Lines], jobs: &[Job]) {
         let mut here: HashMap<(usize, &str, i32), Uuid> = HashMap::new();
         for Job { replica, found_log, .. } in jobs {
@@ -89,11 +67,10 @@ impl Storage {
         let mut checkpointed = self.checkpointed.lock();
         for (which, topics) in checkpointed.0.iter_mut().enumerate() {
             for (at, lines) in lines.iter().enumerate() {
-                let Some(lines) = &lines.0[which] else {
+                if lines.faults[which].is_some() {
                     note_line(topics, "", Uuid::ZERO, false);
-                    continue;
-                };
-                for (topic, index, offset) in lines.iter() {
+                }
+                for (topic, index, offset) in lines.offsets[which].iter() {
                     note_line(
                         topics,
                         topic,
@@ -174,7 +151,8 @@ impl Storage {
     pub fn forget_deleted(&self, replicas: &Replicas) {
         for (at, which) in Checkpoint::ALL.into_iter().enumerate() {
             let stale = {
-                let (checkpointed, topics) = (self.checkpointed.lock(), replicas.topics());
+                let checkpointed = self.checkpointed.lock();
+                let topics = replicas.topics();
                 checkpointed.0[at].values().any(|lines| topics.by_id(lines.id).is_none())
             };
             if stale && let Err(error) = self.checkpoint(replicas, which) {

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use milena_log::{Checkpoint, DirKind, LogError, first_missing_offset, read_topic_id};
+use milena_log::{Checkpoint, DirKind, LogError, TopicIdMatch, first_missing_offset, match_topic_id};
 use milena_types::Offset;
 
 use super::checkpoints::Lines;
@@ -40,10 +40,12 @@ impl Storage {
     }
 
     fn check_log(&self, replica: &AssignedReplica, log: &FoundLog) -> Result<(), LogError> {
-        let missing = first_missing_offset(Arc::clone(&self.disk), &log.path, &replica.settings.log, log.params)?;
-        if let Some(offset) = missing
-            && read_topic_id(&*self.disk, &log.path)?.is_none_or(|id| id == replica.topic.id.to_string())
-        {
+        let missing = match match_topic_id(&*self.disk, &log.path, &replica.topic.id.to_string()) {
+            // Startup sets the directory aside.
+            Ok(TopicIdMatch::Other) => Some(Offset::ZERO),
+            _ => first_missing_offset(Arc::clone(&self.disk), &log.path, &replica.settings.log, log.params)?,
+        };
+        if let Some(offset) = missing {
             tracing::error!(log = %log.path.display(), from = offset.0, "a replica has lost records; it will fetch them from another replica");
             self.marks.note_incomplete();
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use milena_log::{Checkpoint, DirKind, LogError, Recovery, read_file, replace_file};
+use milena_log::{Checkpoint, DirKind, LogError, Recovery, TopicIdMatch, match_topic_id, read_file, replace_file};
 use milena_metadata::{Delta, Image, Partition as Registration, PartitionId, PartitionSet, Topic};
 use milena_protocol::Uuid;
 use milena_protocol::extended::broker_heartbeat_request::{EpochStart, LogReport};
@@ -107,17 +107,23 @@ impl Storage {
         Ok(opened)
     }
 
-    /// Marks the replicas whose directory is gone, and all if the previous marks are unknown.
+    /// Marks the replicas whose directory is gone or another topic's, and all if the previous marks are unknown.
     fn mark_missing(&self, image: &Image, has_file: bool, file: &mut MarksFile) {
         let lines: Vec<_> = self.online().map(|directory| Lines::read(directory)).collect();
-        let mut on_disk = BTreeSet::new();
+        let mut on_disk: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for directory in self.online() {
             let found = directory.found.lock();
             let live = found.iter().filter(|found| matches!(found.name.kind, DirKind::Current | DirKind::Future));
-            on_disk.extend(live.map(|found| (found.name.topic.clone(), found.name.partition)));
+            for found in live {
+                on_disk.entry((found.name.topic.clone(), found.name.partition)).or_default().push(found.path.clone());
+            }
         }
         for (topic, index, registration) in self.replicated(image) {
-            let is_missing = !on_disk.contains(&(topic.name.to_string(), index));
+            let paths = on_disk.remove(&(topic.name.to_string(), index)).unwrap_or_default();
+            let topic_id = topic.id.to_string();
+            let is_missing = paths
+                .iter()
+                .all(|path| matches!(match_topic_id(&*self.disk, path, &topic_id), Ok(TopicIdMatch::Other)));
             let marks = file.replicas.entry((topic.id, index)).or_default();
             if !has_file {
                 marks.on_unknown();
@@ -127,7 +133,8 @@ impl Storage {
                 marks.on_missing(MissingLog {
                     was_in_sync: registration.was_in_sync(self.node_id),
                     may_be_offline: lines.len() < self.directories.len(),
-                    high_watermark: committed.max().unwrap_or(Offset::ZERO),
+                    // The lines of another topic's directory show no loss.
+                    high_watermark: committed.max().filter(|_| paths.is_empty()).unwrap_or(Offset::ZERO),
                 });
             }
         }

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use milena_io::Disk;
 use milena_log::{
-    Checkpoint, DirKind, Log, LogError, OpenParams, PartitionDir, Recovery, ReplicaParams, read_topic_id,
-    write_topic_id,
+    Checkpoint, DirKind, Log, LogConfig, LogError, OpenParams, PartitionDir, Recovery, ReplicaParams, TopicIdMatch,
+    match_topic_id, write_topic_id,
 };
 use milena_types::Offset;
 use parking_lot::Mutex;
@@ -36,6 +36,7 @@ pub(super) struct FoundLog {
     pub(super) path: PathBuf,
     pub(super) params: OpenParams,
     cleaned_to: Option<Offset>,
+    doubtful_log_start: Option<Offset>,
     pub(super) high_watermark: Offset,
 }
 
@@ -93,6 +94,7 @@ impl Storage {
         let mut lines = Vec::with_capacity(self.directories.len());
         for directory in &self.directories {
             let checkpoints = Lines::read(directory);
+            checkpoints.log_faults(directory);
             self.find_logs(directory, &checkpoints, &mut logs);
             lines.push(checkpoints);
         }
@@ -103,8 +105,11 @@ impl Storage {
             let is_new = self.is_new(&replica) && !logs.future.contains_key(&name);
             let found_log = logs.current.remove(&name);
             let found_log = found_log.map(|found_log| self.own_log(&replica, found_log)).transpose()?.flatten();
-            let (found_log, future) =
-                self.settle_move(&replica, found_log, logs.future.remove(&name).unwrap_or_default())?;
+            let futures = logs.future.remove(&name).unwrap_or_default();
+            for future in &futures {
+                self.pass_failure(future.directory, correct_topic_id(&*self.disk, future, &replica.topic))?;
+            }
+            let (found_log, future) = self.settle_move(&replica, found_log, futures)?;
             let is_dangling = found_log.is_none() && self.fail_dangling_links(&replica);
             let durable = || lines.iter().find_map(|lines| lines.get(Checkpoint::RecoveryPoint, &name.0, name.1));
             let is_gone = found_log.is_none() && self.online().count() == self.directories.len();
@@ -186,10 +191,10 @@ impl Storage {
     fn find_logs(&self, directory: &Directory, checkpoints: &Lines, logs: &mut FoundLogs) {
         for found in std::mem::take(&mut *directory.found.lock()) {
             let found_log = self.found_log(directory, &found, checkpoints);
-            let (topic, index) = (found.name.topic, found.name.partition);
+            let name = (found.name.topic, found.name.partition);
             match found.name.kind {
-                DirKind::Current => drop(logs.current.insert((topic, index), found_log)),
-                DirKind::Future => logs.future.entry((topic, index)).or_default().push(found_log),
+                DirKind::Current => drop(logs.current.insert(name, found_log)),
+                DirKind::Future => logs.future.entry(name).or_default().push(found_log),
                 DirKind::Delete => self.delete_soon(found_log.path),
                 DirKind::Stray => {}
             }
@@ -207,7 +212,14 @@ impl Storage {
             now_ms: self.env.now_ms(),
         };
         let high_watermark = line(Checkpoint::HighWatermark).unwrap_or(Offset::ZERO);
-        FoundLog { directory: directory.index(), path: found.path.clone(), params, cleaned_to, high_watermark }
+        FoundLog {
+            directory: directory.index(),
+            path: found.path.clone(),
+            params,
+            cleaned_to,
+            doubtful_log_start: checkpoints.doubtful_log_start(&found.name.topic, found.name.partition),
+            high_watermark,
+        }
     }
 
     /// Runs `work` for each job on up to `threads` threads. The results are in any order.
@@ -249,7 +261,7 @@ impl Storage {
             if let Ok(OpenOutcome::Open(partition, recovery)) = &opened
                 && recovery.segments_scanned > 0
             {
-                let (segments, bytes) = (recovery.segments_scanned, recovery.bytes_scanned);
+                let Recovery { segments_scanned: segments, bytes_scanned: bytes, .. } = recovery;
                 let end = partition.log().log_end_offset();
                 tracing::info!(%partition, segments, bytes, end = end.0, "Recovered a log ({done}/{} completed)", jobs.len());
             }
@@ -320,7 +332,7 @@ impl Storage {
             let known = ReplicaParams { committed, leader_epoch: replica.leadership.leader_epoch };
             Log::open_replica(disk, &found_log.path, config, found_log.params, known)?
         } else {
-            Log::open(disk, &found_log.path, config, found_log.params)?
+            open_sole(disk, found_log, config)?
         };
         for damage in log.damage().filter(|damage| damage.kind.needs_records()) {
             tracing::error!(log = %found_log.path.display(), "{damage} are damaged; they will be repaired");
@@ -347,7 +359,7 @@ impl Storage {
         if !is_replicated {
             partition.report_lost_tail(found_log.params.recovery_point, !recovery.kept.is_empty());
         }
-        if partition.log().had_kept_files() {
+        if partition.log().had_kept_files() || found_log.doubtful_log_start.is_some() {
             partition.check_kept_files();
         }
         self.assign_if_moved(replica, directory, true);
@@ -361,6 +373,19 @@ enum OpenOutcome {
     Open(Arc<Partition>, Recovery),
     Offline(Arc<TopicIdentity>, i32),
     Deferred,
+}
+
+/// Opens a log that has no other replica. None can restore a log start offset, so a doubtful one holds, and the segments
+/// below it are kept. Remote segments could not be kept.
+fn open_sole(disk: Arc<dyn Disk>, found_log: &FoundLog, config: Arc<LogConfig>) -> Result<(Log, Recovery), LogError> {
+    let FoundLog { path, params, .. } = found_log;
+    let Some(log_start_offset) = found_log.doubtful_log_start.filter(|_| !config.tiered) else {
+        return Log::open(disk, path, config, *params);
+    };
+    let (mut log, recovery) = Log::open(disk, path, config, OpenParams { log_start_offset, ..*params })?;
+    log.keep_segments_below_start()?;
+    tracing::warn!(log = %path.display(), offset = log_start_offset.0, "the log starts at an offset that no other file confirms; any earlier segments are kept in *.cut files");
+    Ok((log, recovery))
 }
 
 /// Logs the damage that recovery found and how it was handled.
@@ -382,10 +407,24 @@ fn log_recovery(log: &Path, recovery: &Recovery) {
 /// Whether a directory belongs to this topic rather than to an older one of the same name. A directory without a topic
 /// id, left by an old broker or a power loss, is adopted and given the id.
 fn belongs_to(disk: &dyn Disk, found_log: &FoundLog, topic: &TopicIdentity) -> Result<bool, LogError> {
-    let topic_id = topic.id.to_string();
-    if let Some(id) = read_topic_id(disk, &found_log.path)? {
-        return Ok(id == topic_id);
+    let matched = correct_topic_id(disk, found_log, topic)?;
+    if matched == TopicIdMatch::Missing {
+        write_topic_id(disk, &found_log.path, &topic.id.to_string())?;
     }
-    write_topic_id(disk, &found_log.path, &topic_id)?;
-    Ok(true)
+    Ok(matched != TopicIdMatch::Other)
+}
+
+/// Compares a directory's topic id with this topic's, and rewrites a damaged one.
+fn correct_topic_id(disk: &dyn Disk, found_log: &FoundLog, topic: &TopicIdentity) -> Result<TopicIdMatch, LogError> {
+    let topic_id = topic.id.to_string();
+    let matched = match_topic_id(disk, &found_log.path, &topic_id)?;
+    if matched == TopicIdMatch::Damaged {
+        tracing::warn!(log = %found_log.path.display(), "partition.metadata is damaged; it is rewritten");
+        match write_topic_id(disk, &found_log.path, &topic_id) {
+            // The next start retries it.
+            Err(error) if error.is_disk_full() => {}
+            written => written?,
+        }
+    }
+    Ok(matched)
 }

@@ -3,6 +3,7 @@
 mod background_flush;
 mod deletions;
 mod moves;
+mod small_files;
 mod space;
 mod steps;
 mod tiered;

@@ -15,7 +15,8 @@ pub const INSIDE: &str = "INSIDE";
 /// An id that ends with `last`.
 pub fn id(last: u8) -> Uuid {
     let mut bytes = [0xA; 16];
-    bytes[15] = last;
+    // Ids that differ in one byte alone would pass for one damaged id.
+    bytes[12..].fill(last);
     Uuid::from_bytes(bytes)
 }
 

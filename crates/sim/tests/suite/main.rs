@@ -14,6 +14,7 @@ mod rollbacks;
 mod scenario;
 mod share;
 mod short_replica;
+mod small_files;
 mod tiered;
 mod topology;
 mod watcher;

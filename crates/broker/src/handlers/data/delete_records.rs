@@ -115,7 +115,7 @@ fn delete<'r>(request: &'r DeleteRecordsRequest<'r>, topics: &GuardedTopics<'_>)
         let hosted = topics.by_name(name);
         let result = |(partition_index, offset)| {
             let partition = hosted.and_then(|hosted| hosted.leader(partition_index));
-            match delete_from(name, partition.map(|partition| &**partition), offset) {
+            match delete_from(name, partition, offset) {
                 Ok(low_watermark) => {
                     DeleteRecordsPartitionResult { partition_index, low_watermark: low_watermark.0, error_code: 0 }
                 }
@@ -128,7 +128,7 @@ fn delete<'r>(request: &'r DeleteRecordsRequest<'r>, topics: &GuardedTopics<'_>)
 }
 
 /// Validates in Kafka's order, then advances the log start offset. Returns the new one.
-fn delete_from(topic: &str, partition: Result<&Partition, ErrorCode>, offset: i64) -> Result<Offset, ErrorCode> {
+fn delete_from(topic: &str, partition: Result<&Arc<Partition>, ErrorCode>, offset: i64) -> Result<Offset, ErrorCode> {
     let partition = partition?;
     if is_internal(topic) {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
@@ -140,15 +140,23 @@ fn delete_from(topic: &str, partition: Result<&Partition, ErrorCode>, offset: i6
     if settings.log.compact && !settings.log.delete {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
+    let before = partition.log_start_offset();
     let deleted = partition.change_log_start(|log| {
         let offset = if offset == HIGH_WATERMARK { partition.high_watermark() } else { Offset(offset) };
         if !(Offset::ZERO..=partition.high_watermark()).contains(&offset) {
-            let (start, end) = (log.log_start_offset(), log.log_end_offset());
-            return Err(LogError::OffsetOutOfRange { offset, start, end });
+            return Err(LogError::OffsetOutOfRange {
+                offset,
+                start: log.log_start_offset(),
+                end: log.log_end_offset(),
+            });
         }
         log.set_log_start_offset(offset)?;
         Ok(log.log_start_offset())
     });
+    if partition.log_start_offset() > before {
+        // At startup, the leader epochs decide between the checkpoint and its copy.
+        partition.flush_finished_soon();
+    }
     deleted.map_err(|error| match error {
         LogError::OffsetOutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
         _ => partition.failure_error(),
