@@ -188,6 +188,8 @@ struct Round<'c> {
     legacy_horizon_ms: i64,
     /// The cleaned and the present size of the smallest segment that did not fit so far.
     skipped: Option<(u64, u64)>,
+    /// Space is short, so the cleaning may remain partial.
+    may_skip: bool,
     stats: CleanStats,
 }
 
@@ -273,6 +275,7 @@ impl Cleaner {
             transactions: Transactions::new(aborted_between(log, task.first_dirty, task.end)?),
             legacy_horizon_ms: i64::MIN,
             skipped: None,
+            may_skip: false,
             stats: CleanStats::default(),
         };
         if let Some(last_clean) = segments.iter().rfind(|segment| segment.base_offset < task.first_dirty) {

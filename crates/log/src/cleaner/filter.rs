@@ -26,6 +26,8 @@ pub(super) struct Rules<'c> {
     pub(super) delete_retention_ms: i64,
     /// As of the start of the segment being cleaned.
     pub(super) high_watermark: Offset,
+    /// The batch that ends here keeps its header.
+    pub(super) kept_end: Option<Offset>,
     /// No tombstone or marker expires.
     pub(super) has_absent_replica: bool,
     /// An earlier segment keeps its superseded records, so no tombstone's retention begins or ends.
@@ -121,7 +123,8 @@ impl Rules<'_> {
         let may_expire = !self.has_absent_replica && !self.follows_skipped;
         let is_expired = may_expire && batch.delete_horizon().is_some_and(|horizon| horizon <= self.now_ms);
         let discard = dead && (!control || is_expired);
-        let keeps_header = self.is_last_of_producer(batch) || Offset(batch.next_offset()) == self.high_watermark;
+        let end = Offset(batch.next_offset());
+        let keeps_header = self.is_last_of_producer(batch) || end == self.high_watermark || Some(end) == self.kept_end;
         if discard && !keeps_header {
             return Ok(Kept::Nothing);
         }
@@ -248,6 +251,7 @@ mod tests {
             keeps_legacy_tombstones: true,
             has_absent_replica: false,
             follows_skipped: false,
+            kept_end: None,
             producers: &HashMap::new(),
         };
         let (mut no_decompression, mut stats) = (Scratch::new(0), CleanStats::default());

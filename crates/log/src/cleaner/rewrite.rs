@@ -51,6 +51,7 @@ impl Cleaner {
     }
 
     fn clean_sparingly(&mut self, round: &mut Round<'_>, group: &[SegmentSizes]) -> Result<(), CleanError> {
+        round.may_skip = true;
         let before = (round.transactions.clone(), round.stats);
         let Filtered { bytes, is_changed, .. } = self.filter_group(round, group, None)?;
         if (is_changed || group.len() > 1) && round.host.reserve_space(bytes, size(group)) {
@@ -132,6 +133,8 @@ impl Cleaner {
             let mut source = round.source(segment.base_offset)?;
             let high_watermark = round.host.high_watermark();
             filtered.modified_ms = round.modified_ms(&source)?;
+            // Above the cleaner's checkpoint, startup takes a gap between segments for a loss.
+            let kept_end = Some(source.offsets.end).filter(|end| round.may_skip && *end > round.task.first_dirty);
             loop {
                 let start = source.position;
                 let len = source.read(&mut self.chunk)?;
@@ -145,6 +148,7 @@ impl Cleaner {
                     delete_retention_ms: round.task.delete_retention_ms,
                     high_watermark,
                     has_absent_replica: round.host.has_absent_replica(),
+                    kept_end,
                     follows_skipped: round.skipped.is_some(),
                     keeps_legacy_tombstones: filtered.modified_ms > round.legacy_horizon_ms,
                     producers: &producers,
@@ -206,7 +210,13 @@ impl Cleaner {
                 Kept::Rewritten(range) => {
                     let bytes = &self.rewritten[range.clone()];
                     note(&Batch::parse(bytes).map_err(|error| source.corrupt(position, error))?)?;
-                    push(&mut self.pieces, Piece::Rewritten(range));
+                    // A batch without records is rebuilt by every cleaning.
+                    let piece = if bytes == entry.bytes() {
+                        Piece::Read(at..at + bytes.len())
+                    } else {
+                        Piece::Rewritten(range)
+                    };
+                    push(&mut self.pieces, piece);
                 }
             }
             at += entry.size();

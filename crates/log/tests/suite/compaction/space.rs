@@ -81,7 +81,7 @@ fn the_segments_that_fit_are_cleaned_and_unchanged_ones_need_no_space() {
     for (segments, max_bytes, left, is_complete) in [
         ("abcd xxxx", 700, "abcdx", true),
         ("ab xxx", 700, "abx", true),
-        ("abcd abcd", 0, "abcd", true),
+        ("abcd abcd", 100, "abcd", true),
         ("abcx xxxx", 700, "abcxx", false),
         ("abcd Axxx", 700, "abcdax", false),
         ("abcd Axxx", 1800, "bcdx", true),
@@ -91,6 +91,21 @@ fn the_segments_that_fit_are_cleaned_and_unchanged_ones_need_no_space() {
         let log = log_of(&disk, segments);
         let cleaned = clean_within(max_bytes, u64::MAX, &disk, &log, 10);
         assert_eq!((&*keys(&log), cleaned.is_ok()), (left, is_complete), "{segments}: {cleaned:?}");
+    }
+}
+
+#[test]
+fn a_partial_cleaning_is_not_repeated_and_startup_takes_it_for_no_loss() {
+    let disk = disk(0);
+    let log = log_of(&disk, "axxx bcdx xefg");
+    for writes in [u64::MAX, 0] {
+        assert!(matches!(clean_within(700, writes, &disk, &log, 10), Err(CleanError::NoSpace { .. })));
+        assert_eq!(keys(&log), "abcdxxefg");
+        log.lock().flush().unwrap();
+        let zero = Offset::ZERO;
+        let params =
+            OpenParams { clean: true, recovery_point: Offset(12), log_start_offset: zero, cleaned_to: zero, now_ms: 0 };
+        assert_eq!(milena_log::first_missing_offset(Arc::new(disk.clone()), &dir(), &config(), params).unwrap(), None);
     }
 }
 
