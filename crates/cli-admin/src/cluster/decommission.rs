@@ -82,7 +82,7 @@ pub(crate) async fn run(arguments: &Arguments, admin: &Admin, output: Output) ->
         value["remove_voter"] = json!(steps.remove_voter.is_some());
         value["unregister"] = json!(steps.next.is_none());
         value["next_step"] = json!(steps.next);
-        value["cut_files"] = cut_files;
+        cut_files::add_keys(&mut value, &cut_files);
         output.value(&value);
     }
     Ok(ExitCode::SUCCESS)

@@ -58,7 +58,9 @@ pub(crate) async fn run(arguments: &Arguments, admin: &Admin, output: Output) ->
     }
     let cut_files = cut_files::report(admin, &registered, &arguments.brokers, output).await;
     if !output.is_table() {
-        output.value(&json!({ "executed": execute, "brokers": brokers, "voters": voters, "cut_files": cut_files }));
+        let mut value = json!({ "executed": execute, "brokers": brokers, "voters": voters });
+        cut_files::add_keys(&mut value, &cut_files);
+        output.value(&value);
     }
     Ok(ExitCode::SUCCESS)
 }
