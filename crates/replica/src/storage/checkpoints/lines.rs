@@ -3,7 +3,7 @@
 use milena_log::{Checkpoint, CheckpointOffsets};
 use milena_types::Offset;
 
-use super::vote::Votes;
+use super::vote::{Votes, are_copies_outdated};
 use crate::directory::Directory;
 
 /// A directory's checkpoints. The arrays are in the order of [`Checkpoint::ALL`].
@@ -15,6 +15,26 @@ pub(in crate::storage) struct Lines {
     doubtful_log_starts: CheckpointOffsets,
 }
 
+/// A checkpoint and its copy, as they are on disk.
+struct Stored {
+    checkpoint: CheckpointOffsets,
+    copy: Option<CheckpointOffsets>,
+}
+
+impl Stored {
+    /// The partitions that have a line in either file.
+    fn partitions(&self) -> impl Iterator<Item = (&str, i32)> {
+        let copied = self.copy.iter().flat_map(CheckpointOffsets::iter);
+        let only_copied = copied.filter(|(topic, index, _)| self.checkpoint.get(topic, *index).is_none());
+        self.checkpoint.iter().chain(only_copied).map(|(topic, index, _)| (topic, index))
+    }
+
+    fn offsets(&self, topic: &str, index: i32) -> (Offset, Option<Offset>) {
+        let offset = |file: &CheckpointOffsets| file.get(topic, index).unwrap_or(Offset::ZERO);
+        (offset(&self.checkpoint), self.copy.as_ref().map(offset))
+    }
+}
+
 impl Lines {
     /// An unreadable checkpoint counts as empty, as do those of an offline directory.
     pub(in crate::storage) fn read(directory: &Directory) -> Self {
@@ -24,33 +44,28 @@ impl Lines {
         }
         let stored = Checkpoint::ALL.map(|which| {
             let read = directory.files.read_checkpoint(which);
-            read.inspect_err(|error| lines.faults[which as usize] = Some(error.to_string())).unwrap_or_default()
+            lines.faults[which as usize] = read.as_ref().err().map(ToString::to_string);
+            Stored { checkpoint: read.unwrap_or_default(), copy: directory.files.read_checkpoint_copy(which) }
         });
         for which in Checkpoint::ALL {
-            lines.vote(directory, which, &stored[which as usize], &stored[Checkpoint::RecoveryPoint as usize]);
+            lines.vote(directory, which, &stored);
         }
         lines
     }
 
-    fn vote(
-        &mut self,
-        directory: &Directory,
-        which: Checkpoint,
-        stored: &CheckpointOffsets,
-        recovery_points: &CheckpointOffsets,
-    ) {
-        let copies = directory.files.read_checkpoint_copy(which);
+    fn vote(&mut self, directory: &Directory, which: Checkpoint, files: &[Stored; Checkpoint::ALL.len()]) {
+        let stored = &files[which as usize];
         let is_clean = directory.clean().is_some();
-        self.offsets[which as usize].clone_from(stored);
-        let only_copied = copies.iter().flat_map(CheckpointOffsets::iter).filter(|it| stored.get(it.0, it.1).is_none());
-        for (topic, index, checkpoint) in stored.iter().chain(only_copied.map(|it| (it.0, it.1, Offset::ZERO))) {
-            let copy = copies.as_ref().map(|copies| copies.get(topic, index).unwrap_or(Offset::ZERO));
+        self.offsets[which as usize].clone_from(&stored.checkpoint);
+        for (topic, index) in stored.partitions() {
+            let (checkpoint, copy) = stored.offsets(topic, index);
             if copy == Some(checkpoint) {
                 continue;
             }
+            let copy = copy.filter(|_| !are_copies_outdated(|which| files[which as usize].offsets(topic, index)));
             let bound = match which {
                 Checkpoint::LogStart => directory.files.first_epoch_offset(topic, index),
-                _ => recovery_points.get(topic, index),
+                _ => files[Checkpoint::RecoveryPoint as usize].checkpoint.get(topic, index),
             };
             let votes = Votes { checkpoint, copy, bound, is_clean };
             let confirmed = votes.confirmed(which);

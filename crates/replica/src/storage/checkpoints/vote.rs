@@ -11,7 +11,7 @@ use milena_types::Offset;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Votes {
     pub(super) checkpoint: Offset,
-    /// `None` without a readable copy.
+    /// `None` if the copy is unreadable, missing or [outdated](are_copies_outdated).
     pub(super) copy: Option<Offset>,
     /// For a log start offset, where the leader epochs begin. For any other, the recovery point.
     pub(super) bound: Option<Offset>,
@@ -42,6 +42,13 @@ impl Votes {
     pub(super) fn may_precede_epochs(self) -> bool {
         self.copy.is_none() && !self.is_clean
     }
+}
+
+/// Whether a broker that writes no copies has appended to a partition. One wrong value cannot put two checkpoints
+/// ahead of their copies. `offsets` returns the offset in a checkpoint and in its copy.
+pub(super) fn are_copies_outdated(offsets: impl Fn(Checkpoint) -> (Offset, Option<Offset>)) -> bool {
+    let is_ahead = |(checkpoint, copy): (Offset, Option<Offset>)| copy.is_some_and(|copy| checkpoint > copy);
+    is_ahead(offsets(Checkpoint::RecoveryPoint)) && is_ahead(offsets(Checkpoint::HighWatermark))
 }
 
 #[cfg(test)]
@@ -86,6 +93,21 @@ mod tests {
         for (which, copy, bound, expected, why) in table {
             let confirmed = [true, false].map(|is_clean| votes(copy, bound, is_clean).confirmed(which).0);
             assert_eq!(confirmed, expected, "{which:?}: {why}");
+        }
+    }
+
+    #[test]
+    fn copies_are_outdated_if_two_checkpoints_are_ahead_of_them() {
+        let table = [
+            (Some(4), Some(4), true),
+            (Some(4), Some(5), false),
+            (Some(5), Some(4), false),
+            (Some(6), Some(6), false),
+            (None, Some(4), false),
+        ];
+        for (recovery_point, high_watermark, expected) in table {
+            let copy = |which| if which == RecoveryPoint { recovery_point } else { high_watermark };
+            assert_eq!(are_copies_outdated(|which| (Offset(5), copy(which).map(Offset))), expected);
         }
     }
 

@@ -244,6 +244,20 @@ fn without_a_copy_a_high_watermark_above_a_closed_log_is_no_loss() {
 }
 
 #[test]
+fn copies_from_before_another_brokers_appends_lower_nothing() {
+    for_each_case(|case| {
+        let disk = case.stopped(true);
+        for which in Checkpoint::ALL {
+            set_byte(&disk, &format!("{}.copy", which.file_name()), OFFSET, b'1');
+        }
+        let broker = case.start(&disk, 1);
+        let partition = &broker.partitions[0];
+        assert_eq!(partition.log_start_offset(), Offset(3), "{case:?}");
+        assert!(partition.high_watermark() >= Offset(6) && partition.log().flushed_to() >= Offset(7), "{case:?}");
+    });
+}
+
+#[test]
 fn a_recovery_point_at_an_earlier_snapshot_does_not_end_the_log() {
     for_each_case(|case| {
         let disk = case.stopped(true);
