@@ -3,6 +3,7 @@
 //! New entries are buffered in memory and written [`WRITE_OUT`] at a time. The file is read with `pread`, never mapped.
 //! An index is only a hint: callers check the batch header that an entry points to.
 
+mod files;
 mod resume;
 
 use std::fmt;
@@ -14,6 +15,7 @@ use milena_types::Offset;
 use crate::error::{IoContext, Result};
 use crate::names::{INDEX, PartitionFiles, TIME_INDEX};
 use crate::scan::field;
+pub(crate) use files::IndexFiles;
 
 /// Entries kept in memory before they are written out together.
 pub(crate) const WRITE_OUT: usize = 512;

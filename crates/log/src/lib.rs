@@ -64,7 +64,7 @@ pub use error::{LogError, Result};
 pub use kept::{copy_kept_file, kept_bytes, kept_offsets, remove_all_but_kept, uncopied_kept_file};
 pub use log::{
     Accepted, BatchCopy, Patch, RepairHost, ReplicaParams, ScrubCursor, Scrubbed, correct_epochs, may_hold_marker,
-    replay_restored, scrub,
+    rebuild_segment_indexes, replay_restored, scrub,
 };
 pub use log::{
     Appended, Cleanable, CleaningLimits, DueSegments, FetchedBatches, Flush, Log, LogView, MissingRecords, Preparation,

@@ -18,6 +18,7 @@ use milena_io::File;
 use milena_types::Offset;
 
 pub use epochs::{BatchCopy, correct_epochs};
+pub use indexes::rebuild_segment_indexes;
 pub use markers::may_hold_marker;
 pub use patch::{Accepted, Patch};
 pub use replay::replay_restored;

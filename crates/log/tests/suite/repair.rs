@@ -191,7 +191,7 @@ fn a_truncation_leaves_no_hole_at_the_log_end() {
 #[test]
 fn files_that_are_removed_or_changed_while_the_log_is_open_are_restored() {
     for suffix in ["log", "index", "timeindex", "txnindex"] {
-        for is_removed in [false, true] {
+        for (is_removed, has_space) in [(false, true), (true, true), (false, false), (true, false)] {
             let disk = written(true);
             let log = open_replica(&disk, &config(), true, END);
             let name = format!("{:020}.{suffix}", 10);
@@ -199,6 +199,13 @@ fn files_that_are_removed_or_changed_while_the_log_is_open_are_restored() {
             match is_removed {
                 true => disk.remove_file(&dir().join(&name)).unwrap(),
                 false => disk.flip_bit(&dir().join(&name), 7, 0),
+            }
+            if !has_space {
+                scrub_all(&log).unwrap();
+                let damage = log.lock().damage().next().cloned().unwrap();
+                let is_rebuilt = damage.kind == DamageKind::Files
+                    && milena_log::rebuild_segment_indexes(&log, &damage, &Host).unwrap();
+                assert_eq!(is_rebuilt, suffix != "log", "{name}");
             }
             assert_heals(&log, &name);
             assert!(file(&disk, &name) == original, "{name}");

@@ -135,6 +135,8 @@ pub(super) enum Action {
     /// Give the batch their epoch, or else the likelier of this log's two.
     SettleEpoch,
     Install(Install),
+    /// Replace only the index files, which may use the last free space. Otherwise wait with this history.
+    RebuildIndexes(History),
     /// Rebuild the transaction indexes and the producer state.
     Replay,
     RaiseLogStart(Offset),
@@ -169,10 +171,13 @@ impl Round {
 
     /// The round needs `bytes` in all. That says nothing about the other replicas.
     pub(super) fn on_no_space(&self, bytes: u64) -> Action {
+        let history = History { rounds: self.history.rounds + 1, needed_bytes: Some(bytes), ..self.history };
         match self.kind() {
+            // Compaction waits for this repair, and may be all that can free the space.
+            DamageKind::Files if self.history.needed_bytes.is_none() => Action::RebuildIndexes(history),
             // Most likely an ordinary gap, at which readers must not wait.
             DamageKind::Doubtful => Action::Reclassify(Some(DamageKind::Unanswered)),
-            _ => Action::Wait(History { rounds: self.history.rounds + 1, needed_bytes: Some(bytes), ..self.history }),
+            _ => Action::Wait(history),
         }
     }
 

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use milena_log::{
-    BatchCopy, Checkpoint, Damage, DamageKind, LogError, Patch, RepairHost, may_hold_marker, replay_restored,
+    BatchCopy, Checkpoint, Damage, DamageKind, LogError, Patch, RepairHost, may_hold_marker, rebuild_segment_indexes,
+    replay_restored,
 };
 use milena_runtime::Shutdown;
 use milena_types::{Condition, Offset};
@@ -153,6 +154,7 @@ impl Job<'_> {
                     self.install(what, patch, damage)?;
                     return Ok(true);
                 }
+                Action::RebuildIndexes(_) if self.rebuild_indexes(damage)? => return Ok(true),
                 Action::Replay => return Ok(self.replay(damage)?),
                 Action::RaiseLogStart(offset) => return Ok(self.raise_log_start(offset)?),
                 Action::Reclassify(kind) => {
@@ -162,7 +164,7 @@ impl Job<'_> {
                     return Ok(self.reclassify(damage, kind));
                 }
                 Action::GiveUp(loss) => return self.give_up(damage, loss),
-                Action::Wait(next) => {
+                Action::RebuildIndexes(next) | Action::Wait(next) => {
                     *history = next;
                     return Ok(false);
                 }
@@ -373,6 +375,19 @@ impl Job<'_> {
 
     fn flush(&self) -> Result<(), LogError> {
         self.partition.flush(false)?.then_some(()).ok_or(LogError::Interrupted)
+    }
+
+    fn rebuild_indexes(&self, damage: &Damage) -> Result<bool, LogError> {
+        let partition = self.partition;
+        let mut space = partition.reserve_space(Work::Repair, 0).ok();
+        space.iter_mut().for_each(|space| space.limit_margin(0));
+        self.space.replace(space);
+        self.flush()?;
+        let is_rebuilt = rebuild_segment_indexes(partition.log_mutex(), damage, self)?;
+        if is_rebuilt {
+            tracing::info!(%partition, "the indexes of {damage} were rebuilt");
+        }
+        Ok(is_rebuilt)
     }
 
     fn replay(&self, damage: &Damage) -> Result<bool, LogError> {

@@ -1,14 +1,20 @@
-//! Compares a segment's indexes with consecutive intact batches.
+//! Compares a segment's indexes with consecutive intact batches, and rebuilds them.
 
 use std::collections::BTreeMap;
 
 use milena_records::EndTransaction;
 use milena_types::Offset;
+use parking_lot::Mutex;
 
-use super::SegmentView;
-use crate::error::{IoContext, Result};
+use super::{RepairHost, SegmentView};
+use crate::damage::{Damage, DamageKind};
+use crate::error::{IoContext, LogError, Result};
+use crate::index::{Index, IndexFiles};
+use crate::log::Log;
 use crate::names::{INDEX, TIME_INDEX, TXN_INDEX};
-use crate::scan::Header;
+use crate::scan::{Header, Step};
+use crate::segment::Indexes;
+use crate::text::replace_file;
 
 pub(super) struct CheckedBatch {
     pub(super) header: Header,
@@ -42,6 +48,43 @@ pub(super) fn indexes_match(
         Err(error) if !error.is_out_of_files() => Ok(false),
         matches => matches,
     }
+}
+
+/// Repairs [wrong files](DamageKind::Files) of a finished and flushed segment without copying its batches. The transaction
+/// index is left to the replay. Returns false if the `.log` file must be rewritten too, or there is no space.
+///
+/// # Errors
+/// [`LogError::Interrupted`] or [`LogError::Io`].
+pub fn rebuild_segment_indexes(log: &Mutex<Log>, damage: &Damage, host: &dyn RepairHost) -> Result<bool> {
+    let view = log.lock().segment_view(damage.offsets.start);
+    let interval = log.lock().config.index_interval_bytes;
+    let SegmentView { files, segment, offsets, .. } = &view;
+    if view.reading(files.disk.metadata(&segment.path(files)))?.is_none() {
+        return Ok(false);
+    }
+    let mut rebuilt = IndexFiles::new(offsets.start);
+    let mut walk = view.walk_in_background(&**segment.file(files)?);
+    while let Some(step) = view.reading(walk.next())? {
+        match step {
+            _ if !host.should_continue() => return Err(LogError::Interrupted),
+            Step::Batch(batch) => rebuilt.add(&batch, interval),
+            Step::Hole(_) => return Ok(false),
+        }
+    }
+    rebuilt.add_time();
+    if !host.may_write((rebuilt.offsets.len() + rebuilt.times.len()) as u64) {
+        return Ok(false);
+    }
+    let mut log = log.lock();
+    let at = log.index_of(&view).filter(|at| *at < log.finished_segments().len()).ok_or(LogError::Interrupted)?;
+    log.invalidate_from(Offset::ZERO)?;
+    log.closed_cleanly = false;
+    replace_file(&*files.disk, &files.segment_file(offsets.start, INDEX), &rebuilt.offsets)?;
+    replace_file(&*files.disk, &files.segment_file(offsets.start, TIME_INDEX), &rebuilt.times)?;
+    let indexes = Indexes { offsets: Index::load(files, offsets.start)?, times: Index::load(files, offsets.start)? };
+    log.segments[at].set_indexes(indexes, rebuilt.newest);
+    log.segments[at].release_indexes();
+    Ok(log.reclassify(damage, Some(DamageKind::Restored)))
 }
 
 struct Run<'r> {

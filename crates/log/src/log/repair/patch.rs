@@ -123,6 +123,11 @@ impl Patch {
         self.offsets.end = self.damage.offsets.end;
     }
 
+    /// Whether a response begins after the range, so that [`accept`](Self::accept) writes none of it.
+    pub fn ends_before(&self, records: &[u8]) -> bool {
+        AnyBatch::first(records).is_ok_and(|batch| Offset(batch.last_offset()) >= self.damage.offsets.end)
+    }
+
     /// Adds the leading valid batches of a response for the [next offset](Self::next_offset), from a replica with this
     /// high watermark.
     ///

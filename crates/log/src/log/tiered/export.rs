@@ -14,12 +14,11 @@ use parking_lot::Mutex;
 use crate::damage::DamageKind;
 use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::{IoContext, LogError, Result};
-use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
+use crate::index::{IndexEntry, IndexFiles};
 use crate::log::repair::SegmentView;
 use crate::log::{Log, LogView, read_optimistically, segment_at};
 use crate::names::{EPOCHS, PartitionFiles, SNAPSHOT};
 use crate::producers::{ProducerBatch, Producers, RestoreSource, snapshot, state_at, write_snapshot};
-use crate::scan::Header;
 use crate::segment::Segment;
 use crate::text::{bad, read_file};
 
@@ -228,56 +227,5 @@ impl SegmentView {
         indexes.add_time();
         stored.unwrap_or(aborted).iter().for_each(|entry| entry.encode(base_offset, &mut indexes.aborted));
         Ok(indexes)
-    }
-}
-
-/// The contents of a segment's index files, as appends would have written them.
-struct IndexFiles {
-    base_offset: Offset,
-    /// The offset and the position after the last batch.
-    next_offset: Offset,
-    size: u64,
-    offsets: Vec<u8>,
-    times: Vec<u8>,
-    aborted: Vec<u8>,
-    newest: TimeEntry,
-    indexed_position: u64,
-    indexed_timestamp: i64,
-}
-
-impl IndexFiles {
-    fn new(base_offset: Offset) -> Self {
-        Self {
-            base_offset,
-            next_offset: base_offset,
-            size: 0,
-            offsets: Vec::new(),
-            times: Vec::new(),
-            aborted: Vec::new(),
-            newest: TimeEntry { timestamp: -1, offset: base_offset },
-            indexed_position: 0,
-            indexed_timestamp: -1,
-        }
-    }
-
-    fn add(&mut self, batch: &Header, interval: u64) {
-        let Header { last_offset: offset, max_timestamp: timestamp, position, .. } = *batch;
-        self.next_offset = offset + 1;
-        self.size = batch.end();
-        if timestamp > self.newest.timestamp {
-            self.newest = TimeEntry { timestamp, offset };
-        }
-        if position - self.indexed_position > interval {
-            OffsetEntry { offset, position }.encode(self.base_offset, &mut self.offsets);
-            self.indexed_position = position;
-            self.add_time();
-        }
-    }
-
-    fn add_time(&mut self) {
-        if self.newest.timestamp > self.indexed_timestamp {
-            self.newest.encode(self.base_offset, &mut self.times);
-            self.indexed_timestamp = self.newest.timestamp;
-        }
     }
 }

@@ -194,10 +194,12 @@ fn a_disputed_epoch_is_settled_by_one_copy_or_once_every_replica_has_responded()
 #[test]
 fn a_round_without_space_does_not_count_and_the_next_one_asks_for_it_first() {
     let waiting = History { needed_bytes: Some(700), ..history(101, 3) };
-    for kind in [Missing, Stale, Files, Lost] {
+    for kind in [Missing, Stale, Lost] {
         assert_eq!(round(&plain(kind), 3).on_no_space(700), Action::Wait(waiting));
         assert_eq!(Round::new(plain(kind), waiting).begin(), Action::Reserve(700));
     }
     assert_eq!(Round::new(Facts { is_copied: true, ..plain(Missing) }, waiting).begin(), DropLocalCopy);
+    assert_eq!(round(&plain(Files), 3).on_no_space(700), Action::RebuildIndexes(waiting));
+    assert_eq!(Round::new(plain(Files), waiting).on_no_space(700), Action::Wait(History { rounds: 102, ..waiting }));
     assert_eq!(round(&compacted(Doubtful), 0).on_no_space(700), Reclassify(Some(Unanswered)));
 }

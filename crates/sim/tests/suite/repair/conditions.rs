@@ -123,14 +123,15 @@ fn a_single_node_reports_the_records_that_it_starts_without() {
 }
 
 #[test]
-fn a_repair_writes_nothing_until_it_has_space() {
+fn a_repair_waits_for_space_if_it_must_write_records() {
     const FLOOR: u64 = 1 << 20;
-    let faults: [fn(&Simulation); 3] = [
-        |sim| flip(sim, NODES[2], 3, RECORD),
-        |sim| sim.disk(NODES[2]).flip_bit(&segment(0).with_extension("timeindex"), 7, 0),
-        |sim| overwrite(sim, NODES[2], "/data/t-0/damage-checkpoint", "0\n1\n0 16 stale\n"),
+    type Accident = fn(&Simulation);
+    let faults: [(Accident, bool); 3] = [
+        (|sim| flip(sim, NODES[2], 3, RECORD), true),
+        (|sim| sim.disk(NODES[2]).flip_bit(&segment(0).with_extension("timeindex"), 7, 0), false),
+        (|sim| overwrite(sim, NODES[2], "/data/t-0/damage-checkpoint", "0\n1\n0 16 stale\n"), true),
     ];
-    for fault in faults {
+    for (fault, waits) in faults {
         run(0, |sim| {
             let watcher = start(sim, &format!("milena.log.min.free.bytes={FLOOR}\n"), &[]);
             let original = batches(sim, NODES[2]);
@@ -140,7 +141,10 @@ fn a_repair_writes_nothing_until_it_has_space() {
             restart(sim, NODES[2], fault);
             sim.run_for(A_WHILE);
             watcher.await_full_isr(sim);
-            assert!(condition(sim, NODES[2], "awaits-space").is_some() && damage(sim, NODES[2]).is_some());
+            assert_eq!(
+                [condition(sim, NODES[2], "awaits-space").is_some(), damage(sim, NODES[2]).is_some()],
+                [waits; 2]
+            );
             assert_eq!(condition(sim, NODES[2], "lost"), None);
             disk.set_capacity(root, disk.used_bytes(root) + 6 * FLOOR);
             await_repairs(sim);
