@@ -37,11 +37,11 @@ pub enum DamageKind {
 }
 
 impl DamageKind {
-    const NAMES: [(Self, &str); 9] = [
+    /// Release 5100c318 ignores a file with any other name. A dispute is found again, so it is not saved.
+    const NAMES: [(Self, &str); 8] = [
         (Self::Stale, "stale"),
         (Self::Missing, "missing"),
         (Self::Torn, "torn"),
-        (Self::Disputed, "disputed"),
         (Self::Doubtful, "suspect"),
         (Self::Unanswered, "unconfirmed"),
         (Self::Files, "files"),
@@ -125,26 +125,32 @@ impl DamageList {
 
     /// Whether the file has exactly these ranges.
     pub(crate) fn is_saved(&self) -> bool {
-        self.ranges == self.saved
+        self.durable().eq(&self.saved)
+    }
+
+    fn durable(&self) -> impl Iterator<Item = &Damage> {
+        self.ranges.iter().filter(|damage| damage.kind != DamageKind::Disputed)
     }
 
     /// Replaces the file durably.
     pub(crate) fn save(&mut self, files: &PartitionFiles) -> Result<()> {
         self.write(files)?;
-        self.saved.clone_from(&self.ranges);
+        self.saved = self.durable().cloned().collect();
         Ok(())
     }
 
     fn write(&self, files: &PartitionFiles) -> Result<()> {
         let path = files.dir.join(DAMAGE);
-        if self.ranges.is_empty() {
+        let line = |Damage { offsets, kind }: &Damage| {
+            let (_, name) = DamageKind::NAMES.iter().find(|(known, _)| known == kind)?;
+            Some(format!("{} {} {name}", offsets.start, offsets.end))
+        };
+        let lines = Vec::from_iter(self.ranges.iter().filter_map(line));
+        if lines.is_empty() {
             remove_if_exists(files, &path)?;
             return files.disk.sync_dir(&files.dir).context("syncing", &files.dir);
         }
-        let line = |Damage { offsets, kind }: &Damage| {
-            format!("{} {} {}", offsets.start, offsets.end, DamageKind::NAMES[*kind as usize].1)
-        };
-        replace_file(&*files.disk, &path, format_checkpoint(self.ranges.iter().map(line)).as_bytes())
+        replace_file(&*files.disk, &path, format_checkpoint(lines.into_iter()).as_bytes())
     }
 
     /// Returns whether the range is new.

@@ -13,6 +13,8 @@ const MAX_ROUNDS: u32 = 5;
 const MAX_STALE_ROUNDS: u32 = 10;
 /// Negative rounds before a range of a compacted log is given up. A stale replica may have it.
 const MAX_COMPACTED_ROUNDS: u32 = MAX_STALE_ROUNDS + 2;
+/// Rounds of any kind before a disputed epoch is settled without a replica that is down.
+const MAX_DISPUTED_ROUNDS: u32 = 10;
 
 /// The state of a replica when a round begins.
 #[derive(Debug, Clone)]
@@ -21,6 +23,8 @@ pub(super) struct Facts {
     /// The local log start offset.
     pub log_start: Offset,
     pub is_leader: bool,
+    /// Any replica leads.
+    pub has_leader: bool,
     /// Compaction may have removed offsets from the range.
     pub is_compacted: bool,
     /// Retention or DeleteRecords can take the log past the range.
@@ -219,7 +223,9 @@ impl Round {
 
     /// One negative round is enough, because the batch stays in any case and another replica's repair may need it.
     pub(super) fn on_epochs(&self, has_copy: bool, replies: Replies) -> Action {
-        if has_copy || !replies.unavailable { Action::SettleEpoch } else { self.wait(0) }
+        // A dispute can keep the running replicas out of the ISR. Without a leader, it protects the election.
+        let is_overdue = self.facts.has_leader && self.history.rounds >= MAX_DISPUTED_ROUNDS;
+        if has_copy || is_overdue || !replies.unavailable { Action::SettleEpoch } else { self.wait(0) }
     }
 
     /// Without its marker, a transaction would end at its producer's next one.

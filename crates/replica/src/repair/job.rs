@@ -179,6 +179,7 @@ impl Job<'_> {
             damage: damage.clone(),
             log_start: log.local_log_start_offset(),
             is_leader: self.partition.is_leader(),
+            has_leader: self.partition.leader().is_some(),
             is_compacted: self.is_compacted(damage),
             can_delete: log.config().delete || !log.config().compact,
             has_size,

@@ -63,7 +63,7 @@ impl Log {
         }
         log.damage.truncate_from_end(log.log_end_offset);
         let durable = if params.clean { Offset::MAX } else { params.recovery_point };
-        if log.correct_opened_epochs(checkpoint, durable, replica.leader_epoch)? {
+        if log.correct_opened_epochs(checkpoint, durable, replica.leader_epoch) {
             recovery.reason.get_or_insert_with(|| format!("{EPOCHS} did not match the batches, and was corrected"));
         }
         // This finds the bytes of each hole, and the intact batches that a wrong line of the checkpoint includes.

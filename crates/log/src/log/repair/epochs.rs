@@ -49,10 +49,10 @@ impl Log {
         checkpoint: Option<EpochCache>,
         durable: Offset,
         leader_epoch: LeaderEpoch,
-    ) -> Result<bool> {
+    ) -> bool {
         let local_start = self.local_log_start_offset();
         if local_start == self.log_end_offset {
-            return Ok(false);
+            return false;
         }
         let durable = if checkpoint.is_some() { durable.clamp(local_start, self.log_end_offset) } else { local_start };
         let max_epoch =
@@ -64,16 +64,15 @@ impl Log {
         let view = self.view_of_all();
         // Recovery has taken the later epochs from the batches, right or wrong.
         if is_as_listed(&self.epochs) && self.epochs.latest() <= Some(max_epoch) && view.has_epochs(&self.epochs) {
-            return Ok(false);
+            return false;
         }
         self.adopt_epochs(reconcile(&view.epoch_runs(&checkpoint, durable), &checkpoint, max_epoch));
         let was_wrong = !is_as_listed(&self.epochs);
-        if was_wrong {
-            // The new file may no longer show a dispute. If it can't be written, the next flush does that.
-            self.save_damage()?;
+        if was_wrong && self.check_epochs_settled().is_ok() {
+            // Otherwise the next flush writes it.
             _ = replace_file(&*self.files.disk, &self.files.dir.join(EPOCHS), self.epochs.format().as_bytes());
         }
-        Ok(was_wrong)
+        was_wrong
     }
 
     fn adopt_epochs(&mut self, Reconciled { mut epochs, disputed }: Reconciled) -> bool {

@@ -15,6 +15,7 @@ fn plain(kind: DamageKind) -> Facts {
         damage: Damage { offsets: START..Offset(20), kind },
         log_start: Offset::ZERO,
         is_leader: false,
+        has_leader: false,
         is_compacted: false,
         can_delete: true,
         has_size: false,
@@ -202,4 +203,12 @@ fn a_round_without_space_does_not_count_and_the_next_one_asks_for_it_first() {
     assert_eq!(round(&plain(Files), 3).on_no_space(700), Action::RebuildIndexes(waiting));
     assert_eq!(Round::new(plain(Files), waiting).on_no_space(700), Action::Wait(History { rounds: 102, ..waiting }));
     assert_eq!(round(&compacted(Doubtful), 0).on_no_space(700), Reclassify(Some(Unanswered)));
+}
+
+#[test]
+fn a_dispute_holds_up_replication_only_for_some_rounds() {
+    for (rounds, expected) in [(9, Action::Wait(history(10, 0))), (10, Action::SettleEpoch)] {
+        let round = Round::new(Facts { has_leader: true, ..plain(DamageKind::Disputed) }, history(rounds, 0));
+        assert_eq!(round.on_epochs(false, DOWN), expected);
+    }
 }
