@@ -202,9 +202,6 @@ impl Shared {
     fn clean(self: &Arc<Self>, number: usize, chosen: &LogToClean, now_ms: i64) -> Result<Cleaned, CleanError> {
         let partition = &chosen.partition;
         let settings = Arc::clone(&partition.settings());
-        if partition.find_damage_before_cleaning(|| !self.should_run(number)) {
-            return Err(CleanError::Aborted);
-        }
         self.fsync_before_cleaning(partition, chosen.cleanable.end)?;
         let task = CleanTask {
             first_dirty: chosen.cleanable.first_dirty,
@@ -215,6 +212,9 @@ impl Shared {
         };
         let mut cleaner = Cleaner::new(self.cleaner_config(settings.records.max_decompressed_bytes()));
         let mut cleaning = Cleaning { shared: self, partition, number, space: CleaningSpace::new(partition, false) };
+        if !partition.check_before_cleaning(|bytes| cleaning.should_continue(bytes)) {
+            return Err(CleanError::Aborted);
+        }
         record_segments(partition, Offset::ZERO)?;
         let cleaned = cleaner.clean(partition.log_mutex(), task, &mut cleaning)?;
         let log = partition.log();

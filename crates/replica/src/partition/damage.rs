@@ -132,22 +132,25 @@ impl Partition {
 
     /// Checks the whole log, and returns whether it awaits a repair. Blocks on disk I/O.
     pub fn find_damage(&self) -> bool {
-        self.find_damage_from(ScrubCursor::at(Offset::ZERO), || false)
+        self.scrub_rest(ScrubCursor::at(Offset::ZERO), |_| true);
+        self.awaits_repair()
     }
 
-    /// As [`find_damage`](Self::find_damage), if the log has transactions. Compaction removes the records that the
-    /// transaction indexes call aborted, and those have no checksum.
-    pub(crate) fn find_damage_before_cleaning(&self, is_cancelled: impl Fn() -> bool) -> bool {
+    /// Checks the whole log if it has transactions, and returns whether it may be cleaned. Compaction removes the records
+    /// that the transaction indexes call aborted, and those have no checksum. `should_continue` gets the bytes read.
+    pub(crate) fn check_before_cleaning(&self, should_continue: impl FnMut(u64) -> bool) -> bool {
         let has_transactions = self.log().has_transactions();
-        has_transactions && self.find_damage_from(ScrubCursor::at(Offset::ZERO).in_background(), is_cancelled)
+        let cursor = ScrubCursor::at(Offset::ZERO).in_background();
+        !has_transactions || (self.scrub_rest(cursor, should_continue) && !self.awaits_repair())
     }
 
-    fn find_damage_from(&self, mut cursor: ScrubCursor, is_cancelled: impl Fn() -> bool) -> bool {
+    /// Returns whether the check has reached the log end.
+    fn scrub_rest(&self, mut cursor: ScrubCursor, mut should_continue: impl FnMut(u64) -> bool) -> bool {
         let end = self.log_end_offset();
         if self.check_intact(None).is_ok() {
-            while cursor.offset() < end && !is_cancelled() && self.scrub(&mut cursor).is_some() {}
+            while cursor.offset() < end && self.scrub(&mut cursor).is_some_and(&mut should_continue) {}
         }
-        self.awaits_repair()
+        cursor.offset() >= end
     }
 
     /// Hands the damage of the locked log to the repair thread.
