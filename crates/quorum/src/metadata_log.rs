@@ -113,7 +113,9 @@ impl MetadataLog {
         let mut engine = Raft::new(local, options.raft.clone(), election, Box::new(move || rng.next_u64()));
         engine.restore_committed(committed, log.end_before_batch(committed));
         let is_single_node = is_only_voter && loader.images.image().cluster().brokers().all(|it| it.id == local.id);
-        if !is_single_node && let Some(age) = log.age(now_ms) {
+        // Quick restarts of the only voter must not outrun the clock.
+        let may_skip = |age: &Duration| !is_only_voter || age.as_secs() > 1;
+        if !is_single_node && let Some(age) = log.age(now_ms).filter(may_skip) {
             engine.skip_epochs(log.end().epoch, age);
         }
         let mut raft = RaftLog::new(engine, log, checkpoint);
@@ -351,8 +353,8 @@ impl MetadataLog {
     ) -> Result<(), QuorumError> {
         self.remember_replaced_image(&response);
         self.raft.on_response(now, from, response, payload)?;
-        let Some(offset) = self.raft.rollback.take() else { return Ok(()) };
-        self.roll_back(offset, now).map_err(|error| self.raft.fail_load(error))
+        let Some(rollback) = self.raft.rollback.take() else { return Ok(()) };
+        self.roll_back(rollback, now).map_err(|error| self.raft.fail_load(error))
     }
 
     /// Gives up leadership, and starts no more elections. Unflushed records are discarded.

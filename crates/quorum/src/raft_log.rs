@@ -38,6 +38,15 @@ pub enum Outgoing {
     Response(RequestId, Response, Vec<u8>),
 }
 
+/// How a replica could follow a leader that lacks committed records.
+#[derive(Clone, Copy)]
+pub(crate) enum Rollback {
+    /// By a truncation to this offset.
+    To(Offset),
+    /// From this fetched snapshot. The leader no longer has the records that would show where the logs diverge.
+    Snapshot(SnapshotId),
+}
+
 pub(crate) struct RaftLog {
     engine: Raft,
     log: ReplicatedLog,
@@ -50,8 +59,8 @@ pub(crate) struct RaftLog {
     installed: Option<(SnapshotId, Snapshot)>,
     /// The offset of the last invalid batch from a leader, so that it is logged once.
     rejected_at: Option<Offset>,
-    /// The offset from which the last response has shown the leader to lack committed records.
-    pub(crate) rollback: Option<Offset>,
+    /// Set if the last response has shown that the leader lacks committed records.
+    pub(crate) rollback: Option<Rollback>,
     failure: Option<String>,
     is_load_failed: bool,
 }
@@ -210,13 +219,16 @@ impl RaftLog {
             }
             Effect::Append => self.append_fetched(now, received())?,
             Effect::AppendKept => self.log.append_kept(self.engine.epoch(), now.wall_ms)?,
-            Effect::Compare(offset) => self.rollback = self.reused_epoch_start(offset, received().1),
-            Effect::RollBack(offset) => self.rollback = Some(offset),
+            Effect::Compare(offset) => self.rollback = self.reused_epoch_start(offset, received().1).map(Rollback::To),
+            Effect::RollBack(offset) => self.rollback = Some(Rollback::To(offset)),
             Effect::Truncate(offset) => {
                 self.lower_checkpoint(offset, now)?;
                 self.log.truncate(offset)?;
             }
             Effect::WriteSnapshot { snapshot, position } => self.log.write_chunk(snapshot, position, received().1)?,
+            Effect::InstallSnapshot(id) if id.end_offset < self.engine.committed() => {
+                self.rollback = Some(Rollback::Snapshot(id));
+            }
             Effect::InstallSnapshot(id) => {
                 self.lower_checkpoint(id.end_offset, now)?;
                 self.installed = Some((id, self.log.install_snapshot(id)?));

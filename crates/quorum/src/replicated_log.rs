@@ -183,13 +183,19 @@ impl ReplicatedLog {
         self.download.as_mut().expect("the engine fetches a snapshot from position 0").append(bytes)
     }
 
-    /// Replaces the log and the older snapshots with the fetched one, unless its content is invalid.
-    pub(crate) fn install_snapshot(&mut self, id: SnapshotId) -> Result<Snapshot, QuorumError> {
-        let part = self.download.take().expect("the engine installs a snapshot after its last chunk");
-        let content = snapshot::read(self.disk(), &part.path, id).map_err(|error| match error {
+    /// The content of the snapshot that has just been fetched.
+    pub(crate) fn read_download(&self, id: SnapshotId) -> Result<Snapshot, QuorumError> {
+        let part = self.download.as_ref().expect("the engine installs a snapshot after its last chunk");
+        snapshot::read(self.disk(), &part.path, id).map_err(|error| match error {
             SnapshotReadError::Io(error) => error,
             SnapshotReadError::Content(reason) => QuorumError::UnusableSnapshot { path: part.path.clone(), reason },
-        })?;
+        })
+    }
+
+    /// Replaces the log and the older snapshots with the fetched one, unless its content is invalid.
+    pub(crate) fn install_snapshot(&mut self, id: SnapshotId) -> Result<Snapshot, QuorumError> {
+        let content = self.read_download(id)?;
+        let part = self.download.take().expect("it was read");
         part.complete(self.disk(), self.dir())?;
         self.log.truncate_fully_and_start_at(id.end_offset)?;
         retry_out_of_files(|| self.log.flush())?;

@@ -84,7 +84,8 @@ pub enum Effect {
         /// Position of the first byte.
         position: u64,
     },
-    /// The snapshot is complete. Replace the log with it.
+    /// The snapshot is complete. Replace the log with it. One that ends below the committed offset is a
+    /// [rollback](Self::RollBack).
     InstallSnapshot(OffsetAndEpoch),
     /// The replica cannot continue.
     Fail(RaftError),

@@ -9,9 +9,6 @@ use milena_raft::{Reply, Response};
 
 use super::MetadataLog;
 
-/// A quorum whose epoch has advanced this far may have been restored or rebuilt, because both skip epochs.
-const MAX_ELECTIONS: i32 = 10;
-
 #[derive(Default)]
 pub(super) struct Deletions {
     topics: BTreeSet<Uuid>,
@@ -43,9 +40,9 @@ impl MetadataLog {
         let Some(replaced) = self.deletions.replaced.take() else { return };
         let snapshot = self.loader.images.image();
         let registration = |image: &Image| image.cluster().broker(self.options.local().id).map(|it| it.incarnation_id);
+        // This node's own stop may have caused one election. A quorum that was restored or rebuilt skips more epochs.
         let epochs = self.loader.position.epoch.0.saturating_sub(replaced.provenance().last_contained_epoch.0);
-        let is_continued =
-            (0..MAX_ELECTIONS).contains(&epochs) && self.loaded_offset() >= replaced.provenance().end_offset();
+        let is_continued = (0..=1).contains(&epochs) && self.loaded_offset() >= replaced.provenance().end_offset();
         // A quorum that has lost metadata also lacks topics. Their directories may be the last copies.
         if registration(&replaced) == registration(snapshot) && is_continued {
             let known = replaced.topics().iter().map(|topic| topic.id);

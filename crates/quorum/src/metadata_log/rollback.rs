@@ -4,6 +4,7 @@ use std::path::Path;
 
 use milena_io::Disk;
 use milena_log::{read_file, replace_file};
+use milena_metadata::{ConfigResourceType, Delta, Image};
 use milena_protocol::MetadataRecord;
 use milena_raft::RaftError;
 use milena_types::Offset;
@@ -12,7 +13,8 @@ use super::MetadataLog;
 use crate::batches::{BatchRecords, ControlRecord, decode};
 use crate::error::QuorumError;
 use crate::files::remove_if_present;
-use crate::raft_log::Now;
+use crate::raft_log::{Now, Rollback};
+use crate::snapshot::SnapshotId;
 use crate::{integrity, recovery};
 
 /// An empty file. It lies beside the log's directory, so that it stays when an operator moves that away.
@@ -35,8 +37,9 @@ pub fn clear_rollback_mark(disk: &dyn Disk, metadata_dir: &Path) -> Result<(), Q
 }
 
 impl MetadataLog {
-    /// Keeps the records from `offset` on in `*.cut` files and follows the leader, or fails with the log unchanged.
-    pub(super) fn roll_back(&mut self, offset: Offset, now: Now) -> Result<(), QuorumError> {
+    /// Keeps the records that the leader may lack in `*.cut` files and follows the leader, or fails with the log unchanged.
+    pub(super) fn roll_back(&mut self, rollback: Rollback, now: Now) -> Result<(), QuorumError> {
+        let (Rollback::To(offset) | Rollback::Snapshot(SnapshotId { end_offset: offset, .. })) = rollback;
         replace_file(&*self.disk, &self.options.metadata_dir.join(MARK), &[])?;
         let high_watermark = self.engine().committed();
         let stop = |remedy| Err(RaftError::DivergesBelowHighWatermark { offset, high_watermark, remedy }.into());
@@ -44,11 +47,17 @@ impl MetadataLog {
             // A published image cannot be taken back.
             return stop("start this node again");
         }
-        if !self.may_roll_back(offset)? {
+        if !self.may_roll_back(rollback)? {
             return stop("move its __cluster_metadata-0 and metadata-log-checkpoint away");
         }
         tracing::error!("the quorum's leader lacks the committed metadata from offset {offset} on");
-        self.raft.roll_back(offset, now)?;
+        match rollback {
+            Rollback::To(offset) => self.raft.roll_back(offset, now)?,
+            Rollback::Snapshot(id) => {
+                self.raft.roll_back(Offset::ZERO, now)?;
+                self.raft.log_mut().install_snapshot(id)?;
+            }
+        }
         let range = integrity::check(&*self.disk, &self.dir)?;
         let recovered = recovery::load(&*self.disk, &self.options, &self.dir, &range)?;
         self.loader = recovered.loader;
@@ -58,9 +67,13 @@ impl MetadataLog {
     }
 
     /// A broker gives up any records that it has not loaded. Otherwise no change that a user has made may be among them.
-    fn may_roll_back(&self, offset: Offset) -> Result<bool, QuorumError> {
+    fn may_roll_back(&self, rollback: Rollback) -> Result<bool, QuorumError> {
+        let (Rollback::To(offset) | Rollback::Snapshot(SnapshotId { end_offset: offset, .. })) = rollback;
         if !self.options.raft.is_controller && offset >= self.loaded_offset() {
             return Ok(true);
+        }
+        if let Rollback::Snapshot(id) = rollback {
+            return Ok(covers(&self.raft.log().read_download(id)?.image, &self.unconfirmed_image()));
         }
         let range = integrity::check(&*self.disk, &self.dir)?;
         let committed = self.engine().committed();
@@ -75,6 +88,19 @@ impl MetadataLog {
         })?;
         Ok(is_all_routine)
     }
+}
+
+/// Whether the leader's image has all partitions of this replica's, and the same settings, rights and users.
+fn covers(leaders: &Image, own: &Image) -> bool {
+    let has_partitions = own.topics().iter().all(|topic| {
+        let found = |index| Some(&leaders.topics().get_by_id(topic.id)?.partition(index)?.replicas);
+        (0..).zip(&topic.partitions).all(|(index, partition)| found(index) == Some(&partition.replicas))
+    });
+    let Delta { features, mut configs, client_quotas, acls, scram, delegation_tokens, .. } =
+        Delta::between(own, leaders);
+    configs.retain(|it| it.kind != ConfigResourceType::TOPIC || own.topics().get(&it.name).is_some());
+    has_partitions
+        && Delta { features, configs, client_quotas, acls, scram, delegation_tokens, ..Delta::default() }.is_empty()
 }
 
 /// Whether a cluster writes such records by itself.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use milena_io::Disk;
 use milena_log::{read_file, replace_file};
 use milena_quorum::has_rollback_mark;
+use milena_types::LeaderEpoch;
 
 use crate::cluster::{Cluster, Replica};
 use crate::common::{DIR, NOW, producer_ids, topic, uuid};
@@ -144,5 +145,36 @@ fn a_wrong_digit_in_a_file_without_a_checksum_loses_no_metadata() {
                 assert!(!cluster.replicas.iter().any(is_marked));
             }
         }
+    }
+}
+
+#[test]
+fn a_snapshot_of_a_restored_majority_deletes_no_topic_and_replaces_only_routine_metadata() {
+    for (has_topic, old_batches) in [(false, 50), (true, 50), (true, 0)] {
+        let mut cluster = roll_back_majority(|cluster| {
+            if has_topic {
+                cluster.commit(&topic("old", uuid(3), 1));
+            }
+            (1..=old_batches).for_each(|n| cluster.commit(&[producer_ids(1, n)]));
+            for replica in &mut cluster.replicas[..2] {
+                replica.options.segment_ms = 1;
+                replica.options.retention_bytes = 1;
+            }
+        });
+        (2..4).for_each(|index| cluster.crash(index, false));
+        let leader = cluster.leader().unwrap();
+        for n in 1..4 {
+            cluster.commit(&[producer_ids(1, n)]);
+            cluster.drive(leader, |log, _| log.snapshot(NOW).map(drop));
+        }
+        assert!(cluster.log(leader).view().epoch_end(LeaderEpoch(2)).is_none());
+        cluster.start_all();
+        if has_topic && old_batches > 0 {
+            cluster.run_until(|cluster| cluster.replicas[2].error.is_some());
+            assert!(cluster.replicas[2].error.take().unwrap().to_string().contains("move its"));
+        }
+        assert_whole(&mut cluster, 2);
+        assert!(cluster.running().all(|(_, log)| log.deleted_topics().is_empty()));
+        assert_eq!(names(&cluster.replicas[3], ".cut").is_empty(), old_batches == 0);
     }
 }

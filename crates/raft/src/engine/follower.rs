@@ -199,10 +199,6 @@ impl Raft {
                 Some(offset) if offset >= committed => step.effects.push(Effect::Truncate(offset)),
                 offset => step.effects.push(Effect::RollBack(offset.unwrap_or(Offset::ZERO))),
             },
-            Reply::Snapshot(snapshot) if snapshot.end_offset < committed => {
-                // The leader no longer has the records that would show where the logs diverge.
-                step.effects.push(Effect::RollBack(Offset::ZERO));
-            }
             Reply::Snapshot(snapshot) => follower.download = Some((snapshot, 0)),
             _ => self.back_off(step.now, from),
         }

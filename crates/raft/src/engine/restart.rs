@@ -9,6 +9,8 @@ use crate::election::ElectionState;
 use crate::log::OffsetAndEpoch;
 use crate::message::CurrentLeader;
 
+/// More than an ordinary election, so that other replicas can tell the two apart.
+const MIN_SKIPPED_EPOCHS: u64 = 2;
 /// Limit on the epochs that one election skips. It is half of what a voter accepts in a request.
 const MAX_SKIPPED_EPOCHS: u64 = 1 << 19;
 /// No election skips to a higher epoch, so that a wrong clock cannot exhaust the epochs.
@@ -31,7 +33,7 @@ impl Raft {
     /// which is of `log_epoch`. A quorum that was restored from a backup then reuses no epoch, and is not deposed by a
     /// replica with newer files.
     pub fn skip_epochs(&mut self, log_epoch: LeaderEpoch, age: Duration) {
-        let skipped = age.as_secs().min(MAX_SKIPPED_EPOCHS) as i32;
+        let skipped = age.as_secs().clamp(MIN_SKIPPED_EPOCHS, MAX_SKIPPED_EPOCHS) as i32;
         self.first_epoch = Some(LeaderEpoch(log_epoch.0.saturating_add(skipped).min(MAX_FIRST_EPOCH)));
     }
 
