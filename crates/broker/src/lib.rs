@@ -23,7 +23,6 @@ mod share;
 mod withdrawal;
 
 pub use handlers::{api_versions_response, apis, check_api_versions, shared};
-pub use lifecycle::MetadataHistory;
 pub use listeners::{endpoint, listener_spec};
 pub use log_progress::LogProgress;
 pub use milena_peers::controller_channel::{ControllerTransport, TransportFuture};

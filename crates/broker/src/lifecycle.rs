@@ -25,7 +25,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::publisher::{PublisherHandle, RecoveredLeaders};
 use reports::PendingAssignments;
 pub(crate) use requests::{MAX_PARTITIONS, Registration, assign_directories};
-pub use rollback::MetadataHistory;
 pub(crate) use rollback::Rollback;
 pub(crate) use state::BrokerState;
 use state::{BrokerFacts, Effect, Event, Lifecycle, Timeouts, is_unanswered};

@@ -42,7 +42,7 @@ use crate::forwarder::Forwarder;
 use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedReplicas};
 use crate::handlers::{self, Checkpoints, ClientMetrics, Readers, Schemas, Services};
 use crate::isr_changes::IsrChanges;
-use crate::lifecycle::{LifecycleDriver, LifecycleHandle, MetadataHistory, Registration, Rollback, explain};
+use crate::lifecycle::{LifecycleDriver, LifecycleHandle, Registration, Rollback, explain};
 use crate::listeners::Listeners;
 use crate::log_progress::LogProgress;
 use crate::monitor::{BrokerMonitor, BrokerState};
@@ -74,8 +74,8 @@ pub struct BrokerSetup {
     pub schemas: Option<Arc<dyn SchemaLookup>>,
     /// The committed metadata so far.
     pub image: Image,
-    /// How `image` relates to the metadata of the last run.
-    pub history: MetadataHistory,
+    /// Whether `image` may lack metadata that was committed in the last run.
+    pub is_rolled_back: bool,
     /// The level of `kraft.version` that goes with `image`.
     pub kraft_version: i16,
     /// The committed changes from there on.
@@ -174,14 +174,14 @@ impl Broker {
         let env = storage.env().clone();
         recovery::find_incomplete(&config, &setup.image, &storage)
             .inspect_err(|_| storage.restore_clean_markers(None))?;
-        let rollback = Arc::new(Rollback::find(config.node_id(), setup.history, &setup.image, &storage));
+        let rollback = Arc::new(Rollback::find(config.node_id(), setup.is_rolled_back, &setup.image, &storage));
         let listeners = Listeners::new(&config, &bound);
         let registration = Registration {
             cluster_id: cluster_id.clone(),
             incarnation_id,
             listeners: Arc::clone(&listeners.advertised),
             rack: config.broker_rack().map(str::to_owned),
-            previous_epoch: storage.previous_broker_epoch().filter(|_| !rollback.is_possible()),
+            previous_epoch: storage.previous_broker_epoch().filter(|_| !rollback.is_possible),
             rollback: Arc::clone(&rollback),
         };
         let channel = ControllerChannel::new(transport, config.node_id());
@@ -353,7 +353,7 @@ impl Components {
         self.has_logs = true;
         self.monitor.set_state(BrokerState::Recovery);
         let opened = recovery::open_logs(&self.metadata, &self.storage, &self.replicas)?;
-        rollback.check_logs(&self.metadata.image(), &self.replicas);
+        rollback.check_logs(&self.metadata.image(), &self.storage, &self.replicas);
         self.env.fatal().check()?;
         let config = Arc::clone(&self.metadata.config());
         let storage = &self.storage;

@@ -62,8 +62,7 @@ pub enum NodeError {
     #[error(
         "the node has not caught up with the controller quorum within {} ms (initial.broker.registration.timeout.ms); \
          check controller.quorum.bootstrap.servers or controller.quorum.voters, and that a majority of the controllers \
-         is running. If they were restored from a backup, move this node's __cluster_metadata-0 and \
-         metadata-log-checkpoint away",
+         is running",
         timeout.as_millis()
     )]
     NoQuorum {

@@ -11,12 +11,12 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use milena_audit::AuditLog;
-use milena_broker::{Broker, BrokerError, BrokerSetup, MetadataHistory, StoppedBroker, net_config};
+use milena_broker::{Broker, BrokerError, BrokerSetup, StoppedBroker, net_config};
 use milena_config::BrokerConfig;
 use milena_log::LogDirectory;
 use milena_metadata::Update;
 use milena_net::BoundServer;
-use milena_quorum::{MetadataLog, MetadataLogOptions, clear_rollback_mark, has_rollback_mark};
+use milena_quorum::{MetadataLog, MetadataLogOptions, clear_rollback_mark, has_rollback_mark, set_rollback_mark};
 use milena_registry::{SchemasTopic, Store};
 use milena_replica::storage::{OpenReport, Storage};
 use milena_runtime::{Env, Fatal, block_on};
@@ -88,7 +88,7 @@ impl Node {
         let storage = Arc::new(Storage::lock(&env, node_id, usable, &options.metadata_dir)?);
         // Run the steps that fail without side effects first.
         let metadata_dir = options.metadata_dir.clone();
-        let (log, history) = open_metadata(&env, options, &storage).inspect_err(|_| storage.unlock())?;
+        let log = open_metadata(&env, options, &storage).inspect_err(|_| storage.unlock())?;
         let is_alone = log.is_only_voter();
         let listener = check_reachable(&config, &env, listener, is_alone).inspect_err(|_| storage.unlock())?;
         if is_alone && log.image().cluster().brokers().all(|broker| broker.id == node_id) {
@@ -117,7 +117,7 @@ impl Node {
                 kraft_version,
                 updates,
                 progress: member.quorum.progress(),
-                history: if is_rolled_back { MetadataHistory::RolledBack } else { history },
+                is_rolled_back,
                 config,
                 cluster_id,
                 incarnation_id: member.incarnation_id,
@@ -294,11 +294,7 @@ fn check_reachable(
 
 /// Opens the metadata log. Fails if it was lost and no other node has it, so that the existing partitions are not set
 /// aside as strays.
-fn open_metadata(
-    env: &Env,
-    options: MetadataLogOptions,
-    storage: &Storage,
-) -> Result<(MetadataLog, MetadataHistory), NodeError> {
+fn open_metadata(env: &Env, options: MetadataLogOptions, storage: &Storage) -> Result<MetadataLog, NodeError> {
     env.fatal().check()?;
     let partition = storage.scan_log_dirs()?;
     let has_partitions = partition.is_some();
@@ -308,8 +304,11 @@ fn open_metadata(
         return Err(NodeError::MetadataLost { dir: options.metadata_dir, partition });
     }
     let log = MetadataLog::open(Arc::clone(env.disk()), options, env.now_ms())?;
-    let is_unknown = has_partitions && log.end_offset() == Offset::ZERO;
-    Ok((log, if is_unknown { MetadataHistory::Unknown } else { MetadataHistory::Continued }))
+    if has_partitions && log.end_offset() == Offset::ZERO {
+        // Nothing is left that would show a rollback.
+        set_rollback_mark(&**env.disk(), log.metadata_dir())?;
+    }
+    Ok(log)
 }
 
 /// Waits until the node has caught up with the quorum. It gives up when no fetch has succeeded for as long as Kafka

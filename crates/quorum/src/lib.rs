@@ -29,7 +29,7 @@ pub use error::QuorumError;
 pub use files::create_dir;
 pub use integrity::holds_no_metadata;
 pub use membership::starts_without_metadata;
-pub use metadata_log::rollback::{clear_rollback_mark, has_rollback_mark};
+pub use metadata_log::rollback::{clear_rollback_mark, has_rollback_mark, set_rollback_mark};
 pub use metadata_log::{KRAFT_VERSIONS, LogCondition, MetadataLog};
 pub use offline::{StoredMetadata, checkpointed_epoch, create_log, read_image};
 pub use options::MetadataLogOptions;

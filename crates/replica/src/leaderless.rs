@@ -60,9 +60,12 @@ impl LeaderlessLogs {
         has_news
     }
 
-    /// Reports no log as intact in this run, because the files and the metadata may be from different times.
+    /// Reports no log as intact in this run, because the files and the metadata may be from different times. A replica
+    /// that is in sync again stays eligible until its process ends, and needs no report.
     pub fn mark_all_doubtful(&self) {
-        self.0.lock().are_all_doubtful = true;
+        let mut state = self.0.lock();
+        state.are_all_doubtful = true;
+        state.logs.values_mut().for_each(|log| log.report.is_intact = false);
     }
 
     pub(crate) fn is_empty(&self) -> bool {

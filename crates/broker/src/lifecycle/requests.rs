@@ -77,7 +77,7 @@ pub(super) async fn register(
         is_migrating_zk_broker: false,
         log_dirs: log_dirs.as_slice().into(),
         previous_broker_epoch: BrokerEpoch::to_wire(registration.previous_epoch),
-        is_rolled_back: registration.rollback.is_certain(),
+        is_rolled_back: registration.rollback.is_possible,
         logs_ahead: used.logs_ahead.clone(),
         next_producer_id: used.next_producer_id,
     };

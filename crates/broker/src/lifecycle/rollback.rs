@@ -14,21 +14,10 @@ use milena_types::BrokerId;
 /// A higher producer id in a log was made up by its client.
 const MAX_PRODUCER_ID: i64 = 1 << 61;
 
-/// How the quorum's metadata relates to the metadata that a broker had in its last run.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum MetadataHistory {
-    /// It continues that, or the broker is new.
-    #[default]
-    Continued,
-    /// The broker has partitions, but had no metadata log to compare.
-    Unknown,
-    /// It lacks committed records.
-    RolledBack,
-}
-
 #[derive(Default)]
 pub(crate) struct Rollback {
-    history: MetadataHistory,
+    /// There was a sign before the logs were opened. A clean shutdown then does not keep the broker in any ELR.
+    pub is_possible: bool,
     /// Set once the logs are open, if there is any sign.
     pub(super) used: OnceLock<UsedNumbers>,
 }
@@ -41,37 +30,36 @@ pub(super) struct UsedNumbers {
 
 impl Rollback {
     /// Compares the last clean shutdown with the registration in `image`, before the broker registers again.
-    pub(crate) fn find(node_id: BrokerId, history: MetadataHistory, image: &Image, storage: &Storage) -> Self {
+    pub(crate) fn find(node_id: BrokerId, is_marked: bool, image: &Image, storage: &Storage) -> Self {
         let registered = image.cluster().broker(node_id).map(|broker| broker.epoch);
         let epochs = storage.clean_shutdown_epoch().zip(registered);
         // The metadata's ISRs do not describe directories from another time.
-        if history != MetadataHistory::Continued || epochs.is_some_and(|(stopped, registered)| stopped != registered) {
+        if is_marked || epochs.is_some_and(|(stopped, registered)| stopped != registered) {
             storage.leaderless().mark_all_doubtful();
         }
         let is_ahead = epochs.is_some_and(|(stopped, registered)| stopped.0 > registered.0);
-        Self { history: if is_ahead { MetadataHistory::RolledBack } else { history }, used: OnceLock::new() }
-    }
-
-    /// A clean shutdown then does not show that the broker's place in an ELR is current.
-    pub(crate) fn is_possible(&self) -> bool {
-        self.history != MetadataHistory::Continued
-    }
-
-    pub(super) fn is_certain(&self) -> bool {
-        self.history == MetadataHistory::RolledBack
+        Self { is_possible: is_marked || is_ahead, used: OnceLock::new() }
     }
 
     /// Call when the logs of `image` are open, before any is fetched to.
-    pub(crate) fn check_logs(&self, image: &Image, replicas: &Replicas) {
+    pub(crate) fn check_logs(&self, image: &Image, storage: &Storage, replicas: &Replicas) {
         let topics = replicas.topics();
         let logs_ahead = Vec::from_iter(topics.partitions().filter_map(|partition| log_ahead(image, partition)));
-        if logs_ahead.is_empty() && !self.is_possible() {
+        let highest_below = |limit: i64| {
+            let ids = topics.partitions().filter_map(|partition| {
+                partition.log().producers().map(|it| it.producer_id).filter(|id| *id < limit).max()
+            });
+            ids.max().filter(|id| *id >= image.next_producer_id())
+        };
+        // A single node allocates ids exactly as Kafka does, also beside made-up ones.
+        let has_unallocated_id = image.cluster().brokers().count() > 1
+            && highest_below(image.next_producer_id().saturating_add(PRODUCER_ID_STEP)).is_some();
+        if !logs_ahead.is_empty() {
+            storage.leaderless().mark_all_doubtful();
+        } else if !self.is_possible && !has_unallocated_id {
             return;
         }
-        let in_logs = topics.partitions().filter_map(|partition| {
-            partition.log().producers().map(|it| it.producer_id).filter(|id| *id < MAX_PRODUCER_ID).max()
-        });
-        let highest = in_logs.fold(image.next_producer_id(), i64::max);
+        let highest = highest_below(MAX_PRODUCER_ID).unwrap_or(image.next_producer_id());
         let next_producer_id = (highest / PRODUCER_ID_STEP + 1).saturating_mul(PRODUCER_ID_STEP);
         self.used.get_or_init(|| UsedNumbers { logs_ahead, next_producer_id });
     }

@@ -33,7 +33,7 @@ impl From<PartitionChange> for MetadataRecord<'static> {
     }
 }
 
-/// The record that replaces the whole state of a partition.
+/// The record that replaces the state of a partition, and clears its former ELR.
 pub(super) fn replacement(view: View<'_>, (topic, index): PartitionId, state: &Partition) -> MetadataRecord<'static> {
     let versioned = state.to_record(topic, index, view.image.features().metadata_version());
     let MetadataRecord::Partition(record) = versioned.record else { unreachable!("it is a partition's record") };

@@ -1,14 +1,14 @@
-//! A registration shows that the metadata has gone back, as after a restore of the controllers. The lost metadata has
-//! issued leader epochs and producer ids, and has changed the ISRs.
+//! A registration shows that the metadata may have gone back, as after a restore of the controllers. The lost metadata has
+//! issued leader epochs and producer ids. Leaders and ISRs stay, because they may be newer than the rollback.
 
 use std::collections::BTreeMap;
 
-use milena_metadata::{LeaderRecoveryState, Partition, PartitionSet, stepped_epoch};
+use milena_metadata::{Partition, PartitionId, PartitionSet, stepped_epoch};
 use milena_protocol::extended::BrokerRegistrationRequest;
-use milena_protocol::messages::ProducerIdsRecord;
+use milena_protocol::messages::{PartitionChangeRecord, ProducerIdsRecord};
 use milena_types::{BrokerId, LeaderEpoch};
 
-use super::change::replacement;
+use super::change::{id_list, replacement};
 use crate::view::{Records, View};
 
 /// Limit on the producer ids that are skipped, so that a faulty request cannot exhaust them.
@@ -24,35 +24,34 @@ pub(crate) fn skip_epochs(view: View<'_>, request: &BrokerRegistrationRequest<'_
         return Records::new();
     }
     let hosted = view.image.topics().partitions_in(PartitionSet::OnBroker(BrokerId(request.broker_id)));
-    let records = Records::from_iter(hosted.filter_map(|(topic, index, partition)| {
+    let stepped = hosted.filter_map(|(topic, index, partition)| {
         let ahead = logs.get(&(topic.id, index)).copied().filter(|epoch| partition.predates(*epoch));
         let leader_epoch = stepped_epoch(ahead.or(affects_all.then_some(partition.leader_epoch))?)?;
-        let partition_epoch = partition.partition_epoch.next();
-        let mut next = Partition { leader_epoch, partition_epoch, ..Partition::clone(partition) };
-        // A running leader stays, because it has acknowledged records since.
-        let leader = partition.leader.and_then(|id| view.image.cluster().broker(id));
-        if partition.replicas.len() > 1 && leader.is_none_or(|leader| view.reports.is_silent(leader)) {
-            forget_leadership(&mut next);
-        }
-        Some(replacement(view, (topic.id, index), &next))
-    }));
+        Some(with_epoch(view, (topic.id, index), partition, leader_epoch))
+    });
+    let records = Records::from_iter(stepped.flatten());
     if !records.is_empty() {
         tracing::warn!(
             broker = request.broker_id,
-            partitions = records.len(),
-            "the metadata is older than a broker's files; partitions without a leader wait for all their replicas"
+            "the metadata may be older than a broker's files, so leader epochs are skipped"
         );
     }
     records
 }
 
-/// With no replica known to have been in sync, the furthest of all logs is elected.
-fn forget_leadership(partition: &mut Partition) {
-    partition.leader = None;
-    partition.leader_recovery_state = LeaderRecoveryState::Recovered;
-    partition.isr.clear();
-    partition.eligible_leader_replicas.clear();
-    partition.last_known_elr.clear();
+/// No record has the former ELR, so its members enter the ELR and leave it again, as in a snapshot.
+fn with_epoch(view: View<'_>, id: PartitionId, partition: &Partition, leader_epoch: LeaderEpoch) -> Records {
+    let mut next = Partition { leader_epoch, partition_epoch: partition.partition_epoch.next(), ..partition.clone() };
+    next.eligible_leader_replicas.extend(&partition.former_elr);
+    let mut records = vec![replacement(view, id, &next)];
+    if !partition.former_elr.is_empty() {
+        let (topic_id, partition_id) = id;
+        let eligible_leader_replicas = Some(id_list(&partition.eligible_leader_replicas));
+        records.push(
+            PartitionChangeRecord { topic_id, partition_id, eligible_leader_replicas, ..Default::default() }.into(),
+        );
+    }
+    records
 }
 
 pub(crate) fn skip_producer_ids(view: View<'_>, next_producer_id: i64) -> Option<ProducerIdsRecord> {

@@ -20,7 +20,15 @@ use crate::{integrity, recovery};
 /// An empty file. It lies beside the log's directory, so that it stays when an operator moves that away.
 const MARK: &str = "metadata-rollback-pending";
 
-/// Whether the replica has found a rollback that its broker has yet to report.
+/// Durably notes that the quorum's metadata may be older than this node's partitions.
+///
+/// # Errors
+/// [`QuorumError::Log`].
+pub fn set_rollback_mark(disk: &dyn Disk, metadata_dir: &Path) -> Result<(), QuorumError> {
+    Ok(replace_file(disk, &metadata_dir.join(MARK), &[])?)
+}
+
+/// Whether the node's broker has yet to report a rollback.
 ///
 /// # Errors
 /// [`QuorumError::Log`].
@@ -40,7 +48,7 @@ impl MetadataLog {
     /// Keeps the records that the leader may lack in `*.cut` files and follows the leader, or fails with the log unchanged.
     pub(super) fn roll_back(&mut self, rollback: Rollback, now: Now) -> Result<(), QuorumError> {
         let (Rollback::To(offset) | Rollback::Snapshot(SnapshotId { end_offset: offset, .. })) = rollback;
-        replace_file(&*self.disk, &self.options.metadata_dir.join(MARK), &[])?;
+        set_rollback_mark(&*self.disk, &self.options.metadata_dir)?;
         let high_watermark = self.engine().committed();
         let stop = |remedy| Err(RaftError::DivergesBelowHighWatermark { offset, high_watermark, remedy }.into());
         if self.caught_up {

@@ -248,14 +248,14 @@ fn rolled_back() -> extended::BrokerRegistrationRequest<'static> {
 }
 
 #[test]
-fn after_a_rollback_the_furthest_of_all_logs_wins_whatever_the_isr_was() {
-    for release in [None, Some("3.9")] {
-        let mut cluster = Cluster::of_release(release).crashed(&[2]);
-        register_with(&mut cluster, 2, rolled_back());
-        cluster.report(2, Some(intact(9))).unwrap_err();
-        assert_eq!(cluster.returns(3, intact(5)), Err(vec![4]));
-        let epochs = vec![EpochStart::default(), EpochStart { epoch: 1, start_offset: 5 }];
-        assert_eq!(cluster.returns(4, ReplicaLog { epochs, ..intact(7) }), Ok(4));
+fn after_a_rollback_a_log_with_a_later_epoch_wins_only_if_it_extends_the_members_log() {
+    for (start_offset, leader) in [(9, 4), (5, 3)] {
+        let mut cluster = Cluster::new().crashed(&[2, 3]);
+        (2..=4).for_each(|id| register_with(&mut cluster, id, rolled_back()));
+        cluster.report(2, Some(doubtful(5))).unwrap_err();
+        assert_eq!(cluster.report(3, Some(doubtful(9))), Err(vec![4]));
+        let epochs = vec![EpochStart::default(), EpochStart { epoch: 7, start_offset }];
+        assert_eq!(cluster.report(4, Some(ReplicaLog { epochs, ..doubtful(12) })), Ok(leader));
     }
 }
 
