@@ -24,7 +24,7 @@ pub(crate) struct SmallDisk {
 impl SmallDisk {
     /// Mounts a disk. Returns `None` where that is not permitted.
     pub(crate) fn mount() -> Result<Option<Self>> {
-        let script = format!("mount -t tmpfs -o size={MIB}m tmpfs {MOUNTED} && echo mounted && exec cat");
+        let script = format!("mount -t tmpfs -o size={MIB}m tmpfs {MOUNTED} && echo mounted && read _");
         let mut command = Command::new("unshare");
         command.args(["-Urm", "sh", "-c", &script]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let Ok(mut keeper) = command.spawn() else { return Ok(None) };
