@@ -311,11 +311,11 @@ async fn cancel(admin: &Admin, plan: &Plan, options: &Options) -> Result<(), Too
         let s = plural(&names);
         print(&format!("Successfully cancelled partition reassignment{s} for: {}\n", names.join(",")));
     }
-    log_dirs::cancel(admin, &plan.log_dirs, timeout(options)?).await?;
+    let fenced = log_dirs::cancel(admin, &plan.log_dirs, timeout(options)?).await?;
     if !options.has("preserve-throttles") {
         throttle::clear(admin, plan).await?;
     }
-    Ok(())
+    log_dirs::check_none_fenced("cancel", &fenced)
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! A cluster's brokers, quorum and partitions as an admin client sees them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use milena_client::admin::{
     BrokerDescription, ClusterDescription, ConfigEntry, ConfigResource, Endpoints, Outcomes, PartitionDescription,
     QuorumDescription, QuorumReplica, TopicDescription, TopicPartition,
@@ -107,6 +108,35 @@ pub async fn with_fenced(admin: &Admin) -> Result<ClusterDescription, Error> {
         Err(Error::Request(_)) => admin.describe_cluster().await,
         other => other,
     }
+}
+
+/// The unfenced brokers. One that has just died is still listed, so this waits until each responds or is fenced.
+pub async fn running_brokers(admin: &Admin) -> Result<BTreeSet<i32>, Error> {
+    let listed = admin.describe_cluster().await?.brokers;
+    let requests: Vec<_> = listed.iter().map(|broker| admin.api_versions(broker.id)).collect();
+    let mut running = BTreeSet::new();
+    for (broker, response) in listed.iter().zip(join_all(requests).await) {
+        running.extend(unless_fenced(response)?.map(|_| broker.id));
+    }
+    Ok(running)
+}
+
+/// `None` if the request was for a broker that is fenced or unregistered.
+pub fn unless_fenced<T>(outcome: Result<T, Error>) -> Result<Option<T>, Error> {
+    match outcome {
+        Err(error) if error.code() == Some(ErrorCode::BROKER_NOT_AVAILABLE) => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// The partitions without a leader, in the topics that the client may describe.
+pub async fn offline_partitions(admin: &Admin) -> Result<BTreeSet<TopicPartition>, Error> {
+    let mut offline = BTreeSet::new();
+    for topic in admin.client().all_topics().await?.topics() {
+        let partitions = topic.partitions.iter().filter(|it| it.leader.is_none());
+        offline.extend(partitions.map(|it| TopicPartition::new(&*topic.name, it.index)));
+    }
+    Ok(offline)
 }
 
 /// Describes the quorum, and clears `last_caught_up` of the voters that have stopped fetching. Each must fetch twice,

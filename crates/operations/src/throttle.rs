@@ -7,7 +7,7 @@ use milena_client::admin::{
 };
 use milena_client::{Admin, Error};
 
-use crate::cluster_state::{topic_configs, unless_deleted};
+use crate::cluster_state::{topic_configs, unless_deleted, unless_fenced};
 
 /// The broker configs with the rates of leaders and of followers.
 pub const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
@@ -58,14 +58,13 @@ impl Throttled {
 
     /// Throttles moves. A fenced broker cannot be configured, and copies nothing.
     pub async fn add(&mut self, admin: &Admin, rate: i64, moves: BTreeMap<TopicPartition, Move>) -> Result<(), Error> {
-        let active = active_brokers(admin).await?;
         let mut changes = settings(&moves, rate);
         changes.retain_mut(|(resource, configs)| match resource.kind {
             ResourceType::Topic => {
                 configs.retain(|it| !matches!(it, ConfigChange::Set(key, _) if self.is_permanent(&resource.name, key)));
                 !configs.is_empty()
             }
-            _ => active.contains(resource),
+            _ => true,
         });
         let topics = changes.iter().filter(|(resource, _)| resource.kind == ResourceType::Topic);
         self.temporary.extend(topics.map(|(topic, _)| topic.name.clone()));
@@ -89,12 +88,14 @@ async fn active_brokers(admin: &Admin) -> Result<Vec<ConfigResource>, Error> {
     Ok(admin.describe_cluster().await?.brokers.iter().map(|it| broker(it.id)).collect())
 }
 
+/// Skips deleted topics and fenced brokers.
 async fn alter(admin: &Admin, changes: Changes) -> Result<(), Error> {
-    admin
-        .alter_configs(changes, false)
-        .await?
-        .into_iter()
-        .try_for_each(|(_, outcome)| unless_deleted(outcome).map(drop))
+    for change in changes {
+        for (_, outcome) in unless_fenced(admin.alter_configs(vec![change], false).await)?.unwrap_or_default() {
+            unless_deleted(outcome)?;
+        }
+    }
+    Ok(())
 }
 
 /// The changes that limit moves to `rate` bytes per second: first of their topics, then of their brokers.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use milena_cli::output::{escape, print};
 use milena_client::Admin;
 use milena_client::admin::{LogDir, ReplicaMove, TopicPartition};
+use milena_operations::cluster_state::unless_fenced;
 use milena_protocol::ErrorCode;
 use tokio::time::{Instant, sleep};
 
@@ -80,60 +81,67 @@ pub(crate) async fn start(admin: &Admin, target: Moves, timeout: Duration) -> Re
 
 /// Prints the status of each move. Returns whether none is in progress.
 pub(crate) async fn verify(admin: &Admin, target: &Moves) -> Result<bool, ToolError> {
-    let locations = locations(admin, target).await?;
-    let lines: Vec<String> = target
-        .iter()
-        .zip(&locations)
-        .map(|((replica, to), replica_dirs)| escape(&status(replica, to, replica_dirs)).into_owned())
-        .collect();
+    let Locations { replicas, fenced } = locate(admin, target.keys().cloned().collect()).await?;
+    let lines: Vec<String> =
+        replicas.iter().map(|(replica, dirs)| escape(&status(replica, &target[replica], dirs)).into_owned()).collect();
     print(&format!("{}\n", lines.join("\n")));
-    Ok(locations.iter().all(|replica_dirs| replica_dirs.future.is_none()))
+    check_none_fenced("verify", &fenced)?;
+    Ok(replicas.values().all(|dirs| dirs.future.is_none()))
 }
 
-/// Cancels active moves by moving each replica back to its current directory.
-pub(crate) async fn cancel(admin: &Admin, target: &Moves, timeout: Duration) -> Result<(), ToolError> {
-    let locations = locations(admin, target).await?;
-    let active = target.keys().zip(locations).filter(|(_, replica_dirs)| replica_dirs.future.is_some());
-    let back: Moves =
-        active.filter_map(|(replica, replica_dirs)| Some((replica.clone(), replica_dirs.current?))).collect();
-    if back.is_empty() {
+/// Cancels active moves by moving each replica back to its current directory. Returns the brokers that are fenced.
+pub(crate) async fn cancel(admin: &Admin, target: &Moves, timeout: Duration) -> Result<Vec<i32>, ToolError> {
+    let Locations { replicas, fenced } = locate(admin, target.keys().cloned().collect()).await?;
+    let active = replicas.into_iter().filter(|(_, dirs)| dirs.future.is_some());
+    let back: Moves = active.filter_map(|(replica, dirs)| Some((replica, dirs.current?))).collect();
+    if back.is_empty() && fenced.is_empty() {
         // No line feed, as in Kafka.
         print("None of the specified partition moves are active.");
+    }
+    start(admin, back, timeout).await?;
+    Ok(fenced)
+}
+
+/// Fails if `action` had to skip brokers, whose moves continue when they return.
+pub(crate) fn check_none_fenced(action: &str, fenced: &[i32]) -> Result<(), ToolError> {
+    if fenced.is_empty() {
         return Ok(());
     }
-    start(admin, back, timeout).await
+    Err(terse(format!("Cannot {action} the log directory moves of brokers that are not running: {}", commas(fenced))))
 }
 
 /// The current log directory of each replica, where known.
 pub(crate) async fn current_dirs(admin: &Admin, assignment: &Assignment) -> Result<Moves, ToolError> {
-    let all = assignment
-        .iter()
-        .flat_map(|(partition, replicas)| replicas.iter().map(|broker| ((*broker, partition.clone()), String::new())));
-    let all: Moves = all.collect();
-    let locations = locations(admin, &all).await?;
-    Ok(all
-        .into_keys()
-        .zip(locations)
-        .filter_map(|(replica, replica_dirs)| Some((replica, replica_dirs.current?)))
-        .collect())
+    let all = assignment.iter().flat_map(|(partition, ids)| ids.iter().map(|broker| (*broker, partition.clone())));
+    let replicas = locate(admin, all.collect()).await?.replicas;
+    Ok(replicas.into_iter().filter_map(|(replica, dirs)| Some((replica, dirs.current?))).collect())
 }
 
-/// The log directories of the replicas, in the order of `target`.
-async fn locations(admin: &Admin, target: &Moves) -> Result<Vec<ReplicaDirs>, ToolError> {
-    let brokers: BTreeSet<i32> = target.keys().map(|(broker, _)| *broker).collect();
-    let mut described = BTreeMap::new();
+#[derive(Default)]
+struct Locations {
+    /// The replicas of the running brokers.
+    replicas: BTreeMap<Replica, ReplicaDirs>,
+    fenced: Vec<i32>,
+}
+
+async fn locate(admin: &Admin, replicas: Vec<Replica>) -> Result<Locations, ToolError> {
+    let brokers: BTreeSet<i32> = replicas.iter().map(|(broker, _)| *broker).collect();
+    let mut locations = Locations::default();
     for (broker, dirs) in admin.describe_log_dirs(&Vec::from_iter(brokers)).await? {
-        described.insert(broker, dirs?);
-    }
-    let replica_dirs = |(broker, partition): &Replica| {
-        let dirs = described.get(broker).map(Vec::as_slice).unwrap_or_default();
-        let find = |future: bool| {
-            let has = |dir: &&LogDir| dir.replicas.iter().any(|(it, info)| it == partition && info.is_future == future);
-            dirs.iter().find(has).map(|dir| dir.path.clone())
+        let Some(dirs) = unless_fenced(dirs)? else {
+            locations.fenced.push(broker);
+            continue;
         };
-        ReplicaDirs { current: find(false), future: find(true) }
-    };
-    Ok(target.keys().map(replica_dirs).collect())
+        for replica @ (_, partition) in replicas.iter().filter(|(id, _)| *id == broker) {
+            let find = |future: bool| {
+                let has =
+                    |dir: &&LogDir| dir.replicas.iter().any(|(it, info)| it == partition && info.is_future == future);
+                dirs.iter().find(has).map(|dir| dir.path.clone())
+            };
+            locations.replicas.insert(replica.clone(), ReplicaDirs { current: find(false), future: find(true) });
+        }
+    }
+    Ok(locations)
 }
 
 fn status(replica: &Replica, to: &str, replica_dirs: &ReplicaDirs) -> String {

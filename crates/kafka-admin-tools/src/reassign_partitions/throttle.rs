@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use milena_cli::output::print;
+use milena_cli::output::{print, warn};
 use milena_client::Admin;
 use milena_client::admin::{ConfigChange, ConfigResource, Reassignment};
+use milena_operations::cluster_state::unless_fenced;
 use milena_operations::throttle::{RATES, REPLICAS, broker, deletions, moves, settings};
 
 use super::plan::{Moves, Plan};
@@ -65,9 +66,13 @@ pub(crate) async fn clear(admin: &Admin, plan: &Plan) -> Result<(), ToolError> {
     alter(admin, topics.into_iter().map(|topic| (ConfigResource::topic(topic), replicas.clone())).collect()).await
 }
 
+/// Only a broker itself accepts changes of its configs. One that is down copies nothing, so it is skipped.
 async fn alter(admin: &Admin, changes: Vec<(ConfigResource, Vec<ConfigChange>)>) -> Result<(), ToolError> {
-    for (_, outcome) in admin.alter_configs(changes, false).await? {
-        outcome?;
+    for (resource, configs) in changes {
+        match unless_fenced(admin.alter_configs(vec![(resource.clone(), configs)], false).await)? {
+            Some(outcomes) => outcomes.into_iter().try_for_each(|(_, outcome)| outcome)?,
+            None => warn(&format!("the throttle of broker {} is unchanged: it is not running", resource.name)),
+        }
     }
     Ok(())
 }
