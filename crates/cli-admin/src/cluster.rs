@@ -14,11 +14,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use milena_cli::commands::restore;
-use milena_cli::connect;
 use milena_cli::output::{Output, Table};
-use milena_client::Admin;
-use milena_operations::cluster_state::{active_controller, with_fenced};
-use milena_protocol::api_info;
+use milena_cli::{connect, outage};
+use milena_client::admin::ApiRange;
+use milena_client::{Admin, Error};
+use milena_operations::cluster_state::{active_controller, unless_fenced, with_fenced};
+use milena_protocol::{ErrorCode, api_info};
 use serde_json::{Value, json};
 
 use super::ItemResults;
@@ -129,15 +130,19 @@ async fn describe(admin: &Admin, output: Output) -> Result<ExitCode> {
 }
 
 async fn log_dirs(admin: &Admin, output: Output) -> Result<ExitCode> {
-    let brokers: Vec<i32> = admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect();
+    let brokers: Vec<i32> = with_fenced(admin).await?.brokers.iter().map(|broker| broker.id).collect();
     let columns = ["broker", "path", "partitions", "bytes", "usable", "total", "error"];
     let mut table = Table::new(columns)
         .with_hidden_columns(&["cordoned", "replicas"])
         .with_byte_columns(&["bytes", "usable", "total"]);
     let mut results = ItemResults::new("described");
     for (broker, dirs) in admin.describe_log_dirs(&brokers).await? {
-        let dirs = match dirs {
-            Ok(dirs) => dirs,
+        let dirs = match unless_fenced(dirs) {
+            Ok(Some(dirs)) => dirs,
+            Ok(None) => {
+                outage::warn_left_out("log directories", broker);
+                continue;
+            }
             Err(error) => {
                 results.add(output, &format!("broker {broker}"), Err(error));
                 continue;
@@ -186,14 +191,24 @@ async fn features(admin: &Admin, output: Output) -> Result<ExitCode> {
 }
 
 async fn api_versions(admin: &Admin, output: Output, broker: Option<i32>) -> Result<ExitCode> {
-    let broker = match broker {
-        Some(broker) => broker,
-        None => admin.describe_cluster().await?.brokers.first().map_or(-1, |broker| broker.id),
+    let apis = match broker {
+        Some(broker) => admin.api_versions(broker).await?,
+        None => first_api_versions(admin).await?,
     };
     let mut table = Table::new(["key", "api", "min", "max"]);
-    for api in admin.api_versions(broker).await? {
+    for api in apis {
         table.row([json!(api.key.0), json!(api_info(api.key).map(|info| info.name)), json!(api.min), json!(api.max)]);
     }
     output.table(&table);
     Ok(ExitCode::SUCCESS)
+}
+
+/// The APIs of the first broker that is running.
+async fn first_api_versions(admin: &Admin) -> Result<Vec<ApiRange>, Error> {
+    for broker in admin.describe_cluster().await?.brokers {
+        if let Some(apis) = unless_fenced(admin.api_versions(broker.id).await)? {
+            return Ok(apis);
+        }
+    }
+    Err(ErrorCode::BROKER_NOT_AVAILABLE.into())
 }

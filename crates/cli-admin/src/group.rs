@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use milena_cli::commands;
 use milena_cli::failure::usage;
 use milena_cli::output::{Output, Table, counted};
-use milena_cli::{connect, patterns};
+use milena_cli::{connect, outage, patterns};
 use milena_client::Admin;
 use milena_client::admin::{GroupDescription, TopicPartition};
 use milena_operations::groups::{self, PartitionLag};
@@ -127,16 +127,20 @@ async fn delete_offsets(admin: &Admin, output: Output, group: &str, topics: &[St
 }
 
 async fn lag(admin: &Admin, output: Output, ids: &[String]) -> Result<ExitCode> {
-    let mut listed = admin.list_groups(&[], &[]).await.context("listing groups")?;
+    let mut listed = outage::list_groups(admin, &[], &[]).await.context("listing groups")?;
     listed.retain(|group| ids.is_empty() || ids.contains(&group.id));
-    let (mut results, mut incomplete) = (ItemResults::new("listed"), Vec::new());
+    let mut results = ItemResults::new("listed");
+    let mut incomplete = Vec::new();
     for id in ids.iter().filter(|id| listed.iter().all(|group| group.id != **id)) {
-        results.add(output, &format!("group {id}"), Err(ErrorCode::GROUP_ID_NOT_FOUND.into()));
+        let is_complete = outage::offline_coordinators(admin, outage::OFFSETS_TOPIC).await.is_empty();
+        let cause = if is_complete { ErrorCode::GROUP_ID_NOT_FOUND } else { ErrorCode::COORDINATOR_NOT_AVAILABLE };
+        results.add(output, &format!("group {id}"), Err(cause.into()));
     }
     let mut table = Table::new(["group", "type", "state", "topic", "lag", "max_lag"]);
     for (group, lags) in listed.iter().zip(groups::lags(admin, &listed).await) {
         let mut row = |lags: &[PartitionLag]| {
-            let (topic, max) = (lags.first().map(|it| &*it.partition.topic), lags.iter().filter_map(|it| it.lag).max());
+            let topic = lags.first().map(|it| &*it.partition.topic);
+            let max = lags.iter().filter_map(|it| it.lag).max();
             let total = max.map(|_| groups::total_lag(lags));
             incomplete.extend(lags.iter().find(|it| it.end.is_none()).map(|it| it.partition.topic.to_string()));
             table.row([json!(group.id), json!(group.kind), json!(group.state), json!(topic), json!(total), json!(max)]);
@@ -153,7 +157,7 @@ async fn lag(admin: &Admin, output: Output, ids: &[String]) -> Result<ExitCode> 
 
 async fn list(admin: &Admin, output: Output, states: &[String], kinds: &[String]) -> Result<ExitCode> {
     let mut table = Table::new(["group", "type", "state", "protocol"]);
-    for group in admin.list_groups(states, kinds).await? {
+    for group in outage::list_groups(admin, states, kinds).await? {
         table.row([json!(group.id), json!(group.kind), json!(group.state), json!(group.protocol_type)]);
     }
     output.table(&table);
@@ -228,6 +232,7 @@ fn show(output: Output, group: &GroupDescription, table: &Table, members: bool) 
 /// The offsets and lag of each partition that is assigned in the group or has a committed offset.
 async fn offset_table(admin: &Admin, group: &GroupDescription) -> Result<Table> {
     let lags = groups::partition_lags(admin, group).await.with_context(|| format!("group {}", group.id))?;
+    outage::warn_of_partial_lag(&group.id, lags.iter().filter(|it| it.end.is_none()).map(|it| &it.partition).collect());
     let mut table = Table::new(["topic", "partition", "committed", "end", "lag", "client"]);
     for PartitionLag { partition: TopicPartition { topic, partition }, committed, end, lag, client } in lags {
         table.row([json!(&*topic), json!(partition), json!(committed), json!(end), json!(lag), json!(client)]);

@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use milena_cli::commands;
 use milena_cli::failure::usage;
 use milena_cli::output::{Output, Table};
-use milena_cli::{connect, patterns};
+use milena_cli::{connect, outage, patterns};
 use milena_client::Admin;
 use milena_client::admin::{ListedOffset, OffsetSpec, Outcomes, TopicPartition};
 use milena_operations::{is_internal, offsets, tiers, time};
@@ -147,6 +147,7 @@ async fn by_topic(admin: &Admin, output: Output, names: &[String]) -> Result<Exi
         table.row(row);
     }
     output.table(&table);
+    outage::warn_of_fenced_brokers(admin, "replica sizes").await;
     super::check_complete(incomplete).map(|()| ExitCode::SUCCESS)
 }
 

@@ -80,12 +80,21 @@ fn frame(now: &Sample, before: &Sample, output: Output, is_screen: bool) -> Stri
     let tables = [now.topic_table(before), now.group_table(before)];
     let [topics, groups] = &tables;
     if !output.is_table() {
-        let object = json!({ "timestamp": now.timestamp, "topics": topics.value(), "groups": groups.value() });
+        let object = json!({
+            "timestamp": now.timestamp,
+            "topics": topics.value(),
+            "groups": groups.value(),
+            "unavailable_partitions": now.unavailable(),
+        });
         return format!("{}\n", output::escape(&object.to_string()));
     }
     let sum = |table: &Table, column| table.column(column).filter_map(|it| it.as_f64()).fold(0.0, |sum, it| sum + it);
-    let (rate, lag) = (sum(topics, "records_per_second"), sum(groups, "lag"));
-    let title = format!("{}  {rate:.1} records/s, total lag {lag}", time::format(now.timestamp));
+    let rate = sum(topics, "records_per_second");
+    let lag = sum(groups, "lag");
+    let mut title = format!("{}  {rate:.1} records/s, total lag {lag}", time::format(now.timestamp));
+    if now.unavailable() > 0 {
+        title += &format!(", {} unavailable", output::counted(now.unavailable() as u64, "partition", "partitions"));
+    }
     let [topics, groups] = tables.map(|table| table.text(output.has_colours()));
     match is_screen {
         true => screen(&title, &topics, &groups, console::Term::stdout().size()),

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use milena_cli::commands;
 use milena_cli::connect;
+use milena_cli::outage;
 use milena_cli::output::{Output, Table};
 use milena_client::Admin;
 use milena_client::admin::TransactionFilter;
@@ -81,7 +82,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
 }
 
 async fn list(admin: &Admin, output: Output, filter: &TransactionFilter) -> Result<ExitCode> {
-    let mut transactions = admin.list_transactions(filter).await?;
+    let mut transactions = outage::list_transactions(admin, filter).await?;
     transactions.sort_by(|one, other| one.id.cmp(&other.id));
     let mut table = Table::new(["transactional_id", "state", "producer_id", "coordinator"]);
     for listed in transactions {

@@ -158,8 +158,12 @@ fn advice(error: &Error) -> Option<&'static str> {
         Error::Timeout { last: Some(last), .. } if last.code() == Some(E::COORDINATOR_NOT_AVAILABLE) => {
             return Some(
                 "Check that offsets.topic.replication.factor and transaction.state.log.replication.factor do not \
-                 exceed the number of brokers. Otherwise, increase --timeout.",
+                 exceed the number of brokers, and that `milena cluster health` shows no offline partition. Otherwise, \
+                 increase --timeout.",
             );
+        }
+        Error::Timeout { last: Some(last), .. } if last.code() == Some(E::LEADER_NOT_AVAILABLE) => {
+            E::LEADER_NOT_AVAILABLE
         }
         Error::Authentication { .. } => {
             return Some("Check security.protocol and the ssl.* and sasl.* settings in --command-config.");
@@ -185,6 +189,9 @@ fn advice(error: &Error) -> Option<&'static str> {
             "Pass --if-not-exists to ignore this error, or add partitions with `milena topic alter`."
         }
         E::BROKER_NOT_AVAILABLE | E::INVALID_REPLICATION_FACTOR => "`milena cluster` shows the available brokers.",
+        E::LEADER_NOT_AVAILABLE => {
+            "`milena cluster health` shows the offline partitions and the brokers that are down."
+        }
         E::GROUP_ID_NOT_FOUND => "`milena group list` shows the existing groups.",
         E::NON_EMPTY_GROUP | E::GROUP_SUBSCRIBED_TO_TOPIC | E::UNKNOWN_MEMBER_ID => {
             "The group is in use: stop its members first. `milena group describe --members` shows them."

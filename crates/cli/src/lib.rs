@@ -12,6 +12,7 @@ pub mod deliveries;
 pub mod failure;
 pub mod input;
 pub mod java_text;
+pub mod outage;
 pub mod output;
 pub mod patterns;
 pub mod perf;

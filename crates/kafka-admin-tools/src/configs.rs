@@ -11,6 +11,7 @@ use milena_client::admin::{ConfigChange, ConfigEntry, ConfigResource, ConfigSour
 use milena_client::{Admin, Error};
 use milena_kafka_tools::jopt_simple::{Flag, Options};
 use milena_kafka_tools::{JavaException, ToolError, end, java, literal_properties, read, reject_combination};
+use milena_operations::cluster_state::running_brokers;
 
 use super::with_admin;
 
@@ -344,13 +345,10 @@ async fn describe(admin: &Admin, options: &Options, entity: &Entity, kind: Resou
             }
             vec![name.clone()]
         }
-        None => {
-            let mut names: Vec<String> = names(admin, kind).await?.into_iter().collect();
-            if matches!(kind, ResourceType::Broker | ResourceType::BrokerLogger) {
-                names.push(String::new());
-            }
-            names
+        None if kind == ResourceType::Broker => {
+            running_brokers(admin).await?.iter().map(i32::to_string).chain([String::new()]).collect()
         }
+        None => names(admin, kind).await?.into_iter().collect(),
     };
     for name in requested {
         let text = if name.is_empty() {

@@ -9,6 +9,7 @@ use std::fmt::Write as _;
 use std::process::ExitCode;
 
 use milena_cli::connect;
+use milena_cli::outage;
 use milena_cli::output::{Cell, column_width, escape, print};
 use milena_client::admin::{GroupListing, TopicPartition};
 use milena_client::{Admin, Error};
@@ -112,7 +113,7 @@ fn check(options: &Options) -> Result<(), ToolError> {
 async fn consumer_groups(admin: &Admin, states: &[String], kinds: &[String]) -> Result<Vec<GroupListing>, Error> {
     let kinds = if kinds.is_empty() { vec!["classic".to_owned(), "consumer".to_owned()] } else { kinds.to_vec() };
     let kinds: Vec<String> = kinds.iter().map(|kind| kind.to_lowercase()).collect();
-    let mut groups = admin.list_groups(states, &kinds).await?;
+    let mut groups = outage::list_groups(admin, states, &kinds).await?;
     groups.retain(|group| group.protocol_type.is_empty() || group.protocol_type == "consumer");
     Ok(groups)
 }

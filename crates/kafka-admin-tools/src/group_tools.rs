@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use milena_cli::connect::Connection;
+use milena_cli::outage;
 use milena_cli::output::{Cell, column_width, escape, print, print_error};
 use milena_client::admin::GroupListing;
 use milena_client::{Admin, Error};
@@ -130,12 +131,12 @@ pub(crate) async fn selected(admin: &Admin, options: &Options, kind: &str) -> Re
     if !options.has("all-groups") {
         return Ok(named(options));
     }
-    Ok(admin.list_groups(&[], &[kind.to_owned()]).await?.into_iter().map(|group| group.id).collect())
+    Ok(outage::list_groups(admin, &[], &[kind.to_owned()]).await?.into_iter().map(|group| group.id).collect())
 }
 
 /// `--list` for share or Streams groups, which can have these `states`.
 pub(crate) async fn list(admin: &Admin, options: &Options, kind: &str, states: &[&str]) -> Result<(), ToolError> {
-    let groups = admin.list_groups(&words(options, "state", "state", states)?, &[kind.to_owned()]).await?;
+    let groups = outage::list_groups(admin, &words(options, "state", "state", states)?, &[kind.to_owned()]).await?;
     let rows: Vec<_> = groups.into_iter().map(|group| vec![group.id, group.state]).collect();
     print(&match options.has("state") {
         true => table(&[Column::new("GROUP", 15), Column::new("STATE", 0)], &rows, false),
@@ -151,7 +152,7 @@ pub(crate) async fn deletable(
     kind: &str,
     not_found: fn(&str) -> JavaException,
 ) -> Result<(Vec<String>, Vec<(String, JavaException)>), Error> {
-    let listed = admin.list_groups(&[], &[kind.to_owned()]).await?;
+    let listed = outage::list_groups(admin, &[], &[kind.to_owned()]).await?;
     let (mut empty, mut failed) = (Vec::new(), Vec::new());
     for id in selected(admin, options, kind).await? {
         match listed.iter().find(|group| group.id == id) {

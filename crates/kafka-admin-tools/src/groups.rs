@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::process::ExitCode;
 
+use milena_cli::outage;
 use milena_cli::output::{Cell, column_width, print, print_error};
 use milena_client::admin::GroupListing;
 use milena_kafka_tools::jopt_simple::{Flag, Options};
@@ -48,7 +49,7 @@ fn execute(arguments: &[String]) -> Result<(), ToolError> {
     reject_combination(&options, "share", &["consumer", "group-type", "protocol", "streams"])?;
     reject_combination(&options, "streams", &["consumer", "group-type", "protocol", "share"])?;
     with_admin(&options, async |admin| {
-        let mut groups = admin.list_groups(&[], &[]).await?;
+        let mut groups = outage::list_groups(admin, &[], &[]).await?;
         groups.retain(|group| filter.accepts(group));
         print(&table(&groups));
         Ok(())

@@ -8,6 +8,7 @@ use milena_client::Admin;
 use milena_client::admin::{LogDir, ReplicaInfo, TopicPartition};
 use milena_kafka_tools::jopt_simple::{Flag, Options};
 use milena_kafka_tools::{JavaException, ToolError, end, java, read, report_message, require};
+use milena_operations::cluster_state::running_brokers;
 use serde_json::{Value, json};
 
 use super::with_admin;
@@ -60,7 +61,7 @@ async fn describe(admin: &Admin, options: &Options) -> Result<(), ToolError> {
         );
         return Err(JavaException::argument(message).into());
     }
-    let brokers = if requested.is_empty() { existing } else { requested };
+    let brokers = if requested.is_empty() { running_brokers(admin).await? } else { requested };
     print("Querying brokers for log directories information\n");
     let mut described = Vec::new();
     for (broker, dirs) in admin.describe_log_dirs(&Vec::from_iter(brokers.iter().copied())).await? {

@@ -115,11 +115,13 @@ async fn reset_offsets(admin: &Admin, options: &Options) -> Result<(), ToolError
         _ => {}
     }
     let given = reset::given_offsets(admin, options, std::slice::from_ref(&group)).await?;
-    let (mut partitions, mut current) = (reset::named_partitions(admin, options, "topic").await?, BTreeMap::new());
+    let mut partitions = reset::named_partitions(admin, options, "topic").await?;
+    let mut current = BTreeMap::new();
     if options.has("all-topics") || options.has("to-current") {
-        for (partition, offset) in admin.share_offsets(&group).await? {
-            current.extend(offset.start_offset.map(|start| (partition.clone(), start)));
-            if options.has("to-current") && offset.start_offset.is_none() {
+        for (partition, offset) in admin.available_share_offsets(&group).await? {
+            let start = offset.and_then(|offset| offset.start_offset);
+            current.extend(start.map(|start| (partition.clone(), start)));
+            if options.has("to-current") && start.is_none() {
                 // The plan would fall back to the latest offset, and so skip the backlog.
                 partitions.retain(|named| *named != partition);
             } else if options.has("all-topics") {

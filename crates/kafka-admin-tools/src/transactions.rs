@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
-use milena_cli::output::{print, print_error};
+use milena_cli::outage;
+use milena_cli::output::{print, print_error, warn};
 use milena_client::Admin;
 use milena_client::admin::{ProducerState, TopicPartition, TransactionFilter};
 use milena_kafka_tools::jopt_simple::{Flag, Options};
@@ -131,7 +132,7 @@ async fn list(admin: &Admin, options: &Options) -> Result<(), ToolError> {
         id_pattern: options.value("transactional-id-pattern")?.map(str::to_owned),
         ..TransactionFilter::default()
     };
-    let listed = admin.list_transactions(&filter).await.map_err(failed("Failed to list transactions"))?;
+    let listed = outage::list_transactions(admin, &filter).await.map_err(failed("Failed to list transactions"))?;
     let rows = listed
         .into_iter()
         .map(|listed| vec![listed.id, listed.coordinator.to_string(), listed.producer_id.to_string(), listed.state]);
@@ -323,6 +324,9 @@ async fn hanging(admin: &Admin, open: Vec<Open>) -> Result<Vec<Open>, ToolError>
     let filter = TransactionFilter { producer_ids: producer_ids.into_iter().collect(), ..Default::default() };
     let context = format!("Failed to list transactions for {producers} producers");
     let listed = admin.list_transactions(&filter).await.map_err(failed(&context))?;
+    if !outage::offline_coordinators(admin, outage::TRANSACTIONS_TOPIC).await.is_empty() {
+        warn("a transaction coordinator is offline, and may still commit these transactions; do not abort them");
+    }
     let mut known: BTreeMap<i64, Vec<TopicPartition>> = BTreeMap::new();
     for listed in listed {
         for (_, described) in admin.describe_transactions(&[listed.id]).await? {

@@ -42,10 +42,13 @@ pub async fn describe(admin: &Admin, id: &str) -> Result<GroupDescription, Error
 /// The partitions in which a group has an offset, without their end offsets.
 async fn progress(admin: &Admin, id: &str, kind: &str) -> Result<Vec<PartitionLag>, Error> {
     if kind == SHARE {
-        let offsets = admin.share_offsets(id).await?.into_iter();
+        let offsets = admin.available_share_offsets(id).await?.into_iter();
         // The broker's lag leaves out the completed records after the start offset.
         return Ok(offsets
-            .map(|(name, it)| PartitionLag { lag: it.lag, ..PartitionLag::new(name, it.start_offset) })
+            .map(|(name, it)| PartitionLag {
+                lag: it.and_then(|it| it.lag),
+                ..PartitionLag::new(name, it.and_then(|it| it.start_offset))
+            })
             .collect());
     }
     let committed = admin.committed_offsets(id).await?;
@@ -54,6 +57,15 @@ async fn progress(admin: &Admin, id: &str, kind: &str) -> Result<Vec<PartitionLa
 
 /// The committed offsets of a group of the type `kind`.
 pub async fn committed(admin: &Admin, id: &str, kind: &str) -> Result<BTreeMap<TopicPartition, i64>, Error> {
+    if kind == SHARE {
+        let offsets = admin.share_offsets(id).await?.into_iter();
+        return Ok(offsets.filter_map(|(name, it)| Some((name, it.start_offset?))).collect());
+    }
+    available_offsets(admin, id, kind).await
+}
+
+/// As [`committed`], without the offsets of a share group in offline partitions, which brokers do not report.
+pub async fn available_offsets(admin: &Admin, id: &str, kind: &str) -> Result<BTreeMap<TopicPartition, i64>, Error> {
     Ok(progress(admin, id, kind).await?.into_iter().filter_map(|it| Some((it.partition, it.committed?))).collect())
 }
 

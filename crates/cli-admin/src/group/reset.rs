@@ -86,7 +86,11 @@ impl Reset {
             if self.share && kind != groups::SHARE {
                 bail!("--share: {group} is a {kind} group");
             }
-            let committed = groups::committed(admin, group, kind).await.with_context(|| format!("group {group}"))?;
+            let committed = match &self.topic[..] {
+                [] => groups::committed(admin, group, kind).await,
+                _ => groups::available_offsets(admin, group, kind).await,
+            };
+            let committed = committed.with_context(|| format!("group {group}"))?;
             let partitions = match &self.topic[..] {
                 [] if committed.is_empty() => {
                     bail!("group {group} has no committed offsets; select topics with --topic")

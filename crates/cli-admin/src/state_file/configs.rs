@@ -10,6 +10,7 @@ use milena_config::definition::{self, Catalog, Definition};
 use milena_config::dynamic::{definition_of, listener_base};
 use milena_config::providers::is_provider_setting;
 use milena_config::secrets::HIDDEN;
+use milena_operations::cluster_state::running_brokers;
 use milena_operations::throttle::{RATES, REPLICAS};
 use milena_operations::units::config_value;
 use milena_protocol::ErrorCode;
@@ -129,8 +130,7 @@ pub(super) async fn read(
 /// The resources that may have configs, or `None` if the cluster is too old to list them.
 async fn list(admin: &Admin, kind: ResourceType) -> Result<Option<BTreeSet<String>>> {
     if kind == ResourceType::Broker {
-        let brokers = admin.describe_cluster().await?.brokers;
-        return Ok(Some(brokers.iter().map(|broker| broker.id.to_string()).chain([String::new()]).collect()));
+        return Ok(Some(running_brokers(admin).await?.iter().map(i32::to_string).chain([String::new()]).collect()));
     }
     match admin.list_config_resources(kind).await {
         Err(Error::UnsupportedVersion { .. } | Error::Request(_)) => Ok(None),
@@ -139,8 +139,20 @@ async fn list(admin: &Admin, kind: ResourceType) -> Result<Option<BTreeSet<Strin
     }
 }
 
+/// The registered brokers that are not `running`. Kafka before 4.0 reports none.
+async fn other_brokers(admin: &Admin, running: &BTreeSet<String>) -> Vec<i32> {
+    let cluster = admin.describe_endpoints(Endpoints::WithFenced).await;
+    let ids = cluster.iter().flat_map(|it| &it.brokers).map(|broker| broker.id);
+    ids.filter(|id| !running.contains(&id.to_string())).collect()
+}
+
 pub(super) async fn compare(admin: &Admin, kind: ResourceType, wanted: &Resources, plan: &mut Plan) -> Result<()> {
     let mut names = list(admin, kind).await?.unwrap_or_default();
+    if kind == ResourceType::Broker && plan.prunes(Kind::Configs) {
+        for id in other_brokers(admin, &names).await {
+            plan.warnings.push(format!("the configs of broker {id} are not pruned: it is not running"));
+        }
+    }
     for (name, (line, _)) in wanted {
         if kind == ResourceType::Broker && !names.contains(name) {
             plan.problems
@@ -208,11 +220,9 @@ pub(super) fn export_values(mut values: Values) -> Option<Value> {
 
 pub(super) async fn export(admin: &Admin, kind: ResourceType) -> Result<Option<Value>> {
     let Some(names) = list(admin, kind).await? else { return Ok(None) };
-    if kind == ResourceType::Broker
-        && let Ok(cluster) = admin.describe_endpoints(Endpoints::WithFenced).await
-    {
-        for broker in cluster.brokers.iter().filter(|broker| broker.fenced) {
-            warn(&format!("the configs of broker {} are not exported: it is not running", broker.id));
+    if kind == ResourceType::Broker {
+        for id in other_brokers(admin, &names).await {
+            warn(&format!("the configs of broker {id} are not exported: it is not running"));
         }
     }
     let mut section = Map::new();

@@ -48,7 +48,8 @@ impl Sample {
     pub(crate) async fn read(admin: &Admin, filter: &[String]) -> Result<Self> {
         let partitions = offsets::partitions_of(&patterns::list(admin, filter, false).await?);
         let listings = admin.list_groups(&[], &[]).await.context("listing groups")?;
-        let (timestamp, taken) = (time::now_ms(), Instant::now());
+        let timestamp = time::now_ms();
+        let taken = Instant::now();
         let ends = offsets::list(admin, partitions.clone(), OffsetSpec::Latest);
         let (ends, sizes, lags) = tokio::join!(ends, offsets::sizes(admin), groups::lags(admin, &listings));
         let sizes = sizes.into_iter().flatten().map(|(partition, size)| (partition, size.bytes)).collect();
@@ -60,6 +61,11 @@ impl Sample {
             }
         }
         Ok(Self { timestamp, taken, partitions, ends, sizes, groups })
+    }
+
+    /// The number of partitions whose end offset is unknown, so that the rates and the lags leave them out.
+    pub(crate) fn unavailable(&self) -> usize {
+        self.partitions.len() - self.ends.len()
     }
 
     /// The topics, the busiest first.

@@ -14,13 +14,13 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use milena_client::admin::OffsetSpec;
 use milena_client::{Client, Consumer, Error, SeekTo, TopicPartition};
-use milena_operations::groups;
 use milena_operations::time::Position;
+use milena_operations::{abbreviate, groups};
 use milena_protocol::ErrorCode;
 
 use crate::connect::{self, Connection, Properties, run_client};
 use crate::failure::usage;
-use crate::output::{Format, print_error};
+use crate::output::{Format, print_error, warn};
 use crate::signal::Signal;
 use crate::{patterns, schemas};
 use decode::Decoders;
@@ -152,10 +152,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
             }
             join(client, &mut consumer, arguments).await?
         } else {
-            let partitions = partitions(client, &arguments.topics).await?;
-            let ends = EndOffsets::fetch(&mut consumer, &partitions).await?;
-            consumer.assign(partitions);
-            seek_to_start(client, &mut consumer, &from, &ends).await?;
+            let ends = assign(client, &mut consumer, arguments, &from).await?;
             if at_end {
                 sink.start_at_end("--from beginning");
             }
@@ -286,6 +283,34 @@ async fn join(client: &Client, consumer: &mut Consumer, arguments: &Arguments) -
         false => consumer.subscribe(&arguments.topics)?,
     }
     Ok(EndOffsets::default())
+}
+
+/// Assigns the partitions at their start position, and returns their end offsets. An offline partition does not hold up the
+/// others, unless the range depends on its offsets.
+async fn assign(
+    client: &Client,
+    consumer: &mut Consumer,
+    arguments: &Arguments,
+    from: &StartPosition,
+) -> Result<EndOffsets> {
+    let mut partitions = partitions(client, &arguments.topics).await?;
+    consumer.assign(partitions.clone());
+    if let StartPosition::Seek(position @ (SeekTo::Beginning | SeekTo::End | SeekTo::Time(_))) = from
+        && !arguments.has_end()
+    {
+        let known = client.known();
+        let (online, offline): (Vec<_>, Vec<_>) = partitions
+            .into_iter()
+            .partition(|it| known.topic(&it.topic).is_none_or(|topic| topic.leader(it.partition).is_some()));
+        offline.iter().try_for_each(|partition| consumer.seek(partition, *position))?;
+        if !offline.is_empty() {
+            warn(&format!("waiting for a leader of {}", abbreviate(offline)));
+        }
+        partitions = online;
+    }
+    let ends = EndOffsets::fetch(consumer, &partitions).await?;
+    seek_to_start(client, consumer, from, &ends).await?;
+    Ok(ends)
 }
 
 /// Expands topics, patterns and `topic:partition` arguments to partitions, without duplicates.

@@ -58,6 +58,25 @@ impl Admin {
     /// # Errors
     /// When the group coordinator does not respond, or rejects the request or a partition that still exists.
     pub async fn share_offsets(&self, group: &str) -> Result<Vec<(TopicPartition, ShareOffset)>, Error> {
+        let offsets = self.read_share_offsets(group, true).await?.into_iter();
+        Ok(offsets.filter_map(|(partition, offset)| Some((partition, offset?))).collect())
+    }
+
+    /// As [`share_offsets`](Self::share_offsets), but returns `None` for a partition without a leader instead of waiting.
+    /// For Milena's own crates.
+    #[doc(hidden)]
+    pub async fn available_share_offsets(
+        &self,
+        group: &str,
+    ) -> Result<Vec<(TopicPartition, Option<ShareOffset>)>, Error> {
+        self.read_share_offsets(group, false).await
+    }
+
+    async fn read_share_offsets(
+        &self,
+        group: &str,
+        waits_for_leaders: bool,
+    ) -> Result<Vec<(TopicPartition, Option<ShareOffset>)>, Error> {
         let groups = vec![DescribeShareGroupOffsetsRequestGroup { group_id: group.into(), topics: None }];
         let request = DescribeShareGroupOffsetsRequest { groups };
         let read = self.client.call(Target::Coordinator(CoordinatorKind::Group, group), &request).read(|response| {
@@ -69,13 +88,18 @@ impl Admin {
                     if ErrorCode(partition.error_code) == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
                         continue;
                     }
+                    let name = TopicPartition::new(topic.topic_name.as_ref(), partition.partition_index);
+                    if ErrorCode(partition.error_code) == ErrorCode::LEADER_NOT_AVAILABLE && !waits_for_leaders {
+                        offsets.push((name, None));
+                        continue;
+                    }
                     check(partition.error_code, partition.error_message.as_deref())?;
                     let offset = ShareOffset {
                         start_offset: (partition.start_offset >= 0).then_some(partition.start_offset),
                         leader_epoch: (partition.leader_epoch >= 0).then_some(partition.leader_epoch),
                         lag: (partition.lag >= 0).then_some(partition.lag),
                     };
-                    offsets.push((TopicPartition::new(topic.topic_name.as_ref(), partition.partition_index), offset));
+                    offsets.push((name, Some(offset)));
                 }
             }
             offsets.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));

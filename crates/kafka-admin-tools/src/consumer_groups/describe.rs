@@ -8,6 +8,7 @@ use milena_client::admin::{CommittedOffset, GroupDescription, GroupMember, Offse
 use milena_client::{Admin, CoordinatorKind};
 use milena_kafka_tools::jopt_simple::Options;
 use milena_kafka_tools::{JavaException, ToolError, java};
+use milena_operations::cluster_state::offline_partitions;
 
 /// Runs the action.
 pub(crate) async fn run(admin: &Admin, options: &Options) -> Result<(), ToolError> {
@@ -113,7 +114,8 @@ async fn offsets_of<'g>(
     }
     let partitions: BTreeSet<TopicPartition> =
         described.iter().flat_map(|(_, rows)| rows.iter().filter_map(|row| row.partition.clone())).collect();
-    let requested = partitions.into_iter().map(|partition| (partition, OffsetSpec::Latest)).collect();
+    let offline = offline_partitions(admin).await?;
+    let requested = partitions.difference(&offline).map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
     let mut ends = BTreeMap::new();
     for (partition, found) in admin.list_offsets(requested).await {
         match found {

@@ -1,5 +1,6 @@
 //! `--describe`: start offsets and lag, members, or states of share groups.
 
+use milena_cli::outage;
 use milena_cli::output::{escape, print, print_error};
 use milena_client::admin::{GroupDescription, GroupMember};
 use milena_client::{Admin, CoordinatorKind, Error};
@@ -66,15 +67,18 @@ pub(crate) async fn run(admin: &Admin, options: &Options) -> Result<(), ToolErro
 }
 
 async fn offsets(admin: &Admin, group: &str) -> Result<Vec<Vec<String>>, Error> {
-    let rows = admin.share_offsets(group).await?.into_iter().map(|(partition, offset)| {
-        vec![
+    let offsets = admin.available_share_offsets(group).await?;
+    outage::warn_of_partial_lag(group, offsets.iter().filter(|(_, it)| it.is_none()).map(|(name, _)| name).collect());
+    let rows = offsets.into_iter().filter_map(|(partition, offset)| {
+        let offset = offset?;
+        Some(vec![
             group.to_owned(),
             partition.topic.to_string(),
             partition.partition.to_string(),
             number(offset.start_offset.and(offset.leader_epoch)),
             number(offset.start_offset),
             number(offset.start_offset.and(offset.lag)),
-        ]
+        ])
     });
     Ok(rows.collect())
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use milena_client::admin::BrokerDescription;
 use milena_client::{Admin, check};
+use milena_operations::cluster_state::running_brokers;
 use milena_operations::tiers::RemoteReports;
 use milena_protocol::Uuid;
 use milena_protocol::extended::create_topics_request::{CreatableTopic, CreatableTopicConfig, RestoredTopic};
@@ -28,7 +28,7 @@ pub(crate) struct Target<'a> {
 impl<'a> Target<'a> {
     /// Waits for a cluster that has just started.
     pub(crate) async fn read(admin: &'a Admin, timeout: Duration) -> Result<Self> {
-        let brokers = admin.describe_cluster().await?.brokers;
+        let brokers = running_brokers(admin).await?;
         check_stores(admin, &brokers).await?;
         let groups = admin.list_groups(&[], &[]).await.context("listing the groups")?;
         let active = groups.into_iter().filter(|group| !matches!(&*group.state, "Empty" | "Dead"));
@@ -85,9 +85,9 @@ impl<'a> Target<'a> {
 }
 
 /// A leader without the store would start at offset 0, and a Kafka broker would then delete the remote segments.
-async fn check_stores(admin: &Admin, brokers: &[BrokerDescription]) -> Result<()> {
+async fn check_stores(admin: &Admin, brokers: &BTreeSet<i32>) -> Result<()> {
     let mut reports = RemoteReports::default();
-    for &BrokerDescription { id, .. } in brokers {
+    for &id in brokers {
         reports.stores.insert(id, store(admin, id).await.with_context(|| format!("broker {id}"))?);
     }
     reports.disagreement().map_or(Ok(()), |stores| bail!("{stores}; give every node the same URL"))

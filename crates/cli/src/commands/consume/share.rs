@@ -44,7 +44,7 @@ pub(crate) fn run(arguments: &Arguments, group: &str) -> Result<ExitCode> {
         for topic in &topics {
             find_topic(client, topic, false).await.with_context(|| format!("topic {topic}"))?;
         }
-        match client.admin().share_offsets(group).await {
+        match client.admin().available_share_offsets(group).await {
             Err(error @ Error::Timeout { .. }) => {
                 return Err(error).context(format!("the coordinator of group {group}"));
             }
