@@ -5,6 +5,7 @@ mod console;
 pub(crate) mod logs;
 mod network;
 mod quorum;
+pub mod recovery;
 mod requests;
 mod runs;
 mod scenarios;

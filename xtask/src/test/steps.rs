@@ -79,8 +79,15 @@ fn black_box(workspace: &Workspace) -> Vec<Job> {
         let is_slow = run.needs_java && run.level < Full;
         job.from(run.level).reads(of(if is_slow { MEMBERSHIP } else { REPLICATION })).reads(["compat"])
     }));
+    jobs.extend(cluster::recovery::ACCIDENTS.iter().map(|accident| {
+        let name = format!("recovery/{}", accident.name);
+        let job = Job::new(name, |it| accident.run(&it.binary, it.level).map(Outcome::passed));
+        job.from(accident.level)
+            .reads(of(REPLICATION))
+            .reads((accident.name == "backup").then_some("docs/deployment.md"))
+    }));
     jobs.extend(parts::PARTS.iter().map(|it| {
-        let tests_tools = ["aliases", "tools", "dump"].iter().any(|word| it.name.contains(word));
+        let tests_tools = ["aliases", "tools", "commands", "dump"].iter().any(|word| it.name.contains(word));
         part("files", it).reads(if tests_tools { [of(TOOLS), of(APIS)].concat() } else { of(STORAGE) })
     }));
     jobs.extend(tiered::PARTS.iter().map(|it| part("tiered", it).reads(of(TIERS))));

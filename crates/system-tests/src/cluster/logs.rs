@@ -1,15 +1,18 @@
 //! Reads the replicas of a partition from the brokers' log directories, and compares them.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use milena_testkit::batch::Stored;
 use milena_testkit::cluster::Cluster;
 use milena_testkit::history::{self, Anomaly, Entry, Position, RecordId, Records, Violation};
 use milena_testkit::server::Server;
 use milena_testkit::wait::wait_for;
+
+use super::requests::Replica;
 
 /// The attribute bit of a batch that holds a transaction marker.
 const CONTROL_BATCH: i16 = 1 << 5;
@@ -114,6 +117,18 @@ pub(super) fn check_replicas(partitions: &[Vec<ReplicaLog>], from: i64) -> Resul
 /// The directory of a broker's current replica, in whichever log directory it is.
 pub(crate) fn partition_dir(broker: &Server, topic: &str, partition: usize) -> Option<PathBuf> {
     broker.log_dirs().into_iter().map(|dir| dir.join(format!("{topic}-{partition}"))).find(|dir| dir.exists())
+}
+
+/// Flips a bit of this text in a replica's segments.
+pub(super) fn flip_bit(cluster: &Cluster, replica: Replica<'_>, text: &str) -> Result<()> {
+    let dir = partition_dir(cluster.node(replica.broker), replica.topic, replica.partition);
+    for path in files(&dir.context("no replica")?, "log")? {
+        let bytes = fs::read(&path)?;
+        if let Some(at) = bytes.windows(text.len()).position(|window| window == text.as_bytes()) {
+            return Ok(File::options().write(true).open(path)?.write_all_at(&[bytes[at] ^ 1], at as u64)?);
+        }
+    }
+    bail!("{replica:?} does not hold {text}")
 }
 
 /// The files with this extension, sorted by name.

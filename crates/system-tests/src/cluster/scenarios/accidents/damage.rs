@@ -1,31 +1,18 @@
 //! Node 1's replicas are damaged or outdated, while the others are intact.
 
-use std::fs::{self, File};
-use std::os::unix::fs::FileExt;
+use std::fs;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use milena_testkit::batch::{Batch, Record};
 use milena_testkit::cluster::Cluster;
 use milena_testkit::server::Kind;
 use milena_testkit::wait::wait_for;
 
 use super::ledger::{self, Ledger, MIN_ISR, SHORT_SEGMENTS, STEP};
-use crate::cluster::logs::{self, ReplicaLog};
+use crate::cluster::logs::{self, ReplicaLog, flip_bit};
 use crate::cluster::requests::{Replica, TIMESTAMP, serving_leaders};
 use crate::cluster::scenarios::ALL;
 use crate::cluster::scenarios::stage::Stage;
-
-/// Flips a bit of this text in a replica's segments.
-pub(super) fn flip_bit(cluster: &Cluster, replica: Replica<'_>, text: &str) -> Result<()> {
-    let dir = logs::partition_dir(cluster.node(replica.broker), replica.topic, replica.partition);
-    for path in logs::files(&dir.context("no replica")?, "log")? {
-        let bytes = fs::read(&path)?;
-        if let Some(at) = bytes.windows(text.len()).position(|window| window == text.as_bytes()) {
-            return Ok(File::options().write(true).open(path)?.write_all_at(&[bytes[at] ^ 1], at as u64)?);
-        }
-    }
-    bail!("{replica:?} does not hold {text}")
-}
 
 fn three_segments(stage: &Stage<'_>, replicas: &[&[i32]]) -> Result<Ledger> {
     let mut ledger = Ledger::create(stage, replicas, &[MIN_ISR, SHORT_SEGMENTS])?;

@@ -6,8 +6,8 @@ use anyhow::Result;
 use milena_testkit::cluster::{Cluster, METADATA_TOPIC};
 use milena_testkit::wait::wait_for;
 
-use super::damage::flip_bit;
 use super::ledger::{Ledger, MIN_ISR, OFFSETS_TOPIC, committed_offset};
+use crate::cluster::logs::flip_bit;
 use crate::cluster::quorum::{self, Marker};
 use crate::cluster::requests::Replica;
 use crate::cluster::scenarios::ALL;
