@@ -11,7 +11,7 @@ use crate::storage::{
     binary, compacted, corrupt_files, corrupt_metadata, dump, failed_disk, handover, kafka_reads, killed, many, order,
     resumed,
 };
-use crate::tools::{self, aliases, recorded};
+use crate::tools::{self, aliases, outage, recorded};
 
 /// Options of `cargo xtask files`.
 #[derive(clap::Args)]
@@ -38,7 +38,7 @@ impl Part {
 }
 
 /// All parts, the longest first.
-pub const PARTS: [Part; 21] = [
+pub const PARTS: [Part; 24] = [
     Part::new("consumer-tools", Level::Full, aliases::compare_consumer_tools),
     Part::new("handover", Level::Full, |options| handover::run(binary(options)?)),
     Part::new("aliases-kafka", Level::Full, aliases::compare_on_kafka),
@@ -50,6 +50,9 @@ pub const PARTS: [Part; 21] = [
     Part::new("compacted", Level::Full, compacted::compare),
     Part::new("group-tools-kafka", Level::Full, aliases::compare_group_tools_on_kafka),
     Part::new("group-tools-recording", Level::Full, |options| recorded::GROUP_TOOLS.check_recording(options)),
+    Part::new("outage-tools-recording", Level::Full, outage::check_recording),
+    Part::new("outage-commands", Level::Quick, outage::commands::run),
+    Part::new("outage-tools", Level::Quick, outage::replay),
     Part::new("aliases", Level::Quick, |options| recorded::ALIASES.replay(options)),
     Part::new("many", Level::Full, many::starts),
     Part::new("kafka-reads", Level::Quick, kafka_reads),

@@ -4,6 +4,7 @@ pub(crate) mod aliases;
 mod groups;
 mod hanging;
 pub(crate) mod java;
+pub(crate) mod outage;
 pub(crate) mod recorded;
 pub(crate) mod running;
 

@@ -38,6 +38,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("ConfigCommand", "kafka-configs"),
     ("ConsoleProducer", "kafka-console-producer"),
     ("ConsumerPerformance", "kafka-consumer-perf-test"),
+    ("DelegationTokenCommand", "kafka-delegation-tokens"),
     ("DeleteRecordsCommand", "kafka-delete-records"),
     ("EndToEndLatency", "kafka-e2e-latency"),
     ("FeatureCommand", "kafka-features"),

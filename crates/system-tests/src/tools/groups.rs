@@ -128,23 +128,28 @@ fn join(client: &mut RawClient, api: &str, mut body: Value, assigned: &str) -> R
     Ok(poll("an assignment", heartbeat, |response| response.pointer(assigned).is_some())?["memberEpoch"].take())
 }
 
+/// Joins a Streams group, and waits for tasks of every subtopology. Returns the member epoch.
+pub(super) fn join_with_topology(client: &mut RawClient, group: &str, subtopologies: &[Value]) -> Result<Value> {
+    let heartbeat = json!({
+        "groupId": group, "memberId": MEMBER, "memberEpoch": 0, "rebalanceTimeoutMs": 3_600_000, "processId": "process",
+        "topology": {"epoch": 0, "subtopologies": subtopologies}, "activeTasks": [], "standbyTasks": [], "warmupTasks": [],
+    });
+    join(client, "StreamsGroupHeartbeat", heartbeat, &format!("/activeTasks/{}", subtopologies.len() - 1))
+}
+
 /// Joins with two subtopologies and commits offsets. One changelog has a name that Kafka Streams would not choose.
 fn join_streams_group(client: &mut RawClient, group: &str) -> Result<()> {
     let internal = ["words-repartition", "counts-changelog", "custom"].map(|name| format!("{group}-{name}"));
     internal.iter().try_for_each(|topic| create_topic(client, topic))?;
     let [repartition, changelog, custom] = &internal;
-    let subtopologies = json!([
-        {"subtopologyId": "0", "sourceTopics": [TOPIC], "repartitionSinkTopics": [repartition]},
-        {
+    let subtopologies = [
+        json!({"subtopologyId": "0", "sourceTopics": [TOPIC], "repartitionSinkTopics": [repartition]}),
+        json!({
             "subtopologyId": "1", "repartitionSourceTopics": [{"name": repartition}],
             "stateChangelogTopics": [{"name": changelog}, {"name": custom}],
-        },
-    ]);
-    let heartbeat = json!({
-        "groupId": group, "memberId": MEMBER, "memberEpoch": 0, "rebalanceTimeoutMs": 3_600_000, "processId": "process",
-        "topology": {"epoch": 0, "subtopologies": subtopologies}, "activeTasks": [], "standbyTasks": [], "warmupTasks": [],
-    });
-    let epoch = join(client, "StreamsGroupHeartbeat", heartbeat, "/activeTasks/1")?;
+        }),
+    ];
+    let epoch = join_with_topology(client, group, &subtopologies)?;
     let at = |partition: i32, offset: i64| json!({"partitionIndex": partition, "committedOffset": offset});
     let topics =
         json!([{"name": TOPIC, "partitions": [at(0, 1), at(1, 0)]}, {"name": repartition, "partitions": [at(0, 0)]}]);

@@ -23,7 +23,7 @@ use crate::storage::binary;
 
 const TIME: i64 = 1_700_000_000_000;
 /// The exit code after SIGTERM.
-const TERMINATED: i32 = 143;
+pub(super) const TERMINATED: i32 = 143;
 
 /// Returns the number of comparisons.
 pub(crate) fn compare(options: &Options) -> Result<usize> {
