@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use milena_io::Disk;
 use milena_log::{
-    Checkpoint, DirKind, Log, LogConfig, LogError, OpenParams, PartitionDir, Recovery, ReplicaParams, TopicIdMatch,
+    Checkpoint, DirKind, Log, LogError, OpenParams, PartitionDir, Recovery, ReplicaParams, TopicIdMatch,
     match_topic_id, write_topic_id,
 };
 use milena_types::Offset;
@@ -36,7 +36,7 @@ pub(super) struct FoundLog {
     pub(super) path: PathBuf,
     pub(super) params: OpenParams,
     cleaned_to: Option<Offset>,
-    doubtful_log_start: Option<Offset>,
+    has_doubtful_start: bool,
     pub(super) high_watermark: Offset,
 }
 
@@ -217,7 +217,7 @@ impl Storage {
             path: found.path.clone(),
             params,
             cleaned_to,
-            doubtful_log_start: checkpoints.doubtful_log_start(&found.name.topic, found.name.partition),
+            has_doubtful_start: checkpoints.has_doubtful_start(&found.name.topic, found.name.partition),
             high_watermark,
         }
     }
@@ -332,8 +332,12 @@ impl Storage {
             let known = ReplicaParams { committed, leader_epoch: replica.leadership.leader_epoch };
             Log::open_replica(disk, &found_log.path, config, found_log.params, known)?
         } else {
-            open_sole(disk, found_log, config)?
+            Log::open(disk, &found_log.path, config, found_log.params)?
         };
+        if found_log.has_doubtful_start {
+            log.keep_segments_below_start()?;
+            tracing::warn!(log = %found_log.path.display(), offset = log.log_start_offset().0, "the log starts at an offset that no other file confirms; any earlier segments are kept in *.cut files");
+        }
         for damage in log.damage().filter(|damage| damage.kind.needs_records()) {
             tracing::error!(log = %found_log.path.display(), "{damage} are damaged; they will be repaired");
         }
@@ -359,7 +363,7 @@ impl Storage {
         if !is_replicated {
             partition.report_lost_tail(found_log.params.recovery_point, !recovery.kept.is_empty());
         }
-        if partition.log().had_kept_files() || found_log.doubtful_log_start.is_some() {
+        if partition.log().had_kept_files() || found_log.has_doubtful_start {
             partition.check_kept_files();
         }
         self.assign_if_moved(replica, directory, true);
@@ -373,19 +377,6 @@ enum OpenOutcome {
     Open(Arc<Partition>, Recovery),
     Offline(Arc<TopicIdentity>, i32),
     Deferred,
-}
-
-/// Opens a log that has no other replica. None can restore a log start offset, so a doubtful one holds, and the segments
-/// below it are kept. Remote segments could not be kept.
-fn open_sole(disk: Arc<dyn Disk>, found_log: &FoundLog, config: Arc<LogConfig>) -> Result<(Log, Recovery), LogError> {
-    let FoundLog { path, params, .. } = found_log;
-    let Some(log_start_offset) = found_log.doubtful_log_start.filter(|_| !config.tiered) else {
-        return Log::open(disk, path, config, *params);
-    };
-    let (mut log, recovery) = Log::open(disk, path, config, OpenParams { log_start_offset, ..*params })?;
-    log.keep_segments_below_start()?;
-    tracing::warn!(log = %path.display(), offset = log_start_offset.0, "the log starts at an offset that no other file confirms; any earlier segments are kept in *.cut files");
-    Ok((log, recovery))
 }
 
 /// Logs the damage that recovery found and how it was handled.

@@ -68,6 +68,9 @@ impl Lines {
                 _ => files[Checkpoint::RecoveryPoint as usize].checkpoint.get(topic, index),
             };
             let votes = Votes { checkpoint, copy, bound, is_clean };
+            if which == Checkpoint::LogStart && votes.is_doubtful() {
+                self.doubtful_log_starts.insert(topic, index, checkpoint);
+            }
             let confirmed = votes.confirmed(which);
             if confirmed == checkpoint {
                 continue;
@@ -76,9 +79,6 @@ impl Lines {
             self.faults[which as usize].get_or_insert_with(|| {
                 format!("{topic}-{index} has {checkpoint}, and other files confirm {confirmed}")
             });
-            if which == Checkpoint::LogStart && votes.may_precede_epochs() {
-                self.doubtful_log_starts.insert(topic, index, checkpoint);
-            }
         }
     }
 
@@ -97,8 +97,8 @@ impl Lines {
         self.offsets[which as usize].get(topic, index)
     }
 
-    /// A higher log start offset than the confirmed one, which [may be right](Votes::may_precede_epochs).
-    pub(in crate::storage) fn doubtful_log_start(&self, topic: &str, index: i32) -> Option<Offset> {
-        self.doubtful_log_starts.get(topic, index)
+    /// Whether the log start offset [is doubtful](Votes::is_doubtful).
+    pub(in crate::storage) fn has_doubtful_start(&self, topic: &str, index: i32) -> bool {
+        self.doubtful_log_starts.get(topic, index).is_some()
     }
 }

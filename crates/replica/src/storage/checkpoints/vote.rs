@@ -31,16 +31,15 @@ impl Votes {
             (Checkpoint::LogStart | Checkpoint::HighWatermark, None) if self.is_clean => {
                 self.bound.unwrap_or(Offset::MAX)
             }
-            (Checkpoint::LogStart, None) => bound,
             (_, None) => Offset::MAX,
         };
         self.checkpoint.min(limit)
     }
 
-    /// Whether a log start offset that is not confirmed may still be right. Earlier releases acknowledge DeleteRecords
+    /// Whether a log start offset holds although no file confirms it. Earlier releases acknowledge DeleteRecords
     /// long before they write the epochs.
-    pub(super) fn may_precede_epochs(self) -> bool {
-        self.copy.is_none() && !self.is_clean
+    pub(super) fn is_doubtful(self) -> bool {
+        self.copy.is_none() && !self.is_clean && self.checkpoint > self.bound.unwrap_or(Offset::ZERO)
     }
 }
 
@@ -75,8 +74,8 @@ mod tests {
             (LogStart, Some(3), Some(5), [5, 5], "Kafka has deleted records since"),
             (LogStart, Some(1), Some(3), [3, 3], "the same, and too high"),
             (LogStart, None, Some(7), [5, 5], "Kafka's checkpoint lags"),
-            (LogStart, None, Some(3), [3, 3], "too high, without a copy"),
-            (LogStart, None, None, [5, 0], "no records, or no flush yet"),
+            (LogStart, None, Some(3), [3, 5], "too high, or the epochs lagged at the crash"),
+            (LogStart, None, None, [5, 5], "no records, or no flush yet"),
             (HighWatermark, Some(3), Some(9), [3, 3], "too high"),
             (HighWatermark, Some(7), Some(7), [5, 5], "either may be wrong"),
             (HighWatermark, None, Some(3), [3, 5], "above the recovery point"),
@@ -113,8 +112,8 @@ mod tests {
 
     #[test]
     fn only_a_crash_without_a_copy_leaves_a_log_start_offset_open() {
-        for (copy, expected) in [(None, [false, true]), (Some(3), [false, false])] {
-            assert_eq!([true, false].map(|is_clean| votes(copy, Some(3), is_clean).may_precede_epochs()), expected);
+        for (copy, epochs, expected) in [(None, 3, [false, true]), (None, 5, [false; 2]), (Some(3), 3, [false; 2])] {
+            assert_eq!([true, false].map(|is_clean| votes(copy, Some(epochs), is_clean).is_doubtful()), expected);
         }
     }
 }

@@ -220,7 +220,7 @@ fn without_a_copy_the_epochs_confirm_a_log_start_offset() {
             let disk = case.stopped(true);
             remove_copies(&disk);
             set_byte(&disk, LOG_START, OFFSET, digit);
-            if kept == 0 || case.is_clean || case.role != Role::Sole || case.kind == Kind::Tiered {
+            if kept == 0 || case.is_clean {
                 case.assert_unharmed(&disk, "no copy");
                 continue;
             }
@@ -230,6 +230,15 @@ fn without_a_copy_the_epochs_confirm_a_log_start_offset() {
             assert_eq!(names.iter().filter(|entry| entry.name.ends_with(".cut")).count(), kept, "{case:?}");
             assert!(broker.partitions[0].has_condition(milena_types::Condition::Kept));
         }
+    });
+}
+
+#[test]
+fn records_that_an_earlier_release_deleted_before_a_crash_stay_deleted() {
+    for_each_case(|case| {
+        let disk = case.stopped(false);
+        remove_copies(&disk);
+        assert_eq!(case.start(&disk, 1).partitions[0].log_start_offset(), Offset(3), "{case:?}");
     });
 }
 
