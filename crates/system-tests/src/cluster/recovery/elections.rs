@@ -60,7 +60,8 @@ pub(super) fn dead_candidate(site: &mut Site) -> Result<()> {
     site.cluster.lose_power()?;
     site.start(&[1, 2])?;
     if site.is_milena() {
-        let has_candidate = |plan: &Value| plan["partitions"][0]["candidate"].is_i64();
+        let has_candidate =
+            |plan: &Value| plan["partitions"][0]["candidate"].is_i64() && plan["partitions"][0]["error"].is_null();
         poll("an election that waits", || site.json("cluster recover"), has_candidate)?;
         let result = site.run("cluster recover --execute -o json")?;
         let election = &serde_json::from_str::<Value>(&result)?["partitions"][0];

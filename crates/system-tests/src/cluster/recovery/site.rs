@@ -174,7 +174,9 @@ impl Site {
     pub(super) fn recover(&self) -> Result<()> {
         self.cluster.wait_for_brokers()?;
         let is_planned = |plan: &Value| {
-            plan["partitions"].as_array().is_some_and(|all| all.iter().all(|it| it["candidate"].is_i64()))
+            plan["partitions"]
+                .as_array()
+                .is_some_and(|all| all.iter().all(|it| it["candidate"].is_i64() && it["error"].is_null()))
         };
         poll("a candidate for each election", || self.json("cluster recover"), is_planned)?;
         self.run("cluster recover --execute")?;

@@ -48,13 +48,6 @@ const EDITS: [(&str, &str, Edit); 15] = [
 
 const CANARY: &str = "canary";
 
-struct Case {
-    topic: String,
-    edit: Edit,
-    is_sole: bool,
-    records: Records,
-}
-
 /// The node shuts down cleanly, and returns as a follower.
 pub(super) fn on_stopped_follower(site: &mut Site) -> Result<()> {
     run(site, |site| site.stop(1).map(|()| &ALL[..1]))
@@ -71,22 +64,17 @@ fn run(site: &mut Site, stop: fn(&mut Site) -> Result<&'static [i32]>) -> Result
     site.write(CANARY)?;
     let cases = prepare(site)?;
     let stopped = stop(site)?;
-    for Case { topic, edit, is_sole, records } in &cases {
+    for (topic, edit) in &cases {
         edit.apply(&site.partition_dir(1, topic), topic).with_context(|| topic.clone())?;
-        // Without another replica, nothing contradicts these files.
-        if *is_sole && matches!(edit, Checkpoint(LOG_START, _) | TopicId) {
-            site.allow_loss(records);
-        }
     }
     site.start(stopped)?;
     site.settle()?;
     if site.is_milena() {
         wait_for_scrubber(site, &canary)?;
         let health = site.json("cluster health --wait 120")?;
-        let mut losses = health["conditions"].as_array().into_iter().flatten().filter(|it| it["kind"] == "lost");
-        ensure!(health["healthy"] == true && losses.all(|it| it["topic"].to_string().contains("-sole")), "{health}");
+        ensure!(health["healthy"] == true && health["records_lost"] == false, "{health}");
     }
-    for Case { topic, .. } in &cases {
+    for (topic, _) in &cases {
         site.cluster.wait_for_preferred_leaders(topic)?;
         site.write(topic)?;
     }
@@ -94,20 +82,19 @@ fn run(site: &mut Site, stop: fn(&mut Site) -> Result<&'static [i32]>) -> Result
 }
 
 /// Gives each topic three segments in two leader epochs, and node 1 as its leader.
-fn prepare(site: &mut Site) -> Result<Vec<Case>> {
+fn prepare(site: &mut Site) -> Result<Vec<(String, Edit)>> {
     let mut cases = Vec::new();
     for (name, policy, edit) in EDITS {
         for (topic, replicas) in [(name.to_owned(), ALL), (format!("{name}-sole"), &[1])] {
-            let records =
-                site.create(&topic, replicas, &[("cleanup.policy", policy), ("index.interval.bytes", "1")])?;
-            cases.push(Case { topic, edit, is_sole: replicas.len() == 1, records });
+            site.create(&topic, replicas, &[("cleanup.policy", policy), ("index.interval.bytes", "1")])?;
+            cases.push((topic, edit));
         }
     }
     site.restart(1)?;
-    for Case { topic, records, .. } in &mut cases {
+    for (topic, _) in &cases {
         site.cluster.wait_for_preferred_leaders(topic)?;
-        records.extend(site.write(topic)?);
-        records.extend(site.write(topic)?);
+        site.write(topic)?;
+        site.write(topic)?;
     }
     Ok(cases)
 }
