@@ -10,6 +10,7 @@ pub(super) fn overwrite(sim: &Simulation, node: Node, path: &str, text: &str) {
     file.truncate(0).unwrap();
     file.write_at(text.as_bytes(), 0).unwrap();
     file.sync_data().unwrap();
+    sim.disk(node).sync_dir(Path::new(path).parent().unwrap()).unwrap();
 }
 
 /// The epochs that have records, and their start offsets.
