@@ -10,6 +10,7 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
+use tracing_subscriber::fmt::writer::{MakeWriterExt, TestWriter};
 
 use crate::simulation::{PANIC, Simulation};
 use crate::trace::Trace;
@@ -36,7 +37,9 @@ fn run_on_thread(seed: u64, traces_io: bool, test: impl FnOnce(&mut Simulation) 
         let _context = runtime.enter();
         let filter = EnvFilter::builder().with_default_directive(LevelFilter::OFF.into()).from_env_lossy();
         let logger = tracing_subscriber::fmt().with_env_filter(filter).with_timer(SimulatedTime(Instant::now()));
-        let _logging = tracing::subscriber::set_default(logger.with_test_writer().finish());
+        // Every task logs an error when a failed check drops it.
+        let writer = TestWriter::new().with_filter(|_| !std::thread::panicking());
+        let _logging = tracing::subscriber::set_default(logger.with_writer(writer).finish());
         let trace = trace.get_or_init(|| Trace::new(Instant::now(), traces_io));
         let mut simulation = Simulation::new(seed, Rc::clone(&runtime), trace.clone());
         test(&mut simulation);
