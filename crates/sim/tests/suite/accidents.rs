@@ -7,7 +7,12 @@ mod damage;
 mod drills;
 mod faults;
 mod files;
+mod harm;
+mod operator;
 mod oracle;
+mod rollback;
+mod small_files;
+mod space;
 mod writes;
 
 use std::collections::BTreeSet;
@@ -22,9 +27,11 @@ use crate::cluster::operations::await_voters;
 use crate::cluster::{LOG_DIRS, flush_lag_ms};
 use crate::tiered;
 use crate::topology::{Node, Quorum, Topology};
-use drills::{DRILLS, Layout};
+use drills::{DRILLS, Drill, Layout};
 use files::METADATA_DIR;
 use oracle::Oracle;
+use rollback::ClusterBackup;
+use small_files::ChangedFile;
 use writes::{PLAIN, TRIMMED, Writer};
 
 const BROKERS: [Node; 3] = ["node-1", "node-2", "node-3"];
@@ -79,10 +86,17 @@ struct Accidents<'a> {
     full_disks: BTreeSet<Node>,
     /// The only voter that may lose metadata, so that every committed record keeps an intact copy.
     damaged_voter: Option<Node>,
+    small_disks: BTreeSet<Node>,
+    changed_files: Vec<ChangedFile>,
+    backups: Vec<ClusterBackup>,
+    /// The last node that has had a file changed or has gone back.
+    last_victim: Option<Node>,
+    /// Whether the operator has given up a voter's metadata.
+    has_moved_metadata: bool,
 }
 
 impl<'a> Accidents<'a> {
-    fn start(sim: &'a mut Simulation, seed: u64, layout: Layout, is_tiered: bool) -> Self {
+    fn start(sim: &'a mut Simulation, seed: u64, layout: Layout, is_tiered: bool, overrides: &str) -> Self {
         let topology = layout.choose(sim);
         let (replicas, min_isr) = sim.pick(&[(3, 2), (3, 2), (3, 2), (3, 1), (2, 1), (2, 2)]);
         let log_dirs = &LOG_DIRS[..sim.pick(&[1, 1, 2])];
@@ -98,6 +112,7 @@ impl<'a> Accidents<'a> {
             sim.pick(&["", "", "", "", "", "log.flush.interval.messages=1"]).to_owned(),
             sim.pick(&["", "", TRIMMED_METADATA]).to_owned(),
             if is_tiered { tiered::PROPERTIES } else { "" }.to_owned(),
+            overrides.to_owned(),
         ];
         sim.record(format_args!("{varied:?}"));
         topology.start(sim, &(PROPERTIES.to_owned() + &varied.join("\n")));
@@ -118,6 +133,11 @@ impl<'a> Accidents<'a> {
             writer,
             full_disks: BTreeSet::new(),
             damaged_voter: None,
+            small_disks: BTreeSet::new(),
+            changed_files: Vec::new(),
+            backups: Vec::new(),
+            last_victim: None,
+            has_moved_metadata: false,
         }
     }
 
@@ -143,7 +163,7 @@ impl<'a> Accidents<'a> {
 fn run_accidents(sim: &mut Simulation, seed: u64, is_tiered: bool) {
     let (name, layout, drill) = DRILLS[seed as usize % DRILLS.len()];
     sim.record(format_args!("drill: {name}"));
-    let mut cluster = Accidents::start(sim, seed, layout, is_tiered);
+    let mut cluster = Accidents::start(sim, seed, layout, is_tiered, "");
     drill(&mut cluster);
     // A later fault can repair or excuse a drill's loss, so each drill also runs alone.
     let faults = [0, 3, 6, 4, 9][(seed as usize / DRILLS.len() + usize::from(is_tiered)) % 5];
@@ -152,33 +172,33 @@ fn run_accidents(sim: &mut Simulation, seed: u64, is_tiered: bool) {
     cluster.check();
 }
 
-fn selected_seeds() -> Vec<u64> {
+fn selected_seeds(default_count: usize) -> Vec<u64> {
     match env::var("MILENA_SEEDS") {
         Ok(range) if env::var_os("MILENA_SEED").is_none() => {
             let parsed = range.split_once("..").and_then(|(start, end)| Some(start.parse().ok()?..end.parse().ok()?));
             parsed.expect("MILENA_SEEDS is a range such as 0..100").collect()
         }
-        _ => seeds(3 * DRILLS.len() as u64).collect(),
+        _ => seeds(default_count as u64).collect(),
     }
 }
 
 #[test]
 fn a_record_survives_accidents_while_one_replica_has_it() {
-    run_seeds(&selected_seeds(), false);
+    run_seeds(&selected_seeds(3 * DRILLS.len()), &DRILLS, |sim, seed| run_accidents(sim, seed, false));
 }
 
 #[test]
 fn a_record_survives_accidents_in_either_tier() {
-    run_seeds(&Vec::from_iter(seeds(DRILLS.len() as u64)), true);
+    run_seeds(&Vec::from_iter(seeds(DRILLS.len() as u64)), &DRILLS, |sim, seed| run_accidents(sim, seed, true));
 }
 
-fn run_seeds(seeds: &[u64], is_tiered: bool) {
+fn run_seeds(seeds: &[u64], drills: &[Drill], test: fn(&mut Simulation, u64)) {
     assert!(!seeds.is_empty(), "no seed is selected");
     let failures = parallel::map(parallel::cores(), seeds.iter(), |&seed| {
-        let panic = catch_unwind(|| run(seed, |sim| run_accidents(sim, seed, is_tiered))).err()?;
+        let panic = catch_unwind(|| run(seed, |sim| test(sim, seed))).err()?;
         let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
         let first_line = message.and_then(|message| message.lines().next()).unwrap_or_default();
-        Some(format!("seed {seed} ({}): {first_line}", DRILLS[seed as usize % DRILLS.len()].0))
+        Some(format!("seed {seed} ({}): {first_line}", drills[seed as usize % drills.len()].0))
     });
     let failures = Vec::from_iter(failures.into_iter().flatten());
     assert!(failures.is_empty(), "{} of {} seeds fail:\n{}", failures.len(), seeds.len(), failures.join("\n"));

@@ -10,7 +10,7 @@ use milena_sim::PORT;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::files::{Replica, remote_writes};
-use super::oracle::Replicas;
+use super::oracle::{Replicas, kept_writes};
 use super::writes::{Kind, OFFSETS_LOG, Write, Writer};
 use super::{Accidents, BROKERS, RECOVERY_TIMEOUT};
 use crate::topology::Node;
@@ -48,14 +48,38 @@ impl Accidents<'_> {
             if waited > RECOVERY_TIMEOUT {
                 self.fail(&defect);
             }
+            if !self.small_disks.is_empty() {
+                _ = self.follow_advice();
+            }
             self.sim.run_for(POLL_INTERVAL.max(waited / 4));
         }
         self.await_full_isr();
+        self.check_space();
+        self.check_agreement();
         topics.iter().for_each(|topic| self.check_responses(topic));
     }
 
-    /// Reports a loss first, because it may be the cause of the other failure.
-    fn fail(&self, message: &str) -> ! {
+    /// Replicas in sync agree on every record that both still have.
+    fn check_agreement(&self) {
+        let all = self.oracle.scan(self.sim);
+        for (topic, replicas) in all.iter().filter(|(topic, _)| !self.oracle.beyond_repair.contains(*topic)) {
+            let start = self.writer.ledger.borrow().deleted_below(topic);
+            let mut seen = BTreeMap::new();
+            for (node, replica) in replicas {
+                for (offset, payload) in replica.payloads(self.sim.disk(node)).split_off(&start) {
+                    let (other, expected) = seen.entry(offset).or_insert_with(|| (node, payload.clone()));
+                    if payload != *expected {
+                        let keys = [expected, &payload].map(|[key, _]| key.as_deref().map(String::from_utf8_lossy));
+                        panic!("replicas in sync differ: offset {offset} of {topic} on {other} and {node}: {keys:?}");
+                    }
+                }
+            }
+        }
+    }
+
+    /// Reports a full disk or a loss first, because it may be the cause of the other failure.
+    pub(super) fn fail(&self, message: &str) -> ! {
+        self.check_space();
         let loss = self.find_loss(&self.oracle.scan(self.sim));
         panic!("{}{message}", loss.unwrap_or_default());
     }
@@ -116,7 +140,20 @@ impl Accidents<'_> {
 
     fn is_excused(&self, write: &Write) -> bool {
         self.oracle.excused.contains(&write.id)
-            || (self.oracle.excuses_transactions && matches!(write.kind, Kind::Transactional { .. }))
+            || self.oracle.may_be_cut(&write.topic, write.id)
+            || self.may_be_aborted(write)
+    }
+
+    fn may_be_aborted(&self, write: &Write) -> bool {
+        self.oracle.excuses_transactions && matches!(write.kind, Kind::Transactional { .. })
+    }
+
+    /// Whether a write must be served or kept for an operator, even if it is excused from its log.
+    fn must_survive(&self, write: &Write) -> bool {
+        write.is_acknowledged
+            && !self.oracle.destroyed.contains(&write.id)
+            && !self.may_be_aborted(write)
+            && !self.writer.ledger.borrow().is_removable(write)
     }
 
     fn must_exist(&self, write: &Write) -> bool {
@@ -134,12 +171,21 @@ impl Accidents<'_> {
     }
 
     /// A write that no replica has.
-    fn find_loss(&self, all: &Replicas) -> Option<String> {
-        let is_lost = |write: &&Write| {
-            let mut replicas = all.get(&write.topic).into_iter().flatten();
-            replicas.all(|(_, replica)| replica.find(write.id, write.offset).is_none()) && self.must_be_local(write)
-        };
-        self.writer.ledger.borrow().writes.iter().find(is_lost).map(|write| self.describe("lost", write))
+    pub(super) fn find_loss(&self, all: &Replicas) -> Option<String> {
+        let kept = kept_writes(self.sim);
+        self.writer.ledger.borrow().writes.iter().find_map(|write| {
+            let is_at =
+                |offset| all.get(&write.topic).into_iter().flatten().any(|(_, it)| it.find(write.id, offset).is_some());
+            if is_at(write.offset) {
+                return None;
+            }
+            if self.must_be_local(write) {
+                return Some(self.describe("lost", write));
+            }
+            let is_elsewhere =
+                || kept.contains(&write.id) || is_at(None) || remote_writes(self.sim, &write.topic).contains(&write.id);
+            (self.must_survive(write) && !is_elsewhere()).then(|| self.describe("last copy destroyed", write))
+        })
     }
 
     fn find_defect(&self, all: &Replicas) -> Option<String> {
@@ -176,7 +222,7 @@ impl Accidents<'_> {
     }
 
     /// Whole segments are not enough: indexes, log start offsets and coordinators decide what a client gets.
-    fn check_responses(&mut self, topic: &str) {
+    pub(super) fn check_responses(&mut self, topic: &str) {
         let name = topic.to_owned();
         let isolation = match self.oracle.excuses_transactions {
             true => IsolationLevel::ReadUncommitted,
@@ -196,9 +242,13 @@ impl Accidents<'_> {
             Ok(groups)
         });
         let ledger = self.writer.ledger.borrow();
-        for write in earlier.iter().map(|id| &ledger.writes[id.0]).filter(|write| !self.is_excused(write)) {
+        let kept = kept_writes(self.sim);
+        for write in earlier.iter().map(|id| &ledger.writes[id.0]) {
             let is_read = keys.contains(&write.id.tag());
+            let is_gone = !is_read && !kept.contains(&write.id);
             let problem = match write.kind {
+                _ if is_gone && self.must_survive(write) => "neither served nor kept",
+                _ if self.is_excused(write) => continue,
                 Kind::Tombstone(value) if keys.contains(&value.tag()) => "a client reads a deleted key",
                 Kind::Transactional { is_committed: Some(false) } if is_read => "a client reads an aborted record",
                 _ if !is_read && self.must_exist(write) => "a client misses a write",

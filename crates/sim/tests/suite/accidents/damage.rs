@@ -24,10 +24,11 @@ impl Accidents<'_> {
         self.oracle.inject(self.sim, node, |sim| sim.crash_node_now(node, Crash::PowerLoss));
     }
 
-    /// Whether `node` may lose its metadata. If so and it is a voter, no other voter may.
-    fn claim_metadata(&mut self, node: Node) -> bool {
+    /// Whether `node` may lose its metadata. If so and it is a voter, no other voter may. None may after a rollback of voters.
+    pub(super) fn claim_metadata(&mut self, node: Node) -> bool {
         let voters = self.topology.controllers;
-        !voters.contains(&node) || (voters.len() > 1 && *self.damaged_voter.get_or_insert(node) == node)
+        let has_spare = voters.len() > 1 && self.oracle.lasting_topics.is_none();
+        !voters.contains(&node) || (has_spare && *self.damaged_voter.get_or_insert(node) == node)
     }
 
     /// Kills a node, and gives it empty disks if the quorum can afford that.
@@ -36,6 +37,7 @@ impl Accidents<'_> {
         if self.claim_metadata(node) {
             let topology = self.topology;
             self.full_disks.remove(node);
+            self.enlarge_disk(node);
             self.oracle.inject(self.sim, node, |sim| sim.format_node(node, topology.release, topology.joining_mode()));
         }
     }

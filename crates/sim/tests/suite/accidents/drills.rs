@@ -4,13 +4,13 @@
 use milena_sim::{CONTROLLER_PORT, Crash, LinkFault, PORT, Simulation};
 
 use super::damage::LOGS;
-use super::files::{cut_writes, replica_dirs};
+use super::files::{kept_records, replica_dirs};
 use super::{Accidents, BROKERS};
 use crate::load::pause;
 use crate::topology::{Node, Quorum, Topology, active_controller, id, node};
 
 /// The topic whose replicas a drill chooses.
-const TOPIC: &str = "drill";
+pub(super) const TOPIC: &str = "drill";
 const MIN_ISR_2: &[(&str, &str)] = &[("min.insync.replicas", "2")];
 /// Longer than the intervals of the checkpoints.
 const CHECKPOINT_MS: u64 = 1200;
@@ -40,7 +40,7 @@ impl Layout {
     }
 }
 
-type Drill = (&'static str, Layout, fn(&mut Accidents<'_>));
+pub(super) type Drill = (&'static str, Layout, fn(&mut Accidents<'_>));
 
 /// Consecutive seeds take them in turn.
 pub(super) const DRILLS: [Drill; 16] = [
@@ -63,12 +63,12 @@ pub(super) const DRILLS: [Drill; 16] = [
 ];
 
 /// Creates [`TOPIC`], with the first replica as its leader.
-fn create_topic(cluster: &mut Accidents<'_>, replicas: &[Node], configs: &'static [(&str, &str)]) {
+pub(super) fn create_topic(cluster: &mut Accidents<'_>, replicas: &[Node], configs: &'static [(&str, &str)]) {
     let ids = Vec::from_iter(replicas.iter().map(|node| id(node)));
     cluster.require("a topic is created", async move |writer| writer.create_topic(TOPIC, &ids, configs).await);
 }
 
-fn require_write(cluster: &mut Accidents<'_>, description: &str) {
+pub(super) fn require_write(cluster: &mut Accidents<'_>, description: &str) {
     cluster.require(description, async |writer| writer.write_to(&[TOPIC.to_owned()]).await);
 }
 
@@ -175,7 +175,7 @@ fn unclean_election(cluster: &mut Accidents<'_>) {
     cluster.oracle.excused.extend(&writes);
     cluster.await_full_isr();
     let disk = cluster.sim.disk(complete);
-    let kept = cut_writes(disk, &replica_dirs(disk)[TOPIC]);
+    let kept = Vec::from_iter(kept_records(disk, &replica_dirs(disk)[TOPIC]).iter().map(|record| record.id));
     assert!(kept.contains(&writes[1]), "last copy destroyed: {complete} has {:?} in no *.cut file", writes[1]);
     cluster.write(2);
 }

@@ -19,17 +19,11 @@ use crate::topology::{Node, id};
 const GRACE_PERIOD: Duration = Duration::from_millis(1500);
 
 impl Accidents<'_> {
-    /// Injects a fault during or just after a burst. Some of the nodes that are down then return.
     pub(super) fn inject_fault(&mut self) {
-        let node = self.sim.pick(self.topology.nodes());
-        let broker = self.sim.pick(&BROKERS);
-        let topic = self.sim.pick(&LOGS);
-        self.start_operation(broker);
-        if self.is_tiered {
-            tiered::disturb_store(self.sim, &BROKERS);
-        }
-        self.writer.burst(self.sim);
-        pause(self.sim, 80);
+        self.during_burst(Self::random_fault);
+    }
+
+    fn random_fault(&mut self, node: Node, broker: Node, topic: &str) {
         match self.sim.random_below(20) {
             0 => self.sim.crash_node(node, Crash::Kill),
             1..4 => {
@@ -55,6 +49,20 @@ impl Accidents<'_> {
             15 | 16 => self.hang_disk(broker, topic),
             _ => self.disturb_network(node),
         }
+    }
+
+    /// Injects a fault during or just after a burst, with a random node, broker and topic. Some of the nodes that are down then return.
+    pub(super) fn during_burst(&mut self, fault: impl FnOnce(&mut Self, Node, Node, &str)) {
+        let node = self.sim.pick(self.topology.nodes());
+        let broker = self.sim.pick(&BROKERS);
+        let topic = self.sim.pick(&LOGS);
+        self.start_operation(broker);
+        if self.is_tiered {
+            tiered::disturb_store(self.sim, &BROKERS);
+        }
+        self.writer.burst(self.sim);
+        pause(self.sim, 80);
+        fault(self, node, broker, topic);
         let max_ms = self.sim.pick(&[20, 500, 500, 4000]);
         pause(self.sim, max_ms);
         if self.sim.random_below(3) == 0 {
@@ -80,19 +88,22 @@ impl Accidents<'_> {
             }
             1 | 2 if self.log_dirs.len() > 1 => {
                 let to = self.sim.pick(self.log_dirs);
-                self.sim.record(format_args!("move the replicas of {broker} to {to}"));
-                let moves = LOGS.map(|topic| ReplicaMove {
-                    partition: TopicPartition::new(topic, 0),
-                    broker: id(broker),
-                    to: to.to_owned(),
-                });
-                let admin = writer.client.admin();
-                self.sim.spawn("operator", async move |_| {
-                    timeout(BURST_TIMEOUT, admin.alter_replica_log_dirs(moves.into())).await
-                });
+                self.move_replicas(broker, &LOGS, to);
             }
             _ => {}
         }
+    }
+
+    pub(super) fn move_replicas(&mut self, broker: Node, topics: &[&str], to: &str) {
+        self.sim.record(format_args!("move the replicas of {broker} to {to}"));
+        let moves = topics.iter().map(|&topic| ReplicaMove {
+            partition: TopicPartition::new(topic, 0),
+            broker: id(broker),
+            to: to.to_owned(),
+        });
+        let moves = moves.collect();
+        let admin = self.writer.client.admin();
+        self.sim.spawn("operator", async move |_| timeout(BURST_TIMEOUT, admin.alter_replica_log_dirs(moves)).await);
     }
 
     fn disturb_network(&mut self, node: Node) {
@@ -165,6 +176,7 @@ impl Accidents<'_> {
     pub(super) fn bring_back(&mut self, node: Node) {
         self.sim.set_suspended(node, false);
         if self.sim.is_down(node) {
+            self.follow_exit_message(node);
             if self.full_disks.contains(node) {
                 self.fill_disk(node);
             }

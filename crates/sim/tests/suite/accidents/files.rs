@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use milena_io::{Disk, FileExt, OpenMode, SimDisk};
+use milena_io::{Disk, Entry, FileExt, OpenMode, SimDisk};
 use milena_records::{Batch, EndTransaction, batches};
 use milena_sim::Simulation;
 
@@ -29,6 +29,23 @@ pub(super) struct StoredBatch {
     /// It follows a gap or a torn batch at or above the recovery point, where recovery must end the log.
     pub(super) is_stranded: bool,
 }
+
+/// A write at one place of a log. A retry may have stored it at another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct StoredRecord {
+    pub(super) id: WriteId,
+    offset: i64,
+    epoch: i32,
+}
+
+impl StoredBatch {
+    pub(super) fn records(&self) -> impl Iterator<Item = StoredRecord> {
+        self.writes.iter().map(|&(id, offset)| StoredRecord { id, offset, epoch: self.epoch })
+    }
+}
+
+/// A record's key and value.
+pub(super) type Payload = [Option<Vec<u8>>; 2];
 
 #[derive(Default)]
 pub(super) struct Replica {
@@ -77,13 +94,30 @@ fn writes_in(batch: &Batch<'_>) -> Vec<(WriteId, i64)> {
     records.filter_map(|record| Some((WriteId::of(&record)?, record.offset(batch)))).collect()
 }
 
-/// The writes in the `*.cut` files of a directory.
-pub(super) fn cut_writes(disk: &SimDisk, dir: &Path) -> Vec<WriteId> {
+/// All files below a directory.
+pub(super) fn all_files(disk: &SimDisk, dir: &Path) -> Vec<PathBuf> {
+    let entries = disk.list(dir).unwrap_or_default().into_iter().map(|entry| (dir.join(entry.name), entry.is_dir));
+    entries.flat_map(|(path, is_dir)| if is_dir { all_files(disk, &path) } else { vec![path] }).collect()
+}
+
+/// The records below a directory that are kept for an operator: in `*.cut` files, and in the segments of stray directories.
+pub(super) fn kept_records(disk: &SimDisk, dir: &Path) -> Vec<StoredRecord> {
+    let is_stray = dir.to_string_lossy().ends_with("-stray");
     let mut found = Vec::new();
-    for entry in disk.list(dir).unwrap_or_default().iter().filter(|entry| entry.name.ends_with(".cut")) {
-        let bytes = content(disk, &dir.join(&entry.name));
-        let valid = batches(&bytes).map_while(Result::ok).filter(|batch| batch.verify_crc().is_ok());
-        found.extend(valid.flat_map(|batch| writes_in(&batch)).map(|(id, _)| id));
+    for Entry { name, is_dir } in disk.list(dir).unwrap_or_default() {
+        if is_dir && !name.ends_with("-delete") {
+            found.extend(kept_records(disk, &dir.join(name)));
+        } else if name.ends_with(".cut") || (is_stray && name.ends_with(".log")) {
+            let bytes = content(disk, &dir.join(name));
+            let mut position = 0;
+            while position < bytes.len() {
+                let batch = valid_batch(&bytes[position..]);
+                position += batch.as_ref().map_or(1, Batch::size);
+                let Some(batch) = batch else { continue };
+                let epoch = batch.partition_leader_epoch();
+                found.extend(writes_in(&batch).into_iter().map(|(id, offset)| StoredRecord { id, offset, epoch }));
+            }
+        }
     }
     found
 }
@@ -157,6 +191,19 @@ impl Replica {
 
     pub(super) fn intact(&self) -> impl Iterator<Item = &StoredBatch> {
         self.batches.iter().filter(|batch| !batch.is_stranded)
+    }
+
+    /// All records by offset, with the markers and those of the coordinators.
+    pub(super) fn payloads(&self, disk: &SimDisk) -> BTreeMap<i64, Payload> {
+        let segments = Vec::from_iter(self.segments.iter().map(|path| content(disk, path)));
+        let mut payloads = BTreeMap::new();
+        for stored in &self.batches {
+            let batch = valid_batch(&segments[stored.segment][stored.bytes.clone()]).unwrap();
+            for record in batch.plain_records().unwrap().map(Result::unwrap) {
+                payloads.insert(record.offset(&batch), [record.key, record.value].map(|it| it.map(<[u8]>::to_vec)));
+            }
+        }
+        payloads
     }
 
     /// The index of the batch that has this write, at this offset if one is given.

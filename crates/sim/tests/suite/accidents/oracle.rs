@@ -12,6 +12,9 @@
 //! | with a flipped bit in its offset or epoch, which no checksum covers | no |
 //! | with the same records in another epoch, as on a deposed leader | no: that batch was not acknowledged |
 //! | in a `*.cut` or `*.deleted` file, a stray directory or an unfinished move | no |
+//!
+//! A log may *fork* at a rollback or an unclean election. Only the writes that all replicas have must then stay in it. The
+//! others may move to a `*.cut` file or a stray directory, and may vanish only if a fault *destroys* their last copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -20,8 +23,9 @@ use std::path::Path;
 use milena_sim::Simulation;
 
 use super::BROKERS;
-use super::files::{METADATA_DIR, Replica, StoredBatch, cut_writes, remote_writes, replica_dirs};
-use super::writes::{TRANSACTION_LOG, WriteId};
+use super::files::{METADATA_DIR, Replica, StoredBatch, StoredRecord, kept_records, remote_writes, replica_dirs};
+use super::writes::{COMPACTED, TRANSACTION_LOG, WriteId};
+use crate::cluster::LOG_DIRS;
 use crate::topology::Node;
 
 /// The replicas by topic and broker.
@@ -38,6 +42,16 @@ pub(super) struct Oracle {
     pub(super) excuses_transactions: bool,
     /// The topics with damage that no replica can repair. They may wait for an operator, but must keep their other records.
     pub(super) beyond_repair: BTreeSet<String>,
+    /// The writes of which a fault has left neither an intact nor a kept copy.
+    pub(super) destroyed: BTreeSet<WriteId>,
+    /// The topics with an excused batch.
+    shortened: BTreeSet<String>,
+    /// The topics that may fork, with the writes that all their replicas have had ever since.
+    forks: BTreeMap<String, BTreeSet<WriteId>>,
+    /// Once a voter has gone back: the topics that are in every copy of the metadata. The others may be forgotten.
+    pub(super) lasting_topics: Option<BTreeSet<String>>,
+    /// The first write after all forks were resolved.
+    pub(super) settled_from: Option<WriteId>,
     /// Each scan with its time.
     history: Vec<(String, Replicas)>,
 }
@@ -61,9 +75,11 @@ impl Oracle {
     pub(super) fn inject(&mut self, sim: &mut Simulation, node: Node, fault: impl FnOnce(&mut Simulation)) {
         let time = sim.elapsed();
         let before = self.scan(sim);
+        let kept_before = kept(sim, node);
         fault(sim);
         assert_eq!(sim.elapsed(), time, "time has passed during a fault");
         let after = self.scan(sim);
+        self.note_destroyed(sim, &before, &after, node, kept_before);
         for (topic, replicas) in &before {
             let remaining = Vec::from_iter(after.get(topic).into_iter().flat_map(BTreeMap::values));
             let intact = remaining.iter().flat_map(|replica| replica.intact());
@@ -86,7 +102,58 @@ impl Oracle {
         self.history.push(("after it".to_owned(), after));
     }
 
+    /// Compares records, because the batches of a fork can have equal offsets and epochs. `held` has those that `node` had kept.
+    fn note_destroyed(
+        &mut self,
+        sim: &Simulation,
+        before: &Replicas,
+        after: &Replicas,
+        node: Node,
+        mut held: Vec<StoredRecord>,
+    ) {
+        let batches = before.values().filter_map(|replicas| replicas.get(node)).flat_map(|replica| &replica.batches);
+        held.extend(batches.flat_map(StoredBatch::records));
+        let intact = after.values().flat_map(BTreeMap::values).flat_map(Replica::intact).flat_map(StoredBatch::records);
+        let left = BTreeSet::from_iter(intact.chain(BROKERS.into_iter().flat_map(|broker| kept(sim, broker))));
+        self.destroyed.extend(held.iter().filter(|record| !left.contains(record)).map(|record| record.id));
+        for (topic, common) in &mut self.forks {
+            if before.get(topic).is_some_and(|replicas| replicas.contains_key(node)) {
+                let own =
+                    after.get(topic).and_then(|replicas| replicas.get(node)).map(intact_records).unwrap_or_default();
+                *common = own.iter().map(|record| record.id).filter(|id| common.contains(id)).collect();
+            }
+        }
+    }
+
+    /// From now on, any replica of this topic may be elected.
+    pub(super) fn allow_fork(&mut self, sim: &Simulation, topic: &str) {
+        self.excuses_transactions |= [COMPACTED, TRANSACTION_LOG].contains(&topic);
+        if !self.forks.contains_key(topic) {
+            let read = |disk| Some(Replica::read(disk, replica_dirs(disk).remove(topic)?, &self.flipped));
+            let replicas = BROKERS.into_iter().filter_map(|node| {
+                let had_replica =
+                    self.history.iter().any(|(_, all)| all.get(topic).is_some_and(|it| it.contains_key(node)));
+                read(sim.disk(node)).or_else(|| had_replica.then(Replica::default))
+            });
+            let common = replicas.map(|replica| intact_records(&replica)).reduce(|one, other| &one & &other);
+            self.forks.insert(topic.to_owned(), common.iter().flatten().map(|record| record.id).collect());
+        }
+    }
+
+    /// Whether a fork may have taken a write out of its log.
+    pub(super) fn may_be_cut(&self, topic: &str, id: WriteId) -> bool {
+        let may_be_forgotten = self.lasting_topics.as_ref().is_some_and(|lasting| !lasting.contains(topic));
+        self.settled_from.is_none_or(|first| id < first)
+            && (may_be_forgotten || self.forks.get(topic).is_some_and(|common| !common.contains(&id)))
+    }
+
+    /// Whether a broker may have a reason to report a loss.
+    pub(super) fn may_have_lost(&self, topic: &str) -> bool {
+        self.shortened.contains(topic) || self.forks.contains_key(topic)
+    }
+
     fn excuse(&mut self, topic: &str, batch: &StoredBatch) {
+        self.shortened.insert(topic.to_owned());
         self.excused.extend(batch.writes.iter().map(|(id, _)| *id));
         self.excuses_transactions |= topic == TRANSACTION_LOG || batch.marker.is_some();
     }
@@ -102,11 +169,22 @@ impl Oracle {
             });
             writeln!(text, "  {time}: [{}]", Vec::from_iter(holders).join("; ")).unwrap();
         }
-        for (node, replica) in now.1.get(topic).into_iter().flatten() {
-            if cut_writes(sim.disk(node), &replica.dir).contains(&id) {
-                writeln!(text, "  {node} has it in a *.cut file").unwrap();
-            }
+        for node in BROKERS.into_iter().filter(|node| kept(sim, node).iter().any(|record| record.id == id)) {
+            writeln!(text, "  {node} has it in a *.cut file or a stray directory").unwrap();
         }
         text
     }
+}
+
+fn intact_records(replica: &Replica) -> BTreeSet<StoredRecord> {
+    replica.intact().flat_map(StoredBatch::records).collect()
+}
+
+fn kept(sim: &Simulation, node: Node) -> Vec<StoredRecord> {
+    LOG_DIRS.iter().flat_map(|dir| kept_records(sim.disk(node), Path::new(dir))).collect()
+}
+
+/// The writes that any broker keeps for an operator.
+pub(super) fn kept_writes(sim: &Simulation) -> BTreeSet<WriteId> {
+    BROKERS.into_iter().flat_map(|broker| kept(sim, broker)).map(|record| record.id).collect()
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use milena_client::admin::{CommittedOffset, NewTopic};
 use milena_client::{Client, Error, Producer, Record, TopicPartition};
-use milena_sim::Simulation;
+use milena_sim::{ClientFactory, Simulation};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -16,11 +16,15 @@ pub(super) const PLAIN: &str = "plain";
 pub(super) const TRIMMED: &str = "trimmed";
 /// Has tombstones and transactions, and a short `delete.retention.ms`.
 pub(super) const COMPACTED: &str = "compacted";
+/// Begins with [`BULK_RECORDS`] large records.
+pub(super) const BULK: &str = "bulk";
+pub(super) const BULK_RECORDS: usize = 4;
 pub(super) const OFFSETS_LOG: &str = "__consumer_offsets";
 pub(super) const TRANSACTION_LOG: &str = "__transaction_state";
 
 /// Two records span a sector, so that a power loss can tear them.
 const VALUE: [u8; 300] = [b'v'; 300];
+static BULK_VALUE: [u8; 64 << 10] = [b'v'; 64 << 10];
 /// `retention.bytes` covers at least this many records.
 const RETAINED_RECORDS: usize = 4;
 const RETENTION: &[(&str, &str)] = &[("retention.bytes", "1800")];
@@ -92,8 +96,8 @@ pub(super) struct Ledger {
     pub(super) writes: Vec<Write>,
     /// The topics whose creation was acknowledged, with their replication factors.
     pub(super) topics: BTreeMap<String, usize>,
-    /// The highest offset in a DeleteRecords request.
-    deleted_below: i64,
+    /// The highest offset in a DeleteRecords request, by topic.
+    deleted_below: BTreeMap<String, i64>,
 }
 
 impl Ledger {
@@ -107,13 +111,16 @@ impl Ledger {
         self.writes.iter().filter(move |write| write.is_acknowledged && write.topic == topic)
     }
 
+    pub(super) fn deleted_below(&self, topic: &str) -> i64 {
+        self.deleted_below.get(topic).copied().unwrap_or(0)
+    }
+
     /// Whether retention, DeleteRecords or compaction may remove a write.
     pub(super) fn is_removable(&self, write: &Write) -> bool {
         let mut later = self.writes[write.id.0 + 1..].iter().filter(|later| later.topic == write.topic);
         match write.kind {
-            Kind::Value if write.topic == TRIMMED => {
-                write.offset.unwrap_or(0) < self.deleted_below || later.count() >= RETAINED_RECORDS
-            }
+            Kind::Value if write.offset.unwrap_or(0) < self.deleted_below(&write.topic) => true,
+            Kind::Value if write.topic == TRIMMED => later.count() >= RETAINED_RECORDS,
             Kind::Value => later.any(|later| later.kind == Kind::Tombstone(write.id)),
             Kind::Tombstone(_) => true,
             Kind::OffsetCommit => false,
@@ -122,8 +129,14 @@ impl Ledger {
     }
 }
 
+pub(super) fn client(clients: &ClientFactory) -> Client {
+    clients.build(Client::builder().properties(SETTINGS).unwrap())
+}
+
 #[derive(Clone)]
 pub(super) struct Writer {
+    /// The number of restarts, which names the host.
+    generation: usize,
     pub(super) client: Client,
     pub(super) ledger: Rc<RefCell<Ledger>>,
     producer: Rc<Producer>,
@@ -134,16 +147,8 @@ pub(super) struct Writer {
 impl Writer {
     /// Creates the topics, each with another leader.
     pub(super) fn start(sim: &mut Simulation, replicas: usize) -> Self {
-        let writer = sim.block_on(async move |clients| {
-            let client = clients.build(Client::builder().properties(SETTINGS).unwrap());
-            let producer = Rc::new(client.producer().properties(SETTINGS).unwrap().build().unwrap());
-            let writer = Self {
-                client,
-                producer,
-                ledger: Rc::default(),
-                burst_started: Rc::default(),
-                is_finished: Rc::default(),
-            };
+        let host = sim.spawn("writer-0", async move |clients| {
+            let writer = Self::new(&clients, 0, Rc::default());
             let created = tokio::try_join!(
                 writer.create_topic(PLAIN, &[1, 2, 3][..replicas], &[]),
                 writer.create_topic(TRIMMED, &[2, 3, 1][..replicas], RETENTION),
@@ -154,9 +159,30 @@ impl Writer {
             writer.ledger.borrow_mut().topics.insert(OFFSETS_LOG.to_owned(), replicas);
             writer
         });
-        let shared = writer.clone();
+        sim.join(host).with_transactions(sim)
+    }
+
+    fn new(clients: &ClientFactory, generation: usize, ledger: Rc<RefCell<Ledger>>) -> Self {
+        let client = client(clients);
+        let producer = Rc::new(client.producer().properties(SETTINGS).unwrap().build().unwrap());
+        Self { generation, client, ledger, producer, burst_started: Rc::default(), is_finished: Rc::default() }
+    }
+
+    fn with_transactions(self, sim: &mut Simulation) -> Self {
+        let shared = self.clone();
         sim.spawn("transactions", async move |_| shared.run_transactions().await);
-        writer
+        self
+    }
+
+    /// Replaces the clients. The transaction that is open times out, unless a later one fences it.
+    pub(super) fn restart(&mut self, sim: &mut Simulation) {
+        sim.disconnect_client(&format!("writer-{}", self.generation));
+        self.finish();
+        let generation = self.generation + 1;
+        let ledger = Rc::clone(&self.ledger);
+        let host =
+            sim.spawn(&format!("writer-{generation}"), async move |clients| Self::new(&clients, generation, ledger));
+        *self = sim.join(host).with_transactions(sim);
     }
 
     pub(super) async fn create_topic(
@@ -221,8 +247,10 @@ impl Writer {
         let tag = id.tag();
         let headers = [(&*tag, None)];
         let record = Record::to(topic).headers(&headers);
+        let is_large = topic == BULK && self.ledger.borrow().acknowledged(BULK).count() < BULK_RECORDS;
         let delivery = match kind {
             Kind::Tombstone(value) => producer.send(&record.key(&value.tag())).await?,
+            _ if is_large => producer.send(&record.key(&tag).value(&BULK_VALUE)).await?,
             _ => producer.send(&record.key(&tag).value(&VALUE)).await?,
         };
         let offset = delivery.await?.offset;
@@ -252,10 +280,14 @@ impl Writer {
         if let Ok(Some(offset)) = self.send(&self.producer, TRIMMED, Kind::Value).await
             && deletes_records
         {
-            let deleted_below = offset.max(self.ledger.borrow().deleted_below);
-            self.ledger.borrow_mut().deleted_below = deleted_below;
-            self.client.admin().delete_records(vec![(TopicPartition::new(TRIMMED, 0), offset)]).await;
+            _ = self.delete_records(TRIMMED, offset).await;
         }
+    }
+
+    pub(super) async fn delete_records(&self, topic: &str, offset: i64) -> Result<(), Error> {
+        let deleted_below = offset.max(self.ledger.borrow().deleted_below(topic));
+        self.ledger.borrow_mut().deleted_below.insert(topic.to_owned(), deleted_below);
+        self.client.admin().delete_records(vec![(TopicPartition::new(topic, 0), offset)]).await.remove(0).1.map(drop)
     }
 
     /// Each commit has a group of its own, so that none supersedes another.
