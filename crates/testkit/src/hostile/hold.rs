@@ -10,6 +10,7 @@ use super::{LARGEST_FRAME, create, within_bounds};
 use crate::client::{Event, RawClient};
 use crate::requests::Produce;
 use crate::server::Server;
+use crate::wait::poll;
 use crate::{batch, ready};
 
 /// Number of connections that start a maximum-size frame. Each sends `INITIAL_BYTES` bytes of it at once.
@@ -41,12 +42,17 @@ pub(super) fn trickle(server: &Server) -> Result<()> {
             let tricklers: Vec<_> =
                 started?.into_iter().map(|client| scope.spawn(|| hold(client, &frame, &served))).collect();
             let good = behave_normally(server, &mut there);
+            let closed = poll(
+                "a trickling connection to be closed",
+                || Ok(tricklers.iter().any(|it| it.is_finished())),
+                |any| *any,
+            );
             served.store(true, Ordering::Release);
             let ended =
                 tricklers.into_iter().map(|thread| thread.join().unwrap_or(false)).filter(|ended| *ended).count();
             good.context("while frames trickle")?;
             ensure!(ended > 0, "no connection was closed, so the memory budget was never exhausted");
-            Ok(())
+            closed.map(drop)
         })
     })
 }
