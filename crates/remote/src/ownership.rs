@@ -20,8 +20,10 @@ use crate::segment::TopicIdPartition;
 use crate::{catalog, document};
 
 /// A restored topic starts this far above its last known leader epoch. Clients may have seen later elections, and they
-/// ignore metadata with a lower epoch.
-pub const RESTORED_EPOCH_MARGIN: i32 = 1000;
+/// ignore metadata with a lower epoch. An unclean election takes 1,000.
+pub const RESTORED_EPOCH_MARGIN: i32 = 10_000;
+/// No release has restored a topic in a lower epoch.
+const MIN_RESTORED_EPOCH: i32 = 1000;
 
 /// Identifies a cluster in a bucket. Unlike the cluster id, it differs after the disks are formatted again.
 pub fn incarnation(image: &Image) -> Option<Uuid> {
@@ -105,7 +107,7 @@ impl Ownership {
         partition: &TopicIdPartition,
         leader_epoch: LeaderEpoch,
     ) -> io::Result<Option<Offset>> {
-        if leader_epoch.0 < RESTORED_EPOCH_MARGIN {
+        if leader_epoch.0 < MIN_RESTORED_EPOCH {
             return Ok(None);
         }
         let claim = self.last_claim(partition.topic_id).await?;
