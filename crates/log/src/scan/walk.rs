@@ -66,7 +66,15 @@ impl<'w> Walk<'w> {
             }
             Err(rejection) => rejection,
         };
-        let (position, offset) = match self.intact_after(last)? {
+        let mut intact = self.intact_after(last)?;
+        // A batch that claims the offset of the damaged one has a wrong base offset, and must not take its place.
+        if let Some(batch) = intact.filter(|batch| batch.base_offset == self.offsets.start)
+            && peek_header(&mut self.window, self.position, self.size)?
+                .is_some_and(|damaged| damaged.base_offset == batch.base_offset)
+        {
+            intact = self.intact_after(batch.position)?;
+        }
+        let (position, offset) = match intact {
             Some(batch) => (batch.position, HeaderScan::new(self.window.file, 0, self.size).first_offset(&batch)?),
             None => (self.size, self.offsets.end),
         };

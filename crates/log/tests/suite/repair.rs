@@ -172,6 +172,17 @@ fn a_base_offset_that_is_too_high_does_not_cost_the_next_batch() {
 }
 
 #[test]
+fn a_base_offset_that_is_too_low_does_not_replace_the_damaged_batch_before_it() {
+    for offset in [0, 14] {
+        let disk = written(true);
+        flip(&disk, offset, 70, 0);
+        flip(&disk, offset + 1, 7, 0);
+        flip(&disk, offset + 2, 70, 0);
+        assert_heals(&open_replica(&disk, &config(), true, END), "too low");
+    }
+}
+
+#[test]
 fn damage_above_the_high_watermark_is_a_torn_tail() {
     let disk = written(false);
     flip(&disk, 25, 70, 0);
