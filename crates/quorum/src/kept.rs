@@ -14,6 +14,8 @@ use crate::integrity::{ValidRange, for_each_intact, segments, window};
 
 /// Limit on the runs in memory.
 const MAX_RUNS: usize = 10_000;
+/// Precedes the number in the name of a file whose batches never return.
+const ROLLBACK: &str = "rollback-";
 
 /// Consecutive intact batches of one file, few enough to be read at once.
 struct Run {
@@ -35,9 +37,7 @@ impl KeptRecords {
     pub(crate) fn find(disk: &dyn Disk, dir: &Path, offset: Offset) -> Result<Self, QuorumError> {
         let mut runs: Vec<Run> = Vec::new();
         let mut last = None;
-        let entries = disk.list(dir).context("cannot list", dir)?;
-        for entry in entries.iter().filter(|entry| entry.name.contains(".log.") && entry.name.ends_with(".cut")) {
-            let path = dir.join(&entry.name);
+        for path in restorable_files(disk, dir)? {
             let mut intact_to = 0;
             for_each_intact(disk, &path, 0, |position, batch| {
                 let end = end_of(batch);
@@ -87,6 +87,22 @@ impl KeptRecords {
     }
 }
 
+fn restorable_files(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, QuorumError> {
+    let names = disk.list(dir).context("cannot list", dir)?.into_iter().map(|entry| entry.name);
+    let names = names.filter(|name| name.contains(".log.") && name.ends_with(".cut") && !name.contains(ROLLBACK));
+    Ok(names.map(|name| dir.join(name)).collect())
+}
+
+/// Keeps all kept batches out of the log for good. After a rollback, their epochs and offsets may be issued again.
+pub(crate) fn abandon(disk: &dyn Disk, dir: &Path) -> Result<(), QuorumError> {
+    for path in restorable_files(disk, dir)? {
+        let renamed = unused_name(disk, &path.with_extension("").with_extension(""), ROLLBACK)?;
+        disk.rename(&path, &renamed).context("cannot rename", &path)?;
+        tracing::warn!("keeping {} as {}", path.display(), renamed.display());
+    }
+    disk.sync_dir(dir).context("cannot fsync", dir)
+}
+
 /// The epoch in the header of a damaged batch, if that batch fills the `range` of the file.
 fn stated_epoch(disk: &dyn Disk, path: &Path, range: Range<u64>) -> Option<LeaderEpoch> {
     let len = usize::try_from(range.end - range.start).ok()?;
@@ -104,7 +120,7 @@ pub(crate) fn cut(disk: &dyn Disk, dir: &Path, range: &ValidRange) -> Result<(),
             set_aside(disk, segment)?;
             continue;
         }
-        let kept = unused_name(disk, path)?;
+        let kept = unused_name(disk, path, "")?;
         let file = disk.open(path, OpenMode::Write).context("cannot open", path)?;
         // On a full disk, each start would otherwise leave another partial copy.
         copy_tail(disk, &*file, *position, &kept).inspect_err(|_| _ = disk.remove_file(&kept))?;
@@ -130,16 +146,16 @@ fn copy_tail(disk: &dyn Disk, file: &dyn File, from: u64, to: &Path) -> Result<(
 
 /// Renames a segment or snapshot to a `*.cut` file.
 pub(crate) fn set_aside(disk: &dyn Disk, path: &Path) -> Result<(), QuorumError> {
-    let kept = unused_name(disk, path)?;
+    let kept = unused_name(disk, path, "")?;
     tracing::warn!("keeping {} as {}", path.display(), kept.display());
     disk.rename(path, &kept).context("cannot rename", path)
 }
 
-fn unused_name(disk: &dyn Disk, path: &Path) -> Result<PathBuf, QuorumError> {
+fn unused_name(disk: &dyn Disk, path: &Path, prefix: &str) -> Result<PathBuf, QuorumError> {
     let mut number = 1;
     loop {
         let mut name = path.as_os_str().to_owned();
-        name.push(format!(".{number}.cut"));
+        name.push(format!(".{prefix}{number}.cut"));
         if disk.metadata(name.as_ref()).context("cannot stat", path)?.is_none() {
             return Ok(name.into());
         }

@@ -104,7 +104,8 @@ impl RaftLog {
     /// Moves the records from `offset` on, and the snapshots that have any, to `*.cut` files.
     pub(crate) fn roll_back(&mut self, offset: Offset, now: Now) -> Result<(), QuorumError> {
         self.log.keep_snapshots_after(offset)?;
-        self.truncate_and_keep(offset, self.log.latest_snapshot().unwrap_or_default().end_offset, now)
+        self.truncate_and_keep(offset, self.log.latest_snapshot().unwrap_or_default().end_offset, now)?;
+        self.log.abandon_kept()
     }
 
     /// Follows the leader again after a [rollback](Self::roll_back). The logs may diverge even earlier.

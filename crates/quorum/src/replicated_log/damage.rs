@@ -136,6 +136,12 @@ impl ReplicatedLog {
         self.finish_truncation()
     }
 
+    /// See [`kept::abandon`].
+    pub(crate) fn abandon_kept(&mut self) -> Result<(), QuorumError> {
+        self.kept = KeptRecords::default();
+        kept::abandon(self.disk(), self.dir())
+    }
+
     pub(crate) fn find_kept(&mut self) -> Result<(), QuorumError> {
         self.kept = KeptRecords::find(self.disk(), self.dir(), self.end.end_offset)?;
         Ok(())

@@ -76,6 +76,7 @@ fn routine_metadata_that_a_restored_majority_lacks_is_kept_and_its_replicas_foll
         for index in 2..4 {
             assert_eq!(cluster.log(index).image(), cluster.log(0).image());
             assert_eq!(names(&cluster.replicas[index], ".cut").len(), 1 + usize::from(has_snapshot));
+            assert_eq!(names(&cluster.replicas[index], ".log.rollback-1.cut").len(), 1, "it must not return");
             assert!(is_marked(&cluster.replicas[index]));
             cluster.crash(index, true);
         }

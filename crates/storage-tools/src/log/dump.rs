@@ -134,11 +134,13 @@ fn dump(name: &str, arguments: &Arguments, out: &mut dyn Write, findings: &mut F
     Ok(())
 }
 
-/// A file's name without the `.<n>.cut` that recovery appends to a segment or snapshot.
+/// A file's name without the `.<n>.cut` or `.rollback-<n>.cut` that recovery appends to a segment or snapshot.
 fn original_name(path: &Path) -> &str {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let parts = name.strip_suffix(".cut").and_then(|rest| rest.rsplit_once('.'));
-    parts.filter(|(_, number)| number.parse::<u64>().is_ok()).map_or(name, |(original, _)| original)
+    parts
+        .filter(|(_, number)| number.trim_start_matches("rollback-").parse::<u64>().is_ok())
+        .map_or(name, |(original, _)| original)
 }
 
 /// The offset that a file's name begins with.
