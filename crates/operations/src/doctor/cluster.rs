@@ -349,8 +349,7 @@ fn partitions(topics: &[TopicDescription], findings: &mut Findings) {
     }
     if !under_replicated.is_empty() {
         let message = format!("{} under-replicated: {}", under_replicated.len(), abbreviate(under_replicated));
-        let advice =
-            "A broker is down or too slow to stay in the ISR. `milena cluster` shows the state of each broker.";
+        let advice = "A broker is down or too slow to stay in the ISR, or a new replica is catching up. `milena cluster` shows the state of each broker.";
         findings.add(Level::Warning, "partitions", message, advice);
     }
 }

@@ -82,8 +82,9 @@ impl Partition {
             let policy = if log.config().delete { "" } else { ", once cleanup.policy includes delete" };
             let command =
                 format!("milena topic delete-records {}:{}:{}", self.topic.name, self.index, damage.offsets.end);
-            let description =
-                format!("no replica has {damage} intact; `{command}` removes them and all earlier records{policy}");
+            let description = format!(
+                "no replica has {damage} intact; `{command}` removes them and all earlier records{policy}, so save those first"
+            );
             Loss { offsets: damage.offsets.clone(), description, trace: Trace::Damage }
         };
         self.change_losses(|losses| {
@@ -99,7 +100,10 @@ impl Partition {
         losses.sort_by_key(|loss| (loss.trace, loss.offsets.start));
         let describe = |loss: &Loss| match loss.trace {
             Trace::Damage => loss.description.clone(),
-            Trace::Kept => format!("{}; save them from the *.cut files, and delete those", loss.description),
+            Trace::Kept => format!(
+                "{}; produce them again from their source or, if intact there, from the *.cut files, and delete those files",
+                loss.description
+            ),
             Trace::Nothing => format!("{}; produce them again", loss.description),
         };
         let more = (losses.len() > MAX_DESCRIBED).then(|| format!("{} more", losses.len() - MAX_DESCRIBED));
