@@ -31,7 +31,7 @@ pub enum Event {
     Moved(usize),
     /// A partition keeps its leader, because the preferred one is not in sync.
     LeaderKept(TopicPartition),
-    /// Moves cannot complete for now, and this line says why.
+    /// Moves are blocked, and this line says why.
     Blocked(String),
 }
 
