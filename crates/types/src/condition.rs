@@ -15,7 +15,7 @@ pub enum Condition {
     AwaitsSpace,
     /// It leads below `min.insync.replicas`, and live eligible replicas do not fetch from it.
     Unreachable,
-    /// Committed records were found on no replica, since the broker started.
+    /// Committed records were found on no replica.
     Lost,
     /// Its directory has `*.cut` files, or a stray directory that it has left does.
     Kept,
