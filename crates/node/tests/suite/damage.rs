@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use milena_testkit::batch::{Batch, Stored};
 use milena_testkit::client::RawClient;
+use milena_testkit::wait::wait_until;
 use serde_json::json;
 
 use crate::common::requests::{create_topic, fetch, fetch_all, produce};
@@ -105,7 +106,13 @@ impl IntactDirectory {
             Err(error) => return Seen { rejected: Some(error.to_string()), ..Seen::default() },
         };
         let mut client = RawClient::connect(broker.addresses().next().unwrap().1).unwrap();
-        let mut seen = self.served(&mut client);
+        let mut seen = self.served(&mut client, || {
+            // A failed read has its segment checked, which makes the batches after a flipped one readable.
+            if matches!(damage, Damage::Flipped(_)) {
+                let is_finding = |line: &String| line.contains("partition::damage");
+                wait_until("the check of the segment", || messages::about(&data).iter().any(is_finding));
+            }
+        });
         seen.other = fetch_all(&mut client, "other", 0) == self.other;
         let last = batch(self.producer_id, self.now, BATCHES * SEGMENTS - 1);
         let [again, new] = [last, Batch::of(1, self.now)].map(|batch| produce(&mut client, "t", 0, &batch.build()));
@@ -123,7 +130,7 @@ impl IntactDirectory {
     }
 
     /// Reads `t` from start to end, skipping unreadable batches.
-    fn served(&self, client: &mut RawClient) -> Seen {
+    fn served(&self, client: &mut RawClient, after_rejection: impl Fn()) -> Seen {
         let (mut seen, mut next) = (Seen::default(), 0);
         loop {
             let response = fetch(client, "t", 0, next);
@@ -134,6 +141,7 @@ impl IntactDirectory {
             let batches = Stored::split(&bytes).unwrap();
             if response["errorCode"] != 0 {
                 seen.rejections.push((next, response["errorCode"].as_i64().unwrap()));
+                after_rejection();
                 next += RECORDS;
             } else if batches.is_empty() {
                 return seen;
@@ -209,7 +217,7 @@ fn a_damaged_segment_is_logged_and_everything_else_is_served_after_a_clean_stop(
         (Damage::Cut, &[3], &[12, 15], "corrupt at byte"),
         (Damage::Zeroed, &[], &[9, 12, 15], "corrupt at byte 0"),
         // The length of the second batch.
-        (Damage::Flipped(size + 8), &[3], &[12, 15], "corrupt at byte"),
+        (Damage::Flipped(size + 8), &[3, 5], &[12], "corrupt at byte"),
     ];
     for (damage, left, rejected, listed) in rows {
         let file = segment(1, ".log");
