@@ -107,6 +107,7 @@ pub(super) async fn heartbeat(
             .filter(|_| version >= FIRST_CORDONED_VERSION)
             .map(Into::into),
         logs: Some(logs.clone()),
+        ..Default::default()
     };
     let response = channel.call_once(2, request).await?;
     let BrokerHeartbeatResponse { error_code, is_caught_up, is_fenced, should_shut_down, elections, .. } =
