@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use milena_io::{File, FileOwner};
 
@@ -86,6 +87,8 @@ pub struct Outgoing {
     /// Number of ranges already sent.
     ranges_sent: usize,
     pub(crate) errors: Option<Box<ReplyErrors>>,
+    /// Set to true whenever the socket takes bytes, until the buffer is empty.
+    pub progress: Option<Arc<AtomicBool>>,
 }
 
 impl Default for Outgoing {
@@ -105,7 +108,15 @@ impl Outgoing {
 
     /// Nothing to send; allocates nothing.
     pub(crate) const fn empty() -> Self {
-        Self { bytes: Vec::new(), ranges: Vec::new(), file_bytes: 0, sent: 0, ranges_sent: 0, errors: None }
+        Self {
+            bytes: Vec::new(),
+            ranges: Vec::new(),
+            file_bytes: 0,
+            sent: 0,
+            ranges_sent: 0,
+            errors: None,
+            progress: None,
+        }
     }
 
     /// Notes an error in a reply, for [`Service::count_errors`](crate::Service::count_errors).
@@ -199,6 +210,7 @@ impl Outgoing {
                 none => *none = Some(errors),
             }
         }
+        self.progress = other.progress.or(self.progress.take());
         let shift = self.bytes.len();
         self.bytes.extend_from_slice(&other.bytes);
         for placed in other.ranges {
@@ -230,6 +242,9 @@ impl Outgoing {
     /// Records that `count` bytes of [`Self::next`] were sent.
     #[inline]
     pub(crate) fn advance(&mut self, count: usize) {
+        if let Some(progress) = &self.progress {
+            progress.store(true, Ordering::Relaxed);
+        }
         let placed = self.ranges.get_mut(self.ranges_sent);
         let end = placed.as_ref().map_or(self.bytes.len(), |placed| placed.at);
         if self.sent < end {
@@ -262,6 +277,7 @@ impl Outgoing {
     /// Clears the buffer after everything has been sent.
     #[inline]
     pub(crate) fn reset(&mut self) {
+        self.progress = None;
         debug_assert!(self.next().is_none());
         (self.sent, self.ranges_sent) = (0, 0);
         self.bytes.clear();
