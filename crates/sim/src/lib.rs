@@ -40,6 +40,7 @@ pub use capture::CapturedConnection;
 pub use clients::ClientFactory;
 pub use machine::PORT;
 pub use network::LinkFault;
+pub use process::Limp;
 pub use quorum::{CONTROLLER_PORT, QuorumStatus};
 pub use registry::Registry;
 pub use runner::{run, run_traced};

@@ -30,6 +30,10 @@ const MAX_RETRANSMISSION_MS: u64 = 200;
 pub enum LinkFault {
     /// Each packet takes up to this many ms.
     Delay(u64),
+    /// Each packet takes this many ms longer.
+    Distance(u64),
+    /// Each connection carries this many bytes per ms.
+    Bandwidth(u64),
     /// Packets arrive only after the repair, as TCP retransmits them.
     Hold,
     /// A socket that loses a packet delivers nothing ever again, so its connection stays half open.
@@ -72,6 +76,8 @@ struct Socket {
     /// Each arrival delivers the first of these, so they keep their order.
     in_flight: VecDeque<Packet>,
     is_cut: bool,
+    /// When the last packet has passed a link of limited bandwidth.
+    busy_until: Option<Instant>,
     received: BytesMut,
     /// Bytes that were written and that the peer has not read.
     unread: usize,
@@ -196,7 +202,7 @@ impl Network {
 
     fn retransmit(&mut self) {
         for sender in std::mem::take(&mut self.held) {
-            self.schedule(sender, MAX_RETRANSMISSION_MS);
+            self.schedule(sender, Instant::now(), MAX_RETRANSMISSION_MS);
         }
     }
 
@@ -210,17 +216,28 @@ impl Network {
     }
 
     fn send(&mut self, sender: SocketId, packet: Packet) {
-        self.sockets[sender].in_flight.push_back(packet);
-        let max_ms = match self.fault(sender) {
+        let fault = self.fault(sender);
+        let now = Instant::now();
+        let socket = &mut self.sockets[sender];
+        let earliest = match (fault, &packet) {
+            (Some(LinkFault::Distance(ms)), _) => now + Duration::from_millis(ms),
+            (Some(LinkFault::Bandwidth(rate)), Packet::Data(bytes)) => {
+                let start = socket.busy_until.map_or(now, |until| until.max(now));
+                *socket.busy_until.insert(start + Duration::from_millis(bytes.len() as u64 / rate))
+            }
+            _ => now,
+        };
+        socket.in_flight.push_back(packet);
+        let max_ms = match fault {
             Some(LinkFault::Delay(max_ms)) => max_ms,
             _ if self.rng.below(8) == 0 => MAX_LATENCY_MS,
             _ => 1,
         };
-        self.schedule(sender, max_ms);
+        self.schedule(sender, earliest, max_ms);
     }
 
-    fn schedule(&mut self, sender: SocketId, max_ms: u64) {
-        let time = Instant::now() + Duration::from_millis(1 + self.rng.below(max_ms));
+    fn schedule(&mut self, sender: SocketId, earliest: Instant, max_ms: u64) {
+        let time = earliest + Duration::from_millis(1 + self.rng.below(max_ms));
         if self.arrivals.first_key_value().is_none_or(|(next, _)| time < *next) {
             wake(&mut self.delivery);
         }

@@ -5,10 +5,21 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Wake, Waker};
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::task::LocalSet;
+use tokio::task::{JoinSet, LocalSet};
+use tokio::time::sleep;
 use tracing::Span;
+
+/// A process that gets the CPU only in turns, as in a throttled container or on an overloaded machine.
+#[derive(Debug, Clone, Copy)]
+pub struct Limp {
+    /// The length of a turn.
+    pub runs: Duration,
+    /// The time between two turns.
+    pub waits: Duration,
+}
 
 /// Dropping a process ends all its local tasks. A node has no others.
 pub(crate) struct Process {
@@ -17,10 +28,13 @@ pub(crate) struct Process {
     span: Span,
     /// As after SIGSTOP.
     pub(crate) is_suspended: bool,
+    /// The task that times a [`Limp`].
+    turns: JoinSet<()>,
 }
 
 struct Signal {
     is_woken: AtomicBool,
+    has_turn: AtomicBool,
     scheduler: Arc<Mutex<Waker>>,
 }
 
@@ -36,12 +50,38 @@ impl Process {
     pub(crate) fn new(name: &str, scheduler: &Arc<Mutex<Waker>>, main: impl Future<Output = ()> + 'static) -> Self {
         let tasks = LocalSet::new();
         tasks.spawn_local(main);
-        let signal = Arc::new(Signal { is_woken: AtomicBool::new(true), scheduler: Arc::clone(scheduler) });
-        Self { tasks, signal, span: tracing::error_span!("host", message = %name), is_suspended: false }
+        let signal = Arc::new(Signal {
+            is_woken: AtomicBool::new(true),
+            has_turn: AtomicBool::new(true),
+            scheduler: Arc::clone(scheduler),
+        });
+        Self {
+            tasks,
+            signal,
+            span: tracing::error_span!("host", message = %name),
+            is_suspended: false,
+            turns: JoinSet::new(),
+        }
+    }
+
+    pub(crate) fn set_limp(&mut self, limp: Option<Limp>) {
+        self.turns = JoinSet::new();
+        self.signal.has_turn.store(true, Ordering::Relaxed);
+        let Some(Limp { runs, waits }) = limp else { return };
+        let signal = Arc::clone(&self.signal);
+        self.turns.spawn(async move {
+            for (has_turn, time) in [(false, waits), (true, runs)].into_iter().cycle() {
+                signal.has_turn.store(has_turn, Ordering::Relaxed);
+                signal.scheduler.lock().wake_by_ref();
+                sleep(time).await;
+            }
+        });
     }
 
     pub(crate) fn is_ready(&self) -> bool {
-        !self.is_suspended && self.signal.is_woken.load(Ordering::Relaxed)
+        !self.is_suspended
+            && self.signal.has_turn.load(Ordering::Relaxed)
+            && self.signal.is_woken.load(Ordering::Relaxed)
     }
 
     /// Runs the tasks that are ready. Returns whether any task is left.

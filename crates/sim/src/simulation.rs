@@ -26,7 +26,7 @@ use crate::clients::ClientFactory;
 use crate::clock::HostClock;
 use crate::machine::{Machine, NodeState, PORT};
 use crate::network::{Interface, LinkFault, Network, SharedNetwork};
-use crate::process::Process;
+use crate::process::{Limp, Process};
 use crate::quorum::QuorumStatus;
 use crate::registry::Registry;
 use crate::trace::Trace;
@@ -258,6 +258,14 @@ impl Simulation {
             && std::mem::replace(&mut self.processes[index].0.is_suspended, is_suspended) != is_suspended
         {
             self.record(format_args!("{} {name}", if is_suspended { "suspend" } else { "resume" }));
+        }
+    }
+
+    /// Makes a node limp until a call with `None`, or until its process ends. Does nothing if it is down.
+    pub fn set_limp(&mut self, name: &str, limp: Option<Limp>) {
+        if let Some(index) = self.process_index(name) {
+            self.record(format_args!("the limp of {name}: {limp:?}"));
+            self.processes[index].0.set_limp(limp);
         }
     }
 
