@@ -100,7 +100,7 @@ pub enum QuorumError {
     /// This controller can neither lead nor follow.
     #[error(
         "node {node_id} with directory id {directory_id} is not a voter of the quorum (voters: [{voters}]) and knows no \
-         other controller: name the quorum's controllers in controller.quorum.bootstrap.servers"
+         other controller: {remedy}"
     )]
     NotAVoter {
         /// This node.
@@ -109,6 +109,8 @@ pub enum QuorumError {
         directory_id: String,
         /// Ids of the voters.
         voters: String,
+        /// How it can lead or follow.
+        remedy: String,
     },
     /// Records that do not fit into one batch.
     #[error("{records} records of {bytes} bytes do not fit into one batch of the metadata log")]

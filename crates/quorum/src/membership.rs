@@ -36,7 +36,18 @@ pub(crate) fn check(options: &MetadataLogOptions, latest: &VoterSet) -> Result<(
     let local = options.local();
     let voters = latest.iter().map(|voter| voter.key.id.to_string()).collect::<Vec<_>>().join(", ");
     if !latest.contains(local) && knows_no_other(options, latest) {
-        return Err(QuorumError::NotAVoter { node_id: local.id, directory_id: local.directory_id.to_string(), voters });
+        let mut remedy = "name the quorum's controllers in controller.quorum.bootstrap.servers".to_owned();
+        if let Some(voter) = latest.get(local.id) {
+            let id = voter.key.directory_id;
+            let file = options.metadata_dir.join("meta.properties");
+            remedy = format!("if it is that voter, set directory.id={id} in {}; otherwise {remedy}", file.display());
+        }
+        return Err(QuorumError::NotAVoter {
+            node_id: local.id,
+            directory_id: local.directory_id.to_string(),
+            voters,
+            remedy,
+        });
     }
     Ok(())
 }

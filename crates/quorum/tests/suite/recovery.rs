@@ -55,6 +55,7 @@ fn a_failed_start_changes_no_file() {
         let before = files(&disk, Path::new(DIR));
         assert!(!milena_quorum::holds_no_metadata(&*disk, Path::new(DIR)).unwrap());
         let mut options = log_options(Path::new(DIR));
+        let voter_id = options.directory_id;
         match mode {
             QuorumMode::StaticVoters => {
                 options.static_voters = MetadataLogOptions::static_voter_ids([2, 3].map(BrokerId));
@@ -64,6 +65,8 @@ fn a_failed_start_changes_no_file() {
         }
         let error = MetadataLog::open(disk.clone(), options, NOW).unwrap_err();
         assert!(matches!(error, QuorumError::NotAVoter { node_id: BrokerId(1), .. }), "{error}");
+        let names_id = error.to_string().contains(&format!("directory.id={voter_id} in {DIR}/meta.properties"));
+        assert_eq!(names_id, !matches!(mode, QuorumMode::StaticVoters), "{error}");
         assert!(files(&disk, Path::new(DIR)) == before, "a file was changed");
         // The correct node starts, truncates the torn tail and removes the leftover files.
         assert_eq!(topics(&reopen(&disk)), [("a".to_owned(), 3)]);
