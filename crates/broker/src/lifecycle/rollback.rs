@@ -3,7 +3,7 @@
 
 use std::sync::OnceLock;
 
-use milena_metadata::Image;
+use milena_metadata::{Image, may_span_step};
 use milena_peers::producer_ids::PRODUCER_ID_STEP;
 use milena_protocol::extended::broker_registration_request::LogAhead;
 use milena_replica::partition::Partition;
@@ -44,7 +44,8 @@ impl Rollback {
     /// Call when the logs of `image` are open, before any is fetched to.
     pub(crate) fn check_logs(&self, image: &Image, storage: &Storage, replicas: &Replicas) {
         let topics = replicas.topics();
-        let logs_ahead = Vec::from_iter(topics.partitions().filter_map(|partition| log_ahead(image, partition)));
+        let logs_ahead =
+            Vec::from_iter(topics.partitions().filter_map(|partition| log_ahead(image, partition, self.is_possible)));
         let highest_below = |limit: i64| {
             let ids = topics.partitions().filter_map(|partition| {
                 partition.log().producers().map(|it| it.producer_id).filter(|id| *id < limit).max()
@@ -65,14 +66,18 @@ impl Rollback {
     }
 }
 
-fn log_ahead(image: &Image, partition: &Partition) -> Option<LogAhead> {
+/// `has_stepped`: the first registration has raised the epochs in `image` by a step, which the log may have too.
+fn log_ahead(image: &Image, partition: &Partition, has_stepped: bool) -> Option<LogAhead> {
     let metadata = image.topics().get_by_id(partition.topic.id)?.partition(partition.index)?;
     let log = partition.log();
     let last = log.log_end_offset() - 1;
-    let epoch = log.epoch_for_offset(last).filter(|epoch| metadata.predates(*epoch))?;
+    let is_near = |epoch| has_stepped && !may_span_step(epoch, metadata.leader_epoch);
+    let epoch = log.epoch_for_offset(last).filter(|epoch| metadata.predates(*epoch) || is_near(*epoch))?;
     // No checksum covers the epoch in the checkpoint or in the batch, so they must agree.
     let bytes = log.read_batch(last)?;
     milena_records::batches(&bytes).next()?.ok().filter(|batch| batch.partition_leader_epoch() == epoch.0)?;
-    tracing::warn!(%partition, %epoch, "a log has a leader epoch that the metadata has not reached");
+    if metadata.predates(epoch) {
+        tracing::warn!(%partition, %epoch, "a log has a leader epoch that the metadata has not reached");
+    }
     Some(LogAhead { topic_id: partition.topic.id, partition: partition.index, leader_epoch: epoch.0 })
 }

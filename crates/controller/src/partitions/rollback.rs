@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use milena_metadata::{Partition, PartitionId, PartitionSet, stepped_epoch};
+use milena_metadata::{Partition, PartitionId, PartitionSet, may_span_step, stepped_epoch};
 use milena_protocol::extended::BrokerRegistrationRequest;
 use milena_protocol::messages::{PartitionChangeRecord, ProducerIdsRecord};
 use milena_types::{BrokerId, LeaderEpoch};
@@ -25,7 +25,9 @@ pub(crate) fn skip_epochs(view: View<'_>, request: &BrokerRegistrationRequest<'_
     }
     let hosted = view.image.topics().partitions_in(PartitionSet::OnBroker(BrokerId(request.broker_id)));
     let stepped = hosted.filter_map(|(topic, index, partition)| {
-        let ahead = logs.get(&(topic.id, index)).copied().filter(|epoch| partition.predates(*epoch));
+        // The lost metadata may have had steps too, so one step does not always leave its epochs behind.
+        let is_near = |epoch| request.is_rolled_back && !is_first && !may_span_step(epoch, partition.leader_epoch);
+        let ahead = logs.get(&(topic.id, index)).copied().filter(|epoch| partition.predates(*epoch) || is_near(*epoch));
         let leader_epoch = stepped_epoch(ahead.or(affects_all.then_some(partition.leader_epoch))?)?;
         Some(with_epoch(view, (topic.id, index), partition, leader_epoch))
     });

@@ -182,7 +182,7 @@ impl Partition {
         let tail = Tail {
             start: offset,
             high_watermark,
-            first_epoch: if restarts { from.last_epoch } else { log.epoch_for_offset(offset) },
+            previous_epoch: log.epoch_for_offset(offset.min(from.offset) - 1),
             last_epoch: from.last_epoch,
             leader_epoch: from.leader_epoch,
             is_forked: matches!(truncation, Truncation::Fork(_)),

@@ -282,3 +282,16 @@ fn epochs_and_producer_ids_skip_those_in_use_and_are_never_exhausted() {
         assert_eq!((cluster.partition().leader_epoch.0, cluster.committed.image.next_producer_id()), expected);
     }
 }
+
+#[test]
+fn after_a_rollback_a_partition_continues_a_step_above_the_steps_that_were_lost() {
+    for (leader_epoch, expected) in [(7, 1001), (1000, 2000), (1002, 2002)] {
+        let mut cluster = Cluster::new().crashed(&[2, 3, 4]);
+        register_with(&mut cluster, 2, rolled_back());
+        let topic_id = cluster.topic_id();
+        let logs_ahead = vec![extended::broker_registration_request::LogAhead { topic_id, partition: 0, leader_epoch }];
+        let report = extended::BrokerRegistrationRequest { logs_ahead, ..rolled_back() };
+        (0..2).for_each(|_| register_with(&mut cluster, 2, report.clone()));
+        assert_eq!(cluster.partition().leader_epoch.0, expected);
+    }
+}

@@ -9,8 +9,10 @@ pub(super) struct Tail {
     pub start: Offset,
     /// The follower's. It lags, by up to a checkpoint's interval after a crash.
     pub high_watermark: Offset,
-    /// The leader epochs of the first and the last record, if their format has any.
-    pub first_epoch: Option<LeaderEpoch>,
+    /// The leader epoch of the record before them, if it is known. Their own epochs may be from a history that a
+    /// rollback has lost, in which a step would hide the leader's.
+    pub previous_epoch: Option<LeaderEpoch>,
+    /// The leader epoch of the last record, if its format has one.
     pub last_epoch: Option<LeaderEpoch>,
     pub leader_epoch: LeaderEpoch,
     /// The leader has other records in the same epoch.
@@ -32,7 +34,7 @@ impl Tail {
         let is_rolled_back = self.is_forked || self.last_epoch > Some(self.leader_epoch);
         if self.start < self.high_watermark {
             Fate::ReportLost
-        } else if is_rolled_back || may_span_step(self.first_epoch.unwrap_or(LeaderEpoch(0)), self.leader_epoch) {
+        } else if is_rolled_back || may_span_step(self.previous_epoch.unwrap_or(LeaderEpoch(0)), self.leader_epoch) {
             Fate::Keep
         } else {
             Fate::Drop
@@ -47,7 +49,7 @@ mod tests {
 
     #[test]
     fn only_records_that_cannot_have_been_committed_are_dropped() {
-        for (start, [first, last, leader], is_forked, fate) in [
+        for (start, [previous, last, leader], is_forked, fate) in [
             (10, [3, 4, 5], false, Drop),
             (11, [5, 5, 5], false, Drop),
             (10, [3, 4, 502], false, Drop),
@@ -65,7 +67,7 @@ mod tests {
             let tail = Tail {
                 start: Offset(start),
                 high_watermark: Offset(10),
-                first_epoch: LeaderEpoch::from_wire(first),
+                previous_epoch: LeaderEpoch::from_wire(previous),
                 last_epoch: LeaderEpoch::from_wire(last),
                 leader_epoch: LeaderEpoch(leader),
                 is_forked,
