@@ -194,3 +194,6 @@ impl<'a> Comparison<'a> {
         first.filter(|first| self.cannot_report(first)).or(self.best()).or(first).map(|winner| winner.broker.id)
     }
 }
+
+#[cfg(test)]
+mod tests;
