@@ -112,6 +112,12 @@ pub enum QuorumError {
         /// How it can lead or follow.
         remedy: String,
     },
+    /// A running node has fetched a snapshot that does not continue the image that it has published.
+    #[error(
+        "the leader's metadata snapshot lacks records that this node has applied: the controller quorum was restored from \
+         a backup or has lost data; start this node again to accept the loss"
+    )]
+    SnapshotDiverges,
     /// Records that do not fit into one batch.
     #[error("{records} records of {bytes} bytes do not fit into one batch of the metadata log")]
     TooLarge {

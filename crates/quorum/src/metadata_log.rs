@@ -389,7 +389,7 @@ impl MetadataLog {
     fn load(&mut self, updates: &mut Vec<Update>) -> Result<(), QuorumError> {
         if let Some((id, snapshot)) = self.raft.take_installed() {
             let before = self.loader.load_snapshot(id, snapshot);
-            self.find_deletions_in_snapshot();
+            self.compare_with_snapshot(&before)?;
             if self.caught_up {
                 let loaded = Loaded { image: self.image().clone(), delta: Delta::between(&before, self.image()) };
                 updates.push(Update { loaded, kraft_version: self.kraft_version() });

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use milena_io::Disk;
 use milena_log::{read_file, replace_file};
+use milena_metadata::VersionedRecord;
+use milena_protocol::messages::{RegisterBrokerRecord, RegisterControllerRecord, RemoveTopicRecord};
 use milena_quorum::has_rollback_mark;
-use milena_types::LeaderEpoch;
+use milena_types::{LeaderEpoch, Offset};
 
 use crate::cluster::{Cluster, Replica};
 use crate::common::{DIR, NOW, producer_ids, topic, uuid};
@@ -177,5 +179,93 @@ fn a_snapshot_of_a_restored_majority_deletes_no_topic_and_replaces_only_routine_
         assert_whole(&mut cluster, 2);
         assert!(cluster.running().all(|(_, log)| log.deleted_topics().is_empty()));
         assert_eq!(names(&cluster.replicas[3], ".cut").is_empty(), old_batches == 0);
+    }
+}
+
+fn register_controller(cluster: &mut Cluster, controller_id: i32, incarnation: u64) {
+    let record = RegisterControllerRecord { controller_id, incarnation_id: uuid(incarnation), ..Default::default() };
+    cluster.commit(&[VersionedRecord::new(record.into(), 0)]);
+}
+
+fn register_broker(cluster: &mut Cluster, incarnation: u64) {
+    cluster.run_until(|cluster| cluster.leader().is_some());
+    let broker_epoch = cluster.log(cluster.leader().unwrap()).end_offset().0;
+    let record =
+        RegisterBrokerRecord { broker_id: 9, broker_epoch, incarnation_id: uuid(incarnation), ..Default::default() };
+    cluster.commit(&[VersionedRecord::new(record.into(), 0)]);
+}
+
+/// Three registered voters that keep only the end of their logs, and a broker.
+fn with_short_logs() -> Cluster {
+    let mut cluster = Cluster::new(1, 3, 1);
+    for replica in &mut cluster.replicas[..3] {
+        replica.options.segment_ms = 1;
+        replica.options.retention_bytes = 1;
+    }
+    cluster.start_all();
+    (0..3).for_each(|id| register_controller(&mut cluster, id, 1));
+    register_broker(&mut cluster, 1);
+    assert_whole(&mut cluster, 0);
+    cluster
+}
+
+/// Moves the start of the leader's log beyond `end`.
+fn outrun(cluster: &mut Cluster, end: Offset) {
+    let leader = cluster.leader().unwrap();
+    while cluster.log(leader).log_start_offset() <= end {
+        cluster.commit(&[producer_ids(1, cluster.log(leader).end_offset().0)]);
+        cluster.drive(leader, |log, _| log.snapshot(NOW).map(drop));
+    }
+}
+
+#[test]
+fn a_snapshot_shows_a_deletion_only_if_no_other_voter_can_have_been_restored() {
+    for (absent, restarted, is_deleted) in
+        [(3, None, true), (2, Some(2), true), (2, Some(0), false), (3, Some(2), false)]
+    {
+        let mut cluster = with_short_logs();
+        cluster.commit(&topic("a", uuid(1), 1));
+        assert_whole(&mut cluster, 1);
+        let end = cluster.log(absent).end_offset();
+        cluster.crash(absent, false);
+        cluster.commit(&[VersionedRecord::new(RemoveTopicRecord { topic_id: uuid(1) }.into(), 0)]);
+        restarted.into_iter().for_each(|id| register_controller(&mut cluster, id, 2));
+        outrun(&mut cluster, end);
+        cluster.start(absent);
+        assert_whole(&mut cluster, 0);
+        assert_eq!(cluster.log(absent).deleted_topics().contains(&uuid(1)), is_deleted, "{absent} {restarted:?}");
+    }
+}
+
+#[test]
+fn the_registrations_in_a_snapshot_beyond_a_brokers_log_show_a_rollback() {
+    for (is_restored, is_running) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut cluster = with_short_logs();
+        let backups = [0, 1, 2].map(|index| files(&cluster.replicas[index]));
+        cluster.commit(&topic("a", uuid(1), 9));
+        assert_whole(&mut cluster, 1);
+        let end = cluster.log(3).end_offset();
+        if is_running {
+            cluster.isolate(3)
+        } else {
+            cluster.crash(3, false)
+        }
+        cluster.run_for(Duration::from_secs(10));
+        if is_restored {
+            (0..3).for_each(|index| restore(&mut cluster, index, &backups[index]));
+            (0..3).for_each(|index| cluster.start(index));
+        }
+        register_broker(&mut cluster, 2);
+        outrun(&mut cluster, end);
+        cluster.blocked.clear();
+        if is_restored && is_running {
+            cluster.run_until(|cluster| cluster.replicas[3].error.is_some());
+            assert!(cluster.replicas[3].error.take().unwrap().to_string().contains("start this node again"));
+        }
+        cluster.start(3);
+        assert_whole(&mut cluster, usize::from(!is_restored));
+        assert_eq!(is_marked(&cluster.replicas[3]), is_restored);
+        assert!(cluster.log(3).deleted_topics().is_empty());
+        assert!(cluster.replicas[3].updates.iter().all(|update| update.loaded.delta.topics.deleted.is_empty()));
     }
 }
