@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::common::*;
 use milena_io::{Disk, FileExt, SimDisk};
-use milena_log::{DueSegments, Log, LogConfig, LogError};
+use milena_log::{DamageKind, DueSegments, Log, LogConfig, LogError, TieringConfig};
 use milena_types::Offset;
 
 /// Segments of two batches with one record each; their timestamps are 10, 11, 12, …
@@ -171,4 +171,48 @@ fn a_disk_failure_during_a_removal_keeps_the_remaining_segments() {
     assert_eq!(deleted.len(), 4);
     assert_eq!(read_from(&log, 6, 1 << 20).len(), 4 * 161);
     assert_eq!(due(&mut log, 10, 0), [1, 0, 0], "the next check finds the rest");
+}
+
+#[test]
+fn a_segment_with_missing_records_expires_by_age_only_with_a_later_one() {
+    for (damaged, count) in [(4..5, 4), (8..9, 4), (6..7, 3), (5..7, 2), (0..8, 2)] {
+        let mut log = ten_batches(&disk(1), unlimited());
+        log.add_damage(Offset(damaged.start)..Offset(damaged.end), DamageKind::Missing);
+        let due = log.exclude_damaged(DueSegments { below_start: 1, by_size: 1, by_age: 2 });
+        assert_eq!(due.count(), count, "{damaged:?}");
+    }
+}
+
+#[test]
+fn behind_remote_segments_only_local_retention_goes_by_age() {
+    let tiering = TieringConfig {
+        local_retention_ms: 50,
+        local_retention_bytes: -1,
+        copy_disabled: false,
+        copy_lag_ms: 0,
+        copy_lag_bytes: 0,
+    };
+    let config = LogConfig { tiered: true, tiering: Some(tiering), retention_ms: 100, ..unlimited() };
+    let disk = disk(1);
+    let mut log = ten_batches(&disk, config.clone());
+    assert_eq!(due(&mut log, 10, 120), [0, 0, 5]);
+    log.close().unwrap();
+    disk.remove_file(&dir().join("00000000000000000000.log")).unwrap();
+    let (mut log, _) = open(&disk, &config, true, 10);
+    assert_eq!(due(&mut log, 10, 120), [0, 0, 0]);
+    assert_eq!(log.view_of_all().locally_due_segments(Offset(6), 70).unwrap().by_age, 2);
+}
+
+#[test]
+fn a_wrong_index_with_a_recent_timestamp_keeps_an_old_file() {
+    let disk = disk(1);
+    disk.set_now_ms(0);
+    let config = LogConfig { retention_ms: 100, ..unlimited() };
+    ten_batches(&disk, config.clone()).close().unwrap();
+    let mut bytes = file(&disk, "00000000000000000000.timeindex");
+    let last = bytes.len() - 12;
+    bytes[last..last + 8].copy_from_slice(&1000i64.to_be_bytes());
+    write_file(&disk, "00000000000000000000.timeindex", &bytes);
+    let (mut log, _) = open(&disk, &config, true, 10);
+    assert_eq!([1100, 1101].map(|now_ms| due(&mut log, 10, now_ms)), [[0, 0, 0], [0, 0, 5]]);
 }

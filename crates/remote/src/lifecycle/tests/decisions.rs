@@ -1,5 +1,7 @@
 //! The survey and the engine alone. A segment has one byte for each offset.
 
+mod scheduling;
+
 use milena_log::LocalSegment;
 use milena_replica::partition::TieredLog;
 
@@ -147,4 +149,40 @@ fn one_step_plans_the_whole_backlog_of_100_000_segments() {
     assert!(
         matches!(&jobs[..], [(_, Job::Copy(new)), (_, Job::Delete(old))] if new.len() == 10_000 && old.len() == 50_000)
     );
+}
+
+#[test]
+fn a_segment_without_timestamps_is_as_old_as_its_copy() {
+    let log = log(&[(0, 0)], &[10, 20]);
+    for (max_timestamp_ms, event_timestamp_ms, start) in [(-1, 50, 0), (-1, 49, 10), (0, 50, 10)] {
+        let segments =
+            Segments::from_iter([RemoteSegment { max_timestamp_ms, event_timestamp_ms, ..segment(&[(0, 0)], 10) }]);
+        assert_eq!(Survey::new(&log, &segments).retained_from(&policy(&[("retention.ms", "50")]), 100), Offset(start));
+    }
+}
+
+#[test]
+fn only_the_bytes_from_the_log_start_on_count_towards_retention() {
+    let segments = Segments::from_iter([segment(&[(0, 0)], 10)]);
+    for (log_start, percent) in [(0, 60), (4, 52), (10, 40), (20, 20)] {
+        let log = TieredLog { log_start: Offset(log_start), ..log(&[(0, 0)], &[10, 20, 30]) };
+        let status = Survey::new(&log, &segments).status(&policy(&[("retention.bytes", "50")]), 0);
+        assert_eq!((status.retention_percent, status.known_segments), (percent, 1), "{log_start}");
+    }
+}
+
+#[test]
+fn a_log_that_was_never_copied_has_no_highest_remote_offset() {
+    let log = TieredLog { log_start: Offset(10), ..log(&[(0, 10)], &[10, 20]) };
+    assert_eq!(Survey::new(&log, &Segments::default()).highest_remote_offset(), None);
+}
+
+#[test]
+fn an_unfinished_copy_with_offsets_of_a_gap_is_not_redundant() {
+    let log = log(&[(0, 0)], &[30, 40]);
+    let segments = Segments::from_iter([segment(&[(0, 0)], 10), segment(&[(0, 20)], 30)]);
+    for (start, end, is_redundant) in [(5, 10, true), (5, 11, false), (19, 25, false), (20, 25, true)] {
+        let copy = unfinished(segment(&[(0, start)], end));
+        assert_eq!(Survey::new(&log, &segments).is_redundant(&copy), is_redundant, "{start}..{end}");
+    }
 }
