@@ -81,3 +81,65 @@ fn log_ahead(image: &Image, partition: &Partition, has_stepped: bool) -> Option<
     }
     Some(LogAhead { topic_id: partition.topic.id, partition: partition.index, leader_epoch: epoch.0 })
 }
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use milena_io::{SimClock, SimDisk};
+    use milena_protocol::MetadataRecord;
+    use milena_protocol::messages::ProducerIdsRecord;
+    use milena_records::BatchBuilder;
+    use milena_replica::testing::image::{broker, id, image, topic};
+    use milena_replica::testing::partitions::{EPOCH, NODE, partition_of};
+    use milena_runtime::Env;
+
+    use super::*;
+
+    /// Checks a log with one batch of [`EPOCH`] against metadata that has allocated 1,000 producer ids.
+    fn check(is_possible: bool, brokers: i32, leader_epoch: i32, producer_id: i64) -> Option<UsedNumbers> {
+        let mut records = topic("t", 1, &[&[1]]);
+        let MetadataRecord::Partition(state) = &mut records[1] else { panic!("a partition follows its topic") };
+        state.leader_epoch = leader_epoch;
+        records.extend((1..=brokers).map(|id| broker(id, false)));
+        records.push(ProducerIdsRecord { broker_id: 1, broker_epoch: 5, next_producer_id: 1000 }.into());
+        let mut batch = BatchBuilder::new().producer(producer_id, 0, 0);
+        batch.push(0, None, Some(b"value"), &[]);
+        let partition = partition_of("t", 1, 0);
+        partition.append_as_leader(&mut [&mut batch.build().unwrap()], &[], 0).unwrap();
+        let replicas = Replicas::default();
+        replicas.add(vec![partition]);
+        let env = Env::threaded(Arc::new(SimClock::new(0)), Arc::new(SimDisk::new(0)));
+        let storage = Storage::lock(&env, NODE, vec![("/data".into(), Ok(id(101)))], Path::new("/data")).unwrap();
+        let rollback = Rollback { is_possible, used: OnceLock::new() };
+        rollback.check_logs(&image(records), &storage, &replicas);
+        rollback.used.into_inner()
+    }
+
+    #[test]
+    fn an_unallocated_producer_id_is_skipped_unless_its_client_may_have_made_it_up() {
+        for (is_possible, brokers, producer_id, steps) in [
+            (false, 2, 999, None),
+            (false, 2, 1000, Some(1)),
+            (false, 1, 1000, None),
+            (false, 2, PRODUCER_ID_STEP + 999, Some(2)),
+            (false, 2, PRODUCER_ID_STEP + 1000, None),
+            (true, 1, 5 * PRODUCER_ID_STEP, Some(6)),
+            (true, 1, MAX_PRODUCER_ID, Some(1)),
+        ] {
+            let next = check(is_possible, brokers, EPOCH, producer_id).map(|used| used.next_producer_id);
+            assert_eq!(next, steps.map(|steps| steps * PRODUCER_ID_STEP), "{brokers} brokers, id {producer_id}");
+        }
+    }
+
+    #[test]
+    fn a_log_is_reported_if_it_is_ahead_or_a_rollbacks_step_has_not_left_it_behind() {
+        for (is_possible, lead, is_reported) in
+            [(false, -1, true), (false, 0, false), (true, 499, true), (true, 500, false)]
+        {
+            let used = check(is_possible, 2, EPOCH + lead, 0).unwrap_or_default();
+            assert_eq!(used.logs_ahead.len(), usize::from(is_reported), "{lead}");
+        }
+    }
+}

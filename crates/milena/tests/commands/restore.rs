@@ -187,6 +187,8 @@ fn a_cluster_whose_disks_are_destroyed_is_restored_and_its_groups_resume() {
 
     let restored = run_json(&new, &store.restore("--force --execute"));
     assert_eq!(restored["topics"][2]["ranges"], json!([{ "partition": 0, "start": 1, "end": 9 }]));
+    // Clients may have seen several unclean elections after the backup.
+    assert!(run_json(&new, "topic describe t")[0]["partitions"][0]["leader_epoch"].as_i64() >= Some(10_000));
     assert_eq!(run(&new, "kafka-get-offsets {at} --topic emptied"), "emptied:0:3\n");
     assert_has(&run(&new, "kafka-topics {at} --describe --topic t"), &["retention.ms=-1", "local.retention.bytes=1"]);
     assert_output(&new, "topic describe compacted", 0, "cleanup.policy");
