@@ -163,8 +163,9 @@ impl Sender {
         let partition = self.partitions.entry(batch.key).or_default();
         if retriable && batch.sent <= self.config.retries && !batch.completion.is_done() {
             self.accumulator.metrics.record_retry_total.increment(batch.records.unsigned_abs().into());
-            partition.failures += 1;
-            let wait = self.client.retry_delay(partition.failures);
+            let wait = self.client.retry_delay(partition.failures + 1);
+            // The batches that were in flight together count as one failure.
+            partition.failures += u32::from(partition.is_idle());
             partition.not_before = Some(Instant::now() + wait);
             self.retry_queue.insert(batch.key);
             partition.enqueue_retry(batch);
