@@ -10,11 +10,12 @@ use milena_protocol::Request;
 use tokio::time::{Instant, sleep};
 
 use self::attempts::{Attempts, Failure, Options};
-use crate::client::Client;
+use crate::client::{Client, Role};
 use crate::connection::Reply;
 use crate::coordinators::CoordinatorKind;
 use crate::downgrade::Downgrade;
 use crate::error::Error;
+use crate::topic_partition::TopicPartition;
 
 /// The node to send a request to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +31,17 @@ pub enum Target<'a> {
     Leader(&'a str, i32),
     /// The coordinator of a group, of a transactional id or of a share group's partition.
     Coordinator(CoordinatorKind, &'a str),
+}
+
+impl Target<'_> {
+    pub(crate) fn role(self) -> Role {
+        match self {
+            Self::Any | Self::Controller => Role::Controller,
+            Self::Broker(_) => Role::Member,
+            Self::Leader(topic, partition) => Role::LeaderOfAll(vec![TopicPartition::new(topic, partition)]),
+            Self::Coordinator(kind, key) => Role::Coordinator(kind, key.to_owned()),
+        }
+    }
 }
 
 /// A request that has not been sent yet; see [`Client::call`]. Dropping the response future cancels the call.
@@ -73,6 +85,7 @@ impl<'a, R: Request> Call<'a, R> {
             within: client.api_timeout(),
             request_timeout: config.request_timeout,
             once: false,
+            led: Vec::new(),
         };
         Self { request, options }
     }
@@ -110,6 +123,12 @@ impl<'a, R: Request> Call<'a, R> {
     pub fn once(mut self) -> Self {
         self.options.once = true;
         self
+    }
+
+    /// Makes one attempt at a broker that the caller chose as the leader of these partitions.
+    pub(crate) fn once_at_leader_of<'p>(mut self, partitions: impl Iterator<Item = &'p TopicPartition>) -> Self {
+        self.options.led = partitions.cloned().collect();
+        self.once()
     }
 
     /// Rewrites the request for older versions that cannot encode it.

@@ -1,14 +1,16 @@
 //! The client handle and the state that all parts of a client share.
 
 mod any_broker;
+mod overdue;
 mod scope;
+mod watchdog;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use milena_protocol::messages::metadata_request::MetadataRequestTopic;
-use milena_protocol::messages::{DescribeClusterRequest, MetadataRequest};
+use milena_protocol::messages::{DescribeClusterRequest, MetadataRequest, MetadataResponse};
 use milena_protocol::{ErrorCode, Request};
 use tokio::time::Instant;
 
@@ -23,6 +25,8 @@ use crate::environment::Environment;
 use crate::error::{Error, check};
 use crate::metadata::{Broker, LeaderHint, Metadata, Topic};
 use crate::producer::ProducerBuilder;
+pub(crate) use overdue::Role;
+pub(crate) use watchdog::Watchdog;
 
 /// First version of Metadata in which the client controls automatic topic creation.
 const METADATA_FROM: i16 = 4;
@@ -103,7 +107,8 @@ impl Client {
     /// # Errors
     /// When no broker responds.
     pub async fn cluster(&self) -> Result<Arc<Metadata>, Error> {
-        let (known, oldest) = (self.known(), self.oldest());
+        let known = self.known();
+        let oldest = self.oldest();
         if is_fresh(&known, oldest) {
             return Ok(known);
         }
@@ -156,10 +161,9 @@ impl Client {
     /// # Errors
     /// When the target cannot be resolved to a broker, or connecting fails. Errors are not retried.
     pub async fn connection(&self, target: Target<'_>) -> Result<Connection, Error> {
-        match self.route(target).await? {
-            Some(broker) => self.connection_to(&broker).await,
-            None => self.any().await,
-        }
+        let Some(broker) = self.route(target).await? else { return self.any().await };
+        self.unless_replaced(Node::Broker(broker.id), || target.role(), Duration::ZERO, self.connection_to(&broker))
+            .await
     }
 
     pub(crate) async fn connection_to(&self, broker: &Broker) -> Result<Connection, Error> {
@@ -259,6 +263,11 @@ impl Client {
         Instant::now().checked_sub(self.0.config.metadata_max_age)
     }
 
+    /// The pool that all users of the client share.
+    pub(crate) fn shared_connections(&self) -> &Connections {
+        &self.0.connections
+    }
+
     /// Creates a separate connection pool, whose requests do not queue behind those of other users of the client.
     pub(crate) fn dedicated_connections(&self) -> Connections {
         self.0.connections.new_pool()
@@ -328,15 +337,7 @@ impl Client {
         let reply = self.query_any(METADATA_FROM, |_| metadata_request(selection)).await?;
         let response = reply.decode()?;
         check(response.error_code, None).inspect_err(|error| self.handle_error(Target::Any, error))?;
-        let (keep_since, now) = (self.oldest(), Instant::now());
-        let all = matches!(selection, TopicSelection::All);
-        // Leader hints may have arrived during the request.
-        let mut refreshed = known;
-        self.0.metadata.rcu(|known| {
-            refreshed = Arc::new(known.with((&response, reply.version()), all, keep_since, now));
-            Arc::clone(&refreshed)
-        });
-        tracing::debug!(brokers = response.brokers.len(), topics = response.topics.len(), "refreshed metadata");
+        let refreshed = self.merge(&response, reply.version(), matches!(selection, TopicSelection::All));
         // The caller wants only the first topic.
         if let TopicSelection::Named { names, .. } = selection {
             let reported =
@@ -346,10 +347,27 @@ impl Client {
         Ok(refreshed)
     }
 
+    /// Merges a response, which may cover `all` topics, into the cache.
+    fn merge(&self, response: &MetadataResponse<'_>, version: i16, all: bool) -> Arc<Metadata> {
+        let keep_since = self.oldest();
+        let now = Instant::now();
+        // Leader hints may have arrived during the request.
+        let mut merged = self.known();
+        self.0.metadata.rcu(|known| {
+            merged = Arc::new(known.with((response, version), all, keep_since, now));
+            Arc::clone(&merged)
+        });
+        tracing::debug!(brokers = response.brokers.len(), topics = response.topics.len(), "refreshed metadata");
+        merged
+    }
+
+    fn describe_endpoints(&self) -> DescribeClusterRequest {
+        DescribeClusterRequest { endpoint_type: self.endpoint_type(), ..Default::default() }
+    }
+
     /// Fetches the cluster's metadata from a controller.
     async fn refresh_controllers(&self) -> Result<Arc<Metadata>, Error> {
-        let request = |_| DescribeClusterRequest { endpoint_type: self.endpoint_type(), ..Default::default() };
-        let reply = self.query_any(DESCRIBE_CONTROLLERS_FROM, request).await?;
+        let reply = self.query_any(DESCRIBE_CONTROLLERS_FROM, |_| self.describe_endpoints()).await?;
         let response = reply.decode()?;
         check(response.error_code, response.error_message.as_deref())?;
         let refreshed = Arc::new(Metadata::from_controllers(&response, Instant::now()));

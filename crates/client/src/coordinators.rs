@@ -48,6 +48,11 @@ impl Coordinators {
         self.0.lock().clear();
     }
 
+    /// Forgets all keys of a broker.
+    pub(crate) fn forget_broker(&self, id: i32) {
+        self.0.lock().retain(|_, broker| broker.id != id);
+    }
+
     pub(crate) fn forget(&self, kind: CoordinatorKind, key: &str) {
         self.0.lock().remove(&(kind, key.to_owned()));
     }

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod determinism;
+mod overdue;
 
 use std::time::Duration;
 

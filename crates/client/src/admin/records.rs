@@ -100,7 +100,9 @@ impl Admin {
             timeout_ms: CONTROLLER_TIMEOUT,
         };
         let first = specs.iter().map(|(_, spec)| spec.to_request().1).max().unwrap_or(1);
-        let read = self.client.call(Target::Broker(leader), &request).versions(first..).once().read(|response| {
+        let call = self.client.call(Target::Broker(leader), &request).versions(first..);
+        let call = call.once_at_leader_of(specs.iter().map(|(partition, _)| partition));
+        let read = call.read(|response| {
             let all = response.topics.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|found| {
                     let listed = ListedOffset {
@@ -135,7 +137,9 @@ impl Admin {
         };
         let request =
             DeleteRecordsRequest { topics: topics.into_iter().map(topic).collect(), timeout_ms: CONTROLLER_TIMEOUT };
-        let read = self.client.call(Target::Broker(leader), &request).once().read(|response| {
+        let call = self.client.call(Target::Broker(leader), &request);
+        let call = call.once_at_leader_of(before.iter().map(|(partition, _)| partition));
+        let read = call.read(|response| {
             let all = response.topics.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|deleted| {
                     let partition = TopicPartition::new(topic.name.as_ref(), deleted.partition_index);

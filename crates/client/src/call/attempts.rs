@@ -14,10 +14,12 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{Instrument, Span};
 
 use super::Target;
-use crate::client::Client;
+use crate::client::{Client, Role};
 use crate::connection::Connection;
+use crate::connections::Node;
 use crate::error::Error;
 use crate::metadata::Broker;
+use crate::topic_partition::TopicPartition;
 
 type Step<'a, T, E> = Pin<Box<dyn Future<Output = Result<T, E>> + Send + Sync + 'a>>;
 
@@ -30,6 +32,8 @@ pub(super) struct Options<'a> {
     pub(super) within: Duration,
     pub(super) request_timeout: Duration,
     pub(super) once: bool,
+    /// The partitions whose leader the target is, if it does not say so itself.
+    pub(super) led: Vec<TopicPartition>,
 }
 
 /// The state of a running call.
@@ -81,7 +85,7 @@ impl<'a> Attempts<'a> {
                 connection.throttle().wait().await;
                 Ok(Route { broker: broker.clone(), connection, version })
             };
-            self.unless_gone(broker.as_deref(), connect).await
+            self.unless_replaced(broker.as_ref().map(|broker| Node::Broker(broker.id)), connect).await
         })
     }
 
@@ -89,8 +93,9 @@ impl<'a> Attempts<'a> {
     pub(super) fn exchange(&self, route: Route, frame: RequestFrame, correlation: i32) -> Step<'_, Bytes, Failure> {
         let broker = route.broker.as_ref().map(|broker| broker.id);
         let exchange = self.until_deadline(async move {
+            let node = broker.map(Node::Broker).or_else(|| self.options.client.node_of(&route.connection));
             let response = route.connection.exchange_frame(frame, correlation, self.options.request_timeout, true);
-            self.unless_gone(route.broker.as_deref(), response).await
+            self.unless_replaced(node, response).await
         });
         Box::pin(exchange.inspect(move |result| {
             if let (Err(Failure::Deadline), Some(broker)) = (result, broker) {
@@ -142,13 +147,15 @@ impl<'a> Attempts<'a> {
         Box::pin(step.map(|result| result.map_err(|_| Failure::Deadline)?.map_err(Failure::Error)))
     }
 
-    async fn unless_gone<T>(
+    async fn unless_replaced<T>(
         &self,
-        broker: Option<&Broker>,
+        node: Option<Node>,
         step: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        match broker {
-            Some(broker) => self.options.client.unless_gone(broker, step).await,
+        let Options { client, target, led, .. } = &self.options;
+        let role = || if led.is_empty() { target.role() } else { Role::LeaderOfAll(led.clone()) };
+        match node {
+            Some(node) => client.unless_replaced(node, role, Duration::ZERO, step).await,
             None => step.await,
         }
     }

@@ -1,24 +1,19 @@
 //! Requests that any broker can handle: broker selection, failover, and rebootstrap (KIP-899, KIP-1102).
 
-use std::future::{pending, ready};
-use std::io;
+use std::future::ready;
 use std::time::Duration;
 
 use milena_protocol::Request;
 use milena_rpc::{CONNECT_DELAY, first_success};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use super::{Client, METADATA_FROM, TopicSelection, metadata_request};
+use super::Client;
 use crate::connection::{Connection, Reply};
 use crate::connections::Node;
 use crate::error::Error;
-use crate::metadata::Broker;
 
 /// How long a read-only request waits for one broker before it is sent to the next one too.
 const QUERY_DELAY: Duration = Duration::from_secs(1);
-
-/// While a broker does not respond, how often the others are asked whether it is still in the cluster.
-const LIVENESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A node with its host and port.
 type Candidate = (Node, String, u16);
@@ -31,12 +26,27 @@ impl Client {
 
     /// Sends a read-only request in version `oldest` or later, and returns the first response. An unresponsive broker
     /// delays it by [`QUERY_DELAY`], not by a request timeout.
-    pub(super) async fn query_any<R: Request>(
+    pub(crate) async fn query_any<R: Request>(
         &self,
         oldest: i16,
         request: impl Fn(i16) -> R,
     ) -> Result<Reply<R>, Error> {
         self.on_any(QUERY_DELAY, |connection| self.query(connection, oldest, &request)).await
+    }
+
+    /// As [`query_any`](Self::query_any), but never asks `node`.
+    pub(super) async fn query_others<R: Request>(
+        &self,
+        node: Node,
+        oldest: i16,
+        request: impl Fn(i16) -> R,
+    ) -> Result<Reply<R>, Error> {
+        let mut others = self.broker_candidates();
+        if others.is_empty() {
+            others = self.bootstrap_candidates();
+        }
+        others.retain(|(other, ..)| *other != node);
+        self.on_first(others, QUERY_DELAY, |connection| self.query(connection, oldest, &request)).await
     }
 
     async fn query<R: Request>(
@@ -54,7 +64,8 @@ impl Client {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let (config, connections) = (&self.0.config, &self.0.connections);
+        let config = &self.0.config;
+        let connections = &self.0.connections;
         let mut brokers = self.broker_candidates();
         if !brokers.is_empty() {
             if !config.rebootstrap {
@@ -85,7 +96,8 @@ impl Client {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let (connections, work) = (&self.0.connections, &work);
+        let connections = &self.0.connections;
+        let work = &work;
         candidates.sort_by_cached_key(|(node, host, port)| {
             let is_skipped = matches!(node, Node::Broker(id) if self.skips(*id));
             (is_skipped, connections.opened(*node, host, *port).is_none(), connections.is_backing_off(*node))
@@ -121,49 +133,5 @@ impl Client {
             self.0.coordinators.clear();
             self.0.connections.disconnect(|_| true);
         }
-    }
-
-    /// Waits for a request to `broker`, but fails it with a retriable error if the broker leaves the cluster. A cluster
-    /// replaces an unresponsive broker long before a request times out.
-    pub(crate) async fn unless_gone<T>(
-        &self,
-        broker: &Broker,
-        request: impl Future<Output = Result<T, Error>>,
-    ) -> Result<T, Error> {
-        tokio::select! {
-            biased;
-            result = request => result,
-            () = self.wait_until_gone(broker.id) => {
-                self.0.connections.disconnect(|node| node == Node::Broker(broker.id));
-                let address = format!("{}:{}", broker.host, broker.port).into();
-                Err(Error::disconnected(&address, io::Error::other("the broker has left the cluster")))
-            }
-        }
-    }
-
-    async fn wait_until_gone(&self, id: i32) {
-        // Controllers stay registered while they are down.
-        if self.0.config.controllers {
-            return pending().await;
-        }
-        loop {
-            sleep(LIVENESS_INTERVAL).await;
-            if Box::pin(self.is_gone(id)).await.unwrap_or(false) {
-                return;
-            }
-        }
-    }
-
-    /// Whether another broker lists the cluster without this one.
-    async fn is_gone(&self, id: i32) -> Result<bool, Error> {
-        let mut others = self.broker_candidates();
-        if others.is_empty() {
-            others = self.bootstrap_candidates();
-        }
-        others.retain(|(node, ..)| *node != Node::Broker(id));
-        let query = |connection| self.query(connection, METADATA_FROM, |_| metadata_request(&TopicSelection::None));
-        let reply = self.on_first(others, QUERY_DELAY, query).await?;
-        let brokers = reply.decode()?.brokers;
-        Ok(!brokers.is_empty() && brokers.iter().all(|broker| broker.node_id != id))
     }
 }

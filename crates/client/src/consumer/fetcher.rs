@@ -6,6 +6,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use milena_protocol::messages::FetchRequest;
 use milena_protocol::{ApiKey, Request, Writer};
@@ -22,7 +23,7 @@ use super::range::Decoder;
 use super::records::ConsumerRecords;
 use super::session::FetchTarget;
 use crate::client::Client;
-use crate::connections::Connections;
+use crate::connections::{Connections, Node};
 use crate::error::Error;
 use crate::metadata::Topic;
 use crate::metrics::ConsumerMetrics;
@@ -131,7 +132,7 @@ impl Fetcher {
             self.route_all(now);
             any |= arrived;
             // A lookup may mark a topic as stale, so it runs before the refresh.
-            let began = self.look_up(now) | self.refresh(now) | self.send(now);
+            let began = self.look_up(now) | self.refresh(now) | self.send(now) | self.check_overdue(now);
             let settled = !arrived && !began && !self.partitions.has_dirty();
             if settled && self.set_timer(cx, now) {
                 return any;
@@ -284,7 +285,11 @@ impl Fetcher {
         let arrived = !events.is_empty();
         for (broker, event) in events {
             match event {
-                Event::Connected => {}
+                Event::Connected | Event::Overdue => {}
+                Event::Abandoned(error) => {
+                    self.connections.release(|node| node == Node::Broker(broker));
+                    self.lost(broker, &error, now);
+                }
                 Event::NotConnected(error) => self.lost(broker, &error, now),
                 Event::Completed(Ok(frame), version) => self.completed(broker, &frame, version, now),
                 Event::Completed(Err(error), _) => self.lost(broker, &error, now),
@@ -496,6 +501,9 @@ impl Fetcher {
                     }
                     Err(error) => link.send(async move { Err(error) }, 0),
                 }
+                link.watchdog.start(now, config.max_wait);
+            } else {
+                link.watchdog.start(now, Duration::ZERO);
             }
         }
         began
@@ -520,7 +528,8 @@ impl Fetcher {
     /// Arms the timer for the next deadline. Returns `false` if that has already passed.
     fn set_timer(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         let partitions = self.backing_off.iter().filter_map(|slot| self.partitions.get(*slot).not_before);
-        let links = self.links.values().filter_map(|link| link.not_before.filter(|at| *at > now));
+        let links =
+            self.links.values().filter_map(|link| link.not_before.filter(|at| *at > now).or(link.watchdog.due()));
         let refreshing = self.refresh_not_before.filter(|at| *at > now && !self.stale.is_empty());
         let due = partitions.chain(links).chain(refreshing).fold(self.refresh_at, Instant::min);
         if self.timer.deadline() != due {

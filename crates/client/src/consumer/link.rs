@@ -3,13 +3,13 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::session::Session;
-use crate::client::Client;
+use crate::client::{Client, Watchdog};
 use crate::connection::{Connection, LazyConnection};
 use crate::connections::Connections;
 use crate::error::Error;
@@ -21,6 +21,7 @@ pub(super) type Waiting<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 pub(super) struct Link {
     connection: LazyConnection,
     in_flight: Option<(Waiting<Result<Bytes, Error>>, i16)>,
+    pub(super) watchdog: Watchdog,
     pub(super) session: Session,
     /// The end of a throttle or retry backoff.
     pub(super) not_before: Option<Instant>,
@@ -33,6 +34,10 @@ pub(super) enum Event {
     NotConnected(Error),
     /// A fetch response, and the version of its request.
     Completed(Result<Bytes, Error>, i16),
+    /// The broker is overdue, and keeps its partitions.
+    Overdue,
+    /// The broker is overdue and has been replaced. The link has dropped its connection and its fetch.
+    Abandoned(Error),
 }
 
 impl Link {
@@ -44,7 +49,8 @@ impl Link {
     /// Returns the connection if it is open, or else starts connecting.
     pub(super) fn connection(&mut self, client: &Client, own: &Connections, broker: i32) -> Option<Connection> {
         let connect = || {
-            let (client, own) = (client.clone(), own.clone());
+            let client = client.clone();
+            let own = own.clone();
             async move { client.connection_of(&own, broker).await }
         };
         self.connection.get(connect).cloned()
@@ -62,6 +68,7 @@ impl Link {
     /// Polls for the next event.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
         if let Poll::Ready(connected) = self.connection.poll(cx) {
+            self.watchdog.stop();
             return Poll::Ready(connected.map_or_else(Event::NotConnected, |()| Event::Connected));
         }
         if let Some((response, version)) = &mut self.in_flight
@@ -69,8 +76,13 @@ impl Link {
         {
             let version = *version;
             self.in_flight = None;
+            self.watchdog.stop();
             return Poll::Ready(Event::Completed(response, version));
         }
-        Poll::Pending
+        let Err(error) = ready!(self.watchdog.poll(cx)) else { return Poll::Ready(Event::Overdue) };
+        self.watchdog.stop();
+        self.connection = LazyConnection::default();
+        self.in_flight = None;
+        Poll::Ready(Event::Abandoned(error))
     }
 }

@@ -158,7 +158,11 @@ async fn list_offsets(
         topics: by_topic(lookups).into_iter().map(topic).collect(),
         timeout_ms: i32::try_from(client.config().request_timeout.as_millis()).unwrap_or(i32::MAX),
     };
-    let call = client.call(Target::Broker(leader), &request).versions(1..).once().read(|response| {
+    let call = client
+        .call(Target::Broker(leader), &request)
+        .versions(1..)
+        .once_at_leader_of(lookups.iter().map(|lookup| &lookup.name));
+    let call = call.read(|response| {
         let topics = response.topics.iter();
         let all = topics.flat_map(|topic| topic.partitions.iter().map(|partition| (&topic.name, partition)));
         let found = all.map(|(topic, partition)| {
@@ -187,7 +191,11 @@ async fn epoch_ends(client: &Client, leader: i32, lookups: &[LookupRequest]) -> 
     let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
     let epochs: BTreeMap<&TopicPartition, i32> =
         lookups.iter().filter_map(|lookup| Some((&lookup.name, lookup.leader?.1))).collect();
-    let call = client.call(Target::Broker(leader), &request).versions(FOR_CONSUMERS..).once().read(|response| {
+    let call = client
+        .call(Target::Broker(leader), &request)
+        .versions(FOR_CONSUMERS..)
+        .once_at_leader_of(lookups.iter().map(|lookup| &lookup.name));
+    let call = call.read(|response| {
         let topics = response.topics.iter();
         let all = topics.flat_map(|topic| topic.partitions.iter().map(|partition| (&topic.topic, partition)));
         let found = all.map(|(topic, partition)| {

@@ -13,6 +13,7 @@ use super::lookup::{Found, LookupResponse};
 use super::partitions::{Item, LogEnds, Position, Slot, State};
 use super::range::Range;
 use crate::call::Target;
+use crate::client::Role;
 use crate::connection::decode;
 use crate::error::Error;
 use crate::metadata::{Broker, LeaderHint};
@@ -42,6 +43,22 @@ impl Fetcher {
                 self.reroute(slot);
             }
         }
+    }
+
+    /// Asks the cluster about the brokers that are overdue. Returns whether there are any.
+    pub(super) fn check_overdue(&mut self, now: Instant) -> bool {
+        let mut any = false;
+        for (broker, link) in self.links.iter_mut().filter(|(_, link)| link.watchdog.is_due(now)) {
+            let partitions = self.partitions.assigned().map(|(_, partition)| partition);
+            // A preferred replica is left only when it has left the cluster.
+            let led = partitions.filter(|partition| {
+                partition.at == Some(*broker) && partition.replica.is_none_or(|(id, _)| id != *broker)
+            });
+            let role = Role::LeaderOfAll(led.map(|partition| partition.name.clone()).collect());
+            link.watchdog.check(&self.client, *broker, role, now);
+            any = true;
+        }
+        any
     }
 
     /// Clears the preferred replica and refreshes metadata, because the partition may have moved.

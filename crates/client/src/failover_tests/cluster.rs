@@ -44,6 +44,8 @@ pub(super) enum Health {
     Up,
     /// Accepts connections and never responds.
     Silent,
+    /// Takes 10 s for each request after the handshake.
+    Slow,
     /// Refuses connections, and closes an open one at its next request.
     Down,
 }
@@ -134,15 +136,24 @@ impl Cluster {
         let cluster = self.clone();
         tokio::spawn(async move {
             tokio::time::sleep(Duration::from_secs(9)).await;
-            let mut state = cluster.state();
-            state.members.retain(|member| *member != id);
-            for partition in state.partitions.iter_mut().filter(|partition| partition.leader == id) {
-                (partition.leader, partition.epoch) = (successor, partition.epoch + 1);
-            }
-            if state.coordinator == id {
-                state.coordinator = successor;
-            }
+            cluster.fence(id, successor);
         });
+    }
+
+    pub(super) fn fence(&self, id: i32, successor: i32) {
+        self.state().members.retain(|member| *member != id);
+        self.hand_over(id, successor);
+    }
+
+    /// Gives a broker's roles to `successor`.
+    pub(super) fn hand_over(&self, id: i32, successor: i32) {
+        let mut state = self.state();
+        for partition in state.partitions.iter_mut().filter(|partition| partition.leader == id) {
+            (partition.leader, partition.epoch) = (successor, partition.epoch + 1);
+        }
+        if state.coordinator == id {
+            state.coordinator = successor;
+        }
     }
 
     pub(super) fn count(&self, api: ApiKey) -> usize {
@@ -156,8 +167,11 @@ impl Cluster {
     async fn serve(self, id: i32, mut peer: Peer) {
         while let Some(received) = peer.try_next().await {
             self.state().requests.push((id, received.api));
-            if received.api == ApiKey::FETCH {
+            if matches!(received.api, ApiKey::FETCH | ApiKey::SHARE_FETCH) {
                 tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+            if self.health(id) == Health::Slow && received.api != ApiKey::API_VERSIONS {
+                tokio::time::sleep(Duration::from_secs(10)).await;
             }
             let muted = received.api == ApiKey::METADATA && self.state().mute_metadata;
             match self.health(id) {
@@ -168,7 +182,7 @@ impl Cluster {
                         return;
                     }
                 }
-                Health::Up if !muted => self.respond(id, &received, &mut peer).await,
+                Health::Up | Health::Slow if !muted => self.respond(id, &received, &mut peer).await,
                 _ => while peer.try_next().await.is_some() {},
             }
         }
@@ -234,6 +248,11 @@ impl Cluster {
                 };
                 send!(IncrementalAlterConfigsResponse { responses: vec![result], ..Default::default() });
             }
+            ApiKey::ADD_PARTITIONS_TO_TXN => send!(AddPartitionsToTxnResponse::default()),
+            ApiKey::END_TXN => send!(EndTxnResponse { error_code, ..Default::default() }),
+            ApiKey::DESCRIBE_CLUSTER => send!(self.state().describe_cluster()),
+            ApiKey::SHARE_GROUP_HEARTBEAT => send!(share_assignment()),
+            ApiKey::SHARE_FETCH => send!(ShareFetchResponse::default()),
             other => panic!("{other} is not served"),
         }
     }
@@ -281,6 +300,13 @@ impl State {
             controller_id: self.coordinator,
             ..Default::default()
         }
+    }
+
+    fn describe_cluster(&self) -> DescribeClusterResponse<'static> {
+        use describe_cluster_response::DescribeClusterBroker as Node;
+        let node = |id: &i32| Node { broker_id: *id, host: id.to_string().into(), port: 1, ..Default::default() };
+        let brokers = self.members.iter().map(node).collect();
+        DescribeClusterResponse { brokers, controller_id: self.coordinator, ..Default::default() }
     }
 
     /// The error code of a request for a partition at a broker.
@@ -437,6 +463,13 @@ fn broker_configs() -> DescribeConfigsResponse<'static> {
         results: vec![DescribeConfigsResult { configs, ..Default::default() }],
         ..Default::default()
     }
+}
+
+fn share_assignment() -> ShareGroupHeartbeatResponse<'static> {
+    use share_group_heartbeat_response::{Assignment, TopicPartitions};
+    let topic_partitions = vec![TopicPartitions { topic_id: TOPIC_ID, partitions: vec![0].into() }];
+    let assignment = Some(Assignment { topic_partitions });
+    ShareGroupHeartbeatResponse { member_epoch: 1, heartbeat_interval_ms: 5000, assignment, ..Default::default() }
 }
 
 /// The only member leads its group.

@@ -125,7 +125,7 @@ impl Sender {
             }
             let paused = self.links.values().filter_map(|link| link.paused_until(now)).min();
             let backoffs = [self.not_before, self.refresh.not_before].map(|until| until.filter(|at| *at > now));
-            let dues = [wake_at, backoffs[0], backoffs[1], self.next_retry(now), paused];
+            let dues = [wake_at, backoffs[0], backoffs[1], self.next_retry(now), paused, self.check_overdue(now)];
             let until = dues.into_iter().flatten().fold(self.expires_at, Instant::min);
             self.accumulator.sender_waits(until);
             self.wait(until).await;
@@ -167,7 +167,7 @@ impl Sender {
                 Event::NotConnected(error) => self.not_connected(broker, &error),
                 // With acks=0, closing the connection is the broker's only way to signal that it is not the leader.
                 Event::Closed if self.config.acks.code() == 0 => self.refresh_topics_led_by(broker),
-                Event::Connected | Event::Closed => {}
+                Event::Connected | Event::Closed | Event::Overdue => {}
                 Event::Completed(request, response) => self.handle_response(request, response),
             }
         }

@@ -330,11 +330,18 @@ impl Driver {
     ) -> Result<impl Future<Output = Result<Reply<R>, Error>>, Error> {
         let coordinator = self.client.coordinator(CoordinatorKind::Group, &self.config.group).await?;
         let node = Node::Broker(coordinator.id);
-        let connection = self.connections.get(node, &coordinator.host, coordinator.port).await?;
+        let connection =
+            self.unless_replaced(node, self.connections.get(node, &coordinator.host, coordinator.port)).await?;
         let version = connection.versions().highest(R::KEY, &versions)?;
         let older = downgrade(request, version);
         let pending = connection.send(older.as_ref().unwrap_or(request), version, request_timeout).await?;
-        Ok(async move { self.client.unless_gone(&coordinator, pending).await })
+        Ok(self.unless_replaced(node, pending))
+    }
+
+    async fn unless_replaced<T>(&self, node: Node, step: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        let result = self.client.unless_replaced(node, || self.coordinator().role(), Duration::ZERO, step).await;
+        // Later requests must not wait behind an abandoned one.
+        result.inspect_err(|_| self.connections.release(|other| other == node))
     }
 
     /// Passes a request's result to the state machine.
@@ -419,10 +426,8 @@ fn rejection_error(rejected: &RejectedTopics) -> Option<Error> {
 /// Resolves topic ids to names.
 async fn names(client: Client, ids: Vec<Uuid>) -> Result<Vec<(Uuid, String)>, Error> {
     let topic = |id: &Uuid| MetadataRequestTopic { topic_id: *id, name: None };
-    let request = MetadataRequest { topics: Some(ids.iter().map(topic).collect()), ..Default::default() };
-    let connection = client.connection(Target::Any).await?;
-    let version = connection.versions().highest(milena_protocol::ApiKey::METADATA, &(METADATA_BY_ID..=i16::MAX))?;
-    let reply = connection.send(&request, version, client.config().request_timeout).await?.await?;
+    let request = |_| MetadataRequest { topics: Some(ids.iter().map(topic).collect()), ..Default::default() };
+    let reply = client.query_any(METADATA_BY_ID, request).await?;
     let response = reply.decode()?;
     let named = response
         .topics

@@ -4,14 +4,13 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use milena_rpc::Throttle;
 use tokio::time::Instant;
 
-use crate::call::Target;
-use crate::client::Client;
+use crate::client::{Client, Watchdog};
 use crate::connection::{Connection, LazyConnection};
 use crate::error::Error;
 use crate::metadata::Topic;
@@ -32,6 +31,7 @@ pub(super) struct Link {
     /// Whether [`Event::Closed`] is due.
     closed: bool,
     pub(super) in_flight: VecDeque<InFlight>,
+    pub(super) watchdog: Watchdog,
     /// No new attempt to connect before this.
     pub(super) not_before: Option<Instant>,
 }
@@ -40,10 +40,12 @@ pub(super) struct Link {
 pub(super) enum Event {
     /// The connection attempt succeeded.
     Connected,
-    /// The connection attempt failed.
+    /// The connection attempt failed, or the broker is overdue and has been replaced.
     NotConnected(Error),
     /// The connection was found closed, and a reconnect has started.
     Closed,
+    /// The broker is overdue, and keeps its partitions.
+    Overdue,
     /// A request got its response or failed.
     Completed(InFlight, Result<Bytes, Error>),
 }
@@ -55,7 +57,7 @@ impl Link {
         self.connection.get(|| {
             self.closed |= was_connected;
             let client = client.clone();
-            async move { client.connection(Target::Broker(broker)).await }
+            async move { client.connection_of(client.shared_connections(), broker).await }
         })
     }
 
@@ -78,12 +80,18 @@ impl Link {
         }
     }
 
+    /// Whether a request or a connection attempt is in progress.
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.in_flight.is_empty() || self.connection.is_connecting()
+    }
+
     /// Polls for the next event.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
         if std::mem::take(&mut self.closed) {
             return Poll::Ready(Event::Closed);
         }
         if let Poll::Ready(connected) = self.connection.poll(cx) {
+            self.watchdog.stop();
             return Poll::Ready(connected.map_or_else(Event::NotConnected, |()| Event::Connected));
         }
         // Poll in order, so that requests reach the connection, and complete, in that order.
@@ -91,9 +99,17 @@ impl Link {
             if let Poll::Ready(response) = self.in_flight[index].response.as_mut().poll(cx)
                 && let Some(request) = self.in_flight.remove(index)
             {
+                self.watchdog.stop();
                 return Poll::Ready(Event::Completed(request, response));
             }
         }
-        Poll::Pending
+        let Err(error) = ready!(self.watchdog.poll(cx)) else { return Poll::Ready(Event::Overdue) };
+        // The requests fail in order and with an unknown result, as when a connection is lost.
+        self.watchdog.stop();
+        self.connection = LazyConnection::default();
+        for request in &mut self.in_flight {
+            request.response = Box::pin(std::future::ready(Err(error.clone())));
+        }
+        Poll::Ready(Event::NotConnected(error))
     }
 }

@@ -2,14 +2,18 @@
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use milena_protocol::messages::ProduceResponse;
 use rustc_hash::FxHashSet;
 use tokio::time::Instant;
 
 use super::{Sender, Waiting};
+use crate::client::Role;
 use crate::error::Error;
 use crate::metadata::{Broker, LeaderHint, Topic};
+use crate::producer::accumulator::Accumulator;
+use crate::topic_partition::TopicPartition;
 
 /// The result of a refresh for each topic, by its index in the accumulator.
 type Refreshed = Vec<(usize, Result<Arc<Topic>, Error>)>;
@@ -40,7 +44,8 @@ impl Sender {
         }
         let topics: Vec<_> =
             refresh.stale.drain().map(|topic_index| (topic_index, self.accumulator.topic(topic_index))).collect();
-        let (client, create) = (self.client.clone(), self.config.create_topics);
+        let client = self.client.clone();
+        let create = self.config.create_topics;
         refresh.in_flight = Some(Box::pin(async move {
             let mut refreshed = Vec::with_capacity(topics.len());
             for (topic_index, topic) in topics {
@@ -73,6 +78,28 @@ impl Sender {
         true
     }
 
+    /// Asks the cluster about the brokers that are overdue. Returns when the next one is.
+    pub(super) fn check_overdue(&mut self, now: Instant) -> Option<Instant> {
+        let waiting = self.links.iter_mut().filter(|(_, link)| link.is_waiting());
+        let dues = waiting.filter_map(|(broker, link)| {
+            link.watchdog.start(now, Duration::ZERO);
+            if link.watchdog.is_due(now) {
+                let batches = link.in_flight.iter().flat_map(|request| &request.batches);
+                let sent = batches.map(|(topic, batch)| TopicPartition::new(Arc::clone(&topic.name), batch.key.1));
+                let role = if link.in_flight.is_empty() {
+                    Role::LeaderOfAll(partitions_led_by(&self.accumulator, *broker))
+                } else if self.config.idempotence {
+                    Role::LeaderOfAll(sent.collect())
+                } else {
+                    Role::LeaderOfAny(sent.collect())
+                };
+                link.watchdog.check(&self.client, *broker, role, now);
+            }
+            link.watchdog.due()
+        });
+        dues.min()
+    }
+
     /// Retries rejected batches at their new leaders, without backoff. `topic_indexes` has the accumulator index of each
     /// hint's topic.
     pub(super) fn follow_leader_hints(
@@ -91,4 +118,13 @@ impl Sender {
             self.partitions.entry((*topic_index, hint.partition)).or_default().not_before = None;
         }
     }
+}
+
+fn partitions_led_by(accumulator: &Accumulator, broker: i32) -> Vec<TopicPartition> {
+    let mut partitions = Vec::new();
+    for (_, topic) in accumulator.topics_led_by(broker) {
+        let led = topic.partitions.iter().filter(|partition| partition.leader == Some(broker));
+        partitions.extend(led.map(|partition| TopicPartition::new(Arc::clone(&topic.name), partition.index)));
+    }
+    partitions
 }

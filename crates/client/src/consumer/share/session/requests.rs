@@ -9,12 +9,13 @@ use milena_protocol::messages::share_acknowledge_request::{self, AcknowledgePart
 use milena_protocol::messages::share_fetch_request::{self, FetchPartition, FetchTopic, ForgottenTopic};
 use milena_protocol::messages::share_fetch_response::AcquiredRecords;
 use milena_protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
-use milena_protocol::{ErrorCode, Records, Request, Uuid};
+use milena_protocol::{Records, Request, Uuid};
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
-use crate::call::Target;
+use crate::client::Role;
 use crate::connection::Reply;
+use crate::connections::Node;
 use crate::consumer::share::acknowledgements::{Acknowledgements, OffsetRun};
 use crate::consumer::share::routes::TopicIdPartition;
 use crate::consumer::share::{AcquireMode, ShareContext};
@@ -84,12 +85,13 @@ impl SessionRequest {
             ),
         };
         let max_wait = Duration::from_millis(config.max_wait_ms.unsigned_abs().into());
-        let reply = self.exchange(&request, is_limited, max_wait).await?;
+        let reply = self.exchange(&request, &partitions, is_limited, max_wait).await?;
         self.read_fetch(&reply)
     }
 
     fn read_fetch(&self, reply: &Reply<ShareFetchRequest<'_>>) -> Result<SessionResponse, Error> {
-        let (response, metrics) = (reply.decode()?, &self.context.metrics);
+        let response = reply.decode()?;
+        let metrics = &self.context.metrics;
         metrics.fetch_total.increment(1);
         metrics.fetch_size.record(reply.frame().len() as f64);
         check(response.error_code, response.error_message.as_deref())?;
@@ -138,7 +140,7 @@ impl SessionRequest {
             is_renew_ack: self.acknowledgements.values().any(Acknowledgements::has_renewal),
             topics: by_topic(&partitions, partition, |topic_id, partitions| AcknowledgeTopic { topic_id, partitions }),
         };
-        let reply = self.exchange(&request, request.is_renew_ack, Duration::ZERO).await?;
+        let reply = self.exchange(&request, &partitions, request.is_renew_ack, Duration::ZERO).await?;
         let response = reply.decode()?;
         check(response.error_code, response.error_message.as_deref())?;
         let mut read = SessionResponse { lock_timeout_ms: response.acquisition_lock_timeout_ms, ..Default::default() };
@@ -155,16 +157,24 @@ impl SessionRequest {
         self.acknowledgements.get(partition).map_or(&[], Acknowledgements::runs)
     }
 
-    async fn exchange<R: Request>(&self, request: &R, needs_v2: bool, max_wait: Duration) -> Result<Reply<R>, Error> {
+    async fn exchange<R: Request>(
+        &self,
+        request: &R,
+        partitions: &[TopicIdPartition],
+        needs_v2: bool,
+        max_wait: Duration,
+    ) -> Result<Reply<R>, Error> {
         let ShareContext { client, connections, .. } = &*self.context;
-        let broker = client.route(Target::Broker(self.broker)).await?.ok_or(ErrorCode::BROKER_NOT_AVAILABLE)?;
+        let node = Node::Broker(self.broker);
+        // The end of a session releases the records of all its partitions.
+        let role = || Role::LeaderOfAny(partitions.iter().map(|partition| partition.name.clone()).collect());
+        let connect = client.connection_of(connections, self.broker);
+        let connection = client.unless_replaced(node, role, Duration::ZERO, connect).await?;
         let oldest = if needs_v2 { 2 } else { 1 };
-        let exchange = async {
-            let connection = client.connection_of(connections, self.broker).await?;
-            let version = connection.versions().highest(R::KEY, &(oldest..=i16::MAX))?;
-            connection.send(request, version, client.config().request_timeout + max_wait).await?.await
-        };
-        client.unless_gone(&broker, exchange).await
+        let version = connection.versions().highest(R::KEY, &(oldest..=i16::MAX))?;
+        let exchange =
+            async { connection.send(request, version, client.config().request_timeout + max_wait).await?.await };
+        client.unless_replaced(node, role, max_wait, exchange).await
     }
 }
 
