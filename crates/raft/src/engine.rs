@@ -139,6 +139,8 @@ pub struct Raft {
     shutting_down: bool,
     /// A voter that was last found to lack pre-votes. Without them, early elections would depose leaders.
     legacy_voter: Option<BrokerId>,
+    /// The leader whose silence has caused the current elections, until it responds or a leader is heard.
+    silent_leader: Option<BrokerId>,
     /// An epoch, and another address than the advertised one at which its leader responds.
     detour: Option<(LeaderEpoch, Address)>,
 }
@@ -166,6 +168,7 @@ impl Raft {
             deadline: Some(Duration::ZERO),
             shutting_down: false,
             legacy_voter: None,
+            silent_leader: None,
             detour: None,
         }
     }

@@ -80,7 +80,7 @@ impl Raft {
             self.high_watermark = self.high_watermark.max(committed.min(step.log.end().end_offset));
         }
         if self.may_start_election(step) && self.is_due(deadline, step.now) {
-            return self.become_prospective(step);
+            return self.on_leader_timeout(step);
         }
         let detour = self.detour().filter(|detour| **detour != leader).cloned();
         if detour.is_some() {
@@ -169,6 +169,7 @@ impl Raft {
         if result == Err(ErrorCode::INCONSISTENT_CLUSTER_ID) {
             self.check_cluster_id(step);
         }
+        let deadline = self.fetch_deadline(step);
         let Role::Follower(follower) = &mut self.role else {
             // The leader itself has responded without its address, or this replica has started an election.
             return self.outbound.back_off(from, result.err().unwrap_or(ErrorCode::NONE), step.now);
@@ -178,8 +179,9 @@ impl Raft {
             Err(error) if *from == follower.leader => return self.on_leader_failed(error, step),
             Err(_) => return,
         };
-        follower.heard_from_leader(step.now + self.config.fetch_timeout);
+        follower.heard_from_leader(deadline);
         self.first_epoch = None;
+        self.silent_leader = None;
         if fetch.replica.id == READER_ID {
             self.unverified = None;
             return step.effects.push(Effect::Compare(fetch.log_end.end_offset));
@@ -210,6 +212,7 @@ impl Raft {
         result: Result<Reply, ErrorCode>,
         step: &mut Step<'_>,
     ) {
+        let deadline = self.fetch_deadline(step);
         let Role::Follower(follower) = &mut self.role else { return };
         let requested = (fetch.snapshot, fetch.position);
         if follower.download != Some(requested) {
@@ -219,7 +222,7 @@ impl Raft {
             Ok(Reply::Chunk { snapshot, size, position, len })
                 if (snapshot, position) == requested && len > 0 && position + len <= size =>
             {
-                follower.heard_from_leader(step.now + self.config.fetch_timeout);
+                follower.heard_from_leader(deadline);
                 follower.download = (position + len < size).then_some((snapshot, position + len));
                 step.effects.push(Effect::WriteSnapshot { snapshot, position });
                 if follower.download.is_none() {

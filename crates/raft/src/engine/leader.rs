@@ -113,6 +113,7 @@ impl Raft {
         self.incomplete = None;
         self.unverified = None;
         self.first_epoch = None;
+        self.silent_leader = None;
         self.transition(election, Role::Leader(leader), step);
         step.effects.push(Effect::Lead { granting_voters });
     }
@@ -139,15 +140,20 @@ impl Raft {
         self.high_watermark = uncommitted.drain(..count).fold(self.high_watermark, Offset::max);
     }
 
-    pub(super) fn poll_leader(&mut self, step: &mut Step<'_>) {
-        self.advance_high_watermark(step.log);
-        let Role::Leader(leader) = &self.role else { return };
+    /// When a majority of the voters had last fetched, if this replica leads. It is `Duration::MAX` for the only voter.
+    pub fn majority_contact(&self, log: &dyn LogView) -> Option<Duration> {
+        let Role::Leader(leader) = &self.role else { return None };
         // A new voter has fetched as an observer.
         let last_fetch = |voter| leader.replicas.get(&voter).map(|progress| &progress.last_fetch);
         let last_contact = |voter: ReplicaKey| {
             *leader.last_contact.get(&voter.id).max(last_fetch(voter)).unwrap_or(&leader.elected_at)
         };
-        let majority_contact = self.reached_by_majority(step.log, Duration::MAX, last_contact);
+        Some(self.reached_by_majority(log, Duration::MAX, last_contact))
+    }
+
+    pub(super) fn poll_leader(&mut self, step: &mut Step<'_>) {
+        self.advance_high_watermark(step.log);
+        let Some(majority_contact) = self.majority_contact(step.log) else { return };
         let quorum_deadline = majority_contact.checked_add(self.config.fetch_timeout * 3 / 2);
         self.complete_fetches(step);
         if self.is_observer(step.log) || quorum_deadline.is_some_and(|deadline| self.is_due(deadline, step.now)) {

@@ -97,7 +97,11 @@ impl Raft {
         }
         let (Role::Prospective(ballot) | Role::Candidate(ballot)) = &self.role else { return };
         let granting: Vec<_> = ballot.votes.iter().filter(|(_, granted)| **granted).map(|(id, _)| *id).collect();
-        let (voters, rejecting) = (step.log.voters(), ballot.votes.len() - granting.len());
+        let voters = step.log.voters();
+        let rejected = ballot.votes.len() - granting.len();
+        // A split vote would otherwise wait for the election timeout. Of two voters, the other one is still asked.
+        let is_awaited = |id: BrokerId| voters.get(id).is_some() && !ballot.votes.contains_key(&id);
+        let rejecting = rejected + usize::from(rejected > 0 && self.silent_leader.is_some_and(is_awaited));
         let (is_won, is_lost) = (granting.len() >= voters.majority(), voters.len() - rejecting < voters.majority());
         match self.role {
             Role::Candidate(_) if is_won => self.become_leader(granting, step),
@@ -134,6 +138,7 @@ impl Raft {
     }
 
     pub(super) fn on_vote_response(&mut self, vote: Vote, result: Result<Reply, ErrorCode>, step: &mut Step<'_>) {
+        self.silent_leader.take_if(|id| result.is_ok() && vote.voter.is_some_and(|it| it.id == *id));
         self.legacy_voter.take_if(|id| vote.pre_vote && result.is_ok() && vote.voter.is_some_and(|it| it.id == *id));
         if let Some(incomplete) = &mut self.incomplete {
             // Only a voter that knows of records or of a leader rejects a pre-vote.
@@ -186,7 +191,9 @@ impl Raft {
             self.incomplete = None;
         }
         let is_idle = matches!(self.role, Role::Unattached { .. } | Role::Resigned(_)) && self.election.voted.is_none();
-        if is_idle && !is_up_to_date {
+        // This voter has stood while the others still trusted the leader.
+        let was_early = self.silent_leader.is_some() && self.silent_leader == self.election.leader_id;
+        if (is_idle || was_early) && !is_up_to_date {
             self.hasten_election(step);
         }
         Ok(granted)
