@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use milena_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 
+use crate::followers::Behind;
 use crate::leadership::Leadership;
 
 /// The leader's own offsets.
@@ -195,6 +196,29 @@ impl Leader {
             self.propose(&self.isr.iter().copied().filter(|id| !lagging.contains(id)).collect::<Vec<_>>());
         }
         shrinks
+    }
+
+    /// The followers that lack records. One that has not fetched in this epoch may still be applying the metadata, and
+    /// is left out.
+    pub fn behind(&self, log_end: Offset) -> impl Iterator<Item = Behind> {
+        let behind = self.followers.iter().filter(move |it| it.log_end().is_some_and(|end| end < log_end));
+        behind.map(|it| Behind { id: it.id, is_awaited: it.is_joining || self.is_in_sync(it.id) })
+    }
+
+    /// Stops waiting for a follower that holds up a commit, if `can_spare` accepts the ISR. A member leaves by a
+    /// [`proposal`](Self::proposal). Returns whether anything has changed.
+    pub fn leave_behind(&mut self, id: BrokerId, log_end: Offset, can_spare: impl FnOnce(&[BrokerId]) -> bool) -> bool {
+        let is_in_sync = self.is_in_sync(id);
+        let Some(follower) = self.followers.iter_mut().find(|follower| follower.id == id) else { return false };
+        let holds_up = (is_in_sync || follower.is_joining) && follower.log_end() < Some(log_end);
+        if !holds_up || self.proposal.is_some() || !can_spare(&self.isr) {
+            return false;
+        }
+        follower.is_joining = false;
+        if is_in_sync {
+            self.propose(&Vec::from_iter(self.isr.iter().copied().filter(|member| *member != id)));
+        }
+        true
     }
 
     fn propose(&mut self, isr: &[BrokerId]) {

@@ -127,4 +127,15 @@ impl Cluster {
     pub fn is_active(&self, id: BrokerId) -> bool {
         self.brokers.get(&id).is_some_and(|b| b.is_active())
     }
+
+    /// Whether an ISR is safe enough without broker `id`: the rest has `min_isr` members and at least two, and spans two
+    /// racks if it would with that broker.
+    pub fn can_spare(&self, isr: &[BrokerId], id: BrokerId, min_isr: usize) -> bool {
+        let rack = |id: BrokerId| self.broker(id)?.rack.as_deref();
+        let rest = isr.iter().copied().filter(|member| *member != id);
+        let mut racks = rest.clone().filter_map(rack);
+        let needs_its_rack =
+            racks.next().zip(rack(id)).is_some_and(|(first, own)| first != own && racks.all(|it| it == first));
+        rest.count() >= min_isr.max(2) && !needs_its_rack
+    }
 }

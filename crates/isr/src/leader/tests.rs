@@ -129,3 +129,26 @@ fn a_lost_follower_is_neither_awaited_nor_proposed() {
     leader.apply(&leadership(1, 0, &[1]));
     assert!(fetch(&mut leader, request(3, 20), [20, 20], 3));
 }
+
+#[test]
+fn only_a_follower_that_holds_up_a_commit_is_left_behind() {
+    let mut leader = leader(&[1, 2, 3]);
+    assert_eq!(leader.behind(Offset(20)).count(), 0, "neither has fetched");
+    fetch(&mut leader, request(2, 20), [10, 20], 0);
+    fetch(&mut leader, request(3, 15), [10, 20], 0);
+    assert!(leader.behind(Offset(20)).eq([Behind { id: BrokerId(3), is_awaited: true }]));
+    let attempts = [(2, true), (3, false), (3, true), (3, true)];
+    assert_eq!(
+        attempts.map(|(id, is_spare)| leader.leave_behind(BrokerId(id), Offset(20), |_| is_spare)),
+        [false, false, true, false]
+    );
+    assert_eq!((proposed(&leader), leader.high_watermark_limit(2)), (vec![1, 2], Offset(15)));
+    accept(&mut leader);
+    assert!(leader.behind(Offset(20)).eq([Behind { id: BrokerId(3), is_awaited: false }]));
+
+    fetch(&mut leader, request(2, 30), [20, 30], 1);
+    fetch(&mut leader, request(3, 20), [30, 40], 1);
+    assert_eq!(leader.high_watermark_limit(2), Offset(20), "it is joining");
+    assert!(leader.leave_behind(BrokerId(3), Offset(40), |_| true));
+    assert_eq!((leader.proposal(), leader.high_watermark_limit(2)), (None, Offset(30)));
+}

@@ -1,0 +1,218 @@
+//! A broker's followers across all its partitions: which of them are silent or slow, and how long those stay out of
+//! the ISRs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use milena_types::{BrokerEpoch, BrokerId};
+
+use crate::delay::{Delay, LATE, Lateness, SILENT, Symptom, TICK, ticks};
+
+/// Extra time for a follower that copies a log. Its large responses can drain from the socket's buffer for seconds.
+const COPY_GRACE: u32 = ticks(Duration::from_secs(4));
+/// The time of prompt fetches that ends a first exclusion. It doubles with each repeat.
+const FIRST_PROBATION: Duration = Duration::from_secs(10);
+/// The longest probation, in multiples of `replica.lag.time.max.ms`.
+const MAX_PROBATION_LAGS: u32 = 10;
+/// An exclusion this long after the previous one has ended is no repeat.
+const REPEAT_WINDOW: Duration = Duration::from_secs(600);
+/// A late tick undoes this many prompt ones. If it undid all, no follower would return to a busy cluster.
+const LATE_PENALTY: u32 = 4;
+
+/// A follower that lacks records of a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Behind {
+    /// The follower.
+    pub id: BrokerId,
+    /// Whether their commit waits for it.
+    pub is_awaited: bool,
+}
+
+/// A follower that should leave the ISRs in which a commit waits for it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Sick {
+    /// The follower.
+    pub id: BrokerId,
+    /// The reason.
+    pub symptom: Symptom,
+    /// The followers that do clearly better. The rest of an ISR must be among them.
+    pub better: Vec<BrokerId>,
+}
+
+/// The time for which a follower is kept out of ISRs.
+#[derive(Debug, Clone, Copy)]
+pub struct Exclusion {
+    /// The last one that the follower has shown.
+    pub symptom: Symptom,
+    ticks_left: u32,
+}
+
+impl Exclusion {
+    /// How long the follower has yet to fetch promptly.
+    pub fn time_left(self) -> Duration {
+        TICK * self.ticks_left
+    }
+}
+
+/// One process of a following broker.
+#[derive(Debug, Default)]
+struct Follower {
+    epoch: Option<BrokerEpoch>,
+    /// Whether it has fetched or taken bytes since the last tick.
+    is_heard: Arc<AtomicBool>,
+    unheard_ticks: u32,
+    /// The wait of its last Fetch, until the leader has responded.
+    held_for: Option<Duration>,
+    is_copying: bool,
+    /// Whether it had records to fetch at the last tick.
+    is_due: bool,
+    waited: u32,
+    delay: Delay,
+    /// What the probes show.
+    probed: Option<Symptom>,
+    exclusion: Option<Exclusion>,
+    probation: Duration,
+    returned_at: Option<Duration>,
+}
+
+impl Follower {
+    fn tick(&mut self, is_behind: bool, is_awaited: bool) {
+        let is_heard = self.is_heard.swap(false, Ordering::Relaxed);
+        self.unheard_ticks = if is_heard { 0 } else { self.unheard_ticks.saturating_add(1) };
+        // A request whose connection has closed gets no response.
+        let is_held = self.held_for.is_some_and(|wait| self.unheard_ticks < ticks(wait) + LATE);
+        // No commit waits for an excluded follower, so it is seen behind only once for each append.
+        let is_excluded = self.exclusion.is_some();
+        self.is_due = is_awaited || (is_excluded && (is_behind || (self.is_due && !is_heard)));
+        self.waited = if self.is_due && !is_heard && !is_held { self.waited.saturating_add(1) } else { 0 };
+        let has_grace = self.is_copying && !is_excluded && self.probed.is_none();
+        self.delay.tick(self.waited.saturating_sub(if has_grace { COPY_GRACE } else { 0 }));
+    }
+
+    /// Returns whether the exclusion is over.
+    fn serve_probation(&mut self) -> bool {
+        let symptom = self.symptom();
+        let Some(exclusion) = &mut self.exclusion else { return false };
+        exclusion.ticks_left = if self.delay.is_late() {
+            exclusion.symptom = symptom.unwrap_or(exclusion.symptom);
+            ticks(self.probation).min(exclusion.ticks_left + LATE_PENALTY)
+        } else {
+            exclusion.ticks_left.saturating_sub(1)
+        };
+        exclusion.ticks_left == 0
+    }
+
+    fn symptom(&self) -> Option<Symptom> {
+        let is_slow = self.delay.lateness().is_slow() || self.probed == Some(Symptom::Slow);
+        // A transaction meets several leaders in turn, and must not wait a second at each.
+        let is_confirmed = self.probed == Some(Symptom::Silent) && self.delay.is_late();
+        if self.delay.is_silent() || is_confirmed { Some(Symptom::Silent) } else { is_slow.then_some(Symptom::Slow) }
+    }
+
+    fn is_better_than(&self, sick: &Self) -> bool {
+        // If neither is heard, the fault is more likely the leader's.
+        let is_heard = self.unheard_ticks < SILENT - LATE;
+        let is_clear = sick.delay.is_silent()
+            || sick.probed.is_some()
+            || sick.delay.lateness().is_slow_beside(self.delay.lateness());
+        self.symptom().is_none() && is_heard && is_clear
+    }
+}
+
+/// The brokers that fetch from this one.
+#[derive(Debug, Default)]
+pub struct Followers(BTreeMap<BrokerId, Follower>);
+
+impl Followers {
+    /// Records a Fetch of a registered broker, and returns whether it is excluded. A new process starts afresh.
+    pub fn on_fetch(&mut self, id: BrokerId, epoch: BrokerEpoch, max_wait: Duration) -> bool {
+        let Some(follower) = self.0.get_mut(&id).filter(|follower| follower.epoch == Some(epoch)) else {
+            self.0.insert(id, Follower { epoch: Some(epoch), ..Follower::default() });
+            return self.on_fetch(id, epoch, max_wait);
+        };
+        follower.is_heard.store(true, Ordering::Relaxed);
+        follower.held_for = Some(max_wait);
+        follower.exclusion.is_some()
+    }
+
+    /// Records the response to a Fetch, and whether it has committed records. Returns the flag to set whenever the
+    /// follower takes bytes of it.
+    pub fn on_response(&mut self, id: BrokerId, is_copying: bool) -> Option<&Arc<AtomicBool>> {
+        let follower = self.0.get_mut(&id)?;
+        follower.held_for = None;
+        follower.is_copying = is_copying;
+        Some(&follower.is_heard)
+    }
+
+    /// Counts a [`TICK`]. `behind` covers the partitions that have uncommitted records, or had since the last tick.
+    /// Returns the followers whose probation is over, which the caller [releases](Self::release).
+    pub fn tick(&mut self, behind: &[Behind], probed: impl Fn(BrokerId) -> Option<Symptom>) -> Vec<BrokerId> {
+        let mut recovered = Vec::new();
+        for (&id, follower) in &mut self.0 {
+            follower.probed = probed(id);
+            follower.tick(behind.iter().any(|it| it.id == id), behind.contains(&Behind { id, is_awaited: true }));
+            recovered.extend(follower.serve_probation().then_some(id));
+        }
+        recovered
+    }
+
+    /// Whether no tick is needed until the next append.
+    pub fn is_idle(&self) -> bool {
+        self.0.values().all(|follower| follower.delay.is_clear() && follower.exclusion.is_none())
+    }
+
+    /// The silent and slow followers that are late right now.
+    pub fn sick(&self) -> Vec<Sick> {
+        let late = self.0.iter().filter(|(_, follower)| follower.delay.is_late());
+        let sick = late.filter_map(|(&id, sick)| {
+            Some(Sick { id, symptom: sick.symptom()?, better: self.ids(|it| it.is_better_than(sick)) })
+        });
+        sick.collect()
+    }
+
+    /// The followers that are neither silent nor slow.
+    pub fn well(&self) -> Vec<BrokerId> {
+        self.ids(|follower| follower.symptom().is_none())
+    }
+
+    fn ids(&self, selects: impl Fn(&Follower) -> bool) -> Vec<BrokerId> {
+        self.0.iter().filter(|(_, follower)| selects(follower)).map(|(id, _)| *id).collect()
+    }
+
+    /// How often this process of a broker was late as a follower.
+    pub fn lateness(&self, id: BrokerId, epoch: BrokerEpoch) -> Lateness {
+        self.0.get(&id).filter(|it| it.epoch == Some(epoch)).map(|it| it.delay.lateness()).unwrap_or_default()
+    }
+
+    /// Keeps a follower out of ISRs. Returns its probation, unless it is excluded already.
+    pub fn exclude(&mut self, sick: &Sick, now: Duration, max_lag: Duration) -> Option<Duration> {
+        let follower = self.0.get_mut(&sick.id).filter(|follower| follower.exclusion.is_none())?;
+        follower.probation = match follower.returned_at {
+            Some(returned_at) if now < returned_at + REPEAT_WINDOW => {
+                (follower.probation * 2).min(max_lag * MAX_PROBATION_LAGS)
+            }
+            _ => FIRST_PROBATION.min(max_lag),
+        };
+        follower.exclusion = Some(Exclusion { symptom: sick.symptom, ticks_left: ticks(follower.probation) });
+        Some(follower.probation)
+    }
+
+    /// Ends an exclusion.
+    pub fn release(&mut self, id: BrokerId, now: Duration) {
+        if let Some(follower) = self.0.get_mut(&id)
+            && follower.exclusion.take().is_some()
+        {
+            follower.returned_at = Some(now);
+        }
+    }
+
+    /// The followers that are kept out of ISRs.
+    pub fn excluded(&self) -> Vec<(BrokerId, Exclusion)> {
+        self.0.iter().filter_map(|(id, follower)| Some((*id, follower.exclusion?))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;
