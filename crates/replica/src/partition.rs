@@ -20,6 +20,7 @@ mod signal;
 mod space;
 mod tiering;
 mod traffic;
+mod uncommitted;
 mod waiters;
 
 use std::fmt;
@@ -50,6 +51,7 @@ pub use remote_check::RemoteCheck;
 pub use role::leadership;
 pub use signal::Signal;
 pub use tiering::{TieredLog, TieringError};
+pub use uncommitted::Uncommitted;
 pub use waiters::{DelayedOperation, Interest, Waiter, Waiters, WokenList};
 
 /// Why an append failed. Nothing was written.
@@ -91,6 +93,7 @@ pub struct Partition {
     state: Mutex<ReplicaState>,
     role: role::PublishedRole,
     offsets: offsets::PublishedOffsets,
+    tail: uncommitted::UncommittedTail,
     held_leadership: remote_check::HeldLeadership,
     durable_log_start: tiering::DurableLogStart,
     /// A DeleteRecords request may be waiting for the followers' log start offsets. Changes under `state`'s lock.
@@ -137,6 +140,7 @@ impl Partition {
             state: Mutex::new(ReplicaState::new(node_id)),
             role: role::PublishedRole::new(),
             offsets: offsets::PublishedOffsets::new(&mut log, high_watermark),
+            tail: uncommitted::UncommittedTail::new(),
             held_leadership: remote_check::HeldLeadership::default(),
             durable_log_start: tiering::DurableLogStart::new(),
             is_deleting_records: AtomicBool::new(false),
@@ -250,6 +254,9 @@ impl Partition {
             self.waiters.wake();
         } else {
             self.waiters.wake_for(Interest::Append);
+        }
+        if self.role.high_watermark_limit() < ticket.end_offset {
+            self.list_as_uncommitted();
         }
         Ok((appended, ticket))
     }

@@ -10,7 +10,7 @@ use milena_runtime::{Env, Task, ThreadPool};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
-use super::Partition;
+use super::{Partition, Uncommitted};
 use crate::metrics::ReplicaMetrics;
 use crate::millis::millis;
 
@@ -30,6 +30,8 @@ pub struct Flusher {
     env: Env,
     /// Here, because all partitions share the flusher.
     pub(super) metrics: Arc<ReplicaMetrics>,
+    /// Here for the same reason.
+    pub uncommitted: Arc<Uncommitted>,
     /// Partitions with unflushed records that are subject to `flush.ms`.
     watched: Mutex<Vec<Arc<Partition>>>,
     /// Partitions whose flush could not open a file, by topic id and index.
@@ -48,10 +50,15 @@ impl Flusher {
             preparers: env.pool("preparer", PREPARER_THREADS),
             env: env.clone(),
             metrics: env.metrics().register(Arc::default()),
+            uncommitted: Arc::default(),
             watched: Mutex::default(),
             retries: Mutex::default(),
             resume_points: Mutex::default(),
         }
+    }
+
+    pub(super) fn monotonic(&self) -> Duration {
+        self.env.monotonic()
     }
 
     /// The monotonic clock, ms.

@@ -185,6 +185,7 @@ impl Partition {
             previous_epoch: log.epoch_for_offset(offset.min(from.offset) - 1),
             last_epoch: from.last_epoch,
             leader_epoch: from.leader_epoch,
+            keep_to: self.tail.keep_to(),
             is_forked: matches!(truncation, Truncation::Fork(_)),
         };
         let keeps = tail.fate() != Fate::Drop;
@@ -203,6 +204,7 @@ impl Partition {
             _ => log.truncate_to(offset).map(drop),
         };
         let end = log.log_end_offset();
+        self.tail.on_truncation(end);
         self.publish_offsets(&mut log, high_watermark);
         future.iter().for_each(|future| future.truncate_to(end));
         let active = log.segment_base_offsets().last();

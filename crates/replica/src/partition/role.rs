@@ -56,7 +56,7 @@ impl PublishedRole {
         self.is_under_min_isr.load(Ordering::Acquire)
     }
 
-    /// How far the ISR lets the high watermark advance. The log must be locked.
+    /// How far the ISR lets the high watermark advance. It changes only under the log's lock.
     #[inline]
     pub(super) fn high_watermark_limit(&self) -> Offset {
         self.high_watermark_limit.load(Ordering::Relaxed)
@@ -94,8 +94,11 @@ impl Partition {
         if transition != Transition::SameEpoch {
             // Before the high watermark moves, so that it can't complete a ticket of the previous epoch. A reader
             // that sees the new epoch also sees the new role.
-            self.role.is_leader.store(transition == Transition::Leader, Ordering::Release);
+            let has_led = self.role.is_leader.swap(transition == Transition::Leader, Ordering::Release);
             self.role.leader_epoch.store(leadership.leader_epoch.0, Ordering::Release);
+            if has_led && transition == Transition::Follower {
+                self.on_leadership_ended();
+            }
         }
         self.publish_isr(state.leading().as_deref());
         self.update_high_watermark(log);

@@ -17,13 +17,15 @@ pub(super) struct Tail {
     pub leader_epoch: LeaderEpoch,
     /// The leader has other records in the same epoch.
     pub is_forked: bool,
+    /// The end of the records that this replica had acknowledged with acks=1 when it was deposed early.
+    pub keep_to: Offset,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
     /// Every leader since had all committed records, so these were never committed.
     Drop,
-    /// They may have been committed, and move to `*.cut` files.
+    /// They may have been acknowledged, and move to `*.cut` files.
     Keep,
     /// Some are known to be committed. They move to `*.cut` files, and the loss is reported.
     ReportLost,
@@ -34,7 +36,10 @@ impl Tail {
         let is_rolled_back = self.is_forked || self.last_epoch > Some(self.leader_epoch);
         if self.start < self.high_watermark {
             Fate::ReportLost
-        } else if is_rolled_back || may_span_step(self.previous_epoch.unwrap_or(LeaderEpoch(0)), self.leader_epoch) {
+        } else if is_rolled_back
+            || self.start < self.keep_to
+            || may_span_step(self.previous_epoch.unwrap_or(LeaderEpoch(0)), self.leader_epoch)
+        {
             Fate::Keep
         } else {
             Fate::Drop
@@ -71,8 +76,11 @@ mod tests {
                 last_epoch: LeaderEpoch::from_wire(last),
                 leader_epoch: LeaderEpoch(leader),
                 is_forked,
+                keep_to: Offset(start),
             };
             assert_eq!(tail.fate(), fate, "{tail:?}");
+            let acknowledged = Tail { keep_to: Offset(start + 1), ..tail };
+            assert_eq!(acknowledged.fate(), if fate == Drop { Keep } else { fate }, "{acknowledged:?}");
         }
     }
 }

@@ -1,0 +1,145 @@
+//! A leader's records that wait for followers: which partitions have some, and whether acks=1 may acknowledge them.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+
+use milena_isr::{Behind, CommitTicket, Lease};
+use milena_protocol::ErrorCode;
+use milena_types::{AtomicOffset, BrokerId, Offset};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::{Interest, Partition};
+
+/// The partitions of a broker that have had uncommitted records since they were last taken. Idle ones are never visited.
+#[derive(Default)]
+pub struct Uncommitted {
+    /// Each at most once.
+    listed: Mutex<Vec<Weak<Partition>>>,
+    added: Notify,
+    /// The broker's lease.
+    pub lease: Lease,
+}
+
+impl Uncommitted {
+    /// Returns once a partition is listed. For one caller.
+    pub async fn until_any(&self) {
+        while self.listed.lock().is_empty() {
+            self.added.notified().await;
+        }
+    }
+
+    /// Fills an empty vector with the listed partitions. Those whose commits still wait are listed again, and their
+    /// writes that wait for the lease check it again.
+    pub fn take(&self, partitions: &mut Vec<Arc<Partition>>) {
+        partitions.extend(self.listed.lock().drain(..).filter_map(|partition| partition.upgrade()));
+        for partition in partitions {
+            partition.tail.is_listed.store(false, Ordering::SeqCst);
+            if partition.is_leader()
+                && !partition.is_retired()
+                && partition.high_watermark() < partition.log_end_offset()
+            {
+                partition.list_as_uncommitted();
+            }
+            if partition.tail.awaits_lease.swap(false, Ordering::Relaxed) {
+                partition.waiters.wake_for(Interest::Commit);
+            }
+        }
+    }
+}
+
+/// The state of one partition's uncommitted records.
+pub(super) struct UncommittedTail {
+    is_listed: AtomicBool,
+    awaits_lease: AtomicBool,
+    /// The log end when records were last acknowledged before their commit.
+    acknowledged_to: AtomicOffset,
+    /// The same for the leaderships that were ended early, until the log is truncated.
+    keep_to: AtomicOffset,
+}
+
+impl UncommittedTail {
+    pub(super) fn new() -> Self {
+        Self {
+            is_listed: AtomicBool::new(false),
+            awaits_lease: AtomicBool::new(false),
+            acknowledged_to: AtomicOffset::new(Offset::MIN),
+            keep_to: AtomicOffset::new(Offset::MIN),
+        }
+    }
+
+    /// The records below this offset are not truncated without a copy. The log must be locked.
+    pub(super) fn keep_to(&self) -> Offset {
+        self.keep_to.load(Ordering::Relaxed)
+    }
+
+    /// The log must be locked.
+    pub(super) fn on_truncation(&self, log_end: Offset) {
+        self.acknowledged_to.store(Offset::MIN, Ordering::Relaxed);
+        self.keep_to.store(self.keep_to().min(log_end), Ordering::Relaxed);
+    }
+}
+
+impl Partition {
+    #[inline]
+    pub(super) fn list_as_uncommitted(self: &Arc<Self>) {
+        if !self.tail.is_listed.load(Ordering::SeqCst) && !self.tail.is_listed.swap(true, Ordering::SeqCst) {
+            self.flusher.uncommitted.listed.lock().push(Arc::downgrade(self));
+            self.flusher.uncommitted.added.notify_one();
+        }
+    }
+
+    /// Like [`write_status`](Self::write_status), for records that are acknowledged if it succeeds. Uncommitted ones also
+    /// wait for the lease, if another replica could be elected.
+    pub fn acknowledge(&self, ticket: CommitTicket) -> Option<Result<(), ErrorCode>> {
+        if ticket.end_offset <= self.high_watermark() {
+            return self.write_status(ticket);
+        }
+        if !self.flusher.uncommitted.lease.is_valid(self.flusher.monotonic()) && self.has_successor() {
+            self.tail.awaits_lease.store(true, Ordering::Relaxed);
+            return self.commit_status(ticket);
+        }
+        // Before the status is read, so that the end of the leadership cannot fall between the two unnoticed.
+        self.tail.acknowledged_to.store(self.log_end_offset(), Ordering::SeqCst);
+        self.write_status(ticket)
+    }
+
+    fn has_successor(&self) -> bool {
+        self.state.lock().leading().is_some_and(|leader| leader.isr().len() > 1)
+    }
+
+    /// Call it under the log's lock, once the new leader epoch is published.
+    pub(super) fn on_leadership_ended(&self) {
+        std::sync::atomic::fence(Ordering::SeqCst);
+        let has_acknowledged = self.tail.acknowledged_to.load(Ordering::SeqCst) > self.high_watermark();
+        if has_acknowledged && self.flusher.uncommitted.lease.is_doubted(self.flusher.monotonic()) {
+            self.tail.keep_to.store(self.log_end_offset(), Ordering::Relaxed);
+        }
+    }
+
+    /// Adds the followers that lack records to `behind`, unless it has them.
+    pub fn find_behind(&self, behind: &mut Vec<Behind>) {
+        let mut state = self.state.lock();
+        for follower in state.leading().into_iter().flat_map(|leader| leader.behind(self.log_end_offset())) {
+            if !behind.contains(&follower) {
+                behind.push(follower);
+            }
+        }
+    }
+
+    /// Stops waiting for a follower that holds up a commit, if `can_spare` accepts the ISR. Returns whether it did, in
+    /// which case there may be a new [`isr_proposal`](Self::isr_proposal).
+    pub fn leave_behind(&self, id: BrokerId, can_spare: impl FnOnce(&[BrokerId]) -> bool) -> bool {
+        self.high_watermark() < self.log_end_offset()
+            && self.change_leader(|leader, log| leader.leave_behind(id, log.log_end_offset(), can_spare)) == Some(true)
+    }
+
+    /// Whether this broker leads, the follower is not in the ISR or may be leaving it, and `can_spare` accepts the ISR.
+    pub fn does_without(&self, id: BrokerId, can_spare: impl FnOnce(&[BrokerId]) -> bool) -> bool {
+        self.state.lock().leading().is_some_and(|leader| {
+            leader.has_follower(id)
+                && (!leader.is_in_sync(id) || leader.proposal().is_some())
+                && can_spare(leader.isr())
+        })
+    }
+}
