@@ -19,7 +19,9 @@ use crate::apis::{self, Context};
 use crate::cluster::heartbeat;
 use crate::cluster::sessions::BrokerSessions;
 use crate::configs::with_overrides;
+use crate::failover::Failover;
 use crate::mutations::MutationBuckets;
+use crate::partitions::change::{BrokerChange, elect_all};
 use crate::partitions::periodic_elections::PeriodicElections;
 use crate::reports::BrokerReports;
 use crate::request::{Request, RequestError};
@@ -64,6 +66,10 @@ pub enum Event {
     BrokerExited(BrokerId, BrokerEpoch),
     /// A new process has replaced that of a broker. The listed brokers have no connection, and may have crashed with it.
     BrokerReplaced(BrokerId, BrokerEpoch, Vec<BrokerId>),
+    /// This node has fetched the metadata log from that leader.
+    LeaderHeard(BrokerId),
+    /// That node has fetched the metadata log from this one.
+    Fetched(BrokerId),
     /// A NoOpRecord is due.
     Idle,
     /// A request. It gets exactly one [`Effect::Respond`].
@@ -102,6 +108,8 @@ pub struct Engine {
     rng: Box<dyn Rng>,
     committed: Committed,
     active: Option<Active>,
+    /// The last leader that this node has fetched from, and when.
+    last_leader: Option<(BrokerId, Duration)>,
     mutations: MutationBuckets,
     /// Milliseconds since 1970.
     wall_ms: i64,
@@ -147,6 +155,7 @@ impl Engine {
             rng,
             committed: Committed::default(),
             active: None,
+            last_leader: None,
             mutations: MutationBuckets::default(),
             wall_ms: 0,
             token_check_at: Duration::ZERO,
@@ -183,7 +192,8 @@ impl Engine {
                 let pending = Pending::new(&self.committed, &self.static_config, now);
                 let own = pending.image.cluster().broker(local.0);
                 let has_survivor = own.is_some_and(|own| !own.fenced && own.incarnation_id == self.incarnation_id);
-                let reports = BrokerReports::new(timeout, now, pending.end_offset, has_survivor);
+                let failover = Failover::new(&self.static_config, self.last_leader.take(), now);
+                let reports = BrokerReports::new(timeout, now, pending.end_offset, has_survivor, failover);
                 self.active = Some(Active { pending, sessions, reports, deferred: VecDeque::new() });
             }
             Event::LeadershipLost => {
@@ -209,6 +219,14 @@ impl Engine {
                     remote.for_each(|id| active.reports.record_silence(id));
                 }
                 self.on_broker_exited(now, id, epoch, effects);
+            }
+            Event::LeaderHeard(id) => self.last_leader = Some((id, now)),
+            Event::Fetched(id) => {
+                if let Some(active) = &mut self.active
+                    && let Some(broker) = active.pending.image.cluster().broker(id)
+                {
+                    active.reports.failover.on_fetch(broker);
+                }
             }
             Event::Idle => self.append_own(now, vec![NoOpRecord {}.into()], effects),
             Event::Request(id, request) => self.on_request(now, id, request, effects),
@@ -277,17 +295,13 @@ impl Engine {
 
     /// Makes one decision per step, so that each leader election sees the result of the previous one.
     fn on_tick(&mut self, now: Duration, effects: &mut Vec<Effect>) {
-        let Some(Active { pending, sessions, reports, .. }) = &mut self.active else { return };
+        let Some(active) = &mut self.active else { return };
+        let fencing = active.expire_session(now, self.static_config.node_id()).or_else(|| active.fence_silent());
+        let Active { pending, reports, .. } = active;
         let Pending { image, kraft_version, voters, config, end_offset, elections } = pending;
         let view = View { image, kraft_version: *kraft_version, voters, config, reports, next_offset: *end_offset };
-        let mut expired = std::iter::from_fn(|| sessions.take_expired(now));
-        let records = match expired.find_map(|id| image.cluster().broker(id).filter(|broker| !broker.fenced)) {
-            Some(broker) => {
-                if broker.id != self.static_config.node_id() {
-                    tracing::info!(broker = broker.id.0, "fencing a broker whose session has timed out");
-                }
-                heartbeat::fence(view, broker)
-            }
+        let records = match fencing {
+            Some(records) => records,
             None if self.token_check_at <= now && !image.delegation_tokens().is_empty() => {
                 let removals = tokens::remove_expired(view, self.wall_ms);
                 if removals.is_empty() {
@@ -305,6 +319,7 @@ impl Engine {
         let broker = pending.image.cluster().broker(id).filter(|broker| broker.epoch == epoch);
         let Some(broker) = broker.filter(|it| !sessions.is_local(id, it.incarnation_id)) else { return };
         reports.record_silence(id);
+        reports.failover.on_session_ended(id);
         sessions.end(id);
         if !broker.fenced {
             tracing::info!(broker = id.0, "fencing a broker whose process has ended");
@@ -325,6 +340,34 @@ impl Engine {
 }
 
 impl Active {
+    /// The records for the first expired session that has consequences.
+    fn expire_session(&mut self, now: Duration, local: BrokerId) -> Option<Records> {
+        std::iter::from_fn(|| self.sessions.take_expired(now)).find_map(|id| {
+            let was_fenced_early = self.reports.failover.on_session_ended(id);
+            let view = self.pending.view(&self.reports);
+            let broker = view.image.cluster().broker(id)?;
+            if broker.fenced {
+                return was_fenced_early.then(|| elect_all(view, BrokerChange::Leaving(id), |it| it.leader.is_none()));
+            }
+            if id != local {
+                tracing::info!(broker = id.0, "fencing a broker whose session has timed out");
+            }
+            Some(heartbeat::fence(view, broker))
+        })
+    }
+
+    /// The session goes on, because the broker may be alive.
+    fn fence_silent(&mut self) -> Option<Records> {
+        let (broker, witness) = self.reports.failover.find_silent(self.pending.image.cluster())?;
+        tracing::warn!(
+            "Fencing broker {} early: neither this controller nor broker {witness} hears from it",
+            broker.id
+        );
+        self.reports.record_silence(broker.id);
+        self.reports.failover.on_fenced(broker, self.pending.end_offset);
+        Some(heartbeat::fence(self.pending.view(&self.reports), broker))
+    }
+
     fn fail_deferred(&mut self, code: ErrorCode, effects: &mut Vec<Effect>) {
         let reject = |deferred: DeferredResponse| Effect::Respond(deferred.id, apis::reject(&deferred.request, code));
         effects.extend(self.deferred.drain(..).map(reject));

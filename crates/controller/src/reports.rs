@@ -9,6 +9,8 @@ use milena_protocol::extended::BrokerHeartbeatRequest;
 use milena_protocol::extended::broker_heartbeat_request::LogReport;
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 
+use crate::failover::Failover;
+
 /// A report with a longer list is ignored, which bounds the memory for each replica.
 const MAX_LIST_LEN: usize = 64;
 
@@ -17,6 +19,7 @@ pub(crate) type ReplicaLog = LogReport<'static>;
 #[derive(Default)]
 pub(crate) struct BrokerReports {
     brokers: BTreeMap<BrokerId, Heard>,
+    pub(crate) failover: Failover,
     /// `broker.session.timeout.ms`.
     session_timeout: Duration,
     /// When, and at which offset, this controller became active.
@@ -40,18 +43,32 @@ struct Heard {
 
 impl BrokerReports {
     /// `has_survivor`: the broker in this process is unfenced.
-    pub(crate) fn new(session_timeout: Duration, now: Duration, offset: Offset, has_survivor: bool) -> Self {
-        Self { brokers: BTreeMap::new(), session_timeout, active_since: (now, offset), has_survivor, now }
+    pub(crate) fn new(
+        session_timeout: Duration,
+        now: Duration,
+        offset: Offset,
+        has_survivor: bool,
+        failover: Failover,
+    ) -> Self {
+        Self { brokers: BTreeMap::new(), failover, session_timeout, active_since: (now, offset), has_survivor, now }
     }
 
     pub(crate) fn set_clock(&mut self, now: Duration) {
         self.now = now;
+        self.failover.set_clock(now);
     }
 
     /// Records the heartbeat of a registered broker. Its logs are added to the earlier ones that are still current.
     pub(crate) fn record(&mut self, image: &Image, heartbeat: BrokerHeartbeatRequest<'_>) {
         let id = BrokerId(heartbeat.broker_id);
         let Some(broker) = image.cluster().broker(id).filter(|it| it.epoch.0 == heartbeat.broker_epoch) else { return };
+        if let Some(peers) = heartbeat.peers {
+            let offset = Offset(heartbeat.current_metadata_offset);
+            self.failover.on_heartbeat(image.cluster(), broker, offset, peers, heartbeat.gives_up_leaderships);
+        }
+        if heartbeat.want_shut_down {
+            self.failover.on_session_ended(id);
+        }
         self.has_survivor |= !broker.fenced && broker.epoch.0 < self.active_since.1.0;
         let earlier = self.brokers.remove(&id).filter(|heard| heard.epoch == broker.epoch);
         let first_at = earlier.as_ref().map_or(self.now, |heard| heard.first_at);

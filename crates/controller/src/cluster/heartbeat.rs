@@ -65,6 +65,9 @@ pub(crate) fn heartbeat(
         }
         _ => Records::new(),
     };
+    if next == BrokerState::Unfenced && records.is_empty() && view.reports.failover.gives_up_leaderships(broker) {
+        records = hand_over(view, broker);
+    }
     fail_directories(view, broker, &request.offline_log_dirs, &mut records);
     if let Some(cordoned) = request.cordoned_log_dirs.as_deref()
         && view.image.features().metadata_version().supports_cordoned_directories()
@@ -79,9 +82,17 @@ pub(crate) fn heartbeat(
         sessions.end(broker.id);
     }
     let elections = waiting_elections(view, broker, &records);
+    let failover = view.reports.failover.state(view.image.cluster(), broker);
     Ok((
         records,
-        BrokerHeartbeatResponse { is_caught_up, is_fenced, should_shut_down, elections, ..Default::default() },
+        BrokerHeartbeatResponse {
+            is_caught_up,
+            is_fenced,
+            should_shut_down,
+            elections,
+            failover,
+            ..Default::default()
+        },
     ))
 }
 
@@ -98,7 +109,8 @@ fn next_state(
             !broker.fenced && !request.want_fence && partitions.any(|(_, _, p)| p.leader == Some(broker.id));
         return if must_hand_over { BrokerState::ControlledShutdown } else { BrokerState::ShutdownNow };
     }
-    let stays_fenced = broker.fenced && (!is_caught_up || broker.in_controlled_shutdown);
+    let stays_fenced = broker.fenced
+        && (!is_caught_up || broker.in_controlled_shutdown || view.reports.failover.is_fenced_early(broker));
     if request.want_fence || stays_fenced { BrokerState::Fenced } else { BrokerState::Unfenced }
 }
 
@@ -114,6 +126,29 @@ fn shutdown_progress(view: View<'_>, sessions: &BrokerSessions, shutdown_offset:
 pub(crate) fn fence(view: View<'_>, broker: &Broker) -> Records {
     let mut records = leave_isr(view, broker, |_| true);
     records.push(BrokerRegistrationChangeRecord { fenced: FENCE, ..change_of(broker) }.into());
+    records
+}
+
+/// Takes a slow broker out of the ISRs that it leads, where the rest is well and can spare it.
+fn hand_over(view: View<'_>, broker: &Broker) -> Records {
+    let cluster = view.image.cluster();
+    let well = cluster.brokers().filter(|it| it.is_active() && view.reports.failover.is_well(cluster, it, broker.id));
+    let well = BTreeSet::from_iter(well.map(|it| it.id));
+    let hosted = view.image.topics().partitions_in(PartitionSet::OnBroker(broker.id));
+    let changes = hosted.filter(|(.., it)| it.leader == Some(broker.id)).filter_map(|(topic, index, partition)| {
+        let builder = PartitionChangeBuilder::new(view, topic, index, partition);
+        let is_spare = partition.isr.iter().all(|id| *id == broker.id || well.contains(id))
+            && cluster.can_spare(&partition.isr, broker.id, builder.min_isr());
+        is_spare.then_some(builder)?.broker_change(BrokerChange::Leaving(broker.id)).build()
+    });
+    let records = Records::from_iter(changes.filter(|change| change.record.leader >= 0).map(Into::into));
+    if !records.is_empty() {
+        tracing::warn!(
+            partitions = records.len(),
+            "Broker {} gives up its leaderships: all its peers find it slow",
+            broker.id
+        );
+    }
     records
 }
 

@@ -252,10 +252,12 @@ impl<'a> PartitionChangeBuilder<'a> {
         };
         let clean = match self.election {
             None => return current,
-            Some(Election::Preferred) => match replicas.first().copied().filter(is_valid) {
-                None => return current,
-                preferred => preferred,
-            },
+            Some(Election::Preferred) => {
+                match replicas.first().copied().filter(|id| is_valid(id) && (current.is_none() || !self.is_slow(*id))) {
+                    None => return current,
+                    preferred => preferred,
+                }
+            }
             Some(_) => current.into_iter().chain(replicas.iter().copied()).find(is_valid),
         };
         if let Some(leader) = clean {
@@ -282,11 +284,23 @@ impl<'a> PartitionChangeBuilder<'a> {
             return winner;
         }
         let is_unclean = self.election == Some(Election::Unclean)
-            || (allows_unclean_election(self.view, self.topic) && !comparison.expects_report());
+            || (allows_unclean_election(self.view, self.topic)
+                && !comparison.expects_report()
+                && !self.awaits_session());
         let winner = winner.or_else(|| comparison.unclean_winner().filter(|_| is_unclean))?;
         self.recovery_state = LeaderRecoveryState::Recovering;
         self.may_lose_records |= self.partition.replicas.iter().any(|id| !comparison.rules_out(*id, winner));
         Some(winner)
+    }
+
+    fn is_slow(&self, id: BrokerId) -> bool {
+        self.view.image.cluster().broker(id).is_some_and(|broker| self.view.reports.failover.is_slow(broker))
+    }
+
+    /// Whether a replica was fenced early, and may return with the records that an unclean election would lose.
+    fn awaits_session(&self) -> bool {
+        let mut brokers = self.partition.replicas.iter().filter_map(|id| self.view.image.cluster().broker(*id));
+        brokers.any(|broker| self.view.reports.failover.is_fenced_early(broker))
     }
 
     fn comparison(&self) -> Comparison<'a> {
@@ -385,7 +399,7 @@ impl<'a> PartitionChangeBuilder<'a> {
     }
 
     /// The topic's `min.insync.replicas`, at most its replication factor.
-    fn min_isr(&self) -> usize {
+    pub(crate) fn min_isr(&self) -> usize {
         let configured =
             topic_config(self.view, self.topic, MIN_INSYNC_REPLICAS).and_then(|text| text.trim().parse().ok());
         let configured = configured.unwrap_or(self.view.config.min_insync_replicas());

@@ -1,0 +1,129 @@
+//! Broker 2 leads a partition on the brokers 1 to 3, and becomes silent or slow. Broker 1 shares the controller's process.
+
+use milena_protocol::extended;
+use milena_protocol::extended::broker_heartbeat_request::PeerReport;
+
+use super::*;
+
+const STEP: Duration = Duration::from_millis(250);
+
+impl Cluster {
+    fn led_by_2() -> Self {
+        let mut cluster = Self::new();
+        (1..=3).for_each(|id| cluster.join(&cluster.registration(id)));
+        cluster.create_topic(&[2, 3, 1]);
+        cluster
+    }
+
+    /// A heartbeat with a finding on broker 2, unless that sends it.
+    fn report_peer(
+        &mut self,
+        id: i32,
+        finding: PeerReport,
+        edit: impl FnOnce(&mut extended::BrokerHeartbeatRequest<'_>),
+    ) -> extended::BrokerHeartbeatResponse<'static> {
+        let BrokerHeartbeatRequest { broker_epoch, current_metadata_offset, .. } = self.heartbeat_request(id);
+        let finding = PeerReport { broker_id: 2, broker_epoch: self.broker(2).epoch.0, ..finding };
+        let peers = Some(Vec::from_iter((id != 2).then_some(finding)));
+        let mut request = extended::BrokerHeartbeatRequest {
+            broker_id: id,
+            broker_epoch,
+            current_metadata_offset,
+            peers,
+            ..Default::default()
+        };
+        edit(&mut request);
+        self.call(&request)
+    }
+
+    fn witness(&mut self, id: i32) {
+        self.report_peer(id, PeerReport { is_silent: true, ..Default::default() }, |_| {});
+    }
+
+    /// The step, within 4 s, at which broker 2 is fenced.
+    fn steps_to_fence(&mut self, each: impl Fn(&mut Self, u32)) -> Option<u32> {
+        (1..=16).find(|step| {
+            self.now += STEP;
+            each(self, *step);
+            self.step(Event::Tick);
+            self.advance(Duration::ZERO);
+            self.broker(2).fenced
+        })
+    }
+}
+
+#[test]
+fn an_early_fencing_needs_two_seconds_of_silence_and_a_recent_witness_on_another_node() {
+    let steps = |each: fn(&mut Cluster, u32)| Cluster::led_by_2().steps_to_fence(each);
+    assert_eq!(steps(|cluster, _| cluster.witness(3)), Some(8));
+    assert_eq!(steps(|cluster, _| cluster.witness(1)), None);
+    assert_eq!(steps(|cluster, _| _ = cluster.report_peer(3, PeerReport::default(), |_| {})), None);
+    assert_eq!(steps(|cluster, step| cluster.witness(if step == 4 { 3 } else { 1 })), Some(8));
+    assert_eq!(steps(|cluster, step| cluster.witness(if step == 3 { 3 } else { 1 })), None);
+    let fetches = |cluster: &mut Cluster, _| {
+        cluster.step(Event::Fetched(BrokerId(2)));
+        cluster.witness(3);
+    };
+    assert_eq!(steps(fetches), None);
+}
+
+#[test]
+fn a_pause_of_the_controller_is_no_silence() {
+    let mut cluster = Cluster::led_by_2();
+    cluster.now += Duration::from_secs(4);
+    assert_eq!(cluster.steps_to_fence(|cluster, _| cluster.witness(3)), Some(7));
+}
+
+#[test]
+fn a_new_controller_counts_the_silence_from_before_its_election() {
+    for (predecessor, steps) in [(2, 1), (9, 4)] {
+        let mut cluster = Cluster::led_by_2();
+        cluster.step(Event::LeadershipLost);
+        cluster.step(Event::LeaderHeard(BrokerId(predecessor)));
+        cluster.now += Duration::from_secs(2);
+        cluster.step(Event::LeadershipGained);
+        assert_eq!(cluster.steps_to_fence(|cluster, _| cluster.witness(3)), Some(steps));
+    }
+}
+
+#[test]
+fn a_broker_returns_from_an_early_fencing_only_once_it_has_read_it() {
+    let mut cluster = Cluster::led_by_2();
+    let before = cluster.heartbeat_request(2).current_metadata_offset;
+    cluster.steps_to_fence(|cluster, _| cluster.witness(3)).unwrap();
+    assert!(cluster.report_peer(2, PeerReport::default(), |it| it.current_metadata_offset = before).is_fenced);
+    assert!(!cluster.report_peer(2, PeerReport::default(), |_| {}).is_fenced);
+    assert_eq!(cluster.steps_to_fence(|cluster, _| cluster.witness(3)), None);
+}
+
+#[test]
+fn only_brokers_that_probe_are_probed_and_awaited() {
+    let mut cluster = Cluster::led_by_2();
+    assert_eq!(cluster.report_peer(1, PeerReport::default(), |it| it.peers = None).failover, None);
+    cluster.report_peer(3, PeerReport::default(), |it| it.peers = Some(Vec::new()));
+    for is_unreached in [true, false] {
+        let state = cluster.report_peer(2, PeerReport::default(), |_| {}).failover.unwrap();
+        assert_eq!(Vec::from_iter(state.probed.iter().map(|it| it.broker_id)), [3]);
+        assert_eq!(state.is_unreached, is_unreached);
+        cluster.report_peer(3, PeerReport::default(), |_| {});
+    }
+}
+
+#[test]
+fn a_broker_hands_over_once_two_peers_agree_that_it_is_slow_and_it_knows() {
+    for (findings, knows, min_isr, leader) in [
+        (&[true, true][..], true, "2", 3),
+        (&[true, true], false, "2", 2),
+        (&[true, true], true, "3", 2),
+        (&[true, false], true, "2", 2),
+        (&[true], true, "2", 2),
+    ] {
+        let mut cluster = Cluster::led_by_2();
+        cluster.set_topic_config("min.insync.replicas", min_isr);
+        for (id, &is_slow) in [3, 1].into_iter().zip(findings) {
+            cluster.report_peer(id, PeerReport { is_slow, ..Default::default() }, |_| {});
+        }
+        cluster.report_peer(2, PeerReport::default(), |it| it.gives_up_leaderships = knows);
+        assert_eq!(cluster.partition().leader, Some(BrokerId(leader)), "{findings:?}, {knows}, {min_isr}");
+    }
+}
