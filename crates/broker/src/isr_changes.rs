@@ -20,6 +20,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use crate::failover::Failover;
+
 /// Limit on the partitions in one request, each of which takes a metadata record.
 const MAX_PARTITIONS: usize = 5_000;
 /// The pause after a request that did not succeed for every partition.
@@ -58,21 +60,28 @@ impl IsrChanges {
         channel: &Arc<ControllerChannel>,
         metadata: &Arc<MetadataCache>,
         replicas: &Arc<Replicas>,
+        failover: Arc<Failover>,
     ) -> io::Result<(Arc<Self>, Task)> {
         let changes = Arc::<Self>::default();
         let shared =
             (Arc::clone(&changes), env.clone(), Arc::clone(channel), Arc::clone(metadata), Arc::clone(replicas));
         let task = env.spawn("isr", |shutdown| async move {
             let (changes, env, channel, metadata, replicas) = &shared;
-            let both = async {
-                tokio::join!(biased; changes.send_proposals(channel), changes.check_lag(env, metadata, replicas))
+            let all = async {
+                tokio::join!(
+                    biased;
+                    changes.send_proposals(channel),
+                    changes.check_lag(env, metadata, replicas, &failover),
+                    failover.watch_followers(env, metadata, |partition| changes.submit(partition)),
+                    failover.probe_peers(env, metadata),
+                )
             };
-            shutdown.unless_requested(both).await;
+            shutdown.unless_requested(all).await;
         })?;
         Ok((changes, task))
     }
 
-    async fn check_lag(&self, env: &Env, metadata: &MetadataCache, replicas: &Replicas) {
+    async fn check_lag(&self, env: &Env, metadata: &MetadataCache, replicas: &Replicas, failover: &Failover) {
         loop {
             let image = metadata.image().clone();
             let max_lag = metadata.config().replica_lag_time_max();
@@ -82,6 +91,7 @@ impl IsrChanges {
                     self.submit(partition);
                 }
             }
+            failover.release_unaffected(replicas, now);
             let is_alone = image.cluster().brokers().all(|broker| broker.id == metadata.node.id);
             drop(image);
             sleep((max_lag / 2).clamp(RETRY_BACKOFF, if is_alone { Duration::MAX } else { MAX_CHECK_INTERVAL })).await;

@@ -5,6 +5,7 @@ pub mod api_table;
 mod auto_topics;
 mod cluster_view;
 mod coordinators;
+mod failover;
 mod forwarder;
 mod guarded;
 mod handlers;

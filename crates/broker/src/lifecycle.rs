@@ -22,6 +22,7 @@ use milena_replica::storage::Storage;
 use milena_runtime::Fatal;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::failover::Failover;
 use crate::publisher::{PublisherHandle, RecoveredLeaders};
 use reports::PendingAssignments;
 pub(crate) use requests::{MAX_PARTITIONS, Registration, assign_directories};
@@ -85,6 +86,7 @@ pub(crate) struct LifecycleDriver {
     pub replicas: Arc<Replicas>,
     pub publisher: PublisherHandle,
     pub recovered: RecoveredLeaders,
+    pub failover: Arc<Failover>,
 }
 
 impl LifecycleDriver {
@@ -108,7 +110,7 @@ impl LifecycleDriver {
                 match effect {
                     Effect::Register => heartbeat.start(self.register()),
                     Effect::Heartbeat(request) => {
-                        let reply = requests::heartbeat(&self.channel, request, self.storage.leaderless());
+                        let reply = requests::heartbeat(&self.channel, request, &self.storage, &self.failover);
                         heartbeat.start(async { Event::Heartbeat(reply.await) });
                     }
                     Effect::Report => report.start(self.report(&assignments, lifecycle.state())),
@@ -134,6 +136,7 @@ impl LifecycleDriver {
                 1.. = queue.recv_many(&mut commands, MAX_QUEUED_COMMANDS), if syncs.is_empty() => None,
                 () = self.metadata.published() => None,
                 () = self.storage.changed() => None,
+                () = self.failover.report_changed() => None,
                 () = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => None,
             };
             for command in commands.drain(..) {
@@ -182,6 +185,13 @@ impl LifecycleDriver {
             offline_dirs: self.storage.offline_ids(),
             cordoned_dirs: self.storage.cordoned_ids(),
             leaderless_version: self.storage.leaderless().version(),
+            failover: self.failover.report(),
+            active_peers: image
+                .cluster()
+                .brokers()
+                .filter(|it| it.id != id && it.is_active())
+                .map(|it| it.epoch)
+                .collect(),
             logs_recovered,
             shutdown_requested,
         }

@@ -3,12 +3,15 @@
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use milena_metadata::Image;
 use milena_protocol::Uuid;
+use milena_replica::partition::Uncommitted;
+use milena_types::BrokerId;
 use parking_lot::Mutex;
 
 /// Written by the task that owns the metadata log.
@@ -19,9 +22,32 @@ pub struct LogProgress {
     polls: AtomicU64,
     is_damaged: AtomicBool,
     deleted_topics: Mutex<BTreeSet<Uuid>>,
+    /// Has the lease of the broker, once that starts.
+    broker: OnceLock<Arc<Uncommitted>>,
 }
 
 impl LogProgress {
+    pub(crate) fn attach(&self, broker: Arc<Uncommitted>) {
+        self.broker.get_or_init(|| broker);
+    }
+
+    /// Records when this node last heard from the quorum's leader, or as the leader from a majority.
+    pub fn on_contact(&self, at: Duration) {
+        if let Some(broker) = self.broker.get() {
+            broker.lease.on_controller(at);
+        }
+    }
+
+    /// Notes whether the next image fences this node's broker against its will.
+    pub fn check_fencing(&self, next: &Image, id: BrokerId, now: Duration) {
+        if next.cluster().broker(id).is_some_and(|own| own.fenced && !own.in_controlled_shutdown)
+            && self.image.load().cluster().is_active(id)
+            && let Some(broker) = self.broker.get()
+        {
+            broker.lease.doubt(now);
+        }
+    }
+
     /// Records the newest committed image.
     pub fn set_image(&self, image: Image) {
         self.image.store(Arc::new(image));

@@ -17,6 +17,7 @@ use milena_types::{Condition, Offset};
 use parking_lot::Mutex;
 
 use crate::coordinators::Coordinators;
+use crate::failover::Failover;
 
 /// The values are those of Kafka's BrokerState.
 #[derive(Clone, Copy)]
@@ -33,17 +34,24 @@ pub struct BrokerMonitor {
     metadata: Arc<MetadataCache>,
     storage: Arc<Storage>,
     replicas: Arc<Replicas>,
+    failover: Arc<Failover>,
     state: Mutex<BrokerState>,
     /// Held while reading the free space, so that a hung file system blocks only one scrape.
     statvfs: Mutex<()>,
 }
 
 impl BrokerMonitor {
-    pub(crate) fn new(metadata: &Arc<MetadataCache>, storage: &Arc<Storage>, replicas: &Arc<Replicas>) -> Arc<Self> {
+    pub(crate) fn new(
+        metadata: &Arc<MetadataCache>,
+        storage: &Arc<Storage>,
+        replicas: &Arc<Replicas>,
+        failover: &Arc<Failover>,
+    ) -> Arc<Self> {
         storage.env().metrics().register(Arc::new(Self {
             metadata: Arc::clone(metadata),
             storage: Arc::clone(storage),
             replicas: Arc::clone(replicas),
+            failover: Arc::clone(failover),
             state: Mutex::new(BrokerState::Starting),
             statvfs: Mutex::default(),
         }))
@@ -55,6 +63,7 @@ impl BrokerMonitor {
 
     /// Why clients cannot use the broker. With `in_sync`, it must also be in the ISR of its partitions, except for those
     /// that have no leader or are still being reassigned to it, and no follower may await a repair or its disk.
+    /// The other brokers must have reached it, because they cannot follow it before.
     pub fn unready_reason(&self, in_sync: bool) -> Option<&'static str> {
         let (image, id, state) = (self.metadata.image(), self.metadata.node.id, *self.state.lock());
         let is_behind = || {
@@ -77,7 +86,9 @@ impl BrokerMonitor {
             BrokerState::Starting => Some("registering with the controller"),
             BrokerState::Recovery => Some("opening the logs"),
             BrokerState::Running if !image.cluster().is_active(id) => Some("fenced by the controller"),
-            BrokerState::Running => (in_sync && (is_behind() || is_impaired())).then_some("replicas are not in sync"),
+            BrokerState::Running if in_sync && (is_behind() || is_impaired()) => Some("replicas are not in sync"),
+            BrokerState::Running => (in_sync && !self.failover.is_reached())
+                .then_some("another broker has not reached its inter-broker listener yet"),
             BrokerState::PendingControlledShutdown | BrokerState::ShuttingDown => Some("shutting down"),
         }
     }
@@ -100,6 +111,15 @@ impl BrokerMonitor {
         for condition in Condition::ALL {
             let count = all.iter().filter(|it| it.condition == condition).count();
             family.sample(&Labels::new("condition", condition.name()), count);
+        }
+    }
+
+    fn collect_sick_followers(&self, out: &mut Exposition) {
+        let excluded = self.failover.followers.lock().excluded();
+        let mut family =
+            out.gauge("milena_follower_sick", "1 while this leader keeps a silent or slow follower out of ISRs.");
+        for (id, exclusion) in excluded {
+            family.sample(&Labels::new("follower", id).with("symptom", exclusion.symptom.name()), 1_u8);
         }
     }
 
@@ -147,6 +167,7 @@ impl Collector for BrokerMonitor {
         out.gauge("milena_elections_waiting", "Replicas whose election waits for another that may have more records.")
             .value(self.storage.leaderless().waiting());
         self.collect_conditions(out);
+        self.collect_sick_followers(out);
         cluster::collect(&image, &self.metadata, out);
         out.gauge("kafka_server_broker_metadata_metrics_last_applied_record_offset", "The broker's metadata offset.")
             .value(Offset::to_wire(image.provenance().last_contained_offset));

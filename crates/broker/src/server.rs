@@ -38,6 +38,7 @@ use tokio::sync::mpsc;
 
 use crate::auto_topics::AutoTopics;
 use crate::coordinators::Coordinators;
+use crate::failover::Failover;
 use crate::forwarder::Forwarder;
 use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedReplicas};
 use crate::handlers::{self, Checkpoints, ClientMetrics, Readers, Schemas, Services};
@@ -137,6 +138,7 @@ struct Components {
     metadata: Arc<MetadataCache>,
     channel: Arc<ControllerChannel>,
     lifecycle: LifecycleHandle,
+    failover: Arc<Failover>,
     coordinators: Arc<Coordinators>,
     schemas: Schemas,
     readers: ThreadPool,
@@ -194,6 +196,8 @@ impl Broker {
         let auto_topics = Arc::<AutoTopics>::default();
         let (handle, queue) = PublisherHandle::new();
         let recovered = RecoveredLeaders::default();
+        let failover = Failover::new(Arc::clone(&storage.flusher().uncommitted));
+        setup.progress.attach(Arc::clone(&storage.flusher().uncommitted));
         let driver = LifecycleDriver {
             registration,
             channel: Arc::clone(&channel),
@@ -202,6 +206,7 @@ impl Broker {
             replicas: Arc::clone(&replicas),
             publisher: handle.clone(),
             recovered: Arc::clone(&recovered),
+            failover: Arc::clone(&failover),
         };
         let (lifecycle, run_lifecycle) = driver.prepare();
         let producer_ids = ProducerIds::new(Arc::clone(&channel));
@@ -243,7 +248,7 @@ impl Broker {
             cleaner: None,
             producer_ids,
             tiering: None,
-            monitor: BrokerMonitor::new(&metadata, &storage, &replicas),
+            monitor: BrokerMonitor::new(&metadata, &storage, &replicas, &failover),
             has_logs: false,
             log_tasks: Vec::new(),
             cluster_tasks: vec![task],
@@ -253,6 +258,7 @@ impl Broker {
             metadata,
             channel,
             lifecycle,
+            failover,
         };
         let pending = Pending { updates, handle, queue, recovered, listeners, rollback };
         let started = tokio::select! {
@@ -388,7 +394,8 @@ impl Components {
         let metadata = Arc::clone(&self.metadata);
         let image = Box::new(move || Image::clone(&metadata.image()));
         self.log_tasks.push(milena_replica::repair::start(storage, replicas, live, image)?);
-        let (isr_changes, task) = IsrChanges::start(&self.env, &self.channel, &self.metadata, replicas)?;
+        let (isr_changes, task) =
+            IsrChanges::start(&self.env, &self.channel, &self.metadata, replicas, Arc::clone(&self.failover))?;
         self.log_tasks.push(task);
         let routes = handlers::routes();
         let guarded_metadata = GuardedMetadata::new(Arc::clone(&self.metadata));
@@ -402,6 +409,7 @@ impl Components {
             forwarder,
             auto_topics,
             isr_changes,
+            failover: Arc::clone(&self.failover),
             share_sessions: self.share_sessions(),
             publisher: handle,
             checkpoints: Checkpoints(maintenance),

@@ -236,11 +236,21 @@ impl QuorumTask {
         self.security.follow(self.driver.log(), &output.updates);
         self.metrics.update(self.driver.log(), &output.updates);
         publish_policies(&self.policies, self.driver.log());
+        self.update_lease();
         self.publisher.publish(self.driver.log(), output.updates).await;
         for (responder, response) in output.responses {
             // The caller's connection may have closed.
             let _ = responder.send(response);
         }
+    }
+
+    /// Must precede the publication of the image.
+    fn update_lease(&self) {
+        let log = self.driver.log();
+        if let Some(at) = log.engine().majority_contact(log.view()) {
+            self.publisher.progress.on_contact(at);
+        }
+        self.publisher.progress.check_fencing(log.image(), log.options().node_id, self.driver.now().monotonic);
     }
 
     fn on_raft_request(&mut self, request: &milena_controller::Request, responder: Responder) {
@@ -252,6 +262,8 @@ impl QuorumTask {
         let (response, payload) = self.network.decode(outcome, self.driver.log());
         if matches!(response.result, Ok(Reply::Records { .. } | Reply::Chunk { .. })) {
             self.leader.on_fetched();
+            self.driver.on_fetched();
+            self.publisher.progress.on_contact(self.driver.now().monotonic);
         }
         let before = matches!(response.result, Ok(Reply::Records { .. })).then(|| self.driver.log().end_offset());
         self.driver.on_raft_response(&outcome.address, response, payload);

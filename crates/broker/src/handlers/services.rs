@@ -13,6 +13,7 @@ use milena_telemetry::Telemetry;
 
 use crate::auto_topics::AutoTopics;
 use crate::coordinators::Coordinators;
+use crate::failover::Failover;
 use crate::forwarder::Forwarder;
 use crate::guarded::{GuardedCoordinators, GuardedEnv, GuardedMetadata, GuardedReplicas};
 use crate::isr_changes::IsrChanges;
@@ -57,6 +58,9 @@ pub(crate) struct Checkpoints(pub Maintenance);
 
 impl Guarded for Checkpoints {}
 
+/// It gives out nothing of a topic.
+impl Guarded for Failover {}
+
 macro_rules! services {
     ($($name:ident: $type:ty,)*) => {
         pub(crate) struct Services {
@@ -80,6 +84,7 @@ services! {
     forwarder: Arc<Forwarder>,
     auto_topics: Arc<AutoTopics>,
     isr_changes: Arc<IsrChanges>,
+    failover: Arc<Failover>,
     share_sessions: Arc<ShareSessions>,
     publisher: PublisherHandle,
     checkpoints: Checkpoints,

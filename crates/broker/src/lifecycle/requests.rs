@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use milena_metadata::{LeaderRecoveryState, Partition, features};
 use milena_peers::controller_channel::{ControllerChannel, check};
+use milena_protocol::extended::broker_heartbeat_request::PeerReport;
 use milena_protocol::extended::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
     broker_registration_request,
@@ -15,11 +16,12 @@ use milena_protocol::messages::{
     alter_partition_request, assign_replicas_to_dirs_request as assign,
 };
 use milena_protocol::{ErrorCode, Uuid};
-use milena_replica::leaderless::LeaderlessLogs;
+use milena_replica::storage::Storage;
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 
 use super::rollback::Rollback;
 use super::state::{Heartbeat, HeartbeatReply};
+use crate::failover::Failover;
 use crate::listeners::Advertised;
 
 /// Limit on the partitions in one request, each of which may take a metadata record.
@@ -91,8 +93,16 @@ pub(super) async fn register(
 pub(super) async fn heartbeat(
     channel: &ControllerChannel,
     heartbeat: Heartbeat,
-    leaderless: &LeaderlessLogs,
+    storage: &Storage,
+    failover: &Failover,
 ) -> Result<HeartbeatReply, ErrorCode> {
+    let leaderless = storage.leaderless();
+    let peers = heartbeat.failover.peers.iter().map(|peer| PeerReport {
+        broker_id: peer.id.0,
+        broker_epoch: peer.epoch.0,
+        is_silent: peer.is_silent,
+        is_slow: peer.is_slow,
+    });
     let logs = if heartbeat.want_fence || heartbeat.want_shut_down { Vec::new() } else { leaderless.next_reports() };
     let request = |version| BrokerHeartbeatRequest {
         broker_id: channel.broker_id.0,
@@ -107,14 +117,23 @@ pub(super) async fn heartbeat(
             .filter(|_| version >= FIRST_CORDONED_VERSION)
             .map(Into::into),
         logs: Some(logs.clone()),
-        ..Default::default()
+        peers: Some(peers.clone().collect()),
+        gives_up_leaderships: heartbeat.failover.gives_up_leaderships,
     };
     let response = channel.call_once(2, request).await?;
-    let BrokerHeartbeatResponse { error_code, is_caught_up, is_fenced, should_shut_down, elections, .. } =
-        response.decode()?;
+    let BrokerHeartbeatResponse {
+        error_code,
+        is_caught_up,
+        is_fenced,
+        should_shut_down,
+        elections,
+        failover: rules,
+        ..
+    } = response.decode()?;
     check(error_code)?;
     channel.set_compares_logs(elections.is_some());
     leaderless.set_elections(&elections.unwrap_or_default());
+    failover.on_heartbeat(rules.unwrap_or_default(), is_fenced, storage.env().monotonic());
     Ok(HeartbeatReply { is_caught_up, is_fenced, should_shut_down })
 }
 

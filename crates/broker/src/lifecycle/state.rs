@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use milena_metadata::{Endpoint, MetadataVersion};
 use milena_protocol::{ErrorCode, Uuid};
-use milena_types::Offset;
+use milena_types::{BrokerEpoch, Offset};
+
+use crate::failover::FailoverReport;
 
 /// Backoff after a failed request. It doubles with each further failure, up to the maximum.
 const MIN_RETRY_BACKOFF: Duration = Duration::from_millis(50);
@@ -15,6 +17,8 @@ const MAX_RETRY_BACKOFF: Duration = Duration::from_millis(500);
 const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(300);
 /// The heartbeat interval while the broker waits for the controller to let it proceed.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The heartbeat interval while the report on other brokers is urgent.
+const URGENT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The stages of a broker's life, in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,6 +66,9 @@ pub(super) struct BrokerFacts {
     pub cordoned_dirs: Vec<Uuid>,
     /// Changes when the controller lacks the log of a leaderless partition.
     pub leaderless_version: u64,
+    pub failover: FailoverReport,
+    /// A change causes a heartbeat, whose response names the brokers to probe.
+    pub active_peers: Vec<BrokerEpoch>,
     pub logs_recovered: bool,
     pub shutdown_requested: bool,
 }
@@ -83,6 +90,8 @@ pub(super) struct Heartbeat {
     /// `None` until the logs are recovered.
     pub cordoned_dirs: Option<Vec<Uuid>>,
     pub leaderless_version: u64,
+    pub failover: FailoverReport,
+    pub active_peers: Vec<BrokerEpoch>,
 }
 
 /// The contents of a successful BrokerHeartbeat response.
@@ -257,7 +266,9 @@ impl Lifecycle {
             BrokerState::PendingControlledShutdown if reply.should_shut_down => BrokerState::ShuttingDown,
             state => state,
         };
-        let interval = self.timeouts.heartbeat_interval;
+        // A broker that was fenced early is unfenced only once it has read that.
+        let is_urgent = sent.failover.is_urgent || (reply.is_fenced && !sent.want_fence);
+        let interval = self.timeouts.heartbeat_interval.min(if is_urgent { URGENT_INTERVAL } else { Duration::MAX });
         self.heartbeats.succeeded(now + if self.is_waiting() { POLL_INTERVAL.min(interval) } else { interval });
         (self.accepted, self.accepted_at) = (self.sent.clone(), now);
     }
@@ -353,6 +364,8 @@ impl Lifecycle {
             offline_dirs: facts.offline_dirs.clone(),
             cordoned_dirs: self.is_ready.then(|| facts.cordoned_dirs.clone()),
             leaderless_version: facts.leaderless_version,
+            failover: facts.failover.clone(),
+            active_peers: facts.active_peers.clone(),
         };
         // Unless a broker waits for it, the metadata offset can wait for the next regular heartbeat.
         let is_awaited = self.is_waiting() || facts.peer_is_stopping;

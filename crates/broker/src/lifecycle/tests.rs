@@ -68,6 +68,7 @@ async fn a_broker_is_not_unfenced_while_a_replica_that_it_found_elsewhere_is_unr
         replicas: Arc::default(),
         publisher: PublisherHandle::new().0,
         recovered: Arc::default(),
+        failover: Arc::default(),
     };
     let (lifecycle, run) = driver.prepare();
     let start = async {

@@ -10,7 +10,7 @@ use milena_controller::{Append, Committed, Effect, Engine, Event, Request, Reque
 use milena_metadata::{Image, Update};
 use milena_protocol::{ApiKey, ErrorCode, Uuid};
 use milena_quorum::{MetadataLog, Now, Outgoing, QuorumError};
-use milena_raft::Address;
+use milena_raft::{Address, Fetch, FetchSnapshot, Request as RaftRequest};
 use milena_rpc::RpcError;
 use milena_runtime::{Env, Fatal};
 use milena_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
@@ -33,7 +33,7 @@ pub(crate) struct RoundOutput {
     pub(crate) updates: Vec<Update>,
     pub(crate) responses: Vec<(Responder, Response)>,
     /// Raft requests for other nodes.
-    pub(crate) requests: Vec<(Address, milena_raft::Request)>,
+    pub(crate) requests: Vec<(Address, RaftRequest)>,
     /// Other requests for other controllers. Each outcome must be reported.
     pub(crate) calls: Vec<(Address, Request)>,
 }
@@ -115,7 +115,7 @@ impl Driver {
         self.log.image()
     }
 
-    fn now(&self) -> Now {
+    pub(crate) fn now(&self) -> Now {
         Now { monotonic: self.env.monotonic(), wall_ms: self.env.now_ms() }
     }
 
@@ -143,8 +143,20 @@ impl Driver {
         if !self.log.has_failed()
             && let Some((id, request)) = self.raft_requests.accept(request, responder, &self.cluster_id)
         {
+            if let RaftRequest::Fetch(Fetch { replica, .. })
+            | RaftRequest::FetchSnapshot(FetchSnapshot { replica, .. }) = request
+            {
+                self.attempt(|driver| driver.step(Event::Fetched(replica.id)));
+            }
             self.attempt(|driver| driver.log.on_request(driver.now(), id, request));
             self.deactivate_if_deposed();
+        }
+    }
+
+    /// Notes that the leader has served a fetch.
+    pub(crate) fn on_fetched(&mut self) {
+        if let Some(id) = self.log.engine().current_leader().id {
+            self.attempt(|driver| driver.step(Event::LeaderHeard(id)));
         }
     }
 

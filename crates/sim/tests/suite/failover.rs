@@ -24,6 +24,8 @@ const PROPERTIES: &str = "\
     offsets.topic.num.partitions=3
     transaction.state.log.num.partitions=3
 ";
+/// Turns off the early fencing of silent brokers, but not that of dead ones.
+const LONGER_SESSION: &str = "broker.session.timeout.ms=9001";
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// A tenth of Kafka's time.
 const MAX_FAILOVER: Duration = Duration::from_millis(1100);
@@ -162,16 +164,16 @@ fn failover_is_as_fast_when_a_separate_controller_dies_with_the_broker() {
 }
 
 #[test]
-fn a_node_without_power_gets_kafkas_timeouts() {
-    with_each_role(1, "", |cluster, node| {
+fn with_a_longer_session_a_node_without_power_gets_kafkas_timeouts() {
+    with_each_role(1, LONGER_SESSION, |cluster, node| {
         cluster.sim.crash_node(node, Crash::PowerLoss);
         cluster.check_slow_failover(node);
     });
 }
 
 #[test]
-fn a_node_whose_connections_close_and_that_is_then_silent_gets_kafkas_timeouts() {
-    with_each_role(1, "", |cluster, node| {
+fn a_node_whose_connections_close_and_that_is_then_silent_is_not_taken_for_dead() {
+    with_each_role(1, LONGER_SESSION, |cluster, node| {
         for peer in cluster.topology.nodes() {
             cluster.sim.disturb_link(peer, node, LinkFault::Hold);
         }

@@ -32,6 +32,7 @@ use milena_net::{Outgoing, Pipelining, Replies, Reply};
 use milena_protocol::ApiKey;
 use milena_runtime::ThreadPool;
 
+use crate::failover::Failover;
 use crate::guarded::{GuardedEnv, GuardedMetadata, GuardedReplicas};
 use crate::handlers::services::{Readers, RemoteReader, guarded_state};
 use crate::isr_changes::IsrChanges;
@@ -54,6 +55,7 @@ pub(in crate::handlers) struct FetchState {
     sessions: FetchSessions,
     tail_budget: TailBudget,
     isr_changes: Arc<IsrChanges>,
+    failover: Arc<Failover>,
     /// `leader.replication.throttled.rate`.
     quota: ReplicationQuota,
     clock: Arc<dyn Clock>,
@@ -62,12 +64,21 @@ pub(in crate::handlers) struct FetchState {
     workers: ThreadPool,
 }
 
-type Components = (GuardedReplicas, GuardedMetadata, Arc<IsrChanges>, (Readers, RemoteReader), ThreadPool, GuardedEnv);
+type Components = (
+    GuardedReplicas,
+    GuardedMetadata,
+    (Arc<IsrChanges>, Arc<Failover>),
+    (Readers, RemoteReader),
+    ThreadPool,
+    GuardedEnv,
+);
 
 guarded_state!(FetchState, Components);
 
 impl FetchState {
-    fn new((replicas, metadata, isr_changes, (Readers(readers), remote), workers, env): Components) -> Arc<Self> {
+    fn new(
+        (replicas, metadata, (isr_changes, failover), (Readers(readers), remote), workers, env): Components,
+    ) -> Arc<Self> {
         let slots = usize::try_from(metadata.config().max_incremental_fetch_session_cache_slots()).unwrap_or(0);
         let sessions = FetchSessions::new(slots, SESSION_EVICTION, env.random_seed());
         let (quota, clock) = (ReplicationQuota::default(), env.clock());
@@ -78,6 +89,7 @@ impl FetchState {
             sessions,
             tail_budget,
             isr_changes,
+            failover,
             quota,
             clock,
             readers,

@@ -31,6 +31,8 @@ impl Broker {
             offline_dirs: Vec::new(),
             cordoned_dirs: Vec::new(),
             leaderless_version: 0,
+            failover: FailoverReport::default(),
+            active_peers: Vec::new(),
             logs_recovered: false,
             shutdown_requested: false,
         };

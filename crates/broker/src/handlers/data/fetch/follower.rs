@@ -1,10 +1,12 @@
 //! What a leader does for a follower's Fetch besides reading: it records the follower's progress, and throttles it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use milena_acl::{Authorized, kind};
 use milena_config::BrokerConfig;
 use milena_isr::FollowerFetch;
+use milena_net::Outgoing;
 use milena_protocol::ErrorCode;
 use milena_replica::partition::Partition;
 use milena_types::{BrokerEpoch, BrokerId};
@@ -13,6 +15,7 @@ use super::FetchState;
 use super::context::Fetch;
 use super::read::PartitionRead;
 use super::sessions::{FetchPartitions, Slot};
+use crate::failover::can_spare;
 
 /// A partition that had nothing to send in this many responses in a row may be parked.
 const IDLE_ROUNDS: u8 = 8;
@@ -23,6 +26,8 @@ const NEW_SESSION_IDLE_ROUNDS: u8 = 2;
 const REFRESHES_PER_MAX_LAG: u32 = 10;
 /// While a session has progress in some partitions, the others are recorded as fetched at this interval.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(50);
+/// A smaller response fits the buffer of its socket, and takes no time on any link.
+const LARGE_RESPONSE_BYTES: usize = 16 << 10;
 
 /// The sender of a replica Fetch.
 #[derive(Clone, Copy)]
@@ -49,8 +54,16 @@ pub(super) fn record_progress(fetch: &Fetch, state: &FetchState, config: &Broker
     let is_eligible = registered.is_some_and(|it| it.is_active() && broker_epoch.is_none_or(|epoch| epoch == it.epoch));
     state.quota.set_rate(config.leader_replication_throttled_rate());
     let is_exceeded = state.quota.is_exceeded(now);
+    // If the follower is excluded, the others that can stand in for it.
+    let substitutes = registered.filter(|_| !is_stale).and_then(|broker| {
+        state.failover.lease().on_follower(now);
+        let mut followers = state.failover.followers.lock();
+        followers.on_fetch(id, broker.epoch, fetch.max_wait).then(|| followers.well())
+    });
     let record = |slot: &mut Slot| {
         let Ok(partition) = &slot.partition else { return };
+        let stays_out = |well| partition.does_without(id, |isr| can_spare(image.cluster(), partition, isr, id, well));
+        let is_eligible = is_eligible && !substitutes.as_deref().is_some_and(stays_out);
         let fetch = FollowerFetch { id, broker_epoch, is_eligible, offset: slot.offset, log_start: slot.log_start };
         let recorded = match is_stale {
             true => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
@@ -86,10 +99,19 @@ fn is_listed_as_throttled(partition: &Partition, state: &FetchState) -> bool {
     partition.settings().leader_throttled.contains(partition.index, state.metadata.node().id)
 }
 
-/// Counts the bytes of a response towards the throttle, and the rounds in which a partition had none.
-pub(super) fn note_response(slots: &mut [Slot], reads: &[PartitionRead], state: &FetchState) {
+/// Counts the bytes of a response towards the throttle, and the rounds in which a partition had none. From here on,
+/// a delay is the follower's.
+pub(super) fn note_response(
+    follower: Follower,
+    slots: &mut [Slot],
+    reads: &[PartitionRead],
+    state: &FetchState,
+    out: &mut Outgoing,
+) {
+    let mut bytes = 0;
     let mut throttled_bytes = 0;
     for (slot, read) in slots.iter_mut().zip(reads) {
+        bytes += read.len();
         let is_empty = read.len() == 0 && read.error == ErrorCode::NONE && !read.is_redirected();
         slot.idle_rounds = if is_empty { slot.idle_rounds.saturating_add(1) } else { 0 };
         if read.partition.as_ref().is_some_and(|partition| is_listed_as_throttled(partition, state)) {
@@ -98,6 +120,12 @@ pub(super) fn note_response(slots: &mut [Slot], reads: &[PartitionRead], state: 
     }
     if throttled_bytes > 0 {
         state.quota.record(throttled_bytes, state.clock.monotonic());
+    }
+    let is_large = bytes >= LARGE_RESPONSE_BYTES;
+    let lacks_committed = |slot: &Slot| slot.partition.as_ref().is_ok_and(|it| slot.offset < it.high_watermark());
+    let is_copying = is_large && slots.iter().any(lacks_committed);
+    if let Some(progress) = state.failover.followers.lock().on_response(follower.id, is_copying).filter(|_| is_large) {
+        out.progress = Some(Arc::clone(progress));
     }
 }
 

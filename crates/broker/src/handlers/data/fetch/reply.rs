@@ -87,8 +87,8 @@ pub(super) fn respond(
             partition.count_fetched(read.len(), fetch.follower.is_some());
         }
     }
-    if fetch.follower.is_some() {
-        follower::note_response(partitions.slots(), &read.partitions, state);
+    if let Some(follower) = fetch.follower {
+        follower::note_response(follower, partitions.slots(), &read.partitions, state, out);
     }
     if incremental && read.has_records() {
         partitions.rotate(|at| read.partitions[at].len() > 0);

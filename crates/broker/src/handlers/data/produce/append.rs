@@ -116,13 +116,14 @@ fn append_group(
     match appended {
         Ok((appended, ticket)) => {
             let is_committed = partition.commit_status(ticket) == Some(Ok(()));
-            let is_written = is_committed || partition.write_status(ticket) == Some(Ok(()));
+            let mut is_acknowledged = None;
             for batch in &mut *good {
                 let part = &mut parts[batch.part];
                 part.base_offset = base_offset(batch.stored(None));
                 part.append_time = batch.accepted.append_time.unwrap_or(-1);
                 part.log_start_offset = partition.log_start_offset().0;
-                let is_done = if part.awaits_isr { is_committed } else { is_written };
+                let acknowledge = || partition.acknowledge(ticket) == Some(Ok(()));
+                let is_done = is_committed || (!part.awaits_isr && *is_acknowledged.get_or_insert_with(acknowledge));
                 part.ticket = (!is_done).then_some(ticket);
             }
             for (index, why) in appended.rejected {

@@ -206,7 +206,7 @@ impl ProducePart {
             self.fail(ErrorCode::REQUEST_TIMED_OUT, None);
         }
         let Some((partition, ticket)) = self.partition.as_ref().zip(self.ticket) else { return true };
-        let status = if self.awaits_isr { partition.commit_status(ticket) } else { partition.write_status(ticket) };
+        let status = if self.awaits_isr { partition.commit_status(ticket) } else { partition.acknowledge(ticket) };
         match status {
             None if is_late && partition.write_status(ticket).is_some() => {
                 self.fail(ErrorCode::REQUEST_TIMED_OUT, None)
