@@ -10,7 +10,7 @@ use milena_config::{BrokerConfig, Settings};
 use milena_format::{FormatOptions, QuorumMode, format};
 use milena_io::{Clock, Disk, FileExt, OpenMode, SimDisk, SimRng};
 use milena_metadata::MetadataVersion;
-use milena_node::{Node, NodeError};
+use milena_node::{Monitor, Node, NodeError};
 use milena_objects::MemoryStore;
 use milena_runtime::Env;
 use tokio::sync::Notify;
@@ -44,6 +44,8 @@ pub(crate) struct Machine {
     interface: Arc<Interface>,
     pub(crate) store: MemoryStore,
     pub(crate) registry: Registry,
+    /// The current process's.
+    pub(crate) monitor: RefCell<Option<Monitor>>,
     pub(crate) state: Cell<NodeState>,
     /// The current process's SIGTERM.
     pub(crate) stop: RefCell<Rc<Notify>>,
@@ -76,6 +78,7 @@ impl Machine {
             interface: Arc::new(interface),
             store,
             registry: Registry::default(),
+            monitor: RefCell::default(),
             state: Cell::new(NodeState::Down),
             stop: RefCell::default(),
             may_fail: Cell::new(false),
@@ -138,6 +141,7 @@ impl Machine {
         let env = Env::simulated(self.clock.clone(), Arc::new(self.disk.clone()), seed);
         let env = env.with_network(self.interface.clone()).with_connector(self.interface.clone());
         let env = env.with_object_store(Arc::new(self.store.clone()));
+        let env = self.monitor.borrow_mut().insert(Monitor::new(&self.config)).attach(env);
         let node = Node::start(self.config.clone(), env, true).await?;
         self.state.set(NodeState::Running);
         let stop = Rc::clone(&self.stop.borrow());
@@ -155,6 +159,7 @@ impl Machine {
         self.disk.crash_at(Some(self.disk.steps() + 1));
         assert!(self.disk.sync_dir(Path::new("/")).is_err() && self.disk.has_crashed());
         drop(process);
+        self.monitor.take();
         self.disk.kill_process();
         self.disk.clear_faults();
         self.state.set(NodeState::Down);

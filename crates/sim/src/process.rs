@@ -78,6 +78,10 @@ impl Process {
         });
     }
 
+    pub(crate) fn limps(&self) -> bool {
+        !self.turns.is_empty()
+    }
+
     pub(crate) fn is_ready(&self) -> bool {
         !self.is_suspended
             && self.signal.has_turn.load(Ordering::Relaxed)

@@ -184,6 +184,11 @@ impl Simulation {
         self.machines[name].state.get() == NodeState::Running
     }
 
+    /// Whether `/readyz?replicas=in-sync` of a node would succeed.
+    pub fn is_in_sync(&self, name: &str) -> bool {
+        self.machines[name].monitor.borrow().as_ref().is_some_and(|monitor| monitor.unready_reason(true).is_none())
+    }
+
     /// The simulated time since the start of the run.
     pub fn elapsed(&self) -> Duration {
         self.start.elapsed()
@@ -263,7 +268,9 @@ impl Simulation {
 
     /// Makes a node limp until a call with `None`, or until its process ends. Does nothing if it is down.
     pub fn set_limp(&mut self, name: &str, limp: Option<Limp>) {
-        if let Some(index) = self.process_index(name) {
+        if let Some(index) = self.process_index(name)
+            && (limp.is_some() || self.processes[index].0.limps())
+        {
             self.record(format_args!("the limp of {name}: {limp:?}"));
             self.processes[index].0.set_limp(limp);
         }

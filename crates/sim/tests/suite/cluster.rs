@@ -87,6 +87,9 @@ impl<'a> Cluster<'a> {
             ("log.flush.interval.messages", if fsync { "1" } else { "9223372036854775807" }),
             ("milena.log.flush.lag.ms", flush_lag_ms(seed)),
             ("milena.fast.failover.enable", sim.pick(&["true", "true", "true", "false"])),
+            // With the longer ones, silent brokers are replaced before their timeouts.
+            ("broker.session.timeout.ms", sim.pick(&["1500", "3500"])),
+            ("replica.lag.time.max.ms", sim.pick(&["1000", "3000"])),
             ("controller.quorum.fetch.max.bytes", sim.pick(&["1", "1048576"])),
         ];
         sim.record(format_args!("{protocol} groups, {varied:?}"));

@@ -7,6 +7,7 @@ mod elections;
 mod failover;
 mod history;
 mod load;
+mod machines;
 mod reauthentication;
 mod registry;
 mod repair;

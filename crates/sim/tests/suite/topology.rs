@@ -60,9 +60,13 @@ impl Topology {
 
     /// Formats and starts all nodes with these properties, and waits until they run.
     pub(crate) fn start(&self, sim: &mut Simulation, properties: &str) {
+        self.start_each(sim, |_| properties.to_owned());
+    }
+
+    pub(crate) fn start_each(&self, sim: &mut Simulation, properties: impl Fn(Node) -> String) {
         sim.record(format_args!("{self:?}"));
         for node in self.nodes() {
-            sim.add_cluster_node(node, &(self.properties(node) + properties));
+            sim.add_cluster_node(node, &(self.properties(node) + &properties(node)));
             sim.format_node(node, self.release, self.mode(node));
             sim.start_node(node);
         }

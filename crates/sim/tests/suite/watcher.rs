@@ -29,7 +29,7 @@ pub(crate) struct PartitionState {
     pub(crate) leader: i32,
     leader_epoch: i32,
     pub(crate) replicas: Vec<i32>,
-    isr: Vec<i32>,
+    pub(crate) isr: Vec<i32>,
 }
 
 #[derive(Default)]
@@ -93,6 +93,28 @@ impl Watcher {
         let mut led = (first..=last).filter(|epoch| !foreign.contains(epoch));
         let first = led.next().unwrap_or_else(|| panic!("{broker} has served {partition:?} without leading it"));
         (first, led.next_back().unwrap_or(first))
+    }
+
+    /// The first partition of a topic, in a broker's last response.
+    pub(crate) fn partition(&self, broker: Node, topic: &str) -> PartitionState {
+        self.observations.borrow().views[broker].1[&(topic.to_owned(), 0)].clone()
+    }
+
+    /// Checks that no broker but `excused` has lost a leadership or its place in an ISR since `start`.
+    pub(crate) fn check_no_false_alarm(&self, start: Instant, excused: Option<i32>) {
+        let observations = self.observations.borrow();
+        let mut last = BTreeMap::new();
+        for (observer, time, partitions) in &observations.history {
+            for (id, state) in partitions {
+                let Some(before) = last.insert((observer, id), state).filter(|_| time.end > start) else { continue };
+                let deposed = Some(&before.leader).filter(|leader| **leader != state.leader && **leader >= 0);
+                let mut losers = before.isr.iter().filter(|member| !state.isr.contains(member)).chain(deposed);
+                assert!(
+                    losers.all(|loser| Some(*loser) == excused),
+                    "false alarm in {id:?}: {before:?}, then {state:?}"
+                );
+            }
+        }
     }
 
     /// Whether the last response of any broker lacks this one.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use milena_io::{Fault, FaultKind, StepKind};
-use milena_sim::{Crash, LinkFault};
+use milena_sim::{Crash, Limp, LinkFault};
 
 use super::{Cluster, LOG_DIRS};
 use crate::history::ORDERS;
@@ -68,7 +68,7 @@ impl Cluster<'_> {
     /// Begins a fault that may overlap with any other.
     fn begin_fault(&mut self) {
         let (node, nodes) = (self.victim(), self.topology.nodes());
-        match self.sim.random_below(11) {
+        match self.sim.random_below(12) {
             0..3 => self.crash(node),
             3 => self.sim.set_suspended(node, true),
             // Clients still reach a leader that has been deposed.
@@ -90,6 +90,10 @@ impl Cluster<'_> {
                 self.sim.set_clock_skew(node, skew_ms);
                 self.skewed.push(node);
             }
+            10 => {
+                let waits = Duration::from_millis(self.sim.pick(&[300, 800, 1300]));
+                self.sim.set_limp(node, Some(Limp { runs: Duration::from_millis(50), waits }));
+            }
             _ => {
                 for connection in self.sim.connections(node) {
                     pause(self.sim, 30);
@@ -104,6 +108,7 @@ impl Cluster<'_> {
         self.skewed.drain(..).for_each(|node| self.sim.set_clock_skew(node, 0));
         for node in self.topology.nodes() {
             self.sim.set_suspended(node, false);
+            self.sim.set_limp(node, None);
             if self.sim.is_down(node) {
                 self.sim.start_node(node);
                 pause(self.sim, 300);

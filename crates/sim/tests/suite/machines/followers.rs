@@ -1,0 +1,133 @@
+//! A silent or slow follower leaves the ISR early, if that can spare it.
+
+use milena_client::TopicPartition;
+use milena_client::admin::CommittedOffset;
+
+use super::*;
+
+/// Leaves only the leaders' part of fast failover.
+const LONG_SESSION: &str = "broker.session.timeout.ms=60000\n";
+
+#[test]
+fn a_silent_follower_pauses_writes_for_two_seconds_or_four_if_it_was_the_controller() {
+    for silence in SILENCES {
+        // The positions of the leader, the silent follower and the other one.
+        for (roles, limit) in [([0, 1, 2], 2), ([2, 1, 0], 2), ([0, 2, 1], 4)] {
+            on_three("", |cluster| {
+                let replicas = roles.map(|position| cluster.brokers::<3>()[position]);
+                cluster.create("t", &replicas);
+                let writes = cluster.write("t", Acks::All);
+                cluster.silence(replicas[1], silence);
+                let pause = writes.longest_pause(cluster.sim, 5 * SECOND);
+                assert!(pause <= limit * SECOND, "{silence:?}, {roles:?}: {pause:?}");
+            });
+        }
+    }
+}
+
+#[test]
+fn transactions_and_offset_commits_pause_no_longer_than_writes() {
+    on_three(
+        &format!("{LONG_SESSION}offsets.topic.num.partitions=1\ntransaction.state.log.num.partitions=1"),
+        |cluster| {
+            let [leader, silent, controller] = cluster.brokers();
+            cluster.create("t", &[leader, silent, controller]);
+            cluster.create("__consumer_offsets", &[leader, silent, controller]);
+            cluster.create("__transaction_state", &[controller, silent, leader]);
+            let rounds = Acknowledged::default();
+            let shared = rounds.clone();
+            cluster.sim.spawn("application", async move |clients| {
+                let client = clients.build(Client::builder());
+                let producer = client.producer().transactional_id("a").build().unwrap();
+                let mut consumer = client.consumer().group_id("a").auto_commit(false).build().unwrap();
+                let round = async |_| {
+                    let transaction = producer.begin().await.unwrap();
+                    transaction.send(&Record::to("t").value("value")).await.unwrap();
+                    transaction.commit().await.unwrap();
+                    consumer.commit_offsets(&[(TopicPartition::new("t", 0), CommittedOffset::at(0))]).await.unwrap();
+                };
+                shared.repeat(round).await;
+            });
+            cluster.sim.run_until("a round succeeds", |_| rounds.count() > 0);
+            cluster.silence(silent, Silence::Suspended);
+            let pause = rounds.longest_pause(cluster.sim, 5 * SECOND);
+            assert!(pause <= 2 * SECOND, "{pause:?}");
+        },
+    );
+}
+
+#[test]
+fn a_limping_follower_stays_out_until_it_is_well() {
+    for position in [1, 2] {
+        on_three("", |cluster| {
+            let brokers = cluster.brokers::<3>();
+            cluster.create("t", &brokers);
+            let writes = cluster.write("t", Acks::All);
+            cluster.sim.set_limp(brokers[position], Some(LIMP));
+            cluster.sim.run_for(15 * SECOND);
+            assert!(writes.longest_pause(cluster.sim, 25 * SECOND) < SECOND / 5);
+            assert!((9 * SECOND..13 * SECOND).contains(&cluster.heal(brokers[position])));
+        });
+    }
+}
+
+#[test]
+fn a_follower_stays_out_twice_as_long_the_second_time_unless_it_has_restarted() {
+    on_three(LONG_SESSION, |cluster| {
+        let brokers @ [leader, sick, _] = cluster.brokers();
+        cluster.create("t", &brokers);
+        cluster.write("t", Acks::All);
+        for (restarts, seconds) in [(false, 10), (false, 20), (true, 0)] {
+            cluster.silence(sick, Silence::Suspended);
+            cluster.time_until(leader, "t", |it| it.isr.len() == 2);
+            if restarts {
+                cluster.sim.crash_node_now(sick, Crash::Kill);
+            }
+            let took = cluster.heal(sick);
+            assert!((seconds..seconds + 2).contains(&took.as_secs()), "{took:?}");
+        }
+    });
+}
+
+#[test]
+fn an_excluded_follower_returns_at_once_when_it_is_needed() {
+    on(
+        Topology::new(4, 3, 1, Quorum::Static),
+        |_| String::new(),
+        |cluster| {
+            let brokers @ [leader, sick, other] = cluster.brokers();
+            cluster.create("t", &brokers);
+            let writes = cluster.write("t", Acks::All);
+            cluster.sim.set_limp(sick, Some(LIMP));
+            cluster.time_until(leader, "t", |it| it.isr.len() == 2);
+            cluster.sim.crash_node_now(other, Crash::Kill);
+            assert!(writes.longest_pause(cluster.sim, 5 * SECOND) < 4 * SECOND);
+        },
+    );
+}
+
+#[test]
+fn a_silent_follower_stays_if_the_isr_needs_it_or_the_operator_wants_that() {
+    for (replicas, racks, setting, stays) in [
+        (3, "abb", "", false),
+        (3, "aaa", "", false),
+        (3, "abc", "", false),
+        (3, "aba", "", true),
+        (3, "abc", "min.insync.replicas=3", true),
+        (2, "abc", "min.insync.replicas=1", true),
+        (3, "abc", "replica.lag.time.max.ms=30001", true),
+        (3, "abc", "milena.fast.failover.enable=false", true),
+    ] {
+        let properties = |node| {
+            format!("{LONG_SESSION}{setting}\nbroker.rack={}", racks.chars().nth(id(node) as usize - 1).unwrap_or('z'))
+        };
+        on(Topology::new(4, 3, 1, Quorum::Static), properties, |cluster| {
+            let brokers @ [leader, silent, _] = cluster.brokers();
+            cluster.create("t", &brokers[..replicas]);
+            cluster.write("t", Acks::All);
+            cluster.silence(silent, Silence::Suspended);
+            cluster.sim.run_for(8 * SECOND);
+            assert_eq!(cluster.watcher.partition(leader, "t").isr.contains(&id(silent)), stays, "{racks}, {setting}");
+        });
+    }
+}

@@ -1,0 +1,181 @@
+//! A silent leader is fenced early, and a slow one gives up its leaderships.
+
+use std::path::Path;
+
+use milena_io::{Disk, FileExt, OpenMode};
+
+use super::*;
+
+/// The session, less the heartbeat interval and the time that the watcher may lag.
+const WHOLE_SESSION: Duration = Duration::from_millis(6500);
+
+impl Machines<'_> {
+    /// The time until `observer` names another leader than `node`.
+    fn time_to_replace(&mut self, node: Node, observer: Node, topic: &str) -> Duration {
+        self.time_until(observer, topic, |it| ![-1, id(node)].contains(&it.leader))
+    }
+
+    /// The content of a replica's files with this suffix.
+    fn files(&self, node: Node, topic: &str, suffix: &str) -> String {
+        let dir = Path::new("/data").join(format!("{topic}-0"));
+        let disk = self.sim.disk(node);
+        let entries = disk.list(&dir).unwrap().into_iter().filter(|entry| entry.name.ends_with(suffix));
+        let bytes = entries
+            .flat_map(|entry| disk.open(&dir.join(entry.name), OpenMode::Read).unwrap().read_all(u64::MAX).unwrap());
+        String::from_utf8_lossy(&Vec::from_iter(bytes)).into_owned()
+    }
+
+    /// Checks that the first `count` writes are in the log or kept by `deposed`, and returns how many are only kept.
+    fn count_kept(&self, deposed: Node, topic: &str, count: usize) -> usize {
+        let [log, cut] = [".log", ".cut"].map(|suffix| self.files(deposed, topic, suffix));
+        let missing = Vec::from_iter((0..count).map(value).filter(|value| !log.contains(value)));
+        assert!(missing.iter().all(|value| cut.contains(value)), "some of {missing:?} are in no file");
+        missing.len()
+    }
+}
+
+#[test]
+fn a_silent_leader_is_replaced_in_three_seconds_or_four_if_it_was_the_controller() {
+    for silence in SILENCES {
+        for (position, limit) in [(1, 3), (2, 4)] {
+            on_three("", |cluster| {
+                let brokers = cluster.brokers::<3>();
+                cluster.create("t", &[brokers[position], brokers[3 - position]]);
+                cluster.silence(brokers[position], silence);
+                let took = cluster.time_to_replace(brokers[position], brokers[0], "t");
+                assert!(took <= limit * SECOND, "{silence:?}, {position}: {took:?}");
+                cluster.heal(brokers[position]);
+            });
+        }
+    }
+}
+
+#[test]
+fn a_leader_that_goes_silent_with_a_separate_controller_is_replaced_in_four_seconds() {
+    on(
+        Topology::new(6, 3, 3, Quorum::Dynamic),
+        |_| String::new(),
+        |cluster| {
+            let brokers @ [leader, observer, _] = cluster.brokers();
+            cluster.create("t", &brokers);
+            for node in [leader, active_controller(cluster.sim)] {
+                cluster.silence(node, Silence::PowerLoss);
+            }
+            let took = cluster.time_to_replace(leader, observer, "t");
+            assert!(took <= 4 * SECOND, "{took:?}");
+        },
+    );
+}
+
+#[test]
+fn the_brokers_of_one_rack_are_replaced_together_unless_they_are_half_of_all() {
+    for (racks, replaced) in [("aabbc", 2), ("abbcc", 1), ("aabb", 1)] {
+        let properties = |node| format!("broker.rack={}", racks.chars().nth(id(node) as usize - 1).unwrap_or('z'));
+        on(Topology::new(racks.len() + 1, racks.len(), 1, Quorum::Static), properties, |cluster| {
+            let (lost, rest) = cluster.topology.brokers.split_at(2);
+            lost.iter().for_each(|node| cluster.create(node, &[node, rest[0], rest[1]]));
+            lost.iter().for_each(|node| cluster.silence(node, Silence::PowerLoss));
+            for wait in [3, 3] {
+                cluster.sim.run_for(wait * SECOND);
+                let moved = lost.iter().filter(|node| cluster.watcher.partition(rest[0], node).leader == id(rest[0]));
+                assert_eq!(moved.count(), replaced, "{racks}");
+            }
+        });
+    }
+}
+
+#[test]
+fn a_broker_that_was_fenced_needlessly_has_its_whole_session_the_next_time() {
+    on_three("", |cluster| {
+        let brokers @ [leader, observer, _] = cluster.brokers();
+        for (topic, is_early) in [("first", true), ("second", false)] {
+            cluster.create(topic, &brokers);
+            cluster.silence(leader, Silence::Suspended);
+            assert_eq!(cluster.time_to_replace(leader, observer, topic) < WHOLE_SESSION, is_early);
+            cluster.heal(leader);
+        }
+    });
+}
+
+#[test]
+fn a_broker_that_only_the_controllers_node_cannot_hear_has_its_whole_session() {
+    on(
+        Topology::new(3, 3, 1, Quorum::Static),
+        |_| String::new(),
+        |cluster| {
+            let brokers @ [leader, observer, controller] = cluster.brokers();
+            cluster.create("t", &brokers);
+            cluster.sim.disturb_link(leader, controller, LinkFault::Hold);
+            assert!(cluster.time_to_replace(leader, observer, "t") >= WHOLE_SESSION);
+        },
+    );
+}
+
+#[test]
+fn an_unclean_election_waits_for_the_end_of_the_session() {
+    on(
+        Topology::new(4, 3, 1, Quorum::Static),
+        |_| "min.insync.replicas=1\nunclean.leader.election.enable=true".to_owned(),
+        |cluster| {
+            let [leader, stale, observer] = cluster.brokers();
+            cluster.create("t", &[leader, stale]);
+            cluster.sim.stop_node(stale);
+            cluster.write("t", Acks::All);
+            cluster.silence(leader, Silence::Suspended);
+            cluster.sim.start_node(stale);
+            let fenced = cluster.time_until(observer, "t", |it| it.leader == -1);
+            let elected = fenced + cluster.time_to_replace(leader, observer, "t");
+            assert!(fenced <= 3 * SECOND && (WHOLE_SESSION..10 * SECOND).contains(&elected), "{fenced:?}, {elected:?}");
+        },
+    );
+}
+
+#[test]
+fn a_leader_that_is_cut_off_stops_acknowledging_and_keeps_what_it_has_acknowledged() {
+    for position in [1, 2] {
+        on_three("", |cluster| {
+            let brokers = cluster.brokers::<3>();
+            let leader = brokers[position];
+            ["one", "all"]
+                .into_iter()
+                .for_each(|topic| cluster.create(topic, &[leader, brokers[0], brokers[3 - position]]));
+            cluster.create("alone", &[leader]);
+            let [one, _, alone] = [("one", Acks::Leader), ("all", Acks::All), ("alone", Acks::Leader)]
+                .map(|(topic, acks)| cluster.write(topic, acks));
+            cluster.silence(leader, Silence::CutOff);
+            assert!(alone.longest_pause(cluster.sim, 5 * SECOND) < SECOND / 5);
+            let count = one.count();
+            cluster.heal(leader);
+            let kept = cluster.count_kept(leader, "one", count);
+            assert!(kept > 0 && kept as u32 * WRITE_INTERVAL <= SECOND * 3 / 2, "{kept} writes are kept");
+            assert_eq!(cluster.files(leader, "all", ".cut"), "");
+        });
+    }
+}
+
+#[test]
+fn a_slow_leader_gives_up_its_leaderships_until_it_is_well() {
+    for position in [1, 2] {
+        on_three("leader.imbalance.check.interval.seconds=2", |cluster| {
+            let brokers = cluster.brokers::<3>();
+            let slow = brokers[position];
+            ["one", "all"]
+                .into_iter()
+                .for_each(|topic| cluster.create(topic, &[slow, brokers[0], brokers[3 - position]]));
+            cluster.create("idle", &[slow, brokers[0], brokers[3 - position]]);
+            cluster.create("pair", &[slow, brokers[0]]);
+            let one = cluster.write("one", Acks::Leader);
+            let all = cluster.write("all", Acks::All);
+            cluster.sim.set_limp(slow, Some(LIMP));
+            cluster.sim.run_for(20 * SECOND);
+            let idle = cluster.watcher.partition(brokers[0], "idle");
+            assert!(all.longest_pause(cluster.sim, 10 * SECOND) < SECOND / 5);
+            assert_eq!(cluster.watcher.partition(brokers[0], "idle"), idle);
+            assert_eq!(cluster.watcher.partition(brokers[0], "pair").leader, id(slow));
+            let count = one.count();
+            cluster.heal(slow);
+            cluster.count_kept(slow, "one", count);
+            cluster.time_until(brokers[0], "all", |it| it.leader == id(slow));
+        });
+    }
+}
