@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use tokio::time::Instant;
 
+use crate::error::Error;
 use crate::producer::batch::SealedBatch;
 use crate::producer::sequences::{ProducerIdAndEpoch, Sequences};
 
@@ -15,6 +16,8 @@ pub(super) struct Partition {
     pub(super) not_before: Option<Instant>,
     /// Consecutive failures.
     pub(super) failures: u32,
+    /// The broker's last retriable error since a batch was written. It explains a delivery timeout.
+    pub(super) rejection: Option<Box<Error>>,
     /// The number of in-flight batches. They all go to `broker`.
     in_flight: usize,
     broker: i32,

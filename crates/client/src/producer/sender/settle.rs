@@ -16,7 +16,7 @@ use crate::connection::decode;
 use crate::error::Error;
 use crate::metadata::{LeaderHint, Topic};
 use crate::metrics::ms;
-use crate::producer::accumulator::OpenBatch;
+use crate::producer::accumulator::{Key, OpenBatch};
 use crate::producer::batch::SealedBatch;
 use crate::producer::delivery::Outcome;
 
@@ -122,6 +122,8 @@ impl Sender {
             }
             code => {
                 batch.in_doubt |= may_follow_append(code);
+                self.partitions.entry(batch.key).or_default().rejection =
+                    code.is_retriable().then(|| Box::new(error()));
                 if is_stale_metadata(code) {
                     self.refresh.request(batch.key.0, topic);
                 }
@@ -140,6 +142,7 @@ impl Sender {
     fn written(&mut self, batch: SealedBatch, base_offset: Option<i64>, append_time: Option<i64>) {
         let partition = self.partitions.entry(batch.key).or_default();
         partition.failures = 0;
+        partition.rejection = None;
         partition.sequences.written(add_sequence(batch.sequence, batch.records));
         let confirmed =
             partition.retry_queue.iter().take_while(|it| it.awaits_successor && it.order < batch.order).count();
@@ -216,9 +219,9 @@ impl Sender {
     /// Fails the batches that are older than `delivery.timeout.ms`.
     pub(super) fn expire(&mut self, now: Instant) {
         let Some(oldest) = now.checked_sub(self.config.delivery_timeout) else { return };
-        let error = Error::timeout("the delivery of a record", self.config.delivery_timeout, None);
         for open in self.accumulator.take_older_than(oldest) {
-            self.fail_open(open, error.clone());
+            let error = self.delivery_timeout(open.key);
+            self.fail_open(open, error);
         }
         let mut expired = Vec::new();
         for key in &self.retry_queue {
@@ -228,19 +231,26 @@ impl Sender {
             }
         }
         for batch in expired {
-            self.retry_or_fail(batch, error.clone(), false);
+            let error = self.delivery_timeout(batch.key);
+            self.retry_or_fail(batch, error, false);
         }
         // In-flight batches fail now, but stay tracked until their requests complete.
         let in_flight = self.links.values().flat_map(|link| &link.in_flight).flat_map(|request| &request.batches);
-        let mut any_expired = false;
+        let mut last_error = None;
         for (_, batch) in in_flight.filter(|(_, batch)| batch.created_at <= oldest && !batch.completion.is_done()) {
+            let error = self.delivery_timeout(batch.key);
             batch.completion.complete(Outcome::Failed { error: error.clone(), records: None });
-            any_expired = true;
+            last_error = Some(error);
         }
         // The broker may still write them, and a commit must not include records that were reported as failed.
-        if any_expired {
+        if let Some(error) = last_error {
             self.fail_transaction(&error, false);
         }
+    }
+
+    fn delivery_timeout(&self, key: Key) -> Error {
+        let last = self.partitions.get(&key).and_then(|partition| partition.rejection.as_deref());
+        Error::timeout("the delivery of a record", self.config.delivery_timeout, last.cloned())
     }
 
     /// When the next batch expires.

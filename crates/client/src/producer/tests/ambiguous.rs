@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use super::{FakeBroker, TOPIC};
 use crate::test_peer::quick;
-use crate::{Delivery, Producer, Record};
+use crate::{Delivery, Error, Producer, Record};
 
 const DELIVERY_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -20,6 +20,20 @@ fn start(error: ErrorCode) -> (FakeBroker, Producer) {
 
 async fn send(producer: &Producer, partition: i32, value: &str) -> Delivery {
     producer.send(&Record::to(TOPIC).partition(partition).value(value)).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_expired_record_has_the_last_error_of_its_partition() {
+    let (broker, producer) = start(ErrorCode::KAFKA_STORAGE_ERROR);
+    let last_code = async |value| match send(&producer, 0, value).await.await {
+        Err(Error::Timeout { last, .. }) => last.and_then(|last| last.code()),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(last_code("1").await, Some(ErrorCode::KAFKA_STORAGE_ERROR));
+    broker.0.lock().error_after_append = None;
+    send(&producer, 0, "2").await.await.unwrap();
+    broker.0.lock().produce_delay = 2 * DELIVERY_TIMEOUT;
+    assert_eq!(last_code("3").await, None);
 }
 
 #[tokio::test(start_paused = true)]
