@@ -155,6 +155,7 @@ impl MetadataLog {
         if !self.image().features().has_metadata_version() {
             records.extend(bootstrap::first_records(&self.bootstrap, self.options.min_insync_replicas)?);
         }
+        records.extend(self.skip_producer_ids());
         if records.is_empty() {
             self.activated = Some(self.epoch());
             return Ok(());

@@ -4,8 +4,9 @@ use std::path::Path;
 
 use milena_io::Disk;
 use milena_log::{read_file, replace_file};
-use milena_metadata::{ConfigResourceType, Delta, Image};
+use milena_metadata::{ConfigResourceType, Delta, Image, VersionedRecord};
 use milena_protocol::MetadataRecord;
+use milena_protocol::messages::ProducerIdsRecord;
 use milena_raft::RaftError;
 use milena_types::Offset;
 
@@ -19,6 +20,8 @@ use crate::{integrity, recovery};
 
 /// An empty file. It lies beside the log's directory, so that it stays when an operator moves that away.
 const MARK: &str = "metadata-rollback-pending";
+/// A cold start skips an epoch for each second that it may have lost. No cluster allocates this many ids in one.
+const PRODUCER_IDS_PER_EPOCH: i64 = 1_000_000;
 
 /// Durably notes that the quorum's metadata may be older than this node's partitions.
 ///
@@ -45,6 +48,19 @@ pub fn clear_rollback_mark(disk: &dyn Disk, metadata_dir: &Path) -> Result<(), Q
 }
 
 impl MetadataLog {
+    /// A leader that has skipped epochs may have been restored, and would issue producer ids again until a broker with
+    /// newer files registers. That broker would then acknowledge new batches as duplicates, without writing them.
+    pub(super) fn skip_producer_ids(&self) -> Option<VersionedRecord<'static>> {
+        let image = self.image();
+        let epochs = i64::from(self.epoch().0) - i64::from(image.provenance().last_contained_epoch.0);
+        // A single broker reports a rollback before it needs an id. A new cluster begins at 0, as in Kafka.
+        if epochs <= 1 || image.cluster().brokers().count() <= 1 || image.next_producer_id() <= 0 {
+            return None;
+        }
+        let next_producer_id = image.next_producer_id().checked_add(epochs * PRODUCER_IDS_PER_EPOCH)?;
+        Some(VersionedRecord::new(ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id }.into(), 0))
+    }
+
     /// Keeps the records that the leader may lack in `*.cut` files and follows the leader, or fails with the log unchanged.
     pub(super) fn roll_back(&mut self, rollback: Rollback, now: Now) -> Result<(), QuorumError> {
         let (Rollback::To(offset) | Rollback::Snapshot(SnapshotId { end_offset: offset, .. })) = rollback;

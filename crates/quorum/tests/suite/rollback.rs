@@ -269,3 +269,33 @@ fn the_registrations_in_a_snapshot_beyond_a_brokers_log_show_a_rollback() {
         assert!(cluster.replicas[3].updates.iter().all(|update| update.loaded.delta.topics.deleted.is_empty()));
     }
 }
+
+#[test]
+fn a_restored_quorum_skips_the_producer_ids_that_an_absent_broker_may_have_seen() {
+    for (voters, brokers, allocated, skips) in
+        [(1, 2, 1000, true), (3, 2, 1 << 32, true), (1, 1, 1000, false), (1, 2, 0, false)]
+    {
+        let mut cluster = started(voters);
+        for broker_id in 0..brokers {
+            cluster.commit(&[VersionedRecord::new(RegisterBrokerRecord { broker_id, ..Default::default() }.into(), 0)]);
+        }
+        if allocated > 0 {
+            cluster.commit(&[producer_ids(1, allocated)]);
+        }
+        assert_whole(&mut cluster, 1);
+        cluster.crash(voters, false);
+        let backups = Vec::from_iter(cluster.replicas[..voters].iter().map(files));
+        let [first, second] = [(); 2].map(|()| {
+            (0..voters).for_each(|index| restore(&mut cluster, index, &backups[index]));
+            cluster.run_for(Duration::from_secs(10));
+            (0..voters).for_each(|index| cluster.start(index));
+            cluster.run_until(|cluster| cluster.leader().is_some());
+            cluster.log(cluster.leader().unwrap()).image().next_producer_id()
+        });
+        if skips {
+            assert!(first >= allocated + 1_000_000 && second >= first + 1_000_000, "{first} {second}");
+        } else {
+            assert_eq!([first, second], [allocated; 2]);
+        }
+    }
+}
