@@ -255,7 +255,8 @@ pub(crate) fn explain(error: ErrorCode) -> String {
         ErrorCode::KAFKA_STORAGE_ERROR => "; it can't write its metadata log, so check its disk",
         ErrorCode::INVALID_REGISTRATION => "; a log directory may be a copy of another broker's",
         ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED => {
-            "; this broker was unregistered, or another one has taken its node.id"
+            "; this broker was unregistered, or another one has taken its node.id; if instead the controllers were \
+             restored from a backup, start this node again"
         }
         _ => "",
     };

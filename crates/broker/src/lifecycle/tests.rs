@@ -77,3 +77,10 @@ async fn a_broker_is_not_unfenced_while_a_replica_that_it_found_elsewhere_is_unr
     };
     tokio::join!(run(), start);
 }
+
+#[test]
+fn a_registration_that_restored_controllers_lack_has_a_remedy() {
+    for error in [ErrorCode::STALE_BROKER_EPOCH, ErrorCode::BROKER_ID_NOT_REGISTERED] {
+        assert!(explain(error).ends_with("restored from a backup, start this node again"), "{error}");
+    }
+}
