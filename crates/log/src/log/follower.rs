@@ -72,6 +72,14 @@ impl<'a> FetchedBatches<'a> {
         !std::iter::once(epoch).chain(epochs).is_sorted()
     }
 
+    /// The leading batches that only end transactions.
+    #[must_use]
+    pub fn leading_markers(&self) -> Self {
+        let markers = self.bytes.batches().take_while(|it| matches!(it, AnyBatch::Batch(batch) if batch.is_control()));
+        let (size, end) = markers.fold((0, Offset::ZERO), |(size, _), it| (size + it.size(), Offset(it.next_offset())));
+        Self { bytes: &self.bytes[..size], first: if size > 0 { self.first } else { Default::default() }, end }
+    }
+
     /// Whether no batch was accepted.
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()

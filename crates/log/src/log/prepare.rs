@@ -13,6 +13,7 @@ use milena_types::Offset;
 
 use super::Log;
 use super::flush::Shared;
+use crate::error::{IoContext, Result};
 use crate::names::{INDEX, LOG, PartitionFiles, SNAPSHOT, TIME_INDEX};
 use crate::segment::RESERVE_FROM;
 
@@ -23,11 +24,12 @@ const MAX_RESERVE: u64 = 64 << 20;
 /// same file, so this spares the busiest logs any wait, for at most two minutes' worth of space.
 const FAST_SEGMENT_MS: i64 = 60_000;
 
+const NEXT_LOG: &str = "next-log.deleted";
 /// The empty files that become the next segment's, each with the suffix that it then gets. Startup removes them, also
 /// Kafka's.
 pub(super) const BLANKS: [(&str, &str); 4] = [
     ("next-snapshot.deleted", SNAPSHOT),
-    ("next-log.deleted", LOG),
+    (NEXT_LOG, LOG),
     ("next-index.deleted", INDEX),
     ("next-timeindex.deleted", TIME_INDEX),
 ];
@@ -56,6 +58,17 @@ pub struct Preparation {
 }
 
 impl Preparation {
+    /// The space that it reserves.
+    pub fn bytes(&self) -> u64 {
+        self.reserve.as_ref().map_or(0, |(_, range)| range.end - range.start) + self.next_segment.unwrap_or(0)
+    }
+
+    /// Only creates the next segment's files.
+    #[must_use]
+    pub fn without_space(self) -> Self {
+        Self { reserve: None, next_segment: self.next_segment.map(|_| 0), ..self }
+    }
+
     /// Stages *reserve* and *blanks*. Blocks on disk I/O. Does nothing if the log was truncated, renamed or closed.
     pub fn run(self) {
         let gate = self.shared.gate.lock();
@@ -79,7 +92,7 @@ impl Preparation {
         for (name, suffix) in BLANKS {
             background::yield_if_due();
             let file = self.files.disk.open(&self.files.dir.join(name), OpenMode::Create)?;
-            if suffix == LOG && file.allocate(0, bytes).is_err() {
+            if suffix == LOG && bytes > 0 && file.allocate(0, bytes).is_err() {
                 // A full disk needs the part that was reserved.
                 file.truncate(0)?;
                 bytes = 0;
@@ -120,6 +133,26 @@ impl Log {
             reserve,
             next_segment,
         })
+    }
+
+    /// Frees the space that preparations have reserved and appends have not used. It is not reserved again.
+    ///
+    /// # Errors
+    /// [`LogError::Io`](crate::LogError::Io).
+    pub fn release_reserved(&mut self) -> Result<()> {
+        if self.check_open().is_err() {
+            return Ok(());
+        }
+        if let Some(bytes) = self.shared.blanks.lock().as_mut().filter(|bytes| **bytes > 0) {
+            let path = self.files.dir.join(NEXT_LOG);
+            self.files
+                .disk
+                .open(&path, OpenMode::Create)
+                .and_then(|file| file.truncate(0))
+                .context("trimming", &path)?;
+            *bytes = 0;
+        }
+        self.active().free_ahead(&self.files)
     }
 
     /// The bytes to reserve in the active segment, once half of the last reservation is used.

@@ -31,6 +31,12 @@ impl Segment {
         if self.size >= RESERVE_FROM || followed_large { self.truncate_to_size(files) } else { Ok(()) }
     }
 
+    /// Frees the space reserved ahead of the appends. The file keeps its length.
+    pub(crate) fn free_ahead(&self, files: &PartitionFiles) -> Result<()> {
+        let Some(tail) = self.tail.filter(|tail| tail.reserved > self.size) else { return Ok(()) };
+        self.file(files)?.truncate(self.size.max(tail.length)).context("trimming", &self.path(files))
+    }
+
     /// Truncates the file to `size`, which also frees reserved space.
     pub(crate) fn truncate_to_size(&mut self, files: &PartitionFiles) -> Result<()> {
         self.file(files)?.truncate(self.size).context("truncating", &self.path(files))?;

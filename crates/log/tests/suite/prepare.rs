@@ -156,3 +156,21 @@ fn the_reservation_of_a_new_segment_is_freed_at_a_close_and_after_a_kill() {
         assert!(steps_since(&disk, 0).contains(&format!("Truncate {:020}.log", 15)), "closed: {close}");
     }
 }
+
+#[test]
+fn reserved_space_can_be_declined_or_released() {
+    for is_declined in [false, true] {
+        let disk = disk(1);
+        let mut log = nearly_full(&disk);
+        let used = || disk.used_bytes("/".as_ref());
+        let written = used();
+        let preparation = log.begin_preparation(0).unwrap();
+        let bytes = preparation.bytes();
+        if is_declined { preparation.without_space() } else { preparation }.run();
+        assert_eq!((blanks(&disk), used() - written), (4, if is_declined { 0 } else { bytes }));
+        log.release_reserved().unwrap();
+        assert_eq!(used(), written);
+        (0..3).for_each(|_| _ = append(&mut log, batch(1, 12_000, 0)));
+        assert_eq!(read_from(&log, 0, 1 << 20), expected(18));
+    }
+}
