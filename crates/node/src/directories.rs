@@ -1,6 +1,7 @@
 //! Loads, checks and optionally formats the log directories before they are used.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use milena_config::BrokerConfig;
 use milena_format::Directories;
@@ -8,13 +9,16 @@ use milena_format::{DirectoryError, FormatOptions, QuorumMode, format};
 use milena_io::{Disk, Rng};
 use milena_log::LogError;
 use milena_protocol::Uuid;
-use milena_runtime::Env;
+use milena_replica::reserve::Reserve;
+use milena_runtime::{Env, Task};
 
 use crate::endpoints;
 use crate::error::NodeError;
 
+const RESERVE_INTERVAL: Duration = Duration::from_secs(10);
+
 /// Loads the directories. With `may_format`, missing and empty ones are formatted first. Also returns the output of
-/// formatting.
+/// formatting. Those on a full volume release space for the start.
 ///
 /// # Errors
 /// [`NodeError::Directories`] or [`NodeError::Format`]. Nothing was changed, unless formatting failed partway.
@@ -23,7 +27,9 @@ pub(crate) fn prepare(
     config: &BrokerConfig,
     may_format: bool,
 ) -> Result<(Directories, Vec<String>), NodeError> {
-    let (disk, dirs) = (env.disk(), config.all_dirs());
+    let disk = env.disk();
+    let dirs = config.all_dirs();
+    dirs.iter().for_each(|dir| _ = Reserve::new(env, dir).release_if_full());
     let metadata_dir = PathBuf::from(config.metadata_log_dir());
     let load = || Directories::load(disk, &dirs, &metadata_dir, config.node_id(), &mut env.rng(), env.now_ms());
     match load() {
@@ -36,6 +42,16 @@ pub(crate) fn prepare(
         }
         loaded => Ok((loaded?, Vec::new())),
     }
+}
+
+/// Keeps the reserve of a controller-only node filled. On a broker, the `maintenance` thread does.
+pub(crate) fn keep_reserve(env: &Env, reserve: Reserve, min_free_bytes: i64) -> std::io::Result<Task> {
+    reserve.adjust(min_free_bytes);
+    env.spawn("reserve", move |shutdown| async move {
+        while shutdown.unless_requested(tokio::time::sleep(RESERVE_INTERVAL)).await.is_some() {
+            reserve.adjust(min_free_bytes);
+        }
+    })
 }
 
 /// Each of `log.dirs` with its id, or why it can't be used.

@@ -18,8 +18,9 @@ use milena_metadata::Update;
 use milena_net::BoundServer;
 use milena_quorum::{MetadataLog, MetadataLogOptions, clear_rollback_mark, has_rollback_mark, set_rollback_mark};
 use milena_registry::{SchemasTopic, Store};
+use milena_replica::reserve::Reserve;
 use milena_replica::storage::{OpenReport, Storage};
-use milena_runtime::{Env, Fatal, block_on};
+use milena_runtime::{Env, Fatal, Task, block_on};
 use milena_types::{BrokerId, Offset};
 use tokio::sync::mpsc;
 
@@ -37,8 +38,8 @@ pub struct Node {
     stopped_broker: Result<Option<StoppedBroker>, BrokerError>,
     registry: Option<Arc<Store>>,
     member: QuorumMember,
-    /// The lock of a controller-only node. A broker locks its directories itself.
-    _metadata_dir: Option<LogDirectory>,
+    /// The lock of a controller-only node, and the task for its reserve. A broker keeps its directories itself.
+    _metadata_dir: Option<(LogDirectory, Task)>,
     env: Env,
     node_id: BrokerId,
     report: StartReport,
@@ -160,7 +161,10 @@ impl Node {
         let (directories, formatted) = directories::prepare(&env, &config, may_format)?;
         let options = metadata_options(&env, &config, &directories);
         let metadata_dir = LogDirectory::open(Arc::clone(env.disk()), &options.metadata_dir)?;
-        let log = MetadataLog::open(Arc::clone(env.disk()), options, env.now_ms())?;
+        let reserve = Reserve::new(&env, &options.metadata_dir);
+        let log = MetadataLog::open(reserve.clone().into_disk(), options, env.now_ms())?;
+        let keeper = directories::keep_reserve(&env, reserve, config.milena_log_min_free_bytes())
+            .map_err(BrokerError::Thread)?;
         let (member, _) = QuorumMember::start(&env, &config, log, &directories.cluster_id, Some(listener)).await?;
         let report = StartReport { formatted, found: OpenReport::default(), clean: true };
         Ok(Self {
@@ -168,7 +172,7 @@ impl Node {
             stopped_broker: Ok(None),
             registry: None,
             member,
-            _metadata_dir: Some(metadata_dir),
+            _metadata_dir: Some((metadata_dir, keeper)),
             env,
             node_id: config.node_id(),
             report,
@@ -303,7 +307,7 @@ fn open_metadata(env: &Env, options: MetadataLogOptions, storage: &Storage) -> R
     {
         return Err(NodeError::MetadataLost { dir: options.metadata_dir, partition });
     }
-    let log = MetadataLog::open(Arc::clone(env.disk()), options, env.now_ms())?;
+    let log = MetadataLog::open(Reserve::new(env, &options.metadata_dir).into_disk(), options, env.now_ms())?;
     if has_partitions && log.end_offset() == Offset::ZERO {
         // Nothing is left that would show a rollback.
         set_rollback_mark(&**env.disk(), log.metadata_dir())?;

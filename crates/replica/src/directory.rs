@@ -19,7 +19,7 @@ use crate::conditions::Conditions;
 use crate::marks::MARKS_FILE;
 pub use calls::PendingCalls;
 pub use free_space::FreeSpace;
-use free_space::{LastReading, Volumes};
+use free_space::{Gauge, Volumes};
 
 /// One log directory.
 pub struct Directory {
@@ -44,7 +44,7 @@ pub struct Directory {
     /// A joint flush is queued or running.
     pub(crate) has_joint_flush: AtomicBool,
     offline: AtomicBool,
-    last_reading: LastReading,
+    gauge: Gauge,
     pub(crate) health: Arc<DirectoryHealth>,
 }
 
@@ -66,7 +66,7 @@ impl Directory {
             unsynced: AtomicBool::new(false),
             has_joint_flush: AtomicBool::new(false),
             offline: AtomicBool::new(false),
-            last_reading: LastReading::default(),
+            gauge: Gauge::default(),
             health: Arc::clone(health),
         }
     }
@@ -100,6 +100,11 @@ impl Directory {
     #[inline]
     pub fn is_offline(&self) -> bool {
         self.offline.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    pub(crate) fn check_online(&self) -> Result<(), LogError> {
+        if self.is_offline() { Err(LogError::Offline { dir: self.path().to_owned() }) } else { Ok(()) }
     }
 
     /// Call for every error on a file in this directory. A disk failure takes the directory offline: requests for its

@@ -10,6 +10,8 @@ use milena_runtime::{Shutdown, Task};
 use milena_types::Condition;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::directory::Directory;
+use crate::partition::Partition;
 use crate::replicas::Replicas;
 use crate::retention;
 use crate::settings::LiveConfig;
@@ -22,6 +24,8 @@ const MIN_INTERVAL: Duration = Duration::from_millis(10);
 /// Records are assumed to stay in the page cache for one to two times this long. Linux writes a page back after
 /// 30 s and may then evict it.
 const RECENT_PERIOD: Duration = Duration::from_secs(30);
+/// How often retention runs near the floor, and the reserve files are adjusted.
+const RECLAIM_INTERVAL: Duration = Duration::from_secs(2);
 const KEPT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Limit on the callers that share one checkpoint. Further ones wait for the next.
@@ -39,6 +43,9 @@ impl Maintenance {
     pub fn start(storage: Arc<Storage>, replicas: Arc<Replicas>, config: LiveConfig) -> std::io::Result<(Self, Task)> {
         let (requests, queue) = mpsc::channel(MAX_WAITING);
         let env = storage.env().clone();
+        storage.adjust_reserves();
+        storage.refresh_space(&replicas);
+        env.metrics().register(Arc::clone(&storage));
         let task =
             env.spawn("maintenance", |shutdown| Scheduler::new(storage, replicas, config).run(queue, shutdown))?;
         Ok((Self(requests), task))
@@ -63,6 +70,8 @@ struct Scheduler {
     expiry: Timer,
     /// For segment retention.
     retention: Timer,
+    /// For freeing space near the floor.
+    reclaim: Timer,
     /// For aging the estimate of which log tails are in the page cache.
     aging: Timer,
     /// For the partitions with `*.cut` files.
@@ -98,7 +107,8 @@ impl Timer {
 
 impl Scheduler {
     fn new(storage: Arc<Storage>, replicas: Arc<Replicas>, live: LiveConfig) -> Self {
-        let (config, now) = (live.load(), storage.env().monotonic());
+        let config = live.load();
+        let now = storage.env().monotonic();
         let delay = config.log_initial_task_delay();
         let high_watermark = Timer::after(now, config.replica_high_watermark_checkpoint_interval());
         let expiry = Timer::after(now, config.producer_id_expiration_check_interval());
@@ -117,6 +127,7 @@ impl Scheduler {
             checkpoints,
             expiry,
             retention,
+            reclaim: Timer { due: now },
             aging,
             kept: Timer { due: now },
             last_flush,
@@ -143,6 +154,7 @@ impl Scheduler {
                     // A caller may have stopped waiting.
                     waiting.drain(..).for_each(|done| _ = done.send(written));
                 }
+                () = self.storage.space_is_low() => self.storage.refresh_space(&self.replicas),
                 () = mover.throttle_changed.notified() => {}
                 () = tokio::time::sleep(pause) => {}
             }
@@ -158,13 +170,17 @@ impl Scheduler {
         self.tick = Timer { due: now + TICK };
         self.storage.delete_due();
         self.storage.refresh_space(&self.replicas);
+        if self.reclaim.is_due(now, RECLAIM_INTERVAL) {
+            self.storage.adjust_reserves();
+            self.storage.online().filter(|it| it.is_near_floor()).for_each(|directory| self.reclaim(directory));
+        }
         self.storage.sync_created();
         self.storage.retry_stale_checkpoints(&self.replicas);
         self.storage.mover().retry_stalled();
         self.storage.flusher().retry();
         self.flush_if_due(now);
         if self.retention.is_due(now, self.config.load().log_retention_check_interval()) {
-            self.delete_old_segments();
+            self.delete_old_segments(self.replicas.topics().partitions());
         }
         let config = self.config.load();
         let every = [
@@ -217,10 +233,26 @@ impl Scheduler {
         kept.filter_map(|it| topics.by_id(it.topic.id)?.partition(it.index)).for_each(|it| it.check_kept_files());
     }
 
+    /// Deletes the segments that are due, and then local copies of remote segments, until the directory has space.
+    fn reclaim(&self, directory: &Directory) {
+        let topics = self.replicas.topics();
+        let mut partitions = Vec::from_iter(topics.partitions().filter(|it| it.directory().index == directory.index));
+        partitions.iter().for_each(|partition| retention::roll_if_deleted(partition, &self.storage));
+        self.delete_old_segments(partitions.iter().copied());
+        while !partitions.is_empty() {
+            self.storage.delete_due();
+            directory.measure();
+            if !directory.is_near_floor() {
+                return;
+            }
+            partitions.retain(|partition| retention::tiered::drop_oldest_copy(partition, &self.storage));
+        }
+    }
+
     /// Skips compacted logs if the cleaner is enabled, because it applies their retention.
-    fn delete_old_segments(&self) {
+    fn delete_old_segments<'p>(&self, partitions: impl Iterator<Item = &'p Arc<Partition>>) {
         let has_cleaner = self.config.load().log_cleaner_enable();
-        for partition in self.replicas.topics().partitions() {
+        for partition in partitions {
             let left_to_cleaner = has_cleaner && partition.settings().log.compact;
             if left_to_cleaner || partition.directory().is_offline() {
                 continue;
@@ -259,7 +291,9 @@ mod tests {
 
     #[test]
     fn the_last_records_of_a_quiet_log_are_recent_for_a_minute() {
-        let (disk, clock, dir) = (Arc::new(SimDisk::new(0)), Arc::new(SimClock::new(0)), Path::new("/data"));
+        let disk = Arc::new(SimDisk::new(0));
+        let clock = Arc::new(SimClock::new(0));
+        let dir = Path::new("/data");
         disk.create_dir(dir).unwrap();
         let env = Env::threaded(clock.clone(), disk);
         let storage = Storage::lock(&env, NODE, vec![(dir.into(), Ok(id(101)))], dir).unwrap();

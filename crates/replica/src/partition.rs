@@ -39,6 +39,7 @@ use milena_types::{BrokerId, LeaderEpoch, Offset};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::directory::Directory;
+use crate::floor::Writer;
 use crate::metrics::TopicTraffic;
 use crate::settings::PartitionSettings;
 pub use crate::topic::TopicIdentity;
@@ -172,8 +173,11 @@ impl Partition {
         guards: &[Option<VerificationGuard>],
         now_ms: i64,
     ) -> Result<(Appended, CommitTicket), AppendError> {
-        self.append_with(None, |log, leader_epoch| log.append(batches, guards, leader_epoch, now_ms))
-            .inspect(|(appended, _)| self.count_appended(batches, appended))
+        let bytes = batches.iter().map(|batch| batch.len()).sum();
+        self.append_with(Writer::Producer, bytes, None, |log, leader_epoch| {
+            log.append(batches, guards, leader_epoch, now_ms)
+        })
+        .inspect(|(appended, _)| self.count_appended(batches, appended))
     }
 
     /// The LogAppendTime, in ms, for batches appended while the guard is held. The guard keeps the log's timestamps in
@@ -195,8 +199,10 @@ impl Partition {
         now_ms: i64,
     ) -> Result<(Appended, CommitTicket), AppendError> {
         self.check_min_isr().map_err(|_| AppendError::NotEnoughReplicas)?;
-        self.append_with(Some(leader_epoch), |log, epoch| log.append_as_coordinator(batch, guard, epoch, now_ms))
-            .inspect(|(appended, _)| self.count_appended(&[batch], appended))
+        self.append_with(Writer::Cluster, batch.len(), Some(leader_epoch), |log, epoch| {
+            log.append_as_coordinator(batch, guard, epoch, now_ms)
+        })
+        .inspect(|(appended, _)| self.count_appended(&[batch], appended))
     }
 
     /// Starts verifying a transaction with its coordinator, which must precede its first batch. Pass the guard with
@@ -223,12 +229,14 @@ impl Partition {
     ) -> Result<Result<CommitTicket, ProducerAppendError>, AppendError> {
         self.check_min_isr().map_err(|_| AppendError::NotEnoughReplicas)?;
         let (appended, ticket) =
-            self.append_with(leader_epoch, |log, epoch| log.append_marker(marker, epoch, now_ms))?;
+            self.append_with(Writer::Cluster, 0, leader_epoch, |log, epoch| log.append_marker(marker, epoch, now_ms))?;
         Ok(appended.map(|_| ticket))
     }
 
     fn append_with<T>(
         self: &Arc<Self>,
+        writer: Writer,
+        bytes: usize,
         required_epoch: Option<LeaderEpoch>,
         append: impl FnOnce(&mut Log, LeaderEpoch) -> Result<T, LogError>,
     ) -> Result<(T, CommitTicket), AppendError> {
@@ -237,12 +245,14 @@ impl Partition {
             if self.is_retired() {
                 return Err(LogError::Poisoned { dir: log.dir().to_owned() }.into());
             }
-            self.check_online()?;
+            let directory = self.directory();
+            directory.check_online()?;
             let leader_epoch = self.leader_epoch();
             if !self.is_leader() || required_epoch.is_some_and(|required| required != leader_epoch) {
                 return Err(AppendError::NotLeader);
             }
             self.check_checkpoints(&log)?;
+            directory.check_space(writer, &self.topic.name, bytes)?;
             let appended = append(&mut log, leader_epoch).inspect_err(|error| self.append_failed(&log, error))?;
             self.offsets.publish_end(&log);
             let ticket = CommitTicket { leader_epoch, end_offset: log.log_end_offset() };
@@ -273,11 +283,7 @@ impl Partition {
 
     #[inline]
     fn check_online(&self) -> Result<(), LogError> {
-        let directory = self.directory();
-        if directory.is_offline() {
-            return Err(LogError::Offline { dir: directory.path().to_owned() });
-        }
-        Ok(())
+        self.directory().check_online()
     }
 
     /// First offset that is not compacted; `None` while nothing is.

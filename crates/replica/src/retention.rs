@@ -47,6 +47,18 @@ pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage)
     }
 }
 
+/// Rolls an active segment of which DeleteRecords has left nothing. Retention removes it only once it has a successor,
+/// and on a full volume no append creates one.
+pub(crate) fn roll_if_deleted(partition: &Partition, storage: &Storage) {
+    let mut log = partition.log();
+    let end = log.log_end_offset();
+    if log.log_start_offset() == end && log.size() > 0 && !log.is_poisoned() && !partition.is_retired() {
+        let rolled = log.roll_below(end, storage.env().now_ms());
+        drop(log);
+        rolled.unwrap_or_else(|error| log_failure(partition, &error));
+    }
+}
+
 fn remove_segments(partition: &Arc<Partition>, storage: &Storage, removal: Removal) -> Result<(), LogError> {
     removal.sync()?;
     background::yield_if_due();
@@ -59,7 +71,8 @@ fn remove_segments(partition: &Arc<Partition>, storage: &Storage, removal: Remov
 
 /// Logs one line for each reason for which segments were deleted.
 fn log_deletion(partition: &Partition, due: &DueSegments) {
-    let (config, log_start_offset) = (&partition.settings().log, partition.log_start_offset());
+    let config = &partition.settings().log;
+    let log_start_offset = partition.log_start_offset();
     let reasons = [
         (due.below_start, "below the log start offset".to_owned()),
         (due.by_size, format!("the log is larger than retention.bytes={}", config.retention_bytes)),

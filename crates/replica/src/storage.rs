@@ -13,16 +13,19 @@ mod checkpoints;
 mod created;
 mod deferred;
 mod deletions;
+mod growth;
 mod incomplete;
 mod lock;
 mod marks;
 mod moves;
 mod open;
 mod placement;
+mod space;
 mod strays;
 mod tiering;
 mod truncation;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -43,11 +46,13 @@ use checkpoints::Checkpointed;
 use created::Created;
 use deferred::DeferredReplicas;
 use deletions::Deletions;
+use growth::Growth;
 use marks::MarkStore;
 pub use moves::MoveRequest;
 pub use open::{OpenReport, Opened};
 use placement::Placement;
 pub use placement::{AssignedReplica, DirectoryAssignment, EVERY_DIRECTORY};
+pub use space::SpaceReport;
 pub(crate) use truncation::TruncationRequest;
 
 /// Above this many new or unflushed partitions the whole file system is synced instead, because their fsyncs would take
@@ -68,6 +73,8 @@ pub struct Storage {
     created: Created,
     deferred: DeferredReplicas,
     deletions: Deletions,
+    /// By the index of the directory.
+    growth: Mutex<BTreeMap<usize, Growth>>,
     checkpointed: Mutex<Checkpointed>,
     /// A checkpoint could not be written after a truncation.
     has_stale_checkpoints: AtomicBool,
@@ -133,18 +140,6 @@ impl Storage {
             }
         }
         true
-    }
-
-    /// Applies `milena.log.min.free.bytes`.
-    pub fn set_min_free_bytes(&self, bytes: i64) {
-        self.health.volumes.set_min_free_bytes(bytes);
-    }
-
-    /// Expires the readings of the free space, and the waits of removed replicas.
-    pub(crate) fn refresh_space(&self, replicas: &Replicas) {
-        self.directories.iter().for_each(|directory| directory.expire_free_space());
-        let is_hosted = |(topic, index)| replicas.topics().by_id(topic).is_some_and(|it| it.partition(index).is_some());
-        self.conditions().retain_waits(is_hosted);
     }
 
     /// This broker's id.

@@ -53,11 +53,13 @@ impl Process {
         Self::run(command, data_dir)
     }
 
-    /// Starts a node on a tmpfs of `mib` MiB, mounted at `data_dir` and visible only to that process.
+    /// Starts a node on a tmpfs of `mib` MiB, mounted at `data_dir` and visible only to that process. It has no floor, so
+    /// that its writes fill the disk.
     pub fn start_on_small_disk(data_dir: &Path, mib: u32) -> Self {
         let script = format!("mount -t tmpfs -o size={mib}m tmpfs \"${DIRECTORY}\" && exec \"$@\"");
         let mut command = Command::new("unshare");
         command.args(["-Urm", "sh", "-c", &script, "sh"]).arg(std::env::current_exe().unwrap());
+        command.env(SETTING, "milena.log.min.free.bytes=0");
         Self::run(command, data_dir)
     }
 

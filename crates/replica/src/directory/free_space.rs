@@ -1,17 +1,21 @@
 //! The free space of a log directory's volume, and the floor (`milena.log.min.free.bytes`).
 //!
 //! A reading of the file system lasts until the next tick of a timer. Meanwhile every byte that the process writes counts
-//! against it, on whichever volume. So the estimate is low, except for what other processes write.
+//! against it, on whichever volume. So the estimate is low, except for what other processes write. Near the floor, each
+//! append takes a reading.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use milena_io::Space;
+use milena_log::{LogError, Preparation};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::Directory;
+use crate::floor::{Fill, PREPARATION_FLOORS, RECLAIM_FLOORS, Writer, floor};
 
-const MAX_DEFAULT_FLOOR: u64 = 512 << 20;
 /// A reading also expires this many times while a floor's worth is written, so that fast work notices other processes.
 const READINGS_PER_FLOOR: u64 = 8;
 
@@ -20,10 +24,22 @@ const READINGS_PER_FLOOR: u64 = 8;
 pub struct FreeSpace {
     /// Directories with the same device share their space.
     pub device: u64,
+    /// The size of the volume.
+    pub total: u64,
     /// It includes the space that is reserved and not written yet.
     pub free: u64,
-    /// Above 0.
+    /// 0 if there is none.
     pub floor: u64,
+}
+
+impl FreeSpace {
+    pub(crate) fn is_below(self, floors: u64) -> bool {
+        self.free < self.floor.saturating_mul(floors)
+    }
+
+    fn after(self, bytes: u64) -> Self {
+        Self { free: self.free.saturating_sub(bytes), ..self }
+    }
 }
 
 /// What all log directories share.
@@ -33,19 +49,25 @@ pub(crate) struct Volumes {
     min_free_bytes: AtomicI64,
     /// The bytes that background work has yet to write, by device.
     reserved: Mutex<BTreeMap<u64, u64>>,
+    /// Notified when appends need the space that is reserved ahead.
+    pub(crate) is_low: Notify,
 }
 
 impl Volumes {
     pub(super) fn new() -> Self {
-        Self { min_free_bytes: AtomicI64::new(-1), reserved: Mutex::default() }
+        Self { min_free_bytes: AtomicI64::new(-1), reserved: Mutex::default(), is_low: Notify::new() }
     }
 
     pub(crate) fn set_min_free_bytes(&self, bytes: i64) {
         self.min_free_bytes.store(bytes, Ordering::Relaxed);
     }
 
+    pub(crate) fn min_free_bytes(&self) -> i64 {
+        self.min_free_bytes.load(Ordering::Relaxed)
+    }
+
     fn floor(&self, total: u64) -> u64 {
-        u64::try_from(self.min_free_bytes.load(Ordering::Relaxed)).unwrap_or(MAX_DEFAULT_FLOOR.min(total / 20))
+        floor(self.min_free_bytes(), total)
     }
 
     /// Changes a reservation from `held` to `wanted` bytes, unless all together would exceed `limit`. The error has the
@@ -63,33 +85,140 @@ impl Volumes {
     }
 }
 
-/// The last reading of a directory's file system, and the bytes that the process had written before it.
+/// A directory's view of its volume.
 #[derive(Default)]
-pub(super) struct LastReading(Mutex<Option<(Space, u64)>>);
+pub(super) struct Gauge {
+    reading: Mutex<Option<Reading>>,
+    fill: Mutex<Fill>,
+    /// Appends need no further check until the process has written this many bytes.
+    unchecked_until: AtomicU64,
+    /// Some log may have space reserved ahead of its appends.
+    has_prepared: AtomicBool,
+}
+
+#[derive(Clone, Copy)]
+struct Reading {
+    space: Space,
+    /// The bytes that the process had written before it.
+    written: u64,
+    is_expired: bool,
+}
 
 impl Directory {
     /// Estimates the free space. It reads the file system, which can block, only if the last reading has expired.
     /// `None` if there is no floor, or the file system reports no size.
     pub fn free_space(&self) -> Option<FreeSpace> {
         let disk = self.files.disk();
-        let volumes = &self.health.volumes;
-        let last = *self.last_reading.0.lock();
+        let last = *self.gauge.reading.lock();
         let written = disk.bytes_written();
-        let (space, before) = match last {
-            Some((space, before)) if written - before <= volumes.floor(space.total) / READINGS_PER_FLOOR => {
-                (space, before)
-            }
-            _ => {
-                let space = disk.space(self.path()).ok().filter(|space| space.total > 0)?;
-                *self.last_reading.0.lock().insert((space, written))
-            }
-        };
-        let free = space.usable.saturating_sub(written - before);
-        Some(FreeSpace { device: space.device, free, floor: volumes.floor(space.total) }).filter(|it| it.floor > 0)
+        let lifetime = |it: Reading| self.health.volumes.floor(it.space.total) / READINGS_PER_FLOOR;
+        if last.is_none_or(|it| it.is_expired || written - it.written > lifetime(it)) {
+            let space = disk.space(self.path()).ok().filter(|space| space.total > 0);
+            *self.gauge.reading.lock() = space.map(|space| Reading { space, written, is_expired: false });
+        }
+        self.last_free_space().filter(|it| it.floor > 0)
+    }
+
+    /// The estimate from the last reading, however old. It never blocks.
+    pub(crate) fn last_free_space(&self) -> Option<FreeSpace> {
+        let Reading { space: Space { total, usable, device }, written, .. } = (*self.gauge.reading.lock())?;
+        let free = usable.saturating_sub(self.files.disk().bytes_written() - written);
+        Some(FreeSpace { device, total, free, floor: self.health.volumes.floor(total) })
     }
 
     /// Makes the next [`free_space`](Self::free_space) read the file system.
     pub(crate) fn expire_free_space(&self) {
-        *self.last_reading.0.lock() = None;
+        self.gauge.reading.lock().iter_mut().for_each(|reading| reading.is_expired = true);
+        self.gauge.unchecked_until.store(0, Ordering::Relaxed);
+    }
+
+    /// Reads the file system, and updates [`is_full`](Self::is_full).
+    pub(crate) fn measure(&self) -> Option<FreeSpace> {
+        self.expire_free_space();
+        let space = self.free_space();
+        self.update_fill(space, 0);
+        space
+    }
+
+    /// Whether producers are rejected for lack of space. It never blocks.
+    pub fn is_full(&self) -> bool {
+        *self.gauge.fill.lock() != Fill::Writable
+    }
+
+    /// Whether files that may be deleted should go at once.
+    pub(crate) fn is_near_floor(&self) -> bool {
+        !self.is_offline() && self.free_space().is_some_and(|space| space.is_below(RECLAIM_FLOORS))
+    }
+
+    fn update_fill(&self, space: Option<FreeSpace>, bytes: u64) {
+        let mut fill = self.gauge.fill.lock();
+        let next = space.map_or(Fill::Writable, |space| fill.next(space.free, space.floor, bytes));
+        let before = std::mem::replace(&mut *fill, next);
+        drop(fill);
+        let path = self.path().display();
+        match (before, next, space) {
+            (Fill::Writable, Fill::Full(_), Some(FreeSpace { free, floor, .. })) => {
+                tracing::warn!(%path, free, floor, "a log directory has reached milena.log.min.free.bytes; producers are rejected");
+            }
+            (Fill::Full(_), Fill::Writable, _) => {
+                tracing::info!(%path, "a log directory has space for producers again")
+            }
+            _ => {}
+        }
+    }
+
+    /// Call before appending `bytes` to a partition of `topic`.
+    ///
+    /// # Errors
+    /// One that [is a full disk](LogError::is_disk_full), if too little would stay free.
+    #[inline]
+    pub(crate) fn check_space(&self, writer: Writer, topic: &str, bytes: usize) -> Result<(), LogError> {
+        if self.files.disk().bytes_written() + (bytes as u64) < self.gauge.unchecked_until.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        self.check_margin(writer.to_topic(topic), bytes as u64)
+    }
+
+    #[cold]
+    fn check_margin(&self, writer: Writer, bytes: u64) -> Result<(), LogError> {
+        let written = self.files.disk().bytes_written();
+        let Some(space) = self.free_space() else {
+            self.gauge.unchecked_until.store(u64::MAX, Ordering::Relaxed);
+            return Ok(());
+        };
+        if space.is_below(PREPARATION_FLOORS) && self.gauge.has_prepared.load(Ordering::Relaxed) {
+            self.health.volumes.is_low.notify_one();
+        }
+        if !space.after(bytes).is_below(RECLAIM_FLOORS) && !self.is_full() {
+            self.gauge.unchecked_until.store(written + space.floor / READINGS_PER_FLOOR, Ordering::Relaxed);
+            return Ok(());
+        }
+        // The estimate lacks the space that was freed, and that files take whole blocks.
+        let Some(space) = self.measure() else { return Ok(()) };
+        if writer == Writer::Producer {
+            self.update_fill(Some(space), bytes);
+        }
+        let margin = writer.margin(space.floor);
+        if space.free >= margin + bytes && !(writer == Writer::Producer && self.is_full()) {
+            return Ok(());
+        }
+        let reason = format!("{} bytes are free, and milena.log.min.free.bytes keeps {margin} of them", space.free);
+        let source = io::Error::new(io::ErrorKind::StorageFull, reason);
+        Err(LogError::Io { operation: "writing to", path: self.absolute_path(), source })
+    }
+
+    /// Runs a log's preparation, which reserves space only while there is plenty.
+    pub(crate) fn prepare(&self, preparation: Preparation) {
+        let _call = self.calls.begin();
+        if self.free_space().is_some_and(|space| space.after(preparation.bytes()).is_below(PREPARATION_FLOORS)) {
+            return preparation.without_space().run();
+        }
+        preparation.run();
+        self.gauge.has_prepared.store(true, Ordering::Release);
+    }
+
+    /// Whether a preparation has reserved space since the last call.
+    pub(crate) fn take_prepared(&self) -> bool {
+        self.gauge.has_prepared.swap(false, Ordering::AcqRel)
     }
 }

@@ -280,7 +280,7 @@ impl FollowedPartitions {
         if !continuity.admits(partition, from, &fetched, now_ms).map_err(FollowerError::Log)? {
             return Err(PartitionError::Discontinuous);
         }
-        let (next, awaits_flush) = partition.append_as_follower(from, &fetched, now_ms)?;
+        let (next, awaits_flush) = space.append(from, &fetched, now_ms)?;
         if awaits_flush {
             round.flushing.push((Arc::clone(partition), from.leader_epoch));
         }

@@ -1,9 +1,11 @@
-//! A replica that a reassignment adds waits for disk space until it has caught up. No other follower does, because that
-//! would keep it out of the ISR.
+//! A replica that a reassignment adds waits for disk space until it has caught up. Other followers append down to half
+//! the floor, because a wait keeps them out of the ISR.
 
 use std::sync::Arc;
 
+use crate::floor::Writer;
 use crate::partition::Partition;
+use crate::partition::follower::{FetchPosition, Fetched, FollowerError};
 use crate::space::{NoSpace, Work};
 
 /// Dropping it ends the waits for space that a follower can have.
@@ -29,6 +31,33 @@ impl SpaceCheck {
         self.is_new &= is_behind;
         self.rejected = self.is_new.then_some(bytes as u64);
         self.before_fetch().inspect(|()| self.rejected = None)
+    }
+
+    /// Appends a response as [`Partition::append_as_follower`] does, if it fits. Otherwise the replica takes only the leading
+    /// markers, so that transactions end, and the offsets, so that deleted records free their space.
+    pub(super) fn append(
+        &self,
+        from: &FetchPosition,
+        fetched: &Fetched<'_>,
+        now_ms: i64,
+    ) -> Result<(FetchPosition, bool), FollowerError> {
+        let partition = &self.partition;
+        let check = |writer, bytes: &[u8]| match bytes.len() {
+            0 => Ok(()),
+            bytes => partition.directory().check_space(writer, &partition.topic.name, bytes),
+        };
+        let Err(error) = check(Writer::Follower, fetched.batches.bytes()) else {
+            return partition.append_as_follower(from, fetched, now_ms);
+        };
+        let batches = fetched.batches.leading_markers();
+        if check(Writer::Cluster, batches.bytes()).is_ok() {
+            let next = partition.append_as_follower(from, &Fetched { batches, ..*fetched }, now_ms)?;
+            if !batches.is_empty() {
+                return Ok(next);
+            }
+        }
+        partition.resign_if_full(&error);
+        Err(error.into())
     }
 }
 

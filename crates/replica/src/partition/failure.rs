@@ -96,8 +96,8 @@ impl Partition {
         }
     }
 
-    /// Call for an error that blocks appends. A full disk fails the directory of a leader with other ISR members. A
-    /// follower has the condition `DiskFull` until it appends again.
+    /// Call for an error that blocks appends. A follower on a full disk has the condition `DiskFull` until it appends
+    /// again. A leader with other ISR members fails its directory, unless that is below its floor and so hands over.
     pub(crate) fn resign_if_full(&self, error: &LogError) {
         if !error.is_disk_full() {
             return;
@@ -105,8 +105,12 @@ impl Partition {
         if !self.is_leader() {
             self.set_condition(Condition::DiskFull, error.to_string());
             self.write_failures.is_full.store(true, Ordering::Release);
-        } else if self.is_replaceable() {
-            self.directory().fail(error);
+            return;
+        }
+        let directory = self.directory();
+        directory.measure();
+        if !directory.is_full() && self.is_replaceable() {
+            directory.fail(error);
         }
     }
 

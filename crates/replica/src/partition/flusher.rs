@@ -122,8 +122,7 @@ impl Flusher {
         self.preparers.run(move || {
             let preparation = partition.log.lock().begin_preparation(partition.flusher.now_ms());
             if let Some(preparation) = preparation.filter(|_| partition.check_online().is_ok()) {
-                let _call = partition.directory().calls.begin();
-                preparation.run();
+                partition.directory().prepare(preparation);
             }
         });
     }

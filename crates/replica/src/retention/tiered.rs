@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use milena_log::{Checkpoint, Log, LogError, LogView, repair_snapshot};
 use milena_types::Offset;
+use parking_lot::MutexGuard;
 
 use super::{log_deletion, log_failure, remove_segments};
 use crate::partition::Partition;
@@ -13,7 +14,7 @@ use crate::storage::Storage;
 
 /// Removes the segments that are past `retention.*`, and then the copied ones that are past `local.retention.*`.
 pub(crate) fn delete_old_segments(partition: &Arc<Partition>, storage: &Storage, replicas: &Replicas) {
-    if !partition.is_retired() && !partition.awaits_remote_check() && !partition.log().is_poisoned() {
+    if may_delete(partition) {
         let expired = delete_expired(partition, storage, replicas);
         report(partition, expired);
         report(partition, delete_copied(partition, storage));
@@ -33,6 +34,25 @@ pub(crate) fn drop_local_copy(partition: &Arc<Partition>, storage: &Storage, end
         tracing::warn!(%partition, below = below.0, "a damaged segment and the earlier ones are left to tiered storage");
     }
     is_dropped
+}
+
+/// Removes the oldest segment before its local retention ends, if it is in tiered storage. Returns whether it has.
+pub(crate) fn drop_oldest_copy(partition: &Arc<Partition>, storage: &Storage) -> bool {
+    if partition.settings().log.tiering.is_none_or(|tiering| tiering.copy_disabled) || !may_delete(partition) {
+        return false;
+    }
+    let log = partition.log();
+    let before = log.local_log_start_offset();
+    let limit = local_retention_limit(&log).min(partition.high_watermark());
+    // While producers write, a roll in each round would leave tiny segments.
+    let is_allowed = log.segment_base_offsets().count() > 1 || partition.directory().is_full();
+    let Some(end) = end_of(&log, 1).filter(|end| is_allowed && before < *end && *end <= limit) else { return false };
+    report(partition, remove_copied(partition, storage, log, end, limit));
+    partition.local_log_start_offset() > before
+}
+
+fn may_delete(partition: &Partition) -> bool {
+    !partition.is_retired() && !partition.awaits_remote_check() && !partition.log().is_poisoned()
 }
 
 fn report(partition: &Partition, result: Result<(), LogError>) {
@@ -79,11 +99,22 @@ fn delete_copied(partition: &Arc<Partition>, storage: &Storage) -> Result<(), Lo
     let now_ms = storage.env().now_ms();
     let limit = local_retention_limit(&partition.log()).min(partition.high_watermark());
     let due = |view: &LogView| view.locally_due_segments(limit, now_ms);
-    let (due, mut log) = partition.read_optimistically(Log::view_of_all, due);
+    let (due, log) = partition.read_optimistically(Log::view_of_all, due);
     let due = due?;
     let Some(end) = end_of(&log, due.count()).filter(|_| due.count() > due.below_start) else { return Ok(()) };
+    remove_copied(partition, storage, log, end, limit)
+}
+
+/// Removes the copied segments below `end` and `limit`.
+fn remove_copied(
+    partition: &Arc<Partition>,
+    storage: &Storage,
+    mut log: MutexGuard<'_, Log>,
+    end: Offset,
+    limit: Offset,
+) -> Result<(), LogError> {
     // An active segment that is due is rolled, so that it can be copied.
-    log.roll_below(end, now_ms)?;
+    log.roll_below(end, storage.env().now_ms())?;
     let end = end.min(log.copied_to()).min(limit).min(partition.high_watermark());
     let before = log.local_log_start_offset();
     drop(log);

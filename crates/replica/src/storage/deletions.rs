@@ -40,6 +40,13 @@ struct Deletion {
     due: Duration,
 }
 
+impl Deletion {
+    fn path(&self) -> &Path {
+        let (Deleted::Partition(path, _) | Deleted::Directory(path) | Deleted::File(path)) = &self.what;
+        path
+    }
+}
+
 /// A file or directory that awaits deletion, under its final name. A stray keeps its `*.cut` files.
 enum Deleted {
     /// The directory of a deleted partition. The partition may still be referenced, for example by an abandoned fetch
@@ -116,12 +123,14 @@ impl Storage {
         self.queue_deletions([Deleted::Directory(path)], delay_ms);
     }
 
-    /// Deletes the files of deleted partitions and removed segments whose delay has elapsed.
+    /// Deletes the files of deleted partitions and removed segments whose delay has elapsed. Near the floor there is no delay.
     pub fn delete_due(&self) {
         let now = self.env.monotonic();
-        let due: Vec<Deletion> = self.deletions.queue.lock().extract_if(.., |deletion| deletion.due <= now).collect();
+        let low = Vec::from_iter(self.online().filter(|directory| directory.is_near_floor()));
+        let is_due = |it: &mut Deletion| it.due <= now || low.iter().any(|low| it.path().starts_with(low.path()));
+        let due: Vec<Deletion> = self.deletions.queue.lock().extract_if(.., is_due).collect();
         for deletion in due {
-            let (Deleted::Partition(path, _) | Deleted::Directory(path) | Deleted::File(path)) = &deletion.what;
+            let path = deletion.path();
             let Some(directory) = self.directory_of(path).filter(|directory| !directory.is_offline()) else { continue };
             let _call = directory.calls.begin();
             let is_late = self.env.monotonic().saturating_sub(now) > MAX_BACKGROUND_DELETION;
@@ -143,7 +152,7 @@ impl Storage {
                 Err(source) if milena_io::is_out_of_files(&source) => self.deletions.queue.lock().push(deletion),
                 // NotFound is fine: a segment's file may have been deleted with its partition.
                 Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
-                    let error = LogError::Io { operation: "removing", path: path.clone(), source };
+                    let error = LogError::Io { operation: "removing", path: path.to_owned(), source };
                     tracing::error!(%error, "a deleted file can't be removed");
                     directory.note_error(&error);
                 }

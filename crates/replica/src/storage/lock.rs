@@ -45,6 +45,7 @@ impl Storage {
             created: Created::default(),
             deferred: DeferredReplicas::default(),
             deletions: Deletions::default(),
+            growth: Mutex::default(),
             checkpointed: Mutex::default(),
             has_stale_checkpoints: false.into(),
             flushes_in_background: false.into(),

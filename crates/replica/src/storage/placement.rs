@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use super::{MoveRequest, Storage};
 use crate::directory::Directory;
+use crate::floor::Writer;
 use crate::partition::{Leadership, Partition, TopicIdentity};
 use crate::settings::PartitionSettings;
 
@@ -121,7 +122,7 @@ impl Storage {
         let mut directories: Vec<&Arc<Directory>> = self.online().collect();
         directories.sort_by_key(|directory| {
             let partitions = directory.partitions.load(Ordering::Relaxed);
-            (directory.id != named, directory.is_cordoned(), partitions)
+            (directory.id != named, directory.is_cordoned(), directory.is_full(), partitions)
         });
         directories
     }
@@ -154,6 +155,7 @@ impl Storage {
     fn create_in(&self, directory: &Directory, new: &AssignedReplica, may_have_history: bool) -> Result<Log, LogError> {
         let _call = directory.calls.begin();
         let AssignedReplica { ref topic, index, ref settings, .. } = *new;
+        directory.check_space(Writer::Follower, &topic.name, 0)?;
         let name = PartitionDirName::format(&topic.name, index, DirKind::Current, 0);
         let path = directory.path().join(name);
         if self.disk.metadata(&path).is_ok_and(|found| found.is_some()) {

@@ -50,7 +50,7 @@ fn damageable(data: &Path) -> Result<Vec<PathBuf>> {
         files.extend(super::listed(&dir)?.into_iter().filter(|path| path.is_file()));
     }
     let is_log = |path: &Path| super::has_suffix(path, "log") && !path.to_string_lossy().contains("__cluster_metadata");
-    files.retain(|path| !is_log(path) && !path.ends_with(".lock"));
+    files.retain(|path| !is_log(path) && !path.ends_with(".lock") && !path.ends_with(".milena-reserve"));
     Ok(files)
 }
 

@@ -36,10 +36,11 @@ pub(crate) fn run(options: &Options) -> Result<usize> {
         .map_err(|error| error.context(format!("MILENA_SEED={seed}, the directory is {}", dir.keep().display())))
 }
 
-/// The same on a disk that is full now and then.
+/// The same on a disk that is full now and then. Without a floor, the appends themselves fail.
 pub(crate) fn on_full_disk(options: &Options) -> Result<usize> {
     let seed = seed()?;
     let disk = SmallDisk::mount()?.context(Unavailable("user namespaces".to_owned()))?;
+    let options = &options.clone().set("milena.log.min.free.bytes", "0");
     storm(options, &disk.path(), Some(&disk), seed).with_context(|| format!("MILENA_SEED={seed}"))
 }
 

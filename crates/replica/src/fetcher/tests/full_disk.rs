@@ -171,3 +171,19 @@ fn a_truncation_waits_for_the_space_to_keep_its_records() {
         });
     }
 }
+
+#[test]
+fn a_follower_stops_at_half_the_floor_and_still_learns_of_deleted_records() {
+    run(0, &[], async |world| {
+        world.follow(1, &[2]).await;
+        world.disk.set_capacity("/a".as_ref(), world.disk.used_bytes("/a".as_ref()) + 10_000);
+        world.storage.set_min_free_bytes(20_000);
+        world.leaders.partition(2, 0).append(&[1]);
+        until("the replica is full", || world.partition(0).has_condition(Condition::DiskFull)).await;
+        world.leaders.partition(2, 0).log.set_log_start_offset(Offset(1)).unwrap();
+        until("the log start rises", || world.offsets(0) == (1, 2, 2)).await;
+        world.storage.set_min_free_bytes(19_000);
+        world.caught_up(2, 0).await;
+        assert!(!world.partition(0).has_condition(Condition::DiskFull));
+    });
+}

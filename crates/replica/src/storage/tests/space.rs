@@ -162,3 +162,65 @@ fn a_cancelled_move_ends_its_wait_and_releases_its_space() {
         assert!(fits() && node.details(Condition::AwaitsSpace).is_empty());
     }
 }
+
+#[test]
+fn a_producer_stops_at_the_floor_without_a_timer_and_only_on_its_volume() {
+    for roots in [["/", "/"], ["/a", "/b"]] {
+        let node = node(roots[0], 3 * FLOOR);
+        node.leave_free(roots[1], 3 * FLOOR);
+        while node.append(0).is_ok() {}
+        let free = node.disk.space(Path::new("/a")).unwrap().usable;
+        assert!((FLOOR..FLOOR + 100).contains(&free), "{free}");
+        assert_eq!((node.append(1).is_ok(), node.offline()), (roots[0] != roots[1], vec![]));
+        node.leave_free(roots[0], FLOOR + FLOOR / 8);
+        node.append(0).unwrap();
+    }
+}
+
+#[test]
+fn without_a_floor_a_producer_takes_the_last_bytes() {
+    let node = node("/a", 1000);
+    node.append(0).unwrap_err();
+    node.storage.set_min_free_bytes(0);
+    while node.append(0).is_ok() {}
+    assert_eq!(node.disk.overflows().len(), 1);
+    assert!(!node.storage.directories()[0].is_full());
+}
+
+#[test]
+fn a_leader_that_a_foreign_file_surprises_fails_its_directory_only_without_a_floor() {
+    for floor in [FLOOR, 0] {
+        let node = node("/b", 10 * FLOOR);
+        node.storage.set_min_free_bytes(floor as i64);
+        node.partition(1).apply_leadership(&led_by(1, 9, &[1, 2])).unwrap();
+        node.append(1).unwrap();
+        node.leave_free("/b", 0);
+        node.append(1).unwrap_err();
+        let directory = &node.storage.directories()[1];
+        assert_eq!((directory.is_full(), directory.is_offline()), (floor > 0, floor == 0));
+    }
+}
+
+#[test]
+fn a_new_replica_avoids_a_full_directory_and_leaves_half_the_floor() {
+    let apart = node("/a", FLOOR - 1);
+    apart.storage.refresh_space(&apart.replicas);
+    assert_eq!(apart.create("new", 0).unwrap().directory().index(), 1);
+    let together = node("/", FLOOR / 2);
+    together.create("new", 0).unwrap();
+    assert!(together.create("new", 1).unwrap_err().is_disk_full());
+}
+
+#[test]
+fn deleted_files_skip_their_delay_only_near_the_floor() {
+    let node = node("/a", 2 * FLOOR + 1);
+    let files = ["/a/old", "/b/old"].map(PathBuf::from);
+    files.iter().for_each(|file| node.write_file(file, 1));
+    node.storage.remove_later(files.clone(), 60_000);
+    for (free, left) in [(2 * FLOOR, [1, 1]), (2 * FLOOR - 1, [0, 1])] {
+        node.leave_free("/a", free);
+        node.storage.refresh_space(&node.replicas);
+        node.storage.delete_due();
+        assert_eq!(files.each_ref().map(|file| node.disk.used_bytes(file)), left);
+    }
+}

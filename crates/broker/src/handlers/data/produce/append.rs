@@ -14,6 +14,8 @@ use super::records::{self, Accepted, Rejection, ValidationBudget, Validator};
 use super::schemas::RegistryView;
 use super::trace::AppendTrace;
 
+const DISK_FULL: &str = "The leader's disk is full: it has no free space above milena.log.min.free.bytes. Writes resume when space is freed";
+
 /// A batch that is about to be appended.
 struct Due<'f> {
     /// Its position in [`Plan::parts`].
@@ -72,7 +74,8 @@ fn due_batches<'f>(
     let mut due = reused!(Due<'static>);
     let mut next = 0;
     for (number, frame) in frames.iter_mut().enumerate() {
-        let (mut rest, mut at) = (&mut **frame, 0);
+        let mut rest = &mut **frame;
+        let mut at = 0;
         while let Some(part) = parts.get(next).filter(|part| part.frame == number) {
             if is_due(part) {
                 let (before, after) = rest.split_at_mut(part.batch.end - at);
@@ -131,7 +134,8 @@ fn append_group(
             }
         }
         Err(error) => {
-            good.iter().for_each(|batch| parts[batch.part].fail(partition.append_error(&error), None));
+            let message = matches!(&error, AppendError::Log(error) if error.is_disk_full()).then_some(DISK_FULL);
+            good.iter().for_each(|batch| parts[batch.part].fail(partition.append_error(&error), message));
         }
     }
 }

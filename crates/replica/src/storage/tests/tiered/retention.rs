@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::mover::ReplicaMove;
+use crate::retention::tiered::drop_oldest_copy;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const EPOCHS: [(i32, i64); 4] = [(0, 0), (1, 2), (2, 4), (3, 6)];
@@ -124,5 +125,35 @@ fn a_move_keeps_the_highest_remote_offset_and_the_aborts_of_remote_records() {
         assert_eq!(node.offsets(), [0, 4, 8]);
         assert_eq!(node.epochs()[..4], EPOCHS);
         assert_eq!(node.aborted(), [(1, 5)]);
+    });
+}
+
+#[test]
+fn only_copied_segments_are_given_up_for_space() {
+    run(|| {
+        for (is_paused, highest, local_start) in
+            [("false", None, 0), ("false", Some(2), 2), ("false", Some(5), 6), ("true", Some(5), 0)]
+        {
+            let node = Tiered::filled(0, &[("remote.log.copy.disable", is_paused)]);
+            assert_eq!(node.retain(highest), [0, 0, 8]);
+            while drop_oldest_copy(&node.partition, &node.storage) {}
+            assert_eq!(node.offsets(), [0, local_start, 8]);
+            assert!(node.export(6).is_err());
+        }
+    });
+}
+
+#[test]
+fn a_full_directory_rolls_the_last_segment_and_keeps_it_until_it_is_copied() {
+    run(|| {
+        let node = Tiered::filled(0, &[]);
+        node.storage.set_min_free_bytes(i64::MAX);
+        node.storage.refresh_space(&node.replicas);
+        for highest in [5, 7] {
+            node.retain(Some(highest));
+            while drop_oldest_copy(&node.partition, &node.storage) {}
+            assert_eq!(node.offsets(), [0, highest + 1, 8]);
+            assert_eq!(node.export(6).is_ok(), highest == 5);
+        }
     });
 }

@@ -19,9 +19,11 @@ use crate::small_disk::SmallDisk;
 use crate::system;
 
 /// The second log directory fills up under a follower and a new replica, and later under a leader, which needs a restart.
+/// Without a floor, the appends themselves fail.
 pub(super) fn full_disk(stage: &mut Stage<'_>) -> Result<String> {
     let disk = SmallDisk::mount()?.context("a tmpfs cannot be mounted")?;
     let dir = stage.stop(1)?.log_dirs().remove(1);
+    stage.cluster.node_mut(1).set("milena.log.min.free.bytes", "0")?;
     let mounted = disk.path().join("data");
     system::run(Command::new("mv").arg(&dir).arg(&mounted))?;
     std::os::unix::fs::symlink(&mounted, &dir)?;
@@ -31,6 +33,7 @@ pub(super) fn full_disk(stage: &mut Stage<'_>) -> Result<String> {
     system::run(Command::new("mv").arg(&mounted).arg(&dir))?;
     let ledger = result?;
     stopped?;
+    stage.cluster.node_mut(1).set("milena.log.min.free.bytes", "-1")?;
     stage.restore()?;
     expect_return(stage, &ledger.topic)?;
     ledger.expect_recovery(stage, ledger.count)

@@ -1,0 +1,117 @@
+//! Watches the free space of all log directories, and reports it.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_metrics::{Collector, Exposition, Labels};
+use milena_protocol::Uuid;
+
+use super::Storage;
+use super::growth::{Sizes, time_left};
+use crate::directory::{Directory, FreeSpace};
+use crate::floor::PREPARATION_FLOORS;
+use crate::replicas::Replicas;
+use crate::reserve::Reserve;
+
+/// The space of one log directory.
+#[derive(Debug, Clone)]
+pub struct SpaceReport {
+    /// The absolute path.
+    pub path: PathBuf,
+    /// The directory id.
+    pub id: Uuid,
+    /// The state of its volume.
+    pub space: FreeSpace,
+    /// Whether producers are rejected.
+    pub is_full: bool,
+    /// Until the logs on its volume reach the floor; `None` unless they grow.
+    pub time_left: Option<Duration>,
+    /// The topics that grow fastest, with their bytes per hour.
+    pub growing: Vec<(String, i64)>,
+}
+
+impl Storage {
+    /// Applies `milena.log.min.free.bytes`.
+    pub fn set_min_free_bytes(&self, bytes: i64) {
+        self.health.volumes.set_min_free_bytes(bytes);
+        self.directories.iter().for_each(|directory| directory.expire_free_space());
+    }
+
+    /// Returns when appends need a [refresh](Self::refresh_space) before its time. For one caller.
+    pub(crate) async fn space_is_low(&self) {
+        self.health.volumes.is_low.notified().await;
+    }
+
+    /// Reads the free space, releases the space that is reserved ahead where it is low, and ends the waits of removed
+    /// replicas.
+    pub(crate) fn refresh_space(&self, replicas: &Replicas) {
+        for directory in self.online() {
+            let _call = directory.calls.begin();
+            if directory.measure().is_some_and(|it| it.is_below(PREPARATION_FLOORS)) && directory.take_prepared() {
+                for partition in replicas.topics().partitions().filter(|it| it.directory().index == directory.index) {
+                    let released = partition.log().release_reserved();
+                    released.unwrap_or_else(|error| partition.note_error(&error));
+                }
+                directory.measure();
+            }
+            self.sample_growth(directory, replicas);
+        }
+        let is_hosted = |(topic, index)| replicas.topics().by_id(topic).is_some_and(|it| it.partition(index).is_some());
+        self.conditions().retain_waits(is_hosted);
+    }
+
+    /// Adjusts the reserve file of each directory, also of the metadata log's.
+    pub(crate) fn adjust_reserves(&self) {
+        for files in self.online().map(|directory| &directory.files).chain(&self.metadata) {
+            Reserve::new(&self.env, files.path()).adjust(self.health.volumes.min_free_bytes());
+        }
+    }
+
+    fn sample_growth(&self, directory: &Directory, replicas: &Replicas) {
+        let now = self.env.monotonic();
+        let is_due = |space: &FreeSpace| self.growth.lock().entry(directory.index).or_default().is_due(now, *space);
+        let Some(space) = directory.last_free_space().filter(is_due) else { return };
+        let mut sizes = Sizes::new();
+        for partition in replicas.topics().partitions().filter(|it| it.directory().index == directory.index) {
+            let (_, size) = sizes.entry(partition.topic.id).or_insert_with(|| (Arc::clone(&partition.topic), 0));
+            *size += partition.log().size();
+        }
+        self.growth.lock().entry(directory.index).or_default().record(now, space.free, sizes, directory.is_full());
+    }
+
+    /// The last estimate for each online directory. It waits for no disk.
+    pub fn space_reports(&self) -> Vec<SpaceReport> {
+        let growth = self.growth.lock();
+        let all =
+            Vec::from_iter(self.online().filter_map(|it| Some((it, it.last_free_space()?, growth.get(&it.index)?))));
+        let reports = all.iter().map(|&(directory, space, growth)| {
+            let on_volume = all.iter().filter(|(_, other, _)| other.device == space.device);
+            SpaceReport {
+                path: directory.absolute_path(),
+                id: directory.id,
+                space,
+                is_full: directory.is_full(),
+                time_left: time_left(space, on_volume.map(|(.., growth)| growth.bytes_per_hour).sum()),
+                growing: growth.fastest.clone(),
+            }
+        });
+        reports.collect()
+    }
+}
+
+impl Collector for Storage {
+    fn collect(&self, out: &mut Exposition) {
+        for report in self.space_reports() {
+            let labels = || Labels::new("logDirectory", report.path.display());
+            out.gauge("milena_log_directory_floor_bytes", "The free space that producers must leave.")
+                .sample(&labels(), report.space.floor);
+            out.gauge("milena_log_directory_full", "1 while it rejects producers.")
+                .sample(&labels(), u64::from(report.is_full));
+            let mut left = out.gauge("milena_log_directory_time_left_seconds", "Until the floor, while its logs grow.");
+            report.time_left.iter().for_each(|time| left.sample(&labels(), time.as_secs()));
+            let mut growth = out.gauge("milena_log_directory_growth_bytes", "Hourly growth of the fastest topics.");
+            report.growing.iter().for_each(|(topic, rate)| growth.sample(&labels().with("topic", topic), *rate));
+        }
+    }
+}
