@@ -4,6 +4,7 @@
 //! Each round compares the replicas' conditions with the newest committed metadata, so it also corrects a report that
 //! was late or has raced with another. It waits neither for a log's lock nor for the `metadata` thread.
 
+mod peer_space;
 mod policy;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,7 @@ use tokio::sync::Notify;
 
 use crate::lifecycle::{MAX_PARTITIONS, assign_directories};
 use crate::log_progress::LogProgress;
+use peer_space::PeerSpace;
 use policy::{Cause, History, Replica};
 use watchdog::Watchdog;
 
@@ -58,6 +60,7 @@ struct Report<'i> {
 #[derive(Default)]
 struct State {
     watchdog: Watchdog,
+    peers: PeerSpace,
     histories: BTreeMap<PartitionId, History>,
     /// The broker asks to be fenced until it is. Every controller elects for leaderless partitions when it unfences one.
     wants_election: bool,
@@ -90,6 +93,7 @@ impl Withdrawal {
     async fn reconcile(&self, state: &RefCell<State>) -> Result<(), ErrorCode> {
         let image = self.progress.image();
         let reports = self.plan(&image, &mut state.borrow_mut());
+        state.borrow_mut().peers.poll_wanted(self.storage.env(), &self.metadata);
         self.channel.wants_fence.store(self.wants_fence(&image, &state.borrow()), Ordering::Relaxed);
         for reports in reports.chunks(MAX_PARTITIONS) {
             let replicas: Vec<_> = reports.iter().map(|it| (it.directory, it.topic.id, it.index)).collect();
@@ -128,12 +132,15 @@ impl Withdrawal {
         }
         let now = state.watchdog.now;
         let mut before = std::mem::take(&mut state.histories);
+        let is_any_full = self.storage.online().any(|directory| directory.is_full());
         let mut reports = Vec::new();
         for (topic, index, replica) in self.assigned(image) {
             let id = (topic.id, index);
             let mut history = before.remove(&id).unwrap_or_default();
             let is_unreachable = self.check_reachability(id, &replica, &mut history, now);
             let cause = if is_unreachable { Some(Cause::Unreachable) } else { self.cause(id, &state.watchdog) };
+            let is_relieved = is_any_full && self.check_relief(id, &replica, &mut state.peers);
+            let cause = cause.or(is_relieved.then_some(Cause::BelowFloor));
             if history.needs_election(&replica, cause != Some(Cause::Blocked), now) {
                 tracing::warn!(topic = %topic.name, index, "this broker has itself fenced briefly, so that the controller elects a leader");
                 state.wants_election = true;
@@ -167,6 +174,15 @@ impl Withdrawal {
             return Some(Cause::Blocked);
         }
         CAUSES.into_iter().find(|(condition, _)| self.storage.conditions().has(id, *condition)).map(|(_, cause)| cause)
+    }
+
+    /// Whether the replica's directory is full, and another replica is known to have space.
+    fn check_relief(&self, id: PartitionId, replica: &Replica<'_>, peers: &mut PeerSpace) -> bool {
+        if !self.replica(id).is_ok_and(|partition| partition.directory().is_full()) {
+            return false;
+        }
+        peers.wanted.extend(replica.relievers());
+        replica.can_be_relieved(&peers.directories.lock())
     }
 
     /// Sets or clears the condition `Unreachable`, and returns whether it holds. There is an ELR only below min ISR.

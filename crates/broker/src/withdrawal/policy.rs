@@ -1,8 +1,10 @@
 //! Decides whether a replica should be LOST. It does no I/O.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use milena_metadata::{Cluster, Partition, directory_lost};
+use milena_protocol::Uuid;
 use milena_types::{BrokerId, LeaderEpoch, PartitionEpoch};
 
 /// The time between two withdrawals from a partition for the same cause. It doubles up to the maximum, because the
@@ -22,7 +24,28 @@ pub(super) enum Cause {
     Damaged,
     /// A call is stalled, but no write waits for it.
     Slow,
+    /// Its directory rejects producers, and that of another in-sync replica does not.
+    BelowFloor,
 }
+
+/// A log directory of another broker.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PeerDirectory {
+    pub id: Uuid,
+    pub free: i64,
+    pub floor: i64,
+    pub is_full: bool,
+}
+
+impl PeerDirectory {
+    /// Replicas fill at the same pace, so one that is barely above its floor would hand over again at once.
+    fn has_space(&self) -> bool {
+        !self.is_full && self.free > self.floor.saturating_add(self.floor / 2)
+    }
+}
+
+/// The directories of the brokers that have responded. One that reports none, such as Kafka, has no floor.
+pub(super) type PeerDirectories = BTreeMap<BrokerId, Vec<PeerDirectory>>;
 
 /// This broker's replica in the newest metadata.
 #[derive(Clone, Copy)]
@@ -52,6 +75,19 @@ impl Replica<'_> {
         ids.iter().copied().filter(|id| *id != self.broker && may_lead(*id)).collect()
     }
 
+    /// The brokers whose space decides whether this replica hands over, or stays away, when its directory is full.
+    pub(super) fn relievers(&self) -> Vec<BrokerId> {
+        if self.leads() || self.is_lost() { self.successors(&self.partition.isr) } else { Vec::new() }
+    }
+
+    /// Whether one of the [`relievers`](Self::relievers) would accept producers.
+    pub(super) fn can_be_relieved(&self, peers: &PeerDirectories) -> bool {
+        self.relievers().into_iter().filter_map(|id| peers.get_key_value(&id)).any(|(id, directories)| {
+            let assigned = directories.iter().find(|it| Some(it.id) == self.partition.directory_of(*id));
+            assigned.map_or_else(|| directories.iter().all(PeerDirectory::has_space), PeerDirectory::has_space)
+        })
+    }
+
     pub(super) fn should_be_lost(&self, cause: Cause, min_isr: usize) -> bool {
         let in_sync = self.successors(&self.partition.isr).len();
         let is_spare = in_sync >= min_isr.max(1);
@@ -63,7 +99,7 @@ impl Replica<'_> {
             Cause::Slow if self.leads() => is_spare,
             _ if self.leads() => in_sync > 0,
             // It still replicates, so it stays in the ISR, and rejoins one that needs it.
-            Cause::Damaged | Cause::Slow => has_left && is_spare,
+            Cause::Damaged | Cause::Slow | Cause::BelowFloor => has_left && is_spare,
             Cause::DiskFull => has_left || is_spare,
             // Shared storage stalls all replicas at once. If only leaders report, the last one stays.
             Cause::Blocked => has_left || (is_spare && self.elects_on_return),

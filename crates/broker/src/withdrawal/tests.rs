@@ -148,3 +148,47 @@ fn a_replica_that_still_replicates_does_not_stay_away_from_an_isr_that_needs_it(
     assert_eq!(causes(2, &[2]), [Blocked, DiskFull]);
     assert_eq!(causes(-1, &[]), []);
 }
+
+#[test]
+fn a_full_leader_hands_over_only_to_an_in_sync_replica_with_space() {
+    let node = Node::new();
+    node.change(1, &[1, 2], &[], id(101));
+    let image = node.withdrawal.progress.image();
+    let (.., replica) = node.withdrawal.assigned(&image).next().unwrap();
+    let directory = |number, free| policy::PeerDirectory { id: id(number), free, floor: 100, is_full: false };
+    for (peer, directories, is_relieved) in [
+        (2, vec![directory(102, 151)], true),
+        (2, vec![directory(102, 150)], false),
+        (2, vec![policy::PeerDirectory { is_full: true, ..directory(102, 151) }], false),
+        (2, vec![directory(7, 0), directory(102, 151)], true),
+        (2, vec![directory(7, 151), directory(102, 0)], false),
+        // The metadata does not name the replica's directory.
+        (2, vec![directory(7, 151), directory(8, 0)], false),
+        (2, vec![directory(7, 151)], true),
+        (2, vec![], true),
+        (3, vec![directory(103, 151)], false),
+    ] {
+        let peers = [(BrokerId(peer), directories)].into();
+        assert_eq!(replica.can_be_relieved(&peers), is_relieved, "{peers:?}");
+    }
+}
+
+#[test]
+fn a_full_follower_stays_in_the_isr_and_a_relieved_leader_returns_to_one_that_needs_it() {
+    let node = Node::new();
+    let peers = [(BrokerId(2), Vec::new())].into();
+    for (leader, isr, directory, is_lost) in [
+        (1, &[1, 2][..], id(101), true),
+        (1, &[1], id(101), false),
+        (2, &[1, 2, 3], id(101), false),
+        (2, &[2, 3], id(101), false),
+        (2, &[2, 3], directory_lost(), true),
+        (2, &[2], directory_lost(), false),
+    ] {
+        node.change(leader, isr, &[], directory);
+        let image = node.withdrawal.progress.image();
+        let (.., replica) = node.withdrawal.assigned(&image).next().unwrap();
+        let leaves = replica.can_be_relieved(&peers) && replica.should_be_lost(Cause::BelowFloor, 2);
+        assert_eq!(leaves, is_lost, "leader {leader} of {isr:?}");
+    }
+}

@@ -1,6 +1,6 @@
 //! DescribeLogDirs. v2: flexible. v3: top-level error. v4: total and usable bytes. v5: cordoned directories.
-//! Milena's tagged fields request the replicas' conditions, the logs that wait for an election, or a report on tiered
-//! storage instead.
+//! Milena's tagged fields request the replicas' conditions, the logs that wait for an election, the sick brokers and the
+//! directories' growth, or a report on tiered storage instead.
 
 mod remote;
 
@@ -17,8 +17,8 @@ use milena_log::Log;
 use milena_net::Outgoing;
 use milena_protocol::extended::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
 use milena_protocol::extended::describe_log_dirs_response::{
-    DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic, LeaderlessLog,
-    ReplicaCondition,
+    DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic, DirectorySpace,
+    GrowingTopic, LeaderlessLog, ReplicaCondition, SickBroker,
 };
 use milena_protocol::{ApiKey, ErrorCode};
 use milena_remote::manager::RemoteLogManager;
@@ -29,10 +29,11 @@ use milena_replica::storage::Storage;
 use milena_types::{BrokerId, Condition};
 use rustc_hash::FxHashSet;
 
+use crate::failover::Failover;
 use crate::handlers::services::Readers;
 use crate::log_progress::LogProgress;
 
-type State = (Arc<Replicas>, Arc<Storage>, Arc<LogProgress>, Readers, Option<Arc<RemoteLogManager>>);
+type State = (Arc<Replicas>, Arc<Storage>, Arc<LogProgress>, Readers, Option<Arc<RemoteLogManager>>, Arc<Failover>);
 
 /// A request for only a report is no longer, so decoding it on the reactor is cheap.
 const MAX_REPORT_REQUEST_BYTES: usize = 512;
@@ -49,7 +50,7 @@ pub(in crate::handlers) const API: Api<State> = Api::new(
 /// Runs on a reader thread, because `statvfs` can be slow and each partition's lock is taken. The conditions need
 /// neither, so they are served while a disk hangs.
 fn serve(request: OwnedRequest, state: State) -> HandlerFuture {
-    let (_, storage, progress, Readers(readers), remote) = &state;
+    let (_, storage, progress, Readers(readers), remote, failover) = &state;
     let call = request.call();
     let decoded = (call.body.len() <= MAX_REPORT_REQUEST_BYTES).then(|| call.request::<DescribeLogDirsRequest<'_>>());
     let (for_recovery, for_remote) =
@@ -60,8 +61,14 @@ fn serve(request: OwnedRequest, state: State) -> HandlerFuture {
     if for_recovery {
         let remote = remote.as_deref().map(milena_remote::report::status);
         let conditions = Some(conditions(storage, progress));
-        let response =
-            DescribeLogDirsResponse { conditions, leaderless: leaderless_logs(storage), remote, ..Default::default() };
+        let response = DescribeLogDirsResponse {
+            conditions,
+            leaderless: leaderless_logs(storage),
+            remote,
+            sick_brokers: sick_brokers(failover),
+            spaces: spaces(storage),
+            ..Default::default()
+        };
         return Box::pin(std::future::ready(frame(|out| call.respond(out, &response))));
     }
     run_on(readers, request, &state, handle)
@@ -93,6 +100,32 @@ fn conditions(storage: &Storage, progress: &LogProgress) -> Vec<ReplicaCondition
         detail: "the node's log names the file".into(),
     });
     conditions.chain(metadata).collect()
+}
+
+fn sick_brokers(failover: &Failover) -> Vec<SickBroker<'static>> {
+    let excluded = failover.followers.lock().excluded();
+    let sick = excluded.into_iter().map(|(id, exclusion)| SickBroker {
+        broker_id: id.0,
+        symptom: exclusion.symptom.name().into(),
+        returns_in_ms: exclusion.time_left().as_millis() as i32,
+    });
+    sick.collect()
+}
+
+fn spaces(storage: &Storage) -> Vec<DirectorySpace<'static>> {
+    let signed = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
+    let growing = |(topic, bytes_per_hour): (String, i64)| GrowingTopic { topic: topic.into(), bytes_per_hour };
+    let spaces = storage.space_reports().into_iter().map(|report| DirectorySpace {
+        path: report.path.display().to_string().into(),
+        directory_id: report.id,
+        total_bytes: signed(report.space.total),
+        free_bytes: signed(report.space.free),
+        floor_bytes: signed(report.space.floor),
+        is_full: report.is_full,
+        seconds_left: report.time_left.map_or(-1, |time| signed(time.as_secs())),
+        growing: report.growing.into_iter().map(growing).collect(),
+    });
+    spaces.collect()
 }
 
 fn leaderless_logs(storage: &Storage) -> Vec<LeaderlessLog<'static>> {
