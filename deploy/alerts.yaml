@@ -96,6 +96,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $value }} partitions on {{ $labels.instance }} lack an in-sync replica.'
+      - alert: MilenaBrokerSick
+        expr: (max by (job, follower, symptom) (milena_follower_sick) or on () vector(0)) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Broker {{ $labels.follower }} of {{ $labels.job }} is {{ $labels.symptom }}, so its partitions have one copy less. Check its machine.'
       - alert: MilenaUncleanLeaderElection
         expr: increase(kafka_controller_controllerstats_uncleanleaderelections_total[15m]) > 0
         labels: {severity: warning}
@@ -112,6 +118,18 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.logDirectory }} on {{ $labels.instance }} has less than 10% free space.'
+      - alert: MilenaDiskFillsUp
+        expr: milena_log_directory_time_left_seconds / 3600 < 24
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.logDirectory }} on {{ $labels.instance }} has {{ printf "%.1f" $value }} hours left at the current rate.{{ range printf "sort_desc(milena_log_directory_growth_bytes{instance=%q,logDirectory=%q})" $labels.instance $labels.logDirectory | query }} {{ .Labels.topic }} grows by {{ .Value | humanize1024 }}B/h.{{ end }}'
+      - alert: MilenaDiskFull
+        expr: milena_log_directory_full > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.logDirectory }} on {{ $labels.instance }} has reached its floor of free space, and rejects producers.{{ range printf "sort_desc(milena_log_directory_growth_bytes{instance=%q,logDirectory=%q})" $labels.instance $labels.logDirectory | query }} {{ .Labels.topic }} grows by {{ .Value | humanize1024 }}B/h.{{ end }}'
       - alert: MilenaUncleanablePartitions
         expr: kafka_log_logcleanermanager_uncleanable_partitions_count > 0
         labels: {severity: warning}

@@ -19,6 +19,7 @@ use milena_cli::{connect, outage};
 use milena_client::admin::ApiRange;
 use milena_client::{Admin, Error};
 use milena_operations::cluster_state::{active_controller, unless_fenced, with_fenced};
+use milena_operations::recovery::Reports;
 use milena_protocol::{ErrorCode, api_info};
 use serde_json::{Value, json};
 
@@ -26,6 +27,8 @@ use super::ItemResults;
 
 /// How long the list of brokers waits for the id of the active controller.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long it waits for each broker.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between the checks of a command that waits for the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -72,7 +75,8 @@ enum Command {
 
 /// Runs one of the cluster commands.
 pub fn run(arguments: &Arguments, run_restore: restore::Run) -> Result<ExitCode> {
-    let (at, output) = (&arguments.at, arguments.at.output());
+    let at = &arguments.at;
+    let output = at.output();
     match arguments.command.as_ref().unwrap_or(&Command::Describe) {
         Command::Describe => {
             at.with_admin(async |admin| describe(admin, output).await.context("describing the cluster"))
@@ -106,6 +110,14 @@ pub fn run(arguments: &Arguments, run_restore: restore::Run) -> Result<ExitCode>
 
 async fn describe(admin: &Admin, output: Output) -> Result<ExitCode> {
     let cluster = with_fenced(admin).await?;
+    let active = Vec::from_iter(cluster.brokers.iter().filter(|broker| !broker.fenced).map(|broker| broker.id));
+    let brokers = admin.detached().within(REPORT_TIMEOUT);
+    let quorum = async {
+        if output.is_table() { tokio::time::timeout(QUORUM_TIMEOUT, admin.describe_quorum()).await.ok() } else { None }
+    };
+    let (reports, quorum) = tokio::join!(Reports::read(&brokers, &active), quorum);
+    let silent = reports.unresponsive.iter().map(|id| format!("broker {id} does not respond"));
+    let warnings = Vec::from_iter(silent.chain(reports.sick.values().map(ToString::to_string)));
     let mut table = Table::new(["broker", "address", "rack", "state"]);
     for broker in &cluster.brokers {
         let state = if broker.fenced { "fenced" } else { "active" };
@@ -117,13 +129,16 @@ async fn describe(admin: &Admin, output: Output) -> Result<ExitCode> {
         ]);
     }
     if output.is_table() {
-        let quorum = tokio::time::timeout(QUORUM_TIMEOUT, admin.describe_quorum()).await;
-        let controller = quorum.ok().and_then(|quorum| active_controller(&quorum, cluster.controller));
+        let controller = quorum.and_then(|quorum| active_controller(&quorum, cluster.controller));
         let controller = controller.map_or_else(|| "unknown".to_owned(), |id| id.to_string());
         output.note(&format!("cluster {}, controller {controller}", cluster.id));
         output.table(&table);
+        warnings.iter().for_each(|warning| output.note(&format!("warning: {warning}")));
     } else {
-        let value = json!({ "cluster_id": cluster.id, "controller": cluster.controller, "brokers": table.value() });
+        let mut value = json!({ "cluster_id": cluster.id, "controller": cluster.controller, "brokers": table.value() });
+        if !warnings.is_empty() {
+            value["warnings"] = json!(warnings);
+        }
         output.value(&value);
     }
     Ok(ExitCode::SUCCESS)

@@ -19,8 +19,8 @@ const MAX_AGE: Duration = Duration::from_secs(5);
 pub(crate) struct Status {
     pub(crate) quorum: Result<QuorumDescription, Error>,
     pub(crate) reports: Reports,
-    /// The lines at the top of every page.
-    pub(crate) alerts: Vec<String>,
+    /// The lines of the banner that change only when the cluster does.
+    alerts: Vec<String>,
 }
 
 impl Status {
@@ -46,6 +46,16 @@ impl Status {
     /// Whether the metadata may hide any failure.
     pub(crate) fn is_stale(&self) -> bool {
         lacks_majority(&self.quorum)
+    }
+
+    /// The lines at the top of every page: the alerts, the sick brokers and the volumes that fill.
+    pub(crate) fn banner(&self) -> Vec<String> {
+        let short = self.reports.spaces.iter().filter(|space| space.is_short()).map(ToString::to_string);
+        self.alerts.iter().cloned().chain(self.reports.sick.values().map(ToString::to_string)).chain(short).collect()
+    }
+
+    pub(crate) fn symptom(&self, broker: &i32) -> Option<&str> {
+        self.reports.sick.get(broker).map(|sick| &*sick.symptom)
     }
 
     pub(crate) fn responds(&self, broker: &i32) -> bool {

@@ -60,7 +60,12 @@ impl ClusterState {
     /// As [`read`](Self::read), but leaves a third of `budget` if the quorum does not respond.
     pub async fn read_within(admin: &Admin, budget: Duration) -> Result<Self, Error> {
         let controller = admin.detached().within(budget / 3 * 2);
-        let ClusterDescription { id, brokers, .. } = with_fenced(&admin.within(budget / 2)).await?;
+        Self::of(with_fenced(&admin.within(budget / 2)).await?, admin, &controller).await
+    }
+
+    /// Adds the topics and the quorum to a description. `controller` needs connections of its own.
+    pub async fn of(cluster: ClusterDescription, admin: &Admin, controller: &Admin) -> Result<Self, Error> {
+        let ClusterDescription { id, brokers, .. } = cluster;
         let quorum = watch_quorum(|| controller.describe_quorum()).await;
         Ok(Self { id, brokers, topics: topics(admin).await?, quorum })
     }
@@ -144,7 +149,8 @@ pub async fn offline_partitions(admin: &Admin) -> Result<BTreeSet<TopicPartition
 async fn watch_quorum<F: Future<Output = Result<QuorumDescription, Error>>>(
     mut describe: impl FnMut() -> F,
 ) -> Result<QuorumDescription, Error> {
-    let (mut quorum, mut silent) = (describe().await?, Vec::new());
+    let mut quorum = describe().await?;
+    let mut silent = Vec::new();
     for _ in 0..2 {
         let mut waiting = quorum.voters.clone();
         waiting.retain(|it| it.id != quorum.leader && is_caught_up(&quorum, it) && !silent.contains(&it.id));

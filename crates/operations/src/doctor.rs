@@ -11,6 +11,8 @@ pub use cluster::{check, connect_failure};
 pub use quorum::can_stop;
 pub use remote::STORE_CHECK;
 
+use crate::space::DirectorySpace;
+
 /// Whether the brokers test their object stores, which is the only check that writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stores {
@@ -94,16 +96,29 @@ impl Findings {
 
 /// Reports the free space on the file system of a log directory.
 pub fn check_disk_space(findings: &mut Findings, location: &str, usable: u64, total: u64) {
+    check_volume(findings, location, usable, total, None);
+}
+
+/// `space` is the broker's own report, if it has sent one.
+fn check_volume(findings: &mut Findings, location: &str, usable: u64, total: u64, space: Option<&DirectorySpace>) {
     /// Free space in percent below which a warning (`WARNING_PERCENT`) or an error (`ERROR_PERCENT`) is reported.
     const WARNING_PERCENT: u64 = 10;
     const ERROR_PERCENT: u64 = 2;
     let left = usable.saturating_mul(100).checked_div(total).unwrap_or(100);
-    let message = format!("{location}: {left} % of {} are left", indicatif::HumanBytes(total));
+    let forecast = space.and_then(DirectorySpace::forecast).map(|text| format!("; {text}")).unwrap_or_default();
+    let message = format!("{location}: {left} % of {} are left{forecast}", indicatif::HumanBytes(total));
     let advice = "Shorter retention (retention.ms, retention.bytes) or `milena topic delete` frees space. A full disk \
                   stops all writes.";
-    match left {
+    match space {
+        Some(space) if space.is_full => {
+            let advice = "Enlarge the volume, shorten retention.ms, run `milena topic delete`, or lower \
+                          milena.log.min.free.bytes. Writes then resume by themselves.";
+            findings.add(Level::Error, "disk space", space.to_string(), advice);
+        }
         _ if left < ERROR_PERCENT => findings.add(Level::Error, "disk space", message, advice),
-        _ if left < WARNING_PERCENT => findings.add(Level::Warning, "disk space", message, advice),
+        _ if left < WARNING_PERCENT || space.is_some_and(DirectorySpace::is_short) => {
+            findings.add(Level::Warning, "disk space", message, advice)
+        }
         _ => findings.ok("disk space", message),
     }
 }

@@ -18,6 +18,8 @@ pub mod rebalance;
 pub mod record_json;
 pub mod recovery;
 pub mod reset;
+pub mod sick_brokers;
+pub mod space;
 pub mod throttle;
 pub mod tiers;
 pub mod time;

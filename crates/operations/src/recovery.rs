@@ -12,6 +12,8 @@ use milena_types::Condition;
 
 use crate::abbreviate;
 use crate::cluster_state::partitions;
+use crate::sick_brokers::SickBroker;
+use crate::space::DirectorySpace;
 use crate::tiers::RemoteReports;
 
 /// What a condition means for the cluster's health, the most severe first.
@@ -110,6 +112,10 @@ pub struct Reports {
     pub elections: BTreeMap<TopicPartition, Election>,
     /// The state of tiered storage.
     pub remote: RemoteReports,
+    /// The log directories, by broker.
+    pub spaces: Vec<DirectorySpace>,
+    /// The silent and slow brokers, by id.
+    pub sick: BTreeMap<i32, SickBroker>,
     /// The brokers that did not respond, sorted.
     pub unresponsive: Vec<i32>,
 }
@@ -129,6 +135,7 @@ impl Reports {
             }
         }
         reports.conditions.sort_by(|one, other| (one.impact(), one).cmp(&(other.impact(), other)));
+        reports.spaces.sort_by_key(|space| space.broker);
         reports.unresponsive.sort_unstable();
         reports
     }
@@ -142,6 +149,10 @@ impl Reports {
             detail: it.detail.to_string(),
         }));
         response.remote.iter().for_each(|report| self.remote.add(broker, report));
+        self.spaces.extend(response.spaces.iter().map(|report| DirectorySpace::new(broker, report)));
+        for report in &response.sick_brokers {
+            self.sick.entry(report.broker_id).or_default().add(broker, report);
+        }
         for log in &response.leaderless {
             let election = self.elections.entry(TopicPartition::new(&*log.topic, log.partition)).or_default();
             let last_epoch = (log.last_epoch >= 0).then_some(log.last_epoch);
@@ -167,6 +178,11 @@ impl Reports {
             };
             (&all[0], format!("{label}: {}", abbreviate(all)))
         })
+    }
+
+    /// The report on one log directory.
+    pub fn space(&self, broker: i32, path: &str) -> Option<&DirectorySpace> {
+        self.spaces.iter().find(|space| space.broker == broker && space.path == path)
     }
 
     /// The elections that wait, with the brokers that they wait for.

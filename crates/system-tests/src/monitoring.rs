@@ -52,8 +52,8 @@ pub fn run(options: Options) -> Result<usize> {
     queries.iter().try_for_each(|query| prometheus.await_result(query))?;
     prometheus.await_result(r#"ALERTS{alertname="MilenaConsumerLag"}"#)?;
     // The others depend on the machine.
-    let alerts =
-        prometheus.query(r#"ALERTS{alertname!~".*(ConsumerLag|DiskAlmostFull|SlowProduce|Saturated|NodeDown)"}"#)?;
+    let alerts = prometheus
+        .query(r#"ALERTS{alertname!~".*(ConsumerLag|DiskAlmostFull|DiskFillsUp|SlowProduce|Saturated|NodeDown)"}"#)?;
     ensure!(alerts.is_empty(), "a healthy broker has alerts: {alerts:?}");
     server.kill()?;
     prometheus.await_result(r#"ALERTS{alertname="MilenaNodeDown"}"#)?;

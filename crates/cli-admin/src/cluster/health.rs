@@ -10,7 +10,7 @@ use milena_cli::{connect, failure};
 use milena_client::Admin;
 use milena_client::admin::{Reassignment, TopicPartition};
 use milena_operations::abbreviate;
-use milena_operations::cluster_state::{ClusterState, GRANT_DESCRIBE, NEEDS_DESCRIBE, is_denied};
+use milena_operations::cluster_state::{ClusterState, GRANT_DESCRIBE, NEEDS_DESCRIBE, is_denied, with_fenced};
 use milena_operations::recovery::{Impact, Reports};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -51,6 +51,9 @@ struct Health {
     stale: bool,
     records_lost: bool,
     unresponsive_brokers: Vec<i32>,
+    sick_brokers: Vec<Value>,
+    /// The log directories that are full, or will be soon.
+    low_space: Vec<Value>,
     conditions: Vec<Value>,
     waiting_elections: Vec<Value>,
     /// Unlike problems, these do not change the exit code.
@@ -75,8 +78,14 @@ pub(crate) fn run(arguments: &Arguments, at: &connect::Arguments) -> Result<Exit
 
 async fn check(admin: &Admin, budget: Duration, required: &Arguments) -> Result<Health> {
     let admin = &admin.within(budget);
-    let state = ClusterState::read_within(admin, budget).await?;
-    let reports = Reports::read(&admin.within(budget / 3), &state.active_brokers()).await;
+    let controller = admin.detached().within(budget / 3 * 2);
+    let cluster = with_fenced(&admin.within(budget / 2)).await?;
+    let active = Vec::from_iter(cluster.brokers.iter().filter(|broker| !broker.fenced).map(|broker| broker.id));
+    // A silent node makes both wait.
+    let brokers = admin.detached().within(budget / 3);
+    let (state, reports) =
+        tokio::join!(ClusterState::of(cluster, admin, &controller), Reports::read(&brokers, &active));
+    let state = state?;
     let admin = admin.skipping(&reports.unresponsive).within(budget / 3);
     let moving = if state.quorum.is_ok() { admin.list_reassignments().await } else { Ok(Vec::new()) };
     let mut health = Health::of(&state, moving.as_deref().unwrap_or_default());
@@ -102,7 +111,8 @@ impl Health {
             ids.sort_unstable();
             ids
         };
-        let (voters, healthy) = (sorted(state.voters().iter().map(|voter| voter.id).collect()), state.healthy_voters());
+        let voters = sorted(state.voters().iter().map(|voter| voter.id).collect());
+        let healthy = state.healthy_voters();
         let mut health = Self {
             cluster_id: state.id.clone(),
             controller: state.quorum.as_ref().ok().map(|quorum| quorum.leader),
@@ -139,6 +149,7 @@ impl Health {
         if !reports.unresponsive.is_empty() {
             self.problems.push(format!("brokers that do not respond: {}", abbreviate(&reports.unresponsive)));
         }
+        self.add_machines(reports);
         self.problems.extend(reports.waiting_summary());
         for (condition, summary) in reports.summaries() {
             self.records_lost |= condition.impact() == Impact::Loss;
@@ -163,6 +174,35 @@ impl Health {
         }
     }
 
+    fn add_machines(&mut self, reports: &Reports) {
+        for sick in reports.sick.values() {
+            self.problems.push(sick.to_string());
+            self.sick_brokers.push(json!({
+                "broker": sick.id,
+                "symptom": sick.symptom,
+                "leaders": sick.leaders,
+                "returns_in_ms": sick.returns_in_ms,
+            }));
+        }
+        for space in reports.spaces.iter().filter(|space| space.is_short()) {
+            if space.is_full {
+                self.problems.push(space.to_string());
+            } else {
+                self.notices.push(format!("warning: {space}"));
+            }
+            let growing = space.growing.iter().map(|(topic, rate)| json!({ "topic": topic, "bytes_per_hour": rate }));
+            self.low_space.push(json!({
+                "broker": space.broker,
+                "path": space.path,
+                "free_bytes": space.free,
+                "floor_bytes": space.floor,
+                "full": space.is_full,
+                "seconds_left": space.time_left.map(|left| left.as_secs()),
+                "growing": Vec::from_iter(growing),
+            }));
+        }
+    }
+
     fn status(&self) -> &'static str {
         match (self.healthy, self.records_lost) {
             (true, false) => "healthy",
@@ -183,7 +223,8 @@ impl Health {
         if !output.is_table() {
             return output.value(&json!(self));
         }
-        let (offline, under_replicated) = (self.offline.len(), self.under_replicated.len());
+        let offline = self.offline.len();
+        let under_replicated = self.under_replicated.len();
         let states = if self.stale {
             "state unknown".to_owned()
         } else {
@@ -204,6 +245,8 @@ impl Health {
 #[cfg(test)]
 mod tests {
     use milena_operations::fixtures::{cluster, reports, topic};
+    use milena_operations::sick_brokers::SickBroker;
+    use milena_operations::space::DirectorySpace;
 
     use super::*;
 
@@ -229,5 +272,18 @@ mod tests {
             Health::of(&state, &moving).under_replicated.len()
         };
         assert_eq!([count(1), count(2)], [0, 1]);
+    }
+
+    #[test]
+    fn a_sick_broker_and_a_full_directory_are_problems_and_one_that_fills_is_a_warning() {
+        let space = |broker, is_full, time_left| DirectorySpace { broker, is_full, time_left, ..Default::default() };
+        let spaces = vec![space(1, true, None), space(2, false, Some(Duration::ZERO)), space(3, false, None)];
+        let sick = [(3, SickBroker { id: 3, symptom: "slow".into(), ..Default::default() })].into();
+        let reports = Reports { spaces, sick, ..Default::default() };
+        let mut health = Health::default();
+        health.add_reports(&reports);
+        assert_eq!(health.problems, [reports.sick[&3].to_string(), reports.spaces[0].to_string()]);
+        assert_eq!(health.notices, [format!("warning: {}", reports.spaces[1])]);
+        assert_eq!((health.sick_brokers.len(), health.low_space.len()), (1, 2));
     }
 }

@@ -21,6 +21,16 @@ struct BrokerPage<'a> {
     configs: Result<(&'a [ConfigRow], Pager), &'a PageError>,
 }
 
+impl BrokerPage<'_> {
+    fn is_full(&self, dir: &LogDir) -> bool {
+        self.cx.status().reports.space(self.broker.id, &dir.path).is_some_and(|space| space.is_full)
+    }
+
+    fn forecast(&self, dir: &LogDir) -> Option<String> {
+        self.cx.status().reports.space(self.broker.id, &dir.path)?.forecast()
+    }
+}
+
 /// The bytes of a directory's replicas, unless it is offline.
 fn log_bytes(dir: &LogDir) -> Option<i64> {
     dir.error.is_none().then(|| dir.replicas.iter().map(|(_, replica)| replica.size).sum())

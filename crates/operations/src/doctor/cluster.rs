@@ -11,7 +11,7 @@ use milena_client::{Admin, Error};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use super::{Findings, Level, Stores, check_disk_space, coordinators, quorum, remote, replicas, writes};
+use super::{Findings, Level, Stores, check_volume, coordinators, quorum, remote, replicas, writes};
 use crate::abbreviate;
 use crate::cluster_state::{
     GRANT_DESCRIBE, NEEDS_DESCRIBE, RESTORE_QUORUM, UPGRADE_QUORUM, active_controller, is_denied, lacks_majority,
@@ -71,7 +71,7 @@ pub async fn check(admin: &Admin, budget: Duration, stores: Stores, findings: &m
                         Box::pin(remote::probe(&admin, &reports.remote, &mut of_stores)).await;
                     }
                 };
-                tokio::join!(Box::pin(data(&admin, &responsive, registered, &topics, &mut of_data)), probe);
+                tokio::join!(Box::pin(data(&admin, &responsive, registered, &topics, &reports, &mut of_data)), probe);
             }
         }
         reports
@@ -123,7 +123,14 @@ async fn reach(admin: &Admin, brokers: &[BrokerDescription], findings: &mut Find
 }
 
 /// Checks disks, partitions, transactions and groups, on the brokers that `admin` does not skip.
-async fn data(admin: &Admin, brokers: &[i32], registered: usize, topics: &[TopicDescription], findings: &mut Findings) {
+async fn data(
+    admin: &Admin,
+    brokers: &[i32],
+    registered: usize,
+    topics: &[TopicDescription],
+    reports: &Reports,
+    findings: &mut Findings,
+) {
     let brokers: Vec<i32> = brokers.iter().copied().filter(|id| !admin.skips(*id)).collect();
     let [mut of_throttles, mut of_writes] = <[Findings; 2]>::default();
     let mut of_transactions = coordinators::offline(admin, topics, "__transaction_state", "transactions");
@@ -142,7 +149,7 @@ async fn data(admin: &Admin, brokers: &[i32], registered: usize, topics: &[Topic
         writes::check(admin, &brokers, topics, &mut of_writes),
         coordinators::long_transactions(admin, &mut of_transactions),
         throttles(admin, topics, &mut of_throttles),
-        log_dirs(admin, &brokers, findings),
+        log_dirs(admin, &brokers, reports, findings),
     );
     partitions(topics, findings);
     unreplicated(topics, registered, findings);
@@ -262,7 +269,7 @@ fn controller_and_clock(quorum: Result<QuorumDescription, Error>, before: i64, a
     }
 }
 
-async fn log_dirs(admin: &Admin, brokers: &[i32], findings: &mut Findings) {
+async fn log_dirs(admin: &Admin, brokers: &[i32], reports: &Reports, findings: &mut Findings) {
     let requests: Vec<_> = brokers.chunks(1).map(|broker| admin.describe_log_dirs(broker)).collect();
     for (broker, dirs) in join_all(requests).await.into_iter().flatten().flatten() {
         let dirs = match dirs {
@@ -280,7 +287,8 @@ async fn log_dirs(admin: &Admin, brokers: &[i32], findings: &mut Findings) {
                 let advice = "Its partitions are offline. Check the disk, then restart the broker.";
                 findings.add(Level::Error, "log directories", format!("{location}: {}", error.name()), advice);
             } else if let (Some(usable), Some(total)) = (dir.usable_bytes, dir.total_bytes) {
-                check_disk_space(findings, &location, usable.unsigned_abs(), total.unsigned_abs());
+                let space = reports.space(broker, &dir.path);
+                check_volume(findings, &location, usable.unsigned_abs(), total.unsigned_abs(), space);
             }
         }
     }
@@ -303,7 +311,8 @@ async fn throttles(admin: &Admin, topics: &[TopicDescription], findings: &mut Fi
 
 /// Reports the topics that cannot be described, and returns the others.
 fn described(outcomes: Outcomes<String, TopicDescription>, findings: &mut Findings) -> Vec<TopicDescription> {
-    let (mut topics, mut failed) = (Vec::new(), Vec::new());
+    let mut topics = Vec::new();
+    let mut failed = Vec::new();
     for (name, outcome) in outcomes {
         match unless_deleted(outcome) {
             Ok(topic) => topics.extend(topic),
@@ -326,7 +335,9 @@ fn unreplicated(topics: &[TopicDescription], brokers: usize, findings: &mut Find
 }
 
 fn partitions(topics: &[TopicDescription], findings: &mut Findings) {
-    let (mut count, mut leaderless, mut under_replicated) = (0, Vec::new(), Vec::new());
+    let mut count = 0;
+    let mut leaderless = Vec::new();
+    let mut under_replicated = Vec::new();
     for topic in topics {
         for partition in &topic.partitions {
             let name = TopicPartition::new(topic.name.as_str(), partition.partition);

@@ -11,6 +11,10 @@ pub(super) fn check(reports: &Reports, findings: &mut Findings) {
                       good, `milena cluster recover` shows what an election without them may lose.";
         findings.add(Level::Error, "elections", message, advice);
     }
+    for sick in reports.sick.values() {
+        let advice = "Check that machine's CPU, disk and network. The broker returns to the ISRs by itself.";
+        findings.add(Level::Warning, "brokers", sick.to_string(), advice);
+    }
     for (condition, message) in reports.summaries() {
         let level = match condition.impact() {
             Impact::Loss | Impact::Unhealthy => Level::Error,
