@@ -5,6 +5,7 @@ mod cluster;
 mod disks;
 mod elections;
 mod failover;
+mod full_volumes;
 mod history;
 mod load;
 mod machines;

@@ -4,6 +4,7 @@
 mod backup;
 mod damage;
 mod elections;
+mod full_volumes;
 mod records;
 mod rollbacks;
 mod site;
@@ -30,16 +31,19 @@ pub struct Accident {
     steps: fn(&mut Site) -> Result<()>,
     /// Whether Kafka may fail in a step. The records that it then serves are compared.
     may_break_kafka: bool,
+    /// False if no node of Kafka would be left to compare with.
+    runs_on_kafka: bool,
 }
 
 const fn accident(name: &'static str, level: Level, roles: Roles, steps: fn(&mut Site) -> Result<()>) -> Accident {
-    Accident { name, level, roles, steps, may_break_kafka: false }
+    Accident { name, level, roles, steps, may_break_kafka: false, runs_on_kafka: true }
 }
 
 /// The jobs of the step `recovery`.
 pub const ACCIDENTS: &[Accident] = &[
     accident("backup", Quick, Combined, backup::follow_manual),
     accident("snapshots", Quick, Combined, rollbacks::snapshots),
+    Accident { runs_on_kafka: false, ..accident("full-volumes", Quick, Combined, full_volumes::fill_and_free) },
     accident("restored-controller", Full, Separate, rollbacks::restored_controller).breaks_kafka(),
     accident("rolled-back-pair", Full, Combined, rollbacks::rolled_back_pair).breaks_kafka(),
     accident("follower-files", Full, Combined, small_files::on_stopped_follower).breaks_kafka(),
@@ -59,7 +63,7 @@ impl Accident {
     /// Returns the number of clusters that it ran on.
     pub fn run(&self, binary: &Path, level: Level) -> Result<usize> {
         let ours = self.on_milena(binary)?;
-        if level < Full {
+        if level < Full || !self.runs_on_kafka {
             return Ok(1);
         }
         let theirs = self.on_kafka(binary).context("on Kafka")?;

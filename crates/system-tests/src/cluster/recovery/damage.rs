@@ -2,16 +2,13 @@
 
 use std::fs::{self, File};
 use std::io::Write;
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use milena_testkit::system;
 
 use super::records::Records;
 use super::site::{ALL, STEP, Site, TOPIC};
 use crate::cluster::logs;
 use crate::cluster::requests::Replica;
-use crate::small_disk::SmallDisk;
 
 /// The size of the segment that needs a repair, and the free space of its disk, which is enough for ordinary writes.
 const SEGMENT_BYTES: usize = 10 << 20;
@@ -19,13 +16,7 @@ const FREE_BYTES: u64 = 8 << 20;
 
 /// The repair waits, its node keeps leading another partition, and the repair completes once there is space.
 pub(super) fn repair_without_space(site: &mut Site) -> Result<()> {
-    let disk = site.disk.insert(SmallDisk::mount()?.context("a tmpfs cannot be mounted")?).path();
-    site.stop(1)?;
-    let dir = site.cluster.node(1).data_dir();
-    system::run(Command::new("mv").arg(&dir).arg(&disk))?;
-    std::os::unix::fs::symlink(disk.join("data"), &dir)?;
-    site.start(&[1])?;
-    site.settle()?;
+    let disk = site.move_to_small_disk(1)?;
     site.create("busy", ALL, &[])?;
     site.create(TOPIC, &[2, 1, 3], &[("max.message.bytes", &SEGMENT_BYTES.to_string())])?;
     let large = site.write_value(TOPIC, &"x".repeat(SEGMENT_BYTES / STEP))?;

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use milena_testkit::batch::{Batch, Record};
 use milena_testkit::cluster::{CONTROLLER_ID, Cluster, Quorum};
 use milena_testkit::server::{Kind, Options};
+use milena_testkit::system::{self, Unavailable};
 use milena_testkit::wait::{poll, wait_for};
 use serde_json::Value;
 
@@ -34,8 +35,8 @@ pub(super) enum Roles {
 /// A cluster whose topics have one partition each.
 pub(super) struct Site {
     pub(super) cluster: Cluster,
-    /// A disk that must outlive the nodes.
-    pub(super) disk: Option<SmallDisk>,
+    /// The disks that must outlive the nodes.
+    pub(super) disks: Vec<SmallDisk>,
     /// Milena's binary, whose commands also operate Kafka.
     pub(super) binary: PathBuf,
     topics: BTreeSet<String>,
@@ -56,7 +57,7 @@ impl Site {
         };
         Ok(Self {
             cluster,
-            disk: None,
+            disks: Vec::new(),
             binary: binary.to_owned(),
             topics: BTreeSet::new(),
             to_serve: Records::new(),
@@ -120,6 +121,19 @@ impl Site {
     pub(super) fn start(&mut self, ids: &[i32]) -> Result<()> {
         ids.iter().try_for_each(|id| self.cluster.node_mut(*id).launch())?;
         ids.iter().try_for_each(|id| self.cluster.node_mut(*id).wait_until_ready())
+    }
+
+    /// Restarts a node on a small disk of its own, and returns the path of that.
+    pub(super) fn move_to_small_disk(&mut self, id: i32) -> Result<PathBuf> {
+        let disk = SmallDisk::mount()?.context(Unavailable("user namespaces".to_owned()))?;
+        let path = disk.path();
+        self.disks.push(disk);
+        self.stop(id)?;
+        let dir = self.cluster.node(id).data_dir();
+        system::run(Command::new("mv").arg(&dir).arg(&path))?;
+        std::os::unix::fs::symlink(path.join("data"), &dir)?;
+        self.start(&[id])?;
+        self.settle().map(|()| path)
     }
 
     pub(super) fn restart(&mut self, id: i32) -> Result<()> {
