@@ -2,6 +2,7 @@
 
 mod any_broker;
 mod overdue;
+mod questions;
 mod scope;
 mod watchdog;
 
@@ -50,6 +51,7 @@ struct Inner {
     /// Held during a metadata refresh, so that concurrent callers wait for its result.
     refresh_lock: tokio::sync::Mutex<()>,
     coordinators: Coordinators,
+    questions: questions::Questions,
 }
 
 /// The topics to include in a Metadata request.
@@ -78,6 +80,7 @@ impl Client {
             metadata: ArcSwap::default(),
             refresh_lock: tokio::sync::Mutex::default(),
             coordinators: Coordinators::default(),
+            questions: questions::Questions::default(),
         };
         Self(Arc::new(inner), None)
     }

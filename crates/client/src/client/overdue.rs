@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Client, DESCRIBE_CONTROLLERS_FROM, METADATA_FROM, TopicSelection, metadata_request};
+use super::questions::{LONG_INTERVAL, Question, SHORT_INTERVAL};
+use super::{Client, DESCRIBE_CONTROLLERS_FROM, METADATA_FROM, TopicSelection, is_fresh, metadata_request};
 use crate::abort_on_drop::AbortOnDrop;
 use crate::connection::Connection;
 use crate::connections::Node;
@@ -24,7 +25,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The time between two checks. It grows, because some requests wait for minutes, such as JoinGroup.
 pub(super) fn check_interval(waited: Duration) -> Duration {
-    (waited / 16).clamp(Duration::from_millis(200), Duration::from_secs(2))
+    (waited / 16).clamp(SHORT_INTERVAL, Duration::from_secs(2))
 }
 
 /// Why a request went to its node.
@@ -59,11 +60,11 @@ impl Role {
         }
     }
 
-    fn topics(&self) -> TopicSelection {
+    fn topics(&self) -> Vec<Arc<str>> {
         let mut names: Vec<_> = self.partitions().iter().map(|partition| Arc::clone(&partition.topic)).collect();
         names.sort();
         names.dedup();
-        TopicSelection::Named { names, create: false }
+        names
     }
 
     fn verdict(&self, broker: i32, metadata: &Metadata) -> Verdict {
@@ -141,26 +142,47 @@ impl Client {
         if self.0.config.controllers {
             return self.ask_other_controllers(node, role).await;
         }
-        let topics = role.topics();
-        let reply = self.query_others(node, METADATA_FROM, |_| metadata_request(&topics)).await?;
-        let response = reply.decode()?;
-        if response.error_code != 0 || response.brokers.is_empty() {
-            return Ok(Verdict::Wait);
+        // An older list may lack a broker that joined before the request was sent.
+        let oldest = Instant::now().checked_sub(OVERDUE);
+        let questions = &self.0.questions;
+        if questions.claim(Question::Brokers, SHORT_INTERVAL) {
+            self.refresh_without(node, TopicSelection::None).await?;
         }
-        let before = self.known();
-        let metadata = self.merge(&response, reply.version(), false);
+        let brokers = self.known();
         let id = match node {
+            _ if !is_fresh(&brokers, oldest) => return Ok(Verdict::Wait),
             Node::Broker(id) => id,
-            Node::Bootstrap(index) => return Ok(self.check_bootstrap(index, &before, &metadata).await),
+            Node::Bootstrap(index) => return Ok(self.check_bootstrap(index, &brokers).await),
         };
-        match (role.verdict(id, &metadata), role) {
-            (Verdict::Wait, Role::Coordinator(kind, key)) => {
-                let reply = self.query_others(node, 0, |version| coordinators::request(*kind, key, version)).await?;
-                let coordinator = coordinators::found(&reply.decode()?, reply.version())?;
-                Ok(if coordinator.id == id { Verdict::Wait } else { Verdict::Replaced })
-            }
+        let interval = if brokers.broker(id).is_some() { LONG_INTERVAL } else { SHORT_INTERVAL };
+        let mut names = role.topics();
+        names.retain(|name| questions.claim(Question::Topic(Arc::clone(name)), interval));
+        if !names.is_empty() {
+            self.refresh_without(node, TopicSelection::Named { names, create: false }).await?;
+        }
+        match (role.verdict(id, &self.known()), role) {
+            (Verdict::Wait, Role::Coordinator(kind, key)) => self.check_coordinator(id, *kind, key).await,
             (verdict, _) => Ok(verdict),
         }
+    }
+
+    async fn refresh_without(&self, node: Node, topics: TopicSelection) -> Result<(), Error> {
+        let reply = self.query_others(node, METADATA_FROM, |_| metadata_request(&topics)).await?;
+        let response = reply.decode()?;
+        if response.error_code == 0 && !response.brokers.is_empty() {
+            self.merge(&response, reply.version(), false);
+        }
+        Ok(())
+    }
+
+    async fn check_coordinator(&self, id: i32, kind: CoordinatorKind, key: &str) -> Result<Verdict, Error> {
+        if self.0.questions.claim(Question::Coordinator(kind, key.to_owned()), LONG_INTERVAL) {
+            let reply =
+                self.query_others(Node::Broker(id), 0, |version| coordinators::request(kind, key, version)).await?;
+            self.0.coordinators.put(kind, key, Arc::new(coordinators::found(&reply.decode()?, reply.version())?));
+        }
+        let has_moved = self.0.coordinators.get(kind, key).is_some_and(|coordinator| coordinator.id != id);
+        Ok(if has_moved { Verdict::Replaced } else { Verdict::Wait })
     }
 
     /// Controllers stay registered while they are down, so only an election shows that one is.
@@ -173,14 +195,11 @@ impl Client {
         Ok(if active < 0 || node == Node::Broker(active) { Verdict::Wait } else { Verdict::Replaced })
     }
 
-    /// A bootstrap address may be an alias of any broker.
-    async fn check_bootstrap(&self, index: usize, before: &Metadata, after: &Metadata) -> Verdict {
+    /// A bootstrap address may be an alias of any broker, so the departure of one says nothing about it.
+    async fn check_bootstrap(&self, index: usize, metadata: &Metadata) -> Verdict {
         let (host, port) = &self.0.config.bootstrap[index];
-        if after.brokers().any(|broker| broker.host == *host && broker.port == *port) {
+        if metadata.brokers().any(|broker| broker.host == *host && broker.port == *port) {
             return Verdict::Wait;
-        }
-        if before.brokers().any(|broker| after.broker(broker.id).is_none()) {
-            return Verdict::Gone;
         }
         let pool = self.dedicated_connections();
         let handshake = timeout(HANDSHAKE_TIMEOUT, pool.get(Node::Bootstrap(index), host, *port)).await;

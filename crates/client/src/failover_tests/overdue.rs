@@ -3,26 +3,31 @@
 use milena_protocol::ApiKey;
 use milena_protocol::messages::DescribeClusterRequest;
 use milena_records::Batch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::cluster::{Cluster, Health, TOPIC};
 use super::{SECOND, append, at, consumer, member, move_leader, next_offset, send, within};
 use crate::admin::OffsetSpec;
-use crate::{Client, Record, SeekTo, Target};
+use crate::{Client, CoordinatorKind, Record, SeekTo, Target};
 
 type Replace = fn(&Cluster, i32, i32);
 
 /// A broker that loses its roles may stay in the cluster.
 const REPLACEMENTS: [Replace; 2] = [Cluster::fence, Cluster::hand_over];
 
-/// Broker 1 goes silent, and broker 3 replaces it after 3 s. `work` must end within a second of that.
+/// Broker 1 goes silent, and broker 3 replaces it after 3 s. `work` must end within 0.8 s of a fencing. Another
+/// change takes up to 1 s longer to notice.
 async fn across_failover<T>(cluster: &Cluster, replace: Replace, work: impl Future<Output = T>) -> T {
     cluster.state().health.insert(1, Health::Silent);
     let failover = async {
         sleep(3 * SECOND).await;
         replace(cluster, 1, 3);
     };
-    tokio::join!(within(4, work), failover).0
+    let start = Instant::now();
+    let (value, ()) = tokio::join!(work, failover);
+    let limit = if cluster.state().members.contains(&1) { 4.8 } else { 3.8 };
+    assert!(start.elapsed().as_secs_f64() < limit, "it took {:?}", start.elapsed());
+    value
 }
 
 /// A client that has metadata, and no connection to broker 1.
@@ -94,8 +99,12 @@ async fn a_share_consumer_fetches_from_the_successor() {
         let mut consumer = cluster.client(&[]).share_consumer().group_id("g").build().unwrap();
         consumer.subscribe([TOPIC]).unwrap();
         consumer.poll(SECOND).await.unwrap();
-        across_failover(&cluster, replace, consumer.poll(SECOND * 7 / 2)).await.unwrap();
-        assert!(cluster.state().requests.contains(&(3, ApiKey::SHARE_FETCH)));
+        let work = async {
+            while !cluster.state().requests.contains(&(3, ApiKey::SHARE_FETCH)) {
+                consumer.poll(SECOND / 10).await.unwrap();
+            }
+        };
+        across_failover(&cluster, replace, within(60, work)).await;
     }
 }
 
@@ -126,8 +135,8 @@ async fn a_handshake_with_a_replaced_broker_is_abandoned() {
 
 #[tokio::test(start_paused = true)]
 async fn a_call_to_any_broker_leaves_a_silent_bootstrap_address() {
-    // Behind an alias, the check may ask the silent broker itself first. Without metadata, it also tries a handshake.
-    let cases = [("1:1", true, 2), ("seed:1", true, 3), ("1:1,2:1", false, 4), ("seed:1,2:1", false, 4)];
+    // Behind an alias, the check may ask the silent broker itself first. It then tries a handshake.
+    let cases = [("1:1", true, 2), ("seed:1", true, 5), ("1:1,2:1", false, 4), ("seed:1,2:1", false, 4)];
     for (servers, has_metadata, seconds) in cases {
         let cluster = Cluster::new(&[1]);
         let client = cluster.client(&[("bootstrap.servers", servers)]);
@@ -170,7 +179,31 @@ async fn a_slow_broker_that_keeps_its_roles_gets_each_request_once() {
     for api in [ApiKey::PRODUCE, ApiKey::OFFSET_FETCH, ApiKey::DESCRIBE_CLUSTER] {
         assert_eq!(cluster.count(api), 1, "{api}");
     }
-    assert!(cluster.count(ApiKey::METADATA) < 4 * 40, "the checks slow down");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_call_at_an_alias_is_not_repeated_when_another_broker_leaves() {
+    let cluster = Cluster::new(&[1]);
+    let client = cluster.client(&[]);
+    client.cluster().await.unwrap();
+    cluster.state().health.insert(1, Health::Slow);
+    cluster.fence(2, 3);
+    call_any(&client).await;
+    assert_eq!(cluster.count(ApiKey::DESCRIBE_CLUSTER), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn overdue_requests_share_their_checks() {
+    let cluster = Cluster::new(&[1]);
+    let client = unconnected(&cluster).await;
+    client.coordinator(CoordinatorKind::Group, "g").await.unwrap();
+    cluster.state().health.insert(1, Health::Silent);
+    cluster.state().requests.clear();
+    let targets = [Target::Leader(TOPIC, 0), Target::Coordinator(CoordinatorKind::Group, "g")].repeat(20);
+    let calls = futures_util::future::join_all(targets.into_iter().map(|target| client.connection(target)));
+    assert!(timeout(SECOND * 59 / 10, calls).await.is_err());
+    assert!((5..=5 * 6).contains(&cluster.count(ApiKey::METADATA)));
+    assert!((1..=5).contains(&cluster.count(ApiKey::FIND_COORDINATOR)));
 }
 
 #[tokio::test(start_paused = true)]
