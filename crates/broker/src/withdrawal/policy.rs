@@ -157,3 +157,6 @@ impl History {
         !self.was_lost && now >= self.backoff_ends && replica.partition.eligible_leader_replicas.is_empty()
     }
 }
+
+#[cfg(test)]
+mod tests;
