@@ -358,12 +358,15 @@ impl Active {
 
     /// The session goes on, because the broker may be alive.
     fn fence_silent(&mut self) -> Option<Records> {
-        let (broker, witness) = self.reports.failover.find_silent(self.pending.image.cluster())?;
+        let cluster = self.pending.image.cluster();
+        let silent = Vec::from_iter(self.reports.failover.silent(cluster));
+        let &(broker, witness) = silent.iter().find(|(broker, _)| self.reports.failover.may_fence(cluster, broker))?;
         tracing::warn!(
             "Fencing broker {} early: neither this controller nor broker {witness} hears from it",
             broker.id
         );
-        self.reports.record_silence(broker.id);
+        // If a whole ISR is silent, all its members stay eligible.
+        silent.iter().for_each(|(broker, _)| self.reports.record_silence(broker.id));
         self.reports.failover.on_fenced(broker, self.pending.end_offset);
         Some(heartbeat::fence(self.pending.view(&self.reports), broker))
     }

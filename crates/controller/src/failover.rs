@@ -10,8 +10,10 @@ use milena_protocol::extended::broker_heartbeat_request::PeerReport;
 use milena_protocol::extended::broker_heartbeat_response::{FailoverState, ProbedBroker};
 use milena_types::{BrokerEpoch, BrokerId, Offset};
 
-/// A broker fetches the metadata log twice a second. Its lease ends before this time.
+/// A broker fetches the metadata log twice a second.
 const MAX_SILENCE: Duration = Duration::from_secs(2);
+/// The term of `milena_isr::Lease`.
+const LEASE: Duration = Duration::from_millis(1500);
 /// A witness repeats its report four times a second.
 const MAX_REPORT_AGE: Duration = Duration::from_secs(1);
 /// The fetches of any broker cause steps more often, so a longer gap is a pause of this process.
@@ -174,20 +176,25 @@ impl Failover {
         }
     }
 
-    /// A broker to fence early, and the witness. Brokers probe only those that have a lease, so it is never Kafka's.
-    pub(crate) fn find_silent<'c>(&self, cluster: &'c Cluster) -> Option<(&'c Broker, BrokerId)> {
-        let is_remote = |id: BrokerId| Some(id) != self.local;
-        let is_candidate = |broker: &Broker| {
-            let is_immune = || self.of(broker).is_some_and(|process| self.now < process.immune_until);
-            !broker.fenced && is_remote(broker.id) && self.silence(broker.id) >= MAX_SILENCE && !is_immune()
-        };
-        cluster.brokers().filter(|broker| self.fences_early && is_candidate(broker)).find_map(|broker| {
+    /// The brokers whose leases have lapsed, each with a witness. Brokers probe only those that have a lease, so none is Kafka's.
+    pub(crate) fn silent<'c>(&self, cluster: &'c Cluster) -> impl Iterator<Item = (&'c Broker, BrokerId)> {
+        let is_remote = move |id: BrokerId| Some(id) != self.local;
+        let unheard = cluster
+            .brokers()
+            .filter(move |it| self.fences_early && !it.fenced && is_remote(it.id) && self.silence(it.id) >= LEASE);
+        unheard.filter_map(move |broker| {
             let (witness, ..) = self.observers(cluster, broker).find(|(id, process, finding)| {
                 let is_recent = self.now - process.reported_at <= MAX_REPORT_AGE;
                 is_remote(*id) && is_recent && finding.is_some_and(|finding| finding.is_silent)
             })?;
-            self.may_replace(cluster, broker).then_some((&**broker, witness))
+            Some((&**broker, witness))
         })
+    }
+
+    /// Whether a [`silent`](Self::silent) broker may be fenced now.
+    pub(crate) fn may_fence(&self, cluster: &Cluster, broker: &Broker) -> bool {
+        let is_immune = self.of(broker).is_some_and(|process| self.now < process.immune_until);
+        self.silence(broker.id) >= MAX_SILENCE && !is_immune && self.may_replace(cluster, broker)
     }
 
     /// Records an early fencing, whose records begin at this offset.

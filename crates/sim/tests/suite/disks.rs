@@ -139,7 +139,8 @@ fn a_replica_that_was_given_up_is_elected_when_its_successor_fails() {
 
 #[test]
 fn a_pause_of_the_process_during_an_fsync_is_no_stall() {
-    with_cluster(FSYNC, |sim| {
+    // With the default session, the pause alone would move the leadership.
+    with_cluster(&format!("{FSYNC}\nbroker.session.timeout.ms=9001"), |sim| {
         sim.hang_fsyncs("node-1", Some(""));
         sim.spawn("producer", async |clients| {
             let producer = clients.build(Client::builder()).producer().build().unwrap();
