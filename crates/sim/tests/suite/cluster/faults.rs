@@ -1,8 +1,9 @@
 //! The faults of a cluster. A restarted node is not waited for, so the next fault may overlap with its recovery.
 
+use std::path::Path;
 use std::time::Duration;
 
-use milena_io::{Fault, FaultKind, StepKind};
+use milena_io::{Disk, Fault, FaultKind, StepKind};
 use milena_sim::{Crash, Limp, LinkFault};
 
 use super::{Cluster, LOG_DIRS};
@@ -242,6 +243,25 @@ impl Cluster<'_> {
         self.sim.fail_disk(node, Fault { kind, on, path_contains, times });
         pause(self.sim, MAX_OUTAGE_MS);
         self.crash(node);
+        if self.operation.is_some() {
+            self.remove_left_replicas(node);
+        }
+    }
+
+    /// A replica that is reassigned away from a failed directory, and then back to its broker, is in two directories.
+    /// Startup rejects that, and asks the operator to remove the one in the failed directory.
+    fn remove_left_replicas(&mut self, node: Node) {
+        let disk = self.sim.disk(node);
+        let exists = |dir: &str, name: &str| disk.metadata(&Path::new(dir).join(name)).unwrap().is_some();
+        let has_failed = |dir| !exists(dir, "replica-evidence-checkpoint");
+        let Some(failed) = LOG_DIRS.into_iter().find(|dir| has_failed(dir)).map(Path::new) else { return };
+        for entry in disk.list(failed).unwrap_or_default() {
+            if entry.is_dir && LOG_DIRS.iter().all(|dir| exists(dir, &entry.name)) {
+                self.sim.record(format_args!("remove {} from {}", entry.name, failed.display()));
+                disk.remove_dir_all(&failed.join(&entry.name)).unwrap();
+                disk.sync_dir(failed).unwrap();
+            }
+        }
     }
 
     /// Takes the leader away, and restarts each of the next voters just after its vote.
