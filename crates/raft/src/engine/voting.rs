@@ -191,6 +191,13 @@ impl Raft {
             self.incomplete = None;
         }
         let is_idle = matches!(self.role, Role::Unattached { .. } | Role::Resigned(_)) && self.election.voted.is_none();
+        // The candidate may have rejected this voter only because it still trusted the leader, so it is asked again.
+        if let Role::Prospective(ballot) = &mut self.role
+            && self.silent_leader.is_some()
+            && !is_up_to_date
+        {
+            ballot.votes.retain(|id, granted| *granted || *id != candidate.id);
+        }
         // This voter has stood while the others still trusted the leader.
         let was_early = self.silent_leader.is_some() && self.silent_leader == self.election.leader_id;
         if (is_idle || was_early) && !is_up_to_date {
