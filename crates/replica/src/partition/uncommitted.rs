@@ -1,6 +1,6 @@
 //! A leader's records that wait for followers: which partitions have some, and whether acks=1 may acknowledge them.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
 use milena_isr::{Behind, CommitTicket, Lease};
@@ -52,8 +52,8 @@ impl Uncommitted {
 pub(super) struct UncommittedTail {
     is_listed: AtomicBool,
     awaits_lease: AtomicBool,
-    /// The log end when records were last acknowledged before their commit.
-    acknowledged_to: AtomicOffset,
+    /// The end of the records that were acknowledged before their commit.
+    acknowledged_to: AtomicI64,
     /// The same for the leaderships that were ended early, until the log is truncated.
     keep_to: AtomicOffset,
 }
@@ -63,7 +63,7 @@ impl UncommittedTail {
         Self {
             is_listed: AtomicBool::new(false),
             awaits_lease: AtomicBool::new(false),
-            acknowledged_to: AtomicOffset::new(Offset::MIN),
+            acknowledged_to: AtomicI64::new(0),
             keep_to: AtomicOffset::new(Offset::MIN),
         }
     }
@@ -75,7 +75,7 @@ impl UncommittedTail {
 
     /// The log must be locked.
     pub(super) fn on_truncation(&self, log_end: Offset) {
-        self.acknowledged_to.store(Offset::MIN, Ordering::Relaxed);
+        self.acknowledged_to.store(0, Ordering::Relaxed);
         self.keep_to.store(self.keep_to().min(log_end), Ordering::Relaxed);
     }
 }
@@ -100,7 +100,7 @@ impl Partition {
             return self.commit_status(ticket);
         }
         // Before the status is read, so that the end of the leadership cannot fall between the two unnoticed.
-        self.tail.acknowledged_to.store(self.log_end_offset(), Ordering::SeqCst);
+        self.tail.acknowledged_to.fetch_max(ticket.end_offset.0, Ordering::SeqCst);
         self.write_status(ticket)
     }
 
@@ -111,7 +111,7 @@ impl Partition {
     /// Call it under the log's lock, once the new leader epoch is published.
     pub(super) fn on_leadership_ended(&self) {
         std::sync::atomic::fence(Ordering::SeqCst);
-        let has_acknowledged = self.tail.acknowledged_to.load(Ordering::SeqCst) > self.high_watermark();
+        let has_acknowledged = self.tail.acknowledged_to.load(Ordering::SeqCst) > self.high_watermark().0;
         if has_acknowledged && self.flusher.uncommitted.lease.is_doubted(self.flusher.monotonic()) {
             self.tail.keep_to.store(self.log_end_offset(), Ordering::Relaxed);
         }
@@ -119,6 +119,8 @@ impl Partition {
 
     /// Adds the followers that lack records to `behind`, unless it has them.
     pub fn find_behind(&self, behind: &mut Vec<Behind>) {
+        // A blocked append keeps its reactor from serving fetches. Waiting for it stops the followers' clocks.
+        let _log = self.log.lock();
         let mut state = self.state.lock();
         for follower in state.leading().into_iter().flat_map(|leader| leader.behind(self.log_end_offset())) {
             if !behind.contains(&follower) {
