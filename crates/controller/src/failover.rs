@@ -18,6 +18,8 @@ const LEASE: Duration = Duration::from_millis(1500);
 const MAX_REPORT_AGE: Duration = Duration::from_secs(1);
 /// The fetches of any broker cause steps more often, so a longer gap is a pause of this process.
 const MAX_STEP: Duration = Duration::from_millis(600);
+/// A broker whose heartbeats are further apart has paused.
+const MAX_HEARTBEAT_GAP: Duration = Duration::from_secs(4);
 /// The time that the brokers have to find a new controller.
 const DISCOVERY: Duration = Duration::from_secs(1);
 /// After a needless fencing, a broker has its whole session for this long.
@@ -99,13 +101,14 @@ impl Failover {
         cluster: &Cluster,
         broker: &Broker,
         offset: Offset,
-        peers: Vec<PeerReport>,
+        peers: Option<Vec<PeerReport>>,
         gives_up_leaderships: bool,
     ) {
         let now = self.now;
         let is_slow =
             self.is_found_slow(cluster, broker) && (self.is_slow(broker) || self.may_replace(cluster, broker));
         let process = self.entry(broker);
+        let Some(peers) = peers else { return };
         let peers = peers.into_iter().map(|peer| (BrokerId(peer.broker_id), peer));
         process.peers = Some(peers.filter(|(id, _)| cluster.broker(*id).is_some()).collect());
         process.reported_at = now;
@@ -134,8 +137,11 @@ impl Failover {
 
     fn is_found_slow(&self, cluster: &Cluster, broker: &Broker) -> bool {
         let findings = || self.observers(cluster, broker).filter_map(|(.., finding)| finding);
+        // Right after a pause, its peers have yet to notice its return.
+        let has_paused = self.of(broker).is_some_and(|process| self.now - process.reported_at > MAX_HEARTBEAT_GAP);
+        let agrees = |finding: &PeerReport| finding.is_slow && !(finding.is_silent && has_paused);
         // A single peer cannot tell a slow broker from a slow link.
-        self.fences_early && findings().all(|finding| finding.is_slow) && findings().count() >= 2
+        self.fences_early && findings().all(agrees) && findings().count() >= 2
     }
 
     /// Whether the broker should lead nothing that another one can.
@@ -214,11 +220,12 @@ impl Failover {
             broker_id: id.0,
             broker_epoch: BrokerEpoch::to_wire(process.epoch),
         });
+        let has_unheard = cluster.brokers().any(|other| other.is_active() && self.of(other).is_none());
         Some(FailoverState {
             shrinks_early: self.shrinks_early,
             fences_early: self.fences_early,
             is_slow: self.is_slow(broker),
-            is_unreached: self.observers(cluster, broker).any(|(.., finding)| finding.is_none()),
+            is_unreached: has_unheard || self.observers(cluster, broker).any(|(.., finding)| finding.is_none()),
             probed: probed.collect(),
         })
     }

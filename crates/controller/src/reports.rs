@@ -62,10 +62,8 @@ impl BrokerReports {
     pub(crate) fn record(&mut self, image: &Image, heartbeat: BrokerHeartbeatRequest<'_>) {
         let id = BrokerId(heartbeat.broker_id);
         let Some(broker) = image.cluster().broker(id).filter(|it| it.epoch.0 == heartbeat.broker_epoch) else { return };
-        if let Some(peers) = heartbeat.peers {
-            let offset = Offset(heartbeat.current_metadata_offset);
-            self.failover.on_heartbeat(image.cluster(), broker, offset, peers, heartbeat.gives_up_leaderships);
-        }
+        let offset = Offset(heartbeat.current_metadata_offset);
+        self.failover.on_heartbeat(image.cluster(), broker, offset, heartbeat.peers, heartbeat.gives_up_leaderships);
         if heartbeat.want_shut_down {
             self.failover.on_session_ended(id);
         }

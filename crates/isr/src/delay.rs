@@ -10,6 +10,8 @@ pub const TICK: Duration = Duration::from_millis(50);
 /// A longer wait than the round trip between regions.
 pub(crate) const LATE: u32 = ticks(Duration::from_millis(250));
 pub(crate) const SILENT: u32 = ticks(Duration::from_secs(1));
+/// A wait that has ended counts as no longer than this, so that one long pause does not make a broker slow.
+const MAX_ENDED_WAIT: u32 = ticks(Duration::from_secs(3));
 const WINDOW: u32 = ticks(Duration::from_secs(10));
 
 pub(crate) const fn ticks(time: Duration) -> u32 {
@@ -47,6 +49,10 @@ pub struct Delay {
 impl Delay {
     /// Counts a tick, at which the current wait has lasted `waited` ticks.
     pub fn tick(&mut self, waited: u32) {
+        if waited == 0 {
+            let excess = self.waited.saturating_sub(MAX_ENDED_WAIT) as usize;
+            self.late.truncate(self.late.len().saturating_sub(excess));
+        }
         self.waited = waited;
         self.now += 1;
         if self.late.front().is_some_and(|oldest| oldest + u64::from(WINDOW) <= self.now) {
@@ -102,6 +108,8 @@ mod tests {
             (&[(19, 1)][..], false, false, false),
             (&[(20, 1)], true, false, false),
             (&[(4, 500)], false, false, false),
+            (&[(120, 116)], true, true, false),
+            (&[(120, 116), (0, 1)], false, false, false),
             (&[(5, 100)], false, false, false),
             (&[(5, 101), (0, 99)], false, true, false),
             (&[(5, 101), (0, 100)], false, false, false),

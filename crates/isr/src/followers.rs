@@ -10,16 +10,15 @@ use milena_types::{BrokerEpoch, BrokerId};
 
 use crate::delay::{Delay, LATE, Lateness, SILENT, Symptom, TICK, ticks};
 
-/// Extra time for a follower that copies a log. Its large responses can drain from the socket's buffer for seconds.
-const COPY_GRACE: u32 = ticks(Duration::from_secs(4));
+/// Extra time for a follower that responds to probes, and has a reason to be late. It may be applying the metadata of a
+/// new leader epoch, or copying a log, whose large responses can drain from the socket's buffer for seconds.
+const GRACE: u32 = ticks(Duration::from_secs(4));
 /// The time of prompt fetches that ends a first exclusion. It doubles with each repeat.
 const FIRST_PROBATION: Duration = Duration::from_secs(10);
 /// The longest probation, in multiples of `replica.lag.time.max.ms`.
 const MAX_PROBATION_LAGS: u32 = 10;
 /// An exclusion this long after the previous one has ended is no repeat.
 const REPEAT_WINDOW: Duration = Duration::from_secs(600);
-/// A late tick undoes this many prompt ones. If it undid all, no follower would return to a busy cluster.
-const LATE_PENALTY: u32 = 4;
 
 /// A follower that lacks records of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,6 +27,8 @@ pub struct Behind {
     pub id: BrokerId,
     /// Whether their commit waits for it.
     pub is_awaited: bool,
+    /// Whether it has fetched in the leader epoch.
+    pub has_fetched: bool,
 }
 
 /// A follower that should leave the ISRs in which a commit waits for it.
@@ -78,29 +79,36 @@ struct Follower {
 }
 
 impl Follower {
-    fn tick(&mut self, is_behind: bool, is_awaited: bool) {
+    fn tick<'b>(&mut self, mut behind: impl Iterator<Item = &'b Behind> + Clone) {
+        let is_awaited = behind.clone().any(|it| it.is_awaited);
+        let is_behind = behind.any(|it| it.has_fetched);
+        let grace = if self.probed.is_none() { GRACE } else { 0 };
         let is_heard = self.is_heard.swap(false, Ordering::Relaxed);
         self.unheard_ticks = if is_heard { 0 } else { self.unheard_ticks.saturating_add(1) };
-        // A request whose connection has closed gets no response.
-        let is_held = self.held_for.is_some_and(|wait| self.unheard_ticks < ticks(wait) + LATE);
+        // The leader may be reading from its disk, but a request whose connection has closed never gets a response.
+        let is_held = self.is_held(LATE + grace);
         // No commit waits for an excluded follower, so it is seen behind only once for each append.
         let is_excluded = self.exclusion.is_some();
         self.is_due = is_awaited || (is_excluded && (is_behind || (self.is_due && !is_heard)));
         self.waited = if self.is_due && !is_heard && !is_held { self.waited.saturating_add(1) } else { 0 };
-        let has_grace = self.is_copying && !is_excluded && self.probed.is_none();
-        self.delay.tick(self.waited.saturating_sub(if has_grace { COPY_GRACE } else { 0 }));
+        let has_grace = self.is_copying || !(is_behind || is_excluded);
+        self.delay.tick(self.waited.saturating_sub(if has_grace { grace } else { 0 }));
+    }
+
+    fn is_held(&self, extra_ticks: u32) -> bool {
+        self.held_for.is_some_and(|wait| self.unheard_ticks < ticks(wait) + extra_ticks)
     }
 
     /// Returns whether the exclusion is over.
     fn serve_probation(&mut self) -> bool {
         let symptom = self.symptom();
         let Some(exclusion) = &mut self.exclusion else { return false };
-        exclusion.ticks_left = if self.delay.is_late() {
-            exclusion.symptom = symptom.unwrap_or(exclusion.symptom);
-            ticks(self.probation).min(exclusion.ticks_left + LATE_PENALTY)
-        } else {
-            exclusion.ticks_left.saturating_sub(1)
-        };
+        match (self.delay.is_late(), symptom) {
+            (true, Some(symptom)) => *exclusion = Exclusion { symptom, ticks_left: ticks(self.probation) },
+            // If every late fetch counted, no follower would return to a busy cluster.
+            (true, None) => {}
+            (false, _) => exclusion.ticks_left = exclusion.ticks_left.saturating_sub(1),
+        }
         exclusion.ticks_left == 0
     }
 
@@ -111,13 +119,17 @@ impl Follower {
         if self.delay.is_silent() || is_confirmed { Some(Symptom::Silent) } else { is_slow.then_some(Symptom::Slow) }
     }
 
+    fn is_well(&self) -> bool {
+        self.epoch.is_some() && self.symptom().is_none()
+    }
+
     fn is_better_than(&self, sick: &Self) -> bool {
         // If neither is heard, the fault is more likely the leader's.
-        let is_heard = self.unheard_ticks < SILENT - LATE;
+        let is_heard = self.unheard_ticks < SILENT - LATE || self.is_held(LATE);
         let is_clear = sick.delay.is_silent()
             || sick.probed.is_some()
             || sick.delay.lateness().is_slow_beside(self.delay.lateness());
-        self.symptom().is_none() && is_heard && is_clear
+        self.is_well() && is_heard && is_clear
     }
 }
 
@@ -149,10 +161,11 @@ impl Followers {
     /// Counts a [`TICK`]. `behind` covers the partitions that have uncommitted records, or had since the last tick.
     /// Returns the followers whose probation is over, which the caller [releases](Self::release).
     pub fn tick(&mut self, behind: &[Behind], probed: impl Fn(BrokerId) -> Option<Symptom>) -> Vec<BrokerId> {
+        behind.iter().for_each(|it| _ = self.0.entry(it.id).or_default());
         let mut recovered = Vec::new();
         for (&id, follower) in &mut self.0 {
             follower.probed = probed(id);
-            follower.tick(behind.iter().any(|it| it.id == id), behind.contains(&Behind { id, is_awaited: true }));
+            follower.tick(behind.iter().filter(|it| it.id == id));
             recovered.extend(follower.serve_probation().then_some(id));
         }
         recovered
@@ -174,7 +187,7 @@ impl Followers {
 
     /// The followers that are neither silent nor slow.
     pub fn well(&self) -> Vec<BrokerId> {
-        self.ids(|follower| follower.symptom().is_none())
+        self.ids(Follower::is_well)
     }
 
     fn ids(&self, selects: impl Fn(&Follower) -> bool) -> Vec<BrokerId> {

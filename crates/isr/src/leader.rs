@@ -198,11 +198,14 @@ impl Leader {
         shrinks
     }
 
-    /// The followers that lack records. One that has not fetched in this epoch may still be applying the metadata, and
-    /// is left out.
+    /// The followers that lack records.
     pub fn behind(&self, log_end: Offset) -> impl Iterator<Item = Behind> {
-        let behind = self.followers.iter().filter(move |it| it.log_end().is_some_and(|end| end < log_end));
-        behind.map(|it| Behind { id: it.id, is_awaited: it.is_joining || self.is_in_sync(it.id) })
+        let behind = self.followers.iter().filter(move |it| it.log_end() < Some(log_end));
+        behind.map(|it| Behind {
+            id: it.id,
+            is_awaited: it.is_joining || self.is_in_sync(it.id),
+            has_fetched: it.last_fetch.is_some(),
+        })
     }
 
     /// Stops waiting for a follower that holds up a commit, if `can_spare` accepts the ISR. A member leaves by a

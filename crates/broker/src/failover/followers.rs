@@ -49,7 +49,7 @@ impl Failover {
                 partitions.iter().for_each(|partition| partition.find_behind(&mut behind));
             }
             for sick in self.tick(&behind, env.monotonic()) {
-                if behind.contains(&Behind { id: sick.id, is_awaited: true }) {
+                if behind.iter().any(|it| it.id == sick.id && it.is_awaited) {
                     self.remove(&sick, &partitions, metadata, env.monotonic(), &submit);
                 }
             }

@@ -25,7 +25,7 @@ impl Leader {
                 self.followers.on_response(id, self.is_copying && id == IDS[0]);
             }
             let is_excluded = !self.followers.excluded().is_empty();
-            let behind = IDS.map(|id| Behind { id, is_awaited: !is_excluded || id != IDS[0] });
+            let behind = IDS.map(|id| Behind { id, is_awaited: !is_excluded || id != IDS[0], has_fetched: true });
             let behind = if self.is_idle && *tick > 0 { &[][..] } else { &behind };
             let recovered = self.followers.tick(behind, |id| self.probed.filter(|_| id == IDS[0]));
             let may_leave = self.followers.sick().iter().any(|sick| sick.better == [IDS[1]]);
@@ -73,13 +73,13 @@ fn a_follower_that_no_commit_waits_for_is_not_timed() {
 
 #[test]
 fn the_time_in_which_the_leader_holds_a_fetch_or_sends_its_response_does_not_count() {
-    for (takes_bytes, silent_at) in [(false, Some(34)), (true, None)] {
+    for (takes_bytes, silent_at) in [(false, Some(114)), (true, None)] {
         let mut followers = Followers::default();
         followers.on_fetch(IDS[0], BrokerEpoch(1), WAIT);
         let progress = takes_bytes.then(|| Arc::clone(followers.on_response(IDS[0], false).unwrap()));
         let found = (0..1000).find(|_| {
             progress.iter().for_each(|flag| flag.store(true, Ordering::Relaxed));
-            followers.tick(&[Behind { id: IDS[0], is_awaited: true }], |_| None);
+            followers.tick(&[Behind { id: IDS[0], is_awaited: true, has_fetched: true }], |_| None);
             followers.well().is_empty()
         });
         assert_eq!(found, silent_at);
@@ -89,7 +89,7 @@ fn the_time_in_which_the_leader_holds_a_fetch_or_sends_its_response_does_not_cou
 #[test]
 fn an_excluded_follower_returns_after_prompt_fetches() {
     for (period, is_idle, returns) in
-        [(1, false, Some(199)), (10, true, Some(209)), (17, false, None), (NEVER, true, None)]
+        [(1, false, Some(199)), (10, true, Some(204)), (7, false, Some(277)), (17, false, None), (NEVER, true, None)]
     {
         let mut leader = Leader { is_idle, ..Leader::default() };
         leader.exclude_at(0);
@@ -109,4 +109,17 @@ fn the_probation_doubles_until_ten_good_minutes_or_a_restart() {
     assert_eq!(probations, [10, 20, 40, 80, 160, 300, 300, 10]);
     leader.exclude_at(1205);
     assert_eq!([1, 2].map(|epoch| leader.followers.on_fetch(IDS[0], BrokerEpoch(epoch), WAIT)), [true, false]);
+}
+
+#[test]
+fn a_follower_that_has_never_fetched_gets_time_only_while_it_responds_to_probes() {
+    for (probed, leaves_at) in [(None, 99), (Some(Silent), 4)] {
+        let mut followers = Followers::default();
+        followers.on_fetch(IDS[1], BrokerEpoch(1), 20 * WAIT);
+        let found = (0..1000).find(|_| {
+            followers.tick(&[Behind { id: IDS[0], is_awaited: true, has_fetched: false }], |_| probed);
+            followers.sick().iter().any(|sick| sick.better == [IDS[1]])
+        });
+        assert_eq!(found, Some(leaves_at));
+    }
 }

@@ -133,10 +133,10 @@ fn a_lost_follower_is_neither_awaited_nor_proposed() {
 #[test]
 fn only_a_follower_that_holds_up_a_commit_is_left_behind() {
     let mut leader = leader(&[1, 2, 3]);
-    assert_eq!(leader.behind(Offset(20)).count(), 0, "neither has fetched");
+    assert!(leader.behind(Offset(20)).map(|it| it.has_fetched).eq([false, false]));
     fetch(&mut leader, request(2, 20), [10, 20], 0);
     fetch(&mut leader, request(3, 15), [10, 20], 0);
-    assert!(leader.behind(Offset(20)).eq([Behind { id: BrokerId(3), is_awaited: true }]));
+    assert!(leader.behind(Offset(20)).eq([Behind { id: BrokerId(3), is_awaited: true, has_fetched: true }]));
     let attempts = [(2, true), (3, false), (3, true), (3, true)];
     assert_eq!(
         attempts.map(|(id, is_spare)| leader.leave_behind(BrokerId(id), Offset(20), |_| is_spare)),
@@ -144,7 +144,7 @@ fn only_a_follower_that_holds_up_a_commit_is_left_behind() {
     );
     assert_eq!((proposed(&leader), leader.high_watermark_limit(2)), (vec![1, 2], Offset(15)));
     accept(&mut leader);
-    assert!(leader.behind(Offset(20)).eq([Behind { id: BrokerId(3), is_awaited: false }]));
+    assert!(leader.behind(Offset(20)).eq([Behind { id: BrokerId(3), is_awaited: false, has_fetched: true }]));
 
     fetch(&mut leader, request(2, 30), [20, 30], 1);
     fetch(&mut leader, request(3, 20), [30, 40], 1);

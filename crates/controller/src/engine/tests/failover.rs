@@ -127,3 +127,11 @@ fn a_broker_hands_over_once_two_peers_agree_that_it_is_slow_and_it_knows() {
         assert_eq!(cluster.partition().leader, Some(BrokerId(leader)), "{findings:?}, {knows}, {min_isr}");
     }
 }
+
+#[test]
+fn a_new_controller_calls_no_broker_reached_before_it_has_heard_the_others() {
+    let mut cluster = Cluster::led_by_2();
+    cluster.step(Event::LeadershipLost);
+    cluster.step(Event::LeadershipGained);
+    assert!(cluster.report_peer(2, PeerReport::default(), |_| {}).failover.unwrap().is_unreached);
+}

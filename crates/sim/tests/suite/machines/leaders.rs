@@ -68,6 +68,21 @@ fn a_leader_that_goes_silent_with_a_separate_controller_is_replaced_in_four_seco
 }
 
 #[test]
+fn a_rack_with_the_active_controller_and_another_of_five_voters_is_replaced_in_four_seconds() {
+    on(
+        Topology::new(5, 5, 5, Quorum::Static),
+        |_| "broker.rack=a".to_owned(),
+        |cluster| {
+            let [observer, other, _, leader, controller] = cluster.brokers();
+            cluster.create("t", &[leader, observer, other]);
+            [leader, controller].into_iter().for_each(|node| cluster.silence(node, Silence::PowerLoss));
+            let took = cluster.time_to_replace(leader, observer, "t");
+            assert!(took <= 4 * SECOND, "{took:?}");
+        },
+    );
+}
+
+#[test]
 fn the_brokers_of_one_rack_are_replaced_together_unless_they_are_half_of_all() {
     for (racks, replaced) in [("aabbc", 2), ("abbcc", 1), ("aabb", 1)] {
         let properties = |node| format!("broker.rack={}", racks.chars().nth(id(node) as usize - 1).unwrap_or('z'));
@@ -94,6 +109,13 @@ fn a_broker_that_was_fenced_needlessly_has_its_whole_session_the_next_time() {
             assert_eq!(cluster.time_to_replace(leader, observer, topic) < WHOLE_SESSION, is_early);
             cluster.heal(leader);
         }
+        cluster.create("third", &brokers);
+        let start = Instant::now();
+        for is_suspended in [true, false] {
+            cluster.sim.set_suspended(leader, is_suspended);
+            cluster.sim.run_for(WHOLE_SESSION);
+        }
+        cluster.watcher.check_no_false_alarm(start, None);
     });
 }
 
