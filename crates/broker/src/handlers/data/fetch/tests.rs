@@ -41,6 +41,7 @@ pub(super) fn state(replicas: Replicas, overrides: &[&str]) -> Arc<FetchState> {
         sessions: FetchSessions::new(10, SESSION_EVICTION, 0),
         tail_budget: TailBudget::new(MAX_TAIL_CACHE_BYTES),
         isr_changes: Arc::default(),
+        failover: Arc::default(),
         quota: ReplicationQuota::default(),
         clock: Arc::clone(env.clock()),
         readers: env.pool("reader", 1),
