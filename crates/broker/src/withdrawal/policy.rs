@@ -99,7 +99,9 @@ impl Replica<'_> {
             Cause::Slow if self.leads() => is_spare,
             _ if self.leads() => in_sync > 0,
             // It still replicates, so it stays in the ISR, and rejoins one that needs it.
-            Cause::Damaged | Cause::Slow | Cause::BelowFloor => has_left && is_spare,
+            Cause::Damaged | Cause::Slow => has_left && is_spare,
+            // Staying away only keeps it from preferred elections, which is not worth the second copy.
+            Cause::BelowFloor => has_left && is_spare && in_sync > 1,
             Cause::DiskFull => has_left || is_spare,
             // Shared storage stalls all replicas at once. If only leaders report, the last one stays.
             Cause::Blocked => has_left || (is_spare && self.elects_on_return),

@@ -188,7 +188,7 @@ fn a_full_follower_stays_in_the_isr_and_a_relieved_leader_returns_to_one_that_ne
         node.change(leader, isr, &[], directory);
         let image = node.withdrawal.progress.image();
         let (.., replica) = node.withdrawal.assigned(&image).next().unwrap();
-        let leaves = replica.can_be_relieved(&peers) && replica.should_be_lost(Cause::BelowFloor, 2);
-        assert_eq!(leaves, is_lost, "leader {leader} of {isr:?}");
+        let leaves = |min_isr| replica.can_be_relieved(&peers) && replica.should_be_lost(Cause::BelowFloor, min_isr);
+        assert_eq!([1, 2, 3].map(leaves), [is_lost, is_lost, is_lost && leader == 1], "leader {leader} of {isr:?}");
     }
 }

@@ -4,9 +4,19 @@ use std::sync::Arc;
 
 use super::Partition;
 use crate::directory::Directory;
+use crate::floor::Writer;
 use crate::space::{NoSpace, Reservation, Work};
 
 impl Partition {
+    /// Whether a replica with space should lead instead. The cluster's own topics stay writable in a full directory, so
+    /// their coordinators move only at half the floor.
+    pub fn lacks_space_to_lead(&self) -> bool {
+        let directory = self.directory();
+        let is_below_half =
+            || directory.last_free_space().is_some_and(|it| it.free < Writer::Follower.margin(it.floor));
+        directory.is_full() && (Writer::Producer.to_topic(&self.topic.name) == Writer::Producer || is_below_half())
+    }
+
     /// Reserves space in the replica's log directory.
     ///
     /// # Errors
