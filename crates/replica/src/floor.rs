@@ -1,6 +1,6 @@
 //! The floor of free space (`milena.log.min.free.bytes`), and the limits that follow from it. It does no I/O.
 
-use milena_metadata::{SCHEMAS_TOPIC, is_internal};
+use milena_metadata::is_internal;
 
 const MAX_DEFAULT_FLOOR: u64 = 512 << 20;
 const MAX_RESERVE_BYTES: u64 = 4 << 20;
@@ -32,11 +32,7 @@ pub(crate) enum Writer {
 impl Writer {
     /// Clients must commit offsets on a full volume, and tiered storage must record the copies that let it free space.
     pub(crate) fn to_topic(self, topic: &str) -> Self {
-        if is_internal(topic) || [SCHEMAS_TOPIC, "__remote_log_metadata"].contains(&topic) {
-            Self::Cluster
-        } else {
-            self
-        }
+        if is_internal(topic) || topic == "__remote_log_metadata" { Self::Cluster } else { self }
     }
 
     /// The bytes that it leaves free.
@@ -103,7 +99,7 @@ mod tests {
     fn the_clusters_own_topics_leave_the_least() {
         let margins = |topic| [Writer::Producer, Writer::Follower].map(|it| it.to_topic(topic).margin(5000));
         assert_eq!(["t", "__mine"].map(margins), [[5000, 2500]; 2]);
-        assert_eq!(["__consumer_offsets", "_schemas", "__remote_log_metadata"].map(margins), [[256; 2]; 3]);
+        assert_eq!(["__consumer_offsets", "__transaction_state", "__remote_log_metadata"].map(margins), [[256; 2]; 3]);
         assert_eq!([0, 1, 4095, 4096, 1 << 30].map(reserve_bytes), [0, 0, 1024, 2048, 4 << 20]);
     }
 }

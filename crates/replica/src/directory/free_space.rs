@@ -189,7 +189,7 @@ impl Directory {
         if space.is_below(PREPARATION_FLOORS) && self.gauge.has_prepared.load(Ordering::Relaxed) {
             self.health.volumes.is_low.notify_one();
         }
-        if !space.after(bytes).is_below(RECLAIM_FLOORS) && !self.is_full() {
+        if !space.after(bytes + space.floor / 2).is_below(1) && !self.is_full() {
             self.gauge.unchecked_until.store(written + space.floor / READINGS_PER_FLOOR, Ordering::Relaxed);
             return Ok(());
         }

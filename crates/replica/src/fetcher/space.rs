@@ -50,7 +50,10 @@ impl SpaceCheck {
             return partition.append_as_follower(from, fetched, now_ms);
         };
         let batches = fetched.batches.leading_markers();
-        if check(Writer::Cluster, batches.bytes()).is_ok() {
+        let committed = fetched.high_watermark.min(from.offset);
+        let moves_offsets = committed > partition.high_watermark() || fetched.log_start.min(committed) > from.log_start;
+        // An empty append may clear the condition for a moment.
+        if (moves_offsets || !batches.is_empty()) && check(Writer::Cluster, batches.bytes()).is_ok() {
             let next = partition.append_as_follower(from, &Fetched { batches, ..*fetched }, now_ms)?;
             if !batches.is_empty() {
                 return Ok(next);

@@ -16,11 +16,13 @@ impl Reserve {
     }
 
     fn retry<T>(&self, call: impl Fn() -> io::Result<T>) -> io::Result<T> {
-        let has_released = |error: &io::Error| error.kind() == io::ErrorKind::StorageFull && self.release_if_full();
+        // Another thread or process may have freed space since the call.
+        let mut has_spare_attempt = true;
         loop {
-            match call() {
-                Err(error) if has_released(&error) => {}
-                result => return result,
+            let result = call();
+            let is_full = result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull);
+            if !is_full || !(self.release_if_full() || std::mem::take(&mut has_spare_attempt)) {
+                return result;
             }
         }
     }

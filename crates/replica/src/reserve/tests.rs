@@ -1,4 +1,4 @@
-use milena_io::{SimClock, SimDisk};
+use milena_io::{Fault, FaultKind, SimClock, SimDisk, StepKind};
 
 use super::*;
 
@@ -45,4 +45,15 @@ fn writes_take_the_reserve_by_halves_until_it_is_gone() {
         (file.write_at(&vec![1; bytes], file.len().unwrap()).is_ok(), reserve.held())
     };
     assert_eq!([1, 300, 129].map(append), [(true, 512), (true, 128), (false, 0)]);
+}
+
+#[test]
+fn a_write_is_repeated_once_if_space_was_freed_after_it_failed() {
+    for times in [1, 2] {
+        let (disk, reserve) = reserve();
+        reserve.adjust(FLOOR);
+        let file = reserve.clone().into_disk().open("/d/log".as_ref(), OpenMode::Create).unwrap();
+        disk.fail(Fault { kind: FaultKind::NoSpace, on: StepKind::Write, path_contains: "log".into(), times });
+        assert_eq!((file.write_at(b"x", 0).is_ok(), reserve.held()), (times == 1, 1024));
+    }
 }

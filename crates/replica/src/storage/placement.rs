@@ -67,17 +67,18 @@ impl Storage {
     /// # Errors
     /// When the partition's files can't be created.
     pub fn create(&self, new: &AssignedReplica) -> Result<Partition, LogError> {
-        self.create_empty(new, new.leadership.leader_epoch > LeaderEpoch(0))
+        self.create_empty(new, false)
     }
 
-    /// As [`create`](Self::create). Unless the partition is known to be new, it `may_have_history` in tiered storage.
-    pub(super) fn create_empty(&self, new: &AssignedReplica, may_have_history: bool) -> Result<Partition, LogError> {
+    /// As [`create`](Self::create). A partition that startup creates may have been lost. It ignores the floor, so that
+    /// the loss is reported, and may have a history in tiered storage.
+    pub(super) fn create_empty(&self, new: &AssignedReplica, is_startup: bool) -> Result<Partition, LogError> {
         let mut failed = None;
         let name = (Arc::from(new.topic.name.as_str()), new.index);
         let preferred = self.placement.preferred.lock().get(&name).copied();
         let mut candidates = self.candidates(preferred.unwrap_or(new.directory)).into_iter().peekable();
         while let Some(directory) = candidates.next() {
-            match self.create_in(directory, new, may_have_history) {
+            match self.create_in(directory, new, is_startup) {
                 Ok(log) => {
                     let partition = self.host(new, directory, (log, Offset::ZERO))?;
                     self.assign_if_moved(new, directory, false);
@@ -152,10 +153,13 @@ impl Storage {
         is_dangling
     }
 
-    fn create_in(&self, directory: &Directory, new: &AssignedReplica, may_have_history: bool) -> Result<Log, LogError> {
+    fn create_in(&self, directory: &Directory, new: &AssignedReplica, is_startup: bool) -> Result<Log, LogError> {
         let _call = directory.calls.begin();
         let AssignedReplica { ref topic, index, ref settings, .. } = *new;
-        directory.check_space(Writer::Follower, &topic.name, 0)?;
+        if !is_startup {
+            directory.check_space(Writer::Follower, &topic.name, 0)?;
+        }
+        let may_have_history = is_startup || new.leadership.leader_epoch > LeaderEpoch(0);
         let name = PartitionDirName::format(&topic.name, index, DirKind::Current, 0);
         let path = directory.path().join(name);
         if self.disk.metadata(&path).is_ok_and(|found| found.is_some()) {

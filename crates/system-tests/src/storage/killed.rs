@@ -36,7 +36,7 @@ pub(crate) fn run(options: &Options) -> Result<usize> {
         .map_err(|error| error.context(format!("MILENA_SEED={seed}, the directory is {}", dir.keep().display())))
 }
 
-/// The same on a disk that is full now and then. Without a floor, the appends themselves fail.
+/// The same on a disk that is full now and then. Every other start has no floor, so that the appends themselves fail.
 pub(crate) fn on_full_disk(options: &Options) -> Result<usize> {
     let seed = seed()?;
     let disk = SmallDisk::mount()?.context(Unavailable("user namespaces".to_owned()))?;
@@ -70,6 +70,9 @@ fn storm(options: &Options, dir: &Path, small: Option<&SmallDisk>, seed: u64) ->
     let (mut checked, recreated) = (0, AtomicU64::new(0));
     for kill in 0..=KILLS * super::rounds() {
         if kill > 0 {
+            if small.is_some() {
+                server.set("milena.log.min.free.bytes", if kill % 2 == 0 { "0" } else { "-1" })?;
+            }
             server.start()?;
         }
         let mut client = server.client()?;

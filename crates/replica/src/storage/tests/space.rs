@@ -224,3 +224,21 @@ fn deleted_files_skip_their_delay_only_near_the_floor() {
         assert_eq!(files.each_ref().map(|file| node.disk.used_bytes(file)), left);
     }
 }
+
+#[test]
+fn a_coordinator_stays_in_a_full_directory_down_to_half_the_floor() {
+    let node = node("/", 2 * FLOOR);
+    let offsets = node.create("__consumer_offsets", 0).unwrap();
+    for (free, lacks) in [(FLOOR, [false, false]), (FLOOR / 2, [true, false]), (FLOOR / 2 - 1, [true, true])] {
+        node.leave_free("/", free);
+        node.storage.refresh_space(&node.replicas);
+        assert_eq!([&*node.partition(0), &offsets].map(Partition::lacks_space_to_lead), lacks, "{free}");
+    }
+}
+
+#[test]
+fn startup_recreates_a_missing_partition_below_the_floor() {
+    let storage = lock(&Node::new().stop(), &[]).unwrap();
+    storage.set_min_free_bytes(i64::MAX);
+    assert_eq!(open(&storage, &[(3, id(101))]).0, [(3, 0, 0)]);
+}
