@@ -3,6 +3,7 @@
 
 mod admin;
 mod crashes;
+mod early;
 mod quorum;
 
 use std::collections::BTreeMap;
@@ -12,13 +13,14 @@ use anyhow::{Context, Result, ensure};
 
 use crate::server::{Options, Server};
 pub use admin::{PartitionState, Resource};
+pub use early::EarlyStep;
 pub use quorum::{METADATA_TOPIC, QuorumReplica, QuorumState};
 
 /// The node id of the first controller-only node. Brokers are numbered from 1.
 pub const CONTROLLER_ID: i32 = 100;
 
 /// The settings of nodes that do not run as in production: small internal topics, and timeouts that are short but
-/// leave a node on a busy machine at least three seconds.
+/// leave a node on a busy machine at least three seconds. The session exceeds Kafka's default, so no broker is fenced early.
 const QUICK: [(&str, &str); 12] = [
     ("broker.session.timeout.ms", "12000"),
     ("broker.heartbeat.interval.ms", "1000"),
@@ -117,7 +119,7 @@ impl Cluster {
     fn node_options(&self, mut options: Options, id: i32, roles: &str, listeners: &str) -> Options {
         if options.is_quick() {
             if self.controllers.len() > 1 {
-                // Pausing a combined node until another voter leads must not change an ISR.
+                // Pausing a combined node until another voter leads must not exceed the lag limit.
                 options = options.or_set("replica.lag.time.max.ms", "12000");
             }
             options = QUICK.into_iter().fold(options, |options, (key, value)| options.or_set(key, value));

@@ -1,6 +1,7 @@
 //! Runs Apache Kafka or Milena on free loopback ports in its own directory. The server can be stopped, killed and
 //! restarted on the same directory. Its output goes to a file that is kept when a test fails.
 
+mod limp;
 mod options;
 pub mod process;
 
@@ -16,6 +17,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use crate::{client::RawClient, oracle};
+pub use limp::Limp;
 pub use options::Options;
 use process::Process;
 
@@ -305,7 +307,8 @@ impl Server {
 
     fn write_config(&self) -> Result<()> {
         std::fs::create_dir_all(&self.dir)?;
-        let (broker, controller) = (self.addr, self.options.free_addr());
+        let broker = self.addr;
+        let controller = self.options.free_addr();
         let log_dirs: Vec<_> = self.log_dirs().iter().map(|dir| dir.display().to_string()).collect();
         let mut settings = vec![
             ("num.partitions".to_owned(), "1".to_owned()),

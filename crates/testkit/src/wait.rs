@@ -12,12 +12,17 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 ///
 /// # Errors
 /// With the last error, after two minutes.
-pub fn wait_for<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+pub fn wait_for<T>(what: &str, attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    wait_longer_for(what, Duration::ZERO, attempt)
+}
+
+/// [`wait_for`] a state that the server may delay on purpose, for up to `delay`.
+pub(crate) fn wait_longer_for<T>(what: &str, delay: Duration, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     let start = Instant::now();
     loop {
         match attempt() {
             Ok(value) => return Ok(value),
-            Err(error) => std::thread::sleep(backoff(what, start.elapsed(), error)?),
+            Err(error) => std::thread::sleep(backoff(what, start.elapsed(), TIMEOUT + delay, error)?),
         }
     }
 }
@@ -42,7 +47,7 @@ pub async fn wait_for_async<T>(what: &str, mut attempt: impl AsyncFnMut() -> Res
     loop {
         match attempt().await {
             Ok(value) => return Ok(value),
-            Err(error) => tokio::time::sleep(backoff(what, start.elapsed(), error)?).await,
+            Err(error) => tokio::time::sleep(backoff(what, start.elapsed(), TIMEOUT, error)?).await,
         }
     }
 }
@@ -59,8 +64,8 @@ pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
 }
 
 /// The delay grows with the wait, so that short waits end soon and long ones cost little CPU.
-fn backoff(what: &str, waited: Duration, error: anyhow::Error) -> Result<Duration> {
-    if waited > TIMEOUT {
+fn backoff(what: &str, waited: Duration, timeout: Duration, error: anyhow::Error) -> Result<Duration> {
+    if waited > timeout {
         return Err(error.context(format!("timed out waiting for {what}")));
     }
     Ok((waited / 4).clamp(Duration::from_millis(1), Duration::from_millis(100)))

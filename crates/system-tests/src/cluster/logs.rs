@@ -55,6 +55,7 @@ impl ReplicaLog {
 
 /// Waits until all replicas of a topic are in sync and end at the same offset. Returns the replicas of each partition.
 pub(super) fn settled(cluster: &Cluster, topic: &str) -> Result<Vec<Vec<ReplicaLog>>> {
+    cluster.wait_for_partitions(topic, "a full ISR", |_, state| state.is_in_sync())?;
     wait_for(&format!("the replicas of {topic} to reach the same offset"), || {
         let mut partitions = Vec::new();
         for (index, state) in cluster.partitions(topic)?.iter().enumerate() {

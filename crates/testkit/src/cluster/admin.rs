@@ -7,10 +7,12 @@ use serde_json::{Value, json};
 
 use super::Cluster;
 use crate::server::Server;
-use crate::wait::wait_for;
+use crate::wait::{wait_for, wait_longer_for};
 
 /// The `timeoutMs` of admin requests, below the client's timeout.
 const TIMEOUT_MS: i32 = 60_000;
+/// The longest time for which a leader keeps a follower out of the ISR that was silent or slow repeatedly.
+const MAX_RETURN_DELAY: Duration = Duration::from_secs(300);
 
 /// A partition as a broker describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,7 +52,8 @@ impl PartitionState {
         let ids = |key: &str| items(&partition[key]).iter().map(int).collect::<Vec<_>>();
         let mut isr = ids("isrNodes");
         isr.sort_unstable();
-        let (leader, leader_epoch) = (int(&partition["leaderId"]), int(&partition["leaderEpoch"]));
+        let leader = int(&partition["leaderId"]);
+        let leader_epoch = int(&partition["leaderEpoch"]);
         Self { leader, leader_epoch, replicas: ids("replicaNodes"), isr }
     }
 }
@@ -177,7 +180,7 @@ impl Cluster {
         what: &str,
         condition: impl Fn(usize, &PartitionState) -> bool,
     ) -> Result<Vec<PartitionState>> {
-        wait_for(&format!("{what} in {topic}"), || {
+        wait_longer_for(&format!("{what} in {topic}"), MAX_RETURN_DELAY, || {
             let partitions = self.partitions(topic)?;
             ensure!(partitions.iter().enumerate().all(|(at, state)| condition(at, state)), "{partitions:?}");
             Ok(partitions)
