@@ -3,6 +3,7 @@
 
 mod cells;
 mod java;
+mod machines;
 mod operations;
 mod recovery;
 mod side;
@@ -24,7 +25,6 @@ use super::rounds::{digits, take_turns};
 use super::{Args, kbench, milena, named_cells, open_out, temp_dir};
 use cells::{CELLS, Cell, Load};
 use operations::OPERATIONS;
-use recovery::COMPARISONS;
 use side::{Side, start};
 use warm_up::Retries;
 
@@ -50,6 +50,9 @@ pub(super) struct ClusterArgs {
     /// With `--cluster`: the measured window of a run, in seconds
     #[arg(long, default_value_t = 3.0, requires = "cluster")]
     duration: f64,
+    /// With `--cluster`: the length of the cell `false-alarms`, in seconds
+    #[arg(long, default_value_t = 600.0, requires = "cluster")]
+    load_time: f64,
     /// With `--cluster`: scale factor for the cells' rates
     #[arg(long, default_value_t = 1.0, requires = "cluster")]
     rate_scale: f64,
@@ -72,10 +75,11 @@ struct Bench<'a> {
 
 /// Builds, starts the clusters, and prints each cell's rows as soon as it is measured. A failed cell stops no other.
 pub(super) fn run(args: &Args) -> Result<()> {
+    let comparisons = [&recovery::COMPARISONS[..], &machines::COMPARISONS].concat();
     let known = [
         &OPERATIONS.map(|operation| operation.name)[..],
         &CELLS.map(|cell| cell.name),
-        &COMPARISONS.map(|(name, _)| name),
+        &comparisons.iter().map(|(name, _)| *name).collect::<Vec<_>>(),
     ]
     .concat();
     let names = named_cells(args, &known)?;
@@ -93,7 +97,7 @@ pub(super) fn run(args: &Args) -> Result<()> {
             failed.push(name);
         }
     };
-    for (name, compare) in COMPARISONS.into_iter().filter(|(name, _)| names.contains(name)) {
+    for (name, compare) in comparisons.into_iter().filter(|(name, _)| names.contains(name)) {
         note(name, compare(&bench, &temp.path().join(name)));
     }
     let operations: Vec<_> = OPERATIONS.iter().filter(|operation| is_selected(operation.name)).collect();

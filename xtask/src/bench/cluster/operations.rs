@@ -13,7 +13,7 @@ use super::{Bench, Side, start, table, wait_for_quiet};
 use crate::bench::rounds::{digits, median, summary};
 
 /// How long the load runs on a healthy cluster before an operation.
-const LEAD_TIME: Duration = Duration::from_secs(2);
+pub(super) const LEAD_TIME: Duration = Duration::from_secs(2);
 
 pub(super) struct Operation {
     pub(super) name: &'static str,

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use milena_testkit::batch::Batch;
@@ -18,7 +18,7 @@ use super::cells::CELLS;
 use super::{Bench, FILLED_TOPIC, LONG_TIMEOUT_S, MIB, milena, start};
 use crate::bench::rounds::{summary, take_turns};
 
-type Comparison = fn(&Bench<'_>, &Path) -> Result<()>;
+pub(super) type Comparison = fn(&Bench<'_>, &Path) -> Result<()>;
 
 pub(super) const COMPARISONS: [(&str, Comparison); 2] = [("scrubber", scrubber), ("elect-10k", elections)];
 
@@ -83,7 +83,7 @@ fn elections(bench: &Bench<'_>, dir: &Path) -> Result<()> {
     let node = |name: &str| options.clone().dir(&dir.join(name));
     let cluster = &mut Cluster::start(node("controller"), ["1", "2", "3"].map(node).into())?;
     let partitions = (1000.0 * bench.args.fill_scale).ceil() as i32;
-    (0..10).try_for_each(|number| create_written_topic(cluster, number, partitions))?;
+    (0..10).try_for_each(|number| create_written_topic(cluster, number, partitions).map(drop))?;
     compare(bench, "seconds to leaders, power loss / clean stop", |number, is_crash| {
         poll("a healthy cluster", || health(cluster), |health| health["healthy"] == true)?;
         if is_crash {
@@ -103,17 +103,19 @@ fn elections(bench: &Bench<'_>, dir: &Path) -> Result<()> {
     })
 }
 
-/// Creates a topic with one record in each partition. The brokers take turns to lead a topic.
-fn create_written_topic(cluster: &Cluster, number: i32, partitions: i32) -> Result<()> {
+/// Creates a topic with one record in each partition, and returns its name. The brokers take turns to lead a topic.
+pub(super) fn create_written_topic(cluster: &Cluster, number: i32, partitions: i32) -> Result<String> {
     let topic = &format!("kbench-{number}");
     let replicas = [0, 1, 2].map(|step| (number + step) % 3 + 1);
     let configs = [("min.insync.replicas", "2"), ("retention.ms", "-1")];
     cluster.create_topic(topic, &vec![&replicas[..]; partitions as usize], &configs)?;
     let client = &mut cluster.node(replicas[0]).client()?;
+    client.timeout = Duration::from_secs(150);
     ready::leader(client, topic, 0..partitions)?;
-    let response = Produce::each(topic, 0..partitions, &Batch::of(1, 0).build()).call(client, 11)?;
+    let response =
+        Produce::each(topic, 0..partitions, &Batch::of(1, 0).build()).set("timeoutMs", 120_000).call(client, 11)?;
     ensure!(response["errorCode"] == 0, "{response}");
-    Ok(())
+    Ok(topic.clone())
 }
 
 /// The report of `milena cluster health`, or null. It decodes the metadata much faster than an unoptimized xtask.

@@ -15,7 +15,7 @@ pub(super) const TOPIC: &str = "kbench-written";
 const PARTITIONS: usize = 12;
 /// The pause between two writes of the background load to one partition.
 const WRITE_INTERVAL: Duration = Duration::from_millis(50);
-const RETRY_BACKOFF: Duration = Duration::from_millis(10);
+pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(10);
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Creates the topic. Each of the three brokers is the preferred leader of a third of it.
@@ -52,7 +52,7 @@ pub(super) fn write_to_all(cluster: &Cluster) -> Result<()> {
 }
 
 /// Writes records of 1 KiB to one partition, with acks=all.
-struct Writer {
+pub(super) struct Writer {
     /// The first one gets the next request.
     brokers: Vec<SocketAddr>,
     client: Option<RawClient>,
@@ -60,15 +60,20 @@ struct Writer {
 }
 
 impl Writer {
-    fn new(cluster: &Cluster, partition: usize) -> Self {
+    pub(super) fn new(cluster: &Cluster, partition: usize) -> Self {
         let batch = Batch::new(1_700_000_000_000, vec![Record::text(0, 0, "key", &"v".repeat(1024))]);
         let data = json!([{"index": partition, "records": wire::base64(&batch.build())}]);
         let request = json!({"acks": -1, "timeoutMs": 15_000, "topicData": [{"name": TOPIC, "partitionData": data}]});
         Self { brokers: cluster.running_brokers().map(|broker| broker.addr()).collect(), client: None, request }
     }
 
+    pub(super) fn without(mut self, broker: SocketAddr) -> Self {
+        self.brokers.retain(|other| *other != broker);
+        self
+    }
+
     /// Tries the brokers in turn, and pauses after all have failed.
-    fn write(&mut self, backoff: Duration) -> Result<()> {
+    pub(super) fn write(&mut self, backoff: Duration) -> Result<()> {
         let until = Instant::now() + DELIVERY_TIMEOUT;
         loop {
             for _ in 0..self.brokers.len() {
