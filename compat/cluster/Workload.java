@@ -29,6 +29,7 @@ public final class Workload {
     private final String bootstrap;
     private final String topic;
     private final String groupProtocol;
+    private final Map<String, Object> common = new HashMap<>();
     private volatile boolean producing = true;
     private volatile int slowdown = 1;
 
@@ -38,9 +39,13 @@ public final class Workload {
         this.groupProtocol = groupProtocol;
     }
 
-    /** Arguments: the bootstrap servers, the topic and the group protocol. */
+    /** Arguments: the bootstrap servers, the topic, the group protocol, and KEY=VALUE settings of all clients. */
     public static void main(String[] args) throws IOException {
         Workload workload = new Workload(args[0], args[1], args[2]);
+        for (String setting : List.of(args).subList(3, args.length)) {
+            String[] parts = setting.split("=", 2);
+            workload.common.put(parts[0], parts[1]);
+        }
         start("java-idempotent", workload::produce);
         start("java-transactional", workload::transact);
         start("java-consumer", workload::consume);
@@ -84,22 +89,20 @@ public final class Workload {
         config.put("bootstrap.servers", bootstrap);
         config.put("delivery.timeout.ms", TIMEOUT_MS);
         config.put("max.block.ms", TIMEOUT_MS);
-        config.put("request.timeout.ms", 5000);
-        config.put("socket.connection.setup.timeout.ms", 3000);
+        config.putAll(common);
         return new KafkaProducer<>(config, new StringSerializer(), new StringSerializer());
     }
 
     private Consumer<String, String> consumer(String name) {
-        Map<String, Object> config = Map.of(
+        Map<String, Object> config = new HashMap<>(common);
+        config.putAll(Map.of(
             "bootstrap.servers", bootstrap,
             "group.id", topic + "-" + name,
             "group.protocol", groupProtocol,
             "isolation.level", "read_committed",
             "auto.offset.reset", "earliest",
             "enable.auto.commit", false,
-            "request.timeout.ms", 5000,
-            "socket.connection.setup.timeout.ms", 3000,
-            "default.api.timeout.ms", TIMEOUT_MS);
+            "default.api.timeout.ms", TIMEOUT_MS));
         return new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer());
     }
 

@@ -1,6 +1,6 @@
 """librdkafka's load on a cluster. README.md in the folder above describes the history that it prints.
 
-Arguments: the bootstrap servers and the topic.
+Arguments: the bootstrap servers, the topic, a group protocol that is ignored, and KEY=VALUE settings of all clients.
 """
 
 import itertools
@@ -25,13 +25,9 @@ TRANSACTIONS_WITH_OFFSETS = 4
 TIMEOUT_MS = 600_000
 COMMON: dict[str, Any] = {
     "bootstrap.servers": BOOTSTRAP,
-    "socket.timeout.ms": 5000,
-    "socket.connection.setup.timeout.ms": 3000,
-    "reconnect.backoff.max.ms": 500,
-    "topic.metadata.refresh.interval.ms": 2000,
-    "metadata.max.age.ms": TIMEOUT_MS,
     # With re-bootstrapping, librdkafka 2.x may never send the offsets of a transaction.
     "metadata.recovery.strategy": "none",
+    **dict(setting.split("=", 1) for setting in sys.argv[4:]),
 }
 # The errors of a coordinator that is moving. librdkafka leaves the retry of an offset request to the application.
 COORDINATOR_ERRORS = {
@@ -67,7 +63,7 @@ def retry(call: Callable[[], T]) -> T:
 
 
 def new_producer(settings: dict[str, Any]) -> Producer:
-    return Producer({**COMMON, "message.timeout.ms": TIMEOUT_MS, "request.timeout.ms": 5000, **settings})
+    return Producer({**COMMON, "message.timeout.ms": TIMEOUT_MS, **settings})
 
 
 def new_consumer(name: str) -> Consumer:
@@ -76,7 +72,6 @@ def new_consumer(name: str) -> Consumer:
             **COMMON,
             "group.id": f"{TOPIC}-{name}",
             "session.timeout.ms": 120_000,
-            "coordinator.query.interval.ms": 2000,
             "isolation.level": "read_committed",
             "auto.offset.reset": "earliest",
             "enable.auto.commit": False,

@@ -43,7 +43,7 @@ pub struct Args {
     /// Format a dynamic quorum instead of a static one
     #[arg(long)]
     dynamic: bool,
-    /// Run each node in its own network namespace, for `partitions` and some accidents. Needs root and iproute2
+    /// Run each node in its own network namespace, for `partitions` and some accidents and machines. Needs root and iproute2
     #[arg(long, requires = "test")]
     namespaces: bool,
     /// Use Apache Kafka 3.9 for the Kafka nodes
@@ -52,7 +52,8 @@ pub struct Args {
     /// An earlier build of Milena, for the nodes named `previous`. Scenarios change nodes to it instead of Kafka
     #[arg(long, value_name = "BINARY", required_if_eq_any = [("brokers", "previous"), ("controllers", "previous")])]
     previous: Option<PathBuf>,
-    /// Run these comma-separated scenarios, or all that fit the cluster, and exit. `accidents` names the recovery scenarios
+    /// Run these comma-separated scenarios, or all that fit the cluster, and exit. `accidents` names the recovery scenarios,
+    /// and `machines` those with silent and limping nodes
     #[arg(long, value_name = "SCENARIOS", value_delimiter = ',', num_args = 0..=1, conflicts_with_all = ["dir", "overrides"])]
     test: Option<Vec<String>>,
     /// Add random faults to the scenario `faults`

@@ -77,7 +77,10 @@ fn black_box(workspace: &Workspace) -> Vec<Job> {
         let job = Job::new(format!("cluster/{}", run.name), |it| Ok(run.start(&it.binary, None, it.level)?.into()));
         // The clusters with real clients take minutes, and the simulator puts the replicas under the same faults.
         let is_slow = run.needs_java && run.level < Full;
-        job.from(run.level).reads(of(if is_slow { MEMBERSHIP } else { REPLICATION })).reads(["compat"])
+        job.from(run.level)
+            .reads(of(if is_slow { MEMBERSHIP } else { REPLICATION }))
+            .reads(["compat"])
+            .reads(run.name.ends_with("machines").then_some("docs/compatibility.md"))
     }));
     jobs.extend(cluster::recovery::ACCIDENTS.iter().map(|accident| {
         let name = format!("recovery/{}", accident.name);

@@ -8,7 +8,7 @@ use milena_testkit::oracle;
 use milena_testkit::server::Kind;
 
 use super::Implementation::{self, Kafka, Milena, Previous};
-use super::scenarios::{self, ACCIDENTS, Plan, Summary};
+use super::scenarios::{self, ACCIDENTS, MACHINES, Plan, Summary};
 use super::{Implementations, Layout, Network, Programs};
 use crate::Level::{self, Full, Quick};
 use crate::system;
@@ -103,6 +103,13 @@ pub const RUNS: &[Run] = &[
         .only(&["short-returns-last", "power-loss", "flipped-bit", "lost-segment", "deleted-key"])
         .without_java(),
     run("few-replicas", Quick, Static, COMBINED, &[Milena]).only(&["few-replicas"]).without_java(),
+    run("silent-node", Quick, Static, COMBINED, &[Milena; 3])
+        .only(&["silent-follower", "silent-leader"])
+        .without_java(),
+    run("machines", Full, Dynamic, COMBINED, &[Milena; 3]).only(&[MACHINES]),
+    run("unplugged-machines", Full, Static, COMBINED, &[Milena; 3]).only(&[MACHINES]).in_namespaces(),
+    run("mixed-machines", Full, Static, &[Milena], KAFKA_LAST).only(&[MACHINES]),
+    run("kafka-controller-machines", Full, Static, &[Kafka], &[Milena; 3]).only(&[MACHINES]),
     Run { is_oldest: true, ..run("oldest-kafka", Full, Static, &[Kafka], MOSTLY_KAFKA) },
     run("milena-controller", Full, Static, &[Milena], MOSTLY_KAFKA),
     run("mixed-faults", Full, Dynamic, COMBINED, MOSTLY_MILENA).only(&["swap", "faults"]),

@@ -6,6 +6,7 @@ mod controller_tools;
 mod faults;
 mod leader;
 mod log_dirs;
+mod machines;
 mod membership;
 mod metadata_log;
 mod partitions;
@@ -26,13 +27,15 @@ use super::workload::Programs;
 use super::{Implementations, Layout, Network, quorum, watchdog};
 use crate::Level;
 pub(super) use accidents::ACCIDENTS;
+pub(super) use machines::MACHINES;
 use stage::Stage;
 
 struct Scenario {
     name: &'static str,
     /// Returns a summary, which may be empty.
     run: fn(&mut Stage) -> Result<String>,
-    /// Whether it may run again after a stall. A scenario under the load of real clients must survive one.
+    /// Whether it may run again after a stall. A scenario under the load of real clients must survive one, unless it
+    /// checks that no timeout has caused a failover.
     is_repeatable: bool,
 }
 
@@ -45,7 +48,7 @@ struct Group {
     scenarios: &'static [Scenario],
 }
 
-/// The scenarios, in the order in which they run. The accidents follow, and run only by name.
+/// The scenarios, in the order in which they run. The accidents and the machines follow, and run only by name.
 const GROUPS: &[Group] = &[
     Group {
         needs: "three brokers and one controller-only node, on loopback",
@@ -154,7 +157,7 @@ pub(crate) struct Plan<'a> {
     /// The nodes' namespaces. Without them, the nodes run on loopback.
     pub(crate) network: Option<&'a Network>,
     pub(crate) programs: Option<&'a Programs>,
-    /// The names of the scenarios; if empty, all that fit the cluster, except for the accidents.
+    /// The names of the scenarios; if empty, all that fit the cluster, except for the accidents and the machines.
     pub(crate) only: &'a [&'a str],
     pub(crate) level: Level,
 }
@@ -190,14 +193,24 @@ pub(crate) fn run(plan: &Plan<'_>) -> Result<Summary> {
 }
 
 fn run_selected(plan: &Plan<'_>) -> Result<Summary> {
-    let scenarios = select(plan)?;
+    let (separate, shared): (Vec<_>, Vec<_>) =
+        select(plan)?.into_iter().partition(|it| family(it.name) == Some(MACHINES));
     println!("        {:?}", plan.layout);
-    let mut stage = Stage { cluster: start_cluster(plan)?, plan, topic: String::new() };
     let mut summary = Summary::default();
+    for scenarios in [&shared[..]].into_iter().chain(separate.chunks(1)).filter(|scenarios| !scenarios.is_empty()) {
+        run_on_new_cluster(plan, scenarios, &mut summary)?;
+    }
+    Ok(summary)
+}
+
+fn run_on_new_cluster(plan: &Plan<'_>, scenarios: &[&Scenario], summary: &mut Summary) -> Result<()> {
+    let mut stage = Stage { cluster: start_cluster(plan, scenarios[0])?, plan, topic: String::new() };
+    let earlier_failures = summary.failures.len();
     for scenario in scenarios {
         let started = Instant::now();
         let result = run_scenario(scenario, &mut stage, &mut summary.repeats);
-        let (name, seconds) = (scenario.name, started.elapsed().as_secs_f64());
+        let name = scenario.name;
+        let seconds = started.elapsed().as_secs_f64();
         println!("          {name}: {seconds:.1} s {}", result.as_deref().unwrap_or("FAILED"));
         match result {
             Ok(_) => summary.passed += 1,
@@ -210,16 +223,16 @@ fn run_selected(plan: &Plan<'_>) -> Result<Summary> {
         }
     }
     summary.failures.extend(stage.panics());
-    if !summary.failures.is_empty() {
+    if summary.failures.len() > earlier_failures {
         summary.failures.push(stage.cluster.keep());
     }
-    Ok(summary)
+    Ok(())
 }
 
 fn select(plan: &Plan<'_>) -> Result<Vec<&'static Scenario>> {
-    let groups = || GROUPS.iter().chain(accidents::GROUPS);
+    let groups = || GROUPS.iter().chain(accidents::GROUPS).chain(machines::GROUPS);
     let all = || groups().flat_map(|group| group.scenarios.iter().map(move |scenario| (group, scenario)));
-    for name in plan.only.iter().filter(|name| **name != ACCIDENTS) {
+    for name in plan.only.iter().filter(|name| ![ACCIDENTS, MACHINES].contains(name)) {
         let Some((group, _)) = all().find(|(_, scenario)| scenario.name == *name) else {
             let names: Vec<_> = all().map(|(_, scenario)| scenario.name).collect();
             bail!("unknown scenario {name}; the scenarios are {}", names.join(", "));
@@ -227,7 +240,7 @@ fn select(plan: &Plan<'_>) -> Result<Vec<&'static Scenario>> {
         ensure!((group.fits)(plan), "{name} needs {}", group.needs);
     }
     let fitting = all().filter(|(group, _)| (group.fits)(plan)).map(|(_, scenario)| scenario);
-    let is_implied = |name| if is_accident(name) { plan.only.contains(&ACCIDENTS) } else { plan.only.is_empty() };
+    let is_implied = |name| family(name).map_or(plan.only.is_empty(), |family| plan.only.contains(&family));
     let selected: Vec<_> =
         fitting.filter(|scenario| is_implied(scenario.name) || plan.only.contains(&scenario.name)).collect();
     ensure!(!selected.is_empty(), "no scenario fits this cluster; most need three brokers or three controllers");
@@ -236,11 +249,26 @@ fn select(plan: &Plan<'_>) -> Result<Vec<&'static Scenario>> {
 
 /// Whether a name selects only accidents, which need no client programs.
 pub(super) fn is_accident(name: &str) -> bool {
-    name == ACCIDENTS || accidents::GROUPS.iter().flat_map(|group| group.scenarios).any(|it| it.name == name)
+    name == ACCIDENTS || family(name) == Some(ACCIDENTS)
 }
 
-fn start_cluster(plan: &Plan<'_>) -> Result<Cluster> {
+/// The name that selects a scenario together with others, if it does not run by default.
+fn family(name: &str) -> Option<&'static str> {
+    let has = |groups: &[Group]| groups.iter().flat_map(|group| group.scenarios).any(|it| it.name == name);
+    has(accidents::GROUPS).then_some(ACCIDENTS).or(has(machines::GROUPS).then_some(MACHINES))
+}
+
+/// Starts a cluster with the timeouts that suit its first scenario.
+fn start_cluster(plan: &Plan<'_>, first: &Scenario) -> Result<Cluster> {
+    let timeouts: &[(&str, &str)] = match family(first.name) {
+        Some(MACHINES) => &machines::settings(first.name),
+        // These scenarios choose the controller by pausing nodes under load, which must not change an ISR. Above Kafka's
+        // default, no follower leaves early.
+        None if plan.layout.controllers.is_empty() => &[("replica.lag.time.max.ms", "30001")],
+        _ => &[],
+    };
     plan.layout.start(plan.kinds, |id, mut options| {
+        options = timeouts.iter().fold(options, |options, (key, value)| options.set(key, value));
         // The controller, too, checks group configs against its bounds.
         options = options.set("group.streams.min.session.timeout.ms", "10000");
         options = options.set("group.streams.max.session.timeout.ms", "3600000");
@@ -266,10 +294,13 @@ fn run_scenario(scenario: &Scenario, stage: &mut Stage<'_>, repeats: &mut usize)
     let (result, stall) = watchdog::watch(|| (scenario.run)(stage))?;
     match result {
         Err(error) if scenario.is_repeatable && watchdog::excuses(stall, &error) => {
-            let crashes = stage.crashes();
+            let crashes = [stage.crashes(), stage.panics()].concat();
             ensure!(crashes.is_empty(), "{error:#}\n{}", crashes.join("\n"));
             println!("          {name}: repeated after a stall of {stall:.1?}: {error:#}");
             *repeats += 1;
+            if family(name) == Some(MACHINES) {
+                stage.cluster = start_cluster(stage.plan, scenario)?;
+            }
             stage.restore()?;
             stage.topic = format!("{name}-2");
             (scenario.run)(stage)

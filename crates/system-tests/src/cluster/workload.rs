@@ -1,5 +1,7 @@
 //! Runs the Java and librdkafka clients of `compat/cluster` against a cluster, and collects their history.
 
+mod timeouts;
+
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -17,6 +19,7 @@ use super::logs;
 use super::requests::serving_leaders;
 use crate::compat::{lint_python, python_with};
 use crate::system;
+pub(crate) use timeouts::Timeouts;
 
 /// The topics of the coordinators.
 pub(crate) const INTERNAL_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
@@ -76,7 +79,13 @@ pub(crate) struct Workload {
 
 impl Workload {
     /// Creates the topic, starts the clients and waits until all make progress.
-    pub(crate) fn start(cluster: &Cluster, programs: &Programs, topic: &str, group_protocol: &str) -> Result<Self> {
+    pub(crate) fn start(
+        cluster: &Cluster,
+        programs: &Programs,
+        topic: &str,
+        group_protocol: &str,
+        timeouts: Timeouts,
+    ) -> Result<Self> {
         let configs = [("min.insync.replicas", "2"), ("segment.ms", "10000"), ("retention.ms", "-1")];
         cluster.create_topic(topic, &ASSIGNMENT, &configs)?;
         let dir = cluster.node(1).dir();
@@ -84,8 +93,8 @@ impl Workload {
         let transcript = File::create(dir.join(format!("{topic}.history")))?;
         let mut workload =
             Self { topic: topic.to_owned(), processes: Vec::new(), lines, history: Vec::new(), transcript };
-        for (library, mut command) in LIBRARIES.into_iter().zip(programs.commands()) {
-            command.args([&cluster.bootstrap(), topic, group_protocol]);
+        for (index, (library, mut command)) in LIBRARIES.into_iter().zip(programs.commands()).enumerate() {
+            command.args([&cluster.bootstrap(), topic, group_protocol]).args(timeouts.arguments(index)?);
             workload.processes.push(spawn(command, &dir.join(format!("{topic}-{library}.log")), sender.clone())?);
         }
         workload.wait_for_progress("at the start")?;
@@ -127,6 +136,11 @@ impl Workload {
             _ => None,
         });
         waited.with_context(|| format!("the clients made no progress {when}"))
+    }
+
+    /// The client that the last wait for progress has waited for longest.
+    pub(super) fn slowest_client(&self) -> &str {
+        self.history.last().map_or("", |entry| &entry.client)
     }
 
     /// Stops the producers, lets the consumers read to the end, and returns the history.

@@ -15,7 +15,7 @@ use milena_testkit::wait::{poll, wait_for};
 use super::stores::{self, METADATA_TOPIC, await_segments};
 use super::topic::{Topic, read_committed};
 use crate::cluster::logs::{self, ReplicaLog};
-use crate::cluster::workload::{ASSIGNMENT, INTERNAL_TOPICS, Programs, Workload};
+use crate::cluster::workload::{ASSIGNMENT, INTERNAL_TOPICS, Programs, Timeouts, Workload};
 use crate::storage::binary;
 use crate::system;
 
@@ -41,7 +41,7 @@ pub(super) fn run(milena: &Options) -> Result<usize> {
 }
 
 fn under_load(cluster: &mut Cluster, programs: &Programs) -> Result<Vec<Entry>> {
-    let mut workload = Workload::start(cluster, programs, TOPIC, "consumer")?;
+    let mut workload = Workload::start(cluster, programs, TOPIC, "consumer", Timeouts::Short)?;
     let configs = [("remote.storage.enable", "true"), ("local.retention.bytes", "1")];
     cluster.alter_configs(Resource::Topic(TOPIC), &configs.map(|(key, value)| (key, Some(value))))?;
     await_local_deletions(cluster)?;

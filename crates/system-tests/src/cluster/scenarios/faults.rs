@@ -6,7 +6,7 @@ use super::ALL;
 use super::stage::Stage;
 use crate::Level;
 use crate::cluster::quorum;
-use crate::cluster::workload::{INTERNAL_TOPICS, Workload};
+use crate::cluster::workload::{INTERNAL_TOPICS, Timeouts, Workload};
 
 /// The number of random faults that a full run adds for each seed.
 const RANDOM_FAULTS: usize = 8;
@@ -138,7 +138,7 @@ fn change_implementation(stage: &mut Stage<'_>, workload: &mut Workload, id: i32
 pub(super) fn start_workload(stage: &Stage<'_>) -> Result<Workload> {
     // The consumer group protocol is not enabled in Kafka 3.9.
     let protocol = if stage.plan.kinds.is_oldest { "classic" } else { "consumer" };
-    Workload::start(&stage.cluster, stage.plan.programs()?, &stage.topic, protocol)
+    Workload::start(&stage.cluster, stage.plan.programs()?, &stage.topic, protocol, Timeouts::Short)
 }
 
 /// Makes a broker the leader of its data partition and of all coordinators, and lets the clients use it. If it fails,
