@@ -18,7 +18,6 @@ pub mod rebalance;
 pub mod record_json;
 pub mod recovery;
 pub mod reset;
-pub mod sick_brokers;
 pub mod space;
 pub mod throttle;
 pub mod tiers;

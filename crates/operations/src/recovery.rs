@@ -1,5 +1,7 @@
 //! The conditions of replicas and the elections that wait, from Milena's tagged fields in DescribeLogDirs.
 
+mod sick_brokers;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -12,9 +14,9 @@ use milena_types::Condition;
 
 use crate::abbreviate;
 use crate::cluster_state::partitions;
-use crate::sick_brokers::SickBroker;
 use crate::space::DirectorySpace;
 use crate::tiers::RemoteReports;
+pub use sick_brokers::SickBroker;
 
 /// What a condition means for the cluster's health, the most severe first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

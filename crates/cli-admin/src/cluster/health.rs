@@ -245,7 +245,7 @@ impl Health {
 #[cfg(test)]
 mod tests {
     use milena_operations::fixtures::{cluster, reports, topic};
-    use milena_operations::sick_brokers::SickBroker;
+    use milena_operations::recovery::SickBroker;
     use milena_operations::space::DirectorySpace;
 
     use super::*;

@@ -5,7 +5,7 @@ use std::fmt;
 
 use milena_protocol::extended::describe_log_dirs_response as wire;
 
-use crate::recovery::brokers;
+use super::brokers;
 
 /// The reports of all leaders on one broker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
