@@ -165,6 +165,9 @@ fn advice(error: &Error) -> Option<&'static str> {
         Error::Timeout { last: Some(last), .. } if last.code() == Some(E::LEADER_NOT_AVAILABLE) => {
             E::LEADER_NOT_AVAILABLE
         }
+        Error::Timeout { last: Some(last), .. } if last.code() == Some(E::KAFKA_STORAGE_ERROR) => {
+            return Some("A broker's disk is full or has failed. `milena doctor` names it, and the remedy.");
+        }
         Error::Authentication { .. } => {
             return Some("Check security.protocol and the ssl.* and sasl.* settings in --command-config.");
         }
@@ -265,5 +268,12 @@ mod tests {
         );
         let multiple = Multiple(vec!["a\n".to_owned(), "  Fix a.".to_owned(), "b".to_owned()]);
         assert_eq!(text(&multiple.into()), "milena: a\\n\n  Fix a.\nmilena: b\n");
+    }
+
+    #[test]
+    fn a_timeout_on_a_full_disk_points_to_the_disk() {
+        let last = Some(Error::from(E::KAFKA_STORAGE_ERROR).into());
+        let timeout = Error::Timeout { what: "a delivery".to_owned(), after: std::time::Duration::ZERO, last };
+        assert!(advice(&timeout).unwrap().contains("disk is full"));
     }
 }

@@ -111,7 +111,8 @@ fn check_volume(findings: &mut Findings, location: &str, usable: u64, total: u64
                   stops all writes.";
     match space {
         Some(space) if space.is_full => {
-            let advice = "Enlarge the volume, shorten retention.ms, run `milena topic delete`, or lower \
+            let advice = "`milena cluster log-dirs` shows how much of the volume the logs take, and with `-o json` each \
+                          replica. Remove other files, enlarge the volume, shorten retention.ms, delete a topic, or lower \
                           milena.log.min.free.bytes. Writes then resume by themselves.";
             findings.add(Level::Error, "disk space", space.to_string(), advice);
         }

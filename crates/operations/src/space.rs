@@ -12,6 +12,8 @@ use crate::abbreviate;
 const WARNING_TIME: Duration = Duration::from_hours(24);
 /// The same for any volume.
 const URGENT_TIME: Duration = Duration::from_mins(15);
+/// Internal topics leave at most this many bytes free, and at most a sixteenth of the floor.
+const MAX_INTERNAL_MARGIN: u64 = 512 << 10;
 /// A longer forecast means nothing.
 const MAX_FORECAST: Duration = Duration::from_hours(10_000);
 
@@ -59,7 +61,11 @@ impl DirectorySpace {
     /// The time left and the topics that grow, unless the space lasts.
     pub fn forecast(&self) -> Option<String> {
         let state = if self.is_full {
-            "full, so producers are rejected".to_owned()
+            // Twice the floor is enough, whatever the size of the append that did not fit.
+            let needed = HumanBytes(self.floor.saturating_mul(2).saturating_sub(self.free));
+            let is_exhausted = self.free <= MAX_INTERNAL_MARGIN.min(self.floor / 16);
+            let others = if is_exhausted { "groups, offset commits, transactions and " } else { "" };
+            format!("full (free {needed} more), so unless another replica leads, {others}producers are rejected")
         } else {
             let hours = self.time_left.filter(|left| *left < MAX_FORECAST)?.as_secs_f64() / 3600.0;
             let qualifier = if hours < 0.1 { "under " } else { "" };
@@ -100,5 +106,12 @@ mod tests {
         assert_eq!(space(9, 90).to_string(), line);
         assert!(space(9, 1).forecast().unwrap().starts_with("under 0.1 hours"));
         assert_eq!(space(9, 1 << 30).forecast(), None);
+    }
+
+    #[test]
+    fn a_full_directory_names_the_bytes_to_free_and_what_has_stopped() {
+        let line = |free| DirectorySpace { free, floor: 160, is_full: true, ..Default::default() }.forecast().unwrap();
+        assert_eq!(line(170), "full (free 150 B more), so unless another replica leads, producers are rejected");
+        assert_eq!([11, 10].map(|free| line(free).contains("groups")), [false, true]);
     }
 }

@@ -83,7 +83,8 @@ pub async fn check(admin: &Admin, budget: Duration, stores: Stores, findings: &m
     findings.ok("cluster", format!("{}: {count}, controller {leader}", cluster.id));
     if !fenced.is_empty() {
         let ids = abbreviate(fenced.iter().map(|broker| broker.id));
-        let advice = "Start these brokers, or run `milena cluster decommission` for any that are permanently removed.";
+        let advice = "Check their processes, machines and networks; they return by themselves once they respond. Run \
+                      `milena cluster decommission` for any that are permanently removed.";
         findings.add(Level::Warning, "brokers", format!("fenced: {ids}"), advice);
     }
     findings.append([of_brokers]);

@@ -202,7 +202,10 @@ impl Directory {
         if space.free >= margin + bytes && !(writer == Writer::Producer && self.is_full()) {
             return Ok(());
         }
-        let reason = format!("{} bytes are free, and milena.log.min.free.bytes keeps {margin} of them", space.free);
+        let reason = format!(
+            "{} bytes are free, and this write must leave {margin} (see milena.log.min.free.bytes)",
+            space.free
+        );
         let source = io::Error::new(io::ErrorKind::StorageFull, reason);
         Err(LogError::Io { operation: "writing to", path: self.absolute_path(), source })
     }
