@@ -184,7 +184,7 @@ impl Raft {
         self.silent_leader = None;
         if fetch.replica.id == READER_ID {
             self.unverified = None;
-            return step.effects.push(Effect::Compare(fetch.log_end.end_offset));
+            return step.effects.push(verification(fetch.log_end.end_offset, reply, step.log));
         }
         // The leader may have been asked under two addresses.
         if fetch.log_end != step.log.end() || follower.download.is_some() || self.unverified.is_some() {
@@ -259,6 +259,16 @@ impl Raft {
             let addresses = addresses.iter().map(Address::to_string).collect::<Vec<_>>().join(", ");
             step.effects.push(Effect::Fail(RaftError::OtherCluster { addresses }));
         }
+    }
+}
+
+/// Acts on the leader's reply for the last committed batch, which is at `offset`. A leader that lacks it may have written
+/// another one there by the next fetch, in the same epoch.
+fn verification(offset: Offset, reply: Reply, log: &dyn LogView) -> Effect {
+    match reply {
+        Reply::Diverging(leader_end) => Effect::RollBack(truncation_offset(leader_end, log).unwrap_or(Offset::ZERO)),
+        Reply::Records { high_watermark: Some(end), .. } if end <= offset => Effect::RollBack(offset),
+        _ => Effect::Compare(offset),
     }
 }
 

@@ -265,3 +265,19 @@ fn a_lost_election_is_not_repeated_early_beside_a_voter_without_pre_votes() {
     replica.poll();
     assert_eq!(replica.raft.next_deadline(), Some(Duration::from_secs(2)));
 }
+
+#[test]
+fn a_leader_that_ends_before_the_last_committed_batch_causes_a_rollback_at_once() {
+    let records = |end| Reply::Records { high_watermark: Some(Offset(end)), log_start_offset: Offset::ZERO };
+    for (reply, effect) in [
+        (Reply::Diverging(end(5, 1)), Effect::RollBack(Offset(5))),
+        (records(8), Effect::RollBack(Offset(8))),
+        (records(9), Effect::Compare(Offset(8))),
+    ] {
+        let mut replica = Replica::new(&[2], ElectionState { leader_id: Some(BrokerId(2)), ..leads(1) }, end(10, 1));
+        replica.raft.restore_committed(Offset(10), Some(end(8, 1)));
+        replica.poll();
+        replica.poll();
+        assert_eq!(replica.respond(2, Ok(reply)), [effect]);
+    }
+}
