@@ -247,6 +247,14 @@ impl FollowedPartitions {
                 let partition = Arc::clone(&self.followed(id).partition);
                 round.truncations.push(TruncationRequest { partition, from, truncation });
             }
+            ErrorCode::NONE if ends_inside_first_batch(&from, Offset(data.log_start_offset), records) => {
+                let partition = Arc::clone(&self.followed(id).partition);
+                round.truncations.push(TruncationRequest {
+                    partition,
+                    from,
+                    truncation: Truncation::LeaderStart(from.offset),
+                });
+            }
             ErrorCode::NONE => {
                 self.append(id, &from, data, records, now_ms, round).unwrap_or_else(|error| self.fail(id, &error))
             }
@@ -296,6 +304,14 @@ impl FollowedPartitions {
         self.session.set(id, next);
         Ok(())
     }
+}
+
+/// Whether a log has only records that the leader has deleted, and ends inside the leader's first batch. They are from
+/// another history, and only an empty log can take that batch.
+fn ends_inside_first_batch(from: &FetchPosition, leader_start: Offset, records: &[u8]) -> bool {
+    let begins_earlier =
+        || matches!(milena_records::batches(records).next(), Some(Ok(first)) if first.base_offset() < from.offset.0);
+    from.offset == leader_start && from.log_start < leader_start && begins_earlier()
 }
 
 /// Whether `follower.replication.throttled.replicas` names this replica.

@@ -49,7 +49,7 @@ pub(crate) enum Truncation {
     HighWatermark,
     /// The leader's log ends at this offset, before the follower's does.
     LeaderEnd(Offset),
-    /// The leader's log starts at this offset, after the follower's ends.
+    /// The leader's log starts at this offset, and has none of the follower's records.
     LeaderStart(Offset),
 }
 

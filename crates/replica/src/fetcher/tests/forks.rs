@@ -64,6 +64,19 @@ fn a_tail_is_kept_after_an_unclean_election_even_if_the_leaders_log_starts_after
 }
 
 #[test]
+fn a_log_that_ends_inside_the_leaders_first_batch_is_kept_and_restarts() {
+    run(0, &[], async |world| {
+        world.follow(1, &[2, 2]).await;
+        world.leaders.partition(2, 0).elect(1000, 2);
+        world.leaders.partition(2, 0).append(&[3, 3]);
+        world.leaders.partition(2, 0).log.set_log_start_offset(Offset(4)).unwrap();
+        world.apply(&[elected(1000).into()]);
+        world.caught_up(2, 0).await;
+        assert!(world.partition(0).has_condition(Condition::Kept));
+    });
+}
+
+#[test]
 fn a_tail_is_kept_if_its_lost_history_had_a_step_like_the_leaders() {
     for (fork, is_kept) in [(2, true), (4, false)] {
         run(0, &[], async |world| {
