@@ -60,7 +60,8 @@ pub struct Reservation {
     work: Work,
     /// The replica that shows a wait as its condition.
     replica: Option<(Arc<TopicIdentity>, i32)>,
-    max_margin: u64,
+    /// Replaces the margin of the work.
+    margin: Option<u64>,
     device: u64,
     bytes: u64,
 }
@@ -69,12 +70,12 @@ impl Reservation {
     /// Reserves nothing yet.
     pub(crate) fn new(directory: Arc<Directory>, work: Work, replica: Option<(Arc<TopicIdentity>, i32)>) -> Self {
         directory.expire_free_space();
-        Self { directory, work, replica, max_margin: u64::MAX, device: 0, bytes: 0 }
+        Self { directory, work, replica, margin: None, device: 0, bytes: 0 }
     }
 
-    /// Lets the work proceed if it leaves `bytes` free, although its kind would leave more.
-    pub(crate) fn limit_margin(&mut self, bytes: u64) {
-        self.max_margin = bytes;
+    /// Has the work leave `bytes` free, whatever its kind would.
+    pub(crate) fn set_margin(&mut self, bytes: Option<u64>) {
+        self.margin = bytes;
     }
 
     /// Call before writing `bytes`, which may exceed the reservation.
@@ -111,7 +112,7 @@ impl Reservation {
         if self.bytes == 0 {
             self.device = space.device;
         }
-        let margin = self.work.margin(space.floor).min(self.max_margin);
+        let margin = self.margin.unwrap_or(self.work.margin(space.floor));
         let no_space =
             |others| NoSpace { work: self.work, bytes, margin, available: space.free.saturating_sub(others) };
         let limit = space.free.saturating_sub(margin);

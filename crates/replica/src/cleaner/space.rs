@@ -15,6 +15,8 @@ pub(super) struct CleaningSpace {
     reservation: Reservation,
     /// The free bytes when the cleaning began, if they were below the floor.
     below_floor: Option<u64>,
+    /// The floor and half as much for the producers, if that was free.
+    for_producers: Option<u64>,
 }
 
 impl CleaningSpace {
@@ -23,14 +25,19 @@ impl CleaningSpace {
         let directory = partition.directory();
         let replica = shows_wait.then(|| (Arc::clone(&partition.topic), partition.index));
         let reservation = Reservation::new(Arc::clone(&directory), Work::Compaction, replica);
-        Self { reservation, below_floor: directory.free_space().filter(|it| it.free < it.floor).map(|it| it.free) }
+        let space = directory.free_space();
+        let below_floor = space.filter(|it| it.free < it.floor).map(|it| it.free);
+        let for_producers =
+            space.and_then(|it| Some(it.floor.saturating_add(it.floor / 2)).filter(|bytes| it.free >= *bytes));
+        Self { reservation, below_floor, for_producers }
     }
 
     /// A rewrite that frees at least as much as it takes may use half of any free space. Otherwise a disk below half of
-    /// its floor would stay there.
+    /// its floor would stay there. One that may free nothing must not stop the producers.
     pub(super) fn reserve(&mut self, bytes: u64, replaced: u64) -> bool {
         let free = self.below_floor.filter(|_| bytes <= replaced / 2);
-        self.reservation.limit_margin(free.map_or(u64::MAX, |free| free / 2));
+        let for_producers = self.for_producers.filter(|_| bytes >= replaced);
+        self.reservation.set_margin(free.map(|free| free / 2).or(for_producers));
         self.reservation.resize(bytes).is_ok()
     }
 
@@ -85,7 +92,9 @@ mod tests {
         let partition = topic_on(&disk, &[&[&[1]]]).topics().partitions().next().cloned().unwrap();
         partition.directory().health.volumes.set_min_free_bytes(1000);
         for (free, bytes, replaced, fits) in [
-            (2000, 1500, 1500, true),
+            (2000, 500, 500, true),
+            (2000, 501, 501, false),
+            (2000, 1500, 1501, true),
             (2000, 1501, 9000, false),
             (600, 100, 100, true),
             (600, 101, 201, false),

@@ -381,7 +381,7 @@ impl Job<'_> {
     fn rebuild_indexes(&self, damage: &Damage) -> Result<bool, LogError> {
         let partition = self.partition;
         let mut space = partition.reserve_space(Work::Repair, 0).ok();
-        space.iter_mut().for_each(|space| space.limit_margin(0));
+        space.iter_mut().for_each(|space| space.set_margin(Some(0)));
         self.space.replace(space);
         self.flush()?;
         let is_rebuilt = rebuild_segment_indexes(partition.log_mutex(), damage, self)?;
