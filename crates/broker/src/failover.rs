@@ -15,6 +15,7 @@ use milena_types::{BrokerEpoch, BrokerId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::log_progress::LogProgress;
 pub(crate) use followers::can_spare;
 
 /// One process of a broker.
@@ -61,8 +62,10 @@ struct State {
 }
 
 impl Failover {
-    pub(crate) fn new(uncommitted: Arc<Uncommitted>) -> Arc<Self> {
-        Arc::new(Self { uncommitted, ..Self::default() })
+    /// The task of the metadata log renews the lease from now on.
+    pub(crate) fn new(uncommitted: &Arc<Uncommitted>, progress: &LogProgress) -> Arc<Self> {
+        progress.attach(Arc::clone(uncommitted));
+        Arc::new(Self { uncommitted: Arc::clone(uncommitted), ..Self::default() })
     }
 
     pub(crate) fn lease(&self) -> &Lease {

@@ -196,8 +196,7 @@ impl Broker {
         let auto_topics = Arc::<AutoTopics>::default();
         let (handle, queue) = PublisherHandle::new();
         let recovered = RecoveredLeaders::default();
-        let failover = Failover::new(Arc::clone(&storage.flusher().uncommitted));
-        setup.progress.attach(Arc::clone(&storage.flusher().uncommitted));
+        let failover = Failover::new(&storage.flusher().uncommitted, &setup.progress);
         let driver = LifecycleDriver {
             registration,
             channel: Arc::clone(&channel),
