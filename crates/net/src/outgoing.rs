@@ -304,7 +304,7 @@ mod tests {
         impl FileOwner for Owner {
             fn unreadable(&self, error: io::Error) {
                 assert_eq!(error.raw_os_error(), Some(rustix::io::Errno::IO.raw_os_error()));
-                self.0.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+                self.0.fetch_add(1, Ordering::Relaxed);
             }
         }
         let owner = Arc::new(Owner::default());
@@ -313,7 +313,7 @@ mod tests {
             range.failed(&errno.into());
         }
         range.failed(&io::ErrorKind::UnexpectedEof.into());
-        assert_eq!(owner.0.load(std::sync::atomic::Ordering::Relaxed), 1);
+        assert_eq!(owner.0.load(Ordering::Relaxed), 1);
     }
 
     /// Drains `out`, returning bytes as they are and each file range as its position and length.

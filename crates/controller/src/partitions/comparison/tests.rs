@@ -15,7 +15,8 @@ const KAFKA: i32 = 5;
 /// The brokers 1 to 4, which are not heard yet, and a running Kafka broker.
 fn node() -> TestNode {
     let image = image((1..=KAFKA).map(broker));
-    let mut reports = BrokerReports::new(Duration::from_secs(9), Duration::ZERO, Offset::ZERO, false);
+    let mut reports =
+        BrokerReports::new(Duration::from_secs(9), Duration::ZERO, Offset::ZERO, false, Default::default());
     let heartbeat =
         BrokerHeartbeatRequest { broker_id: KAFKA, broker_epoch: KAFKA.into(), logs: None, ..Default::default() };
     reports.record(&image, heartbeat);
