@@ -126,8 +126,8 @@ fn connections_get_memory_in_the_order_in_which_they_began_to_wait() {
 #[test]
 fn a_new_client_is_served_while_large_frames_wait_for_memory() {
     let running = Running::start(NetConfig { max_receive_memory_bytes: 2_000_000, ..config() });
-    // No timeout frees the memory of a pending request.
-    let _holder = hold(&running, &frame(b"m1", 2_100_000), 1);
+    // No timeout frees the memory of a pending request. A larger one could reach the limit before it is complete.
+    let _holder = hold(&running, &frame(b"m1", 2_000_001), 1);
     let mut slow = [(); 64].map(|()| running.connect());
     slow.iter_mut().for_each(|slow| slow.send_raw(&framed(&frame(b"r", 100_000))[..100]));
     let mut client = running.connect();
