@@ -123,6 +123,8 @@ pub struct Raft {
     config: RaftConfig,
     random: Box<dyn FnMut() -> u64 + Send>,
     election: ElectionState,
+    /// The content of `quorum-state` at the start.
+    stored: ElectionState,
     role: Role,
     high_watermark: Offset,
     /// The high watermark before the restart. Records are loaded only once a leader confirms them.
@@ -159,6 +161,7 @@ impl Raft {
             config,
             random,
             election: stored,
+            stored,
             role: Role::Starting,
             high_watermark: Offset::ZERO,
             committed: Offset::ZERO,
@@ -208,6 +211,10 @@ impl Raft {
         let leader = self.current_leader();
         match &self.role {
             Role::Leader(_) => leader,
+            // The file has no checksum, and a node that knows another leader of this epoch would stop.
+            Role::Follower(_) if self.first_epoch.is_some() && self.election == self.stored => {
+                CurrentLeader { id: None, address: None, ..leader }
+            }
             Role::Follower(follower) => CurrentLeader { address: Some(follower.leader.clone()), ..leader },
             Role::Resigned(_) => CurrentLeader { address: self.config.address(&self.config.endpoints), ..leader },
             _ => CurrentLeader { id: None, ..leader },

@@ -281,3 +281,11 @@ fn a_leader_that_ends_before_the_last_committed_batch_causes_a_rollback_at_once(
         assert_eq!(replica.respond(2, Ok(reply)), [effect]);
     }
 }
+
+#[test]
+fn a_stored_leader_is_named_only_once_it_has_served_a_fetch() {
+    let mut replica = follower_of_2();
+    assert_eq!(request_pre_vote(&mut replica, 0).leader.id, None);
+    replica.respond(2, Ok(Reply::Records { high_watermark: None, log_start_offset: Offset::ZERO }));
+    assert_eq!(request_pre_vote(&mut replica, 0).leader.id, Some(BrokerId(2)));
+}
