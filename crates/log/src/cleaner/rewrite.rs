@@ -115,7 +115,7 @@ impl Cleaner {
         let Filtered { modified_ms, .. } = self.filter_group(round, group, Some(target))?;
         let kept = round.transactions.take_kept();
         if !kept.is_empty() {
-            round.log.lock().add_aborted(round.version, target, &kept)?;
+            round.log.lock().add_aborted(round.version, target, group[group.len() - 1].base_offset, &kept)?;
         }
         Ok(target.finish(modified_ms)?)
     }

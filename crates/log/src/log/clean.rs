@@ -200,9 +200,27 @@ impl Log {
         Target::create(&self.files, base_offset, config.index_interval_bytes, config.segment_index_bytes)
     }
 
-    /// Adds to the new segment's transaction index.
-    pub(crate) fn add_aborted(&self, version: &LogVersion, target: &mut Target, aborted: &[AbortedTxn]) -> Result<()> {
-        if self.is_version(version) { target.add_aborted(&self.files, aborted) } else { Ok(()) }
+    /// Adds to the transaction index of a new segment that replaces those up to the one at `last`. An entry from a damaged
+    /// index is rejected here, because after the swap it would poison the log.
+    pub(crate) fn add_aborted(
+        &self,
+        version: &LogVersion,
+        target: &mut Target,
+        last: Offset,
+        aborted: &[AbortedTxn],
+    ) -> Result<()> {
+        if !self.is_version(version) {
+            return Ok(());
+        }
+        let end = self.segment_end(self.segment_at(last));
+        let mut previous = target.base_offset() - 1;
+        match aborted.iter().find(|it| !it.is_valid(std::mem::replace(&mut previous, it.last_offset), end)) {
+            None => target.add_aborted(&self.files, aborted),
+            Some(entry) => Err(LogError::BadFile {
+                path: self.files.dir.clone(),
+                reason: format!("a transaction index has {entry}, which is invalid"),
+            }),
+        }
     }
 
     /// Removes the files of a cleaned segment that will not be swapped in. The next startup removes any leftovers.

@@ -633,3 +633,20 @@ fn a_first_dirty_offset_that_is_too_high_brings_no_deleted_key_back() {
         assert_eq!(offsets(), [2, 3, 4], "from {cleaned_to}");
     }
 }
+
+#[test]
+fn a_wrong_entry_of_a_transaction_index_fails_the_cleaning_and_not_the_log() {
+    let mut failures = 0;
+    for seed in 0..40 {
+        let disk = disk(seed);
+        let log = Mutex::new(random_log(&disk, &mut SimRng::new(seed)));
+        log.lock().flush().unwrap();
+        for name in names(&disk).iter().filter(|name| name.ends_with(".txnindex")) {
+            // The last stable offset of the first entry.
+            disk.flip_bit(&dir().join(name), 30, 3);
+        }
+        failures += usize::from(clean(&disk, &log, 0, 0).is_err());
+        assert!(!log.lock().is_poisoned(), "seed {seed}");
+    }
+    assert!(failures > 0);
+}
