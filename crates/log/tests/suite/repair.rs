@@ -501,3 +501,14 @@ fn a_time_index_without_its_last_entry_expires_no_segment_early() {
     let (log, _) = open(&disk, &LogConfig { retention_ms: 0, ..config() }, true, END);
     assert_eq!([1009, 1010].map(|now_ms| log.due_segments(Offset(END), now_ms).unwrap().by_age), [0, 1]);
 }
+
+#[test]
+fn batches_that_reach_into_the_next_segment_are_kept_by_a_rewrite() {
+    use milena_io::{FileExt, OpenMode};
+
+    let disk = written(true);
+    let first = disk.open(&dir().join(format!("{:020}.log", 0)), OpenMode::Write).unwrap();
+    first.write_at(&[stored(10), stored(11)].concat(), 10 * BATCH).unwrap();
+    assert_heals(&open_replica(&disk, &config(), true, END), "overlapping segments");
+    assert_eq!(milena_log::kept_bytes(&disk, &dir()).unwrap(), 2 * BATCH);
+}

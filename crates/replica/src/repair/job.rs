@@ -365,6 +365,7 @@ impl Job<'_> {
         self.flush()?;
         storage.checkpoint(replicas, Checkpoint::RecoveryPoint)?;
         patch.apply(self.partition.log_mutex(), self)?;
+        self.partition.check_kept_files();
         self.rewind_future(offsets.start)?;
         self.flush()
     }

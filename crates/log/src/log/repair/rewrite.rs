@@ -173,6 +173,15 @@ impl Rewrite<'_> {
     fn pass_hole(&mut self, file: &dyn File, hole: Hole) -> Result<()> {
         self.record_missing(&hole.offsets)?;
         if hole.offsets.is_empty() {
+            // Segments overlap if they were copied during a compaction, and the next one may lack these batches.
+            let first = self.view.reading(check_batch(
+                &mut Window::new(file, hole.bytes.end),
+                hole.bytes.start,
+                hole.bytes.end,
+            ));
+            if let Ok(Ok(batch)) = first {
+                keep_bytes(&self.view.files, &self.view.segment, hole.bytes, batch.base_offset)?;
+            }
             return Ok(());
         }
         if overlap(&hole.offsets, &self.patch.offsets) {

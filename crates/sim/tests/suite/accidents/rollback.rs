@@ -6,6 +6,7 @@ use milena_sim::Backup;
 
 use super::Accidents;
 use super::files::replica_dirs;
+use super::writes::OFFSETS_LOG;
 use crate::load::pause;
 use crate::topology::Node;
 
@@ -89,11 +90,24 @@ impl Accidents<'_> {
             }
             self.enlarge_disk(node);
             self.oracle.inject(self.sim, node, |sim| sim.restore_node(node, &backup.disks[node]));
+            if backup.method == Method::FileByFile {
+                self.check_copied_offsets(node);
+            }
             self.last_victim = Some(node);
         }
         // As the manual says, because clients reject metadata with earlier epochs.
         if has_voter {
             self.writer.restart(self.sim);
+        }
+    }
+
+    /// Every commit has a key of its own, so a gap or an overlap shows that the log was copied during a compaction. A
+    /// broker takes such a gap for the work of its cleaner.
+    fn check_copied_offsets(&mut self, node: Node) {
+        let replica = self.oracle.scan(self.sim).remove(OFFSETS_LOG).and_then(|mut replicas| replicas.remove(node));
+        if replica.is_some_and(|it| it.batches.windows(2).any(|pair| pair[0].offsets.end != pair[1].offsets.start)) {
+            self.sim.record(format_args!("{OFFSETS_LOG} is beyond repair"));
+            self.oracle.beyond_repair.insert(OFFSETS_LOG.to_owned());
         }
     }
 }
