@@ -129,7 +129,11 @@ impl Admin {
         reader.compact_len()?;
         reader.compact_str()?;
         reader.uuid()?;
-        messages::check_code(reader.i16()?, "DeleteTopics")
+        match reader.i16()? {
+            // UNKNOWN_TOPIC_OR_PARTITION: after an election, the broker has forwarded the request a second time.
+            3 => Ok(()),
+            code => messages::check_code(code, "DeleteTopics"),
+        }
     }
 
     /// The address of a coordinator. The first request makes the server create the coordinator's topic, so this waits.
