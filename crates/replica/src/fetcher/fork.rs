@@ -24,12 +24,14 @@ pub(super) fn batch_at(bytes: &[u8], offset: Offset) -> Option<Batch<'_>> {
 
 pub(super) fn compare(own: &Batch<'_>, leaders: &Batch<'_>) -> Likeness {
     let is_original = |it: &Batch<'_>| it.count() > it.last_offset_delta() && it.delete_horizon().is_none();
+    // Compaction keeps these, even in an empty batch.
+    let origin = |it: &Batch<'_>| (it.producer_id(), it.base_sequence(), it.is_control());
     if leaders.partition_leader_epoch() > own.partition_leader_epoch() {
         // The leader reports such a divergence itself.
         Likeness::Unknown
     } else if own.crc() == leaders.crc() {
         Likeness::Same
-    } else if is_original(own) && is_original(leaders) {
+    } else if origin(own) != origin(leaders) || (is_original(own) && is_original(leaders)) {
         Likeness::Different
     } else {
         Likeness::Unknown
@@ -123,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn only_batches_as_their_producers_wrote_them_can_differ() {
+    fn batches_differ_only_in_what_compaction_cannot_have_changed() {
         let sparse = edited(batch(2, b"a"), 26, 1);
         let with_horizon = edited(batch(2, b"a"), 22, 0x40);
         for (own, leaders, likeness) in [
@@ -131,6 +133,10 @@ mod tests {
             (batch(2, b"a"), batch(2, b"b"), Different),
             (batch(2, b"a"), batch(1, b"b"), Different),
             (batch(2, b"a"), batch(3, b"b"), Unknown),
+            // A marker, another producer, and another sequence.
+            (edited(batch(2, b"a"), 22, 0x30), sparse.clone(), Different),
+            (edited(batch(2, b"a"), 43, 0), sparse.clone(), Different),
+            (edited(batch(2, b"a"), 53, 0), sparse.clone(), Different),
             (batch(2, b"a"), sparse, Unknown),
             (with_horizon, batch(2, b"a"), Unknown),
         ] {
