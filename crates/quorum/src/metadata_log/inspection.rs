@@ -143,7 +143,8 @@ fn recover_election(
         file.remove()?;
     }
     let mut state = stored.unwrap_or_default();
-    let epoch = file.get().map_or(state.epoch, |checkpoint| checkpoint.epoch);
+    let without_checkpoint = if options.raft.is_controller { state.epoch } else { reached };
+    let epoch = file.get().map_or(without_checkpoint, |checkpoint| checkpoint.epoch);
     let is_behind = state.epoch < epoch;
     if is_behind && options.raft.is_controller {
         // It may have voted in that epoch. A vote for itself, which it never counts, keeps it from voting again.

@@ -326,3 +326,18 @@ fn a_broker_takes_snapshots_and_trims_its_log() {
     cluster.run_until(Cluster::has_converged);
     assert_eq!(topics(cluster.log(BROKER)).len(), 20);
 }
+
+#[test]
+fn a_broker_without_a_checkpoint_ignores_an_epoch_that_its_log_has_not_reached() {
+    let mut cluster = following();
+    cluster.crash(BROKER, false);
+    let disk = cluster.replicas[BROKER].disk();
+    let state = String::from_utf8(file(&disk, "quorum-state")).unwrap().replace("Epoch\":1", "Epoch\":4");
+    let path = Path::new(DIR).join("__cluster_metadata-0/quorum-state");
+    milena_io::FileExt::write_at(&*disk.open(&path, OpenMode::Write).unwrap(), state.as_bytes(), 0).unwrap();
+    disk.remove_file(&Path::new(DIR).join("metadata-log-checkpoint")).unwrap();
+    cluster.start_all();
+    cluster.commit(&topic("b", uuid(2), 1));
+    cluster.run_until(Cluster::has_converged);
+    assert_eq!(cluster.log(BROKER).epoch(), LeaderEpoch(1));
+}
