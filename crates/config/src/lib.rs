@@ -12,6 +12,7 @@
 //! | [`effect`] | which settings have no effect, and which dynamic changes are rejected for that reason |
 //! | [`hidden`] | static settings that a dynamic config overrides |
 //! | [`topic`], [`group`], [`group_key`], [`client_metrics`], [`quota`], [`logger`] | the other resources' configurations |
+//! | [`mirror`] | the keys that hold the state of mirrors and their topics |
 //! | [`alter`] | SET, DELETE, APPEND, SUBTRACT as pure functions, for the controller |
 //! | [`describe`] | DescribeConfigs entries, independent of the wire format |
 //! | [`documentation`] | one line per key, and the page `docs/configuration.md` |
@@ -31,6 +32,7 @@ pub mod group;
 pub mod group_key;
 pub mod hidden;
 pub mod logger;
+pub mod mirror;
 pub mod properties;
 pub mod providers;
 pub mod quota;
