@@ -136,7 +136,7 @@ pub struct Reports {
 impl Reports {
     /// Sends one request to each broker, all at the same time.
     pub async fn read(admin: &Admin, brokers: &[i32]) -> Self {
-        let request = DescribeLogDirsRequest { topics: Some(Vec::new()), include_recovery: true, remote: None };
+        let request = DescribeLogDirsRequest { topics: Some(Vec::new()), include_recovery: true, ..Default::default() };
         let calls: Vec<_> =
             brokers.iter().map(|&id| admin.client().call(Target::Broker(id), &request).once().reply()).collect();
         let mut reports = Self::default();

@@ -218,7 +218,7 @@ pub(crate) async fn request<T>(
     query: RemoteQuery<'static>,
     read: fn(RemoteReport<'_>) -> T,
 ) -> Result<Option<T>, Error> {
-    let request = DescribeLogDirsRequest { topics: Some(Vec::new()), include_recovery: false, remote: Some(query) };
+    let request = DescribeLogDirsRequest { topics: Some(Vec::new()), remote: Some(query), ..Default::default() };
     let call = admin.client().call(target, &request).read(|response| {
         check(response.error_code, response.remote.as_ref().map(|report| &*report.problem))?;
         Ok(response.remote.map(read))

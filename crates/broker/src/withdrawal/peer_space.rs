@@ -73,7 +73,7 @@ impl Poller {
     /// After a timeout or a denial a broker keeps its last report, so that neither moves a replica.
     async fn poll(&self, id: BrokerId, peer: &mut Peer) -> Option<()> {
         let endpoint = self.metadata.inter_broker_endpoint(id)?;
-        let request = DescribeLogDirsRequest { topics: Some(Vec::new()), include_recovery: true, remote: None };
+        let request = DescribeLogDirsRequest { topics: Some(Vec::new()), include_recovery: true, ..Default::default() };
         let response = peer.call(&endpoint.host, endpoint.port, &request, MAX_VERSION).await.ok()?;
         let response = response.decode().ok().filter(|response| response.error_code == 0)?;
         let directories = response.spaces.into_iter().map(|it| PeerDirectory {

@@ -79,7 +79,7 @@ fn leader_after(sim: &mut Simulation, wait: Duration, asked: i32) -> i32 {
 /// The conditions of a broker's replica, and the state of its election.
 fn status(sim: &mut Simulation, broker: i32) -> Vec<String> {
     sim.block_on(async move |clients| {
-        let request = DescribeLogDirsRequest { topics: Some(Vec::new()), include_recovery: true, remote: None };
+        let request = DescribeLogDirsRequest { topics: Some(Vec::new()), include_recovery: true, ..Default::default() };
         let mut peer = peer(&clients);
         let response = peer.call(node(broker), PORT, &request, 4).await.unwrap();
         let response = response.decode().unwrap();

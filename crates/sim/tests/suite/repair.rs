@@ -116,7 +116,7 @@ fn restart(sim: &mut Simulation, node: Node, change: impl FnOnce(&Simulation)) {
 /// The detail of a condition that a broker reports.
 fn condition(sim: &mut Simulation, node: Node, kind: &'static str) -> Option<String> {
     sim.block_on(async move |clients| {
-        let request = DescribeLogDirsRequest { topics: Some(Vec::new()), include_recovery: true, remote: None };
+        let request = DescribeLogDirsRequest { topics: Some(Vec::new()), include_recovery: true, ..Default::default() };
         let mut peer = Peer::new(clients.connector(), "test".to_owned(), Duration::from_secs(10));
         let response = peer.call(node, PORT, &request, 4).await.unwrap();
         let response = response.decode().unwrap();

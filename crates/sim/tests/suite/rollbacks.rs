@@ -73,7 +73,7 @@ fn elect_uncleanly(sim: &mut Simulation, asked: i32) {
 
 fn conditions(sim: &mut Simulation, broker: i32) -> Vec<String> {
     sim.block_on(async move |clients| {
-        let request = DescribeLogDirsRequest { topics: Some(Vec::new()), include_recovery: true, remote: None };
+        let request = DescribeLogDirsRequest { topics: Some(Vec::new()), include_recovery: true, ..Default::default() };
         let mut peer = Peer::new(clients.connector(), "test".to_owned(), A_WHILE);
         let response = peer.call(node(broker), PORT, &request, 4).await.unwrap();
         response.decode().unwrap().conditions.iter().flatten().map(|it| it.kind.to_string()).collect()

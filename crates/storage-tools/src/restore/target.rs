@@ -93,7 +93,7 @@ impl<'a> Target<'a> {
             let count = total.min(created + PARTITIONS_PER_REQUEST).try_into()?;
             let topics = vec![CreatePartitionsTopic { name: name.into(), count, assignments: None }];
             let request =
-                CreatePartitionsRequest { topics, timeout_ms: 60_000, validate_only: false, is_restore: true };
+                CreatePartitionsRequest { topics, timeout_ms: 60_000, is_restore: true, ..Default::default() };
             let call = self.admin.client().call(milena_client::Target::Controller, &request).versions(2..);
             let grown = call.read(|response| {
                 // An interrupted run has added those already.
