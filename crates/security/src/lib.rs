@@ -25,4 +25,5 @@ pub use jvm::system_property;
 pub use listener::{CertificateProblem, ListenerSpec, SecuredListener, Severity, Target};
 pub use node::NodeSecurity;
 pub use properties::{Properties, Protocol, SecurityError, read_file};
+pub use store::inline_stores;
 pub use tls::{PrincipalError, ServerTls, explain, for_host};

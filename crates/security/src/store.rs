@@ -3,6 +3,7 @@
 
 mod chain;
 mod identity;
+mod inline;
 mod jks;
 pub(crate) mod key_file;
 mod pbe;
@@ -19,6 +20,7 @@ use crate::jvm::system_property;
 use crate::properties::{Properties, SecurityError, read_file};
 pub(crate) use identity::Identities;
 use identity::Identity;
+pub use inline::inline_stores;
 
 pub(crate) const KEYSTORE: &str = "ssl.keystore.location";
 pub(crate) const TRUSTSTORE: &str = "ssl.truststore.location";
@@ -227,15 +229,19 @@ impl Store {
         }
     }
 
-    /// The usable keys, or else the error of the first key. As in Kafka, only a PEM store must have a key.
-    fn identities(mut self, password: &str) -> Result<Identities, StoreError> {
-        // The order decides a client's principal. Java's key manager keeps the aliases in a HashMap.
+    /// The order decides a client's principal. Java's key manager keeps the aliases in a HashMap.
+    fn sort_keys(&mut self) {
         let buckets = (self.keys.len() * 4).div_ceil(3).next_power_of_two().max(16);
         self.keys.sort_by_key(|entry| {
             let alias = entry.alias.to_lowercase();
             let hash = alias.encode_utf16().fold(0_u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
             (hash ^ (hash >> 16)) as usize % buckets
         });
+    }
+
+    /// The usable keys, or else the error of the first key. As in Kafka, only a PEM store must have a key.
+    fn identities(mut self, password: &str) -> Result<Identities, StoreError> {
+        self.sort_keys();
         let loaded = Vec::from_iter(self.keys.iter().map(|entry| self.identity(entry, password)));
         if loaded.iter().any(Result::is_ok) || (loaded.is_empty() && !self.is_pem) {
             return Ok(Identities(loaded.into_iter().flatten().collect()));

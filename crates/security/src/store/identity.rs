@@ -14,7 +14,7 @@ use crate::certificate::{Certificate, name};
 /// A private key with its certificate chain.
 #[derive(Debug, Clone)]
 pub(crate) struct Identity {
-    key: Arc<CertifiedKey>,
+    pub(super) key: Arc<CertifiedKey>,
     pub(crate) certificate: Certificate,
     /// The canonical subjects and issuers of the chain.
     names: Vec<Vec<Vec<String>>>,
