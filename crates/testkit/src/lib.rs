@@ -20,6 +20,7 @@ pub mod ready;
 pub mod recording;
 pub mod registry;
 pub mod requests;
+pub mod rewriter;
 pub mod scrape;
 pub mod server;
 pub mod system;

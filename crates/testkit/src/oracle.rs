@@ -42,6 +42,14 @@ pub fn ensure_oldest_jars() -> Result<PathBuf> {
     ensure(libs, "oracle-3.9", &format!("kafka_2.13-{OLDEST_VERSION}.jar"))
 }
 
+/// Fetches the jars of Kafka 2.8, which can write the message formats 0 and 1, and returns their directory.
+///
+/// # Errors
+/// As [`ensure_jars`].
+pub fn ensure_legacy_jars() -> Result<PathBuf> {
+    ensure(crate::cache::dir().join("kafka-2.8.2/libs"), "oracle-2.8", "kafka_2.13-2.8.2.jar")
+}
+
 /// Fetches the Kafka Streams jars, which applications also need, and returns their directory.
 ///
 /// # Errors
@@ -72,6 +80,14 @@ pub fn ensure_shell_jars() -> Result<PathBuf> {
 /// As [`ensure_jars`].
 pub fn ensure_connect_jars() -> Result<PathBuf> {
     ensure(libs().with_file_name("connect"), "connect", "connect-file-4.3.0.jar")
+}
+
+/// Fetches MirrorMaker 2, which has the version of Connect, and returns the directory of its jars.
+///
+/// # Errors
+/// As [`ensure_jars`].
+pub fn ensure_mirror_maker_jars() -> Result<PathBuf> {
+    ensure(libs().with_file_name("mirror-maker"), "mirror-maker", "connect-mirror-4.3.0.jar")
 }
 
 /// Fetches Apache Avro's Java library, and returns the directory of its jars.

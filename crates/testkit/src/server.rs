@@ -175,7 +175,7 @@ impl Server {
     /// # Errors
     /// When formatting fails or the program cannot be run.
     pub fn launch(&mut self) -> Result<()> {
-        if !self.data_dir().join("meta.properties").exists() {
+        if !self.data_dir().join("meta.properties").exists() && !self.options.uses_zookeeper() {
             let Options { cluster_id, format_args, .. } = &self.options;
             match &self.options.kind {
                 Kind::Kafka(libs) => oracle::format_storage(libs, &self.config(), cluster_id, format_args)?,
@@ -326,6 +326,11 @@ impl Server {
             ("share.coordinator.state.topic.min.isr".to_owned(), "1".to_owned()),
             ("group.initial.rebalance.delay.ms".to_owned(), "0".to_owned()),
         ];
+        if self.options.uses_zookeeper() {
+            settings.retain(|(key, _)| key != "process.roles" && key != "listeners" && !key.starts_with("controller."));
+            settings.push(("broker.id".to_owned(), "1".to_owned()));
+            settings.push(("listeners".to_owned(), format!("PLAINTEXT://{broker}")));
+        }
         if self.options.quick {
             // Short intervals let retention and compaction run within a test's timeout. Benchmarks use the defaults.
             settings.push(("log.cleaner.backoff.ms".to_owned(), "500".to_owned()));

@@ -157,6 +157,11 @@ impl Options {
         self.quick
     }
 
+    /// Whether the server is a Kafka broker that has no quorum, and formats its own directories.
+    pub(super) fn uses_zookeeper(&self) -> bool {
+        self.overrides.iter().any(|(key, _)| key == "zookeeper.connect")
+    }
+
     /// Adds a setting unless the caller has set it.
     pub(crate) fn or_set(mut self, key: &str, value: &str) -> Self {
         self.overrides.insert(0, (key.to_owned(), value.to_owned()));
