@@ -108,6 +108,11 @@ impl Configs {
         self.get(&ConfigResource::topic(name))
     }
 
+    /// The cluster-wide configs, or `None` if there are none.
+    pub fn cluster(&self) -> Option<&ConfigMap> {
+        self.get(&ConfigResource::default_broker()).map(|configs| &**configs)
+    }
+
     /// One value set on a resource.
     pub fn value(&self, resource: &ConfigResource, name: &str) -> Option<&str> {
         self.get(resource)?.get(name).map(String::as_str)
@@ -125,16 +130,17 @@ impl Configs {
     }
 
     pub(crate) fn set(&mut self, resource: &ConfigResource, name: &str, value: Option<&str>) {
-        let mut map = self.resources.get(resource).cloned().unwrap_or_default();
-        let entries = Arc::make_mut(&mut map);
+        if !self.resources.contains_key(resource) {
+            self.resources.insert_mut(resource.clone(), Arc::default());
+        }
+        // Only the first change after a clone of the image copies the map.
+        let entries = Arc::make_mut(self.resources.get_mut(resource).expect("the resource was inserted"));
         match value {
             Some(value) => entries.insert(name.to_owned(), value.to_owned()),
             None => entries.remove(name),
         };
-        if map.is_empty() {
+        if entries.is_empty() {
             self.resources.remove_mut(resource);
-        } else {
-            self.resources.insert_mut(resource.clone(), map);
         }
     }
 
