@@ -37,10 +37,10 @@ impl Resource {
     }
 
     /// The stored overrides without the keys that this version does not define, such as `message.format.version` of Kafka 3.
-    /// Kafka skips their records when it replays the metadata log. A broker may have any key.
+    /// Kafka skips their records when it replays the metadata log. A broker may have any key but those of mirrors.
     pub fn supported(self, stored: &Overrides) -> Overrides {
         let catalog = match self {
-            Self::Broker => return stored.clone(),
+            Self::Broker => return crate::mirror::without_keys(stored),
             Self::Topic => definition::topic(),
             Self::Group => definition::group(),
             Self::ClientMetrics => definition::client_metrics(),

@@ -10,6 +10,7 @@ use crate::definition::{self, Definition, UpdateMode};
 use crate::documentation;
 use crate::dynamic;
 use crate::group;
+use crate::mirror;
 use crate::topic::TopicConfig;
 
 /// Where a value comes from. [`Source::code`] is the code on the wire.
@@ -117,6 +118,19 @@ pub fn topic(broker: &BrokerConfig, overrides: &Overrides, options: Options<'_>)
             synonyms.insert(0, own_synonym(definition, value.clone(), Source::Topic));
         }
         entries.push(entry(definition, value, false, synonyms, options));
+    }
+    // Only by name, because tools copy the overrides that they see to other topics.
+    if options.keys.is_some_and(|keys| keys.contains(mirror::TOPIC_KEY)) {
+        entries.extend(overrides.get(mirror::TOPIC_KEY).map(|value| Entry {
+            name: mirror::TOPIC_KEY.to_owned(),
+            value: Some(value.clone()),
+            read_only: true,
+            source: Source::Topic,
+            sensitive: false,
+            synonyms: Vec::new(),
+            kind: definition::ConfigType::String.code(),
+            documentation: None,
+        }));
     }
     entries
 }

@@ -55,6 +55,7 @@ pub fn check_replacement(
     per_broker: bool,
     props: &Overrides,
 ) -> Result<BrokerConfig, AlterError> {
+    crate::mirror::reject_keys(props.keys().map(String::as_str))?;
     reject_names(props, "Cannot update these configs dynamically", is_read_only)?;
     reject_names(
         props,

@@ -1,12 +1,15 @@
 //! The state of mirrors. It is kept in ConfigRecords, because a Kafka controller fails on an unknown record type.
 
+mod client;
 mod settings;
 mod topic;
 
+pub use client::{CLIENT_KEYS, check_client};
 pub use settings::{Mirror, NameFilter, key};
 pub use topic::{Cut, Origin, Promotion, State, TOPIC_KEY, TopicMirror, cut_key, cuts, halt_key, halts};
 
 use crate::Overrides;
+use crate::error::AlterError;
 
 /// The cluster-wide key with the next producer id before the first mirror raised it.
 pub const PRODUCER_ID_FLOOR_KEY: &str = "milena.mirrors.producer.id.floor";
@@ -29,6 +32,29 @@ pub const COPIED_CONFIGS: [&str; 11] = [
 /// Whether a key of a topic or of the cluster belongs to mirroring. No plain config change sets or drops it.
 pub fn is_key(name: &str) -> bool {
     name.starts_with(TOPIC_KEY)
+}
+
+/// Rejects a plain config change that names a key of mirroring.
+///
+/// # Errors
+/// INVALID_CONFIG with the first such key.
+pub fn reject_keys<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<(), AlterError> {
+    let Some(name) = names.into_iter().find(|name| is_key(name)) else { return Ok(()) };
+    Err(AlterError::InvalidConfig(format!("{name} cannot be changed as a config. Use `milena mirror`.")))
+}
+
+/// The configs of a topic or of the cluster without the keys of mirroring.
+pub fn without_keys(stored: &Overrides) -> Overrides {
+    plain(stored).map(|(name, value)| (name.clone(), value.clone())).collect()
+}
+
+/// Whether the configs of a resource differ in keys of mirroring, and in no others.
+pub fn is_only_change(old: Option<&Overrides>, new: Option<&Overrides>) -> bool {
+    old != new && old.into_iter().flat_map(plain).eq(new.into_iter().flat_map(plain))
+}
+
+fn plain(stored: &Overrides) -> impl Iterator<Item = (&String, &String)> {
+    stored.iter().filter(|(name, _)| !is_key(name))
 }
 
 /// A producer id below this one may belong both to a local producer and to one of a source.

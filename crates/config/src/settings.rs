@@ -14,6 +14,7 @@ use crate::broker_key;
 use crate::definition;
 use crate::environment;
 use crate::error::ConfigError;
+use crate::mirror::{self, Mirror};
 use crate::properties;
 use crate::providers::is_provider_setting;
 use crate::secrets::{self, HIDDEN};
@@ -302,6 +303,7 @@ pub(crate) fn is_known(name: &str) -> bool {
     broker_key::definition_of(name).is_some()
         || broker_key::listener_base(name).unwrap_or(name) == broker_key::URL_ENCODE
         || broker_key::AUTHORIZER_KEYS.contains(&name)
+        || Mirror::split_key(name).is_some_and(|(_, setting)| setting == mirror::key::CLIENT_CONFIG)
         || (is_provider_setting(name) && PROVIDER_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)))
 }
 

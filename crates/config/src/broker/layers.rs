@@ -8,8 +8,11 @@ use crate::providers::is_provider_setting;
 impl BrokerConfig {
     /// Returns the configuration with new dynamic values. A stored value may be invalid, because another version wrote
     /// it or because the static settings or a provider's values changed. Such a value is ignored and its error is
-    /// returned. All other values apply.
+    /// returned. All other values apply, except the state of mirrors.
     pub fn with_dynamic(&self, mut dynamic: DynamicConfig) -> (Self, Vec<ConfigError>) {
+        for layer in [&mut dynamic.default, &mut dynamic.broker] {
+            layer.retain(|name, _| !crate::mirror::is_key(name));
+        }
         let mut ignored = broker_key::remove_invalid(&mut dynamic.default, false);
         ignored.extend(broker_key::remove_invalid(&mut dynamic.broker, true));
         loop {
