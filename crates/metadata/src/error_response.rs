@@ -8,7 +8,7 @@ use milena_protocol::messages::alter_partition_reassignments_response::{
 };
 use milena_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use milena_protocol::messages::*;
-use milena_protocol::{ApiKey, DecodeError, EncodeError, ErrorCode, Message, Reader, Uuid, Writer};
+use milena_protocol::{ApiKey, DecodeError, EncodeError, ErrorCode, Message, Reader, Uuid, Writer, extended};
 
 /// Why a controller request gets no response. Nothing was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -130,8 +130,21 @@ one_result_per_item! {
         delete_acls_response::DeleteAclsFilterResult {};
     alter_configs: AlterConfigsRequest.resources => AlterConfigsResponse.responses,
         alter_configs_response::AlterConfigsResourceResponse { resource_type, resource_name };
-    incremental_alter_configs: IncrementalAlterConfigsRequest.resources => IncrementalAlterConfigsResponse.responses,
-        incremental_alter_configs_response::AlterConfigsResourceResponse { resource_type, resource_name };
+}
+
+fn incremental_alter_configs(
+    request: extended::IncrementalAlterConfigsRequest<'_>,
+    error_code: i16,
+) -> extended::IncrementalAlterConfigsResponse<'_> {
+    use extended::incremental_alter_configs_response::{AlterConfigsResourceResponse, MirrorResult};
+    let results = request.resources.into_iter().map(|resource| AlterConfigsResourceResponse {
+        error_code,
+        error_message: None,
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name,
+    });
+    let mirror = request.mirror.map(|_| MirrorResult { error_code, error_message: None });
+    extended::IncrementalAlterConfigsResponse { responses: results.collect(), mirror, ..Default::default() }
 }
 
 fn delete_topics(request: DeleteTopicsRequest<'_>, error_code: i16) -> DeleteTopicsResponse<'_> {

@@ -69,6 +69,16 @@ pub fn features() -> &'static [Feature] {
     &FEATURES
 }
 
+/// A node that registers this feature keeps the topics of mirrors read-only. It is never finalized, because a Kafka
+/// controller fails on the level of an unknown feature.
+pub const MIRROR_VERSION: &str = "milena.mirror.version";
+
+/// The features in a node's registration: [`features`] and [`MIRROR_VERSION`].
+pub fn registered_features() -> impl Iterator<Item = &'static Feature> + Clone {
+    static MIRRORING: Feature = plain(MIRROR_VERSION, 1, &[]);
+    FEATURES.iter().chain([&MIRRORING])
+}
+
 /// Looks up a feature by name.
 pub fn feature(name: &str) -> Option<&'static Feature> {
     FEATURES.iter().find(|f| f.name == name)

@@ -12,6 +12,10 @@ use crate::quotas::ClientQuotas;
 use crate::security::{DelegationTokens, ScramCredentials};
 use crate::topics::Topics;
 
+/// A restore or the first mirror raises the next producer id to a multiple of this, away from the ids of the other cluster.
+/// Brokers then discard the ids that they hold.
+pub const PRODUCER_ID_STEP: i64 = 1 << 32;
+
 /// The position in the metadata log that an image covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Provenance {

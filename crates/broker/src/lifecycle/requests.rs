@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use milena_metadata::{LeaderRecoveryState, Partition, features};
+use milena_metadata::{LeaderRecoveryState, Partition, registered_features};
 use milena_peers::controller_channel::{ControllerChannel, check};
 use milena_protocol::extended::broker_heartbeat_request::PeerReport;
 use milena_protocol::extended::{
@@ -60,7 +60,7 @@ pub(super) async fn register(
         port: endpoint.port,
         security_protocol: endpoint.security_protocol,
     });
-    let features = features().iter().map(|feature| broker_registration_request::Feature {
+    let features = registered_features().map(|feature| broker_registration_request::Feature {
         name: feature.name.into(),
         min_supported_version: feature.min,
         max_supported_version: feature.max,

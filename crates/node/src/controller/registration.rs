@@ -3,7 +3,7 @@
 use milena_broker::endpoint;
 use milena_config::BrokerConfig;
 use milena_controller::Request;
-use milena_metadata::{Endpoint, Image, features};
+use milena_metadata::{Endpoint, Image, registered_features};
 use milena_protocol::Uuid;
 use milena_protocol::messages::{ControllerRegistrationRequest, controller_registration_request};
 use milena_types::BrokerId;
@@ -45,7 +45,7 @@ impl LocalController {
             port: listener.port,
             security_protocol: listener.security_protocol,
         });
-        let features = features().iter().map(|feature| controller_registration_request::Feature {
+        let features = registered_features().map(|feature| controller_registration_request::Feature {
             name: feature.name.into(),
             min_supported_version: feature.min,
             max_supported_version: feature.max,

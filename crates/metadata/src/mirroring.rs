@@ -1,0 +1,18 @@
+//! Which nodes support mirrors.
+
+use std::collections::BTreeSet;
+
+use milena_types::BrokerId;
+
+use crate::features::MIRROR_VERSION;
+use crate::image::Image;
+
+/// The registered brokers and controllers that run Kafka or a release without mirrors, ascending. Fenced brokers count,
+/// because a heartbeat unfences them.
+pub fn nodes_without_mirroring(image: &Image) -> Vec<BrokerId> {
+    let brokers = image.cluster().brokers().map(|broker| (broker.id, &broker.features));
+    let controllers = image.cluster().controllers().map(|controller| (controller.id, &controller.features));
+    let lacking = brokers.chain(controllers).filter(|(_, features)| !features.contains_key(MIRROR_VERSION));
+    let ids: BTreeSet<BrokerId> = lacking.map(|(id, _)| id).collect();
+    ids.into_iter().collect()
+}
