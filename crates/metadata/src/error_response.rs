@@ -143,7 +143,7 @@ fn incremental_alter_configs(
         resource_type: resource.resource_type,
         resource_name: resource.resource_name,
     });
-    let mirror = request.mirror.map(|_| MirrorResult { error_code, error_message: None });
+    let mirror = request.mirror.map(|_| MirrorResult { error_code, ..Default::default() });
     extended::IncrementalAlterConfigsResponse { responses: results.collect(), mirror, ..Default::default() }
 }
 
