@@ -13,6 +13,7 @@ use arc_swap::ArcSwap;
 use milena_protocol::messages::metadata_request::MetadataRequestTopic;
 use milena_protocol::messages::{DescribeClusterRequest, MetadataRequest, MetadataResponse};
 use milena_protocol::{ErrorCode, Request};
+use milena_rpc::{Peer, SecuredConnector, TcpConnector};
 use tokio::time::Instant;
 
 use crate::abort_on_drop::AbortOnDrop;
@@ -167,6 +168,17 @@ impl Client {
         let Some(broker) = self.route(target).await? else { return self.any().await };
         self.unless_replaced(Node::Broker(broker.id), || target.role(), Duration::ZERO, self.connection_to(&broker))
             .await
+    }
+
+    /// For Milena's mirrors: a connection of the caller's own, with this client's login and limits.
+    #[doc(hidden)]
+    pub fn peer(&self) -> Peer {
+        let config = self.config();
+        let tcp = TcpConnector { send_buffer: config.send_buffer, receive_buffer: config.receive_buffer };
+        let inner = self.environment().connector.clone().unwrap_or_else(|| Arc::new(tcp));
+        let security = self.environment().security.clone();
+        let connector = Arc::new(SecuredConnector { inner, security: move || Ok(security.clone()) });
+        Peer::new(connector, config.client_id.clone(), config.request_timeout).with_max_response(config.max_response)
     }
 
     pub(crate) async fn connection_to(&self, broker: &Broker) -> Result<Connection, Error> {

@@ -69,6 +69,14 @@ impl Environment {
         self
     }
 
+    /// For Milena's mirrors: opens streams as the node does.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn node_connector(mut self, connector: Arc<dyn Connector>) -> Self {
+        self.connector = Some(connector);
+        self
+    }
+
     /// Reads the time from `now_ms`, in milliseconds since the Unix epoch. It is used for record timestamps and for
     /// `auto.offset.reset=by_duration`. Timeouts and backoffs use tokio's clock.
     #[must_use]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use metrics::Histogram;
 use milena_protocol::{ErrorCode, Message, Request};
@@ -32,6 +32,7 @@ pub struct Peer {
     connector: Arc<dyn Connector>,
     client_id: String,
     request_timeout: Duration,
+    max_response: usize,
     /// Nodes do not throttle each other, so nothing waits for it.
     throttle: Throttle,
     /// A call takes it, and puts it back unless the exchange fails.
@@ -50,7 +51,14 @@ impl Peer {
     /// A peer that is not connected yet. A request that takes longer than `request_timeout` closes the connection.
     pub fn new(connector: Arc<dyn Connector>, client_id: String, request_timeout: Duration) -> Self {
         let throttle = Throttle::new(Duration::ZERO, Histogram::noop());
-        Self { connector, client_id, request_timeout, throttle, open: None }
+        // A Fetch response has at least one batch, whatever its size. Memory is allocated as the bytes arrive.
+        Self { connector, client_id, request_timeout, max_response: i32::MAX as usize, throttle, open: None }
+    }
+
+    /// Limits the size of a response, for a node of another cluster.
+    #[must_use]
+    pub fn with_max_response(self, bytes: usize) -> Self {
+        Self { max_response: bytes, ..self }
     }
 
     /// Connects unless the connection to this address is open, and returns the node's API versions.
@@ -79,7 +87,7 @@ impl Peer {
             Ok(version) => {
                 let frame = open.connection.exchange().await?;
                 self.open = Some(open);
-                Ok(Response::new(frame, version, self.throttle.clone()))
+                Ok(Response::new(frame.freeze(), version, self.throttle.clone()))
             }
             Err(error) => {
                 self.open = Some(open);
@@ -101,7 +109,23 @@ impl Peer {
         open.connection.set_frame(frame);
         let response = open.connection.exchange().await?;
         self.open = Some(open);
-        Ok(response)
+        Ok(response.freeze())
+    }
+
+    /// Sends a request in this version on the open connection, and returns a response frame that may be changed in place.
+    /// It never reconnects, so the node is still the one that the caller has checked.
+    ///
+    /// # Errors
+    /// When there is no connection, or no response.
+    pub async fn call_connected<R: Request>(&mut self, request: &R, version: i16) -> Result<BytesMut, RpcError> {
+        let mut open = self.open.take().ok_or(ErrorCode::NETWORK_EXCEPTION)?;
+        if !poll_fn(|cx| Poll::Ready(open.connection.reuse(cx))).await {
+            return Err(ErrorCode::NETWORK_EXCEPTION.into());
+        }
+        open.connection.encode(request, &self.client_id, version)?;
+        let frame = open.connection.exchange().await?;
+        self.open = Some(open);
+        Ok(frame)
     }
 
     /// Records whether the last request succeeded. A connection on which errors persist is closed, so that the name is
@@ -144,8 +168,7 @@ impl Peer {
             handshake_id: None,
             setup_timeout: self.request_timeout.min(MAX_SETUP_TIMEOUT),
             max_idle: MAX_IDLE,
-            // A Fetch response has at least one batch, whatever its size. Memory is allocated as the bytes arrive.
-            max_response: i32::MAX as usize,
+            max_response: self.max_response,
             max_throttle: Duration::ZERO,
         };
         let connector = &*self.connector;

@@ -140,6 +140,11 @@ impl FrameReader {
 
     /// The next complete response, without its size prefix.
     pub(crate) fn next(&mut self) -> Result<Option<Bytes>, InvalidFrameSize> {
+        Ok(self.next_mut()?.map(BytesMut::freeze))
+    }
+
+    /// Like [`next`](Self::next), for a caller that may change the bytes.
+    pub(crate) fn next_mut(&mut self) -> Result<Option<BytesMut>, InvalidFrameSize> {
         let Some(size) = self.size() else { return Ok(None) };
         let Some(len) = usize::try_from(size).ok().filter(|len| *len <= self.max) else {
             return Err(InvalidFrameSize { size, max: self.max });
@@ -153,7 +158,7 @@ impl FrameReader {
             // Responses are small now, so release the pooled buffers one by one.
             self.pool.pop_front();
         }
-        Ok(Some(self.buffer.split_to(len).freeze()))
+        Ok(Some(self.buffer.split_to(len)))
     }
 }
 

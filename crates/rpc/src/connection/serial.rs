@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::BytesMut;
 use futures_util::future::BoxFuture;
 use milena_protocol::{Request, Writer};
 use tokio::time::{Instant, Sleep, sleep};
@@ -98,7 +98,7 @@ impl SerialConnection {
     }
 
     /// Sends the request, and returns the response without its size prefix.
-    pub(crate) async fn exchange(&mut self) -> Result<Bytes, RpcError> {
+    pub(crate) async fn exchange(&mut self) -> Result<BytesMut, RpcError> {
         if let Some(renewal) = self.renew_session() {
             renewal.await?;
         }
@@ -117,7 +117,7 @@ impl SerialConnection {
         }))
     }
 
-    fn poll_exchange(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, RpcError>> {
+    fn poll_exchange(&mut self, cx: &mut Context<'_>) -> Poll<Result<BytesMut, RpcError>> {
         if let Poll::Ready(response) = self.poll_response(cx) {
             return Poll::Ready(response.map_err(|error| RpcError::disconnected(&self.address, error)));
         }
@@ -132,11 +132,11 @@ impl SerialConnection {
         }
     }
 
-    fn poll_response(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Bytes>> {
+    fn poll_response(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<BytesMut>> {
         ready!(self.poll_write(cx))?;
         loop {
             ready!(self.frames.poll_read(&mut *self.stream, cx))?;
-            if let Some(frame) = self.frames.next().map_err(io::Error::other)? {
+            if let Some(frame) = self.frames.next_mut().map_err(io::Error::other)? {
                 let matches = frame.starts_with(&self.correlation.to_be_bytes());
                 return Poll::Ready(if matches { Ok(frame) } else { Err(io::Error::other(BAD_CORRELATION_ID)) });
             }
