@@ -21,11 +21,13 @@ use milena_types::{BrokerEpoch, BrokerId, LeaderEpoch};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+pub use crate::partition::follower::FetchPosition;
 use crate::replicas::Replicas;
 use crate::settings::LiveConfig;
 use crate::storage::Storage;
 use inbox::{Assignment, Inbox};
 pub use remote::{RemoteStateFuture, RemoteTier};
+pub use session::FetchSession;
 use session::PartitionId;
 use task::{Context, Fetcher};
 

@@ -22,7 +22,7 @@ const FULL: i32 = 0;
 
 /// The partitions to fetch, and what the leader knows of them.
 #[derive(Default)]
-pub(super) struct FetchSession {
+pub struct FetchSession {
     id: i32,
     epoch: i32,
     /// Each position, and the value of `responses` when it last changed.
@@ -38,21 +38,23 @@ pub(super) struct FetchSession {
 }
 
 impl FetchSession {
-    pub(super) fn is_empty(&self) -> bool {
+    /// Whether there is no partition.
+    pub fn is_empty(&self) -> bool {
         self.positions.is_empty()
     }
 
     /// Whether no response has arrived since the session began or restarted.
-    pub(super) fn is_new(&self) -> bool {
+    pub fn is_new(&self) -> bool {
         !self.is_established
     }
 
-    pub(super) fn position(&self, id: PartitionId) -> Option<FetchPosition> {
+    /// From where a partition is fetched.
+    pub fn position(&self, id: PartitionId) -> Option<FetchPosition> {
         self.positions.get(&id).map(|(position, _)| *position)
     }
 
     /// Adds a partition, or changes its position.
-    pub(super) fn set(&mut self, id: PartitionId, position: FetchPosition) {
+    pub fn set(&mut self, id: PartitionId, position: FetchPosition) {
         match self.positions.entry(id) {
             Entry::Occupied(entry) if entry.get().0 == position => return,
             entry => _ = entry.insert_entry((position, self.responses)),
@@ -64,20 +66,21 @@ impl FetchSession {
         }
     }
 
-    pub(super) fn remove(&mut self, id: PartitionId) {
+    /// Stops fetching a partition.
+    pub fn remove(&mut self, id: PartitionId) {
         if self.positions.remove(&id).is_some() {
             self.forgotten.insert(id);
         }
     }
 
     /// Makes the next request a full one. Call it when a response is lost or has an error.
-    pub(super) fn restart(&mut self) {
+    pub fn restart(&mut self) {
         (self.epoch, self.is_established) = (FULL, false);
         self.forgotten.clear();
     }
 
     /// Notes a successful response with this session id.
-    pub(super) fn advance(&mut self, id: i32) {
+    pub fn advance(&mut self, id: i32) {
         let is_kept = id != NO_SESSION && (self.epoch == FULL || id == self.id);
         self.epoch = if is_kept { self.epoch.checked_add(1).unwrap_or(1) } else { FULL };
         (self.id, self.is_established) = (id, true);
@@ -85,7 +88,7 @@ impl FetchSession {
     }
 
     /// The session's part of the next request. [`advance`](Self::advance) or [`restart`](Self::restart) must follow.
-    pub(super) fn request(&mut self, partition_max_bytes: i32) -> FetchRequest<'static> {
+    pub fn request(&mut self, partition_max_bytes: i32) -> FetchRequest<'static> {
         if self.epoch == FULL {
             self.forgotten.clear();
             self.changed.clear();

@@ -20,7 +20,7 @@ use tail::{Fate, Tail};
 
 /// What a follower tells the leader about its log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct FetchPosition {
+pub struct FetchPosition {
     /// The epoch of the leader that is followed.
     pub leader_epoch: LeaderEpoch,
     /// The log end offset.
