@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
+pub use milena_metadata::PRODUCER_ID_STEP;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
 use milena_types::BrokerEpoch;
@@ -14,9 +15,6 @@ use tokio::sync::Notify;
 
 use crate::controller_channel::{ControllerChannel, check};
 
-/// A restore raises the next producer id to a multiple of this, which is above the ids that the old cluster allocated
-/// after its last backup. Brokers then discard the ids that they hold.
-pub const PRODUCER_ID_STEP: i64 = 1 << 32;
 /// The next block is fetched when this many ids are left: a tenth of a block, as in Kafka.
 const PREFETCH_AT: i64 = 100;
 /// How long a caller waits for a block. It is below a client's default request timeout.
