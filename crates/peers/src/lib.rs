@@ -7,6 +7,7 @@ pub mod controller_channel;
 pub mod metadata_cache;
 pub mod producer_ids;
 pub mod quorum;
+pub mod schemas_topic;
 pub mod sender;
 pub mod single_partition;
 #[cfg(any(test, feature = "testing"))]

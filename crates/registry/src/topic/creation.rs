@@ -2,15 +2,12 @@
 
 use milena_metadata::{ConfigResourceType, SCHEMAS_TOPIC};
 use milena_peers::controller_channel::check;
+use milena_peers::schemas_topic;
 use milena_protocol::ErrorCode;
-use milena_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use milena_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use milena_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 use super::SchemasTopic;
-
-/// The default of Confluent's `kafkastore.topic.replication.factor`.
-const REPLICATION_FACTOR: i16 = 3;
 
 impl SchemasTopic {
     /// Returns once the topic exists and is only compacted. One that a client has created may have retention.
@@ -34,27 +31,10 @@ impl SchemasTopic {
     }
 
     async fn create(&self) -> Result<(), ErrorCode> {
-        let brokers = i16::try_from(self.metadata.image().cluster().brokers().count()).unwrap_or(i16::MAX);
-        let configured = self.metadata.config().offsets_topic_replication_factor();
-        let replication_factor = configured.max(REPLICATION_FACTOR).min(brokers);
-        let configs = [
-            ("cleanup.policy", "compact"),
-            // An id that a power loss removes would be given to another schema.
-            ("flush.messages", "1"),
-            ("min.insync.replicas", if replication_factor < REPLICATION_FACTOR { "1" } else { "2" }),
-            ("unclean.leader.election.enable", "false"),
-        ];
-        let configs =
-            configs.map(|(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
-        let topic = CreatableTopic {
-            name: SCHEMAS_TOPIC.into(),
-            num_partitions: 1,
-            replication_factor,
-            assignments: Vec::new(),
-            configs: configs.into(),
-        };
+        let topic = schemas_topic::creatable(&self.metadata);
+        let replication_factor = topic.replication_factor;
         self.channel.create_topic(topic).await?;
-        if replication_factor < configured {
+        if replication_factor < self.metadata.config().offsets_topic_replication_factor() {
             tracing::warn!(replication_factor, "{SCHEMAS_TOPIC} has few replicas; add some when more brokers run");
         }
         Ok(())
