@@ -3,7 +3,24 @@
 //! The only clocks are tokio's and the brokers', so the simulator runs the same code. A command that was interrupted can be
 //! run again.
 
+pub mod change;
+mod compare;
+pub mod create;
+mod error;
+pub mod freeze;
+mod logs;
+pub mod promote;
+mod reader;
+pub mod rejoin;
 mod report;
+mod selection;
+pub mod verify;
+mod wait;
 
+pub use change::Settings;
+pub use compare::{Difference, Field};
+pub use error::MirrorError;
+pub use logs::read_only;
 pub use milena_config::mirror::{Mirror, State, key};
 pub use report::{MirrorReport, Notice, PartitionReport, Report, SyncReport, TopicReport, TopicSync};
+pub use wait::Wait;

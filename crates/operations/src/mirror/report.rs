@@ -259,6 +259,13 @@ impl MirrorReport {
         self.configured_address.as_deref().unwrap_or(&self.settings.bootstrap_servers)
     }
 
+    /// A sentence for each broker that cannot read the source.
+    pub fn problems(&self) -> impl Iterator<Item = String> {
+        self.source_problems
+            .iter()
+            .map(|(broker, problem)| format!("broker {broker} cannot read the source: {problem}"))
+    }
+
     /// The resources that are not copied.
     pub fn notices(&self) -> &[Notice] {
         self.sync.as_ref().map_or(&[], |sync| &sync.notices)
@@ -360,8 +367,10 @@ pub(super) async fn ask_brokers<T>(
     let (mut unresponsive, asked): (Vec<i32>, Vec<i32>) = brokers.into_iter().partition(|&id| admin.skips(id));
     let request = request(query);
     let limited = admin.within(BROKER_TIMEOUT);
-    let calls: Vec<_> =
-        asked.iter().map(|&id| limited.client().call(Target::Broker(id), &request).versions(2..).once().reply()).collect();
+    let calls: Vec<_> = asked
+        .iter()
+        .map(|&id| limited.client().call(Target::Broker(id), &request).versions(2..).once().reply())
+        .collect();
     let replies = join_all(calls).await;
     let mut reports = Vec::new();
     let mut failures = Vec::new();

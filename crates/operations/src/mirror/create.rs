@@ -1,0 +1,192 @@
+//! Checks a source, and creates a mirror of it.
+
+mod acls;
+mod rights;
+
+use std::collections::BTreeSet;
+
+use milena_client::Admin;
+use milena_client::admin::TopicListing;
+use milena_config::Overrides;
+use milena_config::mirror::TopicMirror;
+use milena_protocol::extended::describe_log_dirs_request::MirrorQuery;
+use milena_protocol::extended::incremental_alter_configs_request::MirrorChange;
+
+use super::change::{of_settings, send};
+use super::logs::{self, CLEANUP_POLICY};
+use super::report::ask_brokers;
+use super::{Mirror, MirrorError, MirrorReport, Report, Settings, Wait, key};
+use crate::{abbreviate, is_internal};
+
+/// The effects of a new mirror. It holds secrets, so it has no `Debug`.
+#[derive(Clone, Default)]
+pub struct Plan {
+    /// The mirror, with the source's cluster id.
+    pub mirror: Mirror,
+    /// Whether an earlier run has created it with the same settings.
+    pub exists: bool,
+    /// The selected topics of the source, by name.
+    pub topics: Vec<TopicPlan>,
+    /// The selected groups that the login can see.
+    pub groups: Vec<String>,
+    /// The number of ACLs to copy.
+    pub acls: usize,
+    /// Effects that the user may not expect.
+    pub warnings: Vec<String>,
+    /// Why the plan cannot be executed, with the remedies.
+    pub obstacles: Vec<String>,
+    settings: Settings,
+}
+
+/// A selected topic.
+#[derive(Debug, Clone)]
+pub struct TopicPlan {
+    /// As the source has it.
+    pub topic: TopicListing,
+    /// Why it is not copied.
+    pub skipped: Option<&'static str>,
+    /// Its policy in this cluster. `None` if the source hides it.
+    pub cleanup_policy: Option<String>,
+}
+
+impl Plan {
+    /// The names of the topics that are copied.
+    pub fn copied(&self) -> impl Iterator<Item = &str> {
+        self.topics.iter().filter(|it| it.skipped.is_none()).map(|it| it.topic.name.as_str())
+    }
+
+    fn change(&self) -> MirrorChange<'_> {
+        MirrorChange { is_new: !self.exists, ..of_settings(&self.mirror.name, &self.settings) }
+    }
+
+    fn is_same(&self, existing: &MirrorReport) -> bool {
+        let without_client = |mirror: &Mirror| Mirror { client: Overrides::default(), ..mirror.clone() };
+        without_client(&existing.settings) == without_client(&self.mirror)
+    }
+
+    /// Why the brokers are not copying yet.
+    fn pending(&self, report: &Report) -> Vec<String> {
+        let mirror = report.mirrors.get(&self.mirror.name).cloned().unwrap_or_default();
+        if !mirror.source_problems.is_empty() {
+            return mirror.problems().collect();
+        }
+        let problems = self.copied().filter_map(|name| {
+            let cause = match report.topics.get(name) {
+                None => {
+                    mirror.notices().iter().find(|it| it.resource == name).map_or("not created yet", |it| &it.detail)
+                }
+                Some(topic) => topic.partitions.iter().find_map(|partition| match partition.leader {
+                    None => Some("no leader has reported yet"),
+                    Some(_) => partition.problem.as_deref().filter(|_| partition.source_end.is_none()),
+                })?,
+            };
+            Some(format!("topic {name}: {cause}"))
+        });
+        problems.chain(mirror.sync.is_none().then(|| "no broker has reported yet".to_owned())).collect()
+    }
+}
+
+/// The source's address, if the brokers' own files give the client settings of a mirror with this name.
+///
+/// # Errors
+/// Only some brokers have such a file.
+pub async fn configured_address(target: &Admin, name: &str) -> Result<Option<String>, MirrorError> {
+    let asked = ask_brokers(target, MirrorQuery { name: name.into(), ..Default::default() }, |reports, _| {
+        Vec::from_iter(reports.iter().map(|(broker, report)| {
+            let status = report.mirrors.iter().find(|it| it.name == name && !it.configured_address.is_empty());
+            (*broker, status.map(|it| it.configured_address.to_string()))
+        }))
+    });
+    let addresses = asked.await?;
+    let lacking = abbreviate(addresses.iter().filter(|(_, address)| address.is_none()).map(|(broker, _)| broker));
+    match addresses.iter().find_map(|(_, address)| address.clone()) {
+        None if addresses.is_empty() => Err(MirrorError::Unsupported),
+        Some(_) if !lacking.is_empty() => {
+            let key = Mirror::key(name, key::CLIENT_CONFIG);
+            Err(MirrorError::refused(format!("{key} must name a usable file on all brokers, also on {lacking}")))
+        }
+        address => Ok(address),
+    }
+}
+
+/// Reads both clusters, and has the controller validate the settings. With `needs_authorizer`, a target without one is an
+/// obstacle.
+pub async fn plan(
+    target: &Admin,
+    source: &Admin,
+    name: &str,
+    mut settings: Settings,
+    needs_authorizer: bool,
+) -> Result<Plan, MirrorError> {
+    let report = Report::read(target).await?;
+    report.check_support()?;
+    let own_id = target.describe_cluster().await?.id;
+    let cluster = source.describe_cluster().await.map_err(MirrorError::Source)?;
+    if cluster.id == own_id {
+        let remedy = "give the other cluster's address; two clusters must not share an id";
+        return Err(MirrorError::refused(format!("the source has the id of this cluster, {own_id}; {remedy}")));
+    }
+    settings.retain(|_, value| value.is_some());
+    settings.insert(key::CLUSTER_ID.to_owned(), Some(cluster.id.clone()));
+    let mut plan = Plan { exists: report.mirrors.contains_key(name), settings, ..Plan::default() };
+    name.clone_into(&mut plan.mirror.name);
+    for (key, value) in &plan.settings {
+        plan.mirror.set(key, value.as_deref().unwrap_or_default());
+    }
+    if report.mirrors.get(name).is_some_and(|existing| !plan.is_same(existing)) {
+        return Err(MirrorError::refused(format!("mirror {name} exists with other settings; `alter` or `delete` it")));
+    }
+    send(target, plan.change(), true).await?;
+    let mut own_topics = BTreeSet::from_iter(target.list_topics().await?.into_iter().map(|topic| topic.name));
+    for topic in report.mirrors.get(name).into_iter().flat_map(|existing| report.topics_of(existing)) {
+        if topic.state.is_copied() {
+            own_topics.remove(&topic.name);
+        }
+    }
+    add_topics(source, &mut plan, &own_id, &own_topics).await.map_err(MirrorError::Source)?;
+    Box::pin(rights::check(source, &cluster, &mut plan)).await.map_err(MirrorError::Source)?;
+    Box::pin(acls::check(target, source, &mut plan, &own_topics, needs_authorizer)).await?;
+    Ok(plan)
+}
+
+async fn add_topics(
+    source: &Admin,
+    plan: &mut Plan,
+    own_id: &str,
+    own_topics: &BTreeSet<String>,
+) -> Result<(), milena_client::Error> {
+    let mut topics = source.list_topics().await?;
+    topics.retain(|topic| !is_internal(&topic.name, topic.internal) && plan.mirror.selects_topic(&topic.name));
+    topics.sort_by(|one, other| one.name.cmp(&other.name));
+    let mut configs = logs::configs(source, &Vec::from_iter(topics.iter().map(|topic| topic.name.clone()))).await?;
+    let overrides = &plan.mirror.topic_configs;
+    let has_retention = plan.mirror.has_own_retention || overrides.contains_key("retention.ms");
+    for topic in topics {
+        let configs = configs.remove(&topic.name).unwrap_or_default();
+        let origin = TopicMirror::of(&configs).filter(|it| it.state.is_copied()).and_then(|it| it.origin);
+        let skipped = match origin {
+            Some(origin) if origin.cluster_id == own_id => Some("the source copies it from here"),
+            _ => own_topics.contains(&topic.name).then_some("it exists here, and needs `rejoin`"),
+        };
+        let described = configs.get(CLEANUP_POLICY);
+        let cleanup_policy =
+            overrides.get(CLEANUP_POLICY).filter(|_| described.is_some() || has_retention).or(described);
+        plan.topics.push(TopicPlan { topic, skipped, cleanup_policy: cleanup_policy.cloned() });
+    }
+    Ok(())
+}
+
+/// Creates the mirror, and waits until its topics exist and the brokers have reached the source.
+pub async fn execute(target: &Admin, plan: &Plan, wait: &mut Wait) -> Result<(), MirrorError> {
+    MirrorError::check(&plan.obstacles)?;
+    if let Err(error) = send(target, plan.change(), false).await {
+        // After a lost response, the retry finds the mirror.
+        let report = Report::read(target).await.unwrap_or_default();
+        if plan.exists || !report.mirrors.get(&plan.mirror.name).is_some_and(|existing| plan.is_same(existing)) {
+            return Err(error);
+        }
+    }
+    wait.restart();
+    let outcome = "the mirror exists, and the brokers keep trying";
+    wait.until(target, outcome, |report, _| Ok(plan.pending(report))).await.map(drop)
+}

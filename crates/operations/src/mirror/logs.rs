@@ -1,0 +1,160 @@
+//! The offsets, epochs and configs of topics in either cluster.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use milena_client::admin::{OffsetSpec, TopicDescription};
+use milena_client::{Admin, Error, Target, TopicPartition, check};
+use milena_config::Overrides;
+use milena_config::mirror::{Origin, State, TOPIC_KEY, TopicMirror};
+use milena_protocol::ErrorCode;
+use milena_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+use milena_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+
+use super::{MirrorError, MirrorReport};
+
+pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
+pub(super) const DELETE_RETENTION: &str = "delete.retention.ms";
+pub(super) const REMOTE_STORAGE: &str = "remote.storage.enable";
+/// The resource type in DescribeConfigs.
+const TOPIC: i8 = 2;
+
+/// A topic of one cluster.
+pub(super) struct TopicLogs {
+    pub description: TopicDescription,
+    /// Empty if the user may not describe them.
+    pub configs: Overrides,
+    /// From the log start to the high watermark, by partition.
+    pub ranges: Vec<Range<i64>>,
+}
+
+impl TopicLogs {
+    /// Those of the topics that exist. All of their partitions need a leader.
+    pub(super) async fn read(admin: &Admin, names: &[String]) -> Result<BTreeMap<String, Self>, Error> {
+        let mut topics = BTreeMap::new();
+        if names.is_empty() {
+            return Ok(topics);
+        }
+        let mut configs = configs(admin, names).await?;
+        let mut partitions = Vec::new();
+        for (name, described) in admin.describe_topics(names).await? {
+            let description = match described {
+                Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => continue,
+                other => other.map_err(|error| in_partition(&TopicPartition::new(&*name, 0), error))?,
+            };
+            partitions.extend(description.partitions.iter().map(|it| TopicPartition::new(&*name, it.partition)));
+            let configs = configs.remove(&name).unwrap_or_default();
+            topics.insert(name, Self { description, configs, ranges: Vec::new() });
+        }
+        let starts = offsets(admin, &partitions, OffsetSpec::Earliest).await?;
+        let ends = offsets(admin, &partitions, OffsetSpec::Latest).await?;
+        for ((partition, start), end) in starts.into_iter().zip(ends.into_values()) {
+            let unknown = || in_partition(&partition, ErrorCode::OFFSET_NOT_AVAILABLE.into());
+            let (start, end) = start.zip(end).ok_or_else(unknown)?;
+            topics.entry(partition.topic.to_string()).and_modify(|topic| topic.ranges.push(start..end));
+        }
+        Ok(topics)
+    }
+
+    pub(super) fn is_compacted(&self) -> bool {
+        self.configs.get(CLEANUP_POLICY).is_some_and(|policy| policy.contains("compact"))
+    }
+
+    pub(super) fn highest_epoch(&self) -> i32 {
+        self.description.partitions.iter().map(|partition| partition.leader_epoch).max().unwrap_or(-1)
+    }
+}
+
+/// Fails if the client has reached another cluster than the mirror's source.
+pub(super) async fn check_source(source: &Admin, mirror: &MirrorReport) -> Result<(), MirrorError> {
+    let id = source.describe_cluster().await.map_err(MirrorError::Source)?.id;
+    let expected = &mirror.settings.cluster_id;
+    if id != *expected {
+        let name = &mirror.settings.name;
+        return Err(MirrorError::refused(format!(
+            "mirror {name} copies cluster {expected}, but this address leads to cluster {id}"
+        )));
+    }
+    Ok(())
+}
+
+/// The configs that these commands use. Topics that are denied or do not exist are left out.
+pub(super) async fn configs(admin: &Admin, names: &[String]) -> Result<BTreeMap<String, Overrides>, Error> {
+    // A broker shows the state of mirroring only if it is asked for by name.
+    let keys = [CLEANUP_POLICY, DELETE_RETENTION, REMOTE_STORAGE, TOPIC_KEY];
+    let resources = names.iter().map(|name| DescribeConfigsResource {
+        resource_type: TOPIC,
+        resource_name: name.into(),
+        configuration_keys: Some(keys.into_iter().map(Into::into).collect()),
+    });
+    let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
+    let absent = [
+        ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode::INVALID_TOPIC_EXCEPTION,
+    ];
+    let read = admin.client().call(Target::Any, &request).read(|response| {
+        let results = response.results.iter().filter(|result| !absent.contains(&ErrorCode(result.error_code)));
+        let topics = results.map(|result| {
+            check(result.error_code, result.error_message.as_deref())?;
+            let values =
+                result.configs.iter().filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string())));
+            Ok((result.resource_name.to_string(), values.collect()))
+        });
+        topics.collect()
+    });
+    read.await
+}
+
+/// Those of the topics that take no writes, with the reason. Unlike a report, this needs no right on the cluster.
+pub async fn read_only(admin: &Admin, names: &[String]) -> Result<BTreeMap<String, String>, Error> {
+    let reason = |TopicMirror { state, origin }| match (state, origin) {
+        (State::Promoted, _) => None,
+        (State::Frozen, _) | (_, None) => Some("frozen".to_owned()),
+        (state, Some(origin)) => Some(format!("{} in mirror {}", state.name(), origin.mirror)),
+    };
+    let topics = configs(admin, names).await?.into_iter();
+    Ok(topics.filter_map(|(name, configs)| Some((name, reason(TopicMirror::of(&configs)?)?))).collect())
+}
+
+/// Fails if any partition does.
+pub(super) async fn offsets(
+    admin: &Admin,
+    partitions: &[TopicPartition],
+    spec: OffsetSpec,
+) -> Result<BTreeMap<TopicPartition, Option<i64>>, Error> {
+    let listed = admin.list_offsets(partitions.iter().map(|partition| (partition.clone(), spec)).collect()).await;
+    let offsets = listed.into_iter().map(|(partition, listed)| match listed {
+        Ok(listed) => Ok((partition, listed.offset)),
+        Err(error) => Err(in_partition(&partition, error)),
+    });
+    offsets.collect()
+}
+
+/// Where the copied records of a promoted partition end. Its leader gives that as the end of every foreign epoch.
+pub(super) async fn promotion_offset(
+    admin: &Admin,
+    partition: &TopicPartition,
+    origin: &Origin,
+) -> Result<Option<i64>, Error> {
+    if origin.promotion.is_none() {
+        return Ok(None);
+    }
+    let leader_epoch = origin.foreign_epochs.end.0 - 1;
+    let asked = OffsetForLeaderPartition { partition: partition.partition, current_leader_epoch: -1, leader_epoch };
+    let topic = OffsetForLeaderTopic { topic: (*partition.topic).into(), partitions: vec![asked] };
+    let request = OffsetForLeaderEpochRequest { replica_id: -1, topics: vec![topic] };
+    let read = admin.client().call(Target::Leader(&partition.topic, partition.partition), &request).read(|response| {
+        let end = response.topics.iter().flat_map(|topic| &topic.partitions).next();
+        let end = end.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+        check(end.error_code, None)?;
+        Ok((end.end_offset >= 0).then_some(end.end_offset))
+    });
+    read.await.map_err(|error| in_partition(partition, error))
+}
+
+pub(super) fn in_partition(partition: &TopicPartition, error: Error) -> Error {
+    Error::Partition { partition: partition.clone(), offset: None, cause: Box::new(error) }
+}

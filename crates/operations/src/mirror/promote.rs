@@ -1,0 +1,94 @@
+//! Ends the copying of topics, so that they take writes.
+
+mod readiness;
+
+use milena_client::Admin;
+use milena_protocol::extended::incremental_alter_configs_request::{MirrorChange, TopicChange};
+use tokio::time::Instant;
+
+use super::change::{of_settings, send, transition};
+use super::{MirrorError, Report, Settings, State, TopicReport, Wait, key};
+use crate::abbreviate;
+
+/// A request for a promotion.
+#[derive(Debug, Clone, Default)]
+pub struct Promotion {
+    /// The mirror's name.
+    pub mirror: String,
+    /// Patterns. Without any, the whole mirror is promoted, and creates no more topics.
+    pub topics: Vec<String>,
+    /// Whether records that are not copied yet are given up.
+    pub is_forced: bool,
+    /// The offsets that a forced promotion skips in each partition.
+    pub gap: i64,
+}
+
+impl Promotion {
+    /// The selected topics, also those that are promoted already.
+    pub fn select<'r>(&self, report: &'r Report) -> Result<Vec<&'r TopicReport>, MirrorError> {
+        report.select(&self.mirror, &self.topics)
+    }
+
+    /// The conditions that a planned promotion would wait for, apart from its five quiet seconds.
+    ///
+    /// # Errors
+    /// [`MirrorError::Refused`] if waiting cannot help.
+    pub fn pending(&self, report: &Report) -> Result<Vec<String>, MirrorError> {
+        readiness::pending(self, report, None)
+    }
+
+    fn is_stored(&self, report: &Report) -> Result<bool, MirrorError> {
+        let is_ended = !self.topics.is_empty() || report.mirror(&self.mirror)?.settings.is_promoted;
+        Ok(is_ended && !self.select(report)?.iter().any(|topic| topic.state.is_copied()))
+    }
+
+    async fn store(&self, target: &Admin, report: &Report) -> Result<i64, MirrorError> {
+        let topics = self.select(report)?.into_iter().filter(|topic| topic.state.is_copied()).map(|topic| {
+            let change = transition(report, &topic.name, topic.id, State::Promoting.name());
+            TopicChange { is_forced: self.is_forced, gap: self.gap, ..change }
+        });
+        let whole = self.topics.is_empty().then(|| (key::PROMOTED.to_owned(), Some(true.to_string())));
+        let settings = Settings::from_iter(whole);
+        send(target, MirrorChange { topics: topics.collect(), ..of_settings(&self.mirror, &settings) }, false).await
+    }
+}
+
+/// Promotes the topics, and returns once they take writes. Unless it is forced, it first waits until nothing is missing.
+pub async fn execute(target: &Admin, promotion: &Promotion, wait: &mut Wait) -> Result<Report, MirrorError> {
+    let began = Instant::now();
+    let mut outcome = "nothing was changed";
+    wait.restart();
+    loop {
+        let pending = |report: &Report, requested| readiness::pending(promotion, report, Some(requested - began));
+        let report = wait.until(target, outcome, pending).await?;
+        if promotion.is_stored(&report)? {
+            break;
+        }
+        outcome = "the promotion may be stored; run the command again";
+        match promotion.store(target, &report).await {
+            Ok(_) => break,
+            Err(error) if error.is_stale() => wait.pause(outcome, vec![error.to_string()]).await?,
+            Err(error) => return Err(error),
+        }
+    }
+    wait.restart();
+    let unsealed = |report: &Report, _| Ok(promotion.select(report)?.into_iter().filter_map(unsealed).collect());
+    wait.until(target, "the promotion is stored, and the brokers will finish it", unsealed).await
+}
+
+/// Waits until the records and group offsets that the source has now are here.
+pub async fn await_complete(target: &Admin, name: &str, wait: &mut Wait) -> Result<Report, MirrorError> {
+    let began = Instant::now();
+    wait.until(target, "the copy is not complete", |report, at| readiness::incomplete(report, name, at - began)).await
+}
+
+fn unsealed(topic: &TopicReport) -> Option<String> {
+    if matches!(topic.state, State::Promoted | State::Frozen) {
+        return None;
+    }
+    let open = (0..).zip(&topic.partitions).filter(|(_, partition)| !partition.is_sealed);
+    Some(match abbreviate(open.map(|(index, _)| format!("{}-{index}", topic.name))).as_str() {
+        "" => format!("topic {} is {}", topic.name, topic.state.name()),
+        open => format!("the promotion is not committed in {open}; that needs a leader and min.insync.replicas"),
+    })
+}

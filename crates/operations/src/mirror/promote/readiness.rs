@@ -1,0 +1,203 @@
+//! Decides from a report whether a planned promotion would lose nothing.
+
+use std::time::Duration;
+
+use super::Promotion;
+use crate::abbreviate;
+use crate::mirror::selection::filter;
+use crate::mirror::{MirrorError, MirrorReport, Report, State, SyncReport, TopicReport};
+
+/// For how long the source must have taken no record.
+const QUIET_MS: i64 = 5000;
+
+/// The conditions that are not met. `elapsed` is the time from the start of the promotion to the request for the report.
+pub(super) fn pending(
+    promotion: &Promotion,
+    report: &Report,
+    elapsed: Option<Duration>,
+) -> Result<Vec<String>, MirrorError> {
+    if promotion.is_stored(report)? || promotion.is_forced {
+        return Ok(Vec::new());
+    }
+    let mirror = report.mirror(&promotion.mirror)?;
+    let mut topics = promotion.select(report)?;
+    topics.retain(|topic| topic.state.is_copied());
+    let selection = filter(&promotion.topics);
+    let notices = |kind: &str| {
+        Vec::from_iter(mirror.notices().iter().filter(|it| it.kind == kind && selection.matches(&it.resource)))
+    };
+    MirrorError::check(&obstacles(mirror, &topics))?;
+    let mut pending = source_problems(mirror);
+    let Some(sync) = &mirror.sync else { return Ok(pending) };
+    let began_ms = elapsed.map(|elapsed| began_ms(sync, elapsed));
+    let taken = notices("topic-exists").into_iter().filter(|notice| !notice.resource.is_empty());
+    pending.extend(taken.map(|notice| {
+        let remedy = "`rejoin` it, or leave it out with `alter --exclude`";
+        format!("topic {} is not copied, because it exists here; {remedy}", notice.resource)
+    }));
+    pending
+        .extend(notices("topic-failed").iter().map(|notice| format!("topic {}: {}", notice.resource, notice.detail)));
+    pending.extend(topics.iter().filter_map(|topic| backlog(topic)));
+    let unconfirmed = abbreviate(topics.iter().filter(|topic| !is_quiet(topic, began_ms)).map(|topic| &topic.name));
+    if pending.is_empty() && !unconfirmed.is_empty() {
+        pending.push(format!("the source must take no record for {} s in {unconfirmed}", QUIET_MS / 1000));
+        pending.extend(sync.held_back_by.clone());
+    }
+    // Only the mirror's own time shows that the source has no further topic.
+    if pending.is_empty() && promotion.topics.is_empty() && sync.complete_as_of_ms < began_ms {
+        pending.push(held_back(sync));
+    }
+    Ok(pending)
+}
+
+/// Why the state of the source of `elapsed` before the request for the report is not all here.
+pub(super) fn incomplete(report: &Report, name: &str, elapsed: Duration) -> Result<Vec<String>, MirrorError> {
+    let mirror = report.mirror(name)?;
+    let topics: Vec<_> = report.topics_of(mirror).filter(|topic| topic.state.is_copied()).collect();
+    if topics.is_empty() && mirror.settings.is_promoted {
+        return Ok(Vec::new());
+    }
+    MirrorError::check(&obstacles(mirror, &topics))?;
+    let mut pending = source_problems(mirror);
+    pending.extend(topics.into_iter().filter(|topic| topic.state == State::Copying).filter_map(backlog));
+    pending.extend(
+        mirror.sync.iter().filter(|sync| sync.complete_as_of_ms < Some(began_ms(sync, elapsed))).map(held_back),
+    );
+    Ok(pending)
+}
+
+/// The start by the broker's clock. The travel time of the request can only make it later.
+fn began_ms(sync: &SyncReport, elapsed: Duration) -> i64 {
+    sync.now_ms - elapsed.as_millis() as i64
+}
+
+fn obstacles(mirror: &MirrorReport, topics: &[&TopicReport]) -> Vec<String> {
+    let name = &mirror.settings.name;
+    let paused = mirror.settings.is_paused.then(|| format!("mirror {name} is paused; `resume` it first"));
+    let halts = topics.iter().filter_map(|topic| {
+        let (index, reason) = topic.halts().next()?;
+        Some(format!("{}-{index} has halted, so it needs `rejoin` or `promote --force`: {reason}", topic.name))
+    });
+    paused.into_iter().chain(halts).collect()
+}
+
+/// Not empty if there is no [`SyncReport`].
+fn source_problems(mirror: &MirrorReport) -> Vec<String> {
+    let silent = mirror.sync.is_none().then(|| "no broker has reported on the group offsets".to_owned());
+    mirror.problems().chain(silent).collect()
+}
+
+fn held_back(sync: &SyncReport) -> String {
+    sync.held_back_by.clone().unwrap_or_else(|| "the source's latest offsets are not copied yet".to_owned())
+}
+
+/// The first reason why the source has, or may get, records that are not here.
+fn backlog(topic: &TopicReport) -> Option<String> {
+    let name = &topic.name;
+    let named = |indexes: &[i32]| abbreviate(indexes.iter().map(|index| format!("{name}-{index}")));
+    let sync = &topic.sync;
+    Some(match topic.lag() {
+        None => match topic.partitions.iter().find_map(|partition| partition.problem.as_ref()) {
+            Some(problem) => format!("the lag of topic {name} is unknown: {problem}"),
+            None => format!("the lag of topic {name} is unknown"),
+        },
+        Some(lag) if topic.state == State::Copying => format!("topic {name} is still copying, with a lag of {lag}"),
+        _ if !sync.growing.is_empty() => format!("the source still takes writes in {}", named(&sync.growing)),
+        _ if !sync.in_transaction.is_empty() => {
+            format!("the source has an open transaction in {}", named(&sync.in_transaction))
+        }
+        Some(0) => return None,
+        Some(lag) => format!("topic {name} has a lag of {lag}"),
+    })
+}
+
+/// End offsets only rise, so they were the same at every moment between two readings that agree.
+fn is_quiet(topic: &TopicReport, began_ms: Option<i64>) -> bool {
+    let Some(began_ms) = began_ms else { return true };
+    let readings = topic.sync.quiet_since_ms.zip(topic.sync.complete_as_of_ms);
+    readings.is_some_and(|(first, last)| last - first.max(began_ms) >= QUIET_MS)
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_protocol::Uuid;
+
+    use super::*;
+    use crate::mirror::{Notice, PartitionReport};
+
+    /// Just enough for a promotion that began at 10,000 ms.
+    fn ready() -> (MirrorReport, TopicReport) {
+        let keys = [("milena.mirror".to_owned(), "following mirror=m foreign=0..9 cluster=".to_owned())];
+        let mut topic = TopicReport::new("t", Uuid::ONE, 2, keys.into_iter().collect()).unwrap();
+        topic.partitions.fill(PartitionReport {
+            end: Some(7),
+            source_end: Some(7),
+            is_current: true,
+            ..Default::default()
+        });
+        topic.sync.quiet_since_ms = Some(1000);
+        topic.sync.complete_as_of_ms = Some(15_000);
+        let sync = SyncReport { now_ms: 16_000, complete_as_of_ms: Some(10_000), ..Default::default() };
+        let mut mirror = MirrorReport { sync: Some(sync), ..Default::default() };
+        mirror.settings.name = "m".to_owned();
+        (mirror, topic)
+    }
+
+    type Edit = fn(&mut MirrorReport, &mut TopicReport);
+
+    fn verdict(edit: Edit, promotion: Promotion) -> String {
+        let (mut mirror, mut topic) = ready();
+        edit(&mut mirror, &mut topic);
+        let mut report = Report { is_supported: true, ..Default::default() };
+        report.mirrors.insert("m".to_owned(), mirror);
+        report.topics.insert("t".to_owned(), topic);
+        match pending(&Promotion { mirror: "m".to_owned(), ..promotion }, &report, Some(Duration::from_secs(6))) {
+            Ok(pending) => pending.join("; "),
+            Err(error) => format!("refused: {error}"),
+        }
+    }
+
+    fn notify(mirror: &mut MirrorReport, kind: &str, topic: &str) {
+        let notice = Notice { kind: kind.to_owned(), resource: topic.to_owned(), detail: "why".to_owned() };
+        mirror.sync.as_mut().unwrap().notices.push(notice);
+    }
+
+    #[test]
+    fn each_condition_holds_back_a_planned_promotion_and_none_a_forced_one() {
+        let cases: [(Edit, &str); 14] = [
+            (|_, topic| topic.sync.complete_as_of_ms = Some(14_999), "no record for 5 s in t"),
+            (|_, topic| topic.sync.quiet_since_ms = Some(10_001), "no record for 5 s in t"),
+            (|_, topic| topic.sync.quiet_since_ms = None, "no record for 5 s in t"),
+            (|_, topic| topic.sync.growing = vec![1], "still takes writes in t-1"),
+            (|_, topic| topic.sync.in_transaction = vec![0], "open transaction in t-0"),
+            (|_, topic| topic.state = State::Copying, "still copying"),
+            (|_, topic| topic.partitions[1].source_end = Some(8), "a lag of 1"),
+            (|_, topic| topic.partitions[1].is_current = false, "unknown"),
+            (|_, topic| topic.partitions[0] = PartitionReport::default(), "unknown"),
+            (|_, topic| topic.partitions[1].halt = Some("why".to_owned()), "refused: t-1 has halted"),
+            (|mirror, _| mirror.settings.is_paused = true, "refused: mirror m is paused"),
+            (|mirror, _| mirror.sync = None, "no broker has reported"),
+            (|mirror, _| mirror.source_problems = [(2, "why".to_owned())].into(), "broker 2"),
+            (|mirror, _| notify(mirror, "topic-failed", "t"), "topic t: why"),
+        ];
+        assert_eq!(verdict(|_, _| {}, Promotion::default()), "");
+        for (edit, expected) in cases {
+            let planned = verdict(edit, Promotion { topics: vec!["t".to_owned()], ..Default::default() });
+            assert!(planned.contains(expected), "{expected}: {planned}");
+            assert_eq!(verdict(edit, Promotion { is_forced: true, ..Default::default() }), "");
+        }
+    }
+
+    #[test]
+    fn a_missing_topic_holds_back_the_whole_mirror_but_no_other_topic() {
+        let edits: [Edit; 3] = [
+            |mirror, _| notify(mirror, "topic-exists", "other"),
+            |mirror, _| notify(mirror, "topic-failed", "other"),
+            |mirror, _| mirror.sync.as_mut().unwrap().complete_as_of_ms = Some(9999),
+        ];
+        for edit in edits {
+            assert_ne!(verdict(edit, Promotion::default()), "");
+            assert_eq!(verdict(edit, Promotion { topics: vec!["t".to_owned()], ..Default::default() }), "");
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Finds the offset from which a partition is copied again. The caller compares the ranges that this asks for.
+
+use std::ops::Range;
+
+use crate::mirror::compare::{Comparison, Entry};
+
+const FIRST_STEP: i64 = 64;
+/// The equal records that must precede a difference. Fewer may be a batch that its producer has sent to both clusters.
+const MIN_EQUAL: u64 = 32;
+
+/// The facts about a partition in both clusters.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Logs {
+    pub local: Range<i64>,
+    pub source: Range<i64>,
+    /// Nothing is kept from this offset on, even if it is equal.
+    pub limit: Option<i64>,
+    /// With compaction: the time before which the source may have removed tombstones and markers.
+    pub tombstone_horizon_ms: Option<i64>,
+}
+
+/// Why a whole partition is copied again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Restart {
+    /// Nothing shows that the logs have the same history.
+    NoCommonRecord,
+    /// Any replica may have removed a key's value in favour of a record that is now given up.
+    Compacted,
+    /// A key that the source has deleted would stay here.
+    TombstonesMayBeGone,
+}
+
+/// The result of a search.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Cut {
+    /// The local records from here on are not known to be at the source.
+    pub common_end: i64,
+    /// Set if the earlier records are given up too.
+    pub restart: Option<Restart>,
+}
+
+impl Cut {
+    /// The first offset that is copied again.
+    pub fn offset(&self) -> i64 {
+        if self.restart.is_some() { 0 } else { self.common_end }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Search {
+    logs: Logs,
+    /// The offsets that may hold the last common record.
+    candidates: Range<i64>,
+    step: i64,
+    found: Option<Entry>,
+}
+
+impl Search {
+    pub(super) fn new(logs: Logs) -> Self {
+        let start = logs.local.start.max(logs.source.start);
+        let end = logs.local.end.min(logs.source.end).min(logs.limit.unwrap_or(i64::MAX));
+        Self { logs, candidates: start..end, step: FIRST_STEP, found: None }
+    }
+
+    /// The range to compare next, or `None` when the search is over.
+    pub(super) fn window(&self) -> Option<Range<i64>> {
+        let Range { start, end } = self.candidates;
+        (self.found.is_none() && start < end).then(|| start.max(end - self.step)..end)
+    }
+
+    pub(super) fn on_compared(&mut self, comparison: &Comparison) {
+        let window = self.window().expect("a comparison follows a window");
+        if comparison.difference.is_none() || comparison.equal >= MIN_EQUAL {
+            self.found = comparison.last_equal;
+        }
+        self.candidates.end = comparison.difference.map_or(window.start, |difference| difference.offset);
+        self.step = self.step.saturating_mul(2);
+    }
+
+    pub(super) fn cut(&self) -> Cut {
+        let Logs { local, source, tombstone_horizon_ms, .. } = &self.logs;
+        let Some(last) = self.found.filter(|last| last.boundary > local.start) else {
+            let is_behind = local.is_empty() && local.end <= source.start;
+            return Cut { common_end: local.start, restart: (!is_behind).then_some(Restart::NoCommonRecord) };
+        };
+        let restart = match *tombstone_horizon_ms {
+            Some(_) if last.boundary < local.end || last.boundary > source.end => Some(Restart::Compacted),
+            Some(horizon) if last.boundary < source.end && last.timestamp <= horizon => {
+                Some(Restart::TombstonesMayBeGone)
+            }
+            _ => None,
+        };
+        Cut { common_end: last.boundary, restart }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Restart::*;
+    use super::*;
+
+    /// One character for each offset: `_` is below the log start, `.` a gap or a filler, `!` a marker, and a letter a value.
+    /// A capital is in the same batch as the next offset. Timestamps equal offsets.
+    fn entry(log: &str, offset: i64) -> Option<Entry> {
+        let (before, rest) = log.split_at(offset as usize);
+        let letter = rest.bytes().next().filter(|letter| *letter != b'.')?;
+        let base = before.trim_end_matches(char::is_uppercase).len() as i64;
+        let boundary = if letter.is_ascii_uppercase() { base } else { offset + 1 };
+        let value = letter.to_ascii_lowercase().into();
+        Some(Entry { offset, boundary, timestamp: offset, value, is_marker: letter == b'!', ..Default::default() })
+    }
+
+    /// The cut, and the compared windows.
+    fn search(local: &str, source: &str, limit: Option<i64>, horizon: Option<i64>) -> (Cut, Vec<Range<i64>>) {
+        let range = |log: &str| log.matches('_').count() as i64..log.len() as i64;
+        let mut search =
+            Search::new(Logs { local: range(local), source: range(source), limit, tombstone_horizon_ms: horizon });
+        let mut windows = Vec::new();
+        while let Some(window) = search.window() {
+            let mut comparison = Comparison { is_compacted: horizon.is_some(), ..Default::default() };
+            for offset in window.clone() {
+                if comparison.difference.is_none() {
+                    comparison.step(entry(local, offset), entry(source, offset));
+                }
+            }
+            search.on_compared(&comparison);
+            windows.push(window);
+        }
+        (search.cut(), windows)
+    }
+
+    #[test]
+    fn the_cut_follows_the_last_whole_batch_that_both_logs_have() {
+        for (local, source, limit, common_end, restart) in [
+            ("abc", "abc", None, 3, None),
+            ("ab", "abcd", None, 2, None),
+            ("abcd", "ab", None, 2, None),
+            ("abxy", "abcd", None, 2, None),
+            ("abxd", "abcd", None, 2, None),
+            ("abcd", "abcd", Some(2), 2, None),
+            ("axcd", "abcd", Some(3), 1, None),
+            ("aBCx", "abcd", None, 1, None),
+            ("aBc", "ab", None, 1, None),
+            ("ABc", "aBCd", None, 3, None),
+            ("a!x", "a!!", None, 2, None),
+            ("abc", "a.c", None, 1, None),
+            ("a.c", "abc", None, 1, None),
+            ("a..d", "a..de", None, 4, None),
+            ("abcx", "__cd", None, 3, None),
+            ("__cx", "abcd", None, 3, None),
+            ("", "ab", None, 0, None),
+            ("__", "__c", None, 2, None),
+            ("__", "_bc", None, 2, Some(NoCommonRecord)),
+            ("ab", "__c", None, 0, Some(NoCommonRecord)),
+            ("ab", "", None, 0, Some(NoCommonRecord)),
+            ("___d", "ab", None, 3, Some(NoCommonRecord)),
+            ("_Bx", "abc", None, 1, Some(NoCommonRecord)),
+            ("xy", "ab", None, 0, Some(NoCommonRecord)),
+        ] {
+            let (cut, _) = search(local, source, limit, None);
+            assert_eq!(cut, Cut { common_end, restart }, "{local} {source}");
+            assert_eq!(cut.offset(), restart.map_or(common_end, |_| 0));
+        }
+    }
+
+    #[test]
+    fn a_compacted_log_is_kept_only_whole_and_only_if_it_has_missed_no_tombstone() {
+        for (local, source, horizon, common_end, restart) in [
+            ("a.c", ".bcd", 1, 3, None),
+            ("a.c", ".bcd", 2, 3, Some(TombstonesMayBeGone)),
+            ("a.c", ".bc", 9, 3, None),
+            (".bx", "abc", 0, 2, Some(Compacted)),
+            ("abc", "ab.d", 0, 2, Some(Compacted)),
+            ("a.", ".b", 0, 0, Some(NoCommonRecord)),
+        ] {
+            assert_eq!(search(local, source, None, Some(horizon)).0, Cut { common_end, restart }, "{local} {source}");
+        }
+    }
+
+    #[test]
+    fn the_steps_double_over_differences_and_over_gaps() {
+        let log = |tail: &str| "a".repeat(1000) + &tail.repeat(300);
+        for (local, source) in [("x", "y"), (".", ".")] {
+            let (cut, windows) = search(&log(local), &log(source), None, None);
+            assert_eq!(cut.offset(), 1000);
+            assert_eq!(windows, [1236..1300, 1108..1236, 852..1108]);
+        }
+    }
+
+    #[test]
+    fn a_few_equal_records_between_differences_are_not_trusted() {
+        for (equal, offset) in [(31, 1), (32, 34)] {
+            let log = |own: &str| format!("a{own}{}{}", "e".repeat(equal), own.repeat(64 - equal));
+            assert_eq!(search(&log("x"), &log("y"), None, None).0.offset(), offset);
+        }
+    }
+}

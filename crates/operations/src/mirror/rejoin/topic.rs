@@ -1,0 +1,160 @@
+//! The rejoin of one topic.
+
+use milena_client::admin::OffsetSpec;
+use milena_client::{Admin, TopicPartition};
+use milena_config::mirror::{Origin, TOPIC_KEY, TopicMirror};
+use milena_protocol::extended::incremental_alter_configs_request::{PartitionCut, TopicChange};
+use milena_types::LeaderEpoch;
+
+use super::PartitionPlan;
+use super::search::{Logs, Search};
+use crate::abbreviate;
+use crate::mirror::logs::{DELETE_RETENTION, REMOTE_STORAGE, TopicLogs, offsets, promotion_offset};
+use crate::mirror::reader::{Pair, open_transaction};
+use crate::mirror::{Mirror, MirrorError, Report, State, TopicReport};
+
+/// A topic that both clusters have.
+pub(super) struct Rejoined<'a> {
+    pub target: &'a Admin,
+    pub source: &'a Admin,
+    pub report: &'a Report,
+    pub mirror: &'a Mirror,
+    /// The target's.
+    pub cluster_id: &'a str,
+    pub local: &'a TopicLogs,
+    pub remote: &'a TopicLogs,
+}
+
+impl Rejoined<'_> {
+    fn name(&self) -> &str {
+        &self.local.description.name
+    }
+
+    fn reported(&self) -> Option<&TopicReport> {
+        self.report.topics.get(self.name())
+    }
+
+    fn origin(&self) -> Option<&Origin> {
+        self.reported()?.origin.as_ref()
+    }
+
+    pub(super) fn state(&self) -> Option<State> {
+        self.reported().map(|topic| topic.state)
+    }
+
+    fn is_copied(&self) -> bool {
+        self.state().is_some_and(State::is_copied)
+    }
+
+    fn is_halted(&self, index: usize) -> bool {
+        self.reported().and_then(|topic| topic.partitions.get(index)).is_some_and(|partition| partition.halt.is_some())
+    }
+
+    /// The origin of the source's topic, if that is this cluster.
+    fn source_origin(&self) -> Option<Origin> {
+        TopicMirror::of(&self.remote.configs)?.origin.filter(|origin| origin.cluster_id == self.cluster_id)
+    }
+
+    /// The predicate of a sentence about the topic.
+    pub(super) fn obstacle(&self) -> Option<&'static str> {
+        let obstacles = [
+            (self.local.configs.is_empty(), "cannot be checked without DescribeConfigs on it"),
+            (self.state() == Some(State::Promoting), "is being promoted; wait for that"),
+            (
+                self.source_origin().is_some_and(|origin| origin.promotion.is_none()),
+                "is copied from this cluster by the source; promote it there first",
+            ),
+            (
+                self.local.ranges.len() > self.remote.ranges.len(),
+                "has more partitions than at the source; add them there first",
+            ),
+        ];
+        obstacles.into_iter().find_map(|(applies, text)| applies.then_some(text))
+    }
+
+    /// The partitions that the mirror is not copying.
+    pub(super) fn diverged(&self) -> Vec<usize> {
+        let source_id = self.remote.description.id.to_string();
+        let is_same =
+            |it: &Origin| it.mirror == self.mirror.name && it.topic_id.as_ref().is_none_or(|id| *id == source_id);
+        let is_followed = self.is_copied() && self.origin().is_some_and(is_same);
+        (0..self.local.ranges.len()).filter(|index| !is_followed || self.is_halted(*index)).collect()
+    }
+
+    pub(super) async fn search(&self, index: usize) -> Result<PartitionPlan, MirrorError> {
+        let partition = TopicPartition::new(self.name(), index as i32);
+        let [local, source] = [self.local, self.remote].map(|topic| topic.ranges[index].clone());
+        let is_copied = self.is_copied();
+        let is_compacted = self.local.is_compacted() || self.remote.is_compacted();
+        let open = open_transaction(self.target, &partition, local.end).await?;
+        // A halted partition may have missed a marker, so it copies its open transactions again.
+        let unfinished = open.filter(|_| self.is_halted(index));
+        let mut search = Search::new(Logs {
+            local: local.clone(),
+            source: source.clone(),
+            limit: self.promotion_offset(&partition).await?.into_iter().chain(unfinished).min(),
+            tombstone_horizon_ms: is_compacted.then(|| self.tombstone_horizon_ms(index)),
+        });
+        let pair = Pair { target: self.target, source: self.source, partition, is_compacted };
+        while let Some(window) = search.window() {
+            search.on_compared(&pair.compare(window, &|_| {}).await?);
+        }
+        let is_in_transaction = open.is_some() && !is_copied;
+        Ok(PartitionPlan { partition: pair.partition, local, source, cut: search.cut(), is_copied, is_in_transaction })
+    }
+
+    /// Where one cluster has stopped copying the other. If the other's epochs have left the foreign range, it has rejoined
+    /// since, and that offset says nothing.
+    async fn promotion_offset(&self, partition: &TopicPartition) -> Result<Option<i64>, MirrorError> {
+        let covers =
+            |origin: &Origin, other: &TopicLogs| origin.foreign_epochs.contains(&LeaderEpoch(other.highest_epoch()));
+        if let Some(origin) = self.source_origin().filter(|origin| covers(origin, self.local)) {
+            return promotion_offset(self.source, partition, &origin).await.map_err(MirrorError::Source);
+        }
+        match self.origin().filter(|origin| origin.cluster_id == self.mirror.cluster_id && covers(origin, self.remote))
+        {
+            Some(origin) => Ok(promotion_offset(self.target, partition, origin).await?),
+            None => Ok(None),
+        }
+    }
+
+    /// A missed tombstone may be the cause of a halt, and the source may not tell how long it keeps them.
+    fn tombstone_horizon_ms(&self, index: usize) -> i64 {
+        let retention = self.remote.configs.get(DELETE_RETENTION).and_then(|text| text.parse().ok());
+        retention.filter(|_| !self.is_halted(index)).map_or(i64::MAX, |ms| self.report.now_ms.saturating_sub(ms))
+    }
+
+    /// Remote segments cannot move to `*.cut` files.
+    pub(super) async fn remote_obstacle(&self, plans: &[PartitionPlan]) -> Result<Option<String>, MirrorError> {
+        if !self.local.configs.get(REMOTE_STORAGE).is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+            return Ok(None);
+        }
+        let partitions: Vec<_> = plans.iter().map(|plan| plan.partition.clone()).collect();
+        let last_remote = offsets(self.target, &partitions, OffsetSpec::LatestTiered).await?;
+        let first_local = offsets(self.target, &partitions, OffsetSpec::EarliestLocal).await?;
+        let is_affected = |plan: &&PartitionPlan| {
+            let first = Some(plan.cut.offset().max(plan.local.start));
+            last_remote[&plan.partition] >= first || first_local[&plan.partition] > first
+        };
+        let affected = abbreviate(plans.iter().filter(is_affected).map(|plan| &plan.partition));
+        let remedy = "save its records with `milena consume`, and delete it here, so that it is copied anew";
+        Ok((!affected.is_empty())
+            .then(|| format!("topic {} would give up remote segments in {affected}; {remedy}", self.name())))
+    }
+
+    /// A cut at the high watermark is stored too, because a replica may have records above it.
+    pub(super) fn change(&self, plans: &[PartitionPlan]) -> TopicChange<'static> {
+        let cut =
+            |plan: &PartitionPlan| PartitionCut { partition: plan.partition.partition, offset: plan.cut.offset() };
+        TopicChange {
+            name: self.name().to_owned().into(),
+            topic_id: self.local.description.id,
+            expected: self.reported().and_then(|topic| topic.keys.get(TOPIC_KEY)).map(|text| text.clone().into()),
+            state: Some(State::Copying.name().into()),
+            source_topic_id: self.remote.description.id,
+            source_epoch: self.remote.highest_epoch(),
+            cuts: plans.iter().map(cut).collect(),
+            ..Default::default()
+        }
+    }
+}
