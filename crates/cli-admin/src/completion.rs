@@ -11,6 +11,7 @@ use clap_complete::{ArgValueCandidates, CompletionCandidate, Shell, engine};
 use milena_cli::command_line::command_first;
 use milena_cli::output::{print, print_raw};
 use milena_cli::{connect, profiles};
+use milena_operations::mirror::Report;
 
 /// The script runs `milena -- WORDS` with the shell's name in this variable.
 const SHELL_VARIABLE: &str = "MILENA_COMPLETE";
@@ -25,7 +26,7 @@ pub type Definition = fn() -> Command;
 pub struct Arguments {
     /// The shell to generate completions for.
     shell: Shell,
-    /// Also completes the names of topics, groups and profiles, by running milena at each Tab.
+    /// Also completes the names of topics, groups, mirrors and profiles, by running milena at each Tab.
     #[arg(long)]
     names: bool,
 }
@@ -79,6 +80,7 @@ fn complete_bash(parts: &[String], definition: Definition) -> Option<String> {
 enum Names {
     Topics,
     Groups,
+    Mirrors,
     Profiles,
 }
 
@@ -89,10 +91,11 @@ fn with_names(command: Command, words: &[OsString], definition: Definition) -> C
     let command = command.mut_args(|argument| {
         let kind = match argument.get_id().as_str() {
             "topic" | "topics" if !is_create => Names::Topics,
-            "group" | "groups" => Names::Groups,
+            "group" | "groups" if !is_create => Names::Groups,
             "name" if has("config") && has("topic") => Names::Topics,
             "name" if has("config") && has("group") => Names::Groups,
-            "profile" => Names::Profiles,
+            "mirror" => Names::Mirrors,
+            "profile" | "from_profile" => Names::Profiles,
             _ => return argument,
         };
         let words = words.to_vec();
@@ -125,6 +128,7 @@ fn names(kind: Names, words: &[OsString], definition: Definition) -> Result<Vec<
     std::thread::spawn(move || {
         let listed = connect::run(&connection, async |admin| match kind {
             Names::Groups => Ok(admin.list_groups(&[], &[]).await?.into_iter().map(|it| it.id).collect()),
+            Names::Mirrors => Ok(Report::read_metadata(admin).await?.mirrors.into_keys().collect()),
             _ => Ok(milena_cli::patterns::list(admin, &[], true).await?.into_iter().map(|it| it.name).collect()),
         });
         drop(sender.send(listed));

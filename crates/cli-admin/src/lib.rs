@@ -10,6 +10,7 @@ pub mod config;
 pub mod doctor;
 pub mod export;
 pub mod group;
+pub mod mirror;
 pub mod offsets;
 pub mod profile;
 pub mod quota;

@@ -12,6 +12,7 @@ use milena_client::admin::{
     ConfigEntry, ConfigResource, ConfigSource, CreatedTopic, NewPartitions, NewTopic, TopicDescription, TopicListing,
     TopicPartition,
 };
+use milena_operations::mirror;
 use milena_operations::{is_internal, throttle};
 use milena_protocol::ErrorCode;
 use serde_json::{Map, Value, json};
@@ -173,15 +174,21 @@ async fn describe(admin: &Admin, output: Output, names: &[String]) -> Result<Exi
     let configs = admin.describe_configs(resources, false).await?;
     let tiered = topics.iter().zip(&configs).filter(|(_, (_, configs))| configs.as_deref().is_ok_and(is_tiered));
     let tiers = Tiers::read(admin, tiered.map(|(topic, _)| topic)).await;
+    let read_only = mirror::read_only(admin, &names).await?;
     let mut values = Vec::new();
     for (topic, (_, configs)) in topics.iter().zip(configs) {
         let mut configs = configs.with_context(|| format!("the configs of topic {}", topic.name))?;
         let partitions = partitions(topic, is_tiered(&configs).then_some(&tiers));
         configs.retain(|entry| !entry.is_default());
+        let read_only = read_only.get(&topic.name).map(String::as_str);
         if output.is_table() {
-            show(output, topic, &configs, &partitions);
+            show(output, topic, &configs, &partitions, read_only);
         }
-        values.push(value(topic, &configs, &partitions));
+        let mut value = value(topic, &configs, &partitions);
+        if let Some(reason) = read_only {
+            value["read_only"] = json!(reason);
+        }
+        values.push(value);
     }
     if !output.is_table() {
         output.value(&Value::Array(values));
@@ -212,9 +219,18 @@ fn partitions(topic: &TopicDescription, tiers: Option<&Tiers>) -> Table {
     table
 }
 
-fn show(output: Output, topic: &TopicDescription, configs: &[ConfigEntry], partitions: &Table) {
+fn show(
+    output: Output,
+    topic: &TopicDescription,
+    configs: &[ConfigEntry],
+    partitions: &Table,
+    read_only: Option<&str>,
+) {
     let count = counted(topic.partitions.len() as u64, "partition", "partitions");
     output.note(&format!("topic {} ({}): {count}", topic.name, topic.id));
+    if let Some(reason) = read_only {
+        output.note(&format!("  read-only: {reason}"));
+    }
     for entry in configs {
         output.note(&format!("  {}={}", entry.name, entry.value.as_deref().unwrap_or("(secret)")));
     }

@@ -21,8 +21,8 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use milena_cli::commands::{consume, perf, produce};
 use milena_cli::{command_line, failure, output};
 use milena_cli_admin::{
-    acl, apply, cluster, completion, config, doctor, export, group, offsets, profile, quota, schema, top, topic, txn,
-    user,
+    acl, apply, cluster, completion, config, doctor, export, group, mirror, offsets, profile, quota, schema, top,
+    topic, txn, user,
 };
 use milena_storage_tools::{log, restore};
 
@@ -75,6 +75,8 @@ enum Command {
     Acl(acl::Arguments),
     /// Lists, sets and deletes client quotas.
     Quota(quota::Arguments),
+    /// Copies another cluster with its offsets, to migrate from it or as its standby.
+    Mirror(mirror::Arguments),
     /// Brings topics, configs, ACLs, quotas, users and schemas to the state in YAML files.
     Apply(apply::Arguments),
     /// Writes topics, configs, ACLs, quotas and schemas as a YAML file for `apply`.
@@ -135,6 +137,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Command::User(arguments) => user::run(&arguments),
         Command::Acl(arguments) => acl::run(&arguments),
         Command::Quota(arguments) => quota::run(&arguments),
+        Command::Mirror(arguments) => mirror::run(&arguments),
         Command::Apply(arguments) => apply::run(&arguments),
         Command::Export(arguments) => export::run(&arguments),
         Command::Perf(arguments) => perf::run(&arguments),

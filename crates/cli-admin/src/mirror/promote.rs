@@ -1,0 +1,108 @@
+//! `milena mirror promote`.
+
+use anyhow::Result;
+use milena_cli::output::{Output, Table, counted, warn};
+use milena_client::Admin;
+use milena_operations::abbreviate;
+use milena_operations::mirror::promote::{self, Promotion};
+use milena_operations::mirror::{MirrorReport, Report, State, TopicReport};
+use serde_json::json;
+
+use super::describe::{completeness, lag};
+use super::options::{Execution, conclude, topic_pattern};
+
+#[derive(clap::Args)]
+pub(super) struct Promote {
+    /// The mirror's name.
+    mirror: String,
+    /// Promotes only these topics; `*` stands for any text [default: the whole mirror]
+    #[arg(long, value_name = "PATTERN", value_delimiter = ',', value_parser = topic_pattern)]
+    topic: Vec<String>,
+    /// Fails over without the source: gives up the lag, and aborts the open transactions.
+    #[arg(long)]
+    force: bool,
+    /// Leaves this many offsets of each partition unused, for consumers that store their own and are ahead of the copy.
+    #[arg(long, value_name = "N", requires = "force", value_parser = clap::value_parser!(i64).range(0..=1 << 41))]
+    gap: Option<i64>,
+    #[command(flatten)]
+    execution: Execution,
+}
+
+impl Promote {
+    pub(super) async fn run(&self, admin: &Admin, output: Output) -> Result<()> {
+        let gap = self.gap.unwrap_or(0);
+        let promotion =
+            Promotion { mirror: self.mirror.clone(), topics: self.topic.clone(), is_forced: self.force, gap };
+        let report = Report::read(admin).await?;
+        let mirror = report.mirror(&self.mirror)?;
+        let topics = promotion.select(&report)?;
+        let mut table = Table::new(["topic", "state", "partitions", "last_known_lag"]);
+        for it in &topics {
+            let lag = lag(output, it.last_known_lag(), it.state.is_copied());
+            table.row([json!(it.name), json!(it.state.name()), json!(it.partitions.len()), lag]);
+        }
+        let given_up = Vec::from_iter(topics.iter().copied().filter(|topic| self.force && topic.state.is_copied()));
+        let aborted = transactions(&given_up);
+        if output.is_table() {
+            output.table(&table);
+            output.note(&completeness(mirror));
+            if aborted.column("topic").next().is_some() {
+                output.note("these transactions will be aborted:");
+                output.table(&aborted);
+            }
+        }
+        warn_of_losses(mirror, &given_up);
+        let mut pending = promotion.pending(&report)?;
+        let mut promoted = 0;
+        if self.execution.execute {
+            let report = promote::execute(admin, &promotion, &mut self.execution.wait()).await?;
+            promoted = promotion.select(&report)?.iter().filter(|topic| topic.state == State::Promoted).count();
+            pending.clear();
+        }
+        pending.iter().for_each(|condition| output.note(&format!("would wait: {condition}")));
+        let document = json!({
+            "mirror": self.mirror,
+            "forced": self.force,
+            "gap": gap,
+            "complete_as_of_ms": mirror.sync.as_ref().and_then(|sync| sync.complete_as_of_ms),
+            "topics": table.value(),
+            "aborted_transactions": aborted.value(),
+            "pending": pending,
+        });
+        let result = format!("{} promoted and writable", counted(promoted as u64, "topic is", "topics are"));
+        conclude(output, document, self.execution.execute, &result);
+        Ok(())
+    }
+}
+
+fn transactions(topics: &[&TopicReport]) -> Table {
+    let mut table = Table::new(["topic", "partition", "producer_id", "first_offset"]);
+    for topic in topics {
+        for (index, partition) in topic.partitions.iter().enumerate() {
+            for (producer_id, first_offset) in &partition.open_transactions {
+                table.row([json!(topic.name), json!(index), json!(producer_id), json!(first_offset)]);
+            }
+        }
+    }
+    table
+}
+
+fn warn_of_losses(mirror: &MirrorReport, topics: &[&TopicReport]) {
+    let warn_of = |text: &str, applies: fn(&TopicReport) -> bool| {
+        let names = abbreviate(topics.iter().filter(|topic| applies(topic)).map(|topic| &topic.name));
+        if !names.is_empty() {
+            warn(&format!("{text}: {names}"));
+        }
+    };
+    warn_of("the source may have more records than the last known lag, and they will be missing", |it| {
+        it.lag().is_none()
+    });
+    warn_of("the source still responds, so a promotion without --force would lose nothing", |it| it.lag().is_some());
+    warn_of("these topics have never caught up", |it| it.state == State::Copying);
+    warn_of("the open transactions are unknown where no leader responds", |it| {
+        it.partitions.iter().any(|partition| partition.leader.is_none())
+    });
+    for notice in mirror.notices().iter().filter(|notice| notice.kind.ends_with("-failed")) {
+        warn(&format!("{}: {}", notice.resource, notice.detail));
+    }
+}
