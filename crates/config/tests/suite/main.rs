@@ -3,6 +3,7 @@
 mod alter;
 mod conf;
 mod describe;
+mod mirror;
 mod reads;
 mod start;
 mod validation;
