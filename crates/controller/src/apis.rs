@@ -12,6 +12,7 @@ use crate::cluster::{features, heartbeat, producer_ids, registration, unregister
 use crate::configs::alter;
 use crate::guarded::{GuardedRecords, GuardedView};
 use crate::limits::check_response_size;
+use crate::mirrors;
 use crate::mutations::MutationQuota;
 use crate::partitions::{alter_partition, directories, elect_leaders, reassignments};
 use crate::request::{Request, RequestError};
@@ -60,15 +61,15 @@ pub const fn authorizes_resources(key: ApiKey) -> bool {
 const fn guarded_handler(key: ApiKey) -> Option<GuardedHandler> {
     Some(match key {
         ApiKey::CREATE_TOPICS => |view, request, rng, _| {
-            let restored = request.decode::<extended::CreateTopicsRequest<'_>>()?.restored;
-            encode(request, create::create_topics(view, &request.decode()?, &restored, rng))
+            let extended::CreateTopicsRequest { restored, mirrored, .. } = request.decode()?;
+            encode(request, create::create_topics(view, &request.decode()?, &restored, &mirrored, rng))
         },
         ApiKey::DELETE_TOPICS => {
             |view, request, _, _| encode(request, delete::delete_topics(view, &request.decode()?, request.version))
         }
         ApiKey::CREATE_PARTITIONS => |view, request, rng, _| {
-            let is_restore = request.decode::<extended::CreatePartitionsRequest<'_>>()?.is_restore;
-            encode(request, create_partitions::create_partitions(view, &request.decode()?, is_restore, rng))
+            let purpose = create_partitions::Purpose::of(&request.decode()?);
+            encode(request, create_partitions::create_partitions(view, &request.decode()?, purpose, rng))
         },
         ApiKey::ALTER_CONFIGS => |view, request, _, _| encode(request, alter::alter_configs(view, &request.decode()?)),
         ApiKey::INCREMENTAL_ALTER_CONFIGS => {
@@ -89,6 +90,15 @@ const fn guarded_handler(key: ApiKey) -> Option<GuardedHandler> {
 
 pub(crate) fn handle(context: Context<'_>, request: &Request) -> Result<Decision, RequestError> {
     let Context { view, quota, cluster_id, sessions, rng, now, wall_ms } = context;
+    if request.key == ApiKey::INCREMENTAL_ALTER_CONFIGS
+        && let extended::IncrementalAlterConfigsRequest { mirror: Some(change), resources, validate_only } =
+            request.decode()?
+    {
+        let is_alone = if resources.is_empty() { Ok(()) } else { Err(ErrorCode::INVALID_REQUEST) };
+        let admitted = mirrors::authorize(&request.sender.caller).and(is_alone);
+        let decision = admitted.map(|()| mirrors::change_mirror(view, cluster_id, &change, validate_only, rng));
+        return encode_or_reject(request, decision);
+    }
     if let Some(handler) = guarded_handler(request.key) {
         let (records, response) = handler(GuardedView::new(view, &request.sender, quota), request, rng, wall_ms)?;
         return Ok((records.into(), response));

@@ -279,7 +279,8 @@ impl Engine {
             }
         };
         if !records.is_empty() {
-            match pending.append(records, apis::is_atomic(request.key), &self.static_config, now) {
+            let is_transaction = matches!(records[0], MetadataRecord::BeginTransaction(_));
+            match pending.append(records, apis::is_atomic(request.key) && !is_transaction, &self.static_config, now) {
                 Ok(append) => effects.push(Effect::Append(append)),
                 Err(error) => {
                     tracing::error!(api = request.key.name(), %error, "a request's records contradict the metadata");

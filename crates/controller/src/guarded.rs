@@ -3,16 +3,19 @@
 //!
 //! By name, permission is checked before existence, so that a client learns nothing about a topic that it may not see.
 
+mod mirrored;
 mod records;
 
 use milena_acl::{Caller, Operation, ResourceType};
 use milena_config::BrokerConfig;
+use milena_config::mirror::TopicMirror;
 use milena_metadata::{
     ApiError, Cluster, ConfigMap, ConfigResource, ConfigResourceType, DelegationToken, Features, Image, Topic,
 };
 use milena_protocol::extended::create_topics_request::RestoredTopic;
 use milena_protocol::{ErrorCode, Uuid};
 use milena_security::sasl::TokenSecret;
+use milena_types::BrokerId;
 
 use crate::mutations::MutationQuota;
 use crate::request::{Sender, principal_text};
@@ -23,6 +26,7 @@ pub(crate) use records::GuardedRecords;
 #[derive(Clone, Copy)]
 pub(crate) struct GuardedView<'a> {
     image: &'a Image,
+    voters: &'a [BrokerId],
     pub(crate) config: &'a BrokerConfig,
     sender: &'a Sender,
     quota: Option<&'a MutationQuota<'a>>,
@@ -30,7 +34,7 @@ pub(crate) struct GuardedView<'a> {
 
 impl<'a> GuardedView<'a> {
     pub(crate) fn new(view: View<'a>, sender: &'a Sender, quota: Option<&'a MutationQuota<'a>>) -> Self {
-        Self { image: view.image, config: view.config, sender, quota }
+        Self { image: view.image, voters: view.voters, config: view.config, sender, quota }
     }
 
     /// The nodes, which every client may see.
@@ -73,13 +77,13 @@ impl<'a> GuardedView<'a> {
         if restored.is_some() && !self.caller().may_on_cluster(Operation::Alter) {
             return Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
         }
-        Ok(CreatableName { image: self.image, name, restored })
+        Ok(CreatableName { image: self.image, name, restored, mirror: None })
     }
 
     /// `None` for an unknown topic. Fails with TOPIC_AUTHORIZATION_FAILED.
     pub(crate) fn alterable(&self, name: &str) -> Result<Option<AlterableTopic<'a>>, ErrorCode> {
         self.caller().topic(Operation::Alter, name)?;
-        Ok(self.image.topics().get(name).map(|topic| AlterableTopic(topic)))
+        Ok(self.image.topics().get(name).map(|topic| AlterableTopic { image: self.image, topic }))
     }
 
     /// Fails with TOPIC_AUTHORIZATION_FAILED or UNKNOWN_TOPIC_OR_PARTITION. Describe is enough to learn that a topic
@@ -161,6 +165,7 @@ pub(crate) struct CreatableName<'a> {
     image: &'a Image,
     name: &'a str,
     restored: Option<&'a RestoredTopic<'a>>,
+    mirror: Option<TopicMirror>,
 }
 
 impl CreatableName<'_> {
@@ -181,6 +186,10 @@ impl CreatableName<'_> {
         Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
     }
 
+    pub(crate) fn is_mirrored(&self) -> bool {
+        self.mirror.is_some()
+    }
+
     pub(crate) fn is_taken(&self) -> bool {
         self.image.topics().get(self.name).is_some()
     }
@@ -193,11 +202,18 @@ impl CreatableName<'_> {
 
 /// Proof of the right to add partitions to a topic.
 #[derive(Clone, Copy)]
-pub(crate) struct AlterableTopic<'a>(&'a Topic);
+pub(crate) struct AlterableTopic<'a> {
+    image: &'a Image,
+    topic: &'a Topic,
+}
 
 impl<'a> AlterableTopic<'a> {
     pub(crate) fn topic(self) -> &'a Topic {
-        self.0
+        self.topic
+    }
+
+    pub(crate) fn mirror(self) -> Option<TopicMirror> {
+        TopicMirror::of(self.image.configs().topic(&self.topic.name)?)
     }
 }
 

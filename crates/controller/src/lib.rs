@@ -13,6 +13,7 @@
 //! | `topics` | topic creation and deletion, replica placement |
 //! | `mutations` | the quota on created and deleted partitions |
 //! | `configs`, `config_records` | dynamic configs |
+//! | `mirrors` | the settings of mirrors, and the states and leader epochs of their topics |
 //! | `security` | ACLs, client quotas, SCRAM credentials, delegation tokens |
 //! | `guarded` | the state and the records of the APIs that authorize each resource |
 //! | `view`, `limits`, `error`, `duplicates` | what all handlers share |
@@ -27,6 +28,7 @@ mod error;
 mod failover;
 mod guarded;
 mod limits;
+mod mirrors;
 mod mutations;
 mod partitions;
 mod reports;

@@ -15,6 +15,7 @@ use milena_protocol::{ErrorCode, Uuid};
 use milena_types::{BrokerEpoch, BrokerId};
 
 use super::sessions::BrokerSessions;
+use crate::mirrors::support;
 use crate::partitions::change::distrust_replicas;
 use crate::partitions::rollback;
 use crate::view::{Records, View};
@@ -90,6 +91,7 @@ pub(crate) fn register_broker(
     // This process has already loaded the finalized levels, and has no other broker to fall back to.
     if !sessions.is_local(id, request.incarnation_id) {
         check_features(view, request)?;
+        support::check_broker(view.image, request)?;
     }
     let amended = registered.filter(|_| previous.is_none());
     let mut records = rollback::skip_epochs(view, request, amended.is_none());

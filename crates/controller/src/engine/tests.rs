@@ -9,12 +9,13 @@ mod failover;
 mod isr;
 mod lifecycle;
 mod membership;
+mod mirrors;
 mod reassignments;
 
 use std::collections::BTreeMap;
 
 use milena_io::SimRng;
-use milena_metadata::{Broker, LeaderRecoveryState, MetadataVersion, Partition, bootstrap_features, features};
+use milena_metadata::{Broker, LeaderRecoveryState, MetadataVersion, Partition, bootstrap_features};
 use milena_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use milena_protocol::messages::*;
 use milena_protocol::{ApiKey, Message, Reader, Writer};
@@ -198,7 +199,7 @@ impl Cluster {
 
     /// The registration of a broker with the directory `uuid(10 * id)`. Broker 1 runs in the controller's process.
     fn registration(&self, broker_id: i32) -> BrokerRegistrationRequest<'static> {
-        let features = features().iter().map(|feature| broker_registration_request::Feature {
+        let features = milena_metadata::registered_features().map(|feature| broker_registration_request::Feature {
             name: feature.name.into(),
             min_supported_version: feature.min,
             max_supported_version: feature.max,

@@ -3,6 +3,7 @@
 use std::ops::Deref;
 
 use milena_config::alter::Change;
+use milena_config::mirror::TOPIC_KEY;
 use milena_io::Rng;
 use milena_metadata::{ConfigResourceType, DelegationToken, Features, Image};
 use milena_protocol::messages::{
@@ -12,6 +13,7 @@ use milena_protocol::{MetadataRecord, Uuid};
 
 use super::{AlterableConfigs, AlterableTopic, CreatableName, CreatableToken, DeletableTopic, RenewableToken};
 use crate::config_records::clear_elr_records;
+use crate::mirrors::transition::first_epoch;
 use crate::view::Records;
 
 /// The only records that a handler with a [`GuardedView`](super::GuardedView) can return.
@@ -22,7 +24,7 @@ impl GuardedRecords {
     /// Adds the records of a topic, its configs and its partitions, and returns its id.
     pub(crate) fn create_topic(
         &mut self,
-        &CreatableName { image, name, restored }: &CreatableName<'_>,
+        &CreatableName { image, name, restored, ref mirror }: &CreatableName<'_>,
         configs: impl IntoIterator<Item = Change>,
         partitions: impl IntoIterator<Item = PartitionRecord<'static>>,
         rng: &mut dyn Rng,
@@ -38,20 +40,24 @@ impl GuardedRecords {
         };
         self.0.push(TopicRecord { name: name.to_owned().into(), topic_id }.into());
         let first_config = self.0.len();
-        self.push_configs(ConfigResourceType::TOPIC, name, configs);
+        let state =
+            mirror.as_ref().map(|mirror| Change { name: TOPIC_KEY.to_owned(), value: Some(mirror.to_string()) });
+        self.push_configs(ConfigResourceType::TOPIC, name, configs.into_iter().chain(state));
         self.0.extend(clear_elr_records(image.features(), &self.0[first_config..]));
-        let leader_epoch = restored.map_or(0, |restored| restored.leader_epoch);
+        let leader_epoch = restored.map_or(first_epoch(mirror.as_ref()).0, |restored| restored.leader_epoch);
         self.push_partitions(topic_id, partitions.into_iter().map(|record| PartitionRecord { leader_epoch, ..record }));
         topic_id
     }
 
     pub(crate) fn add_partitions(
         &mut self,
-        AlterableTopic(topic): AlterableTopic<'_>,
+        alterable: AlterableTopic<'_>,
         is_restore: bool,
         partitions: impl IntoIterator<Item = PartitionRecord<'static>>,
     ) {
-        let leader_epoch = topic.partition(0).filter(|_| is_restore).map_or(0, |first| first.leader_epoch.0);
+        let topic = alterable.topic();
+        let restored = topic.partition(0).filter(|_| is_restore).map(|first| first.leader_epoch);
+        let leader_epoch = restored.unwrap_or_else(|| first_epoch(alterable.mirror().as_ref())).0;
         self.push_partitions(topic.id, partitions.into_iter().map(|record| PartitionRecord { leader_epoch, ..record }));
     }
 

@@ -42,7 +42,7 @@ pub(crate) fn skip_epochs(view: View<'_>, request: &BrokerRegistrationRequest<'_
 }
 
 /// No record has the former ELR, so its members enter the ELR and leave it again, as in a snapshot.
-fn with_epoch(view: View<'_>, id: PartitionId, partition: &Partition, leader_epoch: LeaderEpoch) -> Records {
+pub(crate) fn with_epoch(view: View<'_>, id: PartitionId, partition: &Partition, leader_epoch: LeaderEpoch) -> Records {
     let mut next = Partition { leader_epoch, partition_epoch: partition.partition_epoch.next(), ..partition.clone() };
     next.eligible_leader_replicas.extend(&partition.former_elr);
     let mut records = vec![replacement(view, id, &next)];

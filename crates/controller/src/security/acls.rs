@@ -10,10 +10,11 @@ use milena_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, De
 use milena_protocol::messages::{
     AccessControlEntryRecord, DeleteAclsRequest, DeleteAclsResponse, RemoveAccessControlEntryRecord,
 };
-use milena_protocol::{ErrorCode, Uuid};
+use milena_protocol::{ErrorCode, MetadataRecord, Uuid};
 
+use super::copied_acls;
 use crate::error::ApiError;
-use crate::limits::MAX_RECORDS;
+use crate::limits::{MAX_RECORDS, check_records};
 use crate::view::{Records, View};
 
 /// Limit on the ACLs in a DeleteAcls response, where an ACL appears once for each filter that matches it.
@@ -34,13 +35,25 @@ pub(crate) fn create_acls(
         Err(error) => AclCreationResult { error_code: error.code.0, error_message: error.message },
     });
     let response = CreateAclsResponse { results: results.collect(), ..Default::default() };
+    let mut records = Records::new();
+    // A copied ACL becomes a local one, which the source cannot revoke.
+    for (id, acl) in copied_acls::all(view.image).filter(|(_, acl)| new.contains(*acl)) {
+        records.push(RemoveAccessControlEntryRecord { id }.into());
+        records.push(record(Uuid::random(|bytes| rng.fill(bytes)), acl.clone()));
+    }
     new.retain(|acl| !view.image.acls().contains(acl));
     for (acl, cause) in new.iter().filter_map(|acl| Some((acl, acl.mismatch()?))).take(MAX_WARNINGS) {
         let Acl { principal, resource_name, host, .. } = acl;
         tracing::warn!(principal, name = resource_name, host, "a new ACL may never match: {cause}");
     }
-    let records = new.into_iter().map(|acl| AccessControlEntryRecord {
-        id: Uuid::random(|bytes| rng.fill(bytes)),
+    records.extend(new.into_iter().map(|acl| record(Uuid::random(|bytes| rng.fill(bytes)), acl)));
+    check_records(&records).map_err(|error| error.code)?;
+    Ok((records, response))
+}
+
+pub(super) fn record(id: Uuid, acl: Acl) -> MetadataRecord<'static> {
+    MetadataRecord::AccessControlEntry(AccessControlEntryRecord {
+        id,
         resource_type: acl.resource_type,
         resource_name: acl.resource_name.into(),
         pattern_type: acl.pattern_type,
@@ -48,8 +61,7 @@ pub(crate) fn create_acls(
         host: acl.host.into(),
         operation: acl.operation,
         permission_type: acl.permission_type,
-    });
-    Ok((records.map(Into::into).collect(), response))
+    })
 }
 
 fn check(view: View<'_>, creation: &AclCreation<'_>) -> Result<Acl, ApiError> {
@@ -63,6 +75,10 @@ fn check(view: View<'_>, creation: &AclCreation<'_>) -> Result<Acl, ApiError> {
         operation: creation.operation,
         permission_type: creation.permission_type,
     };
+    check_acl(view, acl)
+}
+
+pub(super) fn check_acl(view: View<'_>, acl: Acl) -> Result<Acl, ApiError> {
     if acl.has_cidr_host() && !view.image.features().metadata_version().supports_cidr_acls() {
         return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, "A CIDR host needs metadata.version 4.4-IV1."));
     }

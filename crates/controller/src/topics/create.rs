@@ -11,10 +11,12 @@ use milena_config::{Overrides, topic};
 use milena_io::Rng;
 use milena_metadata::{is_internal, validate_topic_name};
 use milena_protocol::ErrorCode;
-use milena_protocol::extended::create_topics_request::RestoredTopic;
+use milena_protocol::extended::create_topics_request::{MirroredTopic, RestoredTopic};
+use milena_protocol::extended::create_topics_response::{
+    CreatableTopicConfigs, CreatableTopicResult, CreateTopicsResponse,
+};
+use milena_protocol::messages::CreateTopicsRequest;
 use milena_protocol::messages::create_topics_request::CreatableTopic;
-use milena_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
-use milena_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use milena_types::BrokerId;
 
 use crate::config_records::{MAX_VALUE_LENGTH, value_too_long};
@@ -22,6 +24,7 @@ use crate::duplicates::Duplicates;
 use crate::error::{ApiError, config_error};
 use crate::guarded::{CreatableName, GuardedRecords, GuardedView};
 use crate::limits::{check_partitions, check_records};
+use crate::mirrors::{about_topic, config_conflict};
 use crate::topics::assignment::{Replicas, check_manual, no_active_broker, partition_record};
 use crate::topics::placement::place;
 
@@ -36,13 +39,14 @@ pub(crate) fn create_topics<'a>(
     view: GuardedView<'_>,
     request: &CreateTopicsRequest<'a>,
     restored: &[RestoredTopic<'_>],
+    mirrored: &[MirroredTopic<'_>],
     rng: &mut dyn Rng,
 ) -> (GuardedRecords, CreateTopicsResponse<'a>) {
-    let (records, topics) = decide(view, request, restored, rng).unwrap_or_else(|error| {
+    let (records, topics) = decide(view, request, restored, mirrored, rng).unwrap_or_else(|error| {
         let rejected = request.topics.iter().map(|topic| rejected(&topic.name, &error));
         (GuardedRecords::default(), rejected.collect())
     });
-    (records, CreateTopicsResponse { topics, throttle_time_ms: view.throttle_ms() })
+    (records, CreateTopicsResponse { topics, throttle_time_ms: view.throttle_ms(), is_mirrored: !mirrored.is_empty() })
 }
 
 fn prohibited() -> ApiError {
@@ -54,6 +58,7 @@ fn decide<'a>(
     view: GuardedView<'_>,
     request: &CreateTopicsRequest<'a>,
     restored: &[RestoredTopic<'_>],
+    mirrored: &[MirroredTopic<'_>],
     rng: &mut dyn Rng,
 ) -> Result<(GuardedRecords, Vec<CreatableTopicResult<'a>>), ApiError> {
     let duplicates =
@@ -64,11 +69,20 @@ fn decide<'a>(
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, "Duplicate topic id."));
     }
     let restored: BTreeMap<&str, _> = restored.iter().map(|topic| (&*topic.name, topic)).collect();
-    let (mut requested, mut denied) = (Vec::new(), Vec::new());
+    let mirrors = (!mirrored.is_empty()).then(|| view.mirrors()).transpose()?;
+    let mirrored: BTreeMap<&str, _> = mirrored.iter().map(|topic| (&*topic.name, topic)).collect();
+    let mut requested = Vec::new();
+    let mut denied = Vec::new();
     for topic in request.topics.iter().filter(is_valid) {
-        match view.creatable(&topic.name, restored.get(&*topic.name).copied()) {
+        let creatable = match mirrors.as_ref().zip(mirrored.get(&*topic.name).copied()) {
+            Some((mirrors, mirrored)) => mirrors.creatable(mirrored),
+            None => view
+                .creatable(&topic.name, restored.get(&*topic.name).copied())
+                .map_err(|code| ApiError::new(code, "Authorization failed.")),
+        };
+        match creatable {
             Ok(name) => requested.push((name, topic)),
-            Err(code) => denied.push(rejected(&topic.name, &ApiError::new(code, "Authorization failed."))),
+            Err(error) => denied.push(rejected(&topic.name, &error)),
         }
     }
     let mut records = GuardedRecords::default();
@@ -147,7 +161,8 @@ impl NewTopic {
     ) -> Result<Self, ApiError> {
         check_name(name, &topic.name)?;
         name.check_restored()?;
-        let overrides = check_configs(view, topic)?;
+        let explain = |error| if name.is_mirrored() { about_topic(&topic.name, config_conflict(error)) } else { error };
+        let overrides = check_configs(view, topic).map_err(explain)?;
         let partitions =
             if topic.assignments.is_empty() { assigned(view, topic, rng)? } else { manually_assigned(view, topic)? };
         // Brokers create the internal topics, on the connection that carries the requests of all their clients.

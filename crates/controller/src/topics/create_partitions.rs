@@ -1,11 +1,12 @@
 //! CreatePartitions: adds partitions to existing topics.
 
+use milena_config::mirror::State;
 use milena_io::Rng;
 use milena_metadata::Topic;
 use milena_protocol::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
 use milena_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use milena_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
-use milena_protocol::{ErrorCode, Str};
+use milena_protocol::{ErrorCode, Str, extended};
 use milena_types::BrokerId;
 
 use crate::duplicates::Duplicates;
@@ -15,6 +16,26 @@ use crate::limits::{check_partitions, check_records};
 use crate::topics::assignment::{Replicas, check_manual, no_active_broker, partition_record};
 use crate::topics::placement::place;
 
+/// Why partitions are added.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Plain,
+    /// They continue those of a backup.
+    Restore,
+    /// The source of a mirror has them.
+    Mirror,
+}
+
+impl Purpose {
+    pub(crate) fn of(request: &extended::CreatePartitionsRequest<'_>) -> Self {
+        match (request.is_mirrored, request.is_restore) {
+            (true, _) => Self::Mirror,
+            (false, true) => Self::Restore,
+            (false, false) => Self::Plain,
+        }
+    }
+}
+
 /// Handles a CreatePartitions request. Each topic succeeds or fails independently. A request that is too large or has
 /// timed out is rejected as a whole.
 ///
@@ -22,10 +43,10 @@ use crate::topics::placement::place;
 pub(crate) fn create_partitions<'a>(
     view: GuardedView<'_>,
     request: &CreatePartitionsRequest<'a>,
-    is_restore: bool,
+    purpose: Purpose,
     rng: &mut dyn Rng,
 ) -> (GuardedRecords, CreatePartitionsResponse<'a>) {
-    let (records, results) = decide(view, request, is_restore, rng).unwrap_or_else(|error| {
+    let (records, results) = decide(view, request, purpose, rng).unwrap_or_else(|error| {
         (GuardedRecords::default(), request.topics.iter().map(|topic| result(&topic.name, Err(&error))).collect())
     });
     (records, CreatePartitionsResponse { results, throttle_time_ms: view.throttle_ms() })
@@ -34,7 +55,7 @@ pub(crate) fn create_partitions<'a>(
 fn decide<'a>(
     view: GuardedView<'_>,
     request: &CreatePartitionsRequest<'a>,
-    is_restore: bool,
+    purpose: Purpose,
     rng: &mut dyn Rng,
 ) -> Result<(GuardedRecords, Vec<CreatePartitionsTopicResult<'a>>), ApiError> {
     let duplicates = Duplicates::of(request.topics.iter().map(|topic| &topic.name));
@@ -42,7 +63,9 @@ fn decide<'a>(
     let mut results: Vec<_> = duplicates.in_order.iter().map(|name| result(name, Err(&twice))).collect();
     let mut requested = Vec::new();
     for topic in request.topics.iter().filter(|topic| !duplicates.contains(&topic.name)) {
-        match view.alterable(&topic.name) {
+        let name = &topic.name;
+        let alterable = if purpose == Purpose::Mirror { view.alterable_by_mirror(name) } else { view.alterable(name) };
+        match alterable {
             Ok(found) => requested.push((found, topic)),
             Err(code) => results.push(result(&topic.name, Err(&ApiError::code(code)))),
         }
@@ -56,7 +79,7 @@ fn decide<'a>(
     check_partition_count(&requested)?;
     let mut records = GuardedRecords::default();
     for (found, topic) in requested {
-        let created = grow(view, found, topic, is_restore, &mut records, rng);
+        let created = grow(view, found, topic, purpose, &mut records, rng);
         results.push(result(&topic.name, created.as_ref().copied()));
         check_records(&records)?;
     }
@@ -87,11 +110,12 @@ fn grow(
     view: GuardedView<'_>,
     found: Option<AlterableTopic<'_>>,
     request: &CreatePartitionsTopic<'_>,
-    is_restore: bool,
+    purpose: Purpose,
     records: &mut GuardedRecords,
     rng: &mut dyn Rng,
 ) -> Result<(), ApiError> {
     let alterable = found.ok_or(ApiError::code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))?;
+    check_state(alterable, purpose)?;
     let topic = alterable.topic();
     let present = topic.partitions.len();
     let count = usize::try_from(request.count).unwrap_or(0);
@@ -111,8 +135,19 @@ fn grow(
     view.charge(additional.len())?;
     let first = partition_index(topic);
     let record = |(index, replicas)| partition_record(view.cluster(), view.features(), index, replicas);
-    records.add_partitions(alterable, is_restore, (first..).zip(additional).map(record));
+    records.add_partitions(alterable, purpose == Purpose::Restore, (first..).zip(additional).map(record));
     Ok(())
+}
+
+/// A copied topic has the partitions of its source, and a frozen one may be a source whose copy is being promoted.
+fn check_state(topic: AlterableTopic<'_>, purpose: Purpose) -> Result<(), ApiError> {
+    let problem = match (topic.mirror().map(|mirror| mirror.state), purpose == Purpose::Mirror) {
+        (Some(State::Copying | State::Following), true) | (None | Some(State::Promoted), false) => return Ok(()),
+        (_, true) => "is not being copied",
+        (Some(State::Frozen), false) => "is frozen. Run `milena mirror freeze --undo` first",
+        (Some(_), false) => "belongs to a mirror. Add the partitions at the source, or promote the topic",
+    };
+    Err(ApiError::new(ErrorCode::POLICY_VIOLATION, format!("Topic {} {problem}.", topic.topic().name)))
 }
 
 /// Index of the first new partition.
@@ -174,7 +209,7 @@ mod tests {
     fn node() -> TestNode {
         let mut node = TestNode { config: config("num.partitions=2"), ..TestNode::new() };
         for (seed, name) in [(1, "t"), (2, "u")] {
-            let records = create_topics(node.guarded(), &create_request(name, -1), &[], &mut SimRng::new(seed)).0;
+            let records = create_topics(node.guarded(), &create_request(name, -1), &[], &[], &mut SimRng::new(seed)).0;
             node.commit(&records);
         }
         node
@@ -195,7 +230,7 @@ mod tests {
         timeout_ms: i32,
     ) -> (GuardedRecords, Vec<(String, i16, String)>) {
         let request = CreatePartitionsRequest { topics, timeout_ms, validate_only: false };
-        let (records, response) = create_partitions(node.guarded(), &request, false, &mut SimRng::new(1));
+        let (records, response) = create_partitions(node.guarded(), &request, Purpose::Plain, &mut SimRng::new(1));
         let summary = |r: CreatePartitionsTopicResult<'_>| {
             (r.name.into_owned(), r.error_code, r.error_message.map(Cow::into_owned).unwrap_or_default())
         };
@@ -214,8 +249,8 @@ mod tests {
         };
         node.commit(&[election.into()]);
         let request = CreatePartitionsRequest { topics: vec![to("t", 3)], timeout_ms: 1, validate_only: false };
-        for (is_restore, epoch) in [(false, 0), (true, 1)] {
-            let (records, _) = create_partitions(node.guarded(), &request, is_restore, &mut SimRng::new(1));
+        for (purpose, epoch) in [(Purpose::Plain, 0), (Purpose::Restore, 1)] {
+            let (records, _) = create_partitions(node.guarded(), &request, purpose, &mut SimRng::new(1));
             assert!(matches!(&records[0], MetadataRecord::Partition(it) if it.leader_epoch == epoch));
         }
     }
@@ -257,7 +292,7 @@ mod tests {
         }
         let image = crate::testing::image([crate::testing::broker(1), crate::testing::broker(2)]);
         let mut two = TestNode { image, ..node() };
-        let records = create_topics(two.guarded(), &create_request("t", -1), &[], &mut SimRng::new(1)).0;
+        let records = create_topics(two.guarded(), &create_request("t", -1), &[], &[], &mut SimRng::new(1)).0;
         two.commit(&records);
         let (_, responses) = decide_on(&two, vec![assigned_to(3, &[&[1, 2]])], 1);
         assert!(responses[0].1 == 39 && responses[0].2.starts_with(&format!("{start} {uneven}")), "{responses:?}");
@@ -283,7 +318,7 @@ mod tests {
     fn validate_only_writes_no_records() {
         let topics = vec![to("t", 3)];
         let request = CreatePartitionsRequest { topics, timeout_ms: 1, validate_only: true };
-        let (records, response) = create_partitions(node().guarded(), &request, false, &mut SimRng::new(1));
+        let (records, response) = create_partitions(node().guarded(), &request, Purpose::Plain, &mut SimRng::new(1));
         assert_eq!((records.len(), response.results[0].error_code), (0, 0));
     }
 }

@@ -182,7 +182,7 @@ mod tests {
     fn node() -> (TestNode, Uuid, Uuid) {
         let mut node = TestNode::new();
         for (seed, name) in [(1, "t"), (2, "u")] {
-            let records = create_topics(node.guarded(), &create_request(name, -1), &[], &mut SimRng::new(seed)).0;
+            let records = create_topics(node.guarded(), &create_request(name, -1), &[], &[], &mut SimRng::new(seed)).0;
             node.commit(&records);
         }
         let id = |name| node.image.topics().get(name).unwrap().id;

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use milena_config::alter::{self, Change, Edit, Operation, Resource};
-use milena_config::{Overrides, client_metrics, group, topic};
+use milena_config::{Overrides, client_metrics, group, mirror, topic};
 use milena_metadata::{ConfigResource, ConfigResourceType, validate_topic_name};
 use milena_protocol::ErrorCode;
 use milena_types::BrokerId;
@@ -26,6 +26,7 @@ pub(super) fn alter(
     let changed = ConfigResource { kind: ConfigResourceType(alteration.kind), name: alteration.name.to_string() };
     let configs = view.alterable_configs(changed).map_err(ApiError::described)?;
     let edits = alteration.edits().map_err(|_| ApiError::code(ErrorCode::UNKNOWN_SERVER_ERROR))?;
+    mirror::reject_keys(edits.iter().map(|edit| edit.name)).map_err(config_error)?;
     let existing = configs.overrides().map(|stored| resource.supported(stored)).unwrap_or_default();
     let changes = if alteration.replaces {
         alter::replace(resource, &existing, &replacement(&edits))

@@ -12,7 +12,7 @@ use crate::topics::create::create_topics;
 /// A node that has the topic `t`.
 fn node() -> TestNode {
     let mut node = TestNode::new();
-    let records = create_topics(node.guarded(), &create_request("t", 1), &[], &mut SimRng::new(1)).0;
+    let records = create_topics(node.guarded(), &create_request("t", 1), &[], &[], &mut SimRng::new(1)).0;
     node.commit(&records);
     node
 }

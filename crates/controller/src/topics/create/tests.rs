@@ -36,7 +36,7 @@ fn decide_on(
     node: &TestNode,
     request: &CreateTopicsRequest<'static>,
 ) -> (GuardedRecords, Vec<CreatableTopicResult<'static>>) {
-    let (records, response) = create_topics(node.guarded(), request, &[], &mut SimRng::new(1));
+    let (records, response) = create_topics(node.guarded(), request, &[], &[], &mut SimRng::new(1));
     (records, response.topics)
 }
 
@@ -246,7 +246,7 @@ fn restored(name: &'static str, id: u8, next_producer_id: i64) -> RestoredTopic<
 
 fn restore(node: &mut TestNode, topics: &[RestoredTopic<'_>]) -> Vec<ErrorCode> {
     let request = request(topics.iter().map(|it| topic(&it.name, 2, 1)).collect());
-    let (records, response) = create_topics(node.guarded(), &request, topics, &mut SimRng::new(1));
+    let (records, response) = create_topics(node.guarded(), &request, topics, &[], &mut SimRng::new(1));
     node.commit(&records);
     response.topics.iter().map(|it| ErrorCode(it.error_code)).collect()
 }

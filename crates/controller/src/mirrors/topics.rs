@@ -1,0 +1,110 @@
+//! The records of one topic's change: its state, leader epochs, cuts, halts and copied configs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use milena_config::alter::Resource;
+use milena_config::mirror::{self, Cut, Mirror, State, TOPIC_KEY, TopicMirror, key};
+use milena_config::{Overrides, topic};
+use milena_metadata::{ConfigResource, Topic};
+use milena_protocol::extended::incremental_alter_configs_request::{
+    CopiedConfig, PartitionCut, PartitionHalt, TopicChange,
+};
+use milena_types::{LeaderEpoch, Offset};
+
+use super::transition::{self, Current, Next};
+use super::{config_conflict, config_records, invalid, set, stale, support};
+use crate::error::{ApiError, config_error};
+use crate::partitions::rollback::with_epoch;
+use crate::view::{Records, View};
+
+/// A longer reason for a halt is cut, so that a batch holds as many halts as other records.
+const MAX_REASON_BYTES: usize = 500;
+
+/// Also updates the promoted topics in the mirror's `settings`.
+pub(super) fn change(
+    view: View<'_>,
+    mirror: &Mirror,
+    change: &TopicChange<'_>,
+    settings: &mut Overrides,
+) -> Result<Records, ApiError> {
+    let topic = view.image.topics().get(&change.name).filter(|topic| topic.id == change.topic_id);
+    let topic = topic.ok_or_else(|| stale("it was deleted meanwhile."))?;
+    let stored = view.image.configs().topic(&topic.name).cloned().unwrap_or_default();
+    if stored.get(TOPIC_KEY).map(String::as_str) != change.expected.as_deref() {
+        return Err(stale("its state has changed meanwhile."));
+    }
+    let current = Current {
+        value: TopicMirror::of(&stored),
+        epoch: topic.partitions.iter().map(|partition| partition.leader_epoch).max().unwrap_or_default(),
+        is_halted: mirror::halts(&stored).next().is_some(),
+    };
+    let Next { value, epoch } = transition::next(current, mirror, change)?;
+    let state = value.as_ref().map(|value| value.state);
+    if state == Some(State::Frozen) {
+        support::check_nodes(view.image, view.voters)?;
+    }
+    let is_copied = state.is_some_and(State::is_copied);
+    if !(is_copied || (change.halts.is_empty() && change.configs.is_empty())) {
+        return Err(stale("it is not being copied."));
+    }
+    let mut configs = Overrides::clone(&stored);
+    set(&mut configs, TOPIC_KEY, value.map(|value| value.to_string()).as_deref());
+    copy_configs(view, &change.configs, &mut configs)?;
+    add_halts(topic, &change.halts, &mut configs)?;
+    if !change.cuts.is_empty() {
+        let epoch = epoch.filter(|_| is_copied).ok_or_else(|| invalid("only a rejoin has cuts."))?;
+        add_cuts(topic, &change.cuts, epoch, &mut configs)?;
+    }
+    let mut raised = Records::new();
+    if let Some(epoch) = epoch {
+        for (index, partition) in (0..).zip(&topic.partitions) {
+            configs.remove(&mirror::halt_key(index));
+            raised.extend(with_epoch(view, (topic.id, index), partition, epoch));
+        }
+        set(settings, &format!("{}{}", key::PROMOTED_TOPIC, topic.name), (!is_copied).then_some("true"));
+    }
+    let mut records = config_records(&ConfigResource::topic(&topic.name), &stored, &configs, str::to_owned);
+    records.extend(raised);
+    Ok(records)
+}
+
+fn copy_configs(view: View<'_>, copied: &[CopiedConfig<'_>], configs: &mut Overrides) -> Result<(), ApiError> {
+    if copied.is_empty() {
+        return Ok(());
+    }
+    mirror::reject_keys(copied.iter().map(|config| &*config.name)).map_err(config_error)?;
+    let old = Resource::Topic.supported(configs);
+    let mut new = old.clone();
+    for CopiedConfig { name, value } in copied {
+        set(&mut new, name, value.as_deref());
+        set(configs, name, value.as_deref());
+    }
+    topic::validate(view.config, &new, &old).map_err(|error| config_conflict(config_error(error)))
+}
+
+/// A partition keeps its first reason.
+fn add_halts(topic: &Topic, halts: &[PartitionHalt<'_>], configs: &mut Overrides) -> Result<(), ApiError> {
+    for PartitionHalt { partition, leader_epoch, reason } in halts {
+        if topic.partition(*partition).is_none_or(|it| it.leader_epoch.0 != *leader_epoch) {
+            return Err(stale(format!("partition {partition} is not in leader epoch {leader_epoch}.")));
+        }
+        let reason = &reason[..reason.floor_char_boundary(MAX_REASON_BYTES)];
+        configs.entry(mirror::halt_key(*partition)).or_insert_with(|| reason.to_owned());
+    }
+    Ok(())
+}
+
+fn add_cuts(topic: &Topic, cuts: &[PartitionCut], epoch: LeaderEpoch, configs: &mut Overrides) -> Result<(), ApiError> {
+    let mut earlier: BTreeMap<i32, Vec<Cut>> = mirror::cuts(configs).collect();
+    let mut seen = BTreeSet::new();
+    for &PartitionCut { partition: index, offset } in cuts {
+        let partition = topic.partition(index).filter(|_| offset >= 0 && seen.insert(index)).ok_or_else(|| {
+            invalid(format!("partition {index} does not exist, is cut twice, or is cut at a negative offset."))
+        })?;
+        let is_in_sync = partition.replicas.iter().all(|replica| partition.isr.contains(replica));
+        let new = Cut { epoch, offset: Offset(offset) };
+        let all = transition::with_cut(earlier.remove(&index).unwrap_or_default(), new, is_in_sync)?;
+        configs.insert(mirror::cut_key(index), Vec::from_iter(all.iter().map(Cut::to_string)).join(","));
+    }
+    Ok(())
+}
