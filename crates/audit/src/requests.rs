@@ -2,6 +2,7 @@
 
 mod cluster;
 mod configs;
+mod mirrors;
 mod security;
 mod topics;
 
@@ -125,11 +126,15 @@ impl AuditedRequest {
 
     /// Records the line of one resource, unless it has no code.
     fn record(&self, resource: (&str, &str), code: Option<i16>, details: &dyn Fn() -> Value) {
+        self.record_as(self.action, resource, code, details);
+    }
+
+    /// As [`record`](Self::record), with another action than the API's.
+    fn record_as(&self, action: &'static str, resource: (&str, &str), code: Option<i16>, details: &dyn Fn() -> Value) {
         let Some(code) = code.map(ErrorCode) else { return };
         let error = (code != ErrorCode::NONE).then(|| code.name());
         let client_id = self.client_id.as_deref();
-        self.actor
-            .record(Event { action: self.action, resource, outcome: Outcome::of(code), error, client_id }, details);
+        self.actor.record(Event { action, resource, outcome: Outcome::of(code), error, client_id }, details);
     }
 }
 

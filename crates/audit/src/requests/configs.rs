@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use milena_config::definition::{self, ConfigType};
 use milena_config::secrets::{HIDDEN, redact};
 use milena_metadata::ConfigResourceType;
+use milena_protocol::extended::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use milena_protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, AlterConfigsRequest, AlterConfigsResponse,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
 use serde_json::{Value, json};
 
-use super::{AuditedRequest, MAX_ENTRIES};
+use super::{AuditedRequest, MAX_ENTRIES, mirrors};
 
 /// The operations of IncrementalAlterConfigs, by code.
 const OPERATIONS: [&str; 4] = ["set", "delete", "append", "subtract"];
@@ -60,6 +60,9 @@ pub(super) fn replace(audited: &AuditedRequest) -> Option<()> {
 pub(super) fn edit(audited: &AuditedRequest) -> Option<()> {
     let request: IncrementalAlterConfigsRequest<'_> = audited.request()?;
     let response: IncrementalAlterConfigsResponse<'_> = audited.response();
+    if let Some(change) = &request.mirror {
+        mirrors::change(audited, change, response.mirror.as_ref(), request.validate_only);
+    }
     let results = response.responses.iter().map(|it| ((it.resource_type, &it.resource_name), it.error_code));
     let mut codes = audited.codes(0, results).validate_only(request.validate_only);
     for resource in &request.resources {
