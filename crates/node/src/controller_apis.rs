@@ -21,7 +21,7 @@ use milena_config::BrokerConfig;
 use milena_controller::authorizes_resources;
 use milena_net::{Outgoing, Peer};
 use milena_protocol::messages::{self, DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse};
-use milena_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, api_info, framing};
+use milena_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, api_info, extended, framing};
 use milena_runtime::{Env, ThreadPool};
 use milena_types::BrokerId;
 
@@ -248,7 +248,8 @@ fn envelope(request: OwnedRequest, Forwardable(forwardable, policies): Forwardab
 /// it may not be active yet, and it may have changed since the request succeeded.
 fn is_from_standby(key: ApiKey, version: i16, frame: &[u8]) -> Result<bool, DecodeError> {
     const CODES: [i16; 2] = [ErrorCode::NOT_CONTROLLER.0, ErrorCode::NOT_LEADER_OR_FOLLOWER.0];
-    let ((_, mut body), mut found) = (framing::decode_response_header(frame, key, version)?, false);
+    let (_, mut body) = framing::decode_response_header(frame, key, version)?;
+    let mut found = false;
     let mut visit = |code| found |= CODES.contains(&code);
     macro_rules! visit {
         ($($response:ident)*) => {$(
@@ -259,11 +260,15 @@ fn is_from_standby(key: ApiKey, version: i16, frame: &[u8]) -> Result<bool, Deco
     }
     visit! {
         CreateTopicsResponse DeleteTopicsResponse AlterConfigsResponse CreatePartitionsResponse ElectLeadersResponse
-        IncrementalAlterConfigsResponse AlterPartitionReassignmentsResponse ListPartitionReassignmentsResponse
+        AlterPartitionReassignmentsResponse ListPartitionReassignmentsResponse
         AlterClientQuotasResponse AlterUserScramCredentialsResponse DescribeQuorumResponse UpdateFeaturesResponse
         UnregisterBrokerResponse AllocateProducerIdsResponse AddRaftVoterResponse RemoveRaftVoterResponse
         UnregisterControllerResponse CreateAclsResponse DeleteAclsResponse CreateDelegationTokenResponse
         RenewDelegationTokenResponse ExpireDelegationTokenResponse
+    }
+    // The result of a mirror's change is a tagged field.
+    if key == ApiKey::INCREMENTAL_ALTER_CONFIGS {
+        extended::IncrementalAlterConfigsResponse::decode(&mut body, version)?.for_each_error_code(&mut visit);
     }
     Ok(found)
 }

@@ -10,7 +10,7 @@ use milena_coordinator::partition_for;
 use milena_metadata::{Cluster, ConfigMap, ConfigResource, DelegationToken, Features, Image, SCHEMAS_TOPIC, Topic};
 use milena_peers::metadata_cache::{MetadataCache, NodeIdentity, Published};
 use milena_protocol::{EncodeError, ErrorCode, Uuid};
-use milena_types::BrokerId;
+use milena_types::{BrokerId, Offset};
 
 use crate::coordinators::{GROUPS_TOPIC, SHARE_TOPIC, TRANSACTIONS_TOPIC};
 use crate::schema_lookup::SchemaLookup;
@@ -61,6 +61,11 @@ impl GuardedMetadata {
     /// and checks nothing, because Create does not imply Describe.
     pub(crate) async fn await_topic(&self, name: &str, id: Uuid) {
         self.0.wait_until(|image| image.topics().get(name).is_some_and(|it| [it.id, Uuid::ZERO].contains(&id))).await;
+    }
+
+    /// Waits until all metadata records below `end` are visible.
+    pub(crate) async fn await_offset(&self, end: Offset) {
+        self.0.wait_until(|image| image.provenance().end_offset() >= end).await;
     }
 
     #[cfg(test)]

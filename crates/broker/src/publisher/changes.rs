@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use milena_audit::is_sensitive;
+use milena_config::mirror::{self, TopicMirror};
 use milena_metadata::{ConfigResource, ConfigResourceType, Delta, Image};
 
 /// Logs at INFO what differs between two images.
@@ -32,13 +33,21 @@ fn describe(old: &Image, new: &Image, delta: &Delta) -> Vec<String> {
     }
     let is_deleted = |it: &ConfigResource| it.kind == ConfigResourceType::TOPIC && new.topics().get(&it.name).is_none();
     let resources = delta.configs.iter().filter(|resource| !is_deleted(resource));
-    lines.extend(resources.filter_map(|resource| describe_config(old, new, resource)));
+    for resource in resources {
+        lines.extend(describe_config(old, new, resource));
+        lines.extend(describe_mirror_state(old, new, resource));
+    }
     lines
+}
+
+fn describe_mirror_state(old: &Image, new: &Image, resource: &ConfigResource) -> Option<String> {
+    let [before, after] = [old, new].map(|image| Some(TopicMirror::of(image.configs().get(resource)?)?.state.name()));
+    (before != after).then(|| format!("Changed mirror state of topic {}: {}", resource.name, after.unwrap_or("none")))
 }
 
 fn describe_config(old: &Image, new: &Image, resource: &ConfigResource) -> Option<String> {
     let maps = [old, new].into_iter().filter_map(|image| image.configs().get(resource));
-    let names: BTreeSet<&String> = maps.flat_map(|map| map.keys()).collect();
+    let names: BTreeSet<&String> = maps.flat_map(|map| map.keys()).filter(|name| !mirror::is_key(name)).collect();
     let changes = names.into_iter().filter_map(|name| match new.configs().value(resource, name) {
         value if value == old.configs().value(resource, name) => None,
         None => Some(format!("{name} removed")),
@@ -86,6 +95,17 @@ mod tests {
             apply(&mut image, &[RemoveTopicRecord { topic_id: id }.into()]),
             [format!("Deleted topic t with id {id}")]
         );
+    }
+
+    #[test]
+    fn of_the_keys_of_mirrors_only_a_topics_state_is_logged() {
+        let mut image = image([]);
+        apply(&mut image, &topic("t", 1, &[&[1]]));
+        let records = [
+            config(ConfigResourceType::BROKER, "", "milena.mirror.old.client.sasl.jaas.config", Some("secret")),
+            config(ConfigResourceType::TOPIC, "t", "milena.mirror", Some("frozen")),
+        ];
+        assert_eq!(apply(&mut image, &records), ["Changed mirror state of topic t: frozen"]);
     }
 
     #[test]

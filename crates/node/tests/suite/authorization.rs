@@ -2,6 +2,7 @@
 
 mod acls;
 mod matrix;
+mod mirrors;
 mod quotas;
 mod share_partitions;
 

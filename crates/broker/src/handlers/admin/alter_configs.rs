@@ -4,6 +4,7 @@
 //! A controller listener does the same for its own clients, with other checks.
 
 mod check;
+mod mirror;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,9 +17,10 @@ use milena_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
     alter_configs_response, incremental_alter_configs_response,
 };
-use milena_protocol::{ApiKey, ErrorCode, Message, Reader, Writer};
+use milena_protocol::{ApiKey, ErrorCode, Message, Reader, Writer, extended};
 use milena_types::BrokerId;
 
+use super::forwarded::relay;
 use crate::forwarder::{Forwarder, RequestKind};
 use crate::guarded::{GuardedEnv, GuardedImage, GuardedMetadata};
 use crate::handlers::services::{Readers, Schemas};
@@ -33,16 +35,21 @@ pub(in crate::handlers) const API: Api<State> = Api::forwarded(ApiKey::ALTER_CON
 pub(in crate::handlers) const INCREMENTAL_API: Api<State> =
     Api::forwarded(ApiKey::INCREMENTAL_ALTER_CONFIGS, 0..=1, Handler::Later(serve));
 
-/// This node's outcomes, and the body of the request for the controller if any resource is left.
+/// This node's outcomes, and the body of the request for the controller if any resource is left. A body without
+/// outcomes has a mirror's change.
 type Checked = Result<(Outcomes, Option<Vec<u8>>), RequestError>;
 
 /// Splits a request by the outcomes that `decide` returns for its resources and its `validate_only`.
 fn split(call: &Call<'_>, decide: impl FnOnce(&[Alteration<'_>], bool) -> Outcomes) -> Checked {
-    if call.header.key == ApiKey::ALTER_CONFIGS {
-        legacy::split(call, decide)
+    let (outcomes, remaining) = if call.header.key == ApiKey::ALTER_CONFIGS {
+        legacy::split(call, decide)?
     } else {
-        incremental::split(call, decide)
+        incremental::split(call, decide)?
+    };
+    if outcomes.is_empty() && mirror::has_change(call)? {
+        return Ok((outcomes, Some(call.body.to_vec())));
     }
+    Ok((outcomes, remaining))
 }
 
 /// Checks a request that a client has sent to the controller `node`, and changes that node's log levels. Returns the
@@ -63,6 +70,9 @@ pub fn merge_config_results(
     outcomes: Outcomes,
     response: Option<&[u8]>,
 ) -> Result<Outgoing, RequestError> {
+    if let Some(body) = response.filter(|_| outcomes.is_empty()) {
+        return relay::<extended::IncrementalAlterConfigsResponse<'_>>(call, body);
+    }
     let respond = if call.header.key == ApiKey::ALTER_CONFIGS { legacy::respond } else { incremental::respond };
     frame(|out| respond(call, outcomes, response, out))
 }
@@ -72,13 +82,15 @@ fn serve(request: OwnedRequest, state: State) -> HandlerFuture {
     let (metadata, forwarder, Readers(readers), env, Schemas(registry)) = state;
     Box::pin(async move {
         let caller = request.call().session.caller.clone();
+        let checker = metadata.clone();
         let decide = move |all: &[Alteration<'_>], validate_only| {
-            check::check_all(all, &caller, &metadata, &env, registry.as_deref(), validate_only)
+            check::check_all(all, &caller, &checker, &env, registry.as_deref(), validate_only)
         };
         let checked = readers.call(move || (split(&request.call(), decide), request));
         let (checked, request) = checked.await.ok_or(RequestError::Abandoned)?;
         let (outcomes, remaining) = checked?;
         let response = match remaining {
+            Some(_) if outcomes.is_empty() => Some(mirror::forward(&request.call(), &forwarder, &metadata).await?),
             Some(body) => {
                 let call = Call { body: &body, ..request.call() };
                 Some(forwarder.forward(&call, RequestKind::Write).await?)

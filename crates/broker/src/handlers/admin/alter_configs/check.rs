@@ -96,7 +96,7 @@ pub(super) fn check_on_controller(
 fn stored(alteration: &Alteration<'_>, image: &GuardedImage<'_>) -> Result<Overrides, ApiError> {
     let resource = ConfigResource { kind: ConfigResourceType::BROKER, name: alteration.name.to_owned() };
     let overrides = image.configs(milena_acl::Operation::AlterConfigs, &resource).map_err(ApiError::code)?;
-    Ok(overrides.cloned().unwrap_or_default())
+    Ok(overrides.map(|stored| Resource::Broker.supported(stored)).unwrap_or_default())
 }
 
 /// Only a broker can check the names of its log directories, so a controller's client may uncordon but not cordon.
