@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_config::{BrokerConfig, TopicConfig};
+use milena_config::{BrokerConfig, TopicConfig, mirror};
 use milena_metadata::{ConfigMap, ConfigResourceType, Image, QuotaEntity, QuotaValues, Topic, is_internal};
 use milena_protocol::Uuid;
 use serde::{Deserialize, Serialize};
@@ -150,7 +150,7 @@ impl Backup {
 
 impl TopicBackup {
     fn new(image: &Image, topic: &Topic, previous: Option<Self>) -> Self {
-        let configs = image.configs().topic(&topic.name).map(|configs| ConfigMap::clone(configs)).unwrap_or_default();
+        let configs = image.configs().topic(&topic.name).map(|it| mirror::without_keys(it)).unwrap_or_default();
         let is_tiered = configs.get("remote.storage.enable").is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
         let mut previous = previous.filter(|previous| is_tiered && previous.id == topic.id).unwrap_or_default();
         previous.log_start_offsets.resize(topic.partitions.len(), 0);

@@ -1,6 +1,6 @@
 use milena_metadata::Image;
 use milena_objects::{Faults, MemoryStore, Operation};
-use milena_protocol::messages::TopicRecord;
+use milena_protocol::messages::{ConfigRecord, TopicRecord};
 
 use super::*;
 use crate::ownership::{Claim, Ownership, OwnershipError};
@@ -122,4 +122,20 @@ async fn a_claim_that_the_store_fails_to_serve_hides_no_other() {
     assert!(ownership.claims(Vec::new(), false).await.unwrap_err().to_string().contains(&TOPIC.to_string()));
     let claims = ownership.claims(Vec::new(), true).await.unwrap();
     assert_eq!([claims[&TOPIC].owner, claims[&OLD].owner], [Uuid::ZERO, NEW]);
+}
+
+#[test]
+fn a_backup_has_no_key_of_a_mirror() {
+    let keys =
+        [(2, "t", "milena.mirror"), (2, "t", "retention.ms"), (4, "", "milena.mirror.m.client.ssl.key.password")];
+    let configs = keys.map(|(resource_type, resource, name)| {
+        ConfigRecord { resource_type, resource_name: resource.into(), name: name.into(), value: Some("1".into()) }
+            .into()
+    });
+    let topic = TopicRecord { name: "t".into(), topic_id: TOPIC }.into();
+    let (image, _) = Image::default().apply([&topic].into_iter().chain(&configs)).unwrap();
+    let config = milena_config::BrokerConfig::load(&milena_config::Settings::new()).unwrap();
+    let backup = Backup::new(&image, &config, Backup::default());
+    assert_eq!(Vec::from_iter(backup.topics["t"].configs.keys()), ["retention.ms"]);
+    assert!(!serde_json::to_string(&backup).unwrap().contains("mirror"));
 }

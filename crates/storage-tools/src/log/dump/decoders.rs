@@ -2,6 +2,8 @@
 
 use anyhow::{Context, Result, bail};
 use milena_cli::java_text;
+use milena_config::mirror::Mirror;
+use milena_config::secrets::HIDDEN;
 use milena_operations::coordinator_records::{Decoded, Undecodable, decode_with_members};
 use milena_protocol::coordinator_record::Coordinator;
 use milena_protocol::{DecodeError, MetadataRecord};
@@ -138,7 +140,13 @@ impl Parser {
 }
 
 fn metadata(value: &[u8]) -> Result<String, DecodeError> {
-    let (record, version) = MetadataRecord::decode_framed(value)?;
+    let (mut record, version) = MetadataRecord::decode_framed(value)?;
+    if let MetadataRecord::Config(config) = &mut record
+        && Mirror::split_key(&config.name).is_some_and(|(_, setting)| Mirror::is_secret(setting))
+        && let Some(value) = &mut config.value
+    {
+        *value = HIDDEN.into();
+    }
     let data = record.to_json(version);
     Ok(java_text::json(&json!({"type": constant_name(record.name()), "version": version, "data": data})))
 }
@@ -172,6 +180,9 @@ fn coordinator_text(coordinator: Coordinator, offset: i64, key: &[u8], value: Op
 
 #[cfg(test)]
 mod tests {
+    use milena_protocol::Writer;
+    use milena_protocol::messages::ConfigRecord;
+
     use super::*;
 
     #[test]
@@ -184,6 +195,17 @@ mod tests {
         assert_eq!(text(&[0]), (Some(truncated.to_owned()), None));
         let deleted = (Some(r#"{"type":"2","data":{"group":"g"}}"#.to_owned()), Some("<DELETE>".to_owned()));
         assert_eq!(text(&[0, 2, 0, 1, b'g']), deleted);
+    }
+
+    #[test]
+    fn a_mirrors_secret_is_hidden() {
+        for (setting, is_shown) in [("client.sasl.jaas.config", false), ("bootstrap.servers", true)] {
+            let name = Mirror::key("old", setting).into();
+            let record = ConfigRecord { name, value: Some("hunter2".into()), ..Default::default() };
+            let mut value = Writer::new();
+            MetadataRecord::from(record).encode_framed(&mut value, 0).unwrap();
+            assert_eq!(metadata(&value.into_bytes()).unwrap().contains("hunter2"), is_shown);
+        }
     }
 
     #[test]
