@@ -90,8 +90,8 @@ fn decide(view: View<'_>, cluster_id: &str, change: &MirrorChange<'_>, rng: &mut
 }
 
 fn check_shape(change: &MirrorChange<'_>) -> Result<(), ApiError> {
-    if change.topics.len().max(change.settings.len()) > MAX_RECORDS {
-        return Err(invalid(format!("One change can have at most {MAX_RECORDS} topics and as many settings.")));
+    if change.settings.len() > MAX_RECORDS {
+        return Err(invalid(format!("One change can have at most {MAX_RECORDS} settings.")));
     }
     let duplicates = Duplicates::of(change.topics.iter().map(|topic| &topic.name));
     duplicates.in_order.first().map_or(Ok(()), |name| Err(about_topic(name, invalid("it is listed twice."))))

@@ -28,7 +28,7 @@ pub(super) fn change(
         let details = || json!({"count": acls.len(), "acls": Value::from_iter(acls.iter().take(MAX_ENTRIES).map(acl))});
         audited.record_as("mirror.copy_acls", mirror, code, &details);
     }
-    for topic in change.topics.iter().take(MAX_ENTRIES) {
+    for topic in &change.topics {
         let details = || topic_details(&change.name, topic, code);
         audited.record_as(topic_action(topic), ("topic", &topic.name), code, &details);
     }
