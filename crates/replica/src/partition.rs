@@ -180,7 +180,8 @@ impl Partition {
         now_ms: i64,
     ) -> Result<(Appended, CommitTicket), AppendError> {
         let bytes = batches.iter().map(|batch| batch.len()).sum();
-        self.append_with(Writer::Producer, bytes, None, |log, leader_epoch| {
+        let admit = |_: &Log| Ok(());
+        self.append_with(Writer::Producer, bytes, admit, |log, leader_epoch| {
             log.append(batches, guards, leader_epoch, now_ms)
         })
         .inspect(|(appended, _)| self.count_appended(batches, appended))
@@ -205,7 +206,8 @@ impl Partition {
         now_ms: i64,
     ) -> Result<(Appended, CommitTicket), AppendError> {
         self.check_min_isr().map_err(|_| AppendError::NotEnoughReplicas)?;
-        self.append_with(Writer::Cluster, batch.len(), Some(leader_epoch), |log, epoch| {
+        let admit = |_: &Log| self.require_epoch(leader_epoch);
+        self.append_with(Writer::Cluster, batch.len(), admit, |log, epoch| {
             log.append_as_coordinator(batch, guard, epoch, now_ms)
         })
         .inspect(|(appended, _)| self.count_appended(&[batch], appended))
@@ -234,16 +236,22 @@ impl Partition {
         now_ms: i64,
     ) -> Result<Result<CommitTicket, ProducerAppendError>, AppendError> {
         self.check_min_isr().map_err(|_| AppendError::NotEnoughReplicas)?;
+        let admit = |_: &Log| leader_epoch.map_or(Ok(()), |epoch| self.require_epoch(epoch));
         let (appended, ticket) =
-            self.append_with(Writer::Cluster, 0, leader_epoch, |log, epoch| log.append_marker(marker, epoch, now_ms))?;
+            self.append_with(Writer::Cluster, 0, admit, |log, epoch| log.append_marker(marker, epoch, now_ms))?;
         Ok(appended.map(|_| ticket))
     }
 
+    fn require_epoch(&self, epoch: LeaderEpoch) -> Result<(), AppendError> {
+        if epoch == self.leader_epoch() { Ok(()) } else { Err(AppendError::NotLeader) }
+    }
+
+    /// `admit` runs under the log's lock, once this broker is known to lead.
     fn append_with<T>(
         self: &Arc<Self>,
         writer: Writer,
         bytes: usize,
-        required_epoch: Option<LeaderEpoch>,
+        admit: impl FnOnce(&Log) -> Result<(), AppendError>,
         append: impl FnOnce(&mut Log, LeaderEpoch) -> Result<T, LogError>,
     ) -> Result<(T, CommitTicket), AppendError> {
         let (appended, ticket, after) = {
@@ -254,9 +262,10 @@ impl Partition {
             let directory = self.directory();
             directory.check_online()?;
             let leader_epoch = self.leader_epoch();
-            if !self.is_leader() || required_epoch.is_some_and(|required| required != leader_epoch) {
+            if !self.is_leader() {
                 return Err(AppendError::NotLeader);
             }
+            admit(&log)?;
             self.check_checkpoints(&log)?;
             directory.check_space(writer, &self.topic.name, bytes)?;
             let appended = append(&mut log, leader_epoch).inspect_err(|error| self.append_failed(&log, error))?;

@@ -176,9 +176,7 @@ impl Partition {
         if !restarts && !(Offset::ZERO..from.offset).contains(&offset) {
             return Err(FollowerError::NothingToTruncate(offset));
         }
-        let future = self.future();
         let high_watermark = self.high_watermark();
-        let log_start = log.log_start_offset();
         let tail = Tail {
             start: offset,
             high_watermark,
@@ -190,33 +188,19 @@ impl Partition {
         };
         let keeps = tail.fate() != Fate::Drop;
         assert!(keeps || offset >= high_watermark, "{self} would drop committed records: {tail:?}");
-        let flushed_to = log.flushed_to().max(future.as_ref().map_or(Offset::ZERO, |it| it.log().flushed_to()));
-        future.iter().for_each(|future| future.discard_chunk());
         let is_remote = needs_remote_state(&log, offset);
         self.has_diverged_remotely.fetch_or(is_remote, Ordering::Relaxed);
-        let kept_from = if restarts || is_remote { log_start } else { offset };
+        let kept_from = if restarts || is_remote { log.log_start_offset() } else { offset };
         let _space =
             self.reserve_space(Work::Cut, if keeps || is_remote { log.bytes_to_keep(kept_from) } else { 0 })?;
-        let truncated = match truncation {
-            Truncation::LeaderStart(_) if keeps && log.size() > 0 => keep_all_and_start_at(&mut log, offset),
+        let truncated = self.truncate_with(&mut log, |log| match truncation {
+            Truncation::LeaderStart(_) if keeps && log.size() > 0 => keep_all_and_start_at(log, offset),
             Truncation::LeaderStart(_) => log.truncate_fully_and_start_at(offset),
-            _ if is_remote => empty_tiered_log(&mut log),
+            _ if is_remote => empty_tiered_log(log),
             _ if keeps => log.truncate_committed(offset).map(drop),
             _ => log.truncate_to(offset).map(drop),
-        };
+        });
         let end = log.log_end_offset();
-        self.tail.on_truncation(end);
-        self.publish_offsets(&mut log, high_watermark);
-        future.iter().for_each(|future| future.truncate_to(end));
-        let active = log.segment_base_offsets().last();
-        let is_dirty_again = self.cleaned_to() > active;
-        if is_dirty_again {
-            self.set_cleaned_to(active);
-        }
-        self.set_stale(Checkpoint::RecoveryPoint, flushed_to > end);
-        self.set_stale(Checkpoint::LogStart, log_start > end);
-        self.set_stale(Checkpoint::HighWatermark, high_watermark > end);
-        self.set_stale(Checkpoint::Cleaner, is_dirty_again);
         if let Err(error) = &truncated {
             self.note_error(error);
             self.resign_if_full(error);
@@ -227,6 +211,34 @@ impl Partition {
         truncated?;
         self.log_truncation(truncation, from.offset, Tail { start: if is_remote { offset } else { end }, ..tail });
         Ok(())
+    }
+
+    /// Runs `truncate` on the locked log, and makes the offsets, the future replica and the checkpoints follow.
+    pub(super) fn truncate_with(
+        &self,
+        log: &mut Log,
+        truncate: impl FnOnce(&mut Log) -> Result<(), LogError>,
+    ) -> Result<(), LogError> {
+        let future = self.future();
+        let high_watermark = self.high_watermark();
+        let log_start = log.log_start_offset();
+        let flushed_to = log.flushed_to().max(future.as_ref().map_or(Offset::ZERO, |it| it.log().flushed_to()));
+        future.iter().for_each(|future| future.discard_chunk());
+        let truncated = truncate(log);
+        let end = log.log_end_offset();
+        self.tail.on_truncation(end);
+        self.publish_offsets(log, high_watermark);
+        future.iter().for_each(|future| future.truncate_to(end));
+        let active = log.segment_base_offsets().last();
+        let is_dirty_again = self.cleaned_to() > active;
+        if is_dirty_again {
+            self.set_cleaned_to(active);
+        }
+        self.set_stale(Checkpoint::RecoveryPoint, flushed_to > end);
+        self.set_stale(Checkpoint::LogStart, log_start > end);
+        self.set_stale(Checkpoint::HighWatermark, high_watermark > end);
+        self.set_stale(Checkpoint::Cleaner, is_dirty_again);
+        truncated
     }
 
     /// Whether the log must restart within a remote segment, because the end of that may not be the leader's.
@@ -287,7 +299,7 @@ impl Partition {
 }
 
 /// Whether a truncation to `offset` would leave a tiered log without its producer state.
-fn needs_remote_state(log: &Log, offset: Offset) -> bool {
+pub(super) fn needs_remote_state(log: &Log, offset: Offset) -> bool {
     let is_remote = (log.log_start_offset()..log.local_log_start_offset()).contains(&offset);
     is_remote && log.config().tiering.is_some()
 }
@@ -299,7 +311,7 @@ fn keep_all_and_start_at(log: &mut Log, offset: Offset) -> Result<(), LogError> 
 }
 
 /// Truncates to the log start offset, so that the replica begins like a new one.
-fn empty_tiered_log(log: &mut Log) -> Result<(), LogError> {
+pub(super) fn empty_tiered_log(log: &mut Log) -> Result<(), LogError> {
     log.set_needs_remote_check(true)?;
     log.truncate_committed(log.log_start_offset()).map(drop)
 }
