@@ -71,6 +71,11 @@ impl ReplicaState {
         (since..leader_epoch).contains(&ticket.leader_epoch).then_some(CommitTicket { leader_epoch, ..ticket })
     }
 
+    /// The broker that hosts the replica.
+    pub fn id(&self) -> BrokerId {
+        self.id
+    }
+
     /// The partition's leader, if there is one.
     pub fn leader(&self) -> Option<BrokerId> {
         self.leader_id

@@ -9,6 +9,7 @@ mod follower;
 mod future;
 mod invariants;
 mod keep;
+mod mirror;
 mod open;
 mod prepare;
 mod read;

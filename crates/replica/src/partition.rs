@@ -11,6 +11,7 @@ mod future;
 mod invariants;
 mod leader;
 mod loss;
+mod mirror;
 mod offsets;
 mod read;
 mod remote_check;
@@ -47,6 +48,7 @@ use flush::Flushes;
 pub use flusher::Flusher;
 pub use future::FutureReplica;
 pub use leader::{FetchEpochs, FetchRecorded};
+pub use mirror::{MAX_FILLER_OFFSETS, push_fillers};
 pub use read::{FetchedSlice, Isolation};
 pub use remote_check::RemoteCheck;
 pub use role::leadership;
@@ -64,6 +66,9 @@ pub enum AppendError {
     /// The ISR is smaller than `min.insync.replicas`.
     #[error("the ISR is smaller than min.insync.replicas")]
     NotEnoughReplicas,
+    /// The topic is a mirror or frozen.
+    #[error("the topic is read-only")]
+    ReadOnly,
     /// The log can't be written.
     #[error(transparent)]
     Log(#[from] LogError),
@@ -93,6 +98,7 @@ pub struct Partition {
     /// The role and the ISR. Lock it after `log`.
     state: Mutex<ReplicaState>,
     role: role::PublishedRole,
+    mirror: mirror::MirrorFlags,
     offsets: offsets::PublishedOffsets,
     tail: uncommitted::UncommittedTail,
     held_leadership: remote_check::HeldLeadership,
@@ -144,6 +150,7 @@ impl Partition {
             stamping: Mutex::default(),
             state: Mutex::new(ReplicaState::new(node_id)),
             role: role::PublishedRole::new(),
+            mirror: mirror::MirrorFlags::new(),
             offsets: offsets::PublishedOffsets::new(&mut log, high_watermark),
             tail: uncommitted::UncommittedTail::new(),
             held_leadership: remote_check::HeldLeadership::default(),
@@ -180,7 +187,7 @@ impl Partition {
         now_ms: i64,
     ) -> Result<(Appended, CommitTicket), AppendError> {
         let bytes = batches.iter().map(|batch| batch.len()).sum();
-        let admit = |_: &Log| Ok(());
+        let admit = |_: &Log| self.check_writable();
         self.append_with(Writer::Producer, bytes, admit, |log, leader_epoch| {
             log.append(batches, guards, leader_epoch, now_ms)
         })
@@ -225,7 +232,8 @@ impl Partition {
         self.log.lock().begin_verification(start)
     }
 
-    /// Appends the marker that ends a transaction. With `leader_epoch`, only in that epoch.
+    /// Appends the marker that ends a transaction. With `leader_epoch`, only in that epoch. A mirror
+    /// acknowledges it without a write: its transactions are the source's, whatever their producer ids.
     ///
     /// # Errors
     /// As [`append_as_coordinator`](Self::append_as_coordinator). The inner error says why the marker may not be written.
@@ -235,8 +243,14 @@ impl Partition {
         leader_epoch: Option<LeaderEpoch>,
         now_ms: i64,
     ) -> Result<Result<CommitTicket, ProducerAppendError>, AppendError> {
+        if let Some(ticket) = self.skip_marker() {
+            return Ok(Ok(ticket));
+        }
         self.check_min_isr().map_err(|_| AppendError::NotEnoughReplicas)?;
-        let admit = |_: &Log| leader_epoch.map_or(Ok(()), |epoch| self.require_epoch(epoch));
+        let admit = |_: &Log| {
+            leader_epoch.map_or(Ok(()), |epoch| self.require_epoch(epoch))?;
+            self.check_takes_markers()
+        };
         let (appended, ticket) =
             self.append_with(Writer::Cluster, 0, admit, |log, epoch| log.append_marker(marker, epoch, now_ms))?;
         Ok(appended.map(|_| ticket))
@@ -324,21 +338,22 @@ impl Partition {
     /// Applies new settings.
     pub fn set_settings(self: &Arc<Self>, settings: Arc<PartitionSettings>) {
         let timed = settings.log.flush_ms < i64::MAX;
-        let unflushed = {
+        let (before, unflushed) = {
             let mut log = self.log.lock();
             log.set_config(Arc::clone(&settings.log));
             self.publish_log_start(&mut log);
             if let Some(future) = self.future() {
                 future.log().set_config(Arc::clone(&settings.log));
             }
-            log.flushed_to() < log.log_end_offset()
+            let before = self.settings.swap(Arc::clone(&settings));
+            self.publish_read_only();
+            (before, log.flushed_to() < log.log_end_offset())
         };
-        if self.settings().log.tiered && !settings.log.tiered {
+        if before.log.tiered && !settings.log.tiered {
             // The epoch checkpoint still covers the remote records.
             self.flush_finished_soon();
         }
-        let min_isr = settings.min_isr;
-        if self.settings.swap(settings).min_isr != min_isr {
+        if before.min_isr != settings.min_isr {
             self.change_leader(|_, _| ());
         }
         self.lead_if_untiered();
@@ -393,7 +408,7 @@ impl Partition {
     pub fn append_error(&self, error: &AppendError) -> ErrorCode {
         match error {
             AppendError::NotLeader => ErrorCode::NOT_LEADER_OR_FOLLOWER,
-            AppendError::NotEnoughReplicas => ErrorCode::NOT_ENOUGH_REPLICAS,
+            AppendError::NotEnoughReplicas | AppendError::ReadOnly => ErrorCode::NOT_ENOUGH_REPLICAS,
             AppendError::Log(_) => self.failure_error(),
         }
     }

@@ -1,5 +1,7 @@
 //! A partition's settings, from the configuration of its topic and the broker.
 
+mod mirror;
+
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -8,6 +10,8 @@ use milena_config::{BrokerConfig, Overrides, TopicConfig};
 use milena_log::{LogConfig, TieringConfig};
 use milena_metadata::{Image, is_internal};
 use milena_records::{Compression, TimestampType};
+
+pub use mirror::MirrorSettings;
 
 /// Limit on the decompressed size of a batch, unless `max.message.bytes` is larger.
 pub const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
@@ -34,6 +38,8 @@ pub struct PartitionSettings {
     pub leader_throttled: ThrottledReplicas,
     /// `follower.replication.throttled.replicas`.
     pub follower_throttled: ThrottledReplicas,
+    /// Set if the topic is frozen, or is or was a mirror.
+    pub mirror: Option<Arc<MirrorSettings>>,
 }
 
 /// When a compacted log is cleaned, and which records are retained for a while.
@@ -124,6 +130,7 @@ impl PartitionSettings {
             allows_unclean_election: config.unclean_leader_election_enable,
             leader_throttled: config.leader_replication_throttled_replicas,
             follower_throttled: config.follower_replication_throttled_replicas,
+            mirror: MirrorSettings::of(overrides).map(Arc::new),
         })
     }
 }

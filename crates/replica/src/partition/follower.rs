@@ -180,10 +180,11 @@ impl Partition {
         let tail = Tail {
             start: offset,
             high_watermark,
-            previous_epoch: log.epoch_for_offset(offset.min(from.offset) - 1),
+            previous_epoch: self.epoch_before(&log, offset.min(from.offset)),
             last_epoch: from.last_epoch,
             leader_epoch: from.leader_epoch,
             keep_to: self.tail.keep_to(),
+            rejoined_in: self.cut_epoch(),
             is_forked: matches!(truncation, Truncation::Fork(_)),
         };
         let keeps = tail.fate() != Fate::Drop;
@@ -263,6 +264,12 @@ impl Partition {
         self.waiters.wake();
         tracing::info!(partition = %self, from = from.offset.0, to = state.next_offset().0, "the log restarts after a remote segment");
         Ok(())
+    }
+
+    /// The leader epoch before a tail. The epochs that a mirror has skipped are no sign of an unclean election.
+    fn epoch_before(&self, log: &Log, offset: Offset) -> Option<LeaderEpoch> {
+        let first_copied = self.settings().mirror.as_ref().map(|mirror| mirror.foreign_epochs.end);
+        log.epoch_for_offset(offset - 1).max(first_copied.filter(|first| Some(*first) <= log.epoch_for_offset(offset)))
     }
 
     fn truncation_offset(&self, log: &Log, truncation: Truncation) -> Offset {

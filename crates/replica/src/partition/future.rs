@@ -289,6 +289,7 @@ impl Partition {
             let (offset, start, end) = (log.log_end_offset(), copy.log_start_offset(), copy.log_end_offset());
             return Err(LogError::OffsetOutOfRange { offset, start, end });
         }
+        self.record_cut_in(&copy).inspect_err(|error| future.directory.note_error(error))?;
         copy.replace_current(&mut log, suffix)?;
         std::mem::swap(&mut *log, &mut *copy);
         self.publish_log_start(&mut log);

@@ -103,7 +103,8 @@ impl Partition {
                 self.catch_up(log, RemoteCheck::StartAt(log_start))
             }
             RemoteCheck::Adopt { log_start, state } => self.adopt(log, &state, log_start),
-            RemoteCheck::StartAt(offset) if offset <= end => Ok(None),
+            // A mirror gets these offsets from its source again.
+            RemoteCheck::StartAt(offset) if offset <= end || self.is_copied() => Ok(None),
             RemoteCheck::StartAt(offset) => {
                 let restarted = log.truncate_fully_and_start_at(offset);
                 self.publish_offsets(log, offset);
@@ -130,7 +131,8 @@ impl Partition {
     }
 
     fn abort_lost_transactions(&self, log: &mut Log, remote_end: Offset) -> Result<(), LogError> {
-        if log.first_unstable_offset().is_none_or(|first| first > remote_end) {
+        // A mirror copies the markers again.
+        if self.is_copied() || log.first_unstable_offset().is_none_or(|first| first > remote_end) {
             return Ok(());
         }
         // A marker may be among the records that another replica is about to restore.

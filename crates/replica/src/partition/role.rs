@@ -67,12 +67,16 @@ impl Partition {
     /// Becomes leader or follower, or applies a new ISR. Requests that wait on the partition check it again.
     ///
     /// # Errors
-    /// When a new leader epoch can't be recorded in the log. The role is unchanged then.
+    /// When a new leader epoch can't be recorded in the log, or a rejoin's cut fails. The role is unchanged then.
     pub fn apply_leadership(&self, leadership: &Leadership) -> Result<(), LogError> {
         let mut log = self.log.lock();
+        let is_cut = self.apply_cuts(&mut log, leadership)?;
         self.mark_if_recovering(&mut log, leadership)?;
         self.apply_role(&mut log, leadership)?;
         drop(log);
+        if is_cut {
+            self.check_kept_files();
+        }
         self.waiters.wake();
         self.notify_commit_listeners();
         Ok(())
@@ -96,6 +100,8 @@ impl Partition {
             // that sees the new epoch also sees the new role.
             let has_led = self.role.is_leader.swap(transition == Transition::Leader, Ordering::Release);
             self.role.leader_epoch.store(leadership.leader_epoch.0, Ordering::Release);
+            self.publish_read_only();
+            self.expire_copied_producers(log);
             if has_led && transition == Transition::Follower {
                 self.on_leadership_ended();
             }

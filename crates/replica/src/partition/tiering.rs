@@ -3,6 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
+use milena_config::mirror::Cut;
 use milena_log::{
     AbortedTxn, Checkpoint, EpochEntry, LocalSegment, Log, LogError, LogView, RemoteState, SegmentExport,
 };
@@ -40,6 +41,15 @@ pub struct TieredLog {
     pub epochs: Vec<EpochEntry>,
     /// The segments, with the active one last.
     pub segments: Vec<LocalSegment>,
+    /// The cuts of the topic's rejoins.
+    pub cuts: Vec<Cut>,
+}
+
+impl TieredLog {
+    /// Whether a rejoin has given up the record with this leader epoch and offset.
+    pub fn has_given_up(&self, epoch: Option<LeaderEpoch>, offset: Offset) -> bool {
+        self.cuts.iter().any(|cut| epoch < Some(cut.epoch) && offset >= cut.offset)
+    }
 }
 
 /// Why a step of tiering was not taken.
@@ -83,6 +93,7 @@ impl Partition {
             highest_remote_offset: log.highest_remote_offset(),
             epochs: log.leader_epochs().to_vec(),
             segments: log.local_segments().collect(),
+            cuts: self.cuts(),
         }
     }
 

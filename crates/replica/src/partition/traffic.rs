@@ -24,6 +24,16 @@ impl Partition {
         counters[Traffic::BatchesIn as usize].add((batches.len() - appended.rejected.len()) as u64);
     }
 
+    /// Counts the batches that the leader has copied from a mirror's source.
+    pub(super) fn count_mirrored(&self, bytes: &[u8]) {
+        let counters = self.traffic.local();
+        counters[Traffic::BytesIn as usize].add(bytes.len() as u64);
+        for batch in milena_records::batches(bytes).flatten() {
+            counters[Traffic::MessagesIn as usize].add(u64::try_from(batch.count()).unwrap_or(0));
+            counters[Traffic::BatchesIn as usize].add(1);
+        }
+    }
+
     /// Counts the records in a response to a consumer or a follower.
     #[inline]
     pub fn count_fetched(&self, bytes: usize, is_follower: bool) {

@@ -124,6 +124,7 @@ impl Storage {
                 Ok(()) => partition.set_stale(which, false),
                 Err(error) => partition.resign_if_full(error),
             }
+            partition.confirm_cut();
         }
         let result: Result<(), LogError> = results.into_iter().collect();
         if let Some(at) = Checkpoint::ALL.iter().position(|&known| known == which) {

@@ -306,6 +306,8 @@ fn offline_peers(image: &Image, registration: &Registration) -> Vec<OfflinePeer>
 fn report_completion(completion: Completion, partition: &Partition) {
     partition.clear_condition(Condition::Incomplete);
     match completion {
+        // The replica had its former high watermark before a rejoin, and the source has what the mirror lacks.
+        Completion::Lost(_) if partition.is_copied() && !partition.cuts().is_empty() => {}
         Completion::Lost(offsets) => partition.report_loss(offsets),
         Completion::Fetched => {
             tracing::info!(%partition, "a replica has fetched its lost records");

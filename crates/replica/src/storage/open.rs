@@ -50,6 +50,18 @@ impl FoundLog {
             Checkpoint::Cleaner => self.cleaned_to,
         }
     }
+
+    /// Without the offsets that a rejoin has just given up, or had before a crash. They are no loss.
+    fn after_cut(&self, partition: &Partition) -> Self {
+        let mut found = self.clone();
+        if partition.has_unconfirmed_cut() {
+            let end = partition.log_end_offset();
+            found.params.recovery_point = end.min(self.params.recovery_point);
+            found.high_watermark = end.min(self.high_watermark);
+            found.cleaned_to = partition.log().segment_base_offsets().last().min(self.cleaned_to);
+        }
+        found
+    }
 }
 
 /// The directories of partitions, by topic and index.
@@ -342,18 +354,19 @@ impl Storage {
             tracing::error!(log = %found_log.path.display(), "{damage} are damaged; they will be repaired");
         }
         log_recovery(&found_log.path, &recovery);
-        if log.log_end_offset() < found_log.params.recovery_point {
-            tracing::error!(
-                log = %found_log.path.display(), from = log.log_end_offset().0, to = found_log.params.recovery_point.0,
-                "records that were on disk are missing"
-            );
-        }
         let is_intact = !log.needs_remote_check() && log.log_end_offset() >= found_log.high_watermark;
         // A segment is fsynced before its copy, but only on the replica that copies it.
         if log.config().tiered && (log.log_end_offset() < found_log.high_watermark || (is_replicated && !is_untorn)) {
             log.set_needs_remote_check(true)?;
         }
         let mut partition = self.host(replica, directory, (log, found_log.high_watermark))?;
+        let found_log = &found_log.after_cut(&partition);
+        if partition.log_end_offset() < found_log.params.recovery_point {
+            tracing::error!(
+                log = %found_log.path.display(), from = partition.log_end_offset().0, to = found_log.params.recovery_point.0,
+                "records that were on disk are missing"
+            );
+        }
         partition.was_opened_intact = is_intact;
         partition.set_cleaned_to(found_log.cleaned_to);
         if is_replicated {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use milena_log::{Checkpoint, LogError};
+use milena_metadata::PartitionId;
 
 use super::Storage;
 use crate::partition::Partition;
@@ -28,10 +29,23 @@ impl Storage {
         let truncate =
             |request: &TruncationRequest| request.partition.truncate_as_follower(&request.from, request.truncation);
         let results = requests.iter().map(truncate).collect();
+        self.checkpoint_truncations(replicas);
+        results
+    }
+
+    /// Call when these partitions have taken their roles, which may have applied the cuts of a rejoin.
+    pub fn checkpoint_cuts(&self, replicas: &Replicas, changed: impl IntoIterator<Item = PartitionId>) {
+        let topics = replicas.topics();
+        let mut hosted = changed.into_iter().filter_map(|(id, index)| topics.by_id(id)?.partition(index));
+        if hosted.any(|partition| partition.has_unconfirmed_cut()) {
+            self.checkpoint_truncations(replicas);
+        }
+    }
+
+    fn checkpoint_truncations(&self, replicas: &Replicas) {
         if let Err(error) = self.write_stale_checkpoints(replicas) {
             tracing::error!(%error, "a checkpoint can't be written after a truncation; it will be retried");
         }
-        results
     }
 
     /// Retries the checkpoints that could not be written after a truncation.

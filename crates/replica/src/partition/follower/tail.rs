@@ -19,6 +19,8 @@ pub(super) struct Tail {
     pub is_forked: bool,
     /// The end of the records that this replica had acknowledged with acks=1 when it was deposed early.
     pub keep_to: Offset,
+    /// The epoch of the log's last cut. Compaction and retention may have made the leader's cut end lower.
+    pub rejoined_in: Option<LeaderEpoch>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +36,9 @@ pub(super) enum Fate {
 impl Tail {
     pub(super) fn fate(self) -> Fate {
         let is_rolled_back = self.is_forked || self.last_epoch > Some(self.leader_epoch);
-        if self.start < self.high_watermark {
+        if self.last_epoch < self.rejoined_in {
+            Fate::Keep
+        } else if self.start < self.high_watermark {
             Fate::ReportLost
         } else if is_rolled_back
             || self.start < self.keep_to
@@ -77,10 +81,13 @@ mod tests {
                 leader_epoch: LeaderEpoch(leader),
                 is_forked,
                 keep_to: Offset(start),
+                rejoined_in: LeaderEpoch::from_wire(last),
             };
             assert_eq!(tail.fate(), fate, "{tail:?}");
             let acknowledged = Tail { keep_to: Offset(start + 1), ..tail };
             assert_eq!(acknowledged.fate(), if fate == Drop { Keep } else { fate }, "{acknowledged:?}");
+            assert_eq!(Tail { rejoined_in: None, ..tail }.fate(), fate, "{tail:?}");
+            assert_eq!(Tail { rejoined_in: Some(LeaderEpoch(last + 1)), ..tail }.fate(), Keep, "{tail:?}");
         }
     }
 }

@@ -1,0 +1,63 @@
+//! The log's side of mirroring: batches with another cluster's offsets, and the files that record the cuts of rejoins.
+
+use std::path::PathBuf;
+
+use milena_io::OpenMode;
+use milena_records::{AnyBatch, batches};
+use milena_types::LeaderEpoch;
+
+use super::Log;
+use super::append::check_offsets;
+use crate::error::{IoContext, LogError, Result};
+
+impl Log {
+    /// Appends a leader's batches verbatim. The caller has verified their checksums. Neither their size nor their
+    /// producers' sequences are checked, because another cluster has accepted them.
+    ///
+    /// # Errors
+    /// [`LogError::OutOfOrder`] unless each begins where the previous one ends, or as [`append`](Self::append).
+    ///
+    /// # Panics
+    /// If a batch has another epoch than `leader_epoch`.
+    pub fn append_mirrored(&mut self, bytes: &[u8], leader_epoch: LeaderEpoch, now_ms: i64) -> Result<()> {
+        self.writable()?;
+        let mut end = self.log_end_offset;
+        for batch in batches(bytes) {
+            let batch = batch?;
+            assert_eq!(batch.partition_leader_epoch(), leader_epoch.0, "the leader epoch of the batch at {end}");
+            let offsets = check_offsets(&AnyBatch::Batch(batch), end)?;
+            // Startup takes a gap that this log's cleaner has not left for lost records.
+            if offsets.start > end {
+                let last_offset = offsets.end - 1;
+                return Err(LogError::OutOfOrder { base_offset: offsets.start, last_offset, log_end_offset: end });
+            }
+            end = offsets.end;
+        }
+        if bytes.is_empty() { Ok(()) } else { self.append_batches(bytes, now_ms) }
+    }
+
+    /// Durably records that the log and its checkpoints have nothing that the rejoin in `epoch` gave up. The leader
+    /// epochs show that only while the log has later records.
+    ///
+    /// # Errors
+    /// [`LogError::Io`].
+    pub fn set_rejoined(&self, epoch: LeaderEpoch) -> Result<()> {
+        let path = self.rejoined_file(epoch);
+        self.files.disk.open(&path, OpenMode::Create).context("creating", &path)?;
+        self.files.disk.sync_dir(&self.files.dir).context("syncing", &self.files.dir)
+    }
+
+    /// Whether [`set_rejoined`](Self::set_rejoined) was called for this epoch.
+    ///
+    /// # Errors
+    /// [`LogError::Io`].
+    pub fn has_rejoined(&self, epoch: LeaderEpoch) -> Result<bool> {
+        let path = self.rejoined_file(epoch);
+        Ok(self.files.disk.metadata(&path).context("checking", &path)?.is_some())
+    }
+
+    /// It is empty, so that no damage can change its meaning.
+    fn rejoined_file(&self, epoch: LeaderEpoch) -> PathBuf {
+        self.files.dir.join(format!("rejoined-in-epoch-{epoch}"))
+    }
+}

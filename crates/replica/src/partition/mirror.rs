@@ -1,0 +1,205 @@
+//! A partition that copies another cluster's. Its leader is an ordinary one whose only producer chooses the offsets, so
+//! no other writer may take one. The topic's state, like the role, changes only under the log's lock.
+
+mod batches;
+mod cut;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+
+use milena_config::mirror::{Promotion, State};
+use milena_log::{EpochEnd, Log};
+use milena_protocol::ErrorCode;
+use milena_types::{LeaderEpoch, Offset};
+
+use super::{AppendError, CommitTicket, Partition};
+use crate::floor::Writer;
+use batches::Seal;
+pub use batches::{MAX_FILLER_OFFSETS, push_fillers};
+
+/// They change under the log's lock.
+pub(super) struct MirrorFlags {
+    is_read_only: AtomicBool,
+    /// The epoch of the last cut that the log is known to have had; -1 without one.
+    cut_epoch: AtomicI32,
+    /// The checkpoints may still cover the offsets of that cut.
+    is_cut_unconfirmed: AtomicBool,
+}
+
+impl MirrorFlags {
+    pub(super) fn new() -> Self {
+        Self {
+            is_read_only: AtomicBool::new(false),
+            cut_epoch: AtomicI32::new(-1),
+            is_cut_unconfirmed: AtomicBool::new(false),
+        }
+    }
+}
+
+impl Partition {
+    /// Whether producers must wait, because the topic is a mirror or frozen.
+    #[inline]
+    pub fn is_read_only(&self) -> bool {
+        self.mirror.is_read_only.load(Ordering::Relaxed)
+    }
+
+    /// Whether the topic is frozen.
+    pub fn is_frozen(&self) -> bool {
+        self.mirror_state() == Some(State::Frozen)
+    }
+
+    /// Whether the records come from a mirror's source.
+    pub(crate) fn is_copied(&self) -> bool {
+        self.mirror_state().is_some_and(State::is_copied)
+    }
+
+    fn mirror_state(&self) -> Option<State> {
+        self.settings().mirror.as_ref()?.state_in(self.index, self.leader_epoch())
+    }
+
+    /// Call under the log's lock when the settings or the leader epoch have changed.
+    pub(super) fn publish_read_only(&self) {
+        let is_read_only = self.settings().mirror.is_some() && self.mirror_state() != Some(State::Promoted);
+        self.mirror.is_read_only.store(is_read_only, Ordering::Relaxed);
+    }
+
+    /// Call in a new leader epoch. A [seal](Self::seal) frees no id that its leader had expired, but another replica or
+    /// a recovery may still know it.
+    pub(super) fn expire_copied_producers(&self, log: &mut Log) {
+        if self.settings().mirror.as_ref().is_some_and(|mirror| mirror.promotion.is_some()) {
+            log.expire_producers(self.flusher.now_ms());
+        }
+    }
+
+    #[inline]
+    pub(super) fn check_writable(&self) -> Result<(), AppendError> {
+        if self.is_read_only() { Err(AppendError::ReadOnly) } else { Ok(()) }
+    }
+
+    /// The ticket for a local coordinator's marker that is not written.
+    pub(super) fn skip_marker(&self) -> Option<CommitTicket> {
+        (self.is_read_only() && self.is_copied() && self.is_leader())
+            .then(|| CommitTicket { leader_epoch: self.leader_epoch(), end_offset: Offset::ZERO })
+    }
+
+    /// During a promotion the coordinator must retry, because a later leader may already have records of its transaction.
+    pub(super) fn check_takes_markers(&self) -> Result<(), AppendError> {
+        if self.is_read_only() && !self.is_frozen() { Err(AppendError::ReadOnly) } else { Ok(()) }
+    }
+
+    /// Appends the source's batches, which have verified checksums and `leader_epoch`, and continue a log that ends at
+    /// `log_end` without a gap.
+    ///
+    /// # Errors
+    /// [`AppendError::NotLeader`] if the epoch, the topic's state or the log end has changed, and those of the log.
+    pub fn append_mirrored(
+        self: &Arc<Self>,
+        batches: &[u8],
+        leader_epoch: LeaderEpoch,
+        log_end: Offset,
+        now_ms: i64,
+    ) -> Result<CommitTicket, AppendError> {
+        let admit = |log: &Log| match self.is_copied() && log.log_end_offset() == log_end {
+            true => self.require_epoch(leader_epoch),
+            false => Err(AppendError::NotLeader),
+        };
+        let append = |log: &mut Log, epoch| log.append_mirrored(batches, epoch, now_ms);
+        let ((), ticket) = self.append_with(Writer::Producer, batches.len(), admit, append)?;
+        self.count_mirrored(batches);
+        Ok(ticket)
+    }
+
+    /// Raises the log start offset to the source's, up to the high watermark, if this broker still copies in this epoch.
+    pub fn follow_source_start(self: &Arc<Self>, offset: Offset, leader_epoch: LeaderEpoch) {
+        let before = self.log_start_offset();
+        if offset <= before {
+            return;
+        }
+        let raised = self.change_log_start(|log| {
+            let copies = self.is_copied() && self.check_leader(Some(leader_epoch)).is_ok() && !self.is_retired();
+            if copies { log.set_log_start_offset(offset.min(self.high_watermark())) } else { Ok(()) }
+        });
+        raised.expect("the high watermark lies within the log");
+        if self.log_start_offset() > before {
+            // At startup, the leader epochs decide between the checkpoint and its copy.
+            self.flush_finished_soon();
+        }
+    }
+
+    /// Prepares a promoting partition for producers: skips the promotion's gap, aborts the open transactions, and frees
+    /// the producer ids below `producer_id_floor`. Writes only what is missing. The ticket covers the whole log.
+    ///
+    /// # Errors
+    /// [`AppendError::NotLeader`] if the epoch or the topic's state has changed, and those of the log.
+    pub fn seal(
+        self: &Arc<Self>,
+        leader_epoch: LeaderEpoch,
+        producer_id_floor: i64,
+        now_ms: i64,
+    ) -> Result<CommitTicket, AppendError> {
+        let admit = |_: &Log| match self.mirror_state() {
+            Some(State::Promoting) => self.require_epoch(leader_epoch),
+            _ => Err(AppendError::NotLeader),
+        };
+        let append = |log: &mut Log, epoch| {
+            let settings = self.settings();
+            let promotion = settings.mirror.as_ref().and_then(|mirror| mirror.promotion);
+            let seal = Seal {
+                promotion_offset: promotion_offset(log, promotion).unwrap_or(log.log_end_offset()),
+                gap: promotion.map_or(0, |promotion| promotion.gap),
+                producer_id_floor,
+                timestamp_type: settings.records.timestamp_type,
+                epoch,
+                now_ms,
+            };
+            let batches = seal.missing_batches(log.log_end_offset(), log.producers());
+            log.append_mirrored(&batches, epoch, now_ms)
+        };
+        self.append_with(Writer::Cluster, 0, admit, append).map(|((), ticket)| ticket)
+    }
+
+    /// The producer id and the first offset of each open transaction.
+    pub fn open_transactions(&self) -> Vec<(i64, Offset)> {
+        let log = self.log();
+        if log.first_unstable_offset().is_none() {
+            return Vec::new();
+        }
+        log.producers().filter_map(|it| Some((it.producer_id, it.current_txn_first_offset?))).collect()
+    }
+
+    /// Where the copied records end, if `epoch` may be one of the source's. It is for consumers, who bring their epochs
+    /// along. A follower has no such epoch, unless its log has diverged.
+    pub fn foreign_epoch_end(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
+        let is_foreign = || self.settings().mirror.as_ref().is_some_and(|it| it.foreign_epochs.contains(&epoch));
+        if epoch == self.leader_epoch() || !is_foreign() {
+            return None;
+        }
+        let log = self.log();
+        let promotion = self.settings().mirror.as_ref()?.promotion;
+        // A follower can't tell how much it has yet to fetch.
+        let open_end = if self.is_leader() { log.log_end_offset() } else { Offset::MAX };
+        Some(EpochEnd { epoch, end_offset: promotion_offset(&log, promotion).unwrap_or(open_end) })
+    }
+
+    /// As [`diverging_epoch`](Self::diverging_epoch), for a consumer.
+    ///
+    /// # Errors
+    /// As `diverging_epoch`.
+    pub fn consumers_diverging_epoch(
+        &self,
+        last_fetched: LeaderEpoch,
+        offset: Offset,
+    ) -> Result<Option<EpochEnd>, ErrorCode> {
+        match self.foreign_epoch_end(last_fetched) {
+            Some(end) => Ok((end.end_offset < offset).then_some(end)),
+            None => self.diverging_epoch(last_fetched, offset),
+        }
+    }
+}
+
+/// The first offset that was not copied, or the log start offset once that is higher.
+fn promotion_offset(log: &Log, promotion: Option<Promotion>) -> Option<Offset> {
+    let epoch = promotion?.epoch;
+    let entries = log.leader_epochs();
+    entries.get(entries.partition_point(|entry| entry.epoch < epoch)).map(|entry| entry.start_offset)
+}

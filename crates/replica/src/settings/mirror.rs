@@ -1,0 +1,39 @@
+//! What a topic's part in mirroring means for its replicas.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use milena_config::Overrides;
+use milena_config::mirror::{Cut, Promotion, State, TopicMirror, cuts};
+use milena_types::LeaderEpoch;
+
+/// The state of a topic that is frozen, or is or was a mirror.
+#[derive(Debug)]
+pub struct MirrorSettings {
+    pub(crate) state: State,
+    pub(crate) foreign_epochs: Range<LeaderEpoch>,
+    pub(crate) promotion: Option<Promotion>,
+    cuts: BTreeMap<i32, Vec<Cut>>,
+}
+
+impl MirrorSettings {
+    pub(super) fn of(topic: &Overrides) -> Option<Self> {
+        let TopicMirror { state, origin } = TopicMirror::of(topic)?;
+        let promotion = origin.as_ref().and_then(|origin| origin.promotion);
+        let foreign_epochs = origin.map(|origin| origin.foreign_epochs).unwrap_or_default();
+        Some(Self { state, foreign_epochs, promotion, cuts: cuts(topic).collect() })
+    }
+
+    /// A partition's cuts, with the oldest first.
+    pub(crate) fn cuts(&self, index: i32) -> &[Cut] {
+        self.cuts.get(&index).map_or(&[], Vec::as_slice)
+    }
+
+    /// The state, if it applies to a partition in this leader epoch. A replica gets a new state before the epoch that
+    /// came with it, and appends nothing in between.
+    pub(crate) fn state_in(&self, index: i32, epoch: LeaderEpoch) -> Option<State> {
+        let rejoin = self.cuts(index).last().map(|cut| cut.epoch);
+        let promotion = self.promotion.map(|promotion| promotion.epoch);
+        (epoch >= self.foreign_epochs.end && Some(epoch) >= rejoin.max(promotion)).then_some(self.state)
+    }
+}
