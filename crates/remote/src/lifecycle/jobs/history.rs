@@ -171,7 +171,8 @@ fn finished(segments: &Segments) -> impl Iterator<Item = &RemoteSegment> {
 
 /// The newest remote segment, if it reaches further than the log.
 fn successor<'s>(log: &TieredLog, segments: &'s Segments) -> Option<&'s RemoteSegment> {
-    lineage::newest(finished(segments)).filter(|newest| {
+    let is_kept = |it: &&RemoteSegment| !log.has_given_up(Lineage::of_segment(it).last_epoch(), it.last_offset);
+    lineage::newest(finished(segments).filter(is_kept)).filter(|newest| {
         let remote_epoch = Lineage::of_segment(newest).last_epoch();
         let local_epoch = Lineage::new(&log.epochs, log.log_end).last_epoch().or(remote_epoch);
         (local_epoch, log.log_end) <= (remote_epoch, newest.last_offset)
@@ -190,4 +191,19 @@ fn predecessor<'s>(log: &TieredLog, segments: impl Iterator<Item = &'s RemoteSeg
         (is_shared || epoch.is_some()).then_some((is_shared, offset, epoch))
     };
     segments.filter(|segment| rank(segment).is_some()).max_by_key(|segment| rank(segment))
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_config::mirror::Cut;
+
+    use super::*;
+    use crate::lineage::tests::segment;
+
+    #[test]
+    fn a_log_does_not_continue_after_records_that_a_rejoin_has_given_up() {
+        let segments = Segments::from_iter([segment(&[(0, 0)], 10), segment(&[(0, 10)], 20)]);
+        let log = TieredLog { cuts: vec![Cut { epoch: LeaderEpoch(9), offset: Offset(15) }], ..TieredLog::default() };
+        assert_eq!(successor(&log, &segments).unwrap().last_offset, Offset(9));
+    }
 }
