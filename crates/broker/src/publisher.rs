@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_config::broker::DynamicConfig;
-use milena_config::{BrokerConfig, Overrides, hidden};
+use milena_config::{BrokerConfig, Overrides, hidden, mirror};
 use milena_coordinator::DeletedTopic;
-use milena_metadata::{ConfigResource, ConfigResourceType, Delta, Image, Loaded, Topic, Update};
+use milena_metadata::{ConfigResource, ConfigResourceType, Delta, Image, Loaded, PartitionId, Topic, Update};
 use milena_net::Connections;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::ErrorCode;
@@ -80,19 +80,30 @@ impl Publisher {
 
     /// Updates settings and partitions to match `image`. `delta` holds the changes since the previous image.
     fn publish(&self, image: &Image, delta: &Delta) {
-        self.publish_broker_config(image, &delta.configs);
+        let configures_broker = self.configures_broker(image, delta);
+        if configures_broker {
+            self.publish_broker_config(image);
+        }
         self.delete(delta);
         self.storage.remove_unassigned(image);
         self.update_partitions(image, delta);
         self.publish_topic_configs(image, &delta.configs);
-        self.update_fetchers(image, delta);
+        self.update_fetchers(image, delta, configures_broker);
         if !delta.topics.changed.is_empty() || !delta.topics.deleted.is_empty() {
             self.coordinators.follow(&self.replicas.topics(), image);
         }
     }
 
-    fn update_fetchers(&self, image: &Image, delta: &Delta) {
-        let configures_broker = delta.configs.iter().any(|resource| resource.kind == ConfigResourceType::BROKER);
+    /// Whether a broker's settings have changed. The cluster-wide keys of mirrors are none.
+    fn configures_broker(&self, image: &Image, delta: &Delta) -> bool {
+        let before = self.metadata.image();
+        delta.configs.iter().filter(|resource| resource.kind == ConfigResourceType::BROKER).any(|resource| {
+            let old = before.configs().get(resource).map(|overrides| &**overrides);
+            !mirror::is_only_change(old, image.configs().get(resource).map(|overrides| &**overrides))
+        })
+    }
+
+    fn update_fetchers(&self, image: &Image, delta: &Delta, configures_broker: bool) {
         let before = self.metadata.image();
         let changes_listeners = |id: &BrokerId| {
             before.cluster().broker(*id).map(|it| &it.listeners) != image.cluster().broker(*id).map(|it| &it.listeners)
@@ -105,14 +116,10 @@ impl Publisher {
             .deleted
             .iter()
             .flat_map(|(id, topic)| (0..).zip(&topic.partitions).map(|(index, _)| (*id, index)));
-        let changed = delta.topics.changed.iter().flat_map(|(id, indexes)| indexes.iter().map(|index| (*id, *index)));
-        self.fetchers.update(image, deleted.chain(changed));
+        self.fetchers.update(image, deleted.chain(changed_partitions(delta)));
     }
 
-    fn publish_broker_config(&self, image: &Image, changed: &BTreeSet<ConfigResource>) {
-        if !changed.iter().any(|resource| resource.kind == ConfigResourceType::BROKER) {
-            return;
-        }
+    fn publish_broker_config(&self, image: &Image) {
         let before = self.metadata.config();
         let config = with_dynamic(&before, image, self.metadata.node.id);
         self.configure_io(&config);
@@ -174,6 +181,7 @@ impl Publisher {
             added.extend(self.update_topic(image, topic, changed, false));
         }
         self.replicas.add(added);
+        self.storage.checkpoint_cuts(&self.replicas, changed_partitions(delta));
     }
 
     /// Retries the partitions that could not be created or take their role.
@@ -182,6 +190,7 @@ impl Publisher {
         for (id, index) in self.storage.take_missing() {
             let Some(topic) = image.topics().get_by_id(id) else { continue };
             self.replicas.add(self.update_topic(&image, topic, &BTreeSet::from([index]), true));
+            self.storage.checkpoint_cuts(&self.replicas, [(id, index)]);
             self.fetchers.update(&image, [(id, index)]);
         }
         self.coordinators.follow(&self.replicas.topics(), &image);
@@ -203,6 +212,7 @@ impl Publisher {
         };
         let node_id = self.metadata.node.id;
         let settings = LazyCell::new(|| PartitionSettings::of_topic(&self.metadata.config(), image, &topic.name));
+        let is_mirror = image.configs().topic(&topic.name).is_some_and(|it| it.contains_key(mirror::TOPIC_KEY));
         let lock_timeout = if is_retry { RETRY_LOCK_TIMEOUT } else { LOCK_TIMEOUT };
         let (mut created, mut remote, mut removed) = (Vec::new(), Vec::new(), Vec::new());
         for (index, registration) in changed.iter().filter_map(|&index| Some((index, topic.partition(index)?))) {
@@ -215,8 +225,8 @@ impl Publisher {
                     continue;
                 }
                 (Some(Ok(partition)), Some(_)) => {
-                    if is_recovering_here {
-                        // The same change may have allowed the unclean election.
+                    // The same change may have allowed the unclean election, or cut or promoted a mirror.
+                    if is_recovering_here || is_mirror {
                         partition.set_settings(Arc::clone(&settings));
                     }
                     if let Err(error) = partition.apply_leadership(&leadership) {
@@ -261,6 +271,10 @@ impl Publisher {
         self.storage.remove_replicas(&self.replicas, &removed);
         created
     }
+}
+
+fn changed_partitions(delta: &Delta) -> impl Iterator<Item = PartitionId> {
+    delta.topics.changed.iter().flat_map(|(id, indexes)| indexes.iter().map(|index| (*id, *index)))
 }
 
 /// The configuration with the dynamic settings of `image` applied. Invalid dynamic values are ignored.

@@ -7,7 +7,7 @@ use milena_peers::producer_ids::ProducerIds;
 use milena_protocol::MetadataRecord;
 use milena_protocol::messages::{PartitionChangeRecord, RemoveTopicRecord};
 use milena_records::BatchBuilder;
-use milena_replica::testing::image::{id, image, topic};
+use milena_replica::testing::image::{id, image, topic, topic_config};
 use milena_replica::testing::partitions::{NODE, led_by};
 use milena_runtime::Env;
 use milena_types::{BrokerEpoch, Offset};
@@ -477,4 +477,18 @@ fn a_review_visits_only_the_changed_and_the_leaderless_replicas() {
     assert_eq!(leaderless_in(&unannounced), [0, 1, 2]);
     cluster.delete(1);
     assert!(leaderless_in(&metadata.image()).is_empty());
+}
+
+#[test]
+fn a_rejoin_cuts_the_log_and_its_checkpoints_before_the_new_epoch_begins() {
+    let cluster = checkpointed();
+    let Some(MetadataRecord::Partition(mut raised)) = topic("t", 1, &[&[1]]).pop() else { panic!("no partition") };
+    raised.leader_epoch = 100;
+    cluster.follow(&[
+        MetadataRecord::Partition(raised),
+        topic_config("t", "milena.mirror", "copying mirror=m foreign=9..100 cluster=c"),
+        topic_config("t", "milena.mirror.cut.0", "100:0"),
+    ]);
+    assert_eq!(cluster.partition(0).unwrap().log_end_offset(), Offset(0));
+    assert_eq!(Checkpoint::ALL.map(|which| cluster.lines(which).join("")), ["t 0 0", "", "t 0 0", "t 0 0"]);
 }

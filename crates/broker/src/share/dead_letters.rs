@@ -1,10 +1,12 @@
 //! Writes the records that were rejected or have reached the delivery limit to the group's dead-letter queue
 //! (KIP-1191). As in Kafka, they are archived even if that fails, so that a broken queue does not stop the group.
+//! They do wait for a queue that is a mirror or frozen, as producers do.
 
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_config::mirror::{State, TopicMirror};
 use milena_config::{Overrides, TopicConfig, group_key};
 use milena_coordinator::share::{DeadLetter, ShareError, SharePartition};
 use milena_io::FileExt;
@@ -44,10 +46,17 @@ pub(super) async fn serve(share: &Arc<HostedShare>) {
             share.dead_letters_due.notified().await;
             continue;
         }
-        let deadline = Instant::now() + RETRY_TIMEOUT;
+        let mut deadline = Instant::now() + RETRY_TIMEOUT;
         let done = loop {
             match write(share, &letters).await {
                 Ok(count) => break count,
+                Err(_) if has_read_only_queue(share) => {
+                    tracing::warn!(group = ?share.key.group, partition = %share.partition, "dead letters wait until their queue is no longer a mirror or frozen");
+                    while has_read_only_queue(share) {
+                        sleep(RETRY_BACKOFF).await;
+                    }
+                    deadline = Instant::now() + RETRY_TIMEOUT;
+                }
                 Err(error) if error.code.is_retriable() && Instant::now() < deadline => sleep(RETRY_BACKOFF).await,
                 Err(error) => {
                     let group = &share.key.group;
@@ -63,6 +72,12 @@ pub(super) async fn serve(share: &Arc<HostedShare>) {
         state.engine.iter_mut().flatten().for_each(|engine| engine.archive(&letters[..done]));
         share.flush(state);
     }
+}
+
+fn has_read_only_queue(share: &HostedShare) -> bool {
+    let name = share.context.group_values(&share.key.group).get(group_key::ERRORS_DEADLETTERQUEUE_TOPIC_NAME);
+    let mirror = share.context.metadata.image().configs().topic(&name).and_then(|configs| TopicMirror::of(configs));
+    mirror.is_some_and(|mirror| mirror.state != State::Promoted)
 }
 
 fn misconfigured(message: String) -> ShareError {

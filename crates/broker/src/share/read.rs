@@ -11,8 +11,8 @@ use milena_io::FileExt;
 use milena_log::{LogError, Slice};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::share_fetch_response::AcquiredRecords;
-use milena_records::layout::{LAST_OFFSET_DELTA_AT, LENGTH_AT, MAGIC_AT, PRODUCER_ID_AT};
-use milena_records::{BATCH_OVERHEAD, LOG_OVERHEAD, MAGIC};
+use milena_records::layout::{COUNT_AT, LAST_OFFSET_DELTA_AT, LENGTH_AT, MAGIC_AT, PRODUCER_ID_AT};
+use milena_records::{BATCH_OVERHEAD, LOG_OVERHEAD, MAGIC, NO_PRODUCER_ID};
 use milena_remote::read::RemoteReads;
 use milena_replica::checks::Check;
 use milena_replica::partition::FetchedSlice;
@@ -116,7 +116,8 @@ impl HostedShare {
             };
             let Some(found) = found else { break };
             let batches = self.scan(&found, &offsets)?;
-            let (now_ms, mut state) = (self.context.ticks_ms(), self.lock());
+            let now_ms = self.context.ticks_ms();
+            let mut state = self.lock();
             let ranges = match &mut state.engine {
                 Ok(Some(engine)) if engine.next_offset() == Some(offsets.start) && !read.member.is_closed() => {
                     // Before the acquisition, because withholding acquired records would use up their deliveries.
@@ -177,7 +178,8 @@ impl HostedShare {
 
 /// Lists the batches of a slice that cover as many offsets as `wanted`, up to the first incomplete or invalid one.
 fn scan_headers(found: &FetchedSlice, wanted: &Range<Offset>, high_watermark: Offset) -> io::Result<Vec<LogBatch>> {
-    let (slice, mut batches) = (&found.slice, Vec::<LogBatch>::new());
+    let slice = &found.slice;
+    let mut batches = Vec::<LogBatch>::new();
     let (mut buffer, mut buffer_at) = (Vec::new(), 0);
     let (mut position, mut next, mut until) = (0, wanted.start, wanted.end);
     while position < slice.len && next < until {
@@ -208,11 +210,30 @@ fn scan_headers(found: &FetchedSlice, wanted: &Range<Offset>, high_watermark: Of
 fn parse_header(header: &[u8], next: Offset) -> Option<(Range<Offset>, usize, Option<i64>)> {
     let int = |at: usize| Some(i32::from_be_bytes(*header.get(at..)?.first_chunk()?));
     let long = |at: usize| Some(i64::from_be_bytes(*header.get(at..)?.first_chunk()?));
-    let (offset, size) = (Offset(long(0)?), LOG_OVERHEAD + usize::try_from(int(LENGTH_AT)?).ok()?);
+    let offset = Offset(long(0)?);
+    let size = LOG_OVERHEAD + usize::try_from(int(LENGTH_AT)?).ok()?;
     if header.get(MAGIC_AT)?.cast_signed() < MAGIC {
         // A message of format 0 or 1 states only its last offset.
         return Some((next..offset.saturating_add(1), size, None));
     }
     let end = offset.saturating_add(i64::from(int(LAST_OFFSET_DELTA_AT)?) + 1);
-    Some((offset.max(next)..end, size, long(PRODUCER_ID_AT)))
+    // A mirror's filler can span billions of offsets. As a gap before its last one, they are passed in one step.
+    let is_filler = int(COUNT_AT) == Some(0) && long(PRODUCER_ID_AT) == Some(NO_PRODUCER_ID);
+    let start = if is_filler { end.saturating_add(-1) } else { offset };
+    Some((start.max(next)..end, size, long(PRODUCER_ID_AT)))
+}
+
+#[cfg(test)]
+mod tests {
+    use milena_replica::partition::push_fillers;
+    use milena_types::LeaderEpoch;
+
+    use super::*;
+
+    #[test]
+    fn only_the_last_offset_of_a_filler_is_acquired() {
+        let mut filler = Vec::new();
+        push_fillers(&mut filler, Offset(5)..Offset(1_000_000), LeaderEpoch(0), -1);
+        assert_eq!(parse_header(&filler, Offset(7)).unwrap().0, Offset(999_999)..Offset(1_000_000));
+    }
 }

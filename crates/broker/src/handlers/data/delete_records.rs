@@ -137,7 +137,7 @@ fn delete_from(topic: &str, partition: Result<&Arc<Partition>, ErrorCode>, offse
         return Err(partition.retired_error());
     }
     let settings = partition.settings();
-    if settings.log.compact && !settings.log.delete {
+    if (settings.log.compact && !settings.log.delete) || partition.is_read_only() {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
     let before = partition.log_start_offset();
@@ -274,5 +274,16 @@ mod tests {
         let of = |name| delete_from(name, Ok(partition.unwrap()), 1);
         assert_eq!(of("__consumer_offsets"), Err(ErrorCode::INVALID_TOPIC_EXCEPTION));
         assert_eq!(of("t"), Ok(Offset(1)));
+    }
+
+    #[test]
+    fn a_mirror_keeps_its_records_until_it_is_promoted() {
+        let replicas = test_partitions::topic(&[&[&[1]]]);
+        let with = |state| {
+            let settings = test_partitions::settings(&[("milena.mirror", state)]);
+            replicas.topics().partitions().for_each(|partition| partition.set_settings(Arc::clone(&settings)));
+            one(&replicas, 1)
+        };
+        assert_eq!([with("following"), with("promoted")], [(-1, ErrorCode::POLICY_VIOLATION.0), (1, 0)]);
     }
 }

@@ -65,7 +65,8 @@ fn end_of_epoch(
     partition.check_leader((current_epoch != NO_EPOCH).then_some(LeaderEpoch(current_epoch)))?;
     let epoch = LeaderEpoch(requested.leader_epoch);
     Partition::check_epoch_known(&partition.log(), epoch)?;
-    let end = partition.end_offset_for_epoch(epoch);
+    // No record here has a foreign epoch, so followers do not ask for one.
+    let end = partition.foreign_epoch_end(epoch).or_else(|| partition.end_offset_for_epoch(epoch));
     Ok(end.map_or((NO_EPOCH, -1), |end| (end.epoch.0, end.end_offset.0)))
 }
 
@@ -100,5 +101,15 @@ mod tests {
         assert_eq!(send(0, EPOCH, EPOCH + 1), (ErrorCode::UNKNOWN_LEADER_EPOCH.0, -1, -1));
         assert_eq!(send(0, EPOCH, -2), (ErrorCode::FENCED_LEADER_EPOCH.0, -1, -1));
         assert_eq!(send(9, EPOCH, NO_EPOCH), (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0, -1, -1));
+    }
+
+    #[test]
+    fn the_epoch_of_a_mirrors_source_ends_with_the_copied_records() {
+        let topics = partitions::topic(&[&[&[1, 2, 3]]]).topics();
+        let hosted = topics.by_name("t").unwrap();
+        let settings = partitions::settings(&[("milena.mirror", "copying mirror=m foreign=0..3 cluster=c")]);
+        hosted.partition(0).unwrap().set_settings(settings);
+        let requested = OffsetForLeaderPartition { partition: 0, current_leader_epoch: EPOCH, leader_epoch: 1 };
+        assert_eq!(end_of_epoch(&requested, Ok(hosted)), Ok((1, 3)));
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use milena_acl::Operation;
+use milena_log::EpochEnd;
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use milena_protocol::{ApiKey, ErrorCode, Uuid, reused};
 use milena_remote::read::RemoteReads;
@@ -19,9 +20,9 @@ use milena_api::{Call, Header, RequestError, Session};
 use milena_config::BrokerConfig;
 use milena_config::effect::RACK_AWARE_SELECTOR;
 use milena_replica::millis::millis;
-use milena_replica::partition::{Isolation, TopicIdentity};
+use milena_replica::partition::{Isolation, Partition, TopicIdentity};
 use milena_replica::replicas::HostedTopic;
-use milena_types::{BrokerEpoch, BrokerId, Offset};
+use milena_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 
 /// First version with sessions.
 const FIRST_SESSION_VERSION: i16 = 7;
@@ -97,6 +98,19 @@ impl Fetch {
             _ if self.is_repair => Isolation::Repair,
             0 => Isolation::Uncommitted,
             _ => Isolation::Committed,
+        }
+    }
+
+    /// Where the sender's records diverge from the partition's. Only a consumer may bring the epoch of a mirror's source.
+    pub(super) fn diverging_epoch(
+        &self,
+        partition: &Partition,
+        last_fetched: LeaderEpoch,
+        offset: Offset,
+    ) -> Result<Option<EpochEnd>, ErrorCode> {
+        match self.follower.is_some() || self.is_repair {
+            true => partition.diverging_epoch(last_fetched, offset),
+            false => partition.consumers_diverging_epoch(last_fetched, offset),
         }
     }
 

@@ -133,7 +133,7 @@ pub(super) fn must_wait(fetch: &Fetch) -> bool {
             && partition.check_leader(epochs.current).is_ok()
             && slot.follower_error.is_none()
             && !(0..partition.log_start_offset().0).contains(&slot.sent_log_start)
-            && epochs.last_fetched.is_none_or(|epoch| partition.diverging_epoch(epoch, slot.offset) == Ok(None))
+            && epochs.last_fetched.is_none_or(|epoch| fetch.diverging_epoch(partition, epoch, slot.offset) == Ok(None))
     };
     let mut partitions = fetch.partitions.lock();
     !partitions.is_empty() && partitions.slots().iter().all(has_nothing)
@@ -235,7 +235,7 @@ fn read_partition(
         read.preferred_replica = partition.preferred_read_replica(&fetch.closer_brokers, slot.offset);
     }
     if let Some(last_fetched) = epochs.last_fetched.filter(|_| slot.offset >= partition.log_start_offset()) {
-        read.diverging = partition.diverging_epoch(last_fetched, slot.offset)?;
+        read.diverging = fetch.diverging_epoch(partition, last_fetched, slot.offset)?;
     }
     if read.is_redirected() {
         return Ok(());

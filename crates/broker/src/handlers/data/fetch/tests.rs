@@ -302,3 +302,16 @@ async fn a_parked_partition_wakes_the_newest_of_two_waiting_requests() {
     append(&partitions[0], &[1]);
     assert_eq!(poll(), [false, true]);
 }
+
+#[test]
+fn the_epoch_of_a_mirrors_source_diverges_only_for_a_follower() {
+    let (state, partitions) = leader(1, &[1], &[]);
+    append(&partitions[0], &[1, 2]);
+    partitions[0].set_settings(settings(&[("milena.mirror", "copying mirror=m foreign=0..3 cluster=c")]));
+    let diverging = |replica_id| {
+        let mut request = request(replica_id, &[1]);
+        request.topics[0].partitions[0].last_fetched_epoch = 1;
+        send(&state, &request).responses[0].partitions[0].diverging_epoch.end_offset
+    };
+    assert_eq!([-1, 2].map(diverging), [-1, 0]);
+}

@@ -133,6 +133,7 @@ fn append_group(
                 record_unwritten(&mut parts[good[index].part], why);
             }
         }
+        Err(AppendError::ReadOnly) => good.iter().for_each(|batch| parts[batch.part].fail_read_only(&partition)),
         Err(error) => {
             let message = matches!(&error, AppendError::Log(error) if error.is_disk_full()).then_some(DISK_FULL);
             good.iter().for_each(|batch| parts[batch.part].fail(partition.append_error(&error), message));

@@ -8,7 +8,7 @@ use milena_protocol::{ApiKey, Writer, request_header_version};
 use milena_records::{BatchBuilder, BatchMut};
 
 use super::*;
-use milena_replica::testing::partitions::topic;
+use milena_replica::testing::partitions::{settings, topic};
 
 /// The log start offset reported for a request that reached the log.
 const AT_LOG: i64 = 0;
@@ -245,4 +245,19 @@ fn null_records_for_a_known_partition_fail_the_whole_request() {
     assert_eq!(first(&[&good(), NULL]), ErrorCode::INVALID_RECORD);
     assert_eq!(first(&[&good(), &[]]), ErrorCode::NONE);
     assert_eq!(first(&[&good(), &good(), NULL]), ErrorCode::NONE);
+}
+
+#[test]
+fn a_read_only_topic_makes_every_producer_wait_before_its_batch_is_verified() {
+    let transactional = built(BatchBuilder::new().producer(1, 0, 0).transactional(true));
+    for (state, remedy) in [("frozen", "--undo"), ("following mirror=m foreign=0..3 cluster=c", "promote")] {
+        let replicas = topic(&[&[], &[]]);
+        replicas.topics().partitions().for_each(|it| it.set_settings(settings(&[("milena.mirror", state)])));
+        let records: &[&[u8]] = &[&good(), &transactional];
+        let frame = Requested { acks: 1, transactional_id: Some("id"), records, ..Default::default() }.frame();
+        let mut plan = Plan::default();
+        request(&frame, &Caller::UNRESTRICTED, &GuardedTopics::all(&replicas.topics()), &mut plan).unwrap();
+        assert_eq!(Vec::from_iter(plan.parts.iter().map(|part| part.error)), [ErrorCode::NOT_ENOUGH_REPLICAS; 2]);
+        assert!(plan.parts[0].message.unwrap().contains(remedy));
+    }
 }

@@ -251,6 +251,16 @@ impl ProducePart {
         }
     }
 
+    /// Rejects the batch with an error that producers retry until the topic takes writes.
+    #[cold]
+    pub(super) fn fail_read_only(&mut self, partition: &Partition) {
+        let message = match partition.is_frozen() {
+            true => "The topic is frozen. It takes writes again after `milena mirror freeze --undo`",
+            false => "The topic is a read-only mirror. It takes writes after `milena mirror promote`",
+        };
+        self.fail(ErrorCode::NOT_ENOUGH_REPLICAS, Some(message));
+    }
+
     /// Rejects the batch because of its records.
     pub(super) fn reject(&mut self, rejection: Rejection) {
         let Rejection { error, message, records } = rejection;
