@@ -13,6 +13,7 @@ use milena_config::broker::DynamicConfig;
 use milena_config::{BrokerConfig, Overrides, hidden, mirror};
 use milena_coordinator::DeletedTopic;
 use milena_metadata::{ConfigResource, ConfigResourceType, Delta, Image, Loaded, PartitionId, Topic, Update};
+use milena_mirror::Mirrors;
 use milena_net::Connections;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_protocol::ErrorCode;
@@ -44,6 +45,8 @@ pub(crate) struct Publisher {
     pub storage: Arc<Storage>,
     /// The replica fetchers.
     pub fetchers: Arc<Fetchers>,
+    /// The mirrors of other clusters.
+    pub mirrors: Arc<Mirrors>,
     /// The group and transaction coordinators.
     pub coordinators: Arc<Coordinators>,
     /// The threads that read from disk for requests.
@@ -69,6 +72,7 @@ impl Publisher {
         let deleted: Vec<_> =
             deleted.map(|topic| DeletedTopic { name: topic.name.to_string(), id: topic.id }).collect();
         self.coordinators.published(&deleted);
+        self.mirrors.follow(&delta);
     }
 
     /// Applies the settings that other components keep a copy of.
@@ -194,6 +198,7 @@ impl Publisher {
             self.fetchers.update(&image, [(id, index)]);
         }
         self.coordinators.follow(&self.replicas.topics(), &image);
+        self.mirrors.rescan();
     }
 
     /// Gives a topic's changed partitions their roles, deletes the removed replicas, and returns the newly created ones.

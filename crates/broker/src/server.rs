@@ -17,6 +17,7 @@ use milena_audit::{Actor, Via};
 use milena_config::BrokerConfig;
 use milena_log::LogError;
 use milena_metadata::{Image, SCHEMAS_TOPIC, Update};
+use milena_mirror::{Host, Mirrors};
 use milena_net::{BoundServer, NetError, Server};
 use milena_peers::controller_channel::{ControllerChannel, ControllerTransport};
 use milena_peers::metadata_cache::{MetadataCache, NodeIdentity, Published};
@@ -144,6 +145,7 @@ struct Components {
     readers: ThreadPool,
     workers: ThreadPool,
     fetchers: Arc<Fetchers>,
+    mirrors: Arc<Mirrors>,
     cleaner: Option<LogCleaner>,
     producer_ids: ProducerIds,
     tiering: Option<Tiering>,
@@ -244,6 +246,7 @@ impl Broker {
             readers: env.pool("reader", 1),
             workers: env.pool("worker", bound.reactors()),
             fetchers: Arc::new(fetchers),
+            mirrors: Arc::default(),
             cleaner: None,
             producer_ids,
             tiering: None,
@@ -368,6 +371,7 @@ impl Components {
             replicas: Arc::clone(replicas),
             storage: Arc::clone(storage),
             fetchers: Arc::clone(&self.fetchers),
+            mirrors: Arc::clone(&self.mirrors),
             coordinators: Arc::clone(&self.coordinators),
             readers: self.readers.clone(),
             connections: bound.limits(),
@@ -418,6 +422,7 @@ impl Components {
             schemas: self.schemas.clone(),
             readers: Readers(self.readers.clone()),
             remote: self.tiering.as_ref().map(|tiering| Arc::clone(&tiering.manager)),
+            mirrors: Arc::clone(&self.mirrors),
             telemetry: ClientMetrics(Telemetry::new(&self.env, Arc::clone(&self.metadata))),
             workers: self.workers.clone(),
             env: GuardedEnv::new(self.env.clone()),
@@ -431,6 +436,7 @@ impl Components {
         bound.report_load();
         let schemas = self.schemas_log();
         self.tiering.as_mut().map_or(Ok(()), |tiering| tiering.start(schemas))?;
+        self.start_mirrors();
         let server = dispatch.listen(bound)?;
         self.tiering.iter().for_each(Tiering::on_listening);
         self.monitor.set_state(BrokerState::Running);
@@ -440,6 +446,15 @@ impl Components {
     fn schemas_log(&self) -> SinglePartition {
         let client = TopicClient::new(&self.env, &self.metadata, "schemas", Route::Direct(Arc::clone(&self.replicas)));
         SinglePartition { client, name: SCHEMAS_TOPIC }
+    }
+
+    fn start_mirrors(&self) {
+        self.mirrors.start(Host {
+            env: self.env.clone(),
+            metadata: Arc::clone(&self.metadata),
+            replicas: Arc::clone(&self.replicas),
+            channel: Arc::clone(&self.channel),
+        });
     }
 
     fn share_sessions(&self) -> Arc<ShareSessions> {
@@ -481,6 +496,7 @@ impl Components {
 
     /// Stops everything that reads or writes logs. Queued fsyncs finish first.
     async fn stop_log_work(&mut self) {
+        self.mirrors.stop().await;
         self.fetchers.stop().await;
         if let Some(tiering) = self.tiering.take() {
             tiering.stop().await;

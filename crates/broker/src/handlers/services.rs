@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use milena_api::{ApiSpec, FromServices, Guarded};
+use milena_mirror::Mirrors;
 use milena_peers::metadata_cache::MetadataCache;
 use milena_remote::manager::RemoteLogManager;
 use milena_replica::maintenance::Maintenance;
@@ -94,6 +95,7 @@ services! {
     readers: Readers,
     schemas: Schemas,
     remote: Option<Arc<RemoteLogManager>>,
+    mirrors: Arc<Mirrors>,
     // Threads for computations that would stall a reactor's other connections.
     workers: ThreadPool,
     telemetry: ClientMetrics,

@@ -51,6 +51,7 @@ impl Cluster {
         let live = Arc::clone(metadata.live_config());
         let fetchers = Arc::new(Fetchers::new(Arc::clone(&storage), Arc::clone(&replicas), live, || None));
         let publisher = Publisher {
+            mirrors: Arc::default(),
             metadata,
             replicas,
             storage,

@@ -1,6 +1,6 @@
 //! DescribeLogDirs. v2: flexible. v3: top-level error. v4: total and usable bytes. v5: cordoned directories.
 //! Milena's tagged fields request the replicas' conditions, the logs that wait for an election, the sick brokers, the
-//! traffic and the directories' growth, or a report on tiered storage instead.
+//! traffic and the directories' growth, or a report on tiered storage or on mirrors instead.
 
 mod remote;
 
@@ -14,6 +14,7 @@ use milena_api::{Api, Handler, HandlerFuture};
 use milena_api::{Call, OwnedRequest, RequestError};
 use milena_api::{frame, run_on};
 use milena_log::Log;
+use milena_mirror::Mirrors;
 use milena_net::Outgoing;
 use milena_protocol::extended::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
 use milena_protocol::extended::describe_log_dirs_response::{
@@ -34,7 +35,8 @@ use crate::failover::Failover;
 use crate::handlers::services::Readers;
 use crate::log_progress::LogProgress;
 
-type State = (Arc<Replicas>, Arc<Storage>, Arc<LogProgress>, Readers, Option<Arc<RemoteLogManager>>, Arc<Failover>);
+type State = (Arc<Replicas>, Arc<Storage>, Arc<LogProgress>, Readers, Reporters);
+type Reporters = (Option<Arc<RemoteLogManager>>, Arc<Failover>, Arc<Mirrors>);
 
 /// A request for only a report is no longer, so decoding it on the reactor is cheap.
 const MAX_REPORT_REQUEST_BYTES: usize = 512;
@@ -51,11 +53,15 @@ pub(in crate::handlers) const API: Api<State> = Api::new(
 /// Runs on a reader thread, because `statvfs` can be slow and each partition's lock is taken. The conditions need
 /// neither, so they are served while a disk hangs.
 fn serve(request: OwnedRequest, state: State) -> HandlerFuture {
-    let (_, storage, progress, Readers(readers), remote, failover) = &state;
+    let (_, storage, progress, Readers(readers), (remote, failover, mirrors)) = &state;
     let call = request.call();
     let decoded = (call.body.len() <= MAX_REPORT_REQUEST_BYTES).then(|| call.request::<DescribeLogDirsRequest<'_>>());
-    let (for_recovery, for_remote) =
-        decoded.and_then(Result::ok).map_or((false, false), |it| (it.include_recovery, it.remote.is_some()));
+    let wanted =
+        decoded.and_then(Result::ok).map(|it| [it.include_recovery, it.remote.is_some(), it.mirrors.is_some()]);
+    let [for_recovery, for_remote, for_mirrors] = wanted.unwrap_or_default();
+    if for_mirrors {
+        return run_on(readers, request, mirrors, report_mirrors);
+    }
     if let Some(remote) = remote.clone().filter(|_| for_remote) {
         return Box::pin(remote::serve(request, state.0, remote));
     }
@@ -86,6 +92,12 @@ fn handle(call: &Call<'_>, (replicas, storage, ..): &State, out: &mut Outgoing) 
         result
     });
     call.respond(out, &DescribeLogDirsResponse { results: results.collect(), ..Default::default() })
+}
+
+fn report_mirrors(call: &Call<'_>, mirrors: &Arc<Mirrors>, out: &mut Outgoing) -> Result<(), RequestError> {
+    let request: DescribeLogDirsRequest<'_> = call.request()?;
+    let mirrors = request.mirrors.and_then(|query| mirrors.report(&query));
+    call.respond(out, &DescribeLogDirsResponse { mirrors, ..Default::default() })
 }
 
 fn conditions(storage: &Storage, progress: &LogProgress) -> Vec<ReplicaCondition<'static>> {

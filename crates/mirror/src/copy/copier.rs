@@ -1,0 +1,355 @@
+//! Applies the source's responses to one partition. `continuity` decides, and this module reads and appends.
+
+#[cfg(test)]
+mod tests;
+
+use std::future::poll_fn;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_log::LogError;
+use milena_protocol::{ErrorCode, Uuid};
+use milena_replica::fetcher::FetchPosition;
+use milena_replica::partition::{AppendError, CommitTicket, Interest, Waiter, WokenList, push_fillers};
+use milena_runtime::Env;
+use milena_types::{LeaderEpoch, Offset};
+use tokio::time::Instant;
+
+use super::batches::{self, Checked, Malformed, NO_TIMESTAMP};
+use super::continuity::{self, Halt, MAX_GAP, Phase, Reading, Recovery};
+use super::tail;
+use crate::status::{Assignment, Problem};
+
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+/// The backoff doubles up to this many times.
+const MAX_DOUBLINGS: u32 = 5;
+/// More consecutive failures than an election causes.
+const PERSISTENT_FAILURES: u32 = 8;
+
+/// Why a partition leaves its fetch session.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error(transparent)]
+    Halt(#[from] Halt),
+    #[error("about to halt unless the source corrects itself: {0}")]
+    Unconfirmed(Halt),
+    #[error("{0}")]
+    Unreachable(Arc<str>),
+    #[error("the source responds with {}", .0.name())]
+    Source(ErrorCode),
+    #[error("the source's leader has not committed all of this log's records yet")]
+    Behind,
+    #[error("the source's records are malformed: {0}")]
+    Malformed(#[from] Malformed),
+    #[error("the copied records wait for the in-sync replicas")]
+    Uncommitted,
+    #[error("cannot append: {0}")]
+    Append(#[from] AppendError),
+    #[error("cannot use the local log: {0}")]
+    Log(#[from] LogError),
+}
+
+impl From<ErrorCode> for Failure {
+    fn from(code: ErrorCode) -> Self {
+        Self::Source(code)
+    }
+}
+
+/// A partition as the source's metadata has it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Route {
+    pub topic_id: Option<Uuid>,
+    pub epoch: Option<LeaderEpoch>,
+}
+
+/// What holds for all partitions of a response.
+pub(super) struct Round {
+    pub now_ms: i64,
+    /// Until this time, the session had reported all new records.
+    pub confirmed_ms: Option<i64>,
+    pub follows_start: bool,
+}
+
+pub(super) struct Copier {
+    pub assignment: Arc<Assignment>,
+    pub route: Route,
+    /// When to look its leader up.
+    pub due: Instant,
+    /// Since when the source's metadata lacks it.
+    pub missing_since: Option<Instant>,
+    failures: u32,
+    is_rejected: bool,
+    phase: Phase,
+    log_end: Offset,
+    has_records: bool,
+    /// The oldest reading whose end the log has not reached. A busy source is always ahead of the newest.
+    goal: Option<Reading>,
+    /// A missing marker that one more reading must confirm.
+    suspected: Option<Halt>,
+    /// Where the log starts once its records are committed.
+    start: Offset,
+}
+
+impl Copier {
+    pub(super) fn new(assignment: Arc<Assignment>) -> Self {
+        Self {
+            assignment,
+            route: Route::default(),
+            due: Instant::now(),
+            missing_since: None,
+            failures: 0,
+            is_rejected: false,
+            phase: Phase::Probing,
+            log_end: Offset::ZERO,
+            has_records: false,
+            goal: None,
+            suspected: None,
+            start: Offset::ZERO,
+        }
+    }
+
+    /// A partition fetches only when all its records are committed, so it cannot outrun its followers.
+    pub(super) fn check_ready(&self) -> Result<(), Failure> {
+        let partition = &self.assignment.partition;
+        if !self.assignment.is_leading() {
+            return Err(AppendError::NotLeader.into());
+        }
+        if partition.high_watermark() < partition.log_end_offset() { Err(Failure::Uncommitted) } else { Ok(()) }
+    }
+
+    /// Whether it is time to ask more than one broker for the leader.
+    pub(super) fn is_misled(&self) -> bool {
+        self.is_rejected && self.failures.is_multiple_of(PERSISTENT_FAILURES)
+    }
+
+    /// Joins a session. The source's log may have changed meanwhile, so the first fetch repeats the last records.
+    pub(super) fn begin(&mut self, env: &Env) -> Result<(), Failure> {
+        let Assignment { partition, progress, is_first_copy, .. } = &*self.assignment;
+        self.log_end = partition.log_end_offset();
+        let start = tail::start(partition)?;
+        self.phase = Phase::at(start.unwrap_or(self.log_end), self.log_end);
+        self.has_records = start.is_some();
+        self.goal = None;
+        if let Some(start) = start.filter(|_| partition.settings().log.compact && progress.lock().complete_ms.is_none())
+        {
+            // A new leader counts from the last write. The records of a first copy may be of any age.
+            let written_ms = if *is_first_copy {
+                tail::modified_ms(env, partition, start)
+            } else {
+                partition.log().last_written_ms()
+            };
+            progress.lock().complete_ms = written_ms?;
+        }
+        Ok(())
+    }
+
+    /// Leaves a session that had reported all new records until `confirmed_ms`.
+    pub(super) fn leave(&self, confirmed_ms: Option<i64>) {
+        self.confirm(confirmed_ms);
+        self.assignment.progress.lock().is_current = false;
+    }
+
+    /// A session does not name an idle partition, which stays complete meanwhile.
+    fn confirm(&self, confirmed_ms: Option<i64>) {
+        let mut progress = self.assignment.progress.lock();
+        if progress.is_current && progress.source_end == Some(self.log_end) {
+            progress.complete_ms = progress.complete_ms.max(confirmed_ms);
+        }
+    }
+
+    pub(super) fn position(&self) -> FetchPosition {
+        let leader_epoch = LeaderEpoch(LeaderEpoch::to_wire(self.route.epoch));
+        FetchPosition { leader_epoch, offset: self.phase.offset(self.log_end), last_epoch: None, log_start: Offset(-1) }
+    }
+
+    /// Compares the records that the log has, and appends the others.
+    pub(super) fn receive(&mut self, reading: &Reading, records: &mut [u8], round: &Round) -> Result<(), Failure> {
+        if self.phase == Phase::Probing {
+            return Err(Failure::Behind);
+        }
+        if reading.end < Offset::ZERO {
+            return Err(ErrorCode::OFFSET_NOT_AVAILABLE.into());
+        }
+        self.confirm(round.confirmed_ms);
+        self.assignment.progress.lock().source_end = Some(reading.end);
+        let mut converted = batches::converted(records)?;
+        let records = converted.as_deref_mut().unwrap_or(records);
+        let checked = batches::check(records, self.log_end, reading.end, self.assignment.epoch)?;
+        self.compare(&records[..checked.known], reading)?;
+        if let Some(end) = checked.end.filter(|end| *end <= self.phase.offset(self.log_end)) {
+            return Err(Malformed::Order(end.0 - 1).into());
+        }
+        self.phase = self.phase.after(checked.end, reading.end, self.log_end);
+        if self.phase != Phase::Copying {
+            return Ok(());
+        }
+        if !checked.new.is_empty() {
+            self.append_new(records, &checked, reading, round.now_ms)?;
+        }
+        if round.follows_start {
+            self.start = reading.start;
+        }
+        self.reach(reading)?;
+        let mut progress = self.assignment.progress.lock();
+        progress.is_current = reading.end >= self.log_end || !checked.new.is_empty();
+        // A response that only repeats the last records does not show that the next ones can be read.
+        if reading.end <= self.log_end || !checked.new.is_empty() {
+            progress.problem = None;
+            self.failures = 0;
+        }
+        Ok(())
+    }
+
+    fn compare(&self, known: &[u8], reading: &Reading) -> Result<(), Failure> {
+        let Some(base) = known.first_chunk().map(|base| Offset(i64::from_be_bytes(*base))) else { return Ok(()) };
+        let partition = &self.assignment.partition;
+        let Some(start) = tail::start(partition)? else { return Ok(()) };
+        let offsets = base.max(start).max(reading.start)..self.log_end;
+        let local = tail::read(partition, offsets.clone())?;
+        let local = batches::converted(&local)?.unwrap_or(local);
+        // Some batches that a source accepts cannot be decompressed.
+        if batches::are_same(&local, known) {
+            return Ok(());
+        }
+        let complete_from = (!partition.settings().log.compact).then_some(offsets.start);
+        Ok(continuity::compare(
+            &batches::digests(&local, &offsets)?,
+            &batches::digests(known, &offsets)?,
+            complete_from,
+        )?)
+    }
+
+    fn append_new(&mut self, records: &[u8], checked: &Checked, reading: &Reading, now_ms: i64) -> Result<(), Failure> {
+        if let Some(offset) = checked.first_missing {
+            self.check_tombstones(offset, now_ms)?;
+        }
+        let gap = checked.widest_gap;
+        if let Some((_, offset)) = gap.filter(|(width, _)| *width > MAX_GAP) {
+            return Err(Halt::Gap(offset).into());
+        }
+        let new = &records[checked.new.clone()];
+        if gap.is_some() || checked.known > checked.new.start {
+            let (rewritten, skipped) = batches::rewritten(new, self.log_end, self.assignment.epoch)?;
+            let is_compacted = self.assignment.partition.settings().log.compact;
+            self.append(&rewritten, if is_compacted { 0 } else { skipped }, now_ms)?;
+        } else {
+            self.append(new, 0, now_ms)?;
+        }
+        if !std::mem::replace(&mut self.has_records, true) {
+            self.assignment.progress.lock().complete_ms = Some(reading.at_ms);
+        }
+        Ok(())
+    }
+
+    fn check_tombstones(&self, gap: Offset, now_ms: i64) -> Result<(), Halt> {
+        let settings = self.assignment.partition.settings();
+        let complete_ms =
+            self.assignment.progress.lock().complete_ms.filter(|_| settings.log.compact && self.has_records);
+        continuity::check_compacted(gap, complete_ms, settings.compaction.delete_retention_ms, now_ms)
+    }
+
+    fn append(&mut self, batches: &[u8], skipped: i64, now_ms: i64) -> Result<(), AppendError> {
+        let Assignment { partition, epoch, totals, progress, .. } = &*self.assignment;
+        self.log_end = partition.append_mirrored(batches, *epoch, self.log_end, now_ms)?.end_offset;
+        totals.bytes.add_exclusive(batches.len() as u64);
+        totals.skipped_offsets.add_exclusive(skipped.unsigned_abs());
+        let mut progress = progress.lock();
+        progress.bytes += batches.len() as i64;
+        progress.skipped_offsets += skipped;
+        Ok(())
+    }
+
+    /// Draws the conclusions from the newest reading whose end the log has reached.
+    fn reach(&mut self, newest: &Reading) -> Result<(), Failure> {
+        let goal = *self.goal.get_or_insert(*newest);
+        let Some(reached) = [*newest, goal].into_iter().find(|it| it.end <= self.log_end) else { return Ok(()) };
+        self.goal = Some(*newest).filter(|it| it.end > self.log_end);
+        self.assignment.progress.lock().complete_ms = Some(reached.at_ms);
+        let Err(halt) = reached.check_markers(self.first_open_transaction()) else { return Ok(()) };
+        // A broker may read its last stable offset after its high watermark, so the marker may be just above that.
+        Err(if self.suspected.replace(halt) == Some(halt) { halt.into() } else { Failure::Unconfirmed(halt) })
+    }
+
+    fn first_open_transaction(&self) -> Option<Offset> {
+        self.assignment.partition.open_transactions().into_iter().map(|(_, first)| first).min()
+    }
+
+    /// Continues after OFFSET_OUT_OF_RANGE, given the source's range.
+    pub(super) fn out_of_range(&mut self, source: Range<Offset>, round: &Round) -> Result<(), Failure> {
+        self.leave(round.confirmed_ms);
+        self.assignment.progress.lock().source_end = Some(source.end);
+        match self.phase.out_of_range(&source, self.log_end)? {
+            Recovery::Continue(phase) => self.phase = phase,
+            Recovery::Skip => self.skip_to(source.start, round)?,
+            Recovery::Restart => return Err(ErrorCode::OFFSET_OUT_OF_RANGE.into()),
+        }
+        Ok(())
+    }
+
+    fn skip_to(&mut self, start: Offset, round: &Round) -> Result<(), Failure> {
+        let is_new = self.log_end == Offset::ZERO;
+        let keeps_records = !round.follows_start && !is_new;
+        if keeps_records {
+            self.check_tombstones(self.log_end, round.now_ms)?;
+            // The producer's next marker would decide on it.
+            self.first_open_transaction().map_or(Ok(()), |first| Err(Halt::MissingMarker(first)))?;
+        }
+        let skipped = if is_new { 0 } else { start - self.log_end };
+        let mut fillers = Vec::new();
+        push_fillers(&mut fillers, self.log_end..start, self.assignment.epoch, NO_TIMESTAMP);
+        self.append(&fillers, skipped, round.now_ms)?;
+        if skipped > 0 {
+            let partition = &self.assignment.partition;
+            tracing::warn!(%partition, skipped, %start, "the source has deleted records that the mirror had not copied");
+        }
+        if !keeps_records {
+            self.start = start;
+            self.has_records = false;
+        }
+        self.phase = Phase::Copying;
+        Ok(())
+    }
+
+    /// Returns when the appended records are committed, or never will be.
+    pub(super) async fn committed(&self) {
+        let partition = &self.assignment.partition;
+        let ticket = CommitTicket { leader_epoch: self.assignment.epoch, end_offset: self.log_end };
+        while partition.commit_status(ticket).is_none() {
+            // A parked waiter is removed by its first wake-up, so this future may be dropped.
+            let woken = Arc::<WokenList>::default();
+            partition.waiters().join(Interest::Commit, Waiter::Parked(Arc::clone(&woken), (0, 0)));
+            if partition.commit_status(ticket).is_none() {
+                poll_fn(|cx| woken.signal.poll(cx)).await;
+            }
+        }
+    }
+
+    /// Ends a round: the log start follows the source's.
+    pub(super) fn settle(&self) -> Result<(), Failure> {
+        self.check_ready()?;
+        self.assignment.partition.follow_source_start(self.start, self.assignment.epoch);
+        Ok(())
+    }
+
+    pub(super) fn fail(&mut self, failure: &Failure) {
+        self.due = Instant::now() + MIN_BACKOFF * (1 << self.failures.min(MAX_DOUBLINGS));
+        self.failures = self.failures.saturating_add(1);
+        self.is_rejected = matches!(failure, Failure::Unreachable(_) | Failure::Source(_));
+        let partition = &self.assignment.partition;
+        let problem = match failure {
+            Failure::Unreachable(text) => Problem::Unreachable(Arc::clone(text)),
+            Failure::Halt(reason) => {
+                tracing::error!(%partition, %reason, "mirroring has halted; see `milena mirror describe`");
+                Problem::Halted(reason.to_string().into())
+            }
+            _ => {
+                if self.failures == PERSISTENT_FAILURES {
+                    tracing::warn!(%partition, error = %failure, "a partition can't be mirrored; it will be retried");
+                }
+                Problem::Retried(failure.to_string().into())
+            }
+        };
+        self.assignment.progress.lock().problem = Some(problem);
+    }
+}

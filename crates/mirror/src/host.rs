@@ -1,0 +1,47 @@
+//! The broker that mirrors run in.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use milena_metadata::ApiError;
+use milena_peers::controller_channel::ControllerChannel;
+use milena_peers::metadata_cache::MetadataCache;
+use milena_protocol::ErrorCode;
+use milena_protocol::extended::incremental_alter_configs_request::MirrorChange;
+use milena_protocol::extended::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
+use milena_replica::replicas::Replicas;
+use milena_runtime::Env;
+
+const METADATA_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The parts of a broker that its mirrors use.
+pub struct Host {
+    /// The clock, the disk and the network.
+    pub env: Env,
+    /// The metadata and the broker's settings.
+    pub metadata: Arc<MetadataCache>,
+    /// The hosted partitions.
+    pub replicas: Arc<Replicas>,
+    /// The channel to the controller.
+    pub channel: Arc<ControllerChannel>,
+}
+
+impl Host {
+    /// Has the controller commit a change, and waits briefly for this broker's metadata to have it.
+    pub(crate) async fn change(&self, change: MirrorChange<'_>) -> Result<(), ApiError> {
+        let request = IncrementalAlterConfigsRequest { mirror: Some(change), ..Default::default() };
+        let response = self.channel.call(1, request).await.map_err(ApiError::described)?;
+        let response: IncrementalAlterConfigsResponse<'_> = response.decode().map_err(ApiError::described)?;
+        let ignored = || ApiError::new(ErrorCode::UNSUPPORTED_VERSION, "The active controller has no mirroring.");
+        let result = response.mirror.ok_or_else(ignored)?;
+        match ErrorCode(result.error_code) {
+            ErrorCode::NONE => {
+                let applied =
+                    self.metadata.wait_until(|image| image.provenance().end_offset().0 >= result.metadata_end_offset);
+                _ = tokio::time::timeout(METADATA_TIMEOUT, applied).await;
+                Ok(())
+            }
+            code => Err(ApiError::new(code, result.error_message.as_deref().unwrap_or(code.text()).to_owned())),
+        }
+    }
+}

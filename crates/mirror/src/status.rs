@@ -1,0 +1,193 @@
+//! What a mirror's threads share with each other, with reports and with the metrics.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use milena_config::mirror::Mirror;
+use milena_metadata::PartitionId;
+use milena_metrics::Counter;
+use milena_protocol::Uuid;
+use milena_protocol::extended::describe_log_dirs_response::{
+    CopiedPartition, CopiedTopic, OpenTransaction, SyncStatus,
+};
+use milena_replica::partition::{CommitTicket, Partition};
+use milena_types::{LeaderEpoch, Offset};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// One mirror on this broker.
+pub(crate) struct Status {
+    mirror: Mutex<Arc<Mirror>>,
+    /// Wakes the copying thread after a change of the settings, the topics or their leaders.
+    pub changed: Notify,
+    pub assignments: Mutex<BTreeMap<PartitionId, Arc<Assignment>>>,
+    /// By topic. They outlast a leadership, because a counter must not fall.
+    pub totals: Mutex<BTreeMap<String, Arc<Totals>>>,
+    /// Why the last Metadata request has failed.
+    pub unreachable: Mutex<Option<String>>,
+    pub sync: Mutex<Option<SyncStatus<'static>>>,
+}
+
+#[derive(Default)]
+pub(crate) struct Totals {
+    pub bytes: Counter,
+    pub skipped_offsets: Counter,
+}
+
+/// What the metadata asks of a partition's leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Duty {
+    Copy,
+    Halt,
+    Seal,
+}
+
+/// A read-only partition that this broker leads, for one leader epoch and duty.
+pub(crate) struct Assignment {
+    pub partition: Arc<Partition>,
+    pub epoch: LeaderEpoch,
+    pub duty: Duty,
+    /// The topic's id at the source.
+    pub source_id: Option<Uuid>,
+    /// Whether the topic had yet to catch up when this leader took over.
+    pub is_first_copy: bool,
+    pub totals: Arc<Totals>,
+    pub progress: Mutex<Progress>,
+    pub is_revoked: AtomicBool,
+}
+
+#[derive(Default)]
+pub(crate) struct Progress {
+    pub source_end: Option<Offset>,
+    /// Whether the partition is in a working fetch session, which would report a new `source_end`.
+    pub is_current: bool,
+    /// The log has all that the source had at this time, or it had no records then.
+    pub complete_ms: Option<i64>,
+    pub bytes: i64,
+    pub skipped_offsets: i64,
+    pub problem: Option<Problem>,
+    /// Of all that a promotion appends.
+    pub seal: Option<CommitTicket>,
+}
+
+/// Why a partition is not copied.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Problem {
+    /// Its leader at the source cannot be reached.
+    Unreachable(Arc<str>),
+    Retried(Arc<str>),
+    /// It has halted, and the controller may not know yet.
+    Halted(Arc<str>),
+}
+
+impl Problem {
+    pub(crate) fn text(&self) -> &str {
+        let (Self::Unreachable(text) | Self::Retried(text) | Self::Halted(text)) = self;
+        text
+    }
+}
+
+impl Status {
+    pub(crate) fn new(mirror: Mirror) -> Self {
+        Self {
+            mirror: Mutex::new(Arc::new(mirror)),
+            changed: Notify::new(),
+            assignments: Mutex::default(),
+            totals: Mutex::default(),
+            unreachable: Mutex::new(Some("the source has not responded yet".to_owned())),
+            sync: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn mirror(&self) -> Arc<Mirror> {
+        Arc::clone(&self.mirror.lock())
+    }
+
+    pub(crate) fn configure(&self, mirror: Mirror) {
+        *self.mirror.lock() = Arc::new(mirror);
+    }
+
+    /// The partitions of one topic follow each other.
+    pub(crate) fn assigned(&self) -> Vec<Arc<Assignment>> {
+        self.assignments.lock().values().cloned().collect()
+    }
+
+    /// Why this broker cannot read the source, or one of its leaders.
+    pub(crate) fn source_problem(&self) -> Option<String> {
+        if self.mirror().is_paused {
+            return None;
+        }
+        let of_leader = |assignment: &Arc<Assignment>| match &assignment.progress.lock().problem {
+            Some(Problem::Unreachable(text)) => Some(text.to_string()),
+            _ => None,
+        };
+        let unreachable = self.unreachable.lock().clone();
+        unreachable.or_else(|| self.assigned().iter().find_map(of_leader))
+    }
+
+    /// The report on the partitions. It takes the lock of each log with an open transaction.
+    pub(crate) fn copied_topics(&self) -> Vec<CopiedTopic<'static>> {
+        let mut assigned = self.assigned();
+        assigned.retain(|assignment| assignment.is_leading());
+        let topics = by_topic(&assigned).map(|(name, assignments)| CopiedTopic {
+            name: name.to_owned().into(),
+            partitions: assignments.iter().map(|assignment| assignment.report()).collect(),
+        });
+        topics.collect()
+    }
+}
+
+/// Groups the result of [`Status::assigned`].
+pub(crate) fn by_topic(assigned: &[Arc<Assignment>]) -> impl Iterator<Item = (&str, &[Arc<Assignment>])> {
+    let topics = assigned.chunk_by(|one, other| one.partition.topic.id == other.partition.topic.id);
+    topics.map(|assignments| (&*assignments[0].partition.topic.name, assignments))
+}
+
+impl Assignment {
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.is_revoked.load(Ordering::Relaxed)
+    }
+
+    /// A replica may take its role some time after the metadata has named it.
+    pub(crate) fn is_leading(&self) -> bool {
+        self.partition.check_leader(Some(self.epoch)).is_ok()
+    }
+
+    /// The reason of a halt that the metadata lacks.
+    pub(crate) fn pending_halt(&self) -> Option<Arc<str>> {
+        match &self.progress.lock().problem {
+            Some(Problem::Halted(reason)) => Some(Arc::clone(reason)),
+            _ => None,
+        }
+    }
+
+    /// The offsets that the source has and consumers here cannot read yet, if that is known.
+    pub(crate) fn lag(&self) -> Option<i64> {
+        let progress = self.progress.lock();
+        let source_end = progress.source_end.filter(|_| progress.is_current)?;
+        Some((source_end - self.partition.high_watermark()).max(0))
+    }
+
+    fn report(&self) -> CopiedPartition<'static> {
+        let partition = &self.partition;
+        let last_stable = partition.last_stable_offset();
+        let open = if last_stable < partition.log_end_offset() { partition.open_transactions() } else { Vec::new() };
+        let open = open.into_iter().map(|(producer_id, first)| OpenTransaction { producer_id, first_offset: first.0 });
+        let progress = self.progress.lock();
+        CopiedPartition {
+            partition: partition.index,
+            leader_epoch: self.epoch.0,
+            last_stable_offset: last_stable.0,
+            high_watermark: partition.high_watermark().0,
+            log_end_offset: partition.log_end_offset().0,
+            source_end_offset: Offset::to_wire(progress.source_end),
+            is_current: progress.is_current,
+            bytes: progress.bytes,
+            skipped_offsets: progress.skipped_offsets,
+            problem: progress.problem.as_ref().map_or("", Problem::text).to_owned().into(),
+            open_transactions: open.collect(),
+            is_sealed: progress.seal.is_some_and(|ticket| partition.commit_status(ticket) == Some(Ok(()))),
+        }
+    }
+}
