@@ -20,6 +20,7 @@ mod validation;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
 use milena_testkit::server::{Kind, Options, Server};
@@ -294,6 +295,14 @@ fn thread_share(run: &Value, part: &str) -> f64 {
 /// A number in kbench's result.
 fn field(run: &Value, pointer: &str) -> f64 {
     run.pointer(pointer).and_then(Value::as_f64).unwrap_or(f64::NAN)
+}
+
+fn pid(server: &Server) -> Result<u32> {
+    server.pid().context("the server is not running")
+}
+
+fn now_ms() -> Result<i64> {
+    Ok(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as i64)
 }
 
 /// Builds a package's binary with a profile and returns its path.

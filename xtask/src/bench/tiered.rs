@@ -6,7 +6,7 @@ mod s3;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use milena_system_tests::tiered::topic::{EARLIEST_LOCAL, LAST_TIERED, Topic};
@@ -16,7 +16,7 @@ use milena_testkit::wait::poll;
 use serde_json::Value;
 
 use super::rounds::summary;
-use super::{Args, figures, kbench};
+use super::{Args, figures, kbench, now_ms, pid};
 
 /// Takes a new directory.
 type Cell = fn(&Bench<'_>, &Path) -> Result<()>;
@@ -148,12 +148,4 @@ fn print_ratio<T>(label: &str, rounds: &[Vec<T>], figure: impl Fn(&T) -> f64) {
 
 fn is_log(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "log")
-}
-
-fn pid(server: &Server) -> Result<u32> {
-    server.pid().context("the server is not running")
-}
-
-fn now_ms() -> Result<i64> {
-    Ok(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as i64)
 }
