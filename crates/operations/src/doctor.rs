@@ -2,6 +2,7 @@
 
 mod cluster;
 mod coordinators;
+mod mirrors;
 mod quorum;
 mod remote;
 mod replicas;
@@ -9,6 +10,7 @@ mod settings;
 mod writes;
 
 pub use cluster::{check, connect_failure};
+pub use mirrors::check_mirrors;
 pub use quorum::can_stop;
 pub use remote::STORE_CHECK;
 

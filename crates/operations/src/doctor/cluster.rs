@@ -11,7 +11,7 @@ use milena_client::{Admin, Error};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use super::{Findings, Level, Stores, check_volume, coordinators, quorum, remote, replicas, settings, writes};
+use super::{Findings, Level, Stores, check_volume, coordinators, mirrors, quorum, remote, replicas, settings, writes};
 use crate::abbreviate;
 use crate::cluster_state::{
     GRANT_DESCRIBE, NEEDS_DESCRIBE, RESTORE_QUORUM, UPGRADE_QUORUM, active_controller, is_denied, lacks_majority,
@@ -133,18 +133,18 @@ async fn data(
     findings: &mut Findings,
 ) {
     let brokers: Vec<i32> = brokers.iter().copied().filter(|id| !admin.skips(*id)).collect();
-    let [mut of_throttles, mut of_writes, mut of_settings, mut of_acls] = <[Findings; 4]>::default();
+    let [mut of_throttles, mut of_writes, mut of_settings, mut of_acls, mut of_mirrors] = <[Findings; 5]>::default();
     let mut of_transactions = coordinators::offline(admin, topics, "__transaction_state", "transactions");
     let mut of_groups = coordinators::offline(admin, topics, "__consumer_offsets", "groups");
     let groups = async {
-        let listed = admin.list_groups(&[], &[]).await;
+        let (listed, mirrors) = tokio::join!(admin.list_groups(&[], &[]), mirrors::read(admin, &mut of_mirrors));
         match &listed {
-            Ok(listed) => coordinators::groups(admin, listed, &mut of_groups).await,
+            Ok(listed) => coordinators::groups(admin, listed, &mirrors, &mut of_groups).await,
             Err(error) => of_groups.failed("groups", error),
         }
-        listed.iter().flatten().any(|group| group.kind.eq_ignore_ascii_case("share"))
+        (listed.iter().flatten().any(|group| group.kind.eq_ignore_ascii_case("share")), mirrors)
     };
-    let (factors, has_share_groups, open, ..) = tokio::join!(
+    let (factors, (has_share_groups, mirrors), open, ..) = tokio::join!(
         replication_factors(admin, &brokers),
         groups,
         writes::check(admin, &brokers, topics, &mut of_writes),
@@ -158,8 +158,8 @@ async fn data(
     unreplicated(topics, registered, findings);
     findings.append([of_throttles, of_writes]);
     internal_topics(topics, registered, &factors, has_share_groups, findings);
-    coordinators::hanging_transactions(&open, &mut of_transactions);
-    findings.append([of_transactions, of_groups, of_settings, of_acls]);
+    coordinators::hanging_transactions(&open, &mirrors, &mut of_transactions);
+    findings.append([of_transactions, of_groups, of_settings, of_acls, of_mirrors]);
 }
 
 /// Why an address accepts no TCP connection, if that is so.

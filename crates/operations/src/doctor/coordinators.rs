@@ -3,10 +3,12 @@
 use milena_client::Admin;
 use milena_client::admin::{GroupListing, TopicDescription, TransactionFilter};
 
+use super::mirrors::is_mirrored;
 use super::writes::{MAX_TRANSACTION_AGE_MS, OpenTransactions};
 use super::{Findings, Level};
 use crate::abbreviate;
 use crate::groups::{lags, total_lag};
+use crate::mirror::Report;
 
 /// Lag in records at which an active group is reported.
 const HIGH_LAG: i64 = 100_000;
@@ -39,9 +41,12 @@ pub(super) async fn long_transactions(admin: &Admin, findings: &mut Findings) {
     }
 }
 
-pub(super) fn hanging_transactions(open: &OpenTransactions, findings: &mut Findings) {
-    if !open.hanging.is_empty() {
-        let message = format!("open for more than 15 minutes on {}", abbreviate(&open.hanging));
+pub(super) fn hanging_transactions(open: &OpenTransactions, mirrors: &Report, findings: &mut Findings) {
+    // A copied transaction has the source's timestamps, and its marker may not have arrived yet.
+    let local = open.hanging.iter().filter(|it| !is_mirrored(mirrors, &it.topic));
+    let hanging = abbreviate(local.map(|it| format!("{}:{}", it.topic, it.partition)));
+    if !hanging.is_empty() {
+        let message = format!("open for more than 15 minutes on {hanging}");
         let advice = "They block read_committed consumers, and in __consumer_offsets the reading of committed offsets. Run \
                       `milena txn producers TOPIC:PARTITION`, then `milena txn abort TOPIC:PARTITION --start-offset OFFSET`.";
         findings.add(Level::Error, "transactions", message, advice);
@@ -54,17 +59,23 @@ pub(super) fn hanging_transactions(open: &OpenTransactions, findings: &mut Findi
             format!("partitions that were not checked: {}", open.unchecked),
             advice,
         );
-    } else if open.hanging.is_empty() {
+    } else if hanging.is_empty() {
         findings.ok("transactions", "no hanging transactions");
     }
 }
 
 /// Passes only if `findings`, which are those about groups, stay empty.
-pub(super) async fn groups(admin: &Admin, groups: &[GroupListing], findings: &mut Findings) {
+pub(super) async fn groups(admin: &Admin, groups: &[GroupListing], mirrors: &Report, findings: &mut Findings) {
     let mut inactive = Vec::new();
     let mut slow = Vec::new();
     let mut unknown = Vec::new();
-    for (group, partitions) in groups.iter().zip(lags(admin, groups).await) {
+    for (group, mut partitions) in groups.iter().zip(lags(admin, groups).await) {
+        // Such a group has its members at the source.
+        if group.state == "Empty"
+            && let Ok(partitions) = &mut partitions
+        {
+            partitions.retain(|it| !is_mirrored(mirrors, &it.partition.topic));
+        }
         match partitions.as_deref().map(total_lag) {
             Err(error) => unknown.push(format!("{}: {error}", group.id)),
             Ok(lag) if lag > 0 && group.state == "Empty" => inactive.push(format!("{} ({lag} records)", group.id)),

@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use milena_client::admin::TopicDescription;
-use milena_client::{Admin, Error, Target};
+use milena_client::{Admin, Error, Target, TopicPartition};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 use milena_protocol::messages::describe_producers_response::ProducerState;
@@ -22,8 +22,8 @@ type Rejecting = Vec<(String, String)>;
 
 /// The result of the search for hanging transactions.
 pub(super) struct OpenTransactions {
-    /// Partitions as `topic:N`.
-    pub(super) hanging: Vec<String>,
+    /// Partitions with a transaction whose last record is old.
+    pub(super) hanging: Vec<TopicPartition>,
     /// The number of partitions whose producers are unknown.
     pub(super) unchecked: usize,
 }
@@ -32,7 +32,7 @@ pub(super) struct OpenTransactions {
 #[derive(Default)]
 struct Led {
     rejecting: Rejecting,
-    hanging: Vec<String>,
+    hanging: Vec<TopicPartition>,
     described: usize,
 }
 
@@ -81,7 +81,7 @@ async fn led_by(admin: &Admin, broker: i32, topics: &[TopicDescription]) -> Resu
             for partition in &topic.partitions {
                 found.described += usize::from(partition.error_code == 0);
                 if partition.active_producers.iter().any(|producer| is_hanging(producer, now_ms())) {
-                    found.hanging.push(format!("{}:{}", topic.name, partition.partition_index));
+                    found.hanging.push(TopicPartition::new(&*topic.name, partition.partition_index));
                 }
                 let reason = match ErrorCode(partition.error_code) {
                     ErrorCode::KAFKA_STORAGE_ERROR => {
