@@ -10,6 +10,7 @@ use milena_client::admin::{GroupListing, OffsetSpec};
 use milena_client::{Admin, Topic, TopicPartition};
 use milena_operations::doctor::{self, Findings, Stores};
 use milena_operations::groups::{self, PartitionLag};
+use milena_operations::mirror::{Report, State};
 use milena_operations::{is_internal, offsets};
 
 use crate::error::{PageError, Result};
@@ -22,6 +23,8 @@ const COST_FACTOR: u32 = 10;
 const MAX_AGE: Duration = Duration::from_secs(30);
 /// A page is shown without an optional part that takes longer, so that it stays usable during an outage.
 const PART_TIMEOUT: Duration = Duration::from_secs(5);
+/// Every page of a topic waits for its note.
+const NOTE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time for all requests of a page.
 pub(crate) const PAGE_TIMEOUT: Duration = Duration::from_secs(12);
 const MAX_CONCURRENT_GROUPS: usize = 256;
@@ -54,6 +57,8 @@ pub(crate) struct Cluster {
     sizes: Cache<PerPartition>,
     groups: Cache<Vec<GroupOffsets>>,
     findings: Cache<Findings>,
+    mirrors: Cache<Report>,
+    mirror_states: Cache<Report>,
     ends: Cache<(PerPartition, Instant)>,
     lag_notice: parking_lot::Mutex<String>,
 }
@@ -69,19 +74,20 @@ pub(crate) struct ClusterView {
 
 impl Cluster {
     pub(crate) fn new(admin: Admin) -> Self {
-        let (topics, sizes, groups, findings, ends, lag_notice) = Default::default();
         let probe = Probe::new(&admin).into();
         Self {
             admin,
             rebalance: Rebalance::default(),
             probe,
             changed: Instant::now().into(),
-            topics,
-            sizes,
-            groups,
-            findings,
-            ends,
-            lag_notice,
+            topics: Cache::default(),
+            sizes: Cache::default(),
+            groups: Cache::default(),
+            findings: Cache::default(),
+            mirrors: Cache::default(),
+            mirror_states: Cache::default(),
+            ends: Cache::default(),
+            lag_notice: String::new().into(),
         }
     }
 
@@ -258,6 +264,25 @@ impl ClusterView {
             Ok(findings)
         };
         self.cached(&self.shared.findings, Box::pin(load)).await
+    }
+
+    pub(crate) async fn mirrors(&self) -> Result<Arc<Report>> {
+        self.cached(&self.shared.mirrors, Box::pin(async { Ok(Report::read(&self.admin).await?) })).await
+    }
+
+    /// Why a mirrored or frozen topic takes no writes. Unknown without Describe on the cluster.
+    pub(crate) async fn read_only_note(&self, name: &str) -> Option<String> {
+        if self.status.is_denied() {
+            return None;
+        }
+        let load = async { Ok(Report::read_metadata(&self.admin.within(NOTE_TIMEOUT)).await?) };
+        let report = self.cached(&self.shared.mirror_states, Box::pin(load)).await.ok()?;
+        let topic = report.topics.get(name)?;
+        match (topic.state, &topic.origin) {
+            (State::Promoted, _) => None,
+            (State::Frozen, _) | (_, None) => Some(format!("Topic {name} is frozen, so its producers wait.")),
+            (_, Some(it)) => Some(format!("Topic {name} is read-only until it is promoted in mirror {}.", it.mirror)),
+        }
     }
 
     /// The offsets of the topics' partitions that have a leader.

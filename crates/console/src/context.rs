@@ -25,13 +25,14 @@ use crate::status::Status;
 pub(crate) const PAGE_ROWS: usize = 50;
 
 /// The navigation: path, name and shortcut key.
-const SECTIONS: [(&str, &str, char); 10] = [
+const SECTIONS: [(&str, &str, char); 11] = [
     ("/", "Overview", 'o'),
     ("/topics", "Topics", 't'),
     ("/groups", "Groups", 'c'),
     ("/schemas", "Schemas", 's'),
     ("/transactions", "Transactions", 'x'),
     ("/reassignments", "Reassignments", 'r'),
+    ("/mirrors", "Mirrors", 'm'),
     ("/doctor", "Doctor", 'd'),
     ("/users", "Users", 'u'),
     ("/acls", "ACLs", 'a'),
@@ -56,6 +57,8 @@ pub(crate) struct Context {
     pub(crate) params: Params,
     /// See [`Audit::stamp`](crate::Audit::stamp).
     pub(crate) stamp: Option<String>,
+    /// Why the topic that the request names takes no writes.
+    pub(crate) read_only_note: Option<String>,
 }
 
 #[derive(Template)]

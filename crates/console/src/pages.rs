@@ -7,6 +7,7 @@ pub(crate) mod dead_letters;
 pub(crate) mod groups;
 pub(crate) mod login;
 pub(crate) mod messages;
+pub(crate) mod mirrors;
 pub(crate) mod overview;
 pub(crate) mod partition;
 pub(crate) mod produce;

@@ -12,8 +12,8 @@ use crate::context::{Context, redirect};
 use crate::error::{PageError, Result};
 use crate::options::Options;
 use crate::pages::{
-    acls, broker, configs, dead_letters, groups, login, messages, overview, partition, produce, quotas, reassignments,
-    rebalance, record, reset, schemas, topic_changes, topics, transactions, users,
+    acls, broker, configs, dead_letters, groups, login, messages, mirrors, overview, partition, produce, quotas,
+    reassignments, rebalance, record, reset, schemas, topic_changes, topics, transactions, users,
 };
 use crate::params::Params;
 use crate::place::Place;
@@ -60,6 +60,7 @@ static ROUTES: &[Route] = routes! {
     "Reassignments":
         GET "/reassignments" => reassignments::list, GET "/rebalance" => rebalance::preview,
         POST "/rebalance" => rebalance::start, POST "/rebalance/cancel" => rebalance::cancel;
+    "Mirrors": GET "/mirrors" => mirrors::list;
     "Users": GET "/users" => users::list, POST "/users" => users::set, POST "/users/delete" => users::delete;
     "ACLs": GET "/acls" => acls::list, POST "/acls" => acls::create, POST "/acls/delete" => acls::delete;
     "Quotas": GET "/quotas" => quotas::list, POST "/quotas" => quotas::set, POST "/quotas/delete" => quotas::delete;
@@ -137,6 +138,10 @@ impl Router {
         let mut view = session.cluster.view(method == Method::POST || section == "Reassignments").await;
         let stamp = self.options.stamp(request);
         view.admin = view.admin.with_handshake_id(stamp.clone());
+        let read_only_note = match params.get("topic") {
+            Some(topic) if section == "Topics" => view.read_only_note(topic).await,
+            _ => None,
+        };
         let cx = Context {
             options: Arc::clone(&self.options),
             session,
@@ -147,6 +152,7 @@ impl Router {
             section,
             params,
             stamp,
+            read_only_note,
         };
         match timeout_at(deadline, self.run(&cx, request, route)).await.unwrap_or_else(|_| Err(PageError::timed_out()))
         {

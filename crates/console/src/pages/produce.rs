@@ -89,6 +89,10 @@ async fn produce(cx: &Context, page: &ProducePage<'_>) -> Result<Response> {
         Some(place) => (destination(cx, &page.to).await?, Some(original(cx, page.topic, place).await?)),
         None => (cx.topic().await?, None),
     };
+    // The producer would retry until the page times out.
+    if let Some(note) = cx.cluster().read_only_note(&topic.name).await {
+        return Err(PageError::invalid(note));
+    }
     let chosen = cx.params.has("partition").then(|| named_partition(cx, &topic)).transpose()?;
     let draft = Draft::submitted(&cx.params);
     let target = Decoder::automatic(cx, &topic.name);

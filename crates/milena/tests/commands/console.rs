@@ -6,6 +6,7 @@ mod browser;
 mod chores;
 mod copies;
 mod direction;
+mod mirrors;
 mod nginx;
 mod outages;
 mod pages;
@@ -64,6 +65,7 @@ fn the_console_works_with_apache_kafka() {
     let server = Options::new(Kind::Kafka(milena_testkit::oracle::ensure_jars().unwrap())).start().unwrap();
     let site = Site::standalone(&server, "");
     site.expect("/", "The Kafka API has no byte rates");
+    site.expect("/mirrors", "These brokers have no mirroring.");
     pages::topics(&site);
     pages::groups(&server, &site);
     pages::users_and_quotas(&site);
