@@ -193,3 +193,36 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.consumergroup }} is {{ $value }} records behind in {{ $labels.topic }}.'
+      - alert: MilenaMirrorHalted
+        expr: sum by (job, mirror, topic) (milena_mirror_halted_partitions) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: 'Mirror {{ $labels.mirror }} has halted in {{ $value }} partitions of {{ $labels.topic }}. Run milena doctor.'
+      - alert: MilenaMirrorSourceDown
+        expr: max by (job, mirror) (milena_mirror_source_down) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Mirror {{ $labels.mirror }} cannot read its source. Run milena doctor.'
+      - alert: MilenaMirrorBehind
+        expr: (max by (job, mirror) (milena_mirror_complete_age_seconds) unless on (job, mirror) milena_mirror_paused == 1) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A failover of mirror {{ $labels.mirror }} may lose the last {{ $value | humanizeDuration }}. Run milena doctor.'
+      - alert: MilenaMirrorPaused
+        expr: max by (job, mirror) (milena_mirror_paused) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: 'Mirror {{ $labels.mirror }} has been paused for an hour. Its source may delete records before they are copied.'
+      - alert: MilenaMirrorSkippedOffsets
+        expr: sum by (job, mirror, topic) (increase(milena_mirror_skipped_offsets_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: 'Mirror {{ $labels.mirror }} has skipped offsets of {{ $labels.topic }} that its source no longer had.'
+      - alert: MilenaMirrorStrandedWrites
+        expr: max by (job, mirror) (milena_mirror_stranded_offsets) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: 'The source of mirror {{ $labels.mirror }} has {{ $value }} offsets that its promoted topics lack. Run milena doctor.'

@@ -15,6 +15,9 @@ use serde_json::{Value, json};
 /// The series that Strimzi's example dashboards and alerts take from Kafka and kafka_exporter, without the JVM's.
 const STRIMZI_SERIES: &str = include_str!("../data/strimzi_series.txt");
 
+/// The cluster id of a mirror's source, which must differ from its target's.
+pub const SOURCE_CLUSTER_ID: &str = "milenatestsourceAAAAAg";
+
 /// Starts a server, and returns it with the address of its metrics.
 pub fn start(options: Options) -> Result<(Server, String)> {
     let address = format!("127.0.0.1:{}", ports::free());
@@ -31,11 +34,16 @@ pub fn milena(server: &Server, line: &str) -> Result<()> {
 pub fn run(options: Options) -> Result<usize> {
     system::need("prometheus")?;
     let deploy = cache::repository().join("deploy");
+    let mut source = options.clone().cluster_id(SOURCE_CLUSTER_ID).start()?;
+    for line in ["topic create halted", "topic create promoted", "topic create copied", "perf produce copied -n 1"] {
+        milena(&source, line)?;
+    }
     let store = tempfile::tempdir()?;
     let options = options.set("milena.remote.storage.url", &format!("file://{}", store.path().display()));
     let (mut server, address) = start(options)?;
     let prometheus = Prometheus::start(server.dir(), &address, &deploy.join("alerts.yaml"))?;
     for line in [
+        &format!("mirror create m --from {} --execute", source.addr()),
         "topic create t -c remote.storage.enable=true",
         "quota set --default-client-id producer_byte_rate=1e9",
         "perf produce t -n 10001",
@@ -46,18 +54,60 @@ pub fn run(options: Options) -> Result<usize> {
         milena(&server, line)?;
     }
     ensure!(milena(&server, "topic create t").is_err(), "the dashboard needs an error");
-    lint(server.dir(), &get(&address, "/metrics")?.1)?;
     let mut queries = queries(&deploy)?;
     queries.extend(STRIMZI_SERIES.lines().map(str::to_owned));
     queries.iter().try_for_each(|query| prometheus.await_result(query))?;
+    lint(server.dir(), &get(&address, "/metrics")?.1)?;
+    prometheus.await_result("count(milena_mirror_lag_offsets == 0) == 3")?;
     prometheus.await_result(r#"ALERTS{alertname="MilenaConsumerLag"}"#)?;
+    // A source counts as down until its first response.
+    prometheus.await_result(r#"milena_mirror_source_down == 0 unless on () ALERTS{mirror="m"}"#)?;
     // The others depend on the machine.
     let alerts = prometheus
         .query(r#"ALERTS{alertname!~".*(ConsumerLag|DiskAlmostFull|DiskFillsUp|SlowProduce|Saturated|NodeDown)"}"#)?;
     ensure!(alerts.is_empty(), "a healthy broker has alerts: {alerts:?}");
+    mirror_alerts(&prometheus, &mut source, &server)?;
+    slow_mirror_alerts(server.dir(), &deploy.join("alerts.yaml"))?;
     server.kill()?;
     prometheus.await_result(r#"ALERTS{alertname="MilenaNodeDown"}"#)?;
-    Ok(queries.len() + 4)
+    Ok(queries.len() + 10)
+}
+
+fn mirror_alerts(prometheus: &Prometheus, source: &mut Server, target: &Server) -> Result<()> {
+    let await_alert =
+        |name| prometheus.await_result(&format!(r#"ALERTS{{alertname="MilenaMirror{name}",mirror="m"}}"#));
+    milena(target, "mirror promote m --topic promoted --force --execute")?;
+    milena(source, "perf produce promoted -n 1")?;
+    milena(source, "topic delete halted")?;
+    await_alert("StrandedWrites")?;
+    await_alert("Halted")?;
+    source.kill()?;
+    await_alert("SourceDown")?;
+    milena(target, "mirror pause m --execute")?;
+    await_alert("Paused")
+}
+
+/// Evaluates the alerts that take minutes on given series, which have a sample each minute.
+fn slow_mirror_alerts(dir: &Path, rules: &Path) -> Result<()> {
+    let series = [
+        ("complete_age_seconds", "behind", "0+60x20"),
+        ("complete_age_seconds", "paused", "0+60x20"),
+        ("complete_age_seconds", "current", "1+0x20"),
+        ("paused", "behind", "0+0x20"),
+        ("paused", "paused", "1+0x20"),
+        ("skipped_offsets_total", "behind", "0 7+0x19"),
+        ("skipped_offsets_total", "current", "7+0x20"),
+    ];
+    let series = series.map(|(name, mirror, values)| {
+        json!({"series": format!(r#"milena_mirror_{name}{{mirror="{mirror}"}}"#), "values": values})
+    });
+    let firing = ["Behind", "SkippedOffsets"]
+        .map(|name| json!({"labels": format!(r#"{{alertname="MilenaMirror{name}",mirror="behind"}}"#), "value": 1}));
+    let query = r#"sum by (alertname, mirror) (ALERTS{alertstate="firing"})"#;
+    let check = json!({"expr": query, "eval_time": "20m", "exp_samples": firing});
+    let test = json!({"interval": "1m", "input_series": series, "promql_expr_test": [check]});
+    fs::write(dir.join("rules-test.yml"), json!({"rule_files": [rules], "tests": [test]}).to_string())?;
+    system::run(Command::new("promtool").args(["test", "rules", "rules-test.yml"]).current_dir(dir))
 }
 
 /// The dashboard's queries, and those of the alerts without their thresholds.
