@@ -9,6 +9,7 @@ mod console;
 mod crash;
 mod floor;
 mod memory;
+mod mirror;
 mod registry;
 mod rounds;
 mod scaling;
@@ -67,6 +68,10 @@ pub(crate) struct Args {
     /// Measures one node's start after a crash, and the cost of the background flushes that shorten it
     #[arg(long, conflicts_with_all = ["clients", "cluster", "secure", "tiered", "compare"])]
     crash: bool,
+    /// Measures mirroring: beside producers and MirrorMaker 2, over a distance, when idle, and in a failover
+    #[arg(long, conflicts_with_all = ["clients", "cluster", "secure", "tiered", "crash", "servers", "out", "compare"])]
+    #[arg(conflicts_with_all = ["server_cpu", "client_cpu"])]
+    mirror: bool,
     /// Measures nothing, and prints an SVG chart of the latest runs of each cell in these files of `--out`
     #[arg(long, num_args = 1.., value_name = "RUNS", exclusive = true)]
     chart: Vec<PathBuf>,
@@ -97,7 +102,7 @@ pub(crate) struct Args {
     /// Where the data directories go
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// With `--cluster` or `--crash`: leave the data in `--dir`. Deleting thousands of partitions can take minutes
+    /// With `--cluster`, `--crash` or `--mirror`: leave the data in `--dir`. Deleting thousands of partitions can take minutes
     #[arg(long, requires = "dir")]
     keep_data: bool,
     /// File to which each run's JSON is appended
@@ -186,6 +191,9 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     }
     if args.tiered {
         return tiered::run(args);
+    }
+    if args.mirror {
+        return mirror::run(args);
     }
     if args.secure {
         return secure::run(args);
